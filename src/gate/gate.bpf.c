@@ -117,6 +117,7 @@ INLINE enum verdict of_address4(u32 ip)
 }
 
 // Reads from the network header if `net` is set, otherwise from the beginning of the frame.
+// `to` must be initialised: without CAP_PERFMON, Linux 7.3 refuses to read it otherwise.
 INLINE long load(const struct __sk_buff *skb, int net, u32 at, void *to, u32 length)
 {
 	return net ? load_bytes_relative(skb, at, to, length, START_NET)
@@ -125,8 +126,8 @@ INLINE long load(const struct __sk_buff *skb, int net, u32 at, void *to, u32 len
 
 INLINE enum verdict arp(const struct __sk_buff *skb, int net, u32 at, int way)
 {
-	struct { u16 hardware, protocol; u8 hardware_length, protocol_length; u16 operation; } head;
-	u32 sender, target;
+	struct { u16 hardware, protocol; u8 hardware_length, protocol_length; u16 operation; } head = { 0 };
+	u32 sender = 0, target = 0;
 	if (load(skb, net, at, &head, sizeof(head)) || head.protocol != IPV4 ||
 	    head.protocol_length != 4)
 		return NOTHING;
@@ -142,8 +143,8 @@ INLINE enum verdict arp(const struct __sk_buff *skb, int net, u32 at, int way)
 
 INLINE enum verdict ipv6(const struct __sk_buff *skb, int net, u32 at, int way)
 {
-	u8 next, type;
-	struct address source, key;
+	u8 next = 0, type = 0;
+	struct address source = { 0 }, key = { 0 };
 	if (load(skb, net, at + 8, &source, 16) ||
 	    load(skb, net, at + (way == IN ? 24 : 8), &key, 16))
 		return NOTHING;
@@ -166,7 +167,7 @@ INLINE enum verdict ipv6(const struct __sk_buff *skb, int net, u32 at, int way)
 // Parses the packet at `at`, of type `protocol`, after at most TAGS VLAN tags.
 INLINE enum verdict packet(const struct __sk_buff *skb, int net, u32 at, u16 protocol, int way)
 {
-	u32 ip;
+	u32 ip = 0;
 #pragma clang loop unroll(full)
 	for (int tag = 0; tag < TAGS; tag++) {
 		if (protocol != VLAN && protocol != SERVICE_VLAN)
@@ -212,7 +213,7 @@ INLINE int is_forwarded(struct __sk_buff *skb, int way)
 
 INLINE int judge(struct __sk_buff *skb, int way)
 {
-	u16 protocol;
+	u16 protocol = 0;
 	enum verdict frame = NOTHING;
 	if (!load(skb, 0, 12, &protocol, 2))
 		frame = packet(skb, 0, 14, protocol, way);
