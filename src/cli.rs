@@ -309,9 +309,9 @@ pub enum Command {
     /// is off, and turns it on again unless the file says `action = "off"`. It asks first, and
     /// shows the progress.
     ///
-    /// `vipctl fence confirm NODE` confirms that a node is off if no device can verify that.
-    /// Another node takes over at once. If the node is still running, two hosts may serve the same
-    /// address.
+    /// `vipctl fence confirm NODE...` confirms that hosts are off if no device can verify that.
+    /// Another node takes over at once, without a majority if all silent hosts are named. If one of
+    /// them is still running, two hosts may serve the same address.
     Fence(FenceArgs),
     /// Reload the configuration; an invalid file changes nothing
     Reload {
@@ -482,10 +482,11 @@ pub struct FenceArgs {
 /// Further actions of `vipctl fence`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum FenceCommand {
-    /// Confirm that a node is off, after you have verified it yourself
+    /// Confirm that hosts are off, after you have verified it yourself
     Confirm {
-        /// The node that is off
-        node: String,
+        /// The hosts that are off
+        #[arg(required = true)]
+        node: Vec<String>,
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,

@@ -138,6 +138,7 @@ fn status_with_all_values() -> vipd::core::status::Status {
         term_us: 220_000,
         renew_us: 55_000,
         vote_us: 300_000,
+        ..VotingStatus::default()
     });
     let (group, node) = ("postgres".into(), "hap1".into());
     status.connections.push(ConnectionsStatus { group, node, known: 40, left_out: 2 });

@@ -30,6 +30,7 @@ mod kernels;
 mod lab;
 mod lease;
 mod links;
+mod losses;
 mod metrics;
 mod missing_resources;
 mod operation;

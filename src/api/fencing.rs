@@ -25,8 +25,7 @@ pub fn check_fence(status: &Status, node: &str, order: FenceOrder) -> Result<u16
     if status.node == node {
         return Err(format!("{node} is this host. Run the command on another host"));
     }
-    let voters = status.voting.iter().flat_map(|voting| &voting.voters).filter(|v| !v.witness);
-    let voters: Vec<_> = voters.collect();
+    let voters = status.voting.as_ref().map_or(&[][..], |voting| &voting.voters);
     let voter = voters.iter().find(|voter| voter.name == node);
     let sign = voter.filter(|_| order == FenceOrder::Confirm).and_then(|v| sign_of_life(status, v));
     if let Some(sign) = sign {
@@ -34,6 +33,12 @@ pub fn check_fence(status: &Status, node: &str, order: FenceOrder) -> Result<u16
             "{node} is running: {sign}. Nothing was confirmed. To keep it from serving, run \
              `vipctl standby {node}`. To switch it off, run `systemctl poweroff` there"
         ));
+    }
+    if order == FenceOrder::Confirm
+        && status.voting.as_ref().is_some_and(|voting| voting.needs_confirmation)
+        && let Some((place, _)) = (0..).zip(voters).find(|(_, voter)| voter.name == node)
+    {
+        return Ok(place);
     }
     match (status.fencing.iter().find(|f| f.node == node), order) {
         (Some(found), FenceOrder::Off) if found.state == "fencing" => {
@@ -110,6 +115,7 @@ mod tests {
             term_us: 0,
             renew_us: 0,
             vote_us: 0,
+            ..VotingStatus::default()
         };
         let now = Instant::from_nanos(200_000_000_000);
         let (node, voting) = ("hap1".to_owned(), Some(voting));

@@ -56,6 +56,7 @@ fn status(preempt: bool, priorities: [Option<u8>; 3]) -> Status {
         term_us: 1,
         renew_us: 1,
         vote_us: 1,
+        ..VotingStatus::default()
     });
     status
 }

@@ -92,6 +92,9 @@ pub struct Group {
     /// How many more hosts can fail, whichever they are, without an outage of this group; null if
     /// that is not known.
     pub may_fail: Option<usize>,
+    /// The host that has the only vote. If it fails, nobody serves until it is back or confirmed off.
+    #[serde(default)]
+    pub decides_alone: Option<String>,
     /// Other VRRP routers that take part in the election, such as hosts that still run keepalived.
     /// vipd cannot know whether they would take over.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -389,6 +392,11 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
         reason,
         next: group.candidates.iter().find(|s| s.next).map(|s| s.node.clone()),
         may_fail: group.may_fail,
+        decides_alone: group
+            .lease
+            .as_ref()
+            .and(status.voting.as_ref())
+            .and_then(|voting| voting.decides_alone.clone()),
         routers: group.routers.clone(),
         maintenance,
         epoch: group.lease.as_ref().map(|lease| lease.epoch),

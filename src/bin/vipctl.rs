@@ -2,6 +2,8 @@
 
 #[path = "vipctl/check.rs"]
 mod check;
+#[path = "vipctl/confirm.rs"]
+mod confirm;
 #[path = "vipctl/decisions.rs"]
 mod decisions;
 #[path = "vipctl/drill.rs"]
@@ -22,7 +24,6 @@ mod report;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,7 @@ use clap_complete::env::CompleteEnv;
 use jiff::{Timestamp, Zoned};
 use serde::Serialize;
 use vipd::api::FenceOrder;
-use vipd::api::client::{Client, ClientError, STATUS_LIMIT};
+use vipd::api::client::{Client, ClientError};
 use vipd::api::draining;
 use vipd::api::output::{self, Event, Findings, Handover, HookResult, Hooks, Reload};
 use vipd::api::summary::{State, Summary};
@@ -367,7 +368,9 @@ async fn hand_over(
 async fn fence(common: &Common, args: &FenceArgs) -> Result<u8, Failure> {
     match (&args.command, &args.node) {
         (Some(FenceCommand::History), _) => history(common).await,
-        (Some(FenceCommand::Confirm { node, yes }), _) => confirm(common, node, *yes).await,
+        (Some(FenceCommand::Confirm { node, yes }), _) => {
+            confirm::confirm(common, node, *yes).await
+        }
         (None, Some(node)) => cut(common, node, args.yes).await,
         (None, None) => Err(Failure::Other("name a node: see `vipctl fence --help`".to_owned())),
     }
@@ -388,31 +391,6 @@ async fn history(common: &Common) -> Result<u8, Failure> {
         }
     };
     print_text(common, &records.iter().map(line).collect::<String>())?;
-    Ok(exit::OK)
-}
-
-/// Confirms that a node is off. The operator is responsible for that.
-async fn confirm(common: &Common, node: &str, yes: bool) -> Result<u8, Failure> {
-    let question = format!(
-        "Have you verified that {node} is powered off? Another host takes over its addresses at \
-         once.\nIf {node} is still running, two hosts will serve the same address.\nIs {node} off?"
-    );
-    if !yes && !confirmed(&question)? {
-        return Err(Failure::Other("cancelled: nothing was confirmed".to_owned()));
-    }
-    let client = Client::new(common.socket());
-    let mut order = pin!(client.fence(node, FenceOrder::Confirm));
-    if let Ok(done) = tokio::time::timeout(RETRY, &mut order).await {
-        done?;
-    } else {
-        let text = format!(
-            "asking the fence devices of {node} whether it has power; they have {} s to answer\n",
-            STATUS_LIMIT.as_secs()
-        );
-        let _ = io::stderr().write_all(text.as_bytes());
-        order.await?;
-    }
-    print(format!("{node} is now treated as powered off\n").as_bytes())?;
     Ok(exit::OK)
 }
 

@@ -83,6 +83,7 @@ pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
         secret,
         port,
         lease,
+        fixed_voters,
         nodes,
         witnesses,
         groups,
@@ -101,6 +102,7 @@ pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
     // The other terms are derived from this one.
     let Lease { term, renew: _, vote: _, restart: _, quiet: _ } = lease;
     table.time("lease", old.lease.term, *term);
+    table.other("voters", &old.fixed_voters, fixed_voters);
     named(&mut all, "node", (&old.nodes, nodes), |n| &n.name, node);
     named(&mut all, "witness", (&old.witnesses, witnesses), |w| &w.name, witness);
     let priorities = |config: &Config, group: &Group| -> Vec<_> {

@@ -228,6 +228,15 @@ pub(super) static CLUSTER: Table = Table {
                   time. After a holder has failed, its addresses are unavailable for about as \
                   long.",
         },
+        Key {
+            name: "voters",
+            kind: Kind::Choice(&["dynamic", "fixed"]),
+            need: Need::Default("\"dynamic\""),
+            example: "\"fixed\"",
+            doc: "\"dynamic\": a host that is silent for 10 s has no vote until it returns, so the \
+                  holder serves on while the others fail one by one. \"fixed\": a majority of all \
+                  hosts must run. With `safety = \"lease+fence\"`, the voters are always fixed.",
+        },
     ],
 };
 

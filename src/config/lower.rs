@@ -37,6 +37,7 @@ pub(super) fn config(file: read::File) -> Option<Config> {
         secret: value(cluster.secret).map(PathBuf::from),
         port: value(cluster.port).unwrap_or(PORT),
         lease: value(cluster.lease).map(Lease::of).unwrap_or_default(),
+        fixed_voters: value(cluster.voters).as_deref() == Some("fixed"),
         nodes: nodes.collect::<Option<_>>()?,
         witnesses: file.witnesses.into_iter().map(witness).collect::<Option<_>>()?,
         fencing: file.fencing.map(settings).unwrap_or_default(),

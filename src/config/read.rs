@@ -60,6 +60,7 @@ pub(super) struct Cluster {
     pub(super) secret: Option<At<String>>,
     pub(super) port: Option<At<u16>>,
     pub(super) lease: Option<At<Duration>>,
+    pub(super) voters: Option<At<String>>,
 }
 
 /// `[[node]]`
@@ -327,6 +328,7 @@ fn cluster(at: Span, v: &View<'_>) -> Cluster {
         secret: v.with("secret", |v| Some(v.as_str().unwrap_or_default().to_owned())),
         port: v.int("port"),
         lease: v.time("lease"),
+        voters: v.text("voters"),
     }
 }
 

@@ -169,7 +169,8 @@ impl Node {
                 format!("if {gone} died now, {next} would take over when {gone}'s adverts stop")
             }
             Some(lease) => {
-                let left = lease.heard(now).iter().filter(|v| v.index() != holder.node).count();
+                let is_left = |v: &VoterIx| v.index() != holder.node && lease.has_vote(*v);
+                let left = lease.heard(now).iter().filter(is_left).count();
                 if left < lease.majority() {
                     return format!(
                         "if {gone} died now, no host could take over: only {left} of the {} \

@@ -9,7 +9,10 @@ use crate::wire::peer::decisions::Text;
 use crate::wire::peer::{Entry, Message, Payload};
 
 use super::event::{Action, FenceEvent, PastFencing, Power};
-use super::fence::{FenceEffect, FenceInput, FenceReason, FenceRequest, Phase, Target, Turns};
+use super::fence::{
+    FenceEffect, FenceInput, FenceReason, FenceRequest, Phase, PowerPoll, Target, Turns,
+    sole_supplies,
+};
 use super::lease::{Candidate, FIRST_FENCE_LEASE, Lease, Verdict};
 use super::rank::Rank;
 use super::reason::Reason;
@@ -24,9 +27,14 @@ const MARGIN: Duration = Duration::from_secs(1);
 /// How long this node must reach a majority before it fences anybody. The sessions with the
 /// remaining nodes are set up within two seconds.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
+/// How long an operator's confirmation waits for those about the other silent hosts.
+const OPERATOR_CONFIRMATION: Duration = Duration::from_mins(2);
+/// How long the answers of the devices count. The hosts that run need a moment to agree.
+const DEVICE_CONFIRMATION: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Fencing {
+    poll: PowerPoll,
     targets: BTreeMap<u16, Target>,
     /// The devices in use, by run number: the node, the index of the device, and what it does.
     runs: BTreeMap<u64, (u16, u16, Power)>,
@@ -80,6 +88,9 @@ impl Node {
                 });
             }
             FenceEvent::PowerReported { run, off } => {
+                if off && let Some(nodes) = self.fencing.poll.reported_off(run) {
+                    self.all_silent_nodes_are_off(now, nodes, out);
+                }
                 let Some((node, ..)) = self.fencing.runs.remove(&run) else { return };
                 self.with_target(now, node, out, |target, action, effects| {
                     target.power_reported(now, off, action, effects);
@@ -169,8 +180,9 @@ impl Node {
     /// Applies the node numbers of a new configuration.
     pub(super) fn renumber_fencing(&mut self, was: &Config) {
         let place = |node: u16| u16::try_from(self.config.renumber(was, usize::from(node))?).ok();
-        let Fencing { targets, runs, orders, silent_since, .. } = &mut self.fencing;
+        let Fencing { targets, runs, orders, silent_since, poll, .. } = &mut self.fencing;
         silent_since.clear();
+        *poll = PowerPoll::default();
         let old = std::mem::take(targets);
         targets.extend(old.into_iter().filter_map(|(node, target)| Some((place(node)?, target))));
         let old = std::mem::take(runs);
@@ -204,7 +216,50 @@ impl Node {
         self.fencing.targets.entry(node).or_default().confirm(now);
         let text = format!("an operator confirmed that {name} is off");
         self.groups_and_out(out).1.note_of(name, now, Severity::Warn, "fence-confirmed", text);
-        self.with_lease(out, |lease, out| lease.record_fenced(now, voter(node), &grants, out));
+        self.with_lease(out, |lease, out| {
+            lease.record_fenced(now, voter(node), &grants, out);
+            lease.confirm_off(now, voter(node), OPERATOR_CONFIRMATION);
+        });
+    }
+
+    /// Asks the devices whether all silent hosts are off, if that would restore the service. Only
+    /// `lease+fence` keeps those hosts from serving if they return and do not hear this one. For other
+    /// groups an operator must accept that risk.
+    fn poll_power(&mut self, now: Instant, out: &mut Vec<Action>) {
+        let Some(lease) = &self.lease else { return };
+        let silent = || lease.silent_voters(now).map(|voter| u16::from(voter.0));
+        let is_needed = lease.is_settled()
+            && lease.needs_confirmation(now)
+            && !self.is_in_maintenance()
+            && self.config.groups.iter().all(|group| group.safety != Safety::Lease)
+            && silent().all(|node| sole_supplies(self.devices(node)).next().is_some());
+        if !self.fencing.poll.begin_round(now, is_needed) {
+            return;
+        }
+        let devices = |node| sole_supplies(self.devices(node)).map(move |device| (node, device));
+        for (node, device) in silent().flat_map(devices).collect::<Vec<_>>() {
+            self.use_device(node, device, Power::Query, out);
+            self.fencing.poll.asked(self.fencing.last_run, node);
+        }
+    }
+
+    fn all_silent_nodes_are_off(
+        &mut self,
+        now: Instant,
+        nodes: BTreeSet<u16>,
+        out: &mut Vec<Action>,
+    ) {
+        for node in nodes {
+            self.with_lease(out, |lease, _| {
+                lease.confirm_off(now, voter(node), DEVICE_CONFIRMATION)
+            });
+            let name = self.node_name(node);
+            let text = format!(
+                "{name} has no power, as its fence device reports. The hosts that run go on without \
+                 its vote. Switch it on again"
+            );
+            self.groups_and_out(out).1.note_of(name, now, Severity::Warn, "fence-found-off", text);
+        }
     }
 
     /// The votes that are lent to a node: what the operator's confirmation proves to their voters.
@@ -219,6 +274,7 @@ impl Node {
             return;
         }
         self.update_reachability(now);
+        self.poll_power(now, out);
         let nodes = u16::try_from(self.config.nodes.len()).unwrap_or(u16::MAX);
         self.fencing.targets.retain(|node, _| *node < nodes);
         for node in 0..nodes {

@@ -59,6 +59,7 @@ impl Node {
         let lent = start.lent.as_deref().map(|name| self.voter_ix(name));
         let borrowed = start.borrowed.iter().filter_map(|name| self.voter_ix(name));
         lease.resume_loans(lent, borrowed.fold(Voters::NONE, Voters::with));
+        lease.listen_first(now);
         lease.set_config_hashes(now, &self.config);
         lease.set_affinity(self.affinity_maps());
         self.lease = Some(lease);
@@ -364,7 +365,10 @@ impl Node {
                 }
                 Some(voter) => Reason::Silent { holder: self.voter_name(voter), span: None },
                 None => {
-                    let votes = lease.group_lease(place).map_or(0, |s| s.votes().count());
+                    let votes = lease
+                        .group_lease(place)
+                        .map_or(Voters::NONE, super::lease::GroupLease::votes);
+                    let votes = votes.iter().filter(|voter| lease.has_vote(*voter)).count();
                     let free = Reason::Free { votes, of: lease.voter_count() };
                     let by = group.and_then(|group| self.last_holder(group));
                     by.map_or(free, |by| Reason::GivenUp { by: by.to_owned() })

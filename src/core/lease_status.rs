@@ -31,7 +31,7 @@ pub struct LeaseView<'a> {
 }
 
 impl Node {
-    fn lease_view(&self) -> Option<LeaseView<'_>> {
+    pub(super) fn lease_view(&self) -> Option<LeaseView<'_>> {
         let lease = self.lease.as_ref()?;
         Some(LeaseView { config: &self.config, lease, refused: &self.peer_health.refused })
     }
@@ -142,7 +142,35 @@ impl LeaseView<'_> {
             let wrong = if self.has_majority(now) { &names } else { "the others" };
             steps.push(why.repair(self.config, wrong));
         }
+        if refused.is_empty() && self.lease.is_settled() && self.lease.needs_confirmation(now) {
+            steps.push(format!(
+                "If you have verified that the power is off there, run `vipctl fence confirm {}`",
+                silent.join(" ")
+            ));
+        }
         steps.join(". ")
+    }
+
+    /// Why this host has no majority, and what an operator can do.
+    pub(super) fn missing_majority(&self, now: Instant) -> Option<(String, String)> {
+        let lease = self.lease;
+        if !lease.is_settled() || lease.reaches_majority(now) && !lease.needs_confirmation(now) {
+            return None;
+        }
+        let why = match lease.sole_decider() {
+            _ if lease.reaches_majority(now) => {
+                "after a restart or a lost disk, this host must first hear all others".to_owned()
+            }
+            Some(host) => format!("{} has the only vote, and does not answer", self.name(host)),
+            None => format!(
+                "only {} of {} voters can be reached, and {} are needed",
+                lease.reachable_votes(now),
+                lease.voter_count(),
+                lease.majority()
+            ),
+        };
+        let silent: Vec<_> = lease.silent_voters(now).map(|voter| self.name(voter)).collect();
+        Some((why, self.how_to_reach(now, &silent)))
     }
 
     /// The state of the voters.
@@ -150,9 +178,14 @@ impl LeaseView<'_> {
         let lease = self.lease;
         let file = lease.file_voters();
         let waits_for = self.other_voters().filter(|(_, _, e)| !e.file_has(file));
+        let hosts = Voters::first(lease.peers().len());
+        let without_vote = hosts.iter().filter(|host| lease.is_settled() && !lease.has_vote(*host));
         VotingStatus {
             voters: self.voters(now),
             majority: lease.majority(),
+            without_vote: without_vote.map(|host| self.name(host)).collect(),
+            decides_alone: lease.sole_decider().map(|host| self.name(host)),
+            needs_confirmation: lease.needs_confirmation(now),
             settled: lease.is_settled(),
             quiet_until: lease.quiet_until(now),
             waits_for: lease
@@ -321,7 +354,10 @@ impl LeaseView<'_> {
             !self.lease.is_alive(now, *voter) && self.refusal(now, *voter).is_none()
         });
         let silent: Vec<_> = silent.map(|(_, name, e)| (name, *e)).collect();
-        let is_cut_off = silent.len() == all.len() && silent.iter().all(|(_, e)| !e.is_stopped());
+        // A host that decides alone has lost the others one by one.
+        let is_cut_off = silent.len() == all.len()
+            && !self.has_majority(now)
+            && silent.iter().all(|(_, e)| !e.is_stopped());
         if silent.len() > 1 && is_cut_off {
             let heard = silent.iter().filter_map(|(_, e)| e.last_heard());
             let since = heard.max().unwrap_or(started);
@@ -427,8 +463,8 @@ impl LeaseView<'_> {
             }
         }
         if !different.is_empty() {
-            let (severity, text) = differs(&different, same_terms);
-            add("configuration-differs", severity, text, differs_since);
+            let text = differs(&different, same_terms);
+            add("configuration-differs", Severity::Warn, text, differs_since);
         }
         found
     }
@@ -461,17 +497,11 @@ impl LeaseView<'_> {
             );
             add("unsettled", Severity::Error, text, Some(lease.digest_since()));
         }
-        let heard = lease.reachable_votes(now);
         if let Some(text) = self.unknown_voters() {
             add("voters-unknown", Severity::Error, text, Some(lease.file_since()));
-        } else if lease.is_settled() && !lease.reaches_majority(now) {
-            let silent: Vec<_> = lease.silent_voters(now).map(|voter| self.name(voter)).collect();
+        } else if let Some((why, repair)) = self.missing_majority(now) {
             let text = format!(
-                "this host hears {heard} of {} voters (including itself) and needs {}. It serves \
-                 nothing, and does not know what the others serve. {}",
-                lease.voter_count(),
-                lease.majority(),
-                self.how_to_reach(now, &silent)
+                "{why}. This host serves nothing, and does not know what the others serve. {repair}"
             );
             // The majority was lost when the last voter that it needed fell silent.
             let mut last: Vec<_> = self.other_voters().map(|(_, _, e)| e.heard()).collect();
@@ -495,25 +525,17 @@ fn too_far(name: &str, took: Duration, term: Duration) -> String {
     )
 }
 
-/// Severity and text for hosts with different files; `same_terms` is whether they have the same
-/// voters and terms.
-fn differs(others: &[String], same_terms: bool) -> (Severity, String) {
-    let (severity, follows) = if same_terms {
-        (Severity::Warn, "each host follows its own file, and votes still count")
+/// The text for hosts with different files; `same_terms` is whether they have the same voters and
+/// terms.
+fn differs(others: &[String], same_terms: bool) -> String {
+    let follows = if same_terms {
+        "each host follows its own file, and votes still count"
     } else {
-        (
-            Severity::Error,
-            "the hosts name different voters or lease times, so their votes do not \
-                           count together",
-        )
+        "the files name different hosts or lease times, and those of the majority count"
     };
-    (
-        severity,
-        format!(
-            "different configuration on {}: {follows}. Install the same file on all \
-                        hosts, and run `vipctl reload`",
-            others.join("; ")
-        ),
+    format!(
+        "different configuration on {}: {follows}. Run `vipctl apply FILE` with the right file",
+        others.join("; ")
     )
 }
 

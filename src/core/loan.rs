@@ -12,7 +12,9 @@ use super::status::{Condition, Severity, condition};
 
 /// How long a stop waits for this at most. Other nodes may still have the vote, and a disk may be
 /// slow.
-const MAX_WAIT: Duration = Duration::from_millis(1500);
+const MAX_WAIT: Duration = Duration::from_secs(3);
+/// For how much of that time it waits for a change of the voters, which would end the loan.
+const MAX_WAIT_FOR_VOTERS: Duration = Duration::from_secs(2);
 /// How soon the borrower is told again if it does not answer.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -21,7 +23,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) enum Loan {
     /// This node is not stopping, or no node needs its vote.
     NotNeeded,
-    /// Requested at the first time. Another node has the vote until the second.
+    /// Requested at the first time. Until the second, another node has the vote or the voters change.
     AwaitVotes(Instant, Instant),
     /// Waits until the borrower is heard after the second time, because it may have failed.
     AwaitBorrower(Instant, Instant),
@@ -46,6 +48,10 @@ impl Node {
         }
         match self.loan {
             Loan::NotNeeded | Loan::AwaitVotes(..) | Loan::AwaitBorrower(..) => {
+                if lease.is_changing_voters(now) && now < since + MAX_WAIT_FOR_VOTERS {
+                    self.loan = Loan::AwaitVotes(since, since + MAX_WAIT_FOR_VOTERS);
+                    return true;
+                }
                 let from = if let Loan::AwaitBorrower(_, from) = self.loan { from } else { now };
                 let borrower = lease.borrower(now, from);
                 let to = match borrower {

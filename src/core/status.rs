@@ -315,13 +315,22 @@ pub struct CheckStatus {
 }
 
 /// The voters and the terms of the leases.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct VotingStatus {
     /// The voters, in the order of the configuration.
     pub voters: Vec<VoterStatus>,
     /// The number of votes needed.
     pub majority: usize,
+    /// The hosts that have no vote at the moment.
+    #[serde(default)]
+    pub without_vote: Vec<String>,
+    /// The host that needs no vote of another one. If it fails, nobody takes over.
+    #[serde(default)]
+    pub decides_alone: Option<String>,
+    /// Whether this host can only serve after silent hosts have returned or are confirmed to be off.
+    #[serde(default)]
+    pub needs_confirmation: bool,
     /// Whether all voters have been seen with the same configuration. Until then this node does not
     /// vote.
     pub settled: bool,

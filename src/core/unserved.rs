@@ -75,15 +75,8 @@ impl Node {
         if let Some(why) = self.unknown_voters() {
             return why;
         }
-        let (heard, majority) = (lease.reachable_votes(now), lease.majority());
-        if !lease.reaches_majority(now) {
-            let silent: Vec<_> =
-                lease.silent_voters(now).map(|voter| self.voter_name(voter)).collect();
-            return format!(
-                "only {heard} of {} voters are reachable, and {majority} are needed. {}",
-                lease.voter_count(),
-                self.how_to_reach(now, &silent)
-            );
+        if let Some((why, repair)) = self.lease_view().and_then(|view| view.missing_majority(now)) {
+            return format!("{why}. {repair}");
         }
         let why = self.why_votes_are_missing(now);
         let why = why.unwrap_or_else(|| "no host can take it now".to_owned());

@@ -254,6 +254,7 @@ impl Scene {
     fn setup(&self, host: u8, file: usize) -> Setup {
         let text = &self.files[file];
         Setup {
+            fixed_voters: true,
             me: text.index(host).unwrap_or(VoterIx(0)),
             names: text.voters.iter().map(|host| name(*host)).collect(),
             terms: text.terms(),

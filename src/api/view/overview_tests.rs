@@ -44,6 +44,7 @@ fn healthy() -> Summary {
         node: "hap2".into(),
         state: State::Ok,
         groups: vec![Group {
+            decides_alone: None,
             name: "postgres".into(),
             addresses: vec!["192.168.34.85".into()],
             state: State::Ok,

@@ -287,6 +287,7 @@ fn leased(holder: Option<&str>, alive: bool) -> Status {
         term_us: 220_000,
         renew_us: 55_000,
         vote_us: 240_461,
+        ..VotingStatus::default()
     });
     let (mode, interfaces) = ("tcx".to_owned(), 2);
     status.gate = Some(GateStatus { mode, interfaces, dropped_in: 12, dropped_out: 3 });

@@ -31,7 +31,7 @@ pub(super) fn voting(
             out += &table(&heads, &rows, view.width, view.color);
             out.push('\n');
         }
-        let rows: Vec<Row> = voting.voters.iter().map(|v| voter(v, clocks)).collect();
+        let rows: Vec<Row> = voting.voters.iter().map(|v| voter(v, voting, clocks)).collect();
         let heads = ["VOTER", "HEARD", "HEARS US", "CONFIGURATION", "VOTES"];
         out += &table(&heads, &rows, view.width, view.color);
         out += &indented(&terms(voting, clocks), Tone::Dim, 0, view.width, view.color);
@@ -81,7 +81,7 @@ fn vote(vote: &VoteStatus) -> String {
     }
 }
 
-fn voter(voter: &VoterStatus, clocks: &Clocks) -> Row {
+fn voter(voter: &VoterStatus, voting: &VotingStatus, clocks: &Clocks) -> Row {
     let name = format!("{}{}", voter.name, if voter.witness { " (witness)" } else { "" });
     let heard: Cell = match (voter.me, voter.alive, voter.heard) {
         (true, ..) => cell("this node", Tone::Plain),
@@ -103,6 +103,7 @@ fn voter(voter: &VoterStatus, clocks: &Clocks) -> Row {
         None => cell("unknown", Tone::Warn),
     };
     let counts = match (voter.alive, voter.settled) {
+        _ if voting.without_vote.contains(&voter.name) => cell("no", Tone::Warn),
         (true, true) => cell("yes", Tone::Plain),
         (true, false) => cell("not yet", Tone::Warn),
         (false, _) => cell("-", Tone::Dim),
@@ -115,7 +116,7 @@ fn terms(voting: &VotingStatus, clocks: &Clocks) -> String {
         "{} of {} votes are a majority; the holder renews every {} and serves for at most {} after \
          a renewal; a vote lasts {}",
         voting.majority,
-        voting.voters.len(),
+        voting.voters.len().saturating_sub(voting.without_vote.len()),
         micros(voting.renew_us),
         micros(voting.term_us),
         micros(voting.vote_us)

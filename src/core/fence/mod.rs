@@ -5,6 +5,7 @@
 //! off until it is heard again. A failed fencing is repeated after a pause while the reason lasts.
 
 mod levels;
+mod power_poll;
 mod turns;
 
 use std::collections::BTreeSet;
@@ -16,6 +17,7 @@ use crate::types::{GateId, Instant};
 use super::event::Power;
 
 pub use levels::{Levels, Next};
+pub use power_poll::PowerPoll;
 pub use turns::Turns;
 
 /// The interval at which the devices of a lost node are asked whether it has power.
@@ -30,6 +32,13 @@ const REPEAT_AFTER: Duration = Duration::from_secs(5);
 /// A message received this soon after the node was switched off was sent before that.
 const ECHO: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
+
+/// The devices that can prove that their node is off. One of several power supplies proves nothing.
+pub fn sole_supplies(devices: &[Device]) -> impl Iterator<Item = u16> {
+    let supplies = move || (0..).zip(devices).filter(|(_, device)| device.switches_power());
+    let is_alone = move |level: u8| supplies().filter(|(_, d)| d.level == level).count() == 1;
+    supplies().filter(move |(_, device)| is_alone(device.level)).map(|(index, _)| index)
+}
 
 /// Why a node is fenced.
 #[derive(
@@ -319,8 +328,7 @@ impl Target {
         }
     }
 
-    /// Asks the devices whether the node has power: a node without power need not be fenced. If
-    /// several devices supply the node, one that is off proves nothing, so those are not asked.
+    /// Asks the devices whether the node has power: a node without power need not be fenced.
     fn query_power(&mut self, now: Instant, input: &FenceInput<'_>, out: &mut Vec<FenceEffect>) {
         let Some(request) = input.request.as_ref().filter(|_| self.is_lost_and_waiting()) else {
             self.query_at = None;
@@ -331,12 +339,7 @@ impl Target {
         }
         self.query_at = Some(now + QUERY_INTERVAL);
         self.queried_grants.clone_from(&request.grants);
-        let feeds = |device: &&Device| device.switches_power();
-        let alone = |level: u8| {
-            input.devices.iter().filter(feeds).filter(|d| d.level == level).count() == 1
-        };
-        let all = (0..).zip(input.devices).filter(|(_, d)| feeds(d) && alone(d.level));
-        out.extend(all.map(|(device, _)| FenceEffect::QueryPower(device)));
+        out.extend(sole_supplies(input.devices).map(FenceEffect::QueryPower));
     }
 
     /// Takes a device's answer whether the node has no power.

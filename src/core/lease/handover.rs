@@ -174,6 +174,7 @@ mod tests {
                 names: NameId::numbered(5),
                 terms: config::Lease::of(Duration::from_millis(200)),
                 digest,
+                fixed_voters: true,
                 gate: Some(GateId(7)),
                 record: StoredRecord::default(),
                 nodes: 5,

@@ -116,7 +116,7 @@ impl Lease {
 
     /// How long a vote can last that was granted under this record or the one before. The borrower
     /// may have learned of a longer time while this voter was stopped.
-    fn longest_vote(&self) -> Duration {
+    pub(super) fn longest_vote(&self) -> Duration {
         let before = self.agreement.record().map(|record| record.longest_before);
         self.terms.quiet.max(before.unwrap_or_default())
     }
@@ -151,7 +151,9 @@ impl Lease {
             self.is_alive(now, *voter) && peer.has_digest(self.digest)
         };
         let left = self.other_voters().filter(votes).fold(Voters::NONE, Voters::with);
-        let can_lend = self.is_voting(now) && self.strict_groups().next().is_none();
+        let can_lend = self.agreement.is_voter()
+            && self.is_voting(now)
+            && self.strict_groups().next().is_none();
         if !can_lend || left == Voters::NONE || self.quorum.has(left) {
             return Borrower::Nobody;
         }

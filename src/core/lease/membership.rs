@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::config::Config;
-use crate::types::{Digest, Instant, NameId, VoterIx, Voters};
-use crate::wire::peer::record::{Record, RecordMessage, VoterId};
+use crate::types::{Digest, Instant, VoterIx, Voters};
+use crate::wire::peer::record::{Record, RecordMessage, Step};
 
 use super::super::event::Action;
 use super::record::{Agreement, Output, StoredRecord};
@@ -89,6 +89,7 @@ impl Lease {
         self.regroup(now, setup, &change.kept, out);
         (self.file_times, self.file_voters) = (setup.terms.into(), setup.digest);
         (self.me, self.nodes, self.names) = (setup.me, setup.nodes, setup.names.clone());
+        self.fixed_voters = setup.fixed_voters;
         if change.voters {
             self.renumber(setup, change, out);
         }
@@ -174,6 +175,15 @@ impl Lease {
         out: &mut Vec<Action>,
     ) {
         if let Some(name) = self.names.get(from.index()).copied().filter(|_| from != self.me) {
+            match message.step {
+                _ if message.record != self.digest => {}
+                Step::Off(host) => self.receive_confirmation(now, host),
+                // A proposal makes progress. With slow disks, another one would interrupt it.
+                Step::Prepare(_) | Step::Promise(..) | Step::Accept(..) => {
+                    self.proposing.not_before = self.proposing.not_before.max(now + 2 * PATIENCE);
+                }
+                Step::State { .. } | Step::Refuse(_) | Step::Accepted(_) => {}
+            }
             self.agree(now, out, |agreement, out| agreement.receive(name, message, out));
             self.begin_era(now, out);
         }
@@ -181,14 +191,17 @@ impl Lease {
 
     /// Begins the first record of an era, or tells the others that this host is ready for it.
     fn begin_era(&mut self, now: Instant, out: &mut Vec<Action>) {
-        let others: Vec<_> = self.other_voters().map(|voter| self.names[voter.index()]).collect();
+        self.update_listening(now);
+        let (off, name) = (self.confirmed_off(now), |voter: VoterIx| self.names[voter.index()]);
+        let others: Vec<_> = self.other_voters().filter(|v| !off.has(*v)).map(name).collect();
+        let off: Vec<_> = off.iter().map(name).collect();
         let (times, begin_at) = (self.file_times, self.proposing.begin_at);
         let mut before = None;
         self.agree(now, out, |agreement, out| {
             if now < begin_at {
                 agreement.set_ready(false);
             }
-            before = agreement.begin_era(&others, times, out);
+            before = agreement.begin_era(&others, &off, times, out);
             if before.is_some() {
                 agreement.report(None, out);
             }
@@ -209,18 +222,18 @@ impl Lease {
     }
 
     /// Lets the agreement act, and carries out what it wants.
-    fn agree(
+    pub(super) fn agree(
         &mut self,
         now: Instant,
         out: &mut Vec<Action>,
         act: impl FnOnce(&mut Agreement, &mut Vec<Output>),
     ) {
-        let is_quiet = now < self.ready_at.max(self.quiet_until);
+        let is_quiet = now < self.ready_at.max(self.quiet_until) || self.is_listening(now);
         self.agreement.set_ready(!is_quiet && self.is_vote_available(now));
-        let was_voter = self.agreement.is_voter();
+        let granted_votes = self.agreement.grants_votes();
         let mut outputs = Vec::new();
         act(&mut self.agreement, &mut outputs);
-        if self.agreement.is_voter() != was_voter {
+        if self.agreement.grants_votes() != granted_votes {
             // The others must know whether this host votes.
             self.heartbeat_at = now;
         }
@@ -278,6 +291,7 @@ impl Lease {
             let first = now + FIRST_REQUEST_DELAY;
             self.group_leases.values_mut().for_each(|lease| lease.delay_request(first));
         }
+        let is_new_era = last.as_ref().map_or(0, |last| last.era) != record.era;
         let follows = last.is_some_and(|last| record.follows_with_same_voters(&last));
         self.update_quorum();
         let votes = self.voters().filter_map(|(_, voter)| voter.last_grant());
@@ -287,7 +301,11 @@ impl Lease {
             self.doubt_all_nodes();
             self.drop_borrowed_votes(out);
         }
+        if is_new_era {
+            self.era_began(now, out);
+        }
         (self.proposing.since, self.proposing.attempts) = (None, 0);
+        self.proposing.not_before = now;
         self.heartbeat_at = now;
         self.request_missing_votes(now, out);
     }
@@ -301,6 +319,8 @@ impl Lease {
                 agreement.retry(out);
             });
         }
+        self.watch_silence(now);
+        self.repeat_confirmations(now, out);
         self.begin_era(now, out);
         if !self.is_settled() || self.agreement.is_beginning() {
             if now >= self.proposing.forget_at {
@@ -311,12 +331,12 @@ impl Lease {
         }
         let wanted = self.wanted_record(now);
         let Some(record) = wanted else {
-            self.proposing.since = None;
+            (self.proposing.since, self.proposing.attempts) = (None, 0);
             return;
         };
         let since = *self.proposing.since.get_or_insert(now);
-        let turn = since + PATIENCE * self.voters_before(now);
-        if now >= turn.max(self.proposing.not_before).max(self.ready_at).max(self.quiet_until) {
+        let turn = since.max(self.ready_at) + PATIENCE * self.voters_before(now);
+        if now >= turn.max(self.proposing.not_before).max(self.quiet_until) {
             self.proposing.not_before = now + PATIENCE * (1 << self.proposing.attempts);
             self.proposing.attempts = (self.proposing.attempts + 1).min(5);
             self.agree(now, out, |agreement, out| agreement.propose(record, out));
@@ -338,7 +358,7 @@ impl Lease {
             return Some(record.successor(BTreeSet::new(), record.times));
         }
         let (voters, times) = if self.files_agree(now) {
-            (self.wanted_voters(record), self.file_times)
+            (self.wanted_voters(now, record), self.file_times)
         } else {
             (record.voters.clone(), record.times)
         };
@@ -346,17 +366,10 @@ impl Lease {
         (is_change || self.agreement.is_undecided()).then(|| record.successor(voters, times))
     }
 
-    /// The voters of the file. One that was never heard does not vote yet.
-    fn wanted_voters(&self, record: &Record) -> BTreeSet<VoterId> {
-        let known = |name: NameId| {
-            let told = self.agreement.told(name).map(|told| VoterId { name, disk: told.disk });
-            told.or_else(|| record.voters.iter().find(|voter| voter.name == name).copied())
-        };
-        let me = self.agreement.id();
-        self.names
-            .iter()
-            .filter_map(|name| if *name == me.name { Some(me) } else { known(*name) })
-            .collect()
+    /// Whether the voters are changing, or will change in a moment.
+    pub fn is_changing_voters(&self, now: Instant) -> bool {
+        self.quorum.has(self.heard(now))
+            && (self.agreement.is_changing() || self.wanted_record(now).is_some())
     }
 
     /// A hash of the voters and lease times of the file.
@@ -370,7 +383,9 @@ impl Lease {
         self.agreement.record().is_some_and(|record| {
             let named: BTreeSet<_> = record.voters.iter().map(|voter| voter.name).collect();
             let is_other = !named.iter().eq(self.names.iter().collect::<BTreeSet<_>>());
-            (is_other || record.times != self.file_times) && !self.files_agree(now)
+            (is_other || record.times != self.file_times)
+                && self.quorum.has(self.heard(now))
+                && !self.files_agree(now)
         })
     }
 

@@ -13,6 +13,8 @@
 //! | `address_change` | changed addresses of a group that is held |
 //! | `record` | how the voters agree on who votes and for how long |
 //! | `membership` | when a change of that is proposed, and what it changes here |
+//! | `voter_choice` | which hosts should vote |
+//! | `confirmation` | service without a majority, when all other hosts are off |
 //! | `messages` | handling of each message |
 //! | `reports` | the state that voters report to each other |
 //! | `peers` | the other voters: reachability, configuration, clock |
@@ -37,6 +39,7 @@
 mod address_change;
 mod anti_affinity;
 mod candidate;
+mod confirmation;
 mod deadlines;
 mod drill;
 mod group_lease;
@@ -52,6 +55,7 @@ mod reports;
 mod setup;
 mod unresolved;
 mod voter;
+mod voter_choice;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -111,6 +115,10 @@ pub struct Lease {
     /// Then all votes have ended that this voter granted under earlier records.
     ready_at: Instant,
     proposing: membership::Proposing,
+    /// Whether silent hosts keep their votes.
+    fixed_voters: bool,
+    confirmations: confirmation::Confirmations,
+    listening: confirmation::Listening,
     /// After how long this host's watchdog resets it; `None` while it is not armed.
     watchdog: Option<Duration>,
     peers: Vec<Peer>,
@@ -170,6 +178,9 @@ impl Lease {
             quiet_until: if setup.remembers { now } else { now + quiet },
             ready_at: now,
             proposing: membership::Proposing::default(),
+            fixed_voters: setup.fixed_voters,
+            confirmations: confirmation::Confirmations::default(),
+            listening: confirmation::Listening::No,
             watchdog: None,
             peers: vec![Peer::default(); setup.names.len()],
             group_leases: BTreeMap::new(),
@@ -346,6 +357,11 @@ impl Lease {
         self.quorum.has(self.heard(now).union(self.borrowed()))
     }
 
+    /// Whether the record gives this host a vote.
+    pub fn has_vote(&self, host: VoterIx) -> bool {
+        self.quorum.voters().has(host)
+    }
+
     /// Whether these voters are a majority.
     pub fn is_majority(&self, voters: Voters) -> bool {
         self.quorum.has(voters)
@@ -458,7 +474,10 @@ impl Lease {
 
     /// Whether this voter grants votes at all; it may still refuse a single list.
     fn is_voting(&self, now: Instant) -> bool {
-        self.agreement.is_voter() && now >= self.quiet_until && self.is_vote_available(now)
+        self.agreement.grants_votes()
+            && now >= self.quiet_until
+            && !self.is_listening(now)
+            && self.is_vote_available(now)
     }
 
     /// Why this voter refuses every request for a list now.
@@ -466,10 +485,12 @@ impl Lease {
         let group_lease = self.place(list).and_then(|group| self.group_leases.get(&group));
         let quiet = group_lease.map_or(Instant::BOOT, |s| s.quiet_until);
         let quiet = quiet.max(self.quiet_until);
-        if !self.agreement.is_voter() {
+        if !self.agreement.grants_votes() {
             Some(Denial::Unsettled)
         } else if now < quiet {
             Some(Denial::Quiet { left: quiet.since(now) })
+        } else if self.is_listening(now) {
+            Some(Denial::Quiet { left: self.terms.renew })
         } else {
             None
         }

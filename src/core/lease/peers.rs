@@ -32,6 +32,8 @@ pub struct Peer {
     stopped: NotCompared<Option<Instant>>,
     /// Since when it reports that it does not hear this voter.
     deaf_since: NotCompared<Option<Instant>>,
+    /// Since when a majority of the voters has not heard it.
+    missing_since: NotCompared<Option<Instant>>,
     /// Whether its last request announced a restart of its daemon.
     announced_restart: NotCompared<bool>,
 }
@@ -144,6 +146,14 @@ impl Peer {
     /// Since when it reports that it does not hear this voter.
     pub fn deaf_since(&self) -> Option<Instant> {
         self.deaf_since.0
+    }
+
+    pub(super) fn set_missing(&mut self, now: Instant, is_missing: bool) {
+        self.missing_since.0 = is_missing.then(|| self.missing_since.0.unwrap_or(now));
+    }
+
+    pub(super) fn missing_since(&self) -> Option<Instant> {
+        self.missing_since.0
     }
 
     pub(super) fn set_stopped(&mut self, now: Instant) {

@@ -14,8 +14,8 @@
 //!    earlier records. [`set_ready`](Agreement::set_ready) tells when.
 //! 5. A voter votes only under a record that is on its disk.
 //! 6. A host that has lost its disk is a new voter. It does not vote before a record names it.
-//! 7. If so many disks are lost that the other voters are no majority, a new era begins. For that,
-//!    all hosts of the record must have been heard, and all earlier votes must have ended.
+//! 7. If too few voters are left for a majority, a new era begins. For that, every host must have been
+//!    heard or be confirmed off, and all earlier votes must have ended.
 //!
 //! So a majority of the voters of record `n` has left record `n - 1` for good when record `n + 1` is
 //! chosen. Two open gates then belong to the same or to neighbouring records. Those have a voter in
@@ -28,6 +28,10 @@ use crate::types::{Digest, NameId, VoterIx, Voters};
 use crate::wire::peer::record::{
     Ballot, LeaseTimes, MOST_VOTERS, Record, RecordMessage, Step, VoterId,
 };
+
+/// Each confirmation raises the era to the next multiple of this, plus a hash. So hosts that begin an
+/// era without knowing of each other give it different numbers.
+const ERAS_PER_CONFIRMATION: u64 = 1 << 40;
 
 impl From<config::Lease> for LeaseTimes {
     fn from(terms: config::Lease) -> Self {
@@ -80,6 +84,11 @@ impl Record {
     pub(super) fn follows_with_same_voters(&self, last: &Self) -> bool {
         (self.era, self.number) == (last.era, last.number + 1)
             && (&self.voters, &self.next) == (&last.voters, &last.next)
+    }
+
+    /// Whether this era or an earlier one began without hosts that were confirmed to be off.
+    pub(super) fn follows_confirmation(&self) -> bool {
+        self.era >= ERAS_PER_CONFIRMATION
     }
 
     fn is_newer_than(&self, other: Option<&Self>) -> bool {
@@ -280,6 +289,24 @@ impl Agreement {
         self.is_saved && self.record().is_some_and(|record| record.names(self.id()))
     }
 
+    /// Whether this host answers requests for votes. A host that the record does not name does so,
+    /// too: its answers do not count, but it knows the holders and epochs when it gets a vote.
+    pub fn grants_votes(&self) -> bool {
+        let is_unnamed = |r: &Record| r.voters.union(&r.next).all(|voter| voter.name != self.me);
+        self.is_voter() || self.record().is_some_and(is_unnamed)
+    }
+
+    /// This host or another one with the disk that it has now, if that is known.
+    pub fn id_of(&self, name: NameId) -> Option<VoterId> {
+        let disk = if name == self.me { self.state.disk } else { self.told(name)?.disk };
+        Some(VoterId { name, disk })
+    }
+
+    /// Whether this host is storing a state, or has stored a record that is not in force yet.
+    pub fn is_changing(&self) -> bool {
+        self.saving.is_some() || self.upcoming.is_some()
+    }
+
     /// Whether this voter or one that it heard has accepted a record that may not be chosen.
     pub fn is_undecided(&self) -> bool {
         self.state.accepted.is_some() || self.told.values().any(|told| told.is_undecided)
@@ -309,24 +336,31 @@ impl Agreement {
         self.send(to, Step::State { record, founding, is_undecided }, out);
     }
 
+    /// Tells all hosts that one is confirmed to be off.
+    pub fn report_off(&self, name: NameId, out: &mut Vec<Output>) {
+        self.send(None, Step::Off(name), out);
+    }
+
     fn send(&self, to: Option<NameId>, step: Step, out: &mut Vec<Output>) {
         let (disk, record) = (self.state.disk, self.digest());
         out.push(Output::Send(to, RecordMessage { disk, record, step }));
     }
 
-    /// Begins an era, once all hosts of the file know each other and are ready for the same first
-    /// record. Returns the digest of the record that this host was ready for before, if the others
-    /// must be told that this has changed.
+    /// Begins an era, once this host and the `others` know each other and are ready for the same
+    /// first record. The remaining hosts of the file are confirmed to be `off`. Returns the digest of
+    /// the record that this host was ready for before, if the others must be told that this has
+    /// changed.
     pub fn begin_era(
         &mut self,
         others: &[NameId],
+        off: &[NameId],
         times: LeaseTimes,
         out: &mut Vec<Output>,
     ) -> Option<Digest> {
-        if self.saving.is_some() || self.upcoming.is_some() {
+        if self.is_changing() {
             return None;
         }
-        let record = self.first_record(others, times).filter(|_| self.is_ready);
+        let record = self.first_record(others, off, times).filter(|_| self.is_ready);
         let mut founding = record.as_ref().map_or(Digest(0), Record::digest);
         if self.founding != Digest(0) && self.founding != founding {
             // First the others must forget for which record this host was ready.
@@ -342,9 +376,9 @@ impl Agreement {
     }
 
     /// The first record of the next era, if one is needed: there is no record yet, or it has too few
-    /// voters that still have their disks. Every host of the record must have been heard. Otherwise
-    /// a silent one might still vote.
-    fn first_record(&self, others: &[NameId], times: LeaseTimes) -> Option<Record> {
+    /// voters that run and still have their disks. Every host of the record must have been heard, or
+    /// be off. Otherwise a silent one might still vote.
+    fn first_record(&self, others: &[NameId], off: &[NameId], times: LeaseTimes) -> Option<Record> {
         let digest = self.digest();
         let voter = |name: &NameId| {
             let told = self.told(*name).filter(|told| told.record == digest)?;
@@ -352,11 +386,21 @@ impl Agreement {
         };
         let mut voters: BTreeSet<_> = others.iter().map(voter).collect::<Option<_>>()?;
         voters.insert(self.id());
-        let Some(last) = self.record() else { return Some(Record::first(voters, times)) };
-        let is_heard = |voter: &VoterId| voters.iter().any(|heard| heard.name == voter.name);
-        let needs_era = !last.is_quorum(&voters) && last.voters.union(&last.next).all(is_heard);
-        let (era, longest_before) = (last.era + 1, last.times.quiet);
-        needs_era.then(|| Record { era, longest_before, ..Record::first(voters, times) })
+        let mut first = Record::first(voters, times);
+        if let Some(last) = self.record() {
+            let is_known = |voter: &VoterId| {
+                off.contains(&voter.name) || first.voters.iter().any(|v| v.name == voter.name)
+            };
+            if last.is_quorum(&first.voters) || !last.voters.union(&last.next).all(is_known) {
+                return None;
+            }
+            (first.era, first.longest_before) = (last.era.saturating_add(1), last.times.quiet);
+        }
+        if !off.is_empty() {
+            let hash = u64::try_from(first.digest().0 >> 96).unwrap_or_default();
+            first.era = (first.era | (ERAS_PER_CONFIRMATION - 1)).saturating_add(1 + hash);
+        }
+        Some(first)
     }
 
     /// Whether this host is ready to begin an era.
@@ -433,7 +477,7 @@ impl Agreement {
 
     fn handle(&mut self, from: VoterId, step: Step, out: &mut Vec<Output>) {
         match step {
-            Step::State { .. } => {}
+            Step::State { .. } | Step::Off(_) => {}
             Step::Prepare(ballot) | Step::Accept(ballot, _) => {
                 self.highest = self.highest.max(ballot.count);
                 self.handle_proposal(from.name, ballot, step, out);
@@ -478,8 +522,11 @@ impl Agreement {
     /// Answers a proposal, after the answer is on the disk.
     fn handle_proposal(&mut self, from: NameId, ballot: Ballot, step: Step, out: &mut Vec<Output>) {
         if !self.record().is_some_and(|record| record.names(self.id())) {
-            // Its promise does not count. It shows that this host is there.
-            return self.answer(from, Step::Promise(ballot, None), out);
+            // Its promise does not count. It shows that this host is there and can write its disk.
+            if matches!(step, Step::Prepare(_)) && !self.is_changing() {
+                self.save(self.state.clone(), Then::Answer(from, Step::Promise(ballot, None)), out);
+            }
+            return;
         }
         if self.upcoming.is_some() {
             // The next record was already chosen.
@@ -686,7 +733,7 @@ mod tests {
                     let others = [0, 1, 2].map(NameId).into_iter().filter(|n| n.0 != host);
                     let others: Vec<_> = others.collect();
                     hosts.act(host, |agreement, out| {
-                        agreement.begin_era(&others, LeaseTimes::default(), out);
+                        agreement.begin_era(&others, &[], LeaseTimes::default(), out);
                         agreement.report(None, out);
                     });
                 }
@@ -794,7 +841,7 @@ mod tests {
         for host in all.iter().cycle().take(4 * all.len()) {
             let others: Vec<_> = all.iter().filter(|n| *n != host).map(|n| NameId(*n)).collect();
             hosts.act(*host, |agreement, out| {
-                agreement.begin_era(&others, LeaseTimes::default(), out);
+                agreement.begin_era(&others, &[], LeaseTimes::default(), out);
                 agreement.report(None, out);
             });
         }
@@ -831,7 +878,7 @@ mod tests {
         let mut begin = |term| {
             let times = LeaseTimes { term, ..LeaseTimes::default() };
             let mut before = None;
-            hosts.act(0, |a, out| before = a.begin_era(&[NameId(1)], times, out));
+            hosts.act(0, |a, out| before = a.begin_era(&[NameId(1)], &[], times, out));
             (before.is_some(), hosts.0[&0].is_beginning())
         };
         let term = std::time::Duration::from_millis;

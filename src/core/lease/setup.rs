@@ -20,6 +20,8 @@ pub struct Setup {
     pub terms: config::Lease,
     /// A hash of these voters and times.
     pub digest: Digest,
+    /// Whether silent hosts keep their votes.
+    pub fixed_voters: bool,
     /// This node's gate; `None` for a witness.
     pub gate: Option<GateId>,
     /// What an earlier run stored about the record.
@@ -53,6 +55,7 @@ impl Setup {
             names: config.voters().map(|voter| voter.id()).collect(),
             terms: config.lease,
             digest: config.digest(),
+            fixed_voters: config.has_fixed_voters(),
             gate: None,
             record: StoredRecord::default(),
             nodes: config.nodes.len(),

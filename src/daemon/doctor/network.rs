@@ -330,6 +330,7 @@ mod tests {
             term_us: 0,
             renew_us: 0,
             vote_us: 0,
+            ..VotingStatus::default()
         };
         Status { voting: Some(voting), ..Status::default() }
     }

@@ -75,6 +75,7 @@ impl Cluster {
         for (list, vote) in votes.iter().flatten() {
             lease.restore_vote(now, list, *vote);
         }
+        lease.listen_first(now);
         lease.set_config_hashes(now, &config);
         let channel = PeerChannel::open(&config, Member::Witness(me), keys.clone(), run);
         let mut cluster = Self {

@@ -9,6 +9,7 @@
 //! 4 refuse    ballot
 //! 5 accept    ballot, record
 //! 6 accepted  ballot
+//! 7 off       name 8
 //! ballot    count 8, by 8
 //! record    era 8, number 8, times 5 * 8, longest vote before 8, number of voters 1, each: name 8,
 //!           disk 8; then two sets of them, 8 each
@@ -66,7 +67,7 @@ pub struct LeaseTimes {
     Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
 pub struct Record {
-    /// Rises when the voters begin anew, because too many have lost their disks.
+    /// Rises when the voters begin anew, because too many have lost their disks or are off.
     pub era: u64,
     /// Rises with each record of an era.
     pub number: u64,
@@ -139,6 +140,8 @@ pub enum Step {
     Accept(Ballot, Record),
     /// Paxos 2b: accepts it.
     Accepted(Ballot),
+    /// An operator or a fence device confirms that this host is off.
+    Off(NameId),
 }
 
 /// The most voters of a record, including those of the next set. More do not fit into a datagram.
@@ -150,6 +153,7 @@ const PROMISE: u8 = 3;
 const REFUSE: u8 = 4;
 const ACCEPT: u8 = 5;
 const ACCEPTED: u8 = 6;
+const OFF: u8 = 7;
 
 const HAS_RECORD: u8 = 1;
 const UNDECIDED: u8 = 2;
@@ -193,6 +197,10 @@ pub fn encode(message: &RecordMessage, out: &mut Vec<u8>) {
             put_record(record, out);
         }
         Step::Accepted(ballot) => put_ballot(ACCEPTED, *ballot, out),
+        Step::Off(name) => {
+            out.push(OFF);
+            out.extend(name.0.to_be_bytes());
+        }
     }
 }
 
@@ -246,6 +254,7 @@ pub fn decode(bytes: &[u8]) -> Result<RecordMessage, Malformed> {
         REFUSE => Step::Refuse(input.ballot()?),
         ACCEPT => Step::Accept(input.ballot()?, input.record()?),
         ACCEPTED => Step::Accepted(input.ballot()?),
+        OFF => Step::Off(NameId(input.u64()?)),
         kind => return Err(Malformed::Kind(kind)),
     };
     match input.left() {
@@ -332,6 +341,7 @@ mod tests {
             ballot().prop_map(Step::Refuse),
             (ballot(), record()).prop_map(|(ballot, record)| Step::Accept(ballot, record)),
             ballot().prop_map(Step::Accepted),
+            any::<u64>().prop_map(|name| Step::Off(NameId(name))),
         ]
     }
 

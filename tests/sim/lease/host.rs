@@ -198,6 +198,7 @@ impl Witness {
         for (list, vote) in start.votes.iter().flat_map(BTreeMap::values) {
             lease.restore_vote(now, list, *vote);
         }
+        lease.listen_first(now);
         lease.start(now, out);
         Self { lease, config, me, run }
     }

@@ -14,6 +14,7 @@ mod checks;
 mod faults;
 mod fences;
 mod host;
+mod losses;
 mod oracle;
 mod plan;
 mod power;

@@ -120,6 +120,12 @@ impl World {
             // This is no vote: a voter without its votes only records the holder.
             return;
         }
+        // A host with the only vote opens its gate before its request is sent.
+        if grant.gate == self.hosts[host].gate
+            && let Some(group) = self.group_of(host, list.id()).cloned()
+        {
+            self.hosts[host].epoch.insert(group, vote.epoch.0);
+        }
         let until = self.hosts[host].clock.real(grant.until);
         let new = GivenVote { list: list.clone(), gate: grant.gate, until };
         self.oracle.given[host].insert(list.id(), new);

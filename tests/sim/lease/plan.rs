@@ -116,6 +116,8 @@ pub(crate) enum Mutant {
     NoWatchdogReset,
     /// An operator may confirm that a running host is off.
     ConfirmRunningHost,
+    /// Hosts that were confirmed off return, and stop listening before they hear the holder.
+    ReturnUnheard,
     /// The gate lets an address pass as soon as the file assigns it to a group that is held.
     UncoveredAddress,
 }

@@ -12,6 +12,7 @@ use super::checks;
 use super::faults::KINDS;
 use super::fences;
 use super::host::Arrival;
+use super::losses;
 use super::plan::{MS, Mutant, Random, Real, Shape, nanos, successor};
 use super::rules;
 use super::served;
@@ -98,10 +99,18 @@ pub(crate) enum Scene {
     CannotWin,
     /// The preferred node comes back and takes over.
     PreferredReturns,
+    /// All hosts but one crash or are stopped, one after the other.
+    OneByOne,
+    /// A majority loses its power, and an operator confirms that.
+    Confirmed,
+    /// A majority loses its power, and the fence devices report that.
+    MajorityOff,
+    /// Random faults while a host loses its vote and gets it back.
+    VotersChange,
 }
 
 /// The scenes that must pass. The others violate an assumption of the lease.
-pub(crate) const SAFE_SCENES: [Scene; 37] = [
+pub(crate) const SAFE_SCENES: [Scene; 41] = [
     Scene::RandomFaults,
     Scene::PowerLoss,
     Scene::Unreachable,
@@ -139,6 +148,10 @@ pub(crate) const SAFE_SCENES: [Scene; 37] = [
     Scene::PreferredReturns,
     Scene::Drill,
     Scene::LastHost,
+    Scene::OneByOne,
+    Scene::Confirmed,
+    Scene::MajorityOff,
+    Scene::VotersChange,
 ];
 
 /// The result of a schedule.
@@ -147,8 +160,8 @@ pub(crate) struct Outcome {
     pub(crate) kinds: [u64; KINDS],
 }
 
-/// Runs a schedule.
-pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Outcome {
+/// The cluster of a schedule.
+fn shape(scene: Scene, seed: u64) -> Shape {
     let mut random = Random::new(seed ^ 0x5eed);
     let mut shape = match scene {
         Scene::RandomFaults | Scene::RollOut | Scene::StartedElsewhere | Scene::LostVotes => {
@@ -179,6 +192,9 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
         | Scene::SpreadFailure => affinity::shape(scene, &mut random),
         Scene::CannotWin => Shape { nodes: random.pick(&[4, 5]), preempt: true, ..Shape::three() },
         Scene::PreferredReturns => Shape { preempt: true, ..Shape::three() },
+        Scene::OneByOne | Scene::Confirmed | Scene::MajorityOff | Scene::VotersChange => {
+            losses::shape(scene, &mut random)
+        }
         Scene::HostReplaced => Shape { nodes: 4, ..Shape::three() },
         _ => Shape { adverts: random.chance(50), ..Shape::three() },
     };
@@ -190,7 +206,12 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
     {
         shape.nodes = 3;
     }
-    let mut world = World::new(seed, shape, mutant, traced);
+    shape
+}
+
+/// Runs a schedule.
+pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Outcome {
+    let mut world = World::new(seed, shape(scene, seed), mutant, traced);
     let about = world.shape.clone();
     world.note(usize::MAX, || format!("{about:?}"));
     let mut kinds = [0; KINDS];
@@ -231,6 +252,10 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
         Scene::WrongConfirmation => rules::wrong_confirmation(&mut world),
         Scene::SharedFailure | Scene::SyncSharedFailure => checks::shared_failure(&mut world),
         Scene::HolderFailure => checks::holder_failure(&mut world),
+        Scene::OneByOne => losses::one_by_one(&mut world),
+        Scene::Confirmed => losses::confirmed(&mut world),
+        Scene::MajorityOff => losses::majority_off(&mut world),
+        Scene::VotersChange => losses::faults_while_voters_change(&mut world),
         Scene::CannotWin => served::cannot_win(&mut world),
         Scene::PreferredReturns => served::preferred_returns(&mut world),
     }
@@ -312,6 +337,8 @@ fn stopped(world: &mut World) {
 /// The kernel serves all the time, and no other host takes over.
 fn restarted(world: &mut World) {
     let holder = wait_for_holders(world);
+    // A slow disk may still be storing the first record.
+    world.run_until(2000 * MS, |w| w.hosts[holder].stored.record.record.is_some());
     let opened = world.oracle.opened;
     let soon = if world.random.chance(50) {
         // The daemon asks for more time before it ends. The next run may take almost as long to
@@ -564,7 +591,7 @@ fn files_differ(world: &mut World) {
 }
 
 /// Runs for `time`, and fails if `holder` stops serving.
-fn serves_on(world: &mut World, holder: usize, time: Real, when: &str) {
+pub(crate) fn serves_on(world: &mut World, holder: usize, time: Real, when: &str) {
     let stops = world.run_until(time, |w| w.holder() != Some(holder));
     if stops && !world.has_failed() {
         world.fail(format!("I20: the holder stops serving while {when}"));

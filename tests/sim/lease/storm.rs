@@ -206,6 +206,26 @@ fn the_last_host_serves_after_the_others_were_stopped() {
 }
 
 #[test]
+fn losses_one_by_one_leave_the_last_node_serving() {
+    check_scene(Scene::OneByOne, 160);
+}
+
+#[test]
+fn losses_of_a_majority_end_with_a_confirmation() {
+    check_scene(Scene::Confirmed, 160);
+}
+
+#[test]
+fn losses_of_a_majority_end_with_the_reports_of_fence_devices() {
+    check_scene(Scene::MajorityOff, 80);
+}
+
+#[test]
+fn losses_of_votes_are_safe_during_random_faults() {
+    check_scene(Scene::VotersChange, 400);
+}
+
+#[test]
 fn a_host_started_a_second_time_elsewhere_is_safe() {
     check_scene(Scene::StartedElsewhere, 500);
 }
@@ -383,6 +403,7 @@ fn faults_injected_on_purpose_are_noticed() {
         (Mutant::ShortVote, Scene::Unreachable),
         (Mutant::ShortRestart, Scene::RandomFaults),
         (Mutant::ForgottenLoan, Scene::LastHost),
+        (Mutant::ReturnUnheard, Scene::Confirmed),
         (Mutant::NoQuiet, Scene::LostVotes),
         (Mutant::VotesKnownTooEarly, Scene::LostVotes),
         (Mutant::GateIgnoresClose, Scene::Stop),
@@ -398,9 +419,12 @@ fn faults_injected_on_purpose_are_noticed() {
         (Mutant::NoProofAfterLoss, Scene::FencingFaults),
         (Mutant::UncoveredAddress, Scene::AddressAdded),
     ] {
+        // Few schedules show these. To begin with one that did saves a minute.
+        let is_rare = matches!(mutant, Mutant::OutdatedVoteFile | Mutant::VotesKnownTooEarly);
+        let first = if is_rare { 216 } else { 0 };
         let (sum, found) = search(
             |_| scene,
-            &(0..5000),
+            &(first..5000),
             mutant,
             &["I1:", "I2,", "I3,", "I6:", "I10:", "I19:", "V8:"],
         );

@@ -1,0 +1,233 @@
+//! The table of losses in docs/safety.md: hosts fail one after the other or together, and return.
+
+#![allow(clippy::print_stdout, reason = "prints the figures")]
+
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use netns_tests::cluster::{printed, wait_condition};
+use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
+use netns_tests::peer::vipd::Vipd;
+use netns_tests::three_nodes::{ECHO, GROUP, KEY, VIP, VRID};
+use netns_tests::{Host, Lab, Result, ServiceMonitor, Stamp, wait_until};
+use serde_json::Value;
+
+use crate::common::{MS, SECOND};
+
+/// Longer than a silent host keeps its vote.
+const LIMIT: Duration = Duration::from_secs(20);
+
+/// Any number of nodes and witnesses, and a client that asks all of them.
+struct Cluster {
+    daemons: Vec<Option<Vipd>>,
+    monitor: ServiceMonitor,
+    hosts: Vec<Host>,
+    nodes: usize,
+    config: String,
+    began: Stamp,
+    _lab: Lab,
+}
+
+impl Cluster {
+    fn start(label: &str, nodes: usize, witnesses: usize) -> Result<Self> {
+        let lab = Lab::new(label)?;
+        let client = lab.host("client", &["192.168.34.200/24"])?;
+        let key = client.write("key", KEY)?;
+        std::fs::set_permissions(&key, PermissionsExt::from_mode(0o600))
+            .expect("a file of the lab");
+        let mut tables = vec![format!(
+            "cluster = {{ name = \"lb\", secret = \"{}\" }}\n\
+             [[group]]\nname = \"{GROUP}\"\nvrid = {VRID}\naddresses = [\"{VIP}/24\"]\n",
+            key.display()
+        )];
+        let mut hosts = Vec::new();
+        for n in 0..nodes + witnesses {
+            let kind = if n < nodes { "node" } else { "witness" };
+            tables.push(format!("[[{kind}]]\nname = \"h{n}\"\naddress = \"192.168.34.13{n}\"\n"));
+            hosts.push(lab.host(&format!("h{n}"), &[&format!("192.168.34.13{n}/24")])?);
+            hosts[n].echo(ECHO)?;
+        }
+        let monitor = ServiceMonitor::start(&client, &hosts, (VIP, ECHO), 5 * MS)?;
+        let (daemons, config) = (hosts.iter().map(|_| None).collect(), tables.concat());
+        let mut cluster =
+            Self { daemons, monitor, hosts, nodes, config, began: Stamp::now(), _lab: lab };
+        cluster.start_all()?;
+        Ok(cluster)
+    }
+
+    /// Starts all hosts that do not run, and waits until they vote.
+    fn start_all(&mut self) -> Result {
+        for (n, host) in self.hosts.iter().enumerate() {
+            if !host.has_power() {
+                host.power_on()?;
+            }
+            if self.daemons[n].is_none() {
+                let role: &[&str] = if n < self.nodes { &[] } else { &["--witness"] };
+                self.daemons[n] = Some(Vipd::start_with(host, &self.config, role)?);
+            }
+        }
+        self.wait_voters(self.hosts.len())
+    }
+
+    fn vipd(&self, n: usize) -> &Vipd {
+        self.daemons[n].as_ref().expect("vipd runs there")
+    }
+
+    fn running(&self) -> Vec<usize> {
+        (0..self.hosts.len()).filter(|n| self.daemons[*n].is_some()).collect()
+    }
+
+    fn holder(&self) -> Result<usize> {
+        let name = self.monitor.wait_single(SECOND, LIMIT)?;
+        Ok(self.hosts.iter().position(|host| host.name() == name).expect("a host of the lab"))
+    }
+
+    /// The first other host that runs.
+    fn other(&self, holder: usize) -> usize {
+        self.running().into_iter().find(|n| *n != holder).expect("another host")
+    }
+
+    fn epoch(&self, holder: usize) -> Result<Value> {
+        Ok(self.vipd(holder).status()?["groups"][0]["lease"]["epoch"].take())
+    }
+
+    fn wait_voters(&self, count: usize) -> Result {
+        let holder = self.vipd(self.holder()?);
+        let agreed = wait_until(&format!("{count} voters"), LIMIT, || {
+            let without = holder.status()?["voting"]["without-vote"].as_array().map(Vec::len);
+            Ok(without == Some(self.hosts.len() - count))
+        });
+        // While the client sees this holder for a second, the change is completed.
+        agreed.and_then(|_| self.holder()).map(drop)
+    }
+
+    fn crash(&mut self, n: usize) -> Result {
+        self.hosts[n].power_loss()?;
+        self.daemons[n] = None;
+        Ok(())
+    }
+
+    /// Crashes the holder again and again, until two hosts are left and one of them decides.
+    fn crash_until_two_are_left(&mut self) -> Result<usize> {
+        for left in (2..self.hosts.len()).rev() {
+            self.crash(self.holder()?)?;
+            self.wait_voters(if left == 2 { 1 } else { left })?;
+        }
+        self.holder()
+    }
+
+    /// All hosts return while the holder serves on. Then it may fail.
+    fn recover(mut self) -> Result {
+        let (holder, from) = (self.holder()?, Stamp::now());
+        let epoch = self.epoch(holder)?;
+        self.start_all()?;
+        assert_eq!((self.holder()?, self.epoch(holder)?), (holder, epoch), "it lost its lease");
+        println!(
+            "the others return: longest gap {:.1?}",
+            self.monitor.report(from).longest_outage()
+        );
+        self.crash(holder)?;
+        assert_ne!(self.holder()?, holder);
+        assert_eq!(self.monitor.report(self.began).overlaps(), []);
+        Ok(())
+    }
+
+    fn confirm(&self, on: usize, off: &[usize]) -> Result<bool> {
+        let mut words = vec!["fence", "confirm", "--yes"];
+        words.extend(off.iter().map(|n| self.hosts[*n].name()));
+        let output = self.vipd(on).ctl(&words)?;
+        print!("{}", printed(&output));
+        Ok(output.status.success())
+    }
+}
+
+fn the_last_node_serves_on(label: &str, nodes: usize, witnesses: usize) -> Result {
+    let mut cluster = Cluster::start(label, nodes, witnesses)?;
+    let holder = cluster.crash_until_two_are_left()?;
+    let (epoch, from) = (cluster.epoch(holder)?, Stamp::now());
+    let other = cluster.other(holder);
+    let decider = cluster.vipd(other).status()?["voting"]["decides-alone"].take();
+    assert_eq!(decider, cluster.hosts[holder].name());
+    cluster.crash(other)?;
+    assert_eq!((cluster.holder()?, cluster.epoch(holder)?), (holder, epoch), "it lost its lease");
+    println!("the last loss: longest gap {:.1?}", cluster.monitor.report(from).longest_outage());
+    print!("{}", printed(&cluster.vipd(holder).ctl(&["status"])?));
+    cluster.recover()
+}
+
+#[test]
+fn the_last_of_three_nodes_serves_after_two_crashes() -> Result {
+    the_last_node_serves_on("loss3", 3, 0)
+}
+
+#[test]
+fn a_node_serves_after_the_other_one_and_the_witness_have_crashed() -> Result {
+    the_last_node_serves_on("loss2w", 2, 1)
+}
+
+#[test]
+#[ignore = "takes minutes: make test-slow"]
+fn the_last_node_of_a_larger_cluster_serves_after_all_others_have_crashed() -> Result {
+    let shapes = [(3, 1), (5, 0), (4, 1)];
+    shapes
+        .into_iter()
+        .try_for_each(|(nodes, witnesses)| the_last_node_serves_on("loss5", nodes, witnesses))
+}
+
+#[test]
+fn the_host_with_the_only_vote_can_be_stopped() -> Result {
+    let mut cluster = Cluster::start("laststop", 3, 0)?;
+    let holder = cluster.crash_until_two_are_left()?;
+    let from = Stamp::now();
+    let mut stopped = cluster.daemons[holder].take().expect("vipd runs there");
+    stopped.process.term()?;
+    stopped.process.wait(LIMIT)?;
+    assert_eq!(cluster.holder()?, cluster.other(holder));
+    println!("the stop: longest gap {:.1?}", cluster.monitor.report(from).longest_outage());
+    cluster.recover()
+}
+
+#[test]
+fn after_a_crash_of_the_host_with_the_only_vote_a_confirmation_restores_the_service() -> Result {
+    let mut cluster = Cluster::start("lastcrash", 3, 0)?;
+    let holder = cluster.crash_until_two_are_left()?;
+    let left = cluster.other(holder);
+    cluster.crash(holder)?;
+    wait_condition(cluster.vipd(left), "no-majority", LIMIT)?;
+    print!("{}", printed(&cluster.vipd(left).ctl(&["status"])?));
+    assert!(!cluster.confirm(left, &[holder])?, "the third host is silent, too");
+    assert!(cluster.confirm(left, &[holder, 3 - holder - left])?);
+    assert_eq!(cluster.holder()?, left);
+    cluster.recover()
+}
+
+#[test]
+fn after_a_majority_has_crashed_at_once_a_confirmation_restores_the_service() -> Result {
+    let mut cluster = Cluster::start("majority", 4, 1)?;
+    assert!(!cluster.confirm(0, &[1, 2, 3, 4])?, "they run");
+    [1, 2, 3].into_iter().try_for_each(|n| cluster.crash(n))?;
+    wait_until("the confirmation", LIMIT, || cluster.confirm(0, &[1, 2, 3]))?;
+    cluster.wait_voters(1)?;
+    cluster.recover()
+}
+
+#[test]
+fn with_fencing_the_last_node_serves_when_the_devices_report_the_others_off() -> Result {
+    let mut rig = FencedCluster::new("alloff", 3, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    (0..3).try_for_each(|n| rig.start(n))?;
+    let (holder, monitor) = rig.wait_serving(SECOND)?;
+    let (left, from) = (rig.others(holder)[0], Stamp::now());
+    rig.others(left).into_iter().try_for_each(|n| rig.cluster.power_loss(n))?;
+    assert_eq!(rig.number(&monitor.wait_single(SECOND, LIMIT)?), left);
+    println!("no host served for {:.1?}", monitor.report(from).longest_outage());
+    for n in rig.others(left) {
+        rig.cluster.hosts[n].power_on()?;
+        rig.start_after_boot(n)?;
+    }
+    wait_until("three voters", LIMIT, || {
+        Ok(rig.vipd(left).status()?["groups"][0]["may-fail"] == 1)
+    })?;
+    assert_eq!(monitor.report(from).overlaps(), []);
+    assert_eq!(rig.power_changes(left), [false; 0]);
+    Ok(())
+}

@@ -1,0 +1,170 @@
+//! Hosts without a majority begin a new era once all silent hosts are confirmed to be off.
+//!
+//! The hosts that were off still have their old record, in which they may be a majority. So a host
+//! that starts listens for a newer record before it votes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::types::{Digest, Instant, NameId, VoterIx, Voters};
+use crate::wire::peer::record::Record;
+
+use super::super::event::Action;
+use super::record::Told;
+use super::{Grant, Lease};
+
+/// How long a host that starts listens at most. A session with a running host begins sooner.
+const LISTENING: Duration = Duration::from_secs(3);
+/// Nobody confirms a host as off whose daemon was away for no longer than this.
+const SHORT_ABSENCE: Duration = Duration::from_secs(1);
+
+/// The hosts that are confirmed to be off.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Confirmations {
+    /// Confirmed on this host, and until when that counts. They are repeated to the others.
+    own: BTreeMap<NameId, Instant>,
+    /// The same for those that other hosts report.
+    reported: BTreeMap<NameId, Instant>,
+}
+
+/// Whether this host still waits for a record that the others began without it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) enum Listening {
+    #[default]
+    No,
+    Until(Instant),
+    /// Until it has heard the others, or they are confirmed to be off.
+    WithoutLimit,
+}
+
+impl Lease {
+    /// Call this after the start of a daemon, when its votes are restored.
+    pub fn listen_first(&mut self, now: Instant) {
+        let is_recent = |grant: Grant| now < grant.until + SHORT_ABSENCE;
+        let was_running = self.voters().filter_map(|(_, voter)| voter.last_grant()).any(is_recent);
+        if was_running || self.peers.len() <= 2 {
+            return;
+        }
+        // Nodes without a vote may be a majority in their own record, and may have fenced this one.
+        // It must not fence them in return.
+        let may_be_fenced = self.strict_groups().next().is_some()
+            && self.record().is_some_and(Record::follows_confirmation)
+            && self.other_nodes().iter().any(|node| !self.quorum.voters().has(node));
+        self.listening =
+            if may_be_fenced { Listening::WithoutLimit } else { Listening::Until(now + LISTENING) };
+    }
+
+    pub(super) fn is_listening(&self, now: Instant) -> bool {
+        match self.listening {
+            Listening::No => false,
+            Listening::Until(until) => now < until,
+            Listening::WithoutLimit => true,
+        }
+    }
+
+    /// Stops listening when the record is known to be the latest: a host that votes has the same, or
+    /// all hosts have that are not off.
+    pub(super) fn update_listening(&mut self, now: Instant) {
+        if !self.is_listening(now) {
+            return;
+        }
+        // A host that is about to begin an era may leave this record at any moment.
+        let stays = |told: &Told| told.founding == Digest(0) || !self.is_settled();
+        let agrees = |host: &VoterIx| {
+            let told = self.agreement.told(self.names[host.index()]);
+            self.is_alive(now, *host)
+                && told.is_some_and(|told| told.record == self.digest && stays(told))
+        };
+        let votes = |host: VoterIx| self.peers[host.index()].head().is_some_and(|head| head.votes);
+        let off = self.confirmed_off(now);
+        if self.other_voters().filter(agrees).any(votes)
+            || self.other_voters().all(|host| agrees(&host) || off.has(host))
+        {
+            self.listening = Listening::No;
+            // The others may have had another era until now, with a gate that is still open.
+            if self.record().is_some_and(Record::follows_confirmation) {
+                self.quiet_until = self.quiet_until.max(now + self.longest_vote());
+            }
+        }
+    }
+
+    /// Whether this host can only serve after silent hosts have returned or are confirmed to be off.
+    pub fn needs_confirmation(&self, now: Instant) -> bool {
+        let borrows_enough = self.borrowed() != Voters::NONE && self.reaches_majority(now);
+        if self.is_pair() || borrows_enough || self.silent_voters(now).next().is_none() {
+            return false;
+        }
+        let Some(record) = self.record() else { return true };
+        // The name of a voter that has lost its disk is still in the record.
+        let has_disk = |host: &VoterIx| {
+            self.agreement.id_of(self.names[host.index()]).is_none_or(|id| record.names(id))
+        };
+        let present = self.heard(now).iter().filter(has_disk).fold(Voters::NONE, Voters::with);
+        !self.quorum.has(present) || self.listening == Listening::WithoutLimit
+    }
+
+    /// A silent host is off. That counts for the time `valid`, or until the host is heard.
+    pub fn confirm_off(&mut self, now: Instant, host: VoterIx, valid: Duration) {
+        if let Some(name) = self.names.get(host.index()) {
+            self.confirmations.own.insert(*name, now + valid);
+            self.heartbeat_at = now;
+        }
+    }
+
+    /// Another host with the same record reports a confirmation.
+    pub(super) fn receive_confirmation(&mut self, now: Instant, name: NameId) {
+        if self.names.contains(&name) {
+            self.confirmations.reported.insert(name, now + self.silence_limit());
+        }
+    }
+
+    /// Forgets the confirmations that no longer count, and repeats the others.
+    pub(super) fn repeat_confirmations(&mut self, now: Instant, out: &mut Vec<Action>) {
+        let mut own = std::mem::take(&mut self.confirmations.own);
+        own.retain(|name, until| {
+            let mut gone = self.other_voters().filter(|host| self.is_gone(now, *host));
+            now < *until
+                && self.needs_confirmation(now)
+                && gone.any(|host| self.names[host.index()] == *name)
+        });
+        for name in own.keys() {
+            self.agree(now, out, |agreement, out| agreement.report_off(*name, out));
+        }
+        self.confirmations.own = own;
+    }
+
+    /// The silent hosts, if all of them are confirmed to be off and their votes have ended.
+    pub(super) fn confirmed_off(&self, now: Instant) -> Voters {
+        let is_off = |host: VoterIx| {
+            let heard = self.peers[host.index()].last_heard();
+            self.is_confirmed(now, host) && heard.is_none_or(|at| now >= at + self.longest_vote())
+        };
+        if self.silent_voters(now).all(is_off) && self.needs_confirmation(now) {
+            self.silent_voters(now).fold(Voters::NONE, Voters::with)
+        } else {
+            Voters::NONE
+        }
+    }
+
+    fn is_confirmed(&self, now: Instant, host: VoterIx) -> bool {
+        let Confirmations { own, reported } = &self.confirmations;
+        let name = self.names[host.index()];
+        self.is_gone(now, host)
+            && [own, reported].iter().any(|all| all.get(&name).is_some_and(|until| now < *until))
+    }
+
+    /// A record of a new era is in force. Every host took part in it or was off, so none of them uses
+    /// a lent vote, and those that are off need no further proof.
+    pub(super) fn era_began(&mut self, now: Instant, out: &mut Vec<Action>) {
+        if self.lent().is_some() {
+            self.end_loan();
+            out.push(Action::SaveLoan(None));
+        }
+        for host in self.other_voters() {
+            if self.is_confirmed(now, host) {
+                self.handle_fenced(now, host, self.run_id(), out);
+            }
+        }
+        self.confirmations = Confirmations::default();
+    }
+}

@@ -1,0 +1,154 @@
+//! Hosts are lost one after the other, an operator confirms that they are off, and they return.
+
+use vipd::core::event::{Event, FenceEvent};
+
+use super::host::Arrival;
+use super::plan::{MS, Mutant, Random, Real, Shape};
+use super::scenes::{Scene, serves_on, wait_for_holders};
+use super::world::World;
+
+/// After this time a silent host has no vote, also with slow disks.
+const DROPPED: Real = 14_000 * MS;
+
+pub(crate) fn shape(scene: Scene, random: &mut Random) -> Shape {
+    let three = Shape { adverts: false, ..Shape::three() };
+    if scene == Scene::MajorityOff {
+        return Shape { nodes: random.pick(&[3, 3, 5]), strict: 1, levels: vec![1], ..three };
+    }
+    let (nodes, witnesses) = random.pick(&[(3, 0), (3, 0), (2, 1), (3, 1), (5, 0), (4, 1)]);
+    Shape { nodes, witnesses, ..three }
+}
+
+fn running(world: &World) -> Vec<usize> {
+    (0..world.hosts.len()).filter(|host| world.hosts[*host].daemon.is_some()).collect()
+}
+
+fn expect_holder(world: &mut World, limit: Real, when: &str) -> usize {
+    if !world.run_until(limit, |w| w.holder().is_some()) && !world.has_failed() {
+        world.fail(format!("I21: nobody serves after {when}"));
+    }
+    world.holder().unwrap_or(0)
+}
+
+/// All hosts boot, some with an empty disk. The holder serves on, and in the end may fail again.
+fn all_return(world: &mut World, holder: usize) {
+    for host in 0..world.hosts.len() {
+        if world.hosts[host].daemon.is_none() {
+            world.power_off(host);
+            if world.random.chance(15) {
+                world.lose_disk(host);
+            }
+            let pause = world.random.draw(2000 * MS);
+            world.schedule(host, pause, Arrival::PowerOn);
+        }
+    }
+    serves_on(world, holder, 12_000 * MS, "the others return");
+    world.power_off(holder);
+    expect_holder(world, 8000 * MS, "the hosts had returned and the holder failed");
+}
+
+/// Confirms on a node that runs that all silent hosts are off.
+fn confirm_silent(world: &mut World) {
+    let running = running(world);
+    let nodes: Vec<_> = running.iter().copied().filter(|host| *host < world.shape.nodes).collect();
+    // Two operators may do it at once.
+    for _ in 0..2 {
+        let on = world.random.pick(&nodes);
+        for off in (0..world.hosts.len()).filter(|host| !running.contains(host)) {
+            world.deliver(on, Event::Fence(FenceEvent::Confirm(u16::try_from(off).unwrap())));
+        }
+    }
+}
+
+/// The table of losses: somebody serves, unless the holder crashes while only two nodes are left.
+pub(crate) fn one_by_one(world: &mut World) {
+    let mut holder = wait_for_holders(world);
+    while running(world).len() > 1 && !world.has_failed() {
+        let left = running(world);
+        let nodes = left.iter().filter(|host| **host < world.shape.nodes).count();
+        let lost = world.random.pick(&left);
+        if lost == holder && nodes == 1 {
+            continue;
+        }
+        let is_stop = lost < world.shape.nodes && world.random.chance(30);
+        if is_stop {
+            world.deliver(lost, Event::Stop);
+        } else {
+            world.power_off(lost);
+        }
+        if lost == holder {
+            world.run(1000 * MS);
+            if left.len() == 2 && !is_stop {
+                confirm_silent(world);
+            }
+            holder = expect_holder(world, 2000 * MS, "the loss of the holder");
+        }
+        serves_on(world, holder, DROPPED, "other hosts are lost one by one");
+    }
+    all_return(world, holder);
+}
+
+/// Powers off a majority at once. One node at least stays.
+fn lose_majority(world: &mut World) {
+    wait_for_holders(world);
+    let stays = world.random.below(world.shape.nodes);
+    while 2 * running(world).len() > world.hosts.len() {
+        let lost = world.random.below(world.hosts.len());
+        if lost != stays {
+            world.power_off(lost);
+        }
+    }
+    world.run(1000 * MS);
+}
+
+/// The hosts that were confirmed off return together, and hear each other before the holder.
+pub(crate) fn confirmed(world: &mut World) {
+    lose_majority(world);
+    confirm_silent(world);
+    // Hosts pause for some seconds between two eras, and these have only just begun the first.
+    let holder = expect_holder(world, 5000 * MS, "the confirmation");
+    serves_on(world, holder, 4000 * MS, "the others are off");
+    let (left, hosts) = (running(world), world.hosts.len());
+    for host in (0..hosts).filter(|host| !left.contains(host)) {
+        for other in &left {
+            world.cut(host, *other);
+            world.cut(*other, host);
+        }
+        if world.random.chance(30) {
+            world.lose_disk(host);
+        }
+        world.power_on(host);
+    }
+    let unheard = if world.mutant == Mutant::ReturnUnheard { 5000 } else { 1000 };
+    serves_on(world, holder, unheard * MS, "the others boot");
+    world.heal();
+    all_return(world, holder);
+}
+
+/// With `lease+fence`, the devices confirm it.
+pub(crate) fn majority_off(world: &mut World) {
+    lose_majority(world);
+    let holder =
+        expect_holder(world, 20_000 * MS, "the devices could report that the others are off");
+    serves_on(world, holder, 3000 * MS, "the others are off");
+    all_return(world, holder);
+}
+
+/// Random faults hit the hosts while one of them loses its vote, and while it gets it back.
+pub(crate) fn faults_while_voters_change(world: &mut World) {
+    wait_for_holders(world);
+    let lost = world.random.below(world.hosts.len());
+    world.isolate(lost);
+    let silence = world.random.between(10_200, 11_500) * MS;
+    world.run(silence);
+    for _ in 0..world.random.between(3, 14) {
+        world.fault();
+        let pause = world.random.draw(300 * MS);
+        world.run(pause);
+    }
+    // An operator does not remove the host that has the only vote.
+    let first = vipd::config::Config::clone(&world.files[0].config);
+    world.write_file(first);
+    world.repair();
+    world.check_recovery();
+}
