@@ -358,6 +358,12 @@ pub enum Command {
     /// --add on one host only, copy the file to all others, and reload each. Then remove the old
     /// key, which is the last line, copy the file again, and reload each.
     Keygen(KeygenArgs),
+    /// Check that two nodes never served at once, from the traces of all nodes
+    ///
+    /// Each node keeps a trace of its leases and votes. This compares them: no two gates were open at
+    /// once, no voter voted for two nodes at once, and the epochs rose. The exit status is 1 if a rule
+    /// was broken or a trace is missing.
+    Audit(tools::AuditArgs),
     /// Replay a trace of `vipd --record`, and show what this version does differently
     Replay {
         /// The trace file
@@ -689,7 +695,7 @@ mod tests {
         let pages = man_pages().unwrap();
         let names: Vec<_> = pages.iter().map(|(n, _)| n.as_str()).collect();
         assert_eq!(names[..3], ["vipctl.8", "vipd.8", "vipctl-init.8"]);
-        assert_eq!(names.len(), 31);
+        assert_eq!(names.len(), 32);
         for (name, text) in pages.iter().filter(|(name, _)| name.ends_with(".8")) {
             let text = String::from_utf8(text.clone()).unwrap();
             assert!(text.contains(".SH \"EXIT STATUS\"\n.TP\n\\fB0\\fR\n"), "{name}: {text}");

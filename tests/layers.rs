@@ -52,6 +52,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "types",
             "wire",
             "config",
+            "core::audit",
             "core::event",
             "core::lease",
             "core::routing",
@@ -65,6 +66,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "api",
         &[
             "types",
+            "core::audit",
             "core::status",
             "core::decisions",
             "config",

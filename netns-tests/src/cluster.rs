@@ -110,6 +110,16 @@ pub fn wait_condition(vipd: &Vipd, name: &str, within: Duration) -> Result<Stamp
     .inspect_err(|_| eprintln!("{:#}", vipd.status().unwrap_or_default()))
 }
 
+/// The result of `vipctl audit --json` for the traces of these nodes. It runs on `client`.
+pub fn audit(client: &Host, nodes: &[Host]) -> Result<Value> {
+    let dirs: Vec<_> = nodes.iter().map(|n| n.dir().join("state").display().to_string()).collect();
+    let words: Vec<_> =
+        ["audit", "--json"].into_iter().chain(dirs.iter().map(String::as_str)).collect();
+    let output = crate::peer::vipd::ctl(client, client.dir(), &words)?;
+    serde_json::from_slice(&output.stdout)
+        .map_err(|_| Error::Answer { what: "vipctl audit".to_owned(), text: printed(&output) })
+}
+
 /// Everything that a program printed.
 pub fn printed(output: &Output) -> String {
     [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes)).concat()

@@ -5,12 +5,12 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use netns_tests::cluster::{printed, wait_condition};
+use netns_tests::cluster::{audit, printed, wait_condition};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::three_nodes::{ECHO, GROUP, KEY, VIP, VRID};
 use netns_tests::{Host, Lab, Result, ServiceMonitor, Stamp, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::common::{MS, SECOND};
 
@@ -129,6 +129,8 @@ impl Cluster {
         self.crash(holder)?;
         assert_ne!(self.holder()?, holder);
         assert_eq!(self.monitor.report(self.began).overlaps(), []);
+        let report = audit(&self.hosts[self.other(holder)], &self.hosts[..self.nodes])?;
+        assert!(report["violations"] == json!([]) && report["votes"] != 0, "{report:#}");
         Ok(())
     }
 
@@ -229,5 +231,26 @@ fn with_fencing_the_last_node_serves_when_the_devices_report_the_others_off() ->
     })?;
     assert_eq!(monitor.report(from).overlaps(), []);
     assert_eq!(rig.power_changes(left), [false; 0]);
+    Ok(())
+}
+
+#[test]
+fn a_wrong_confirmation_ends_with_the_first_contact_and_the_audit_finds_it() -> Result {
+    let cluster = Cluster::start("wrong", 3, 0)?;
+    let holder = cluster.holder()?;
+    let cut_off = cluster.other(holder);
+    let others = [holder, 3 - holder - cut_off];
+    for other in others {
+        cluster.hosts[cut_off].cut_between(&cluster.hosts[other])?;
+    }
+    wait_until("the confirmation", LIMIT, || cluster.confirm(cut_off, &others))?;
+    wait_until("two holders", LIMIT, || {
+        Ok(cluster.monitor.report(cluster.began).overlaps().iter().any(|o| o.lasted > 100 * MS))
+    })?;
+    cluster.hosts[cut_off].heal()?;
+    cluster.wait_voters(3)?;
+    let report = audit(&cluster.hosts[holder], &cluster.hosts)?;
+    println!("{:#}", report["violations"]);
+    assert_eq!(report["violations"][0]["name"], "two-gates", "{report:#}");
     Ok(())
 }

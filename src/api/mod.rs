@@ -1,6 +1,7 @@
 //! HTTP+JSON over the unix socket: status, events, commands. See `docs/api.md`.
 
 pub mod access;
+pub mod audit;
 mod causes;
 pub mod client;
 pub mod connections;

@@ -28,6 +28,8 @@ pub struct Outputs {
     pub r#move: Handover,
     /// `vipctl drill`.
     pub drill: Drill,
+    /// `vipctl audit`.
+    pub audit: super::audit::AuditReport,
     /// `vipctl standby`, `resume`, `maintenance`, `ban`, `unban` and `cleanup`.
     pub decision: Decision,
     /// `vipctl reload`.

@@ -1,5 +1,7 @@
 //! `vipctl`: turns arguments into a request to vipd, and prints the answer as text or JSON.
 
+#[path = "vipctl/audit.rs"]
+mod audit;
 #[path = "vipctl/check.rs"]
 mod check;
 #[path = "vipctl/confirm.rs"]
@@ -137,6 +139,7 @@ fn run(args: &Vipctl) -> Result<u8, Failure> {
         Command::Import(args) => import::import(common, args),
         Command::Status(args) => on_runtime(status(common, args)),
         Command::Events(args) => on_runtime(events(common, args)),
+        Command::Audit(args) => on_runtime(audit::audit(common, args)),
         Command::Replay { file } => replay(file),
         Command::Move { group, node, drain } => on_runtime(hand_over(common, group, node, *drain)),
         Command::Drill(args) => on_runtime(drill::drill(common, args)),

@@ -113,6 +113,20 @@ pub struct ReportArgs {
     pub since: Duration,
 }
 
+/// `vipctl audit`.
+#[derive(Clone, Debug, Args)]
+pub struct AuditArgs {
+    /// Files of `--export`, or state directories [default: this node, and the others by ssh]
+    #[arg(value_name = "FILE")]
+    pub traces: Vec<PathBuf>,
+    /// Print the trace of this node
+    #[arg(long, conflicts_with = "traces")]
+    pub export: bool,
+    /// The state directory of vipd on this node
+    #[arg(long, value_name = "DIR", default_value = super::STATE_DIR)]
+    pub state_dir: PathBuf,
+}
+
 fn address(text: &str) -> Result<(String, IpAddr), String> {
     let parts =
         text.split_once('=').and_then(|(host, ip)| Some((host.to_owned(), ip.parse().ok()?)));

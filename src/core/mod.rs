@@ -33,6 +33,7 @@
 mod addresses;
 mod affinity;
 mod anomalies;
+pub mod audit;
 mod candidate_status;
 pub mod check;
 #[cfg(test)]

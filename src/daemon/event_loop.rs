@@ -137,6 +137,7 @@ pub(super) struct Start {
     pub(super) leftovers: PathBuf,
     /// Writes the trace, if one is wanted.
     pub(super) recorder: Option<Recorder>,
+    pub(super) lease_trace: crate::io::lease_trace::LeaseTrace,
 }
 
 /// Buffers that every turn uses again.
@@ -256,13 +257,16 @@ pub(super) fn run(mut shell: Shell, start: Start) {
         packets: Buffers::default(),
         adverts: Adverts::default(),
     };
-    let Start { config, me, secrets, resume, no_gate, mut recorder, .. } = start;
+    let Start { config, me, secrets, resume, no_gate, mut recorder, lease_trace, .. } = start;
     let name = config.nodes[me].name.clone();
     let core = core::Node::new(now, config, me, &secrets, &resume, &mut scratch.actions);
     if let Some(recorder) = &mut recorder {
         recorder.start(now, &name, &resume, &scratch.actions);
     }
-    let mut node = Node::new(core, recorder);
+    if let (None, Some(gate)) = (&resume.votes, resume.gate) {
+        lease_trace.add(gate, vec![core::audit::Entry::VotesLost(now)]);
+    }
+    let mut node = Node::new(core, recorder, lease_trace);
     if let Some(why) = no_gate {
         node.step(now, Event::Gate(Err(why)), &mut scratch.actions);
     }

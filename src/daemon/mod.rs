@@ -418,6 +418,11 @@ fn resume_state(
         keys: loaded.keys.clone(),
         leftovers: options.runtime_dir.join("routing"),
         recorder: None,
+        lease_trace: io::lease_trace::LeaseTrace::open(
+            options.state_dir.clone(),
+            config.nodes[loaded.me].name.clone(),
+        )
+        .map_err(|source| StartError::Io { what: "the thread of the lease trace", source })?,
         run: Incarnation(run),
         config,
     };

@@ -16,7 +16,9 @@ use std::thread::JoinHandle;
 use serde::{Deserialize, Serialize};
 
 use crate::core;
+use crate::core::audit::Tracer;
 use crate::core::event::{Action, Event, Resume};
+use crate::io::lease_trace::LeaseTrace;
 use crate::types::{IfIndex, Instant};
 use crate::wire::vrrp::Meta;
 
@@ -70,10 +72,12 @@ pub(super) fn describe(actions: &[Action]) -> Vec<String> {
     actions.iter().map(|action| format!("{action:?}")).collect()
 }
 
-/// The core. It also writes the trace, if one is wanted.
+/// The core. It also writes the lease trace, and the trace of all steps if one is wanted.
 pub(super) struct Node {
     core: core::Node,
     recorder: Option<Recorder>,
+    tracer: Tracer,
+    lease_trace: LeaseTrace,
 }
 
 impl Deref for Node {
@@ -84,8 +88,12 @@ impl Deref for Node {
 }
 
 impl Node {
-    pub(super) fn new(core: core::Node, recorder: Option<Recorder>) -> Self {
-        Self { core, recorder }
+    pub(super) fn new(
+        core: core::Node,
+        recorder: Option<Recorder>,
+        lease_trace: LeaseTrace,
+    ) -> Self {
+        Self { core, recorder, tracer: Tracer::default(), lease_trace }
     }
 
     /// Sets the text of the latest configuration, for the trace.
@@ -96,11 +104,17 @@ impl Node {
     }
 
     pub(super) fn step(&mut self, now: Instant, event: Event<'_>, out: &mut Vec<Action>) {
-        let Some(recorder) = &mut self.recorder else { return self.core.step(now, event, out) };
-        let copy = to_recorded(&event, &recorder.text);
+        let copy = self.recorder.as_ref().map(|recorder| to_recorded(&event, &recorder.text));
+        self.tracer.before(now, &self.core, &event);
         let before = out.len();
         self.core.step(now, event, out);
-        recorder.add_step(now, copy, out.get(before..).unwrap_or_default());
+        let actions = out.get(before..).unwrap_or_default();
+        if let Some((gate, entries)) = self.tracer.after(now, &self.core, actions) {
+            self.lease_trace.add(gate, entries);
+        }
+        if let Some((recorder, copy)) = self.recorder.as_mut().zip(copy) {
+            recorder.add_step(now, copy, actions);
+        }
     }
 }
 

@@ -21,6 +21,7 @@ pub mod gateway;
 pub mod history;
 pub mod hook;
 mod http;
+pub mod lease_trace;
 pub mod leased;
 pub mod leftovers;
 pub mod loans;

@@ -25,7 +25,8 @@ const LIMIT: Duration = Duration::from_secs(30);
 const MAX_OUTPUT: usize = 16 << 20;
 
 /// The programs to run on each host, and the files for their output.
-const PROGRAMS: [(&str, &[&str]); 12] = [
+const PROGRAMS: [(&str, &[&str]); 13] = [
+    ("leases", &["vipctl", "audit", "--export"]),
     ("version.txt", &["vipctl", "--version"]),
     ("units.txt", &["systemctl", "status", "--no-pager", "--full", "vipd*", "haproxy*"]),
     ("addresses.txt", &["ip", "-details", "address"]),
@@ -153,10 +154,7 @@ async fn collect(
 /// Collects the information of another host by ssh.
 async fn fetch(dir: &Path, address: &str, args: &ReportArgs) -> Result<(), String> {
     let since = format!("{}s", args.since.as_secs());
-    let ssh = ["ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=5"].map(str::to_owned);
-    let there = [&format!("root@{address}"), "vipctl", "report", "--local", "--since", &since, "-"];
-    let words: Vec<_> = ssh.into_iter().chain(there.map(str::to_owned)).collect();
-    let output = run(&words).await?;
+    let output = run_on(address, &["vipctl", "report", "--local", "--since", &since, "-"]).await?;
     fs::create_dir_all(dir).map_err(|e| e.to_string())?;
     let archive = dir.with_extension("tar.gz");
     fs::write(&archive, output).map_err(|e| e.to_string())?;
@@ -168,6 +166,12 @@ async fn fetch(dir: &Path, address: &str, args: &ReportArgs) -> Result<(), Strin
     let done = run(&words).await;
     fs::remove_file(&archive).map_err(|e| e.to_string())?;
     done.map(drop)
+}
+
+/// Runs a program as root on another host, by ssh.
+pub(super) async fn run_on(address: &str, words: &[&str]) -> Result<Vec<u8>, String> {
+    let ssh = ["ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=5", &format!("root@{address}")];
+    run(&ssh.iter().chain(words).map(|word| (*word).to_owned()).collect::<Vec<_>>()).await
 }
 
 /// Runs a program and returns its output. It is an error if the program fails without any output.

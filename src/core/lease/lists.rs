@@ -175,7 +175,7 @@ impl Lease {
 
     /// The part of the vote for a list that must survive a restart; `None` for a list without
     /// addresses.
-    pub(super) fn vote_for(&self, list: ListId) -> Option<(AddressList, StoredVote)> {
+    pub(crate) fn vote_for(&self, list: ListId) -> Option<(AddressList, StoredVote)> {
         let (list, voter) = match self.place(list) {
             Some(group) => self.group_leases.get(&group).map(|lease| (&lease.list, &lease.voter)),
             None => self.lists.others.get(&list).map(|other| (&other.list, &other.voter)),

@@ -1,0 +1,96 @@
+//! Keeps the lease trace of this node for `vipctl audit`, in two files of limited size.
+//!
+//! A thread of its own writes them. While the disk is full or hangs, entries are dropped: the service
+//! does not depend on them.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use super::{clock, file};
+use crate::core::audit::{Entry, Line};
+use crate::types::GateId;
+
+/// The name of the current file.
+const FILE: &str = "leases";
+/// The name of the file before it.
+const OLDER_FILE: &str = "leases.1";
+/// A file of this size becomes the older one.
+const FULL: u64 = 4 << 20;
+/// No trace is longer.
+pub const LONGEST: u64 = 16 * FULL;
+/// Steps whose entries may wait to be written.
+const WAITING: usize = 1024;
+
+/// The queue of the thread that writes.
+#[derive(Debug)]
+pub struct LeaseTrace(SyncSender<(GateId, Vec<Entry>)>);
+
+impl LeaseTrace {
+    /// Starts the thread, which writes to the directory `dir`.
+    ///
+    /// # Errors
+    /// No thread can be made.
+    pub fn open(dir: PathBuf, node: String) -> io::Result<Self> {
+        let (sender, queue) = sync_channel(WAITING);
+        let thread =
+            std::thread::Builder::new().name("vipd-leases".to_owned()).stack_size(256 << 10);
+        thread.spawn(move || write_all(&dir, &node, &queue))?;
+        Ok(Self(sender))
+    }
+
+    /// Adds entries without waiting.
+    pub fn add(&self, gate: GateId, entries: Vec<Entry>) {
+        // The condition `disk-failing` reports a disk that hangs.
+        let _ = self.0.try_send((gate, entries));
+    }
+}
+
+fn write_all(dir: &Path, node: &str, queue: &Receiver<(GateId, Vec<Entry>)>) {
+    for (gate, entries) in queue {
+        let boot = jiff::Timestamp::now().as_nanosecond() - i128::from(clock::now().nanos());
+        let boot = i64::try_from(boot).unwrap_or_default();
+        let lines =
+            entries.into_iter().map(|entry| Line { node: node.to_owned(), gate, boot, entry });
+        if let Err(error) = append(dir, lines) {
+            tracing::debug!("cannot write the lease trace: {error}");
+        }
+    }
+}
+
+fn append(dir: &Path, lines: impl Iterator<Item = Line>) -> io::Result<()> {
+    let mut text = Vec::new();
+    for line in lines {
+        // The line break comes first, because a full disk may have cut the line before.
+        text.push(b'\n');
+        serde_json::to_writer(&mut text, &line)?;
+    }
+    let path = dir.join(FILE);
+    let mut file = file::open_or_create(&path, File::options().append(true).mode(0o600))?;
+    file.write_all(&text)?;
+    if file.metadata()?.len() >= FULL {
+        fs::rename(path, dir.join(OLDER_FILE))?;
+    }
+    Ok(())
+}
+
+/// The whole trace in the directory `dir`.
+///
+/// # Errors
+/// A file cannot be read, or there is none.
+pub fn read(dir: &Path) -> io::Result<Vec<u8>> {
+    match [OLDER_FILE, FILE].map(|name| file::read(&dir.join(name), LONGEST)) {
+        [Ok(older), Ok(current)] => Ok([older, current].concat()),
+        [Err(error), other] | [other, Err(error)] if error.kind() == io::ErrorKind::NotFound => {
+            other
+        }
+        [Err(error), _] | [_, Err(error)] => Err(error),
+    }
+}
+
+/// The lines of a trace. Lines that a crash or a full disk has cut are left out.
+pub fn parse(trace: &[u8]) -> impl Iterator<Item = Line> {
+    trace.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok())
+}
