@@ -6,6 +6,7 @@
 //! * `strict`: votes that need a proof, with gates that no deadline closes.
 //! * `leases`: complete leases through restarts and reloads, searched up to a limit.
 //! * `records`: how the voters choose the next record.
+//! * `changes`: votes during several changes of the voters.
 //! * `mutants`: breaks each rule in turn. The test fails if a search does not find the damage.
 //!
 //! `VIPD_MODEL=long` (`make model`) searches further. `VIPD_BLESS=1` writes docs/safety-mutants.md.
@@ -18,6 +19,7 @@
 
 extern crate vipd_core as vipd;
 
+mod changes;
 mod leases;
 mod mutants;
 mod records;
@@ -164,6 +166,14 @@ fn voters_never_choose_two_records() {
     }
 }
 
+#[test]
+fn changes_of_the_voters_never_open_two_gates() {
+    let records = u64::try_from(limit(3, 6)).unwrap();
+    let found = search(changes::Scene { records, mutant: None }, 20_000_000, None);
+    print(changes::Scene::NAME, &found);
+    assert_safe(changes::Scene::NAME, &found);
+}
+
 /// The models notice unsafe behaviour: where an assumption of the lease does not hold, the search
 /// finds two open gates.
 #[test]
@@ -235,6 +245,9 @@ fn search_mutant(row: &Row) -> (&'static str, SearchResult) {
         AnyScene::Leases(scene) => {
             (scene.name, search(scene.clone(), 1_000_000, Some(row.property)))
         }
+        AnyScene::Changes(scene) => {
+            (changes::Scene::NAME, search(scene.clone(), 4_000_000, Some(row.property)))
+        }
         AnyScene::Records(scene) => {
             (scene.name, search(scene.clone(), 4_000_000, Some(row.property)))
         }
@@ -275,12 +288,6 @@ fn breaking_any_rule_of_the_lease_is_found() {
     let behaviour = "votes from before a voter's restart still count";
     writeln!(table, "| {behaviour} | H13 | late majority | only votes in force count | – |")
         .unwrap();
-    let behaviour = "a voter answers requests that were made under another record";
-    writeln!(
-        table,
-        "| {behaviour} | H4, H5, H9 | voter replaced | only votes in force count | – |"
-    )
-    .unwrap();
     assert_document(&table);
 }
 

@@ -1,6 +1,6 @@
 //! The rules of the lease, each broken by a mutant.
 
-use super::{leases, records, scenes, strict, votes};
+use super::{changes, leases, records, scenes, strict, votes};
 
 /// A mutant breaks one rule. The shipped code is not changed: the model gives it wrong input, or
 /// does something wrong with its output.
@@ -30,6 +30,8 @@ pub(crate) enum Mutant {
     IgnoreRecord,
     AnswerBeforeStoring,
     HideAccepted,
+    ChangeInOneStep,
+    ChangeAgainAtOnce,
     FalseFenceReport,
     VoteExpires,
     ProofForNode,
@@ -46,6 +48,7 @@ pub(crate) enum AnyScene {
     Strict(strict::Scene),
     Leases(leases::Scene),
     Records(records::Scene),
+    Changes(changes::Scene),
 }
 
 /// A row of the table in docs/safety-mutants.md.
@@ -86,6 +89,7 @@ pub(crate) fn rows() -> Vec<Row> {
     rows.extend(strict_rows());
     rows.extend(lease_rows());
     rows.extend(record_rows());
+    rows.extend(change_rows());
     rows
 }
 
@@ -277,4 +281,16 @@ fn record_rows() -> Vec<Row> {
             records::three_voters(),
         ),
     ]
+}
+
+fn change_rows() -> [Row; 3] {
+    [
+        (Mutant::ChangeInOneStep, "the voters change without a record that needs both majorities"),
+        (Mutant::ChangeAgainAtOnce, "a voter agrees to the next change while its old vote lasts"),
+        (Mutant::IgnoreRecord, "a voter answers requests that were made under another record"),
+    ]
+    .map(|(mutant, behaviour)| {
+        let scene = AnyScene::Changes(changes::Scene { records: 3, mutant: Some(mutant) });
+        Row { mutant, behaviour, flaw: "H9", property: votes::ONE_GATE, scene }
+    })
 }
