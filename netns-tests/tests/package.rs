@@ -56,6 +56,7 @@ fn the_package_serves_during_an_upgrade_and_leaves_nothing_after_a_purge() -> Re
 
     println!("{}", machine.sh("dpkg -i /root/vipd.deb"));
     println!("{}", machine.sh("vipctl init --address 192.168.34.85 hap2=192.168.34.133"));
+    machine.sh("runuser -u vipd -- test -w /run/haproxy/admin.sock");
     assert_eq!(machine.sh("stat -c '%U %a' /etc/vipd/secret"), "vipd 600");
     println!("{}", machine.sh("vipctl check; systemctl enable --now vipd"));
     let answers = || Ok(http::get(&client, (IpAddr::V4(VIP), PORT).into(), SECOND).is_ok());
