@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use netns_tests::cluster::{Cluster, NODES, wait_condition, wait_event};
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::{Host, Lab, Result, Stamp, pause, run};
+use netns_tests::{Host, Lab, Result, Stamp, pause, run, wait_until};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -216,4 +216,19 @@ fn a_paused_daemon_restores_an_address_whose_deletion_it_missed() -> Result {
     netns_tests::wait_until("the deleted address", 3 * SECOND, || host.has(ip(VIP)))?;
     vipd.wait_role(GROUP, "active", 3 * SECOND)?;
     Ok(())
+}
+
+#[test]
+fn clients_learn_a_new_hardware_address_of_the_holder() -> Result {
+    const NEW: &str = "02:00:00:00:01:84";
+    let cluster = Cluster::new("newmac")?;
+    // The holder announces its address only once after the takeover.
+    let _daemons = cluster.start(&format!("{ONE_GROUP}announce.schedule = [\"0ms\"]\n"), GROUP)?;
+    assert!(cluster.client.run(&["ping", "-c", "2", VIP])?.status.success());
+    cluster.hap1.ip(&format!("link set eth0 address {NEW}\n"))?;
+    let learned = wait_until("the new hardware address on the client", SECOND, || {
+        let known = cluster.client.run(&["ip", "neighbour", "show", VIP])?;
+        Ok(String::from_utf8_lossy(&known.stdout).contains(NEW))
+    });
+    learned.map(drop)
 }

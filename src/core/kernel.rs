@@ -15,7 +15,16 @@ use super::status::{Condition, Severity, condition};
 use super::{MAX_WATCHED, Node};
 
 impl Node {
-    pub(super) fn link(&mut self, link: Link) {
+    pub(super) fn link(&mut self, now: Instant, link: Link) {
+        // Clients still send to the old hardware address, for example after a change in a bond.
+        if self.links.get(link.index).is_some_and(|known| known.mac != link.mac) {
+            let is_there =
+                |g: &&mut Group| g.addresses.slots().iter().any(|s| s.spec.index == link.index);
+            self.groups
+                .values_mut()
+                .filter(is_there)
+                .for_each(|group| group.addresses.announce_again(now));
+        }
         self.links.link(link);
         self.needs_refresh = true;
     }

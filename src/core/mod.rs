@@ -346,7 +346,7 @@ impl Node {
                 }
             }
             Event::Neighbour { ifindex, ip, mac } => self.neighbour(now, ifindex, ip, mac, out),
-            Event::Link(link) => self.link(link),
+            Event::Link(link) => self.link(now, link),
             Event::LinkGone(index) => self.link_gone(now, index, out),
             Event::Address(address) => self.address(now, address, out),
             Event::AddressGone(address) => self.address_gone(now, address, out),
