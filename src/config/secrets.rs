@@ -95,12 +95,18 @@ fn shown_url(url: &str, is_webhook: bool) -> String {
 /// What stands between a name and its secret value; `None` if no secret follows.
 fn separator_of_secret<'a>(word: &str, after: &'a str) -> Option<&'a str> {
     let name = word.to_lowercase().replace('_', "-");
-    if !NAMES.iter().any(|secret| name.ends_with(secret)) {
+    let is_login = matches!(&*name, "-u" | "--user" | "--proxy-user");
+    if !is_login && !NAMES.iter().any(|secret| name.ends_with(secret)) {
         return None;
     }
     let is_separator = |c: char| matches!(c, ' ' | '\t' | '=' | ':' | ',' | '"' | '\'');
     let end = after.find(|c| !is_separator(c)).unwrap_or(after.len());
     let separator = &after[..end];
+    if is_login {
+        // `curl -u NAME:PASSWORD`: the secret follows the colon.
+        let user = end + after[end..].find(|c: char| is_separator(c) || c == '\n')?;
+        return after[user..].starts_with(':').then(|| &after[..=user]);
+    }
     // `--password x`, and in a list `"--password", "x"`.
     let is_option = (word.starts_with("--") || name == "bearer") && end > 0;
     // `secret = "/etc/vipd/secret"` in vipd.toml is the path of a file.
@@ -140,6 +146,8 @@ mod tests {
                 "run = [\"/x\", \"--password\", \"s3cret\"]",
                 "run = [\"/x\", \"--password\", \"...\"]",
             ),
+            ("[\"curl\", \"-u\", \"me:s3cret\"]", "[\"curl\", \"-u\", \"me:...\"]"),
+            ("journalctl -u vipd; curl --user me:s3cret", "journalctl -u vipd; curl --user me:..."),
             ("812 /x --db-password s3cret -v", "812 /x --db-password ... -v"),
             ("PGPASSWORD=s3,cret psql\nok", "PGPASSWORD=... psql\nok"),
             ("host=db password='s3 cret' user=app", "host=db password='...' user=app"),

@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::Write as _;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -66,7 +66,8 @@ pub(super) async fn report(common: &Common, args: &ReportArgs) -> Result<u8, Fai
     if file == Path::new("-") {
         return print(&archive).map(|()| exit::OK);
     }
-    let written = File::create_new(&file).and_then(|mut out| out.write_all(&archive));
+    let created = File::options().write(true).create_new(true).mode(0o600).open(&file);
+    let written = created.and_then(|mut out| out.write_all(&archive));
     written.map_err(|e| cannot_write(&file, &e))?;
     let all = 1 + others.iter().filter(|(name, _)| !args.local && *name != here).count();
     let mut text = format!("wrote {}: {} of {all} hosts\n", file.display(), all - missing.len());
