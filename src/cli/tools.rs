@@ -88,8 +88,7 @@ pub struct DrillArgs {
     /// The group to test
     #[arg(add = ArgValueCandidates::new(names::groups))]
     pub group: String,
-    /// TCP port that clients use [default: that of a check, else 80]; a refused connection also
-    /// counts as an answer
+    /// TCP port that clients use [default: that of a check, else 80]
     #[arg(short, long, value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
     /// Do not ask for confirmation

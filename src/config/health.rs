@@ -148,6 +148,13 @@ impl Probe {
 
     /// The port of the proxy on this host, if the probe connects to it as clients do.
     pub fn client_port(&self) -> Option<u16> {
+        if let Self::Http(http) = self {
+            let url = http.urls.first()?;
+            let host = super::secrets::host(url)?;
+            let default = if url.starts_with("https:") { "443" } else { "80" };
+            let (host, port) = host.split_once(':').unwrap_or((host, default));
+            return port.parse().ok().filter(|_| ["127.0.0.1", "localhost"].contains(&host));
+        }
         let (Self::Tcp(address) | Self::Postgresql(Postgresql { address, .. })) = self else {
             return None;
         };

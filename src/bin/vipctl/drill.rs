@@ -40,7 +40,7 @@ pub(super) async fn drill(common: &Common, args: &DrillArgs) -> Result<u8, Failu
     if !args.yes && !confirmed(&question)? {
         return Err(Failure::Other("cancelled: nothing was done".to_owned()));
     }
-    let mut probe = Probe::default();
+    let mut probe = Probe { must_accept: connect(at, true).await.is_some(), ..Probe::default() };
     probe.run(at, BEFORE).await;
     if probe.answered.is_empty() {
         let text = format!(
@@ -83,16 +83,7 @@ fn address(status: &Status, args: &DrillArgs) -> Result<SocketAddr, Failure> {
 /// The port of a check that connects to the proxy of the group, as clients do.
 fn client_port(group: &str) -> Option<u16> {
     let (config, _) = config::parse(&std::fs::read_to_string(CONFIG_FILE).ok()?).ok()?;
-    config.checks_of(group).find_map(|check| local_port(&check.what))
-}
-
-/// The port, if the check connects to this host.
-fn local_port(what: &config::Probe) -> Option<u16> {
-    let config::Probe::Http(http) = what else { return what.client_port() };
-    let url: hyper::Uri = http.urls.first()?.parse().ok()?;
-    let default = if url.scheme_str() == Some("https") { 443 } else { 80 };
-    let is_local = ["127.0.0.1", "localhost"].contains(&url.host()?);
-    is_local.then(|| url.port_u16().unwrap_or(default))
+    config.checks_of(group).find_map(|check| check.what.client_port())
 }
 
 fn holder(status: &Status, group: &str) -> Option<String> {
@@ -112,7 +103,7 @@ fn report_text(report: &Drill, at: SocketAddr) -> String {
         ),
         _ => format!(
             "{group}: {from} was silenced, and {at} still does not answer reliably after {} s. \
-             `vipctl status` says why\n",
+             Run `vipctl status` and `vipctl doctor`\n",
             LIMIT.as_secs()
         ),
     }
@@ -121,6 +112,8 @@ fn report_text(report: &Drill, at: SocketAddr) -> String {
 /// Opens new connections, one after the other.
 #[derive(Default)]
 struct Probe {
+    /// Whether the port was open before the drill. Only a closed port answers with a refusal.
+    must_accept: bool,
     /// The start times of the connections that were answered promptly, oldest first.
     answered: Vec<Instant>,
     running: JoinSet<Option<Instant>>,
@@ -133,7 +126,7 @@ impl Probe {
         let mut pace = tokio::time::interval(PACE);
         while clock::now() < end {
             tokio::select! {
-                _ = pace.tick() => drop(self.running.spawn(connect(at))),
+                _ = pace.tick() => drop(self.running.spawn(connect(at, self.must_accept))),
                 Some(done) = self.running.join_next() => self.answered.extend(done.ok().flatten()),
             }
         }
@@ -151,12 +144,14 @@ impl Probe {
     }
 }
 
-/// Connects, and returns the start time if the answer was prompt. A refusal is an answer.
-async fn connect(at: SocketAddr) -> Option<Instant> {
+/// Connects, and returns the start time if the answer was prompt.
+async fn connect(at: SocketAddr, must_accept: bool) -> Option<Instant> {
     let begun = clock::now();
     match tokio::time::timeout(PROMPT, TcpStream::connect(at)).await.ok()? {
         Ok(_) => Some(begun),
-        Err(error) => (error.kind() == io::ErrorKind::ConnectionRefused).then_some(begun),
+        Err(error) => {
+            (!must_accept && error.kind() == io::ErrorKind::ConnectionRefused).then_some(begun)
+        }
     }
 }
 
@@ -166,7 +161,7 @@ mod tests {
 
     fn probe(answered: impl Iterator<Item = u64>) -> Probe {
         let at = |ms| Instant::from_nanos(ms * 1_000_000);
-        Probe { answered: answered.map(at).collect(), running: JoinSet::new() }
+        Probe { answered: answered.map(at).collect(), ..Probe::default() }
     }
 
     #[test]
@@ -178,11 +173,19 @@ mod tests {
                  [[group]]\nname = \"lb\"\nvrid = 1\naddresses = [\"10.0.0.9/24\"]\n\
                  [[check]]\n{probe}"
             );
-            local_port(&config::parse(&text).unwrap().0.checks[0].what)
+            config::parse(&text).unwrap().0.checks[0].what.client_port()
         };
         assert_eq!(port("http = \"http://127.0.0.1/health\""), Some(80));
         assert_eq!(port("postgresql = \"127.0.0.1:5000\""), Some(5000));
         assert_eq!((port("tcp = \"10.0.0.7:53\""), port("unit = \"a.service\"")), (None, None));
+    }
+
+    #[tokio::test]
+    async fn a_refusal_is_no_answer_of_a_port_that_was_open() {
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let at = closed.local_addr().unwrap();
+        assert!(connect(at, false).await.is_some() && connect(at, true).await.is_none());
     }
 
     #[test]

@@ -276,7 +276,7 @@ fn peer(config: &Config, voter: &VoterStatus) -> Diagnosis {
     if !voter.hears_us {
         let text = format!("{name} does not hear this host, but this host hears {name}");
         return Diagnosis::bad("peer", text).fix(format!(
-            "let UDP port {port} from this host pass in the firewall of {name}, and on the way"
+            "let UDP port {port} out of this host's firewall, and into that of {name}"
         ));
     }
     if voter.same_configuration == Some(false) {

@@ -54,10 +54,21 @@ async fn clients(config: &Config, status: &Status) -> Vec<Diagnosis> {
     });
     let test = async |(holder, at): (&String, SocketAddr)| {
         let why = connect(at).await.err()?;
-        // Then the proxy does not run, or listens only to its own host.
+        let accepts = async |name: &str| {
+            let node = config.nodes.iter().find(|node| node.name == name)?;
+            connect(SocketAddr::new(node.address, at.port())).await.ok()
+        };
         if why.kind() == io::ErrorKind::ConnectionRefused {
-            return None;
+            // Otherwise the proxy does not run, which its check shows.
+            accepts(holder).await?;
+            let text =
+                format!("{holder} refuses clients of {at}, but accepts them on its own address");
+            let fix =
+                format!("let the proxy on {holder} listen on all addresses: `bind :{}`", at.port());
+            return Some(Diagnosis::bad("proxy", text).fix(fix));
         }
+        // A port that the proxy opens only to its own host is not for clients.
+        accepts(&status.node).await?;
         let text = format!("this host cannot connect to {at}, which {holder} serves: {why}");
         let fix = format!("let clients reach TCP port {} in the firewall of {holder}", at.port());
         Some(Diagnosis::bad("firewall", text).fix(fix))
