@@ -188,7 +188,7 @@ fn router<B: Backend>(state: Arc<SharedState<B>>) -> Router {
         .route("/", get(page))
         .route("/status.json", get(status_json::<B>))
         .route("/metrics", get(metrics_text::<B>))
-        .route("/health/{group}", get(health::<B>))
+        .route("/health/{group}", get(health::<B>).options(health::<B>))
         .with_state(state)
 }
 
