@@ -235,3 +235,12 @@ fn vipctl_import_writes_a_valid_configuration() {
     assert_eq!(std::os::unix::fs::PermissionsExt::mode(&password.permissions()) & 0o777, 0o600);
     assert_eq!(run().status.code(), Some(1), "an existing file is not overwritten");
 }
+
+#[test]
+fn a_script_with_a_password_is_refused_once() {
+    let script = "vrrp_script web {\n script \"/usr/bin/curl -u me:s3cret http://127.0.0.1/\"\n}\n";
+    let [first, second] =
+        [150, 100].map(|n| script.to_owned() + &instance(n, "track_script {\n web\n}"));
+    let (made, _) = convert(&with_addresses([&first, &second]));
+    assert_eq!(lines(&made, Verdict::Error), [1]);
+}

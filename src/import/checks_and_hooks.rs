@@ -40,6 +40,7 @@ fn find_tracker(node: &Node, track: &Track, notes: &mut Notes) -> Option<Tracker
         Some(Tracker { probe, ..Tracker::new(track.at.clone()) })
     });
     let why = match &tracker {
+        None if node.host.refused_scripts.contains(&track.name) => return None,
         None => "there is no such script, so keepalived checks nothing",
         Some(tracker) if tracker.reverse || track.reverse => {
             "vipd has no `reverse`. Write a script that fails when this host must not serve"
@@ -130,7 +131,8 @@ fn note_differences(track: &Track, tracker: &Tracker, notes: &mut Notes) {
         Probe::Run(run) => notes.changed(
             &tracker.at,
             format!(
-                "{}: {} runs as the user vipd-commands. Test it with `vipctl doctor`",
+                "{}: {} runs as the user vipd-commands, which cannot see /root and /home. Test with \
+                 `vipctl doctor` that it passes, and that it fails when it should",
                 track.name,
                 run.join(" ")
             ),

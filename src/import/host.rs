@@ -16,6 +16,8 @@ pub(super) struct Host {
     pub(super) syncs: Vec<Sync>,
     /// The blocks `vrrp_script` and `vrrp_track_process`, by name.
     pub(super) trackers: BTreeMap<String, Tracker>,
+    /// Scripts that exist, but cannot be converted.
+    pub(super) refused_scripts: Vec<String>,
     /// `vrrp_startup_delay` in seconds.
     pub(super) start_delay: u32,
     refresh: Option<u32>,
@@ -287,6 +289,7 @@ impl Host {
                  command into a script, and write a [[check]] that runs it",
                 block.word(1)
             );
+            self.refused_scripts.push(block.word(1).to_owned());
             return notes.not_converted(&block.at, text);
         }
         tracker.probe = Probe::script(&script);

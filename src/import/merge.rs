@@ -235,7 +235,7 @@ pub(super) fn align_syncs(groups: &mut [(Group, Members)], notes: &mut Notes) {
         let settings = (&group.priorities, group.preempt, group.common.preempt_delay);
         if settings != (&first.priorities, first.preempt, first.common.preempt_delay) {
             let text = format!(
-                "{} and {} move together, so both have the priorities of {}",
+                "{} and {} move together, so both have the priorities and the preemption of {}",
                 first.name, group.name, first.name
             );
             notes.changed(&group.common.at, text);
