@@ -59,6 +59,8 @@ fn the_package_serves_during_an_upgrade_and_leaves_nothing_after_a_purge() -> Re
     machine.sh("runuser -u vipd -- test -w /run/haproxy/admin.sock");
     assert_eq!(machine.sh("stat -c '%U %a' /etc/vipd/secret"), "vipd 600");
     println!("{}", machine.sh("vipctl check; systemctl enable --now vipd"));
+    let before = machine.sh("systemctl show -P Before vipd");
+    assert!(!before.contains("multi-user.target"), "the boot would wait for vipd: {before}");
     let answers = || Ok(http::get(&client, (IpAddr::V4(VIP), PORT).into(), SECOND).is_ok());
     wait_until("an answer through the address", TIMEOUT, answers).inspect_err(|_| {
         println!(
