@@ -70,21 +70,26 @@ impl Lease {
         }
         // A host that is about to begin an era may leave this record at any moment.
         let stays = |told: &Told| told.founding == Digest(0) || !self.is_settled();
-        let agrees = |host: &VoterIx| {
-            let told = self.agreement.told(self.names[host.index()]);
-            self.is_alive(now, *host)
-                && told.is_some_and(|told| told.record == self.digest && stays(told))
+        // Whether a host votes; `None` unless it has the same record.
+        let votes = |host: VoterIx| {
+            let told = self.agreement.told(self.names[host.index()])?;
+            let head = self.peers[host.index()].head()?;
+            (self.is_alive(now, host) && told.record == self.digest && stays(told))
+                .then_some(head.votes)
         };
-        let votes = |host: VoterIx| self.peers[host.index()].head().is_some_and(|head| head.votes);
         let off = self.confirmed_off(now);
-        if self.other_voters().filter(agrees).any(votes)
-            || self.other_voters().all(|host| agrees(&host) || off.has(host))
-        {
+        if self.other_voters().any(|host| votes(host) == Some(true)) {
             self.listening = Listening::No;
-            // The others may have had another era until now, with a gate that is still open.
-            if self.record().is_some_and(Record::follows_confirmation) {
-                self.quiet_until = self.quiet_until.max(now + self.longest_vote());
-            }
+        } else if self.other_voters().all(|host| votes(host).is_some() || off.has(host)) {
+            self.listening = Listening::No;
+            self.wait_for_gates_of_other_eras(now);
+        }
+    }
+
+    /// Some hosts may have had another era until now, with a gate that is still open.
+    fn wait_for_gates_of_other_eras(&mut self, now: Instant) {
+        if self.record().is_some_and(Record::follows_confirmation) {
+            self.quiet_until = self.quiet_until.max(now + self.longest_vote());
         }
     }
 
@@ -156,6 +161,9 @@ impl Lease {
     /// A record of a new era is in force. Every host took part in it or was off, so none of them uses
     /// a lent vote, and those that are off need no further proof.
     pub(super) fn era_began(&mut self, now: Instant, out: &mut Vec<Action>) {
+        if !self.has_vote(self.me) {
+            self.wait_for_gates_of_other_eras(now);
+        }
         if self.lent().is_some() {
             self.end_loan();
             out.push(Action::SaveLoan(None));

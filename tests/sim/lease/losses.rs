@@ -122,6 +122,17 @@ pub(crate) fn confirmed(world: &mut World) {
     let unheard = if world.mutant == Mutant::ReturnUnheard { 5000 } else { 1000 };
     serves_on(world, holder, unheard * MS, "the others boot");
     world.heal();
+    if world.shape.nodes == 3 && hosts == 3 {
+        serves_on(world, holder, 8000 * MS, "the others get their votes");
+        // The second one lends its vote, and must use it itself as soon as it is back.
+        let others = [1, 2].map(|n| (holder + n) % hosts);
+        for other in others {
+            world.deliver(other, Event::Stop);
+            serves_on(world, holder, 1000 * MS, "the others are stopped");
+        }
+        world.start(others[1]);
+        serves_on(world, holder, 2000 * MS, "a stopped host starts");
+    }
     all_return(world, holder);
 }
 
