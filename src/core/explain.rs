@@ -40,6 +40,10 @@ impl Node {
         let all: Vec<_> = (0..self.config.nodes.len()).map(|n| self.state(now, group, n)).collect();
         // A router without vipd may have a higher priority, but a Backup does not report that.
         let next = next(&all).filter(|_| Self::other_routers(now, group).is_empty());
+        let decider =
+            self.lease.as_ref().filter(|_| group.is_leased()).and_then(Lease::sole_decider);
+        let holder_decides =
+            all.iter().any(|s| s.holds && decider.is_some_and(|d| d.index() == s.node));
         let told = all.iter().map(|state| {
             let failures = state.failures.as_ref();
             let proxy = self.proxy_state(now, group, state.node);
@@ -48,14 +52,14 @@ impl Node {
                 node: self.config.nodes[state.node].name.clone(),
                 me: state.node == self.me,
                 holds: state.holds,
-                next: next == Some(state.node),
+                next: next == Some(state.node) && !holder_decides,
                 priority: state.rank.map(Rank::effective),
                 points: state.rank.and_then(Rank::points),
                 failures: failures.map_or(0, |(count, ..)| *count),
                 failed_at: failures.map(|(_, at, _)| *at),
                 last_failure: failures.map(|(.., last)| last.clone()),
                 checks: state.checks.clone(),
-                words: words(state, next),
+                words: words(state, next, holder_decides),
             }
         });
         (told.collect(), self.outlook(now, group, &all, next))
@@ -371,7 +375,7 @@ fn next(all: &[NodeState]) -> Option<usize> {
     could.max().map(|(_, node)| node.0)
 }
 
-fn words(state: &NodeState, next: Option<usize>) -> String {
+fn words(state: &NodeState, next: Option<usize>, holder_decides: bool) -> String {
     let against = state.against.join("; ");
     let points = state.rank.and_then(Rank::points).unwrap_or(0);
     let unfit = state.rank.is_some_and(Rank::is_unfit);
@@ -382,6 +386,9 @@ fn words(state: &NodeState, next: Option<usize>) -> String {
         (true, _) => "holds it".to_owned(),
         (false, Some(_)) if unfit => {
             "cannot serve well, and takes over only if no other host can".to_owned()
+        }
+        (false, Some(_)) if holder_decides => {
+            "can take over only while the holder runs, which has the only vote".to_owned()
         }
         (false, Some(_)) if next == Some(state.node) => "would take over next".to_owned(),
         (false, Some(_)) if next.is_none() => {

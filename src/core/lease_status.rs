@@ -134,7 +134,7 @@ impl LeaseView<'_> {
         }
         if !silent.is_empty() {
             let names = silent.join(" and ");
-            steps.push(format!("Start vipd on {names}, or repair the network between the hosts"));
+            steps.push(format!("Start vipd on {names}, or check the network and the firewalls"));
         }
         if let Some((_, why)) = refused.first() {
             let names: Vec<_> = refused.iter().map(|(name, _)| name.as_str()).collect();
@@ -407,7 +407,7 @@ impl LeaseView<'_> {
         let reached = heard().filter(|(_, _, peer)| peer.hears(lease.me()));
         let reached = reached.fold(Voters::NONE.with(lease.me()), |all, (v, ..)| all.with(v));
         let (severity, follows) = if lease.is_majority(reached) {
-            (Severity::Warn, "so this host may be unable to take over")
+            (Severity::Warn, "so this host lacks their votes")
         } else {
             (Severity::Error, "so this host cannot take over")
         };
@@ -504,9 +504,8 @@ impl LeaseView<'_> {
                 "{why}. This host serves nothing, and does not know what the others serve. {repair}"
             );
             // The majority was lost when the last voter that it needed fell silent.
-            let mut last: Vec<_> = self.other_voters().map(|(_, _, e)| e.heard()).collect();
-            last.sort_unstable_by_key(|heard| std::cmp::Reverse(*heard));
-            let since = last.get(lease.majority().saturating_sub(2)).copied().flatten();
+            let lost = lease.silent_voters(now).filter(|voter| lease.has_vote(*voter));
+            let since = lost.filter_map(|voter| lease.peers()[voter.index()].last_heard()).max();
             add("no-majority", Severity::Error, text, since);
         }
         found
