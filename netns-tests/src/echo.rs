@@ -15,6 +15,10 @@ use crate::netns::run_in;
 use crate::worker::{Stop, Worker};
 use crate::{Error, Result};
 
+/// Room for the requests of some seconds. Otherwise a busy machine loses requests, and that would
+/// count as an outage of vipd.
+const BUFFER: usize = 8 << 20;
+
 /// Answers each datagram with its first 16 bytes and the host's name.
 #[derive(Debug)]
 pub(crate) struct Echo {
@@ -89,6 +93,7 @@ fn bound(domain: Domain, address: SocketAddr) -> Result<UdpSocket> {
         if domain == Domain::IPV6 {
             socket.set_only_v6(true)?;
         }
+        setsockopt(&socket, sockopt::RcvBufForce, &BUFFER)?;
         socket.bind(&address.into())?;
         Ok(socket.into())
     };

@@ -182,12 +182,16 @@ impl Report {
         count(self.answered().len()) / count(self.rounds.len()).max(1.0)
     }
 
-    /// The part of the report with the requests within `times`.
+    /// The part of the report with the requests within `times`, which follow one another.
     #[must_use]
     pub fn within(&self, times: &[(Stamp, Stamp)]) -> Self {
-        let inside = |at: Stamp| times.iter().any(|(from, to)| *from <= at && at < *to);
-        let rounds = self.rounds.iter().copied().filter(|at| inside(*at)).collect();
-        let replies = self.replies.iter().copied().filter(|s| inside(s.sent)).collect();
+        let (mut rounds, mut replies) = (Vec::new(), Vec::new());
+        let round = |at: Stamp| self.rounds.partition_point(|sent| *sent < at);
+        let reply = |at: Stamp| self.replies.partition_point(|reply| reply.sent < at);
+        for (from, to) in times.iter().filter(|(from, to)| from < to) {
+            rounds.extend_from_slice(&self.rounds[round(*from)..round(*to)]);
+            replies.extend_from_slice(&self.replies[reply(*from)..reply(*to)]);
+        }
         Self { names: self.names.clone(), rounds, replies }
     }
 
