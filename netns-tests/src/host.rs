@@ -185,6 +185,21 @@ impl Host {
         Ok(path)
     }
 
+    /// Saves its firewall rules in a file, and removes them all.
+    pub fn flush_firewall(&self) -> Result {
+        self.write("nftables.conf", &format!("flush ruleset\n{}", self.nft(&["list ruleset"])?))?;
+        self.nft(&["flush ruleset"]).map(drop)
+    }
+
+    /// Loads the rules that [`Host::flush_firewall`] saved, as Debian's `nftables.service` does.
+    pub fn load_firewall(&self) -> Result {
+        self.nft(&["-f", &self.dir().join("nftables.conf").to_string_lossy()]).map(drop)
+    }
+
+    fn nft(&self, arguments: &[&str]) -> Result<String> {
+        run::stdout(&[&["ip", "netns", "exec", self.namespace(), "nft"], arguments].concat())
+    }
+
     /// The processes that run on it.
     pub fn processes(&self) -> Vec<i32> {
         processes(self.namespace())

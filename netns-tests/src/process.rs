@@ -68,6 +68,15 @@ impl Proc {
             .map_err(Error::errno(format!("send {signal} to {}", self.what)))
     }
 
+    /// Whether it has a handler for `signal`. A program has none in its first moments.
+    pub fn handles(&self, signal: Signal) -> bool {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid()));
+        let status = status.unwrap_or_default();
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+        let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+        mask.is_some_and(|mask| mask & (1 << (signal as i32 - 1)) != 0)
+    }
+
     /// Sends SIGTERM.
     pub fn term(&self) -> Result {
         self.signal(Signal::SIGTERM)

@@ -1,76 +1,75 @@
-//! Random faults on three hosts, several at once.
+//! Random faults and changes on a cluster of three or four hosts, several at once.
 
+mod fault;
+mod log;
+
+use std::collections::BTreeSet;
+use std::io;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use vipd::io::membership::MembershipRecord;
 
 use crate::clock::{Stamp, pause};
 use crate::freezer::Freezer;
-use crate::process::{signal_all, tree};
-use crate::three_nodes::{ThreeNodes, VIP};
-use crate::{Proc, Random, Result};
+use crate::process::signal_all;
+use crate::three_nodes::{Kind, ThreeNodes};
+use crate::{Disk, Error, Proc, Random, Result};
+
+use fault::{COMMON, Fault, LEASES, OF_VIPD, Part, WHOLE_HOST};
+pub use log::StormLog;
 
 /// The longest pauses between two faults. Of eight pauses, three are short, three are longer, and
 /// two are long.
 const PAUSES: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_millis(600), Duration::from_secs(4)];
-/// The longest time that a fault lasts.
+/// The longest time that a fault lasts, and that a new file takes to reach a host.
 const LONGEST_FAULT: Duration = Duration::from_millis(1500);
-/// Number of programs that keep the processor busy.
-const BUSY_PROGRAMS: usize = 4;
+/// Time limit for a stop of a daemon, and for a change of the voters.
+const RECOVERY: Duration = Duration::from_mins(1);
+/// How often the storm checks whether a change of the voters is complete.
+const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// Three nodes, and one host that can be added.
+const HOSTS: usize = 4;
 
-/// A storm of random faults. The same seed gives the same faults, at nearly the same times.
+/// A storm of random faults. The same seed gives nearly the same faults, at nearly the same times.
 #[derive(Debug)]
-pub struct Storm<'t> {
-    cluster: &'t mut ThreeNodes,
-    random: Random,
+pub struct Storm {
     pending: Vec<Pending>,
-    log: StormLog,
+    disks: Vec<Disks>,
+    /// The hosts; dropped after their faults and disks.
+    pub cluster: ThreeNodes,
+    /// What has happened so far.
+    pub log: StormLog,
+    kind: Kind,
+    random: Random,
+    /// The newest file.
+    file: File,
+    /// The file that each host has.
+    configs: Vec<String>,
+    /// When which host gets the newest file.
+    reloads: Vec<(Stamp, usize)>,
 }
 
-/// The log of a storm.
-#[derive(Clone, Debug, Default)]
-pub struct StormLog {
-    /// When each fault began and ended.
-    pub events: Vec<(Stamp, String)>,
-    /// The number of faults.
-    pub faults: usize,
-    /// Which host was faulty, from when to when.
-    pub faulty_hosts: Vec<(usize, Stamp, Stamp)>,
-    /// The beginning and the end of the storm.
-    pub lasted: (Stamp, Stamp),
+#[derive(Debug)]
+struct Disks {
+    runtime: Disk,
+    state: Disk,
 }
 
-impl StormLog {
-    /// The times in which at least two hosts had no fault for `grace`: this majority should serve.
-    pub fn healthy_times(&self, grace: Duration) -> Vec<(Stamp, Stamp)> {
-        let (begin, end) = self.lasted;
-        let edges = self.faulty_hosts.iter().flat_map(|(_, from, to)| [*from, *to + grace]);
-        let mut edges: Vec<Stamp> = edges.filter(|at| *at > begin && *at < end).collect();
-        edges.extend([begin, end]);
-        edges.sort_unstable();
-        let is_faulty = |n: usize, at: Stamp| {
-            self.faulty_hosts
-                .iter()
-                .any(|(of, from, to)| *of == n && *from <= at && at < *to + grace)
-        };
-        let mut healthy_times: Vec<(Stamp, Stamp)> = Vec::new();
-        for pair in edges.windows(2) {
-            if (0..3).filter(|n| is_faulty(*n, pair[0])).count() > 1 {
-                continue;
-            }
-            match healthy_times.last_mut() {
-                Some(last) if last.1 == pair[0] => last.1 = pair[1],
-                _ => healthy_times.push((pair[0], pair[1])),
-            }
-        }
-        healthy_times
-    }
+/// What changes in the configuration.
+#[derive(Debug)]
+struct File {
+    nodes: Vec<usize>,
+    second_address: bool,
+    /// An index of [`LEASES`].
+    lease: usize,
 }
 
 /// A fault that must be undone.
 #[derive(Debug)]
 struct Pending {
+    fault: Fault,
     at: Stamp,
     host: usize,
     /// The other host that the fault affects, if there is one.
@@ -83,263 +82,227 @@ struct Pending {
 enum Undo {
     Start,
     Continue(Vec<i32>),
-    Thaw { _frozen: Freezer },
+    Thaw {
+        _frozen: Freezer,
+    },
     PowerOn,
     Heal,
     CarrierUp,
     LinkUp,
-    Idle { _programs: Vec<Proc> },
+    Idle {
+        _programs: Vec<Proc>,
+    },
+    LoadFirewall,
+    FreeRuntime,
+    FreeState,
+    FreeBoth,
+    Uninstall,
+    /// The host can get other faults again, but the voters are still changing.
+    WaitForVoters,
 }
 
-/// What a fault affects. Each part of a host has only one fault at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
-    Program,
-    Network,
-    Cpu,
-}
-
-impl Undo {
-    const fn part(&self) -> Part {
-        match self {
-            Self::Start | Self::Continue(_) | Self::Thaw { .. } | Self::PowerOn => Part::Program,
-            Self::Heal | Self::CarrierUp | Self::LinkUp => Part::Network,
-            Self::Idle { .. } => Part::Cpu,
-        }
-    }
-}
-
-/// A fault of a host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
-    Kill,
-    Stop,
-    Freeze,
-    FreezeHost,
-    PowerLoss,
-    Cut,
-    CutIn,
-    CutOut,
-    CutTo,
-    CutBetween,
-    Lossy,
-    Carrier,
-    Flap,
-    Link,
-    Busy,
-    Delete,
-}
-
-/// Kills are twice as frequent as other faults, as in reality.
-const FAULTS: [Fault; 17] = [
-    Fault::Kill,
-    Fault::Kill,
-    Fault::Stop,
-    Fault::Freeze,
-    Fault::FreezeHost,
-    Fault::PowerLoss,
-    Fault::Cut,
-    Fault::CutIn,
-    Fault::CutOut,
-    Fault::CutTo,
-    Fault::CutBetween,
-    Fault::Lossy,
-    Fault::Carrier,
-    Fault::Flap,
-    Fault::Link,
-    Fault::Busy,
-    Fault::Delete,
-];
-
-impl Fault {
-    const fn part(self) -> Option<Part> {
-        match self {
-            Self::Kill | Self::Stop | Self::Freeze | Self::FreezeHost | Self::PowerLoss => {
-                Some(Part::Program)
-            }
-            Self::Cut
-            | Self::CutIn
-            | Self::CutOut
-            | Self::CutTo
-            | Self::CutBetween
-            | Self::Lossy
-            | Self::Carrier
-            | Self::Flap
-            | Self::Link => Some(Part::Network),
-            Self::Busy => Some(Part::Cpu),
-            Self::Delete => None,
-        }
-    }
-}
-
-impl<'t> Storm<'t> {
-    /// A storm for a cluster whose daemons all run.
-    pub fn new(cluster: &'t mut ThreeNodes, seed: u64) -> Self {
-        Self { cluster, random: Random::new(seed), pending: Vec::new(), log: StormLog::default() }
+impl Storm {
+    /// Makes the hosts, and starts the daemons of three of them.
+    pub fn new(label: &str, kind: Kind, seed: u64) -> Result<Self> {
+        let mut cluster = ThreeNodes::new(label, kind)?;
+        cluster.add_host()?;
+        let disks = |host| Ok(Disks { runtime: Disk::runtime(host)?, state: Disk::state(host)? });
+        let disks = cluster.hosts.iter().map(disks).collect::<Result<_>>()?;
+        cluster.start_all(&cluster.config())?;
+        Ok(Self {
+            pending: Vec::new(),
+            disks,
+            configs: vec![cluster.config(); HOSTS],
+            cluster,
+            log: StormLog::default(),
+            kind,
+            random: Random::new(seed),
+            file: File { nodes: vec![0, 1, 2], second_address: false, lease: 0 },
+            reloads: Vec::new(),
+        })
     }
 
     /// Causes faults for `during`, then undoes them all.
-    pub fn run(mut self, during: Duration) -> Result<StormLog> {
+    pub fn run(&mut self, during: Duration) -> Result {
+        self.disks.iter().try_for_each(|disks| disks.state.back_up())?;
         let begin = Stamp::now();
         let end = begin + during;
         let mut next = begin;
-        while Stamp::now() < end {
-            self.undo_until(Stamp::now())?;
-            if Stamp::now() >= next {
+        while Stamp::now() < end || !self.pending.is_empty() || !self.reloads.is_empty() {
+            self.undo_due()?;
+            self.reload_due()?;
+            if (next..end).contains(&Stamp::now()) {
                 let longest = PAUSES[self.random.below(8) / 3];
                 next = Stamp::now() + self.random.time_below(longest);
                 self.start_fault()?;
             }
+            let oldest = self.pending.iter().map(|p| p.since).min().unwrap_or(end);
+            if Stamp::now() > oldest + RECOVERY {
+                let what = format!("the end of {:?} and {:?}", self.pending, self.reloads);
+                return Err(Error::Timeout { what, within: RECOVERY });
+            }
             pause(Duration::from_millis(1));
         }
-        let last = self.pending.iter().map(|p| p.at).max().unwrap_or_default();
-        self.undo_until(last)?;
         self.record("end of the faults".to_owned());
         self.log.lasted = (begin, Stamp::now());
-        Ok(self.log)
+        Ok(())
     }
 
     fn record(&mut self, what: String) {
         self.log.events.push((Stamp::now(), what));
     }
 
-    fn undo_until(&mut self, until: Stamp) -> Result {
-        while let Some(ix) = self.pending.iter().position(|p| p.at <= until) {
-            let Pending { host: n, peer, since, undo, .. } = self.pending.remove(ix);
-            let name = format!("{} of hap{}", undo.name(), n + 1);
-            let host = &self.cluster.hosts[n];
-            match undo {
-                Undo::Start => self.cluster.start(n)?,
-                Undo::Continue(pids) => signal_all(&pids, Signal::SIGCONT),
-                // These faults end when they are dropped.
-                Undo::Thaw { .. } | Undo::Idle { .. } => drop(undo),
-                Undo::PowerOn => self.cluster.power_on(n)?,
-                Undo::Heal => drop(host.heal()?),
-                Undo::CarrierUp => drop(host.carrier_up()?),
-                Undo::LinkUp => drop(host.link_up()?),
-            }
-            self.add_faulty([Some(n), peer], since);
-            self.record(name);
-        }
-        Ok(())
-    }
-
-    fn add_faulty(&mut self, hosts: [Option<usize>; 2], since: Stamp) {
-        let now = Stamp::now();
-        self.log.faulty_hosts.extend(hosts.into_iter().flatten().map(|n| (n, since, now)));
+    /// Whether one of these parts of host number `n` has a fault.
+    fn has_fault(&self, n: usize, parts: &[Part]) -> bool {
+        let of_host = self.pending.iter().filter(|p| p.host == n);
+        let mut lasting = of_host.filter(|p| !matches!(p.undo, Undo::WaitForVoters));
+        lasting.any(|p| p.fault.parts().iter().any(|part| parts.contains(part)))
     }
 
     fn start_fault(&mut self) -> Result {
-        let n = self.random.below(3);
-        let fault = FAULTS[self.random.below(FAULTS.len())];
+        let all = [COMMON.as_slice(), &OF_VIPD].concat();
+        let fault = all[self.random.below(all.len())];
+        let nodes = &self.file.nodes;
+        let place = self.random.below(nodes.len());
+        let other = nodes[(place + 1 + self.random.below(nodes.len() - 1)) % nodes.len()];
         let lasts = self.random.time_below(LONGEST_FAULT);
-        let other = (n + 1 + self.random.below(2)) % 3;
-        let is = |part: Part| self.pending.iter().any(|p| p.host == n && p.undo.part() == part);
-        let off = !self.cluster.hosts[n].has_power();
-        // A host without power gets no other fault, and a host with a fault keeps its power.
-        let conflict = fault.part().is_some_and(is)
-            || off
-            || (fault == Fault::PowerLoss && self.pending.iter().any(|p| p.host == n));
-        if conflict {
+        let n = match (fault, self.spare()) {
+            (Fault::AddHost, Some(spare)) => spare,
+            (Fault::AddHost, None) | (Fault::RemoveHost, Some(_)) => return Ok(()),
+            _ => nodes[place],
+        };
+        if self.has_fault(n, fault.parts())
+            || (fault.changes_voters() && self.pending.iter().any(|p| p.fault.changes_voters()))
+            || (self.kind == Kind::Keepalived && OF_VIPD.contains(&fault))
+            || (fault == Fault::Restart && !self.cluster.process(n).handles(Signal::SIGQUIT))
+        {
             return Ok(());
         }
         let peer = matches!(fault, Fault::CutTo | Fault::CutBetween).then_some(other);
-        self.record(format!("{fault:?} of hap{} for {lasts:.1?}", n + 1));
-        self.log.faults += 1;
+        let to = peer.map(|peer| format!(" and hap{}", peer + 1)).unwrap_or_default();
+        self.record(format!("{fault:?} of hap{}{to}", n + 1));
+        *self.log.faults.entry(format!("{fault:?}")).or_default() += 1;
         let since = Stamp::now();
-        let Some(undo) = self.apply_fault(fault, n, other)? else {
-            let all = fault == Fault::Delete;
-            let hosts = if all { [Some(0), Some(1)] } else { [Some(n), None] };
-            self.add_faulty(hosts, since);
+        let Some(undo) = self.apply(fault, n, other)? else {
+            self.add_faulty(fault, [Some(n), (fault == Fault::Delete).then_some(other)], since);
             return Ok(());
         };
-        let lasts = if matches!(undo, Undo::Start) { lasts * 2 / 3 } else { lasts };
-        self.pending.push(Pending { at: Stamp::now() + lasts, host: n, peer, since, undo });
+        let lasts = match (fault, &undo) {
+            (Fault::Restart, _) => Duration::ZERO,
+            (_, Undo::Start) => lasts * 2 / 3,
+            _ => lasts,
+        };
+        self.pending.push(Pending { fault, at: Stamp::now() + lasts, host: n, peer, since, undo });
         Ok(())
     }
 
-    fn apply_fault(&mut self, fault: Fault, n: usize, other: usize) -> Result<Option<Undo>> {
-        let (host, peer) = (&self.cluster.hosts[n], &self.cluster.hosts[other]);
-        let undo = match fault {
-            Fault::Kill => {
-                self.cluster.kill(n);
-                Undo::Start
-            }
-            Fault::Stop => stop(tree(self.cluster.process(n).pid())),
-            Fault::Freeze => freeze(host.namespace(), tree(self.cluster.process(n).pid()))?,
-            Fault::FreezeHost => freeze(host.namespace(), host.processes())?,
-            Fault::PowerLoss => {
-                self.cluster.power_loss(n)?;
-                Undo::PowerOn
-            }
-            Fault::Cut => healed(host.cut()?),
-            Fault::CutIn => healed(host.cut_in()?),
-            Fault::CutOut => healed(host.cut_out()?),
-            Fault::CutTo => healed(host.cut_to(peer)?),
-            Fault::CutBetween => healed(host.cut_between(peer)?),
-            Fault::Lossy => healed(host.lossy(30)?),
-            Fault::Carrier => {
-                host.carrier_down()?;
-                Undo::CarrierUp
-            }
-            Fault::Flap => {
-                for _ in 0..=self.random.below(3) {
-                    host.carrier_down()?;
-                    pause(self.random.time_below(Duration::from_millis(40)));
-                    host.carrier_up()?;
-                    pause(self.random.time_below(Duration::from_millis(40)));
-                }
-                return Ok(None);
-            }
-            Fault::Link => {
-                host.link_down()?;
-                Undo::LinkUp
-            }
-            Fault::Busy => {
-                let busy = |_| host.spawn("busy", &["sh", "-c", "while :; do :; done"]);
-                Undo::Idle { _programs: (0..BUSY_PROGRAMS).map(busy).collect::<Result<_>>()? }
-            }
-            Fault::Delete => {
-                // The command fails on the hosts without the address.
-                for host in &self.cluster.hosts {
-                    host.run(&["ip", "addr", "del", &format!("{VIP}/24"), "dev", "eth0"])?;
-                }
-                return Ok(None);
-            }
-        };
-        Ok(Some(undo))
-    }
-}
-
-impl Undo {
-    const fn name(&self) -> &'static str {
-        match self {
-            Self::Start => "start",
-            Self::Continue(_) => "SIGCONT",
-            Self::Thaw { .. } => "thaw",
-            Self::PowerOn => "power on",
-            Self::Heal => "heal",
-            Self::CarrierUp => "carrier up",
-            Self::LinkUp => "link up",
-            Self::Idle { .. } => "idle",
+    fn add_faulty(&mut self, fault: Fault, hosts: [Option<usize>; 2], since: Stamp) {
+        if !fault.is_harmless() {
+            let now = Stamp::now();
+            self.log.faulty_hosts.extend(hosts.into_iter().flatten().map(|n| (n, since, now)));
         }
     }
-}
 
-const fn healed(_: Stamp) -> Undo {
-    Undo::Heal
-}
+    fn undo_due(&mut self) -> Result {
+        let now = Stamp::now();
+        while let Some(ix) = self.pending.iter().position(|p| p.at < now) {
+            let pending = self.pending.remove(ix);
+            let Pending { fault, host: n, peer, since, .. } = pending;
+            let is_waiting = matches!(pending.undo, Undo::WaitForVoters);
+            if matches!(pending.undo, Undo::Start | Undo::Uninstall) && self.cluster.is_running(n) {
+                self.pending.push(Pending { at: now, ..pending });
+                continue;
+            }
+            self.undo(n, pending.undo)?;
+            if !is_waiting {
+                self.record(format!("end of {fault:?} of hap{}", n + 1));
+            }
+            if fault.changes_voters() {
+                if !self.voters_have_changed() {
+                    let (at, undo) = (Stamp::now() + CHECK_EVERY, Undo::WaitForVoters);
+                    self.pending.push(Pending { at, undo, ..pending });
+                    continue;
+                }
+                self.record("the voters have changed".to_owned());
+                if !self.has_fault(n, WHOLE_HOST) {
+                    self.disks[n].state.back_up()?;
+                }
+            }
+            self.add_faulty(fault, [Some(n), peer], since);
+        }
+        Ok(())
+    }
 
-fn stop(pids: Vec<i32>) -> Undo {
-    signal_all(&pids, Signal::SIGSTOP);
-    Undo::Continue(pids)
-}
+    fn undo(&mut self, n: usize, undo: Undo) -> Result {
+        let (host, disks) = (&self.cluster.hosts[n], &self.disks[n]);
+        match undo {
+            Undo::Start => self.start(n)?,
+            Undo::Continue(pids) => signal_all(&pids, Signal::SIGCONT),
+            // These faults end when they are dropped.
+            Undo::Thaw { .. } | Undo::Idle { .. } | Undo::WaitForVoters => drop(undo),
+            Undo::PowerOn => {
+                host.power_on()?;
+                self.start(n)?;
+            }
+            Undo::Heal => drop(host.heal()?),
+            Undo::CarrierUp => drop(host.carrier_up()?),
+            Undo::LinkUp => drop(host.link_up()?),
+            Undo::LoadFirewall => host.load_firewall()?,
+            Undo::FreeRuntime => disks.runtime.free()?,
+            Undo::FreeState => disks.state.free()?,
+            Undo::FreeBoth => disks.runtime.free().and_then(|()| disks.state.free())?,
+            Undo::Uninstall => self.cluster.kill(n),
+        }
+        Ok(())
+    }
 
-/// Freezes `pids` in a control group with this name, or with signals if there are no control
-/// groups.
-fn freeze(name: &str, pids: Vec<i32>) -> Result<Undo> {
-    Ok(match Freezer::freeze(name, &pids)? {
-        Some(frozen) => Undo::Thaw { _frozen: frozen },
-        None => stop(pids),
-    })
+    fn start(&mut self, n: usize) -> Result {
+        self.cluster.start_with(n, &self.configs[n])
+    }
+
+    /// Whether every node has stored that exactly the nodes vote, with the disks that they have now.
+    fn voters_have_changed(&self) -> bool {
+        let read = |n: &usize| MembershipRecord::open(self.disks[*n].state.path())?.read();
+        let Ok(stored) = self.file.nodes.iter().map(read).collect::<io::Result<Vec<_>>>() else {
+            return false;
+        };
+        let disks: BTreeSet<_> = stored.iter().map(|of| of.record.disk).collect();
+        stored.iter().all(|of| {
+            of.record.record.as_ref().is_some_and(|record| {
+                record.next.is_empty() && disks == record.voters.iter().map(|v| v.disk).collect()
+            })
+        })
+    }
+
+    /// The text of the newest file.
+    fn config(&self) -> String {
+        let lease = format!("\nlease = \"{}ms\"\n\n", LEASES[self.file.lease]);
+        let second = if self.file.second_address { "\"192.168.34.86/24\", " } else { "" };
+        let text = self.cluster.config_of(&self.file.nodes).replacen("\n\n", &lease, 1);
+        text.replace("addresses = [", &format!("addresses = [{second}"))
+    }
+
+    /// Gives the newest file to each node, at a time of its own.
+    fn roll_out(&mut self) {
+        for n in &self.file.nodes {
+            self.reloads.push((Stamp::now() + self.random.time_below(LONGEST_FAULT), *n));
+        }
+    }
+
+    fn reload_due(&mut self) -> Result {
+        for (at, n) in std::mem::take(&mut self.reloads) {
+            let runs = self.cluster.is_running(n);
+            if Stamp::now() < at || (runs && !self.cluster.process(n).handles(Signal::SIGHUP)) {
+                self.reloads.push((at, n));
+                continue;
+            }
+            self.configs[n] = self.config();
+            self.record(format!("hap{} gets {:?}", n + 1, self.file));
+            if runs {
+                self.cluster.hosts[n].write("vipd/vipd.toml", &self.configs[n])?;
+                self.cluster.process(n).signal(Signal::SIGHUP)?;
+            }
+        }
+        Ok(())
+    }
 }

@@ -69,7 +69,7 @@ impl Daemon {
 #[derive(Debug)]
 pub struct ThreeNodes {
     /// The daemon on each host; dropped before the hosts.
-    pub daemons: [Option<Daemon>; 3],
+    pub daemons: Vec<Option<Daemon>>,
     /// Records which host has which address.
     pub watch: Watch,
     /// `hap1`, `hap2`, `hap3`.
@@ -85,23 +85,29 @@ impl ThreeNodes {
     /// Makes the hosts without daemons. Their addresses are recorded, and they answer probes.
     pub fn new(label: &str, kind: Kind) -> Result<Self> {
         let lab = Lab::new(label)?;
-        let watch = Watch::new();
-        let mut hosts = Vec::new();
-        for n in 1..=3 {
-            let host = lab.host(&format!("hap{n}"), &[&format!("192.168.34.13{}/24", n + 1)])?;
-            if kind == Kind::TwoPaths {
-                host.plug("eth1", "br1", &[&format!("10.34.0.13{}/24", n + 1)])?;
-            }
-            host.echo(ECHO)?;
-            watch.follow(&host)?;
-            hosts.push(host);
-        }
         let client = lab.host("client", &["192.168.34.200/24"])?;
         let secret = lab.dir().join("secret");
         let kept = std::fs::write(&secret, KEY);
         kept.and_then(|()| std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)))
             .map_err(Error::io("write a secret"))?;
-        Ok(Self { daemons: [None, None, None], watch, hosts, client, kind, lab })
+        let (daemons, hosts) = (Vec::new(), Vec::new());
+        let mut cluster = Self { daemons, watch: Watch::new(), hosts, client, kind, lab };
+        (0..3).try_for_each(|_| cluster.add_host())?;
+        Ok(cluster)
+    }
+
+    /// Makes one more host. Only the first three are in [`ThreeNodes::config`].
+    pub fn add_host(&mut self) -> Result {
+        let n = self.hosts.len() + 1;
+        let host = self.lab.host(&format!("hap{n}"), &[&format!("192.168.34.13{}/24", n + 1)])?;
+        if self.kind == Kind::TwoPaths {
+            host.plug("eth1", "br1", &[&format!("10.34.0.13{}/24", n + 1)])?;
+        }
+        host.echo(ECHO)?;
+        self.watch.follow(&host)?;
+        self.hosts.push(host);
+        self.daemons.push(None);
+        Ok(())
     }
 
     /// The same with all daemons started; one host holds the address.
@@ -114,10 +120,15 @@ impl ThreeNodes {
 
     /// The configuration of the daemons.
     pub fn config(&self) -> String {
+        self.config_of(&[0, 1, 2])
+    }
+
+    /// The same with the hosts of these numbers as nodes.
+    pub fn config_of(&self, nodes: &[usize]) -> String {
         let secret = self.lab.dir().join("secret");
         let safety = if self.kind == Kind::Vrrp { "vrrp" } else { "lease" };
         let mut text = format!("[cluster]\nname = \"lb\"\nsecret = \"{}\"\n", secret.display());
-        for n in 1..=3 {
+        for n in nodes.iter().map(|n| n + 1) {
             text +=
                 &format!("\n[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.13{}\"\n", n + 1);
             if self.kind == Kind::TwoPaths {
@@ -221,6 +232,11 @@ impl ThreeNodes {
     /// If nothing runs there.
     pub fn process(&self, n: usize) -> &Proc {
         self.daemons[n].as_ref().map(Daemon::process).expect("a daemon runs there")
+    }
+
+    /// Whether the daemon on host number `n` runs.
+    pub fn is_running(&mut self, n: usize) -> bool {
+        self.daemons[n].as_mut().is_some_and(|daemon| daemon.process_mut().is_running())
     }
 
     /// Every daemon that was started and has ended, and what it printed.

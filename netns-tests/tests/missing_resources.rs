@@ -3,54 +3,16 @@
 
 #![allow(clippy::disallowed_methods, reason = "the lab waits in real time")]
 
-use std::fs::File;
-use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use netns_tests::cluster::{Cluster, NODES};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::three_nodes::{GROUP, KEY, Kind, ThreeNodes};
-use netns_tests::{Error, ForgedAdvert, Host, Injector, Result, Stamp, pause, wait_until};
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use netns_tests::{Disk, Error, ForgedAdvert, Host, Injector, Result, Stamp, pause, wait_until};
 
 use crate::common::{MS, SECOND, conditions, wait_condition};
-
-/// A small file system in the place of a directory.
-struct Disk(PathBuf);
-
-impl Disk {
-    /// Holds what vipd keeps while the host runs.
-    fn new(host: &Host) -> Result<Self> {
-        Self::at(host.run_dir()?.join("vipd"))
-    }
-
-    fn at(path: PathBuf) -> Result<Self> {
-        std::fs::create_dir_all(&path).map_err(Error::io("make a directory"))?;
-        let (flags, size) = (MsFlags::empty(), Some("size=1m"));
-        mount(Some("tmpfs"), &path, Some("tmpfs"), flags, size)
-            .map_err(Error::errno("mount a tmpfs"))?;
-        Ok(Self(path))
-    }
-
-    fn fill(&self) -> Result {
-        let mut file = File::create(self.0.join("filler")).map_err(Error::io("make a file"))?;
-        while file.write_all(&[1; 4096]).is_ok() {}
-        Ok(())
-    }
-
-    fn free(&self) -> Result {
-        std::fs::remove_file(self.0.join("filler")).map_err(Error::io("remove a file"))
-    }
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        let _ = umount2(&self.0, MntFlags::MNT_DETACH);
-    }
-}
 
 /// Waits until the vote of host number `n` is for host number `to`, or for none.
 fn wait_vote(cluster: &mut ThreeNodes, n: usize, to: Option<usize>) -> Result<Stamp> {
@@ -68,7 +30,7 @@ fn wait_vote(cluster: &mut ThreeNodes, n: usize, to: Option<usize>) -> Result<St
 fn two_hosts_never_serve_at_once_if_a_voter_cannot_save_its_votes() -> Result {
     let mut cluster = ThreeNodes::new("full-run", Kind::Lease)?;
     let voter = 2;
-    let disk = Disk::new(&cluster.hosts[voter])?;
+    let disk = Disk::runtime(&cluster.hosts[voter])?;
     // A lease that outlasts the start of a daemon on a busy machine.
     let config = cluster.config().replacen("\n\n", "\nlease = \"800ms\"\n\n", 1);
     cluster.start_all(&config)?;
@@ -108,7 +70,7 @@ fn two_hosts_never_serve_at_once_if_a_voter_cannot_save_its_votes() -> Result {
 #[test]
 fn votes_are_saved_as_soon_as_the_disk_has_room() -> Result {
     let mut cluster = ThreeNodes::new("room", Kind::Lease)?;
-    let disk = Disk::new(&cluster.hosts[0])?;
+    let disk = Disk::runtime(&cluster.hosts[0])?;
     disk.fill()?;
     cluster.start_all(&cluster.config())?;
     cluster.wait_holder(10 * SECOND)?;
@@ -118,14 +80,14 @@ fn votes_are_saved_as_soon_as_the_disk_has_room() -> Result {
     wait_until("the end of votes-not-kept", 10 * SECOND, || {
         Ok(!conditions(vipd)?.iter().any(|name| name == "votes-not-kept"))
     })?;
-    assert!(disk.0.join("votes").exists());
+    assert!(disk.path().join("votes").exists());
     Ok(())
 }
 
 #[test]
 fn a_host_whose_disk_was_full_at_its_first_start_serves_after_a_restart() -> Result {
     let mut cluster = ThreeNodes::new("full-state", Kind::Lease)?;
-    let disk = Disk::at(cluster.hosts[1].dir().join("state"))?;
+    let disk = Disk::state(&cluster.hosts[1])?;
     disk.fill()?;
     cluster.start_all(&cluster.config())?;
     cluster.wait_holder(10 * SECOND)?;

@@ -1,7 +1,7 @@
-//! Three hosts with random faults: two of them never serve at once, and service comes back.
+//! Hosts with random faults and changes: two of them never serve at once, and service comes back.
 //!
 //! `VIPD_STORM_SEED` repeats the faults at nearly the same times, and `VIPD_STORM_SECONDS` makes it
-//! longer. keepalived gets the same faults, for comparison.
+//! longer. keepalived gets the faults that apply to it, for comparison.
 
 #![allow(
     clippy::disallowed_methods,
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use netns_tests::service_monitor::{Outage, Overlap, Report};
 use netns_tests::storm::{Storm, StormLog};
-use netns_tests::three_nodes::{Kind, ThreeNodes};
+use netns_tests::three_nodes::{Daemon, Kind, ThreeNodes};
 use netns_tests::{Result, ServiceMonitor, Stamp, pause};
 
 const MS: Duration = Duration::from_millis(1);
@@ -39,7 +39,7 @@ struct StormResult {
 }
 
 impl StormResult {
-    /// The longest outage while two hosts had no fault.
+    /// The longest outage while a majority had no fault.
     fn worst(&self) -> Duration {
         let healthy_times = self.log.healthy_times(GRACE);
         let outages =
@@ -50,22 +50,29 @@ impl StormResult {
 
 /// Runs one storm. After it, one host serves, and every daemon still runs.
 fn run_storm(label: &str, kind: Kind, seed: u64, during: Duration) -> Result<StormResult> {
-    let mut cluster = ThreeNodes::started(label, kind)?;
-    let monitor = cluster.monitor(EVERY)?;
-    monitor.wait_single(SECOND / 2, 10 * SECOND)?;
+    let mut storm = Storm::new(label, kind, seed)?;
+    let monitor = storm.cluster.monitor(EVERY)?;
+    monitor.wait_single(SECOND / 2, 20 * SECOND)?;
     let from = Stamp::now();
-    let log = Storm::new(&mut cluster, seed).run(during)?;
-    let report = monitor.report(from);
-    print_overlaps(label, seed, &report, &log.events);
+    let ended = storm.run(during);
+    let (cluster, log) = (&mut storm.cluster, storm.log.clone());
+    for overlap in monitor.report(from).overlaps().iter().take(3) {
+        println!("{label}, seed {seed}: {overlap:?}");
+        print_events(&log, overlap.at, overlap.lasted);
+    }
     let storm_end = Stamp::now();
-    let holder = monitor.wait_single(SECOND, 20 * SECOND).inspect_err(|_| {
-        println!("{label}, seed {seed}: last {:#?}", &log.events[log.events.len() - 8..]);
-        for n in 0..3 {
-            if kind == Kind::Lease {
-                println!("{:#}", cluster.vipd(n).status().unwrap_or_default());
+    let holder =
+        ended.and_then(|()| monitor.wait_single(SECOND, 20 * SECOND)).inspect_err(|_| {
+            println!(
+                "{label}, seed {seed}: the cluster has not recovered; the storm began at {from:?}"
+            );
+            print_events(&log, from, during);
+            for daemon in cluster.daemons.iter().flatten() {
+                if let Daemon::Vipd(vipd) = daemon {
+                    println!("{}", vipd.status().unwrap_or_default());
+                }
             }
-        }
-    })?;
+        })?;
     let after = Stamp::now().since(storm_end).saturating_sub(SECOND);
     println!("{label}: {holder} alone since {after:.1?} after the storm");
     assert_eq!(cluster.ended(), [], "a daemon ended, seed {seed}");
@@ -77,18 +84,31 @@ fn run_storm(label: &str, kind: Kind, seed: u64, during: Duration) -> Result<Sto
     Ok(StormResult { report: monitor.report(from), log })
 }
 
-fn print_overlaps(label: &str, seed: u64, report: &Report, events: &[(Stamp, String)]) {
-    for overlap in report.overlaps().iter().take(3) {
-        println!("{label}, seed {seed}: {overlap:?}, after");
-        let before = |at: &Stamp| *at <= overlap.at && overlap.at.since(*at) < 3 * SECOND;
-        for (at, what) in events.iter().filter(|(at, _)| before(at)) {
-            println!("  {:>7.1?} before: {what}", overlap.at.since(*at));
+/// Prints the faults from some seconds before `from` until `during` after it.
+fn print_events(log: &StormLog, from: Stamp, during: Duration) {
+    for (at, what) in &log.events {
+        if from.since(*at) < 4 * SECOND && *at <= from + during {
+            let seconds = at.since(from).as_secs_f64() - from.since(*at).as_secs_f64();
+            println!("  {seconds:>+7.3} s: {what}");
         }
     }
 }
 
+/// Prints the faults, and the longest outages with their causes.
+fn print_details(StormResult { report, log }: &StormResult) {
+    let mut outages = report.outages(SECOND);
+    outages.sort_by_key(Outage::length);
+    for outage in outages.iter().rev().take(10) {
+        println!("no host served for {:.1?} from {:?}", outage.length(), outage.from);
+        print_events(log, outage.from, outage.length());
+    }
+    println!("faults: {:?}", log.faults);
+    let healthy = log.healthy_times(GRACE).into_iter().map(|(from, to)| to.since(from));
+    println!("a majority worked for {:.0?}", healthy.sum::<Duration>());
+}
+
 const HEAD: [&str; 2] = [
-    "             time  faults  answered  outages  longest  median  two hosts work     served by two",
+    "             time  faults  answered  outages  longest  median  a majority works   served by two",
     "                             in all  > 50 ms                   answered  longest  longest  answers",
 ];
 
@@ -108,7 +128,7 @@ fn row(name: &str, of: &StormResult) -> String {
     format!(
         "{name:<11}{:>6.0} s {:>7} {:>7.2} % {:>8} {:>8} {:>7} {:>8.3} % {:>8} {:>8} {answers:>8}",
         to.since(from).as_secs_f64(),
-        log.faults,
+        log.faults.values().sum::<usize>(),
         storm.availability() * 100.0,
         noticed.len(),
         ms(storm.longest_outage()),
@@ -126,6 +146,7 @@ fn random_faults_never_make_two_hosts_serve_and_service_comes_back() -> Result {
     println!("VIPD_STORM_SEED={seed}");
     let vipd = run_storm("storm-v", Kind::Lease, seed, during)?;
     let keepalived = run_storm("storm-k", Kind::Keepalived, seed, during.min(COMPARED));
+    print_details(&vipd);
     println!("{}\n{}", HEAD[0], HEAD[1]);
     println!("{}", row("vipd", &vipd));
     match &keepalived {
