@@ -1,6 +1,7 @@
 //! Connects the groups of the configuration with the slots of the kernel's gate.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -79,7 +80,8 @@ pub(super) fn open(dir: &Path, groups: &[Group]) -> Result<OpenedGate, GateError
     let deadlines = Deadlines { slots, groups: BTreeMap::new(), left };
     // Each network namespace has its own packet filters. There, each directory has its own rule.
     let deny = filter(dir).ok();
-    let keeper = KernelGate { gate, deny, addresses: BTreeSet::new(), denied: None };
+    let keeper =
+        KernelGate { gate, deny, addresses: BTreeSet::new(), denied: None, verified: None };
     Ok(OpenedGate { keeper, deadlines, id, open: found })
 }
 
@@ -200,6 +202,15 @@ pub(super) struct KernelGate {
     addresses: BTreeSet<IpAddr>,
     /// The addresses that the packet filter knows.
     denied: Option<BTreeSet<IpAddr>>,
+    /// The result of the last check, if it passed.
+    verified: Option<GateStatus>,
+}
+
+/// Whether this process cannot open the few files at once that a check of the gate needs.
+fn lacks_descriptors() -> bool {
+    let files = ["/dev/null"; 3].map(File::open);
+    let mut errors = files.iter().filter_map(|file| file.as_ref().err()?.raw_os_error());
+    errors.any(|errno| matches!(errno, libc::EMFILE | libc::ENFILE))
 }
 
 impl KernelGate {
@@ -240,6 +251,15 @@ impl Gatekeeper for KernelGate {
     }
 
     fn cover(&mut self) -> Result<GateStatus, String> {
+        // A check that cannot run is no failure. Should an interface lose the gate meanwhile, the
+        // packet filter drops its packets; the socket for that is already open.
+        if let Some(status) = self.verified.take()
+            && self.deny.is_some()
+            && lacks_descriptors()
+        {
+            self.deny()?;
+            return Ok(self.verified.insert(status).clone());
+        }
         self.gate.ensure_pinned().map_err(|e| format!("the kernel's gate: {e}"))?;
         let links = gate::list_links().map_err(|e| format!("interfaces: {e}"))?;
         let coverage = self.gate.cover(&links);
@@ -263,7 +283,7 @@ impl Gatekeeper for KernelGate {
         self.deny()?;
         let [dropped_in, dropped_out] = self.gate.drops().unwrap_or_default();
         let (mode, interfaces) = (mode.to_owned(), coverage.links.len());
-        Ok(GateStatus { mode, interfaces, dropped_in, dropped_out })
+        Ok(self.verified.insert(GateStatus { mode, interfaces, dropped_in, dropped_out }).clone())
     }
 
     fn remove(self: Box<Self>) {

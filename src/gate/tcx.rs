@@ -105,7 +105,9 @@ pub(super) fn pinned_links(dir: &Path) -> io::Result<Vec<(IfIndex, Direction, bo
         if let (Ok(index), Some(direction)) = (index.parse(), direction) {
             let index = IfIndex(index);
             let link = open(&pin_path(dir, index, direction)).and_then(Link::new);
-            found.push((index, direction, link.is_ok_and(|link| link.index == index.0)));
+            // A link that cannot be opened now may still protect its interface.
+            let is_gone = link.is_ok_and(|link| link.index != index.0);
+            found.push((index, direction, !is_gone));
         }
     }
     Ok(found)
