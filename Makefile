@@ -74,7 +74,8 @@ test-slow: test ## run all tests, with more seeds and longer fuzzing (root)
 	@VIPD_SEEDS=5000 $(CARGO) test --locked --release --package vipd-core --test sim
 	@fuzz/run.sh 60
 	@$(CARGO) test --locked --package netns-tests --test netns -- --ignored --test-threads=1 \
-	    alerts:: package:: watchdog:: two_nodes:: fencing_bmc:: kernels:: stack::
+	    alerts:: package:: watchdog:: two_nodes:: fencing_bmc:: kernels:: stack:: \
+	    clocks:: documents:: service_fence::
 
 model: cargo ## search the model of the lease further than `cargo test` does, and print a table
 	@VIPD_MODEL=long $(CARGO) test --locked --release --package vipd-core --test model -- \

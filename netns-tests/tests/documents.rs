@@ -14,7 +14,8 @@ use std::time::Duration;
 use netns_tests::guide::{self, block, blocks, document};
 use netns_tests::nspawn::{self, Host as Machine};
 use netns_tests::peer::keepalived::{self, Instance};
-use netns_tests::{Host, Lab, Result, ServiceMonitor, Stamp, Watch, http, wait_until};
+use netns_tests::three_nodes::KEY;
+use netns_tests::{Host, HttpProbe, Lab, Result, ServiceMonitor, Stamp, Watch, http, wait_until};
 use nix::sys::signal::kill;
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 85);
@@ -317,6 +318,52 @@ fn the_guide_from_keepalived_works_there_and_back() -> Result {
         (0..3).for_each(|n| drop(scene.run_block(n, &block(&guide, step))));
     }
     scene.served_by(&["hap1"])?;
+    println!("to keepalived: outage {:.1?}", monitor.report(Stamp::default()).longest_outage());
+
+    // They change to vipd once more, with the files that they had.
+    let again = Stamp::now();
+    for line in ["systemctl disable --now keepalived", "systemctl enable --now vipd"] {
+        (0..3).rev().for_each(|n| drop(scene.run_line(n, line)));
+    }
+    scene.served_by(&["hap1", "hap2", "hap3"])?;
+    println!("to vipd: outage {:.1?}", monitor.report(again).longest_outage());
     assert_eq!(monitor.report(Stamp::default()).overlaps(), []);
     Ok(())
+}
+
+#[test]
+#[ignore = "takes minutes: make test-slow"]
+fn reloads_of_haproxy_move_nothing_with_the_documented_check_of_its_socket() -> Result {
+    let scene = Scene::new("haproxy")?;
+    let care = blocks(&document("docs/operations.md"), "### Proxy care");
+    scene.write(&[0, 1, 2], &(document("conf/minimal.toml") + &block(&care, "toml")));
+    for machine in &scene.machines {
+        let installed = machine.install(&nspawn::SERVICE).and_then(|()| machine.install_programs());
+        installed.unwrap_or_else(|e| panic!("{e}"));
+        // After each reload, HAProxy has not checked these servers for a while.
+        machine.sh(&format!(
+            "printf 'backend back\n server a 127.0.0.1:{PORT} check\n server b 127.0.0.2:{PORT} check\n' \
+             >>/etc/haproxy/haproxy.cfg; systemctl restart haproxy
+             systemd-sysusers; usermod -a -G haproxy vipd; systemctl daemon-reload
+             umask 077; echo {KEY} >/etc/vipd/secret; chown vipd /etc/vipd/secret; systemctl start vipd"
+        ));
+    }
+    (0..3).try_for_each(|n| scene.wait_well(n))?;
+    let holder = scene.served_by(&["hap1", "hap2", "hap3"])?;
+    let pids = || -> Vec<_> {
+        scene.machines.iter().map(|m| m.sh("systemctl show -P MainPID haproxy")).collect()
+    };
+    let before = pids();
+    let probe = HttpProbe::start(&scene.client, (VIP, PORT).into(), SECOND / 40, 2 * SECOND)?;
+    // More often than `migration-threshold`.
+    for _ in 0..4 {
+        (0..3).for_each(|n| drop(scene.run_line(n, "systemctl reload haproxy")));
+        probe.wait_answer(Stamp::now() + 3 * SECOND, TIMEOUT)?;
+    }
+    let seen = probe.timeline();
+    println!("{} of {} requests lost", seen.lost(), seen.asked);
+    // The last request may still be on its way.
+    assert!(seen.lost() <= 1 && seen.holders().len() == 1, "{:?}", seen.holders());
+    assert_eq!(pids(), before, "HAProxy was restarted");
+    scene.served_by(&[&holder]).map(drop)
 }

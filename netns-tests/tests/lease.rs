@@ -15,8 +15,8 @@ use netns_tests::peer::vipd::Vipd;
 use netns_tests::service_monitor::Report;
 use netns_tests::three_nodes::{GROUP, KEY, Kind, PORT, ThreeNodes, VIP};
 use netns_tests::{
-    ArpProbe, Capture, Error, Injector, Random, Result, ServiceMonitor, Stamp, pause, udp_frame,
-    wait_until,
+    ArpProbe, Capture, Error, Injector, Random, Result, ServiceMonitor, Stamp, guide, pause, run,
+    udp_frame, wait_until,
 };
 
 use crate::common::{MS, SECOND, conditions, counter, wait_condition};
@@ -639,5 +639,85 @@ fn adding_and_deleting_queueing_disciplines_changes_nothing() -> Result {
     change_disciplines(&cluster, holder)?;
     pause(500 * MS);
     assert_undisturbed("clsact while shut", &cluster, &monitor, new, shut);
+    Ok(())
+}
+
+// ---- other programs on the hosts ----
+
+#[test]
+fn saving_flushing_and_loading_the_firewall_rules_interrupts_nothing() -> Result {
+    let (cluster, holder, monitor) = started("nft", Kind::Lease)?;
+    let from = Stamp::now();
+    for host in &cluster.hosts {
+        host.flush_firewall()?;
+        host.load_firewall()?;
+    }
+    // vipd checks its packet filter every second.
+    pause(2 * SECOND);
+    assert_undisturbed("the rules are loaded", &cluster, &monitor, holder, from);
+    Ok(())
+}
+
+#[test]
+fn a_restart_of_the_network_on_each_host_costs_a_takeover_and_no_own_address() -> Result {
+    let (mut cluster, holder, monitor) = started("ifup", Kind::Lease)?;
+    let from = Stamp::now();
+    for n in [holder].into_iter().chain(others(holder)) {
+        let (host, own) = (cluster.hosts[n].clone(), format!("192.168.34.13{}", n + 2));
+        host.sysctl("net/ipv4/conf/eth0/promote_secondaries", "0")?;
+        // As `ifdown` and `ifup` do it.
+        host.ip("addr flush dev eth0\nlink set eth0 down\n")?;
+        host.ip(&format!("addr add {own}/24 dev eth0\nlink set eth0 up\n"))?;
+        monitor.wait_single(SECOND, 5 * SECOND)?;
+        wait_until("the host takes part again", 5 * SECOND, || {
+            Ok(matches!(&*cluster.vipd(n).role(GROUP)?, "backup" | "active"))
+        })?;
+        assert!(host.has(own.parse().expect("an address"))?);
+    }
+    let report = monitor.report(from);
+    println!("network restarted: outage {:.1?}", report.longest_outage());
+    assert!(report.longest_outage() < TAKEOVER);
+    assert_one_at_a_time(&report);
+    Ok(())
+}
+
+#[test]
+fn the_documented_firewall_rules_open_the_port_of_the_voters_only_to_them() -> Result {
+    let mut cluster = ThreeNodes::new("rules", Kind::Lease)?;
+    let examples = guide::blocks(&guide::document("docs/operations.md"), "## Firewall");
+    let table = format!(
+        "table inet filter {{\nchain input {{\ntype filter hook input priority 0; policy drop\n\
+         ct state established accept\n{}\n}}\n}}\n",
+        examples[0].1
+    );
+    for host in &cluster.hosts {
+        host.write("nftables.conf", &table)?;
+        host.load_firewall()?;
+    }
+    cluster.start_all(&cluster.config())?;
+    cluster.wait_holder(10 * SECOND)?;
+    let connect = format!("exec 3<>/dev/tcp/192.168.34.132/{PORT}");
+    let connect = ["timeout", "1", "bash", "-c", &connect];
+    wait_until("a connection of a voter", 5 * SECOND, || {
+        Ok(cluster.hosts[1].run(&connect)?.status.success())
+    })?;
+    let send = format!("echo x >/dev/udp/192.168.34.132/{PORT}");
+    cluster.hosts[0].run(&["nft", "add rule inet filter input ip saddr 192.168.34.200 counter"])?;
+    cluster.client.run(&["bash", "-c", &send])?;
+    let dropped = cluster.hosts[0].run(&["nft", "list chain inet filter input"])?;
+    assert!(String::from_utf8_lossy(&dropped.stdout).contains("packets 1 "), "{dropped:?}");
+    assert!(!cluster.client.run(&connect)?.status.success());
+    Ok(())
+}
+
+#[test]
+fn a_holder_that_can_open_no_file_serves_on() -> Result {
+    let (cluster, holder, monitor) = started("nofile", Kind::Lease)?;
+    let from = Stamp::now();
+    let pid = cluster.process(holder).pid().to_string();
+    run::stdout(&["prlimit", "--pid", &pid, "--nofile=8:"])?;
+    // vipd checks its gate every second.
+    pause(3 * SECOND);
+    assert_undisturbed("no free descriptor", &cluster, &monitor, holder, from);
     Ok(())
 }
