@@ -335,6 +335,24 @@ async fn agents_of_a_killed_daemon_are_ended_at_the_next_start() {
     assert_eq!(dir.agents().reap(), 0);
 }
 
+#[tokio::test]
+async fn agents_of_a_daemon_in_a_container_are_left_alone() {
+    let dir = AgentDir::new("container");
+    let mut container = Command::new("unshare")
+        .args(["--net", "--pid", "--kill-child"])
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", "fence::daemon_process_to_be_killed"])
+        .env(ROLE, &dir.0)
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    dir.wait("the start", |p| !p.read("started").is_empty() && p.process_count() >= 4).await;
+    let killed = dir.agents().reap();
+    container.kill().unwrap();
+    container.wait().unwrap();
+    assert_eq!(killed, 0);
+}
+
 /// A device that uses one of Debian's agents.
 fn debian(agent: &str, parameters: &[(&str, &str)]) -> Device {
     let pair = |(a, b): &(&str, &str)| ((*a).to_owned(), (*b).to_owned());

@@ -366,6 +366,21 @@ impl Host {
     pub fn stop(mut self) -> Result<(), Error> {
         // nspawn translates this into the signal that makes systemd power off.
         let _ = kill(self.nspawn_pid(), Signal::SIGTERM);
+        self.wait_until_down()
+    }
+
+    /// Runs `systemctl reboot`, and waits until the host is down. [`Host::power_on`] boots it.
+    ///
+    /// # Errors
+    /// If it does not end in time.
+    pub fn begin_reboot(&mut self) -> Result<(), Error> {
+        self.run(["systemctl", "reboot"])?;
+        self.wait_until_down()?;
+        self.leader = Pid::from_raw(0);
+        Ok(())
+    }
+
+    fn wait_until_down(&mut self) -> Result<(), Error> {
         let ended = wait_for(|| matches!(self.nspawn.try_wait(), Ok(Some(_)) | Err(_)));
         if ended { Ok(()) } else { io(format!("stop {}", self.name), Err(Errno::ETIMEDOUT)) }
     }

@@ -15,7 +15,7 @@ use netns_tests::peer::vipd::Vipd;
 use netns_tests::three_nodes::Daemon;
 use netns_tests::{PowerSwitch, Result, Stamp, pause, run, wait_until};
 
-use crate::common::{MS, SECOND, SLACK, conditions};
+use crate::common::{MS, SECOND, SLACK, conditions, wait_condition};
 
 /// The time until a lease ends and the other nodes agree which of them fences.
 const LEASE: std::time::Duration = std::time::Duration::from_millis(241);
@@ -320,5 +320,92 @@ fn the_second_level_cuts_the_power_if_the_first_fails() -> Result {
     assert!(off.0 < report.answers_of(&name).first().expect("it answers").at);
     assert_eq!(report.overlaps(), []);
     wait_until("the socket is on again", 10 * SECOND, || Ok(socket.history().len() == 2))?;
+    Ok(())
+}
+
+/// The holder of three nodes crashes; `fence_kdump` is the first level, its controller the second.
+/// Returns the changes of its power until another host serves.
+fn crash_with_kdump_first(label: &str, saves_memory: bool) -> Result<Vec<bool>> {
+    let keys = format!("{FAST_DEVICE}, level = 2");
+    let mut rig = FencedCluster::new(label, 3, "lease+fence", &keys, "")?;
+    let kdump = "fence = [{ agent = \"fence_kdump\", timeout = \"4s\" }, ";
+    rig.config = rig.config.replace("fence = ", kdump).replace("level = 2 }", "level = 2 }]");
+    (0..3).try_for_each(|n| rig.start(n))?;
+    let (holder, monitor) = rig.wait_serving(PEERS_KNOWN)?;
+    let crash = Stamp::now();
+    rig.cluster.kill(holder);
+    // The kernel that saves the memory runs this program, with the hosts of `fence_kdump_nodes`.
+    let send = "/usr/libexec/fence-agents/fence_kdump_send";
+    let send = [send, "-i", "1", "192.168.34.132", "192.168.34.133", "192.168.34.134"];
+    let _sender =
+        saves_memory.then(|| rig.cluster.hosts[holder].spawn("kdump", &send)).transpose()?;
+    rig.cluster.wait_holder_but(Some(holder), 20 * SECOND)?;
+    monitor.wait_single(SECOND, 5 * SECOND)?;
+    let report = monitor.report(crash);
+    println!("no host served for {:.1?}", report.longest_outage());
+    assert_eq!(report.overlaps(), []);
+    Ok(rig.power_changes(holder))
+}
+
+#[test]
+#[ignore = "takes minutes: make test-slow"]
+fn a_crashed_holder_keeps_its_power_only_while_kdump_saves_its_memory() -> Result {
+    assert_eq!(crash_with_kdump_first("kdump", true)?, [false; 0]);
+    assert_eq!(crash_with_kdump_first("nodump", false)?.first(), Some(&false));
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes minutes: make test-slow"]
+fn a_holder_that_one_other_node_hears_keeps_its_power() -> Result {
+    let (rig, holder, monitor) =
+        FencedCluster::started("heard", 3, "lease+fence", FAST_DEVICE, "")?;
+    for other in rig.others(holder) {
+        rig.cluster.hosts[holder].cut_between(&rig.cluster.hosts[other])?;
+        pause(8 * WAIT);
+        assert_eq!([0, 1, 2].map(|n| rig.power_changes(n)), [[false; 0]; 3]);
+        rig.cluster.lab.heal()?;
+        pause(PEERS_KNOWN);
+        assert_eq!(monitor.wait_single(SECOND, 5 * SECOND)?, rig.name(holder));
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes minutes: make test-slow"]
+fn a_lost_node_cannot_be_confirmed_as_off_while_its_controller_says_on() -> Result {
+    let (mut rig, holder, _monitor) =
+        FencedCluster::started("ison", 2, "lease+fence", FAST_DEVICE, "")?;
+    rig.fault(Fault::StuckOn);
+    rig.cluster.hosts[holder].cut()?;
+    wait_condition(rig.vipd(1 - holder), "nobody-serves", 10 * SECOND)?;
+    let confirm = ["fence", "confirm", &rig.name(holder), "--yes"];
+    let answer = rig.vipd(1 - holder).ctl(&confirm)?;
+    println!("{}", printed(&answer));
+    assert!(!answer.status.success());
+    assert!(!rig.cluster.holders()?.contains(&(1 - holder)));
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes minutes: make test-slow"]
+fn a_controller_that_falsely_says_off_does_not_let_two_hosts_serve() -> Result {
+    let mut rig = FencedCluster::new("lies", 3, "lease+fence", FAST_DEVICE, "")?;
+    // The lease outlasts the run of the agent.
+    rig.config = rig.config.replacen("\n\n", "\nlease = \"8s\"\n\n", 1);
+    (0..3).try_for_each(|n| rig.start(n))?;
+    let (holder, monitor) = rig.wait_serving(PEERS_KNOWN)?;
+    rig.fault(Fault::Lies);
+    let (from, name, others) = (Stamp::now(), rig.name(holder), rig.others(holder));
+    for other in &others {
+        rig.cluster.hosts[holder].cut_between(&rig.cluster.hosts[*other])?;
+    }
+    let answer = rig.vipd(others[0]).ctl(&["fence", &name, "--yes"])?;
+    assert!(answer.status.success(), "{}", printed(&answer));
+    println!("reported as off after {:.1?}", Stamp::now().since(from));
+    rig.cluster.wait_holder_but(Some(holder), 20 * SECOND)?;
+    monitor.wait_single(SECOND, 10 * SECOND)?;
+    assert_eq!(rig.power_history(holder), []);
+    assert_eq!(monitor.report(from).overlaps(), []);
     Ok(())
 }

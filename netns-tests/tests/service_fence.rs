@@ -12,11 +12,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::nspawn;
 use netns_tests::peer::bmc::{Bmc, USER};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::three_nodes::KEY;
-use netns_tests::{Lab, wait_until};
+use netns_tests::{Host, Lab, Stamp, pause, wait_until};
 use serde_json::Value;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -26,6 +27,9 @@ const FILES: [&str; 4] =
 const AGENT: [&str; 2] = ["/usr/sbin/fence_ipmilan", "/usr/share/fence/fencing.py"];
 /// As the documentation has it.
 const DROP_IN: &str = "[Service]\nLoadCredential=bmc:/root/bmc\n";
+/// The test of the network that users of Pacemaker put before a device.
+const PING: &str = "{ agent = \"fence_heuristics_ping\", ping_targets = \"192.168.34.200\", \
+                    ping_count = 1, ping_good_count = 1 }";
 
 /// The file of two nodes; `device` fences the second one.
 fn config(secret: &str, device: &str) -> String {
@@ -40,8 +44,8 @@ fn config(secret: &str, device: &str) -> String {
 }
 
 /// A host with the package and the agent, not started.
-fn packaged(namespace: &str, device: &str) -> Result<nspawn::Host, nspawn::Error> {
-    let host = nspawn::Host::boot("hap1", Some(&format!("/run/netns/{namespace}")))?;
+fn packaged(on: &Host, config: &str) -> Result<nspawn::Host, nspawn::Error> {
+    let host = nspawn::Host::boot(on.name(), Some(&format!("/run/netns/{}", on.namespace())))?;
     host.install(&FILES)?;
     host.install_programs()?;
     for path in AGENT {
@@ -49,7 +53,7 @@ fn packaged(namespace: &str, device: &str) -> Result<nspawn::Host, nspawn::Error
     }
     host.write("/etc/systemd/system/vipd.service.d/bmc.conf", DROP_IN.as_bytes(), 0o644)?;
     host.write("/root/bmc", USER.1.as_bytes(), 0o600)?;
-    host.write("/etc/vipd/vipd.toml", config("/etc/vipd/secret", device).as_bytes(), 0o644)?;
+    host.write("/etc/vipd/vipd.toml", config.as_bytes(), 0o644)?;
     host.write("/etc/vipd/secret", KEY.as_bytes(), 0o640)?;
     host.sh("systemctl disable --now haproxy.service; systemd-sysusers; systemctl daemon-reload");
     host.sh("chown root:vipd /etc/vipd/secret");
@@ -66,7 +70,8 @@ fn the_packaged_service_cuts_the_power_of_a_lost_node() -> netns_tests::Result {
     let device = bmc
         .device("PASSWORD")
         .replace("password-file = \"PASSWORD\"", "password-credential = \"bmc\"");
-    let host = packaged(one.namespace(), &device).unwrap_or_else(|e| panic!("{e}"));
+    let host =
+        packaged(&one, &config("/etc/vipd/secret", &device)).unwrap_or_else(|e| panic!("{e}"));
     host.sh("systemctl start vipd.service || { journalctl -u vipd; exit 1; }");
 
     let key = two.write("key", KEY)?;
@@ -107,4 +112,64 @@ fn the_packaged_service_cuts_the_power_of_a_lost_node() -> netns_tests::Result {
     let printed = journal() + &status() + &history;
     assert!(!printed.contains(USER.1), "{printed}");
     Ok(())
+}
+
+/// Waits until `machine` hears both voters, and returns its role.
+fn wait_for_both(machine: &nspawn::Host) -> netns_tests::Result<Value> {
+    let mut status = Value::Null;
+    wait_until("two voters that hear each other", 20 * SECOND, || {
+        status = serde_json::from_str(&machine.sh("vipctl status --all --json || true"))
+            .unwrap_or_default();
+        let voters = status["detail"]["voting"]["voters"].as_array().into_iter().flatten();
+        Ok(voters.filter(|voter| voter["alive"] == true && voter["settled"] == true).count() == 2)
+    })?;
+    Ok(status["detail"]["groups"][0]["role"].take())
+}
+
+#[test]
+#[ignore = "takes minutes: make test-slow"]
+fn twenty_reboots_of_the_standby_and_twenty_restarts_cut_no_power() -> netns_tests::Result {
+    let rig = FencedCluster::new("reboots", 2, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    let dir = rig.cluster.lab.dir().display();
+    let config = rig
+        .config
+        .replace("fence = ", &format!("fence = [{PING}, "))
+        .replace(&format!("{FAST_DEVICE} }}"), &format!("{FAST_DEVICE} }}]"))
+        .replace(&format!("password-file = \"{dir}/bmc\""), "password-credential = \"bmc\"")
+        .replace(&format!("{dir}/secret"), "/etc/vipd/secret");
+    let hosts = &rig.cluster.hosts;
+    let mut machines =
+        [0, 1].map(|n| packaged(&hosts[n], &config).unwrap_or_else(|e| panic!("{e}")));
+    for machine in &machines {
+        machine.sh("systemctl enable --now vipd.service");
+    }
+    let (holder, monitor) = rig.wait_serving(SECOND)?;
+    let (standby, from) = (1 - holder, Stamp::now());
+    for turn in 1..=20 {
+        machines[standby].begin_reboot().unwrap_or_else(|e| panic!("{e}"));
+        // The firmware takes longer than the holder waits for a lost node.
+        hosts[standby].cut()?;
+        pause(6 * SECOND);
+        assert_eq!(rig.power_history(standby), [], "reboot {turn}");
+        hosts[standby].heal()?;
+        machines[standby].power_on().unwrap_or_else(|e| panic!("{e}"));
+        wait_for_both(&machines[standby])?;
+        assert_eq!(wait_for_both(&machines[holder])?, "active", "reboot {turn}");
+    }
+    println!("20 reboots: no host served for {:.1?}", monitor.report(from).longest_outage());
+    let restarts = Stamp::now();
+    for machine in machines.iter().cycle().take(20) {
+        // The unit limits the number of starts.
+        machine.sh("systemctl reset-failed vipd.service; systemctl restart vipd.service");
+        wait_for_both(machine)?;
+        monitor.wait_single(SECOND, 10 * SECOND)?;
+    }
+    println!("20 restarts: no host served for {:.1?}", monitor.report(restarts).longest_outage());
+    assert_eq!([0, 1].map(|n| rig.power_changes(n)), [[false; 0]; 2]);
+    assert_eq!(monitor.report(from).overlaps(), []);
+
+    // The devices do work: a standby that is lost is switched off.
+    let standby = 1 - rig.number(&monitor.wait_single(SECOND, 10 * SECOND)?);
+    hosts[standby].cut()?;
+    rig.wait_power_changes(standby, &[false, true], 30 * SECOND).map(drop)
 }

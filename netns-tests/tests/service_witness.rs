@@ -95,6 +95,9 @@ fn the_second_node_serves_with_the_vote_of_the_witness() -> Result {
     let ctl = "vipctl --runtime-dir /run/vipd-witness";
     wait_for(&machine, &format!("{ctl} status --all --json | grep -q '\"settled\": *true'"));
 
+    // `doctor` does not ask for what only a node needs.
+    machine.sh("vipctl doctor");
+
     // It is not root, and has no capabilities.
     let pid = machine.sh("systemctl show -P MainPID vipd-witness");
     let status = machine.sh(&format!("cat /proc/{pid}/status"));
