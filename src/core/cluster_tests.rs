@@ -63,6 +63,8 @@ struct Cluster {
     other_key: Option<usize>,
     /// A host that receives nothing from the others.
     deaf: Option<usize>,
+    /// How long a message between two hosts takes.
+    distance: Duration,
 }
 
 impl Cluster {
@@ -88,6 +90,7 @@ impl Cluster {
             number: 0,
             other_key: None,
             deaf: None,
+            distance: Duration::ZERO,
         };
         (0..3).for_each(|host| cluster.start(host));
         cluster.run(20 * S);
@@ -161,7 +164,8 @@ impl Cluster {
 
     fn later(&mut self, host: usize, event: Event<'static>) {
         self.number += 1;
-        self.queue.insert((self.now + MS / 10, self.number), (host, event));
+        let way = if matches!(event, Event::Peer(..)) { self.distance } else { Duration::ZERO };
+        self.queue.insert((self.now + way + MS / 10, self.number), (host, event));
     }
 
     fn step(&mut self, host: usize, event: Event<'_>) {
@@ -703,6 +707,19 @@ fn the_history_says_how_long_nobody_served() {
         let is_close = |gap: u64| gap.abs_diff(outage) < 1000;
         assert!(moved.gap_ms.is_some_and(is_close), "{moved:?}");
         assert!(moved.words().contains(&lost), "{}", moved.words());
+    }
+}
+
+#[test]
+fn a_distant_voter_helps_in_a_takeover_or_is_reported() {
+    for (round_trip, is_too_far) in [(60, false), (100, false), (140, true)] {
+        let (mut cluster, holder) = Cluster::new("");
+        cluster.distance = MS * round_trip / 2;
+        cluster.run(10 * S);
+        assert_eq!(cluster.condition(holder, "voter-far").is_some(), is_too_far, "{round_trip} ms");
+        cluster.power_off(holder);
+        cluster.run(2 * S);
+        assert!(is_too_far || cluster.holder().is_some(), "{round_trip} ms");
     }
 }
 
