@@ -424,3 +424,18 @@ fn a_connection_from_the_last_moment_before_a_move_is_reset_too() -> Result {
     }
     Ok(())
 }
+
+/// Otherwise the proxy keeps their sessions on the database, with all locks.
+#[test]
+fn a_vipd_that_starts_again_too_late_closes_the_connections_of_its_proxy() -> Result {
+    let mut stack = Stack::start("late-start", Kind::Lease)?;
+    let _clients = stack.clients(VIP.into())?;
+    let old = stack.cluster.wait_holder(SECOND)?;
+    stack.cluster.kill(old);
+    let has_moved = || Ok(stack.cluster.holders()?.iter().any(|n| *n != old));
+    wait_until("another holder", 5 * SECOND, has_moved)?;
+    stack.cluster.start_with(old, &both_families(&stack.cluster.config()))?;
+    let list = ["ss", "-Htn", "state", "established", "src", &VIP.to_string()];
+    let are_closed = || Ok(stack.cluster.hosts[old].run(&list)?.stdout.is_empty());
+    wait_until("no connection on the old holder", RESET_LIMIT, are_closed).map(drop)
+}

@@ -236,6 +236,7 @@ impl Node {
                     let text =
                         format!("{found} address(es) were already on this host; vipd removes them");
                     group.note(now, Severity::Warn, "leftover", text, &mut out);
+                    group.must_end_connections = true;
                 }
                 group.set_ready(now, ready.map(|_| ()), &mut out);
                 group.settle(now, &mut out);

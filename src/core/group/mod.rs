@@ -91,8 +91,9 @@ pub(crate) struct Group {
     must_send_priority0: bool,
     /// How much later than the first node this one takes over while it is unfit.
     stagger: Duration,
-    /// The node gave way at once, so client connections must be ended once the addresses are gone.
-    must_end_connections: bool,
+    /// Client connections must be ended once the addresses are gone: the node gave way at once, or
+    /// gives up the addresses of an earlier run.
+    pub(crate) must_end_connections: bool,
     /// [`Group::deadline`] after the last step that changed the group.
     pub(crate) due: Option<Instant>,
     state: State,
