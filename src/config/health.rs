@@ -130,6 +130,9 @@ impl Probe {
                 let noun = if *servers == 1 { "server" } else { "servers" };
                 format!("HAProxy has {servers} {noun} or more up in {name}")
             }
+            Self::Postgresql(Postgresql { address, role: Some(role), .. }) => {
+                format!("PostgreSQL at {address} is a {}", role.name())
+            }
             Self::Postgresql(p) => format!("{} answers as PostgreSQL does", p.address),
             Self::Unit(unit) => format!("{unit} is active"),
             Self::Process(path) => format!("the process of {} exists", path.display()),
@@ -182,6 +185,42 @@ pub struct Postgresql {
     pub user: String,
     /// The database.
     pub database: String,
+    /// The role that the server must have. Only with a role does the probe log in.
+    pub role: Option<ServerRole>,
+    /// The file with the password for that.
+    pub password_file: Option<PathBuf>,
+}
+
+impl Postgresql {
+    /// A probe that does not log in.
+    pub fn without_login(address: SocketAddr, user: &str, database: &str) -> Self {
+        let (user, database) = (user.to_owned(), database.to_owned());
+        Self { address, user, database, role: None, password_file: None }
+    }
+}
+
+/// The role of a PostgreSQL server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServerRole {
+    /// It accepts writes.
+    Primary,
+    /// It is in recovery.
+    Replica,
+}
+
+impl ServerRole {
+    /// The role with this name in the file.
+    pub(super) fn named(name: &str) -> Option<Self> {
+        [Self::Primary, Self::Replica].into_iter().find(|role| role.name() == name)
+    }
+
+    /// Its name in the file.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Primary => "primary",
+            Self::Replica => "replica",
+        }
+    }
 }
 
 impl Config {
@@ -291,6 +330,8 @@ fn probe(check: read_check::Check) -> Option<Probe> {
             address: socket(&target)?,
             user: value(check.user).unwrap_or_else(|| "postgres".to_owned()),
             database: value(check.database).unwrap_or_else(|| "postgres".to_owned()),
+            role: check.role.and_then(|role| ServerRole::named(&role.value)),
+            password_file: value(check.password_file).map(PathBuf::from),
         }),
         "unit" => Probe::Unit(target),
         "process" => Probe::Process(target.into()),

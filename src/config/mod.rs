@@ -46,7 +46,7 @@ pub use fence::{
     Device, FenceAction, Fencing, KDUMP, PING_TEST, POWER_TIMEOUT, Secret, SecretSource, When,
 };
 pub use form::{PasswordError, password};
-pub use health::{Check, Effect, Http, Postgresql, Probe};
+pub use health::{Check, Effect, Http, Postgresql, Probe, ServerRole};
 pub use hook::{Hook, HookKind, On, Style};
 pub use host::HostError;
 pub use lease::{Lease, Member, Voter};
@@ -149,12 +149,20 @@ impl Config {
             SecretSource::File(path) => Some(path.as_path()),
             SecretSource::Credential(_) => None,
         });
-        let sessions = self.sessions.iter().filter_map(|s| s.password_file.as_deref());
-        let all = self.secret.as_deref().into_iter().chain(groups).chain(sessions);
+        let all = self.secret.as_deref().into_iter().chain(groups).chain(self.database_passwords());
         let mut all: Vec<_> = all.chain(hooks).chain(devices).collect();
         all.sort_unstable();
         all.dedup();
         all
+    }
+
+    /// The files with passwords for PostgreSQL.
+    pub fn database_passwords(&self) -> impl Iterator<Item = &Path> {
+        let checks = self.checks.iter().filter_map(|check| {
+            let Probe::Postgresql(probe) = &check.what else { return None };
+            probe.password_file.as_deref()
+        });
+        self.sessions.iter().filter_map(|s| s.password_file.as_deref()).chain(checks)
     }
 }
 

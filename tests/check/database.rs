@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use vipd::config::{Postgresql, Probe};
+use vipd::config::{Postgresql, Probe, ServerRole};
 
 use super::proxy::haproxy;
 use super::rig::{Dir, Program, in_namespace, probe, probe_briefly, probe_until};
@@ -14,7 +14,7 @@ const BIN: &str = "/usr/lib/postgresql/15/bin";
 
 fn postgresql_check(port: u16, user: &str, database: &str) -> Probe {
     let address = format!("127.0.0.1:{port}").parse().unwrap();
-    Probe::Postgresql(Postgresql { address, user: user.into(), database: database.into() })
+    Probe::Postgresql(Postgresql::without_login(address, user, database))
 }
 
 fn as_postgres<'a>(argv: &[&'a str]) -> Vec<&'a str> {
@@ -102,6 +102,39 @@ fn the_postgresql_check_needs_an_answer_of_postgresql() {
         let error =
             tokio::time::timeout(std::time::Duration::from_secs(30), starting).await.unwrap();
         println!("{error}");
+        peer.end(Signal::SIGINT);
+    });
+}
+
+#[test]
+fn the_postgresql_check_tells_a_primary_from_a_replica() {
+    in_namespace(|| async {
+        let dir = Dir::new("postgresql-role");
+        let data = init_cluster(&dir);
+        let check = |role, password| {
+            let address = "127.0.0.1:5432".parse().unwrap();
+            Probe::Postgresql(Postgresql {
+                role: Some(role),
+                password_file: Some(dir.path(password)),
+                ..Postgresql::without_login(address, "postgres", "postgres")
+            })
+        };
+        let primary = check(ServerRole::Primary, "password");
+        let replica = check(ServerRole::Replica, "password");
+        let peer = postgres(&dir, &data, &[]);
+        probe_until(&primary, &Ok("127.0.0.1:5432 is a primary")).await;
+        probe(&replica).await.unwrap_err();
+        dir.write("wrong", "guess\n");
+        assert!(probe(&check(ServerRole::Primary, "wrong")).await.unwrap_err().contains("28P01"));
+        peer.signal(Signal::SIGSTOP);
+        probe_briefly(&primary).await.unwrap_err();
+        peer.signal(Signal::SIGCONT);
+        peer.end(Signal::SIGINT);
+
+        dir.write("data/standby.signal", "");
+        let peer = postgres(&dir, &data, &[]);
+        probe_until(&replica, &Ok("127.0.0.1:5432 is a replica")).await;
+        probe(&primary).await.unwrap_err();
         peer.end(Signal::SIGINT);
     });
 }

@@ -93,7 +93,7 @@ fn every_kind_of_check_can_be_configured() {
     let socket = "/run/haproxy.sock";
     let postgresql = |user: &str, database: &str| {
         let address = "[::1]:5000".parse().unwrap();
-        Probe::Postgresql(Postgresql { address, user: user.into(), database: database.into() })
+        Probe::Postgresql(Postgresql::without_login(address, user, database))
     };
     let rows = [
         ("http = \"http://10.0.0.1:7000/x?y\"", http(&["http://10.0.0.1:7000/x?y"], &[], None)),
@@ -194,5 +194,17 @@ fn a_check_with_a_wrong_value_is_refused() {
         let text = file(&format!("[[check]]\n{keys}\n"));
         let refused: Result<(Config, _), _> = parse(&text);
         assert!(refused.is_err(), "{keys}");
+    }
+}
+
+#[test]
+fn a_postgresql_check_logs_in_only_to_ask_for_one_of_two_roles() {
+    let text = include_str!("../../conf/reference/vipd-primary.toml");
+    let (config, _) = parse(text).unwrap();
+    let Probe::Postgresql(probe) = &config.checks[0].what else { panic!("another kind") };
+    assert_eq!(probe.role, Some(vipd::config::ServerRole::Primary));
+    assert!(config.secret_files().contains(&probe.password_file.as_deref().unwrap()));
+    for wrong in ["role = \"synchronous\"", ""] {
+        assert!(parse(&text.replace("role = \"primary\"", wrong)).is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! Checks the `[[check]]` tables.
 
 use super::super::diag::{Diagnostic, Span};
-use super::super::health::{INTERVAL, name};
+use super::super::health::{INTERVAL, ServerRole, name};
 use super::super::keys::check::KINDS;
 use super::super::read::{At, File, Group};
 use super::super::read_check::Check;
@@ -11,6 +11,7 @@ pub(super) fn check(file: &File, found: &mut Vec<Diagnostic>) {
     for (i, check) in file.checks.iter().enumerate() {
         what(check, found);
         misplaced(check, found);
+        server_role(check, found);
         groups(file, check, found);
         no_proxy(file, check, found);
         check_interval(check, found);
@@ -63,14 +64,15 @@ fn misplaced(check: &Check, found: &mut Vec<Diagnostic>) {
     fn at<T>(key: Option<&At<T>>) -> Option<Span> {
         key.map(|k| k.at.clone())
     }
-    let rows: [(&str, Option<Span>, &[&str]); 8] = [
+    let rows: [(&str, Option<Span>, &[&str]); 9] = [
         ("status", at(check.status.as_ref()), &["http"]),
         ("body", at(check.body.as_ref()), &["http"]),
         ("backend", at(check.backend.as_ref()), &["haproxy"]),
         ("servers", at(check.servers.as_ref()), &["haproxy"]),
         ("user", at(check.user.as_ref()), &["postgresql", "run"]),
         ("database", at(check.database.as_ref()), &["postgresql"]),
-        ("role", at(check.role.as_ref()), &["patroni"]),
+        ("role", at(check.role.as_ref()), &["patroni", "postgresql"]),
+        ("password-file", at(check.password_file.as_ref()), &["postgresql"]),
         ("value", at(check.value.as_ref()), &["file"]),
     ];
     for (key, at, of) in rows {
@@ -95,6 +97,25 @@ fn misplaced(check: &Check, found: &mut Vec<Diagnostic>) {
         let d = Diagnostic::error(weight.at.clone(), "`weight` is for effect \"score\" only")
             .label("has no effect here")
             .help("write `effect = \"score\"`, or remove it");
+        found.push(d);
+    }
+}
+
+/// PostgreSQL knows only two roles, and the probe logs in only to ask for the role.
+fn server_role(check: &Check, found: &mut Vec<Diagnostic>) {
+    if check.kind() != Some("postgresql") {
+        return;
+    }
+    if let Some(role) = check.role.as_ref().filter(|r| ServerRole::named(&r.value).is_none()) {
+        let d = Diagnostic::error(role.at.clone(), "only Patroni knows this role")
+            .label("PostgreSQL does not report it")
+            .help("write \"primary\" or \"replica\"");
+        found.push(d);
+    }
+    if let (Some(file), None) = (&check.password_file, &check.role) {
+        let d = Diagnostic::error(file.at.clone(), "`password-file` needs a `role`")
+            .label("without a role, the check does not log in")
+            .help("write `role = \"primary\"`, or remove this");
         found.push(d);
     }
 }

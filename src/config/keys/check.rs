@@ -105,8 +105,8 @@ pub(in super::super) static CHECK: Table = Table {
             need: Need::Optional("none"),
             example: "\"127.0.0.1:5000\"",
             doc: "PostgreSQL, or a pooler in front of it, answers a start-up packet. Check it \
-                  through the proxy, as clients connect. No password is needed: a request for a \
-                  password counts as a good answer.",
+                  through the proxy, as clients connect. Without `role` no password is needed: a \
+                  request for a password counts as a good answer.",
         },
         Key {
             name: "user",
@@ -137,10 +137,18 @@ pub(in super::super) static CHECK: Table = Table {
         Key {
             name: "role",
             kind: Kind::Choice(&ROLE_NAMES),
-            need: Need::Default("\"primary\""),
+            need: Need::Optional("for `patroni` primary"),
             example: "\"replica\"",
             doc: "For `patroni`: the required role of a member. \"any\": its PostgreSQL runs. \
-                  \"alive\": its Patroni runs.",
+                  \"alive\": its Patroni runs. For `postgresql`: \"primary\" or \"replica\"; the \
+                  check then logs in, without TLS, and asks the server.",
+        },
+        Key {
+            name: "password-file",
+            kind: text(&PATH),
+            need: Need::Optional("none"),
+            example: "\"/etc/vipd/postgresql.password\"",
+            doc: "For `postgresql` with `role`: file with the password of `user`, read each time.",
         },
         Key {
             name: "unit",

@@ -440,9 +440,9 @@ pub fn secrets(config: &Config, rights: Rights) -> Vec<Diagnosis> {
         HookKind::Run { .. } => None,
     });
     let passwords = config.groups.iter().filter_map(|group| group.password_file.as_deref());
-    let sessions = config.sessions.iter().filter_map(|s| s.password_file.as_deref());
+    let databases = config.database_passwords();
     let refused = passwords.chain(tokens).map(|path| (path, Verdict::Bad));
-    results.extend(refused.chain(sessions.map(|path| (path, Verdict::Warning))).map(
+    results.extend(refused.chain(databases.map(|path| (path, Verdict::Warning))).map(
         |(path, public)| {
             let read = std::fs::File::open(path).and_then(|file| file.metadata());
             let read = read.map(|about| about.permissions().mode() & 0o007 != 0);

@@ -56,8 +56,8 @@ async fn working_check(port: u16, has_only_socket: bool) -> String {
     if answers(Probe::Http(http)).await {
         return format!("http = \"{url}\"");
     }
-    let (user, database) = ("postgres".to_owned(), "postgres".to_owned());
-    if answers(Probe::Postgresql(Postgresql { address, user, database })).await {
+    if answers(Probe::Postgresql(Postgresql::without_login(address, "postgres", "postgres"))).await
+    {
         return format!("postgresql = \"{address}\"");
     }
     if has_only_socket && !answers(Probe::Tcp(address)).await {

@@ -85,7 +85,7 @@ enum Kind {
     Tcp(std::net::SocketAddr),
     Http(http::Http),
     Haproxy(haproxy::Haproxy),
-    Postgresql(crate::config::Postgresql),
+    Postgresql(postgresql::Server),
     Unit(Box<UnitProbe>),
     Process(process::Process),
     File(file::File),
@@ -110,7 +110,7 @@ impl Prober {
             Probe::Haproxy { socket, backend } => {
                 Kind::Haproxy(haproxy::Haproxy { socket, backend })
             }
-            Probe::Postgresql(postgresql) => Kind::Postgresql(postgresql),
+            Probe::Postgresql(what) => Kind::Postgresql(postgresql::Server::new(what)),
             Probe::Unit(name) => Kind::Unit(Box::new(UnitProbe::new(bus, name))),
             Probe::Process(path) => Kind::Process(process::Process::new(path)),
             Probe::File { path, value } => Kind::File(file::File::new(path, value)),
@@ -141,7 +141,7 @@ impl Prober {
             Kind::Tcp(address) => Ok(tcp::probe(*address, limit).await?),
             Kind::Http(http) => Ok(http.probe(limit).await?),
             Kind::Haproxy(haproxy) => haproxy.probe(limit).await,
-            Kind::Postgresql(what) => Ok(postgresql::probe(what, limit).await?),
+            Kind::Postgresql(what) => what.probe(limit).await,
             Kind::Unit(unit) => {
                 let asked = limit.run(unit.probe(), "systemd does not answer").await;
                 Ok(asked.and_then(|answer| answer).map_err(ProbeError::Unknown)??)
