@@ -5,6 +5,9 @@ mod clients;
 mod report;
 mod run;
 mod step;
+mod targets;
+mod watch;
 
 pub use report::Report;
 pub use run::{Manager, Options, run};
+pub use watch::{Noticed, watch};

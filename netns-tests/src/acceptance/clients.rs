@@ -79,7 +79,8 @@ struct Shared {
 }
 
 impl Clients {
-    /// Starts them on `host`, and waits until each has had an answer.
+    /// Starts them on `host`, and waits until each has had an answer. That takes a second, so
+    /// the other load balancers know all connections by then.
     pub(super) fn start(host: &Host, password: &str) -> Result<Self> {
         let notes = Arc::<Mutex<Notes>>::default();
         let now = Stamp::now().nanos();
@@ -99,7 +100,7 @@ impl Clients {
         let kinds = [Kind::NewWrite, Kind::KeptWrite, Kind::Read, Kind::Locked];
         wait_until("answers for all clients", Duration::from_secs(20), || {
             let notes = clients.notes();
-            Ok(kinds.iter().all(|kind| notes.answers.contains_key(kind)) && !notes.waits.is_empty())
+            Ok(kinds.iter().all(|kind| notes.answers.contains_key(kind)) && notes.waits.len() > 1)
         })?;
         Ok(clients)
     }
@@ -113,13 +114,22 @@ impl Clients {
 
     /// The longest time without an answer that ended after `fault`.
     pub(super) fn gap(&self, kind: Kind, fault: Stamp) -> Gap {
+        self.timeline(kind).outage_after(fault)
+    }
+
+    /// The longest time without an answer that began after `from`.
+    pub(super) fn later_gap(&self, kind: Kind, from: Stamp) -> Duration {
+        let gaps = self.timeline(kind).gaps();
+        gaps.iter().filter(|gap| gap.from >= from).map(Gap::length).max().unwrap_or_default()
+    }
+
+    fn timeline(&self, kind: Kind) -> Timeline {
         let mut all = self.notes().answers.get(&kind).cloned().unwrap_or_default();
         all.sort_unstable();
         let answer = |at: Stamp| Answer { sent: at, at, host: String::new() };
         let answers: Vec<_> = all.into_iter().map(answer).collect();
-        let from = answers.first().map_or(fault, |first| first.at);
-        let timeline = Timeline { from, to: Stamp::now(), asked: answers.len(), answers };
-        timeline.outage_after(fault)
+        let from = answers.first().map_or_else(Stamp::now, |first| first.at);
+        Timeline { from, to: Stamp::now(), asked: answers.len(), answers }
     }
 
     /// How long after `fault` a client without a time limit still waited for an answer that could
@@ -129,7 +139,11 @@ impl Clients {
         let late = |wait: &Wait| {
             let ended = wait.ended.unwrap_or(now);
             let was_answered = !wait.failed && ended.since(wait.sent) < QUERY + PATIENCE;
-            if ended < fault || was_answered { Duration::ZERO } else { ended.since(fault) }
+            if ended < fault || was_answered {
+                Duration::ZERO
+            } else {
+                ended.since(fault.max(wait.sent))
+            }
         };
         let notes = self.notes();
         let longest = notes.waits.iter().max_by_key(|wait| late(wait));
@@ -280,16 +294,12 @@ impl Shared {
         loop {
             let client = self.connect(WRITES).await;
             while let Ok(Ok(rows)) = timeout(PATIENCE, client.simple_query(&statement)).await {
-                let is_free = rows.iter().any(
+                let has_lock = rows.iter().any(
                     |row| matches!(row, SimpleQueryMessage::Row(row) if row.get(0) == Some("t")),
                 );
-                if is_free {
-                    break;
+                if has_lock {
+                    self.note(Kind::Locked);
                 }
-                sleep(EVERY).await;
-            }
-            while let Ok(Ok(_)) = timeout(PATIENCE, client.simple_query("SELECT 1")).await {
-                self.note(Kind::Locked);
                 sleep(EVERY).await;
             }
             self.notes().cuts.push(Stamp::now());

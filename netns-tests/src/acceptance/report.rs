@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::run::Manager;
+use super::step::Step;
 
 /// A time. If it is not over, it lasted until the fault was repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,8 +20,8 @@ impl std::fmt::Display for Span {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let length = self.length.as_secs_f64();
         match self {
-            Self { is_over: false, .. } => write!(f, "**> {length:.0} s**"),
             _ if self.length < NOTICEABLE => f.write_str("-"),
+            Self { is_over: false, .. } => write!(f, "**> {length:.0} s**"),
             _ => write!(f, "{length:.2} s"),
         }
     }
@@ -33,6 +34,8 @@ pub(super) struct Measured {
     pub(super) read: Span,
     pub(super) stuck: Span,
     pub(super) lock: Span,
+    /// The time without a write that the repair caused.
+    pub(super) repair: Span,
     pub(super) cuts: usize,
     /// How long two load balancers answered at once.
     pub(super) two_hosts: Duration,
@@ -41,10 +44,22 @@ pub(super) struct Measured {
 #[derive(Clone, Debug)]
 pub(super) struct Row {
     pub(super) manager: Manager,
-    pub(super) step: &'static str,
-    pub(super) is_fault: bool,
+    pub(super) step: Step,
     pub(super) database_off: bool,
     pub(super) measured: Measured,
+}
+
+impl std::fmt::Display for Row {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Measured { write, read, stuck, lock, repair, cuts, two_hosts } = self.measured;
+        let name = self.step.name();
+        write!(f, "| {name} | {write} | {read} | {stuck} | {lock} | {repair} | {cuts} | ")?;
+        if two_hosts.is_zero() {
+            f.write_str("0 |")
+        } else {
+            write!(f, "**{:.3} s** |", two_hosts.as_secs_f64())
+        }
+    }
 }
 
 /// The result of the run.
@@ -61,8 +76,11 @@ const EXPLANATION: &str = "\
 - **write**, **read**: the longest time without a successful request of a client that opens a new connection for each
 - **stuck**: how long a client without a time limit still waited for an answer that could no longer come
 - **lock**: the longest time in which a client did not have its lock and could not get it again
+- **repair**: the longest time without a write while the event was undone, for example when the host returned
 - **cut**: how many of 13 open connections ended
 - **two hosts**: how long two load balancers answered for the address at once
+- Clients ask every 50 ms, and a gap includes that pause and the login. The open connections are a second old at least:
+  vipd [does not know](connections.md#clients) those of the last half second before a loss
 - `-`: shorter than 0.15 s; `> N s`: it did not end before the fault was repaired
 ";
 
@@ -73,38 +91,30 @@ impl Report {
             "# Acceptance run\n\n`make acceptance` wrote this page. It builds the cluster of \
              [postgresql.md](postgresql.md) on one machine.\nThen load balancers fail, and an \
              operator works on them, while clients write and read through the address.\n\n\
-             {machine}\n\nConfirmed writes: {}. Lost: **{}**.\n\n![Time without a write after each \
-             fault]({picture})\n\n{EXPLANATION}",
-            self.written, self.lost
+             {machine}\n\nConfirmed writes: {}. Lost: **{}**.\n\n{}\n![Time without a write after \
+             each fault]({picture})\n\n{EXPLANATION}",
+            self.written,
+            self.lost,
+            self.table_of_targets()
         );
         let mut part = None;
         for row in &self.rows {
-            let now = (row.manager, row.is_fault, row.database_off);
+            let now = (row.manager, !Step::WORK.contains(&row.step), row.database_off);
             if part.replace(now) != Some(now) {
                 let what = match now {
-                    (_, true, _) => "faults of the host that serves",
+                    (_, true, false) => "faults of the host that serves",
+                    (_, true, true) => "the primary is lost, then the same faults while it is off",
                     (_, false, false) => "work of an operator",
                     (_, false, true) => "the same work while a database host is off",
                 };
                 let _ = write!(
                     page,
-                    "\n## {}: {what}\n\n| event | write | read | stuck | lock | cut | two hosts \
-                     |\n|---|---|---|---|---|---|---|\n",
+                    "\n## {}: {what}\n\n| event | write | read | stuck | lock | repair | cut | \
+                     two hosts |\n|---|---|---|---|---|---|---|---|\n",
                     row.manager.name()
                 );
             }
-            let Measured { write, read, stuck, lock, cuts, two_hosts } = row.measured;
-            let two_hosts = Span { length: two_hosts, is_over: true };
-            let two_hosts = if two_hosts.length.is_zero() {
-                "0".to_owned()
-            } else {
-                format!("**{:.3} s**", two_hosts.length.as_secs_f64())
-            };
-            let _ = writeln!(
-                page,
-                "| {} | {write} | {read} | {stuck} | {lock} | {cuts} | {two_hosts} |",
-                row.step
-            );
+            let _ = writeln!(page, "{row}");
         }
         page
     }
@@ -113,17 +123,13 @@ impl Report {
     pub fn picture(&self) -> String {
         const WIDTH: f64 = 420.0;
         const FULL: f64 = 12.0;
-        let faults: Vec<_> = self.rows.iter().filter(|row| row.is_fault).collect();
-        let mut names: Vec<_> = faults.iter().map(|row| row.step).collect();
-        names.dedup();
-        names.truncate(
-            names.iter().skip(1).position(|n| *n == names[0]).map_or(names.len(), |n| n + 1),
-        );
+        let faults: Vec<_> = self.rows.iter().filter(|row| !row.database_off).collect();
         let mut bars = String::new();
         let mut y = 34;
-        for name in names {
+        for step in Step::FAULTS {
+            let name = step.name();
             let _ = writeln!(bars, "<text x=\"8\" y=\"{}\" class=\"n\">{name}</text>", y + 12);
-            for row in faults.iter().filter(|row| row.step == name) {
+            for row in faults.iter().filter(|row| row.step == step) {
                 let Span { length, is_over } = row.measured.write;
                 let seconds = length.as_secs_f64();
                 let width = (seconds.min(FULL) / FULL * WIDTH).max(1.0);

@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use super::clients::{Clients, Kind, TABLE};
 use super::report::{Measured, Report, Row, Span};
-use super::step::{BALANCERS, DATABASES, Step};
-use crate::guide::install;
+use super::step::{BALANCERS, Step, primary};
 use crate::stack::{Fault, Stack};
 use crate::three_nodes::{ECHO, VIP};
 use crate::{Error, Gap, Host, Result, ServiceMonitor, Stamp, pause, wait_until};
 
-/// How long clients are watched after each event, at least and at most.
+/// How long clients are watched after each event, at least.
 const WATCHED: Duration = Duration::from_secs(3);
-const WATCHED_AT_MOST: Duration = Duration::from_secs(12);
 /// The time between two requests to each load balancer, which show who answers.
 const MONITOR: Duration = Duration::from_millis(5);
 /// How long a host may take to be ready again.
@@ -43,7 +41,7 @@ pub enum Manager {
 pub struct Options {
     /// Also run keepalived.
     pub keepalived: bool,
-    /// Repeat the work of the operator while a database host is off.
+    /// Cut the power of the primary, and repeat all events while it is off.
     pub database_off: bool,
 }
 
@@ -68,7 +66,8 @@ impl Manager {
     fn start(self, stack: &Stack) -> Result {
         if self != Self::Vipd {
             for ((name, _), priority) in BALANCERS.iter().zip([120, 110, 100]) {
-                let interval = if self == Self::Keepalived { "1" } else { "0.1" };
+                // The default version 2 has only whole seconds.
+                let interval = if self == Self::Keepalived { "1" } else { "0.1\n    version 3" };
                 let text = KEEPALIVED
                     .replace("PRIORITY", &priority.to_string())
                     .replace("INTERVAL", interval);
@@ -79,16 +78,13 @@ impl Manager {
                 stack.run(name, "systemctl restart keepalived")?;
             }
         }
-        wait_until("one holder", READY, || Ok(holders(stack)?.len() == 1)).map(drop)
+        self.wait_well(stack, BALANCERS[0].0)
     }
 
-    /// Installs the programs again, as a new version of the package does.
-    pub(super) fn install(self, stack: &Stack, name: &str) -> Result {
-        if self == Self::Vipd {
-            install(stack.system(name)?);
-            stack.run(name, "systemctl daemon-reload")?;
-        }
-        Ok(())
+    /// Does what a new version of the package does.
+    pub(super) fn upgrade(self, stack: &Stack, name: &str) -> Result {
+        let is_vipd = self == Self::Vipd;
+        stack.run(name, if is_vipd { "dpkg -i vipd_*.deb" } else { "systemctl restart keepalived" })
     }
 
     /// Changes the file with a script for `sed`, and lets all hosts load it.
@@ -112,7 +108,11 @@ impl Manager {
     /// Waits until every host is ready to serve.
     pub(super) fn wait_well(self, stack: &Stack, name: &str) -> Result {
         if self == Self::Vipd {
-            let is_well = || stack.run(name, "vipctl status").map(|()| true);
+            // Each event begins without the proxy failures of the earlier ones.
+            let is_well = || {
+                pause(Duration::from_millis(250));
+                stack.run(name, "vipctl cleanup; vipctl status").map(|()| true)
+            };
             return wait_until("a healthy cluster", READY, is_well).map(drop);
         }
         wait_until("one holder", READY, || Ok(holders(stack)?.len() == 1))?;
@@ -134,13 +134,13 @@ fn holders(stack: &Stack) -> Result<Vec<&'static str>> {
 }
 
 /// All parts of the run.
-struct Run<'a> {
-    stack: Stack,
+pub(super) struct Run<'a> {
+    pub(super) stack: &'a mut Stack,
     monitor: ServiceMonitor,
-    client: Host,
-    password: String,
+    pub(super) client: Host,
+    pub(super) password: String,
     /// The confirmed writes.
-    written: BTreeSet<u64>,
+    pub(super) written: BTreeSet<u64>,
     say: &'a dyn Fn(&str),
 }
 
@@ -149,39 +149,47 @@ struct Run<'a> {
 /// # Errors
 /// If the cluster cannot be built, or does not recover.
 pub fn run(options: Options, say: &dyn Fn(&str)) -> Result<Report> {
-    let stack = Stack::boot()?;
+    let mut stack = Stack::boot()?;
     stack.follow_page(say)?;
-    let client = stack.network("mon1")?.clone();
-    let balancers: Vec<Host> =
-        BALANCERS.iter().map(|(name, _)| stack.network(name).cloned()).collect::<Result<_>>()?;
-    balancers.iter().try_for_each(|host| host.echo(ECHO))?;
-    let monitor = ServiceMonitor::start(&client, &balancers, (VIP, ECHO), MONITOR)?;
-    let password = std::fs::read_to_string(stack.file("mon1", "/root/app")?)
-        .map_err(Error::io("read the password"))?;
-    let password = password.trim().to_owned();
-    let mut run = Run { stack, monitor, client, password, written: BTreeSet::new(), say };
-    run.query(TABLE)?;
+    let mut run = Run::start(&mut stack, say)?;
 
     let mut rows = run.series(Manager::Vipd, &Step::FAULTS, false)?;
     rows.extend(run.series(Manager::Vipd, &Step::WORK, false)?);
     if options.database_off {
-        let off = run.replica()?;
-        run.stack.fault(off, Fault::Kill)?;
+        let off = primary(run.stack)?;
+        rows.push(run.measure(Manager::Vipd, Step::PrimaryLoss, true)?);
+        rows.extend(run.series(Manager::Vipd, &Step::FAULTS, true)?);
         rows.extend(run.series(Manager::Vipd, &Step::WORK, true)?);
         run.stack.fault(off, Fault::Heal)?;
     }
     if options.keepalived {
         for manager in [Manager::Keepalived, Manager::FastKeepalived] {
-            manager.start(&run.stack)?;
+            manager.start(run.stack)?;
             rows.extend(run.series(manager, &Step::FAULTS, false)?);
-            rows.extend(run.series(manager, &Step::WORK, false)?);
+            if manager == Manager::Keepalived {
+                rows.extend(run.series(manager, &Step::WORK, false)?);
+            }
         }
     }
     let (written, lost) = (run.written.len(), run.lost_writes()?);
     Ok(Report { rows, written, lost })
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    pub(super) fn start(stack: &'a mut Stack, say: &'a dyn Fn(&str)) -> Result<Self> {
+        let client = stack.network("mon1")?.clone();
+        let balancers: Vec<Host> =
+            BALANCERS.iter().filter_map(|(name, _)| stack.network(name).ok().cloned()).collect();
+        balancers.iter().try_for_each(|host| host.echo(ECHO))?;
+        let monitor = ServiceMonitor::start(&client, &balancers, (VIP, ECHO), MONITOR)?;
+        let password = std::fs::read_to_string(stack.file("mon1", "/root/app")?)
+            .map_err(Error::io("read the password"))?;
+        let password = password.trim().to_owned();
+        let run = Self { stack, monitor, client, password, written: BTreeSet::new(), say };
+        run.query(TABLE)?;
+        Ok(run)
+    }
+
     fn series(&mut self, manager: Manager, steps: &[Step], database_off: bool) -> Result<Vec<Row>> {
         let possible = steps.iter().filter(|step| step.is_possible(manager));
         possible.map(|step| self.measure(manager, *step, database_off)).collect()
@@ -191,39 +199,42 @@ impl Run<'_> {
         let off = if database_off { ", with a database host off" } else { "" };
         (self.say)(&format!("{}: {}{off}", manager.name(), step.name()));
         let clients = Clients::start(&self.client, &self.password)?;
-        let holder = *holders(&self.stack)?.first().ok_or_else(|| Error::Answer {
+        let holder = *holders(self.stack)?.first().ok_or_else(|| Error::Answer {
             what: "the holder".to_owned(),
             text: "no load balancer has the address".to_owned(),
         })?;
         let from = Stamp::now();
-        step.begin(&mut self.stack, manager, holder)?;
+        step.begin(self.stack, manager, holder)?;
         let is_served = || [Kind::NewWrite, Kind::Read, Kind::Locked].map(|k| clients.is_served(k));
         while Stamp::now().since(from) < WATCHED
-            || (is_served() != [true; 3] && Stamp::now().since(from) < WATCHED_AT_MOST)
+            || (is_served() != [true; 3] && Stamp::now().since(from) < step.patience())
         {
             pause(Duration::from_millis(100));
         }
-        // A client that still waits is not told by the repair.
+        // Measured before the repair, which would end every outage.
         let stuck = clients.stuck(from);
-        step.end(&mut self.stack, manager, holder)?;
-        manager.wait_well(&self.stack, holder)?;
-        let of = |kind| Span::from(&clients.gap(kind, from));
+        let [write, read, lock] = [Kind::NewWrite, Kind::Read, Kind::Locked]
+            .map(|kind| Span::from(&clients.gap(kind, from)));
+        let repaired = Stamp::now();
+        step.end(self.stack, manager, holder)?;
+        manager.wait_well(self.stack, holder)?;
         let measured = Measured {
-            write: of(Kind::NewWrite),
-            read: of(Kind::Read),
+            write,
+            read,
             stuck: Span { length: stuck.0, is_over: stuck.1 },
-            lock: of(Kind::Locked),
+            lock,
+            repair: Span { length: clients.later_gap(Kind::NewWrite, repaired), is_over: true },
             cuts: clients.cuts(from),
-            two_hosts: self.monitor.report(from).overlaps().iter().map(|both| both.lasted).sum(),
+            two_hosts: self.two_hosts(from),
         };
         self.written.extend(clients.written());
-        Ok(Row {
-            manager,
-            step: step.name(),
-            is_fault: Step::FAULTS.contains(&step),
-            database_off,
-            measured,
-        })
+        let row = Row { manager, step, database_off, measured };
+        (self.say)(&format!("  {row}"));
+        Ok(row)
+    }
+
+    pub(super) fn two_hosts(&self, from: Stamp) -> Duration {
+        self.monitor.report(from).overlaps().iter().map(|both| both.lasted).sum()
     }
 
     /// Runs a statement on the client's host, and returns its output.
@@ -240,21 +251,10 @@ impl Run<'_> {
     }
 
     /// How many confirmed writes are not in the database.
-    fn lost_writes(&self) -> Result<usize> {
+    pub(super) fn lost_writes(&self) -> Result<usize> {
         let found = self.query("SELECT n FROM acceptance")?;
         let found: BTreeSet<u64> = found.lines().filter_map(|line| line.parse().ok()).collect();
         Ok(self.written.difference(&found).count())
-    }
-
-    /// A database host that is not the primary.
-    fn replica(&self) -> Result<&'static str> {
-        let is_replica = |name: &&str| {
-            self.stack.run(name, &format!("curl -fsS http://{name}:8008/replica")).is_ok()
-        };
-        DATABASES.into_iter().find(is_replica).ok_or_else(|| Error::Answer {
-            what: "Patroni".to_owned(),
-            text: "there is no replica".to_owned(),
-        })
     }
 }
 

@@ -22,8 +22,10 @@ pub(super) enum Step {
     ProxyKilled,
     ManagerHangs,
     ManagerKilled,
+    PrimaryLoss,
     ProxyReload,
     ProxyRestart,
+    ManagerReload,
     ManagerRestart,
     NewAddress,
     Upgrade,
@@ -45,9 +47,10 @@ impl Step {
         Self::ManagerKilled,
     ];
     /// The work of an operator.
-    pub(super) const WORK: [Self; 9] = [
+    pub(super) const WORK: [Self; 10] = [
         Self::ProxyReload,
         Self::ProxyRestart,
+        Self::ManagerReload,
         Self::ManagerRestart,
         Self::NewAddress,
         Self::Upgrade,
@@ -66,6 +69,8 @@ impl Step {
             Self::ProxyKilled => "HAProxy killed",
             Self::ManagerHangs => "vipd or keepalived hangs",
             Self::ManagerKilled => "vipd or keepalived killed",
+            Self::PrimaryLoss => "power loss of the primary",
+            Self::ManagerReload => "vipd or keepalived reloaded",
             Self::ProxyReload => "HAProxy reloaded",
             Self::ProxyRestart => "HAProxy restarted",
             Self::ManagerRestart => "vipd or keepalived restarted",
@@ -84,6 +89,11 @@ impl Step {
         !is_command || matches!(manager, Manager::Vipd)
     }
 
+    /// How long clients are watched at most, before the fault is repaired.
+    pub(super) fn patience(self) -> Duration {
+        Duration::from_secs(if self == Self::PrimaryLoss { 60 } else { 10 })
+    }
+
     pub(super) fn begin(self, stack: &mut Stack, manager: Manager, holder: &str) -> Result {
         let unit = manager.unit();
         match self {
@@ -96,6 +106,8 @@ impl Step {
             Self::ProxyKilled => stack.run(holder, "systemctl kill -s KILL haproxy"),
             Self::ManagerHangs => stack.run(holder, &format!("systemctl kill -s STOP {unit}")),
             Self::ManagerKilled => stack.run(holder, &format!("systemctl kill -s KILL {unit}")),
+            Self::PrimaryLoss => stack.fault(primary(stack)?, Fault::Kill),
+            Self::ManagerReload => stack.run(holder, &format!("systemctl reload {unit}")),
             Self::ProxyReload => stack.run(holder, "systemctl reload haproxy"),
             Self::ProxyRestart => stack.run(holder, "systemctl restart haproxy"),
             Self::ManagerRestart => stack.run(holder, &format!("systemctl restart {unit}")),
@@ -106,8 +118,7 @@ impl Step {
                 "s|^ *192.168.34.85/24|&\\n    192.168.34.86/24|",
             ),
             Self::Upgrade => BALANCERS.iter().try_for_each(|(name, _)| {
-                manager.install(stack, name)?;
-                stack.run(name, &format!("systemctl restart {unit}"))?;
+                manager.upgrade(stack, name)?;
                 manager.wait_well(stack, name)
             }),
             Self::Move => stack.run(holder, &format!("vipctl move postgres {}", other(holder).0)),
@@ -145,12 +156,24 @@ impl Step {
             Self::Standby => stack.run(holder, "vipctl resume"),
             Self::ProxyReload
             | Self::ProxyRestart
+            | Self::ManagerReload
+            | Self::PrimaryLoss
             | Self::ManagerRestart
             | Self::Upgrade
             | Self::Move
             | Self::Replacement => Ok(()),
         }
     }
+}
+
+/// The database host that is the primary.
+pub(super) fn primary(stack: &Stack) -> Result<&'static str> {
+    let is_primary =
+        |name: &&str| stack.run(name, &format!("curl -fsS http://{name}:8008/primary")).is_ok();
+    DATABASES.into_iter().find(is_primary).ok_or_else(|| Error::Answer {
+        what: "Patroni".to_owned(),
+        text: "there is no primary".to_owned(),
+    })
 }
 
 /// A load balancer that does not serve.

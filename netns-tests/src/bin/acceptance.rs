@@ -16,15 +16,18 @@ struct Arguments {
     /// Leave out keepalived
     #[arg(long)]
     only_vipd: bool,
-    /// Leave out the work of an operator while a database host is off
+    /// Leave out the events while a database host is off
     #[arg(long)]
     short: bool,
+    /// A sentence about the machine for the report, such as what else ran there
+    #[arg(long, default_value = "")]
+    note: String,
 }
 
 fn main() -> ExitCode {
-    let Arguments { only_vipd, short } = Arguments::parse();
-    match measure(Options { keepalived: !only_vipd, database_off: !short }) {
-        Ok(lost) => ExitCode::from(u8::from(lost > 0)),
+    let Arguments { only_vipd, short, note } = Arguments::parse();
+    match measure(Options { keepalived: !only_vipd, database_off: !short }, &note) {
+        Ok(is_safe) => ExitCode::from(u8::from(!is_safe)),
         Err(error) => {
             eprintln!("acceptance: {error}");
             ExitCode::FAILURE
@@ -32,18 +35,18 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns how many confirmed writes were lost.
-fn measure(options: Options) -> Result<usize> {
+/// Returns `false` if a write was lost, or two hosts with vipd answered at once.
+fn measure(options: Options, note: &str) -> Result<bool> {
     let report = run(options, &|what| println!("{what}"))?;
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
-    let page = report.page(&machine(), "pictures/acceptance.svg");
+    let page = report.page(format!("{}\n{note}", machine()).trim_end(), "pictures/acceptance.svg");
     let write = |name: &str, text: &str| {
         std::fs::write(docs.join(name), text).map_err(Error::io(format!("write docs/{name}")))
     };
     write("acceptance.md", &page)?;
     write("pictures/acceptance.svg", &report.picture())?;
     println!("\n{page}");
-    Ok(report.lost)
+    Ok(report.is_safe())
 }
 
 /// The processor, the memory and the kernel of this machine.
@@ -59,8 +62,11 @@ fn machine() -> String {
     let memory = value(&read("/proc/meminfo"), "MemTotal");
     let memory: u64 = memory.trim_end_matches(" kB").parse().unwrap_or(0);
     let kernel = read("/proc/sys/kernel/osrelease");
+    let load = read("/proc/loadavg");
+    let load = load.split(' ').nth(2).unwrap_or_default();
     format!(
-        "Machine: {processors} processors ({model}), {} GB of memory, Linux {}.",
+        "Machine: {processors} processors ({model}), {} GB of memory, Linux {}.\nLoad \
+         average of the last 15 minutes: {load}.",
         memory.div_ceil(1 << 20),
         kernel.trim()
     )
