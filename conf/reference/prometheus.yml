@@ -25,3 +25,6 @@ scrape_configs:
   - job_name: postgresql
     static_configs:
       - targets: ["psql1:9187", "psql2:9187", "psql3:9187"]
+  - job_name: pgbouncer
+    static_configs:
+      - targets: ["psql1:9127", "psql2:9127", "psql3:9127"]

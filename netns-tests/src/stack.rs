@@ -6,16 +6,20 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use crate::guide::{all_blocks, document, install};
+use crate::guide::{all_blocks, document, package};
 use crate::nspawn::{self, Rootfs};
 use crate::process::signal_all;
-use crate::{Error, Host, Lab, Result, wait_until};
+use crate::{Error, Host, Lab, Result, pause, wait_until};
 
 const PAGE: &str = "docs/postgresql.md";
 /// Where the page has the reference files.
 const REFERENCE: &str = "/root/reference";
+const ENABLED_BY_DEBIAN: &str =
+    "/var/lib/systemd/deb-systemd-helper-enabled/multi-user.target.wants";
 /// Time limit for the commands of a `proof` block.
 const PROOF_TIMEOUT: Duration = Duration::from_mins(1);
+/// The pause between two attempts, which leaves the processors to the services that start.
+const PROOF_PAUSE: Duration = Duration::from_millis(250);
 
 /// A host: its network, and the system that runs there.
 #[derive(Debug)]
@@ -43,6 +47,8 @@ pub enum Fault {
 #[derive(Debug)]
 pub struct Stack {
     machines: Vec<Machine>,
+    /// The Debian package of vipd.
+    package: PathBuf,
     _lab: Lab,
 }
 
@@ -56,17 +62,27 @@ impl Stack {
     ///
     /// # Errors
     /// If a host cannot be made.
+    pub fn boot() -> Result<Self> {
+        Self::boot_only("every")
+    }
+
+    /// Boots some of them, named as in the page: `psql,mon1`.
+    ///
+    /// # Errors
+    /// If a host cannot be made.
     ///
     /// # Panics
-    /// Never: no boot does.
-    pub fn boot() -> Result<Self> {
+    /// If the package cannot be made.
+    pub fn boot_only(wanted: &str) -> Result<Self> {
         let rootfs = Rootfs::ensure_stack().map_err(failed("the root file system"))?;
         let lab = Lab::new("stack")?;
         let hosts = document("conf/reference/hosts");
         let mut networks = Vec::new();
         for line in hosts.lines().filter(|line| !line.starts_with('#')) {
             let mut words = line.split_whitespace();
-            if let (Some(address), Some(name)) = (words.next(), words.next()) {
+            if let (Some(address), Some(name)) = (words.next(), words.next())
+                && is_among(name, wanted)
+            {
                 networks.push(lab.host(name, &[&format!("{address}/24")])?);
             }
         }
@@ -85,42 +101,56 @@ impl Stack {
             boots.into_iter().map(|boot| boot.join().expect("a boot does not panic")).collect()
         });
         let machines: Vec<Result<Machine>> = machines;
-        Ok(Self { machines: machines.into_iter().collect::<Result<_>>()?, _lab: lab })
+        Ok(Self {
+            machines: machines.into_iter().collect::<Result<_>>()?,
+            package: package(lab.dir()),
+            _lab: lab,
+        })
     }
 
-    /// Runs the commands of the page, in their order. Calls `say` with each heading.
+    /// Runs the numbered steps of the page. Calls `say` with each heading.
     ///
     /// # Errors
     /// If a command fails, with its output.
     pub fn follow_page(&self, say: impl Fn(&str)) -> Result {
-        for (heading, section) in sections(&document(PAGE)) {
-            let blocks = all_blocks(&section);
-            let mut commands = blocks
-                .iter()
-                .filter_map(|(info, text)| Some((info.strip_prefix("console ")?, text.as_str())));
-            let Some(first) = commands.next() else { continue };
-            say(&heading);
-            std::iter::once(first)
-                .chain(commands)
-                .try_for_each(|(hosts, text)| self.run_block(hosts, text))?;
+        let page = document(PAGE);
+        let headings = page.lines().filter_map(|line| line.strip_prefix("## "));
+        headings.filter(|heading| heading.starts_with(|c: char| c.is_ascii_digit())).try_for_each(
+            |heading| {
+                say(heading);
+                self.follow(&[heading])
+            },
+        )
+    }
+
+    /// Runs the commands of the sections whose headings begin with these words.
+    ///
+    /// # Errors
+    /// If a section is missing, or a command fails.
+    pub fn follow(&self, headings: &[&str]) -> Result {
+        let page = document(PAGE);
+        for heading in headings {
+            let section = section(&page, heading).ok_or_else(|| Error::Answer {
+                what: (*heading).to_owned(),
+                text: format!("{PAGE} has no such section"),
+            })?;
+            for (info, text) in all_blocks(section) {
+                if let Some(hosts) = info.strip_prefix("console ") {
+                    self.run_block(hosts, &text)?;
+                }
+            }
         }
         Ok(())
     }
 
-    /// Runs the commands of a block on the hosts that its info string names: `hap1`, `hap` for all
-    /// with this name and a number, or `every`. With ` proof` at the end, each command is repeated
-    /// until it succeeds.
+    /// Runs the commands of a block on the hosts that its info string names. With ` proof` at the
+    /// end, each command is repeated until it succeeds.
     fn run_block(&self, info: &str, text: &str) -> Result {
         let (hosts, is_proof) = match info.strip_suffix(" proof") {
             Some(hosts) => (hosts, true),
             None => (info, false),
         };
-        let is_meant = |m: &&Machine| {
-            let name = m.network.name();
-            hosts == "every"
-                || name == hosts
-                || name.trim_end_matches(|c: char| c.is_ascii_digit()) == hosts
-        };
+        let is_meant = |m: &&Machine| is_among(m.network.name(), hosts);
         let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("# ")).collect();
         let run_all = |machine: &Machine| -> Result {
             lines.iter().try_for_each(|line| {
@@ -128,7 +158,9 @@ impl Stack {
                     return self.run_line(machine, line);
                 }
                 let what = format!("{}: {line}", machine.network.name());
-                let done = || self.run_line(machine, line).map(|()| true);
+                let done = || {
+                    self.run_line(machine, line).map(|()| true).inspect_err(|_| pause(PROOF_PAUSE))
+                };
                 wait_until(&what, PROOF_TIMEOUT, done).map(drop)
             })
         };
@@ -149,14 +181,16 @@ impl Stack {
             ["apt-get", "install", packages @ ..] => {
                 let packages = packages.join(" ");
                 machine.run(&format!(
-                    "dpkg -s {packages} >/dev/null && for unit in $(dpkg -L {packages} | \
-                     sed -n 's|.*/systemd/system/\\([^/@]*\\.service\\)$|\\1|p'); do \
-                     systemctl enable --now --no-block $unit; done"
+                    "dpkg -s {packages} >/dev/null && units=$(dpkg -L {packages} | \
+                     sed -n 's|.*/systemd/system/\\([^/@]*\\.service\\)$|\\1|p' | \
+                     grep -xF \"$(ls {ENABLED_BY_DEBIAN})\" | xargs) && \
+                     echo $units | xargs -r systemctl enable --now --no-block"
                 ))
             }
-            ["make", "install"] => {
-                install(&machine.system);
-                Ok(())
+            ["apt", "install", file] => {
+                let to = format!("/root/{file}");
+                machine.system.copy_in(&self.package, &to, 0o644).map_err(failed(line))?;
+                machine.run(line)
             }
             ["scp", from, to] => {
                 let (other, to) = to.split_once(':').unwrap_or((name, to));
@@ -307,10 +341,17 @@ impl Machine {
     }
 }
 
-/// The headings of a document, each with the text below it.
-fn sections(document: &str) -> impl Iterator<Item = (String, String)> + '_ {
-    document.split("\n## ").skip(1).map(|section| {
-        let (heading, text) = section.split_once('\n').unwrap_or((section, ""));
-        (heading.to_owned(), text.to_owned())
+/// Whether a list with commas names a host: as `hap1`, as `hap` for all with this name and a
+/// number, or as `every`.
+fn is_among(name: &str, hosts: &str) -> bool {
+    let kind = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    hosts.split(',').any(|host| ["every", name, kind].contains(&host))
+}
+
+/// The text below the heading that begins with `heading`, with its subsections.
+fn section<'a>(document: &'a str, heading: &str) -> Option<&'a str> {
+    ["\n## ", "\n### "].into_iter().find_map(|level| {
+        let (_, rest) = document.split_once(&format!("{level}{heading}"))?;
+        rest.split(level).next()?.split("\n## ").next()
     })
 }

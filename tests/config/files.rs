@@ -79,6 +79,9 @@ fn the_example_files_are_valid_without_warnings() {
         "conf/minimal.toml",
         "conf/active-active.toml",
         "conf/reference/vipd.toml",
+        "conf/reference/vipd-envoy.toml",
+        "conf/reference/vipd-primary.toml",
+        "conf/reference/vipd-witness.toml",
     ] {
         let text = read(name);
         match parse(&text) {
