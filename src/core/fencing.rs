@@ -251,7 +251,7 @@ impl Node {
     ) {
         for node in nodes {
             self.with_lease(out, |lease, _| {
-                lease.confirm_off(now, voter(node), DEVICE_CONFIRMATION)
+                lease.confirm_off(now, voter(node), DEVICE_CONFIRMATION);
             });
             let name = self.node_name(node);
             let text = format!(

@@ -58,7 +58,7 @@ impl Node {
         }
         let lent = start.lent.as_deref().map(|name| self.voter_ix(name));
         let borrowed = start.borrowed.iter().filter_map(|name| self.voter_ix(name));
-        lease.resume_loans(lent, borrowed.fold(Voters::NONE, Voters::with));
+        lease.resume_loans(now, lent, borrowed.fold(Voters::NONE, Voters::with));
         lease.listen_first(now);
         lease.set_config_hashes(now, &self.config);
         lease.set_affinity(self.affinity_maps());

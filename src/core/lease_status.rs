@@ -154,7 +154,12 @@ impl LeaseView<'_> {
     /// Why this host has no majority, and what an operator can do.
     pub(super) fn missing_majority(&self, now: Instant) -> Option<(String, String)> {
         let lease = self.lease;
-        if !lease.is_settled() || lease.reaches_majority(now) && !lease.needs_confirmation(now) {
+        // One of two nodes needs no majority while the other one is stopped or fenced.
+        let is_alone = lease.silent_voters(now).any(|voter| lease.is_fenced(voter));
+        if is_alone
+            || !lease.is_settled()
+            || lease.reaches_majority(now) && !lease.needs_confirmation(now)
+        {
             return None;
         }
         let why = match lease.sole_decider() {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::types::{Digest, Instant, NameId, VoterIx, Voters};
-use crate::wire::peer::record::Record;
+use crate::wire::peer::record::{Record, Step};
 
 use super::super::event::Action;
 use super::record::Told;
@@ -133,7 +133,7 @@ impl Lease {
                 && gone.any(|host| self.names[host.index()] == *name)
         });
         for name in own.keys() {
-            self.agree(now, out, |agreement, out| agreement.report_off(*name, out));
+            self.agree(now, out, |agreement, out| agreement.send(None, Step::Off(*name), out));
         }
         self.confirmations.own = own;
     }

@@ -60,9 +60,10 @@ pub enum Borrower {
 impl Lease {
     /// Restores the loan of an earlier run, and the votes that an earlier run since the last boot
     /// had borrowed.
-    pub fn resume_loans(&mut self, lent: Option<Option<VoterIx>>, borrowed: Voters) {
+    pub fn resume_loans(&mut self, now: Instant, lent: Option<Option<VoterIx>>, borrowed: Voters) {
         let lent_to = lent.map(|to| (to.unwrap_or(UNKNOWN_NODE), LoanState::LentEarlier));
         self.lending = Lending { lent_to, borrowed };
+        self.resume_stopped(now, borrowed);
     }
 
     /// The votes that this node counts in addition to its own. None if a group has strict votes:
@@ -195,11 +196,15 @@ impl Lease {
 
     /// `from` stops and lends its vote to this node, until it is heard again.
     pub(super) fn borrow(&mut self, from: VoterIx, out: &mut Vec<Action>) {
+        self.store_borrowed_vote(from, out);
+        out.push(Action::Send { to: from, entry: Entry::general(Payload::Borrowed) });
+    }
+
+    pub(super) fn store_borrowed_vote(&mut self, from: VoterIx, out: &mut Vec<Action>) {
         if !self.lending.borrowed.has(from) {
             self.lending.borrowed = self.lending.borrowed.with(from);
             out.push(Action::SaveBorrowedVotes(self.lending.borrowed));
         }
-        out.push(Action::Send { to: from, entry: Entry::general(Payload::Borrowed) });
     }
 
     /// A new run of `from` is heard. It uses its own vote again.

@@ -178,6 +178,7 @@ impl Lease {
             match message.step {
                 _ if message.record != self.digest => {}
                 Step::Off(host) => self.receive_confirmation(now, host),
+                Step::Stopped(node) => self.receive_stopped_node(now, node, out),
                 // A proposal makes progress. With slow disks, another one would interrupt it.
                 Step::Prepare(_) | Step::Promise(..) | Step::Accept(..) => {
                     self.proposing.not_before = self.proposing.not_before.max(now + 2 * PATIENCE);
@@ -320,6 +321,7 @@ impl Lease {
             });
         }
         self.watch_silence(now);
+        self.report_stopped_nodes(now, out);
         self.repeat_confirmations(now, out);
         self.begin_era(now, out);
         if !self.is_settled() || self.agreement.is_beginning() {

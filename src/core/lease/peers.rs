@@ -160,6 +160,11 @@ impl Peer {
         self.stopped = NotCompared(Some(now));
     }
 
+    /// Another voter hears it, so it has started again after a stop before `at`.
+    pub(super) fn forget_stop_before(&mut self, at: Instant) {
+        self.stopped.0.take_if(|stopped| *stopped < at);
+    }
+
     /// Whether it stopped in order and was not heard since.
     pub fn is_stopped(&self) -> bool {
         self.stopped.0.is_some_and(|at| self.heard.is_none_or(|heard| heard <= at))

@@ -336,12 +336,8 @@ impl Agreement {
         self.send(to, Step::State { record, founding, is_undecided }, out);
     }
 
-    /// Tells all hosts that one is confirmed to be off.
-    pub fn report_off(&self, name: NameId, out: &mut Vec<Output>) {
-        self.send(None, Step::Off(name), out);
-    }
-
-    fn send(&self, to: Option<NameId>, step: Step, out: &mut Vec<Output>) {
+    /// Sends a message to a host, or to all others.
+    pub(super) fn send(&self, to: Option<NameId>, step: Step, out: &mut Vec<Output>) {
         let (disk, record) = (self.state.disk, self.digest());
         out.push(Output::Send(to, RecordMessage { disk, record, step }));
     }
@@ -477,7 +473,7 @@ impl Agreement {
 
     fn handle(&mut self, from: VoterId, step: Step, out: &mut Vec<Output>) {
         match step {
-            Step::State { .. } | Step::Off(_) => {}
+            Step::State { .. } | Step::Off(_) | Step::Stopped(_) => {}
             Step::Prepare(ballot) | Step::Accept(ballot, _) => {
                 self.highest = self.highest.max(ballot.count);
                 self.handle_proposal(from.name, ballot, step, out);

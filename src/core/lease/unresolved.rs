@@ -12,7 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::types::{GateId, Instant, ListId, VoterIx, Voters};
+use crate::types::{GateId, Instant, ListId, NameId, VoterIx, Voters};
+use crate::wire::peer::record::Step;
 use crate::wire::peer::{Entry, Payload, Report, Unresolved};
 
 use super::super::event::Action;
@@ -244,12 +245,61 @@ impl Lease {
     /// its next run sends new ones. This proves as much as powering it off.
     pub(super) fn handle_stop(&mut self, now: Instant, node: VoterIx, out: &mut Vec<Action>) {
         let ids = self.unresolved_ids(now, node);
-        if self.is_pair() {
+        if self.is_pair() && self.strict_groups().next().is_some() {
             self.proofs.stopped = self.proofs.stopped.with(node);
+            // The next run of this daemon must know it, too.
+            self.store_borrowed_vote(node, out);
         }
         self.host_ended(now, node, &ids, out);
         if let Some(peer) = self.peers.get_mut(node.index()) {
             peer.set_stopped(now);
+        }
+    }
+
+    /// Only for two nodes: an earlier run since the last boot saw the other one stop.
+    pub(super) fn resume_stopped(&mut self, now: Instant, stopped: Voters) {
+        if self.is_pair()
+            && let Some(node) = stopped.iter().next()
+        {
+            self.proofs.stopped = self.proofs.stopped.with(node);
+            self.peers[node.index()].set_stopped(now);
+        }
+    }
+
+    /// A voter that has just booted takes every node for a possible holder. It learns here which of
+    /// them were stopped in order, so that they are not fenced.
+    pub(super) fn report_stopped_nodes(&mut self, now: Instant, out: &mut Vec<Action>) {
+        if self.strict_groups().next().is_none() {
+            return;
+        }
+        for node in self.other_nodes().iter() {
+            let (is_gone, limit) = (self.is_gone(now, node), self.silence_limit());
+            let (peer, name) = (&mut self.peers[node.index()], self.names[node.index()]);
+            if !is_gone {
+                // For a moment, the others report that they hear the run that has ended.
+                peer.forget_stop_before(now.before(3 * limit));
+            } else if peer.is_stopped() {
+                self.agree(now, out, |agreement, out| {
+                    agreement.send(None, Step::Stopped(name), out);
+                });
+            }
+        }
+    }
+
+    /// Another voter reports that a node was stopped in order. The report may be outdated, so it
+    /// never ends a vote that this voter knows of, only the suspicion of a forgotten one.
+    pub(super) fn receive_stopped_node(
+        &mut self,
+        now: Instant,
+        name: NameId,
+        out: &mut Vec<Action>,
+    ) {
+        let named = self.other_nodes().iter().find(|node| self.names[node.index()] == name);
+        let Some(node) = named.filter(|node| self.is_gone(now, *node)) else { return };
+        let is_plausible = !self.was_heard(node) || self.peers[node.index()].is_stopped();
+        if is_plausible && !self.has_proof(node, self.run_id()) {
+            self.peers[node.index()].set_stopped(now);
+            self.handle_fenced(now, node, self.run_id(), out);
         }
     }
 

@@ -10,6 +10,7 @@
 //! 5 accept    ballot, record
 //! 6 accepted  ballot
 //! 7 off       name 8
+//! 8 stopped   name 8
 //! ballot    count 8, by 8
 //! record    era 8, number 8, times 5 * 8, longest vote before 8, number of voters 1, each: name 8,
 //!           disk 8; then two sets of them, 8 each
@@ -142,6 +143,8 @@ pub enum Step {
     Accepted(Ballot),
     /// An operator or a fence device confirms that this host is off.
     Off(NameId),
+    /// vipd was stopped in order on this node, and nobody has heard it since.
+    Stopped(NameId),
 }
 
 /// The most voters of a record, including those of the next set. More do not fit into a datagram.
@@ -154,6 +157,7 @@ const REFUSE: u8 = 4;
 const ACCEPT: u8 = 5;
 const ACCEPTED: u8 = 6;
 const OFF: u8 = 7;
+const STOPPED: u8 = 8;
 
 const HAS_RECORD: u8 = 1;
 const UNDECIDED: u8 = 2;
@@ -197,11 +201,14 @@ pub fn encode(message: &RecordMessage, out: &mut Vec<u8>) {
             put_record(record, out);
         }
         Step::Accepted(ballot) => put_ballot(ACCEPTED, *ballot, out),
-        Step::Off(name) => {
-            out.push(OFF);
-            out.extend(name.0.to_be_bytes());
-        }
+        Step::Off(name) => put_name(OFF, *name, out),
+        Step::Stopped(name) => put_name(STOPPED, *name, out),
     }
+}
+
+fn put_name(kind: u8, name: NameId, out: &mut Vec<u8>) {
+    out.push(kind);
+    out.extend(name.0.to_be_bytes());
 }
 
 fn put_ballot(kind: u8, ballot: Ballot, out: &mut Vec<u8>) {
@@ -255,6 +262,7 @@ pub fn decode(bytes: &[u8]) -> Result<RecordMessage, Malformed> {
         ACCEPT => Step::Accept(input.ballot()?, input.record()?),
         ACCEPTED => Step::Accepted(input.ballot()?),
         OFF => Step::Off(NameId(input.u64()?)),
+        STOPPED => Step::Stopped(NameId(input.u64()?)),
         kind => return Err(Malformed::Kind(kind)),
     };
     match input.left() {
@@ -342,6 +350,7 @@ mod tests {
             (ballot(), record()).prop_map(|(ballot, record)| Step::Accept(ballot, record)),
             ballot().prop_map(Step::Accepted),
             any::<u64>().prop_map(|name| Step::Off(NameId(name))),
+            any::<u64>().prop_map(|name| Step::Stopped(NameId(name))),
         ]
     }
 

@@ -244,7 +244,8 @@ pub(crate) fn ordinary_events(world: &mut World) {
     let off = world.grid.count.off;
     let nodes = world.shape.nodes;
     let other = (holder + 1) % nodes;
-    match world.random.draw(4) {
+    match world.random.draw(5) {
+        4 => restart_beside_a_stopped_node(world, holder, other),
         0 => world.deliver(holder, Event::Stop),
         1 => world.deliver(other, Event::Stop),
         2 if nodes > 2 => {
@@ -265,6 +266,21 @@ pub(crate) fn ordinary_events(world: &mut World) {
     if !world.all_held() && !world.has_failed() {
         world.fail("I19: no host serves".to_owned());
     }
+}
+
+/// vipd is stopped on one node. Then another voter reboots; of two nodes, the holder is restarted
+/// too slowly to keep its lease.
+fn restart_beside_a_stopped_node(world: &mut World, holder: usize, stopped: usize) {
+    world.deliver(stopped, Event::Stop);
+    world.run(1_000 * MS);
+    if let Some(third) = (0..world.hosts.len()).find(|host| ![holder, stopped].contains(host)) {
+        world.power_off(third);
+        world.schedule(third, 1_000 * MS, Arrival::PowerOn);
+    } else {
+        world.kill(holder);
+        world.schedule(holder, 1_000 * MS, Arrival::Start);
+    }
+    world.run(5_000 * MS);
 }
 
 /// No host reaches any fence device, and the holder of two groups loses its power. The group with a
