@@ -74,11 +74,6 @@ impl FileOnDisk {
         *self.difference() = None;
     }
 
-    /// Whether the next start may find something else than this run has.
-    pub(super) fn is_different(&self) -> bool {
-        self.difference().is_some()
-    }
-
     fn loaded(&self) -> MutexGuard<'_, Version> {
         self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
     }

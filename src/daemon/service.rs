@@ -537,9 +537,6 @@ impl Service {
             return Some("the disk does not answer".to_owned());
         }
         let armed = self.watchdog.borrow().clone().map(|watchdog| watchdog.device);
-        if armed.is_none() && !self.file.is_different() {
-            return None;
-        }
         match load(&self.options) {
             Ok(next) => {
                 let next = next.config.watchdog.as_ref().map(|watchdog| &watchdog.device);
