@@ -254,3 +254,20 @@ fn a_wrong_confirmation_ends_with_the_first_contact_and_the_audit_finds_it() -> 
     assert_eq!(report["violations"][0]["name"], "two-gates", "{report:#}");
     Ok(())
 }
+
+#[test]
+fn a_deleted_record_is_written_again() -> Result {
+    let cluster = Cluster::start("norecord", 3, 0)?;
+    let record = cluster.hosts[0].dir().join("state/record");
+    std::fs::remove_file(&record).expect("the record");
+    wait_until("the record", LIMIT, || Ok(record.exists())).map(drop)
+}
+
+#[test]
+fn a_restart_right_after_a_typing_error_counts_as_a_stop_in_order() -> Result {
+    let cluster = Cluster::start("typo", 3, 0)?;
+    cluster.hosts[0].write("vipd/vipd.toml", "oops")?;
+    cluster.vipd(0).process.signal(nix::sys::signal::Signal::SIGQUIT)?;
+    let is_stopped = || Ok(cluster.vipd(1).status()?["voting"]["voters"][0]["stopped"] == true);
+    wait_until("the news of the stop", LIMIT, is_stopped).map(drop)
+}

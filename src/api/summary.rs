@@ -367,8 +367,11 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
     let maintenance = status.maintenance(&group.name).is_some();
     let failing_check = failing_check(group);
     let unfit = group.candidates.iter().any(|s| s.holds && s.priority == Some(Priority::LEAST));
+    let voting = group.lease.as_ref().and(status.voting.as_ref());
+    let decides_alone = voting.and_then(|voting| voting.decides_alone.clone());
     // Two leased hosts can never lose one. That is by design, so it is no warning.
-    let exposed = group.may_fail == Some(0) && (!is_whole || maintenance);
+    let exposed =
+        group.may_fail == Some(0) && (!is_whole || maintenance || decides_alone.is_some());
     let state = if group.active.is_none() || broken || failing_check.is_some() {
         State::NotServed
     } else if unfit || exposed {
@@ -392,11 +395,7 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
         reason,
         next: group.candidates.iter().find(|s| s.next).map(|s| s.node.clone()),
         may_fail: group.may_fail,
-        decides_alone: group
-            .lease
-            .as_ref()
-            .and(status.voting.as_ref())
-            .and_then(|voting| voting.decides_alone.clone()),
+        decides_alone,
         routers: group.routers.clone(),
         maintenance,
         epoch: group.lease.as_ref().map(|lease| lease.epoch),

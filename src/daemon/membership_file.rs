@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::core::lease::record::StoredRecord;
 use crate::core::status::{Condition, Severity, condition};
@@ -16,7 +16,7 @@ use super::state_disk::StateDisk;
 pub(super) struct MembershipFile {
     file: MembershipRecord,
     /// Locked while the file is written.
-    written: Mutex<Written>,
+    written: Arc<Mutex<Written>>,
     /// The number of the record that is being stored; zero if there is none.
     storing: AtomicU64,
     /// Why the last record could not be stored, and since when.
@@ -38,14 +38,21 @@ impl MembershipFile {
     /// The file, with the content that this run has read from it.
     pub(super) fn new(file: MembershipRecord, membership: Membership) -> Self {
         let disk = StateDisk::new(file.dir().to_owned());
-        let written = Mutex::new(Written { number: 0, membership });
+        let written = Arc::new(Mutex::new(Written { number: 0, membership }));
         Self { file, written, storing: AtomicU64::new(0), trouble: Mutex::default(), disk }
     }
 
-    /// Tests the disk regularly, and keeps room on it for the next loan. It never ends.
+    /// Tests the disk regularly, and keeps room on it for the next loan. A file that another program
+    /// has removed or replaced is written again. It never ends.
     pub(super) async fn watch_disk(&self) {
-        let file = self.file.clone();
-        self.disk.watch(move || file.keep_reserve()).await;
+        let (file, written) = (self.file.clone(), Arc::clone(&self.written));
+        let write = move || {
+            file.keep_reserve()?;
+            let written = lock(&written);
+            let is_lost = written.membership.record.record.is_some() && file.stored().is_none();
+            if is_lost { file.store(&written.membership) } else { Ok(()) }
+        };
+        self.disk.watch(write).await;
     }
 
     /// Whether another vipd could not start on this host, because the disk does not answer.
@@ -107,8 +114,8 @@ impl MembershipFile {
         let trouble = lock(&self.trouble);
         let (why, since) = trouble.as_ref()?;
         let text = format!(
-            "vipd cannot store which hosts vote ({why}): clients are served, but this host may not vote \
-             until it can. Repair the disk, or make room on it"
+            "vipd cannot store which hosts vote ({why}): until it can, this host may not vote, and \
+             `vipctl fence confirm` has no effect here. Repair the disk, or make room on it"
         );
         Some(condition("agreement-not-kept", Severity::Warn, text, *since))
     }

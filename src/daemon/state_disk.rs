@@ -82,8 +82,8 @@ impl StateDisk {
                  on this host. Do not restart vipd until the disk works"
             ),
             Trouble::Failed(why) => format!(
-                "vipd cannot write to {dir} ({why}): clients are served, but at its next start vipd has \
-                 forgotten what it cannot store now"
+                "vipd cannot write to {dir} ({why}): this host can serve, but the voters may be unable \
+                 to change after the loss of a host. Repair the disk, or make room on it"
             ),
         };
         Some(condition("disk-failing", Severity::Warn, text, *since))

@@ -81,7 +81,8 @@ impl MembershipRecord {
         true
     }
 
-    fn stored(&self) -> Option<Membership> {
+    /// The content of the file, if it is the one that this host wrote.
+    pub fn stored(&self) -> Option<Membership> {
         let text = file::read_text(&self.path, file::STATE).ok()?;
         let content: Content<'_> = serde_json::from_str(&text).ok()?;
         let identity = durable::identity(&fs::metadata(&self.path).ok()?);
