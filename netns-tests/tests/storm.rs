@@ -81,7 +81,16 @@ fn run_storm(label: &str, kind: Kind, seed: u64, during: Duration) -> Result<Sto
         assert!(Stamp::now() < deadline, "addresses on {:?}, seed {seed}", cluster.holders()?);
         pause(10 * MS);
     }
-    Ok(StormResult { report: monitor.report(from), log })
+    let report = monitor.report(from);
+    if kind == Kind::Lease {
+        let audit = netns_tests::cluster::audit(&cluster.client, &cluster.hosts)?;
+        let (leases, found) =
+            (audit["leases"].as_array().map_or(0, Vec::len), &audit["violations"]);
+        println!("vipctl audit: {leases} leases, {} votes, violations: {found}", audit["votes"]);
+        // A full or erased disk hides that a host lost its votes, and the epochs with them.
+        assert!(found.as_array().is_some_and(|all| all.iter().all(|one| one["name"] == "epoch")));
+    }
+    Ok(StormResult { report, log })
 }
 
 /// Prints the faults from some seconds before `from` until `during` after it.
