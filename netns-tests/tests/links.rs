@@ -213,7 +213,7 @@ fn a_paused_daemon_restores_an_address_whose_deletion_it_missed() -> Result {
     host.ip("addr del 192.168.34.85 dev eth0\n")?;
     assert!(lost_messages(&host)? > 0);
     vipd.process.thaw()?;
-    netns_tests::wait_until("the deleted address", 3 * SECOND, || host.has(ip(VIP)))?;
+    wait_until("the deleted address", 3 * SECOND, || host.has(ip(VIP)))?;
     vipd.wait_role(GROUP, "active", 3 * SECOND)?;
     Ok(())
 }

@@ -153,7 +153,7 @@ impl Probe {
     pub fn client_port(&self) -> Option<u16> {
         if let Self::Http(http) = self {
             let url = http.urls.first()?;
-            let host = super::secrets::host(url)?;
+            let host = secrets::host(url)?;
             let default = if url.starts_with("https:") { "443" } else { "80" };
             let (host, port) = host.split_once(':').unwrap_or((host, default));
             return port.parse().ok().filter(|_| ["127.0.0.1", "localhost"].contains(&host));
