@@ -7,6 +7,8 @@ DESTDIR ?=
 BUILD ?= target/release
 # Options of `make bench`: --faults N, --json, --check.
 BENCH ?=
+# Options of `make acceptance`: --only-vipd, --short, --note TEXT.
+ACCEPTANCE ?=
 # Seconds for each parser in `make fuzz`.
 FUZZ_TIME ?= 60
 # Words in the names of the tests for `make test-netns`; all tests if empty.
@@ -89,7 +91,7 @@ pictures: root cargo deps ## make the pictures of the documents again, with a br
 	@VIPD_PICTURES=$(CURDIR)/docs/pictures CARGO="$(CARGO)" scripts/netns.sh status_page::
 
 acceptance: root cargo deps build ## measure what clients of PostgreSQL notice, also with keepalived (root)
-	@target/debug/acceptance
+	@target/debug/acceptance $(ACCEPTANCE)
 
 bench: root cargo deps release ## compare outages, CPU and memory of vipd and keepalived (root)
 	@target/release/bench $(BENCH)
@@ -137,7 +139,7 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 conf/minimal.toml $(docdir)/examples/minimal.toml
 	install -Dm644 -t $(docdir)/examples/reference conf/reference/*
 	install -Dm644 conf/active-active.toml $(docdir)/examples/active-active.toml
-	install -Dm644 -t $(docdir)/pictures docs/pictures/*.png
+	install -Dm644 -t $(docdir)/pictures docs/pictures/*
 	install -Dm644 -t $(docdir) docs/*.md README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE
 	sed -E -i -f scripts/installed-links.sed $(docdir)/*.md
 	install -Dm644 conf/vipd.schema.json $(DESTDIR)$(PREFIX)/share/vipd/vipd.schema.json

@@ -264,7 +264,7 @@ fn every_link_of_an_installed_document_has_a_target() {
         .filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()))
         .chain(["vipd", "minimal", "active-active"].map(|name| format!("examples/{name}.toml")))
         .chain(
-            files("docs/pictures", ".png").iter().filter_map(|path| {
+            files("docs/pictures", "").iter().filter_map(|path| {
                 Some(format!("pictures/{}", path.file_name()?.to_string_lossy()))
             }),
         )
