@@ -712,7 +712,7 @@ fn the_history_says_how_long_nobody_served() {
 
 #[test]
 fn a_distant_voter_helps_in_a_takeover_or_is_reported() {
-    for (round_trip, is_too_far) in [(60, false), (100, false), (140, true)] {
+    for (round_trip, is_too_far) in [(30, false), (60, false), (100, false), (140, true)] {
         let (mut cluster, holder) = Cluster::new("");
         cluster.distance = MS * round_trip / 2;
         cluster.run(10 * S);

@@ -175,6 +175,8 @@ pub struct GroupLease {
     able_since: Option<Instant>,
     takeover: Takeover,
     retry_at: Instant,
+    /// When a request was last refused, and how long that answer took.
+    refused: NotCompared<(Instant, Duration)>,
     requested_at: Instant,
     /// When a refused vote becomes free, if that is soon.
     repeat_at: Option<Instant>,
@@ -209,6 +211,7 @@ impl GroupLease {
             able_since: None,
             takeover: Takeover::default(),
             retry_at: Instant::BOOT,
+            refused: NotCompared::default(),
             requested_at: Instant::BOOT,
             repeat_at: None,
             successor_until: None,
@@ -308,7 +311,10 @@ impl GroupLease {
         let held = last.filter(|g| g.to != me).map(|g| g.until + SLACK);
         let reserved = self.voter.reserved(now).map(|(_, until)| until);
         let free = held.into_iter().chain(reserved).max().unwrap_or(Instant::BOOT);
-        free.max(since).max(self.retry_at) + CANDIDATE_STEP * position
+        let turn = free.max(since).max(self.retry_at) + CANDIDATE_STEP * position;
+        // Distant candidates each vote for themselves before the request of the better one arrives.
+        let (refused_at, round_trip) = self.refused.0;
+        turn.max(refused_at + 2 * round_trip * position)
     }
 
     /// When the current request is repeated, because refused votes have become free.
@@ -386,6 +392,9 @@ impl GroupLease {
 
     /// Schedules the next request after a failed one, for when enough further votes may be free.
     pub(super) fn schedule_retry(&mut self, now: Instant, terms: &config::Lease, majority: usize) {
+        if !self.denials.is_empty() {
+            self.refused.0 = (now, now.since(self.requested_at));
+        }
         let voters = self.holder.votes().count();
         let mut left: Vec<_> = self.denials.iter().map(|(_, left)| *left).collect();
         left.sort_unstable();
