@@ -1,8 +1,8 @@
 //! When a change of the voters or lease times is proposed, and what a new record and a new file
 //! change for the lease.
 //!
-//! The file of a majority of the voters decides. Nothing here matters for safety: `record` makes any
-//! change safe.
+//! The file of a majority of the voters decides. `record` makes any change safe, provided that this
+//! module voids the requests under way and tells it when earlier votes have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -15,6 +15,9 @@ impl Lease {
         self.return_borrowed_vote(from, out);
         self.exchange_records(now, from, out);
         if let Some(peer) = self.peers.get_mut(from.index()) {
+            if peer.is_stopped() {
+                self.proofs.forget(from);
+            }
             peer.renewed(now);
             self.proofs.peer_started(from);
             for group_lease in self.group_leases.values_mut() {

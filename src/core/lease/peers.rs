@@ -160,7 +160,7 @@ impl Peer {
         self.stopped = NotCompared(Some(now));
     }
 
-    /// Another voter hears it, so it has started again after a stop before `at`.
+    /// It may have started again after a stop before `at`.
     pub(super) fn forget_stop_before(&mut self, at: Instant) {
         self.stopped.0.take_if(|stopped| *stopped < at);
     }

@@ -43,6 +43,11 @@ impl Proofs {
         self.stopped = self.stopped.without(voter);
     }
 
+    /// A stopped node has started, perhaps with the same gate. Its stop proves nothing about this run.
+    pub(super) fn forget(&mut self, node: VoterIx) {
+        self.known.retain(|(of, _)| *of != node);
+    }
+
     /// A voter that votes is running again.
     pub(super) fn peer_votes(&mut self, voter: VoterIx) {
         self.fenced = self.fenced.without(voter);
@@ -272,10 +277,16 @@ impl Lease {
         if self.strict_groups().next().is_none() {
             return;
         }
+        // A stopped node that starts votes only after it has heard this host. But other hosts that
+        // are a majority without it could make it the holder unnoticed.
+        let lost = self.silent_voters(now).filter(|host| !self.peers[host.index()].is_stopped());
+        let is_cut_off = self.quorum.has(lost.fold(Voters::NONE, Voters::with));
         for node in self.other_nodes().iter() {
             let (is_gone, limit) = (self.is_gone(now, node), self.silence_limit());
             let (peer, name) = (&mut self.peers[node.index()], self.names[node.index()]);
-            if !is_gone {
+            if is_cut_off {
+                peer.forget_stop_before(now);
+            } else if !is_gone {
                 // For a moment, the others report that they hear the run that has ended.
                 peer.forget_stop_before(now.before(3 * limit));
             } else if peer.is_stopped() {
