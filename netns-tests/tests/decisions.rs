@@ -226,9 +226,12 @@ fn a_cleanup_clears_the_failures_on_every_node() -> Result {
     // Without this, it would be started again after half a minute.
     for n in 0..3 {
         wait_until("it runs", 10 * SECOND, || cluster.vipd(n).proxy_runs(GROUP))?;
-        let status = cluster.vipd(n).status()?;
-        assert_eq!(status["groups"][0]["proxy"]["failures"], 0, "{status:#}");
-        assert!(!status["groups"][0]["conditions"].to_string().contains("unfit"), "{status:#}");
+        // The reports of the other hosts may still be under way.
+        wait_until("no failure and no unfit host", SECOND, || {
+            let group = cluster.vipd(n).status()?["groups"][0].take();
+            Ok(group["proxy"]["failures"] == 0
+                && !group["conditions"].to_string().contains("unfit"))
+        })?;
     }
 
     let away = (holder + 1) % 3;

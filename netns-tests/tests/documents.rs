@@ -196,6 +196,8 @@ fn the_commands_of_the_readme_make_three_new_hosts_serve_an_address() -> Result 
         machine.sh(&format!("echo '{check}' >>{FILE}; vipctl reload"));
     }
     let second = &scene.machines[1];
+    // As if HAProxy had been installed after vipd.
+    second.sh("gpasswd --delete vipd haproxy");
     let seen = second.run(["/usr/bin/vipctl", "doctor"]).unwrap_or_else(|e| panic!("{e}"));
     assert!(!seen.status.success(), "{}", String::from_utf8_lossy(&seen.stdout));
     scene.run_block(

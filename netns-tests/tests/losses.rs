@@ -87,8 +87,8 @@ impl Cluster {
         self.running().into_iter().find(|n| *n != holder).expect("another host")
     }
 
-    fn epoch(&self, holder: usize) -> Result<Value> {
-        Ok(self.vipd(holder).status()?["groups"][0]["lease"]["epoch"].take())
+    fn active_since(&self, holder: usize) -> Result<Value> {
+        Ok(self.vipd(holder).status()?["groups"][0]["since"].take())
     }
 
     fn wait_voters(&self, count: usize) -> Result {
@@ -119,9 +119,13 @@ impl Cluster {
     /// All hosts return while the holder serves on. Then it may fail.
     fn recover(mut self) -> Result {
         let (holder, from) = (self.holder()?, Stamp::now());
-        let epoch = self.epoch(holder)?;
+        let since = self.active_since(holder)?;
         self.start_all()?;
-        assert_eq!((self.holder()?, self.epoch(holder)?), (holder, epoch), "it lost its lease");
+        assert_eq!(
+            (self.holder()?, self.active_since(holder)?),
+            (holder, since),
+            "it lost its lease"
+        );
         println!(
             "the others return: longest gap {:.1?}",
             self.monitor.report(from).longest_outage()
@@ -146,12 +150,16 @@ impl Cluster {
 fn the_last_node_serves_on(label: &str, nodes: usize, witnesses: usize) -> Result {
     let mut cluster = Cluster::start(label, nodes, witnesses)?;
     let holder = cluster.crash_until_two_are_left()?;
-    let (epoch, from) = (cluster.epoch(holder)?, Stamp::now());
+    let (since, from) = (cluster.active_since(holder)?, Stamp::now());
     let other = cluster.other(holder);
     let decider = cluster.vipd(other).status()?["voting"]["decides-alone"].take();
     assert_eq!(decider, cluster.hosts[holder].name());
     cluster.crash(other)?;
-    assert_eq!((cluster.holder()?, cluster.epoch(holder)?), (holder, epoch), "it lost its lease");
+    assert_eq!(
+        (cluster.holder()?, cluster.active_since(holder)?),
+        (holder, since),
+        "it lost its lease"
+    );
     println!("the last loss: longest gap {:.1?}", cluster.monitor.report(from).longest_outage());
     print!("{}", printed(&cluster.vipd(holder).ctl(&["status"])?));
     cluster.recover()
