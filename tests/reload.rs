@@ -187,6 +187,7 @@ const ROWS: &[Row] = &[
     ("check.postgresql", &[], "tcp = \"=>postgresql = \"", NAMED),
     ("check.user", &["tcp = \"=>postgresql = \""], "#check=>user = \"vipd\"", NAMED),
     ("check.database", &["tcp = \"=>postgresql = \""], "#check=>database = \"app\"", NAMED),
+    ("check.password-file", &["tcp = \"=>role = \"primary\"\npostgresql = \""], "#check=>password-file = \"/etc/vipd/db\"", NAMED),
     ("check.patroni", &[], "tcp = \"127.0.0.1:5000\"=>patroni = [\"http://192.0.2.50:8008\"]", NAMED),
     ("check.role", &["tcp = \"127.0.0.1:5000\"=>patroni = [\"http://192.0.2.50:8008\"]"], "#check=>role = \"replica\"", NAMED),
     ("check.unit", &[], "tcp = \"127.0.0.1:5000\"=>unit = \"a.service\"", NAMED),
