@@ -112,6 +112,7 @@ fn freeze_proxy(machine: &mut Machine) -> Result {
 }
 
 #[test]
+#[ignore = "takes minutes: make test-slow"]
 fn a_host_whose_daemon_hangs_is_reset() -> Result {
     let mut machine = Machine::boot("still", "")?;
     let text = file("", "reboot = false\n");
