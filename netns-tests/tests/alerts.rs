@@ -152,9 +152,15 @@ fn each_fault_fires_its_own_alert_and_no_other() -> Result {
     cluster.ctl(second, &["maintenance", "off"])?;
     wait_for(&cluster, "another host may take over", &["VipdWarning voter-silent"])?;
 
-    cluster.power_loss(third)?;
-    wait_for(&cluster, "two of three hosts have no power", &["VipdAddressNotServed"])?;
+    // The holder would serve on without the other host.
+    cluster.ctl(second, &["move", GROUP, &format!("hap{}", second + 1)])?;
+    wait_until("the only vote on the holder", 20 * SECOND, || {
+        Ok(cluster.vipd(second).status()?["voting"]["decides-alone"]
+            == format!("hap{}", second + 1))
+    })?;
     cluster.power_loss(second)?;
+    wait_for(&cluster, "two of three hosts have no power", &["VipdAddressNotServed"])?;
+    cluster.power_loss(third)?;
     wait_for(&cluster, "no host has power", &["VipdNoHostAnswers"])?;
     for back in [first, second] {
         cluster.hosts[back].power_on()?;
