@@ -137,13 +137,13 @@ impl Step {
             // Whoever noticed the fault may have ended the process.
             Self::ProxyHangs => {
                 let _ = stack.run(holder, "systemctl kill -s CONT haproxy");
-                stack.run(holder, "systemctl start haproxy")
+                start_proxy(stack, holder)
             }
             Self::ManagerHangs => {
                 let _ = stack.run(holder, &format!("systemctl kill -s CONT {}", manager.unit()));
                 Ok(())
             }
-            Self::ProxyKilled => stack.run(holder, "systemctl start haproxy"),
+            Self::ProxyKilled => start_proxy(stack, holder),
             Self::ManagerKilled => {
                 stack.run(holder, &format!("systemctl start {}", manager.unit()))
             }
@@ -195,4 +195,10 @@ fn replace(stack: &Stack, holder: &str, (old, address): (&str, &str)) -> Result 
         stack.run(old, "vipctl config").map(|()| true)
     })
     .map(drop)
+}
+
+/// A start fails if vipd is just restarting the proxy itself.
+fn start_proxy(stack: &Stack, host: &str) -> Result {
+    let start = || stack.run(host, "systemctl start haproxy").map(|()| true);
+    wait_until("the start of HAProxy", Duration::from_secs(10), start).map(drop)
 }
