@@ -77,7 +77,7 @@ test-slow: test ## run all tests, with more seeds and longer fuzzing (root)
 	@fuzz/run.sh 60
 	@$(CARGO) test --locked --package netns-tests --test netns -- --ignored --test-threads=1 \
 	    alerts:: package:: watchdog:: two_nodes:: fencing_bmc:: kernels:: stack:: \
-	    clocks:: documents:: service_fence::
+	    clocks:: documents:: service_fence:: losses::
 
 model: cargo ## search the model of the lease further than `cargo test` does, and print a table
 	@VIPD_MODEL=long $(CARGO) test --locked --release --package vipd-core --test model -- \
