@@ -36,7 +36,7 @@ fn extended(range: &RangeInclusive<u16>, id: u16) -> RangeInclusive<u16> {
 impl Node {
     /// Creates the lease, if the configuration needs one, from the state of an earlier run.
     pub(super) fn start_lease(&mut self, now: Instant, start: &Resume, out: &mut Vec<Action>) {
-        if !self.config.needs_lease() {
+        if !self.config.needs_lease() && !self.is_witness() {
             self.lease = None;
             return;
         }
@@ -482,7 +482,7 @@ impl Node {
     pub(super) fn switch_lease(&mut self, now: Instant, was: &Config, out: &mut Vec<Action>) {
         let setup = self.lease_setup();
         let priorities = setup.priorities.clone();
-        match (&self.lease, self.config.needs_lease()) {
+        match (&self.lease, self.config.needs_lease() || self.is_witness()) {
             (Some(_), true) => {
                 let (change, config) =
                     (Transition::new(was, &self.config), Arc::clone(&self.config));

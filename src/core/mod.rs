@@ -74,6 +74,7 @@ pub mod status;
 pub mod takeover;
 mod unserved;
 mod why;
+mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -257,7 +258,8 @@ impl Out<'_> {
 }
 
 impl Node {
-    /// Creates node number `me` of `config`. `start` is the state that an earlier run left.
+    /// Creates voter number `me` of `config`: a node, or a witness. `start` is the state that an
+    /// earlier run left.
     pub fn new(
         now: Instant,
         config: Arc<Config>,
@@ -308,6 +310,10 @@ impl Node {
             affinity_rules: Vec::new(),
             routing: routing::NodeRouting::default(),
         };
+        if node.is_witness() {
+            node.start_lease(now, start, out);
+            return node;
+        }
         for ix in 0..node.config.groups.len() {
             let settings = node.settings(ix, secrets);
             let before = start.open.get(&settings.config.name);
@@ -334,6 +340,9 @@ impl Node {
     /// An event that does not fit the current state is ignored. So a packet or a completion may
     /// arrive late.
     pub fn step(&mut self, now: Instant, event: Event<'_>, out: &mut Vec<Action>) {
+        if self.is_witness() {
+            return self.step_witness(now, event, out);
+        }
         let mut touched = EVERY_GROUP;
         let expired = self.expire_leases(now, out);
         match event {
@@ -398,6 +407,9 @@ impl Node {
 
     /// When to call [`Node::step`] with [`Event::Tick`] if nothing else happens.
     pub fn deadline(&self) -> Option<Instant> {
+        if self.is_witness() {
+            return self.lease_deadline();
+        }
         let paced = if self.announce_rate.sent >= ANNOUNCE_LIMIT {
             self.announce_rate.window_start + ANNOUNCE_WINDOW
         } else {

@@ -28,6 +28,9 @@ pub(super) const UNHEARD_GRACE: Duration = Duration::from_secs(3);
 impl Node {
     /// The current state of this node.
     pub fn status(&self, now: Instant) -> Status {
+        if let Some(view) = self.lease_view().filter(|_| self.is_witness()) {
+            return self.witness_status(now, view);
+        }
         Status {
             cluster: self.config.cluster.clone(),
             node: self.config.nodes[self.me].name.clone(),

@@ -347,7 +347,7 @@ impl World {
         let place = place.and_then(|place| u16::try_from(place).ok()).unwrap_or(u16::MAX);
         let others = self.hosts.iter().enumerate().filter(|(other, _)| *other != host);
         let mut elsewhere = others.filter_map(|(other, is)| {
-            let config = is.daemon.as_ref()?.node()?.config();
+            let config = is.node()?.config();
             Some((other, u16::try_from(config.node_ix(&to)?).ok()?))
         });
         let elsewhere = elsewhere.next_back();
@@ -445,7 +445,7 @@ impl World {
             let [holder] = self.holders(ix)[..] else { continue };
             let rank = |host: usize| {
                 let this = &self.hosts[host];
-                let status = this.daemon.as_ref()?.node()?.status(this.local(self.now));
+                let status = this.node()?.status(this.local(self.now));
                 let status = status.groups.iter().find(|g| g.name == group.name)?;
                 Some(status.effective_priority)
             };

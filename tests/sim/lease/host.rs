@@ -3,18 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use vipd::config::{Config, Member};
 use vipd::core::Node;
 use vipd::core::event::{
-    Action, Event, Failure, FenceEvent, KernelAddress, Link, Power, ProxyEvent, Task,
+    Action, Failure, FenceEvent, KernelAddress, Link, Power, ProxyEvent, Task,
 };
 use vipd::core::lease::record::StoredRecord;
-use vipd::core::lease::{AddressList, Lease, Setup, StoredVote, Transition};
-use vipd::types::{GateId, IfIndex, Incarnation, Instant, ListId, Mac, VoterIx};
+use vipd::core::lease::{AddressList, StoredVote};
+use vipd::types::{GateId, IfIndex, Instant, ListId, Mac, VoterIx};
+use vipd::wire::peer::Message;
 use vipd::wire::peer::record::{Record, RecordMessage};
-use vipd::wire::peer::{Head, Message};
 use vipd::wire::vrrp::Meta;
 
 use super::plan::Real;
@@ -174,130 +173,6 @@ impl Arrival {
     }
 }
 
-/// A witness: the bare lease, driven as the witness daemon drives it.
-pub(crate) struct Witness {
-    pub(crate) lease: Lease,
-    pub(crate) config: Arc<Config>,
-    me: usize,
-    run: Incarnation,
-}
-
-impl Witness {
-    pub(crate) fn new(
-        now: Instant,
-        config: Arc<Config>,
-        me: usize,
-        start: &Stored,
-        run: Incarnation,
-        out: &mut Vec<Action>,
-    ) -> Self {
-        let mut setup = setup(&config, me, run);
-        setup.remembers = start.votes.is_some();
-        setup.record = start.record.clone();
-        let mut lease = Lease::new(now, &setup);
-        for (list, vote) in start.votes.iter().flat_map(BTreeMap::values) {
-            lease.restore_vote(now, list, *vote);
-        }
-        lease.listen_first(now);
-        lease.start(now, out);
-        Self { lease, config, me, run }
-    }
-
-    fn step(&mut self, now: Instant, event: Event<'_>, out: &mut Vec<Action>) {
-        match event {
-            Event::Peer(from, message) => {
-                self.lease.receive(now, from, &message, out);
-            }
-            Event::Record(from, message) => {
-                self.lease.receive_record(now, from, *message, out);
-            }
-            Event::RecordSaved(number, is_saved) => {
-                self.lease.record_saved(now, (number, is_saved), out);
-            }
-            Event::PeerUp(from) => self.lease.session_started(now, from, out),
-            Event::Reload(config, _) => self.switch(now, config, out),
-            Event::Tick => self.lease.tick(now, out),
-            _ => {}
-        }
-    }
-
-    fn deadline(&self, now: Instant) -> Option<Instant> {
-        self.lease.deadline(now)
-    }
-
-    fn switch(&mut self, now: Instant, config: Arc<Config>, out: &mut Vec<Action>) {
-        self.me = super::place(&config, self.me_name()).unwrap_or(self.me);
-        let change = Transition::new(&self.config, &config);
-        let setup = setup(&config, self.me, self.run);
-        self.config = config;
-        self.lease.switch(now, &setup, &change, out);
-    }
-
-    fn me_name(&self) -> &str {
-        self.config.voters().nth(self.me).unwrap().name
-    }
-}
-
-fn setup(config: &Config, me: usize, run: Incarnation) -> Setup {
-    Setup::new(config, VoterIx(u8::try_from(me).unwrap()), run)
-}
-
-/// The running program.
-pub(crate) enum Daemon {
-    Node(Box<Node>),
-    Witness(Box<Witness>),
-}
-
-impl Daemon {
-    pub(crate) fn step(&mut self, now: Instant, event: Event<'_>, out: &mut Vec<Action>) {
-        match self {
-            Self::Node(node) => node.step(now, event, out),
-            Self::Witness(witness) => witness.step(now, event, out),
-        }
-    }
-
-    pub(crate) fn deadline(&self, now: Instant) -> Option<Instant> {
-        match self {
-            Self::Node(node) => node.deadline(),
-            Self::Witness(witness) => witness.deadline(now),
-        }
-    }
-
-    pub(crate) fn head(&self, now: Instant) -> Option<Head> {
-        match self {
-            Self::Node(node) => node.head(now),
-            Self::Witness(witness) => Some(witness.lease.head(now)),
-        }
-    }
-
-    pub(crate) fn config(&self) -> &Arc<Config> {
-        match self {
-            Self::Node(node) => node.config(),
-            Self::Witness(witness) => &witness.config,
-        }
-    }
-
-    /// The record in force.
-    pub(crate) fn record(&self) -> Option<&Record> {
-        match self {
-            Self::Node(node) => node.record(),
-            Self::Witness(witness) => witness.lease.record(),
-        }
-    }
-
-    pub(crate) fn node(&self) -> Option<&Node> {
-        match self {
-            Self::Node(node) => Some(node),
-            Self::Witness(_) => None,
-        }
-    }
-
-    /// The name of a group in an action.
-    pub(crate) fn group(&self, id: u16) -> Option<String> {
-        self.node()?.group_name(id).map(str::to_owned)
-    }
-}
-
 /// The state that a daemon leaves behind.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stored {
@@ -344,7 +219,7 @@ pub(crate) struct Host {
     pub(crate) powered: bool,
     pub(crate) carrier: bool,
     pub(crate) incarnation: u32,
-    pub(crate) daemon: Option<Daemon>,
+    pub(crate) daemon: Option<Box<Node>>,
     pub(crate) file: usize,
     /// One for each voter.
     pub(crate) sessions: Vec<Option<Session>>,
@@ -465,6 +340,11 @@ impl Host {
             && self.paused_since.is_none()
             && self.addresses.contains(&ip)
             && self.guard.get(&ip).is_none_or(|group| self.passes(now, group))
+    }
+
+    /// The running daemon, unless it is a witness.
+    pub(crate) fn node(&self) -> Option<&Node> {
+        self.daemon.as_deref().filter(|node| !node.is_witness())
     }
 
     pub(crate) fn is_frozen(&self, now: Real) -> bool {

@@ -25,10 +25,3 @@ mod sessions;
 mod shell;
 mod storm;
 mod world;
-
-use vipd::config::Config;
-
-/// The position of a voter in the file.
-fn place(config: &Config, name: &str) -> Option<usize> {
-    config.voters().position(|v| v.name == name)
-}

@@ -341,7 +341,7 @@ impl World {
     pub(crate) fn check_advert(&mut self, host: usize, id: u16, priority: Priority, late: bool) {
         let this = &self.hosts[host];
         let Some(daemon) = &this.daemon else { return };
-        let Some(group) = daemon.group(id) else { return };
+        let Some(group) = daemon.group_name(id).map(str::to_owned) else { return };
         let leased = daemon.config().groups.iter().any(|g| g.name == group && g.safety.is_leased());
         let open = this.is_open(self.now, &group);
         self.oracle.checks += 1;

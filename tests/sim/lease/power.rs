@@ -264,7 +264,7 @@ impl World {
     fn check_fencing(&mut self, host: usize, voter: usize) {
         self.oracle.checks += 1;
         let (now, incarnation) = (self.hosts[host].local(self.now), self.hosts[host].incarnation);
-        let Some(node) = self.hosts[host].daemon.as_ref().and_then(|d| d.node()) else { return };
+        let Some(node) = self.hosts[host].node() else { return };
         let config = std::sync::Arc::clone(node.config());
         let status = node.status(now);
         let (by, whom) = (self.hosts[host].name.clone(), self.names[voter].clone());

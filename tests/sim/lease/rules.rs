@@ -173,8 +173,7 @@ pub(crate) fn check_status_names_the_command(world: &mut World, lost: usize) {
     };
     let silent = (0..world.shape.nodes).filter(|host| *host != lost).find(|host| {
         let host = &world.hosts[*host];
-        let status =
-            host.daemon.as_ref().and_then(|d| d.node()).map(|n| n.status(host.local(world.now)));
+        let status = host.node().map(|n| n.status(host.local(world.now)));
         status.is_some_and(|status| !helps(&status))
     });
     if let Some(host) = silent.filter(|_| world.mutant == Mutant::None) {

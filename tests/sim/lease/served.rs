@@ -109,7 +109,7 @@ impl World {
     /// Whether a host reports that it is able to serve a group.
     fn can_serve(&self, host: usize, group: usize) -> bool {
         let this = &self.hosts[host];
-        let Some(node) = this.daemon.as_ref().and_then(|d| d.node()) else { return false };
+        let Some(node) = this.node() else { return false };
         let status = node.status(this.local(self.now));
         let name = &self.files[self.latest()].config.groups[group].name;
         status.groups.iter().any(|g| {

@@ -76,7 +76,7 @@ impl World {
             Action::Gate { group, until } => self.gate(host, group, until),
             Action::GuardAddresses(all) => {
                 let Some(daemon) = &self.hosts[host].daemon else { return };
-                let name = |id| daemon.group(id).unwrap_or_default();
+                let name = |id| daemon.group_name(id).unwrap_or_default().to_owned();
                 let mut guard: BTreeMap<_, _> =
                     all.into_iter().map(|(ip, id)| (ip, name(id))).collect();
                 if self.mutant == Mutant::UncoveredAddress {
@@ -165,7 +165,8 @@ impl World {
     }
 
     fn gate(&mut self, host: usize, group: u16, until: Option<Instant>) {
-        let name = self.hosts[host].daemon.as_ref().and_then(|d| d.group(group));
+        let name =
+            self.hosts[host].daemon.as_ref().and_then(|d| d.group_name(group)).map(str::to_owned);
         let Some(name) = name else { return };
         match until {
             None if self.hosts[host].gates_stuck => {
@@ -212,15 +213,14 @@ impl World {
             return;
         }
         let (mut packets, mut scratch) = (Vec::new(), Vec::new());
-        let Some(node) = self.hosts[host].daemon.as_ref().and_then(|d| d.node()) else { return };
+        let Some(node) = self.hosts[host].node() else { return };
         node.emit(id, family, prio, &mut scratch, |_, dst, bytes| {
             packets.push((dst, bytes.to_vec()));
         });
         let src = own(self.hosts[host].voter);
         for (dst, bytes) in packets {
             for to in 0..self.hosts.len() {
-                if to != host && self.hosts[to].daemon.as_ref().is_some_and(|d| d.node().is_some())
-                {
+                if to != host && self.hosts[to].node().is_some() {
                     let meta = Meta { src, dst, hops: 255 };
                     self.send_on(0, host, to, &Arrival::Advert { meta, bytes: bytes.clone() });
                 }

@@ -15,7 +15,7 @@ use vipd::types::{Incarnation, Instant, ListId, VoterIx};
 use vipd::wire::peer::Message;
 use vipd::wire::peer::record::RecordMessage;
 
-use super::host::{Arrival, Clock, Daemon, Host, Stored, Witness, link};
+use super::host::{Arrival, Clock, Host, Stored, link};
 use super::oracle::Oracle;
 use super::plan::{MAX_DRIFT, MS, Mutant, Random, Real, Shape, US, nanos, own};
 
@@ -269,8 +269,7 @@ impl World {
             this.wake = Real::MAX;
             return;
         }
-        let local = this.clock.local(self.now);
-        let deadline = this.daemon.as_ref().and_then(|d| d.deadline(local));
+        let deadline = this.daemon.as_ref().and_then(|d| d.deadline());
         let due = deadline.map_or(Real::MAX, |at| this.clock.real(at).saturating_add(late));
         this.wake = if this.is_frozen(self.now) { this.frozen_until } else { due };
     }
@@ -283,10 +282,10 @@ impl World {
             return self.plan_wake(host);
         }
         let local = self.hosts[host].local(self.now);
-        let due = self.hosts[host].daemon.as_ref().and_then(|d| d.deadline(local));
+        let due = self.hosts[host].daemon.as_ref().and_then(|d| d.deadline());
         if due.is_some_and(|at| at <= local) {
             self.step(host, Event::Tick);
-            let due = self.hosts[host].daemon.as_ref().and_then(|d| d.deadline(local));
+            let due = self.hosts[host].daemon.as_ref().and_then(|d| d.deadline());
             if due.is_some_and(|at| at < local) && self.hosts[host].pending_actions.is_empty() {
                 let name = self.hosts[host].name.clone();
                 self.fail(format!("{name} does not handle its deadline"));
@@ -700,26 +699,19 @@ impl World {
         }
         let mut out = Vec::new();
         let run = self.next_run();
-        let daemon = match member {
-            Member::Node(me) => {
-                let start = self.resume_state(host, now, &config, &stored, run);
-                // Gates of addresses that their group no longer has are closed first.
-                let has = |ip: &IpAddr, name: &str| {
-                    let mut groups = config.groups.iter().filter(|g| g.name == name);
-                    groups.any(|g| g.addresses.iter().any(|a| a.ip == *ip))
-                };
-                let guard = &mut self.hosts[host].guard;
-                guard.iter_mut().filter(|(ip, name)| !has(ip, name)).for_each(|(_, n)| n.clear());
-                let secrets = Secrets(vec![None; config.groups.len()]);
-                let node = Node::new(now, config, me, &secrets, &start, &mut out);
-                Daemon::Node(Box::new(node))
-            }
-            Member::Witness(_) => {
-                let me = super::place(&config, &self.hosts[host].name).unwrap();
-                Daemon::Witness(Box::new(Witness::new(now, config, me, &stored, run, &mut out)))
-            }
+        let mut start = self.resume_state(host, now, &config, &stored, run);
+        start.gate = start.gate.filter(|_| matches!(member, Member::Node(_)));
+        // Gates of addresses that their group no longer has are closed first.
+        let has = |ip: &IpAddr, name: &str| {
+            let mut groups = config.groups.iter().filter(|g| g.name == name);
+            groups.any(|g| g.addresses.iter().any(|a| a.ip == *ip))
         };
-        self.hosts[host].daemon = Some(daemon);
+        let guard = &mut self.hosts[host].guard;
+        guard.iter_mut().filter(|(ip, name)| !has(ip, name)).for_each(|(_, n)| n.clear());
+        let secrets = Secrets(vec![None; config.groups.len()]);
+        let me = config.voter_ix(member).index();
+        self.hosts[host].daemon =
+            Some(Box::new(Node::new(now, config, me, &secrets, &start, &mut out)));
         self.hosts[host].since = self.now;
         self.run_actions(host, out, false);
         if matches!(member, Member::Node(_)) {
