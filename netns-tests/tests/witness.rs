@@ -180,6 +180,19 @@ fn a_witness_accepts_a_changed_configuration() -> Result {
 }
 
 #[test]
+fn a_witness_uses_a_file_that_is_repaired_and_reloaded() -> Result {
+    let site = site("witness4")?;
+    let witness = Witness::start(&site.tie, &[&site.config, "[cluster\n"])?;
+    holder(&site.watch, 0, &site.hosts)?;
+    site.tie.write("witness/1.toml", &config(&site.lab, 1, ["app1", "app2"], 150))?;
+    witness.ctl(&["reload"])?;
+    wait_until("the witness votes in both clusters", 20 * SECOND, || {
+        Ok(witness.status().is_ok_and(|status| status["further"][0]["cluster"] == "lb1"))
+    })?;
+    Ok(())
+}
+
+#[test]
 fn one_witness_votes_in_two_clusters() -> Result {
     let site = site("witness2")?;
     let second = config(&site.lab, 1, ["app1", "app2"], 150);

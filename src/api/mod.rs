@@ -32,7 +32,7 @@ use crate::types::Instant;
 /// How long a request for events may wait.
 pub const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
-/// What the API needs from the daemon.
+/// What the API needs from the daemon. The provided methods are those of a witness, which refuses.
 pub trait Backend: Send + Sync + 'static {
     /// The core's snapshot of everything it knows. The implementation limits the wait.
     fn status(&self) -> impl Future<Output = Result<Status, Unavailable>> + Send;
@@ -45,47 +45,61 @@ pub trait Backend: Send + Sync + 'static {
     /// Moves a group to a node. Answers when the node holds it, or when the move has failed.
     fn hand_over(
         &self,
-        group: String,
-        node: String,
-    ) -> impl Future<Output = Result<MoveReport, ReloadError>> + Send;
+        _group: String,
+        _node: String,
+    ) -> impl Future<Output = Result<MoveReport, ReloadError>> + Send {
+        std::future::ready(only_nodes())
+    }
 
     /// Silences the holder of a group as if it had lost its power. Returns the holder's name.
-    fn drill(&self, group: String) -> impl Future<Output = Result<String, ReloadError>> + Send;
+    fn drill(&self, _group: String) -> impl Future<Output = Result<String, ReloadError>> + Send {
+        std::future::ready(only_nodes())
+    }
 
     /// Passes on an operator's order about the fencing of a node; refuses an impossible one.
     fn fence(
         &self,
-        node: String,
-        order: FenceOrder,
-    ) -> impl Future<Output = Result<(), ReloadError>> + Send;
+        _node: String,
+        _order: FenceOrder,
+    ) -> impl Future<Output = Result<(), ReloadError>> + Send {
+        std::future::ready(only_nodes())
+    }
 
     /// Counts the connections to a group, and those of them that existed at `before`.
     fn connections(
         &self,
-        group: String,
-        before: Option<Instant>,
-    ) -> impl Future<Output = Result<Connections, ReloadError>> + Send;
+        _group: String,
+        _before: Option<Instant>,
+    ) -> impl Future<Output = Result<Connections, ReloadError>> + Send {
+        std::future::ready(only_nodes())
+    }
 
     /// Makes or ends an operator's decision. Answers when it is in force.
     fn decide(
         &self,
-        asked: DecisionRequest,
-    ) -> impl Future<Output = Result<DecisionReport, ReloadError>> + Send;
+        _asked: DecisionRequest,
+    ) -> impl Future<Output = Result<DecisionReport, ReloadError>> + Send {
+        std::future::ready(only_nodes())
+    }
 
     /// All events about fencing, oldest first, also those of earlier runs.
-    fn fence_history(&self) -> Vec<Record>;
+    fn fence_history(&self) -> Vec<Record> {
+        Vec::new()
+    }
 
     /// Calls a hook as if `group` became `state`.
     fn hook(
         &self,
-        name: String,
-        group: Option<String>,
-        state: String,
-    ) -> impl Future<Output = Result<HookReport, ReloadError>> + Send;
+        _name: String,
+        _group: Option<String>,
+        _state: String,
+    ) -> impl Future<Output = Result<HookReport, ReloadError>> + Send {
+        std::future::ready(only_nodes())
+    }
 
     /// Which host has which configuration file.
     fn files(&self) -> impl Future<Output = Result<Vec<FileOfHost>, ReloadError>> + Send {
-        std::future::ready(Err(ReloadError::Refused(ONLY_NODES.to_owned())))
+        std::future::ready(only_nodes())
     }
 
     /// Lets all hosts store and load a configuration file, or only says what that would change.
@@ -94,7 +108,7 @@ pub trait Backend: Send + Sync + 'static {
         _asked: ApplyRequest,
         _file: String,
     ) -> impl Future<Output = Result<ApplyReport, ReloadError>> + Send {
-        std::future::ready(Err(ReloadError::Refused(ONLY_NODES.to_owned())))
+        std::future::ready(only_nodes())
     }
 
     /// Makes a token with which a new host joins the cluster.
@@ -102,14 +116,16 @@ pub trait Backend: Send + Sync + 'static {
     /// # Errors
     /// The file cannot have the new host, or the cluster has no secret.
     fn invite(&self, _edit: Edit, _by: Option<String>) -> Result<Invitation, ReloadError> {
-        Err(ReloadError::Refused(ONLY_NODES.to_owned()))
+        only_nodes()
     }
 
     /// The recent events.
     fn events(&self) -> &EventLog;
 }
 
-const ONLY_NODES: &str = "a witness cannot do this: run the command on a node";
+fn only_nodes<T>() -> Result<T, ReloadError> {
+    Err(ReloadError::Refused("a witness cannot do this: run the command on a node".to_owned()))
+}
 
 pub use connections::Connections;
 pub use decisions::{DecisionReport, DecisionRequest};

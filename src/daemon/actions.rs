@@ -11,7 +11,6 @@ use crate::types::{self, IfIndex, Instant, Mac};
 use crate::wire::announce;
 
 use super::event_loop::{Output, Scratch, Shell};
-use super::peer_channel::PeerChannel;
 use super::recorder::Node;
 
 /// Adverts that are sent with one system call.
@@ -41,12 +40,7 @@ impl Shell {
         self.flush(&mut scratch.adverts);
         self.client_events.flush();
         self.router.flush();
-        if let Some(vote_store) = &mut self.vote_store {
-            vote_store.validate();
-        }
-        if let Some(channel) = &mut self.peer_channel {
-            channel.send_queued(|| node.head(now));
-        }
+        self.voter.flush(now, node);
     }
 
     fn store_loans(&self, voters: types::Voters, node: &Node) {
@@ -58,16 +52,6 @@ impl Shell {
                  use them: {error}"
             );
         }
-    }
-
-    /// Answers the oldest request for a reload.
-    fn reloaded(&mut self, mut changes: Vec<String>) {
-        let Some((to, other_keys)) = self.reloads.pop_front() else { return };
-        if other_keys {
-            changes.push("the keys in the secret file of the cluster changed".to_owned());
-        }
-        // The requester may be gone.
-        let _ = to.send(changes);
     }
 
     fn apply(&mut self, now: Instant, action: Action, node: &mut Node, scratch: &mut Scratch) {
@@ -98,14 +82,12 @@ impl Shell {
             Action::Fence { run, node: place, device, power, check_gateway } => {
                 self.fence(now, run, (place, device), (power, check_gateway), node, scratch);
             }
-            Action::Send { to, entry } => self.with_peers(|peers| peers.queue_entry(to, entry)),
-            Action::Heartbeat { to } => self.with_peers(|peers| peers.queue_heartbeat(to)),
-            Action::SaveVote { list, vote } => {
-                if let Some(vote_store) = &mut self.vote_store {
-                    // If the file is full, the next run does not vote at first.
-                    vote_store.write(&list, &vote);
-                }
-            }
+            Action::Send { .. }
+            | Action::Heartbeat { .. }
+            | Action::SendRecord { .. }
+            | Action::SaveVote { .. }
+            | Action::SaveRecord { .. }
+            | Action::Reloaded(_) => self.voter.execute(action),
             Action::GuardAddresses(addresses) => self.guard(now, &addresses, node, scratch),
             Action::SetRoutes(wanted) => self.router.want(wanted),
             Action::Gate { group, until: Some(until) } => {
@@ -118,15 +100,9 @@ impl Shell {
             }
             Action::SaveLoan(to) => self.send(Output::SaveLoan(to)),
             Action::SaveBorrowedVotes(voters) => self.store_loans(voters, node),
-            // If this is lost, the core orders it again.
-            Action::SaveRecord { number, state } => self.send(Output::SaveRecord(number, state)),
-            Action::SendRecord { to, message } => {
-                self.with_peers(|peers| peers.send_record(to, &message));
-            }
             Action::SaveProxyFailures(all) => self.send(Output::SaveProxyFailures(all)),
             Action::SaveDecisions(all) => self.send(Output::SaveDecisions(all)),
             Action::Note(written) => self.send_note(written),
-            Action::Reloaded(changes) => self.reloaded(changes),
             // If the queue is full, the checks run at their next interval.
             Action::RunChecksNow(checks) => self.send(Output::RunChecksNow(checks)),
             Action::EndSessions { of } => self.end_sessions(of, node),
@@ -242,12 +218,6 @@ impl Shell {
             about: None,
             moved: None,
         });
-    }
-
-    fn with_peers(&mut self, act: impl FnOnce(&mut PeerChannel)) {
-        if let Some(channel) = &mut self.peer_channel {
-            act(channel);
-        }
     }
 
     /// Puts these addresses behind the gate, before the first of them is added.

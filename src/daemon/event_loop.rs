@@ -1,15 +1,15 @@
 //! The core thread's loop: wait for events, read the clock, step the core, carry out its actions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
+use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollTimeout};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::Config;
@@ -25,7 +25,7 @@ use crate::io::sockdiag::Ended;
 use crate::io::vote_store::VoteStore;
 use crate::io::worker::{Completion, Gatekeeper, Setup, Worker};
 use crate::io::{realtime, wake};
-use crate::types::{IfIndex, Incarnation, Instant};
+use crate::types::{IfIndex, Instant};
 use crate::wire::announce;
 use crate::wire::peer::Keyring;
 
@@ -34,10 +34,10 @@ use super::connections::ClientEvents;
 use super::fencing::Devices;
 use super::gatekeeper::{Deadlines, OpenedGate};
 pub(super) use super::messages::{Input, NewConfig, Output};
-use super::peer_channel::PeerChannel;
 use super::recorder::{Node, Recorder};
 use super::routing::RoutingHandle;
 use super::token::Token;
+use super::voter::Voter;
 use super::watchdog::Keepalive;
 
 /// Requests from the service runtime that may wait.
@@ -59,7 +59,7 @@ pub(super) const BUDGET: usize = 256;
 /// packets first.
 const PROMPT: Duration = Duration::from_millis(2);
 /// Event sources that one wait reports, at most.
-const READY: usize = 32;
+pub(super) const READY: usize = 32;
 /// After this many packets within a window, no socket is read until the window ends, and the kernel
 /// drops what does not fit into its buffers. So a packet flood uses only a fraction of one core.
 const FLOOD: usize = 500;
@@ -87,8 +87,6 @@ pub(super) struct Shell {
     pub(super) outbox: mpsc::Sender<Output>,
     pub(super) announcer: Announcer,
     pub(super) ports: BTreeMap<IfIndex, Port>,
-    /// Unanswered requests for a reload, each with whether the keys changed.
-    pub(super) reloads: VecDeque<(oneshot::Sender<Vec<String>>, bool)>,
     pub(super) lost_notes: u64,
     /// The last reported reason why a port could not be opened.
     port_error: Option<String>,
@@ -107,17 +105,9 @@ pub(super) struct Shell {
     pub(super) keepalive: Keepalive,
     /// Events about client connections, for the service runtime.
     pub(super) client_events: ClientEvents,
-    /// The channel to the other voters, if the configuration needs one.
-    pub(super) peer_channel: Option<PeerChannel>,
-    /// The file of this node's votes, unless it cannot be written.
-    pub(super) vote_store: Option<VoteStore>,
+    pub(super) voter: Voter,
     /// The votes that other nodes have lent to this one.
     pub(super) loans: Loans,
-    /// The configuration that the channel to the voters was opened for.
-    pub(super) config: Arc<Config>,
-    /// Identifies this run of the daemon.
-    pub(super) run: Incarnation,
-    pub(super) keys: Option<Keyring>,
 }
 
 pub(super) struct Start {
@@ -132,7 +122,6 @@ pub(super) struct Start {
     pub(super) vote_store: Option<VoteStore>,
     pub(super) loans: Loans,
     pub(super) keys: Option<Keyring>,
-    pub(super) run: Incarnation,
     /// The file with the routes and rules that an earlier run may have left.
     pub(super) leftovers: PathBuf,
     /// Writes the trace, if one is wanted.
@@ -170,7 +159,9 @@ impl Shell {
             let _ =
                 errors.try_send(Output::Note(note(clock::now(), Severity::Warn, "netlink", text)));
         })?;
-        let mut shell = Self {
+        let (keys, vote_store) = (start.keys.take(), start.vote_store.take());
+        let voter = Voter::new(keys, start.resume.run, vote_store, outbox.clone());
+        let shell = Self {
             epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?,
             timer: Timer::new()?,
             armed: None,
@@ -182,7 +173,6 @@ impl Shell {
             outbox,
             announcer: Announcer::open()?,
             ports: BTreeMap::new(),
-            reloads: VecDeque::new(),
             lost_notes: 0,
             port_error: None,
             window: (Instant::BOOT, 0),
@@ -193,31 +183,14 @@ impl Shell {
             router,
             keepalive: Keepalive::default(),
             client_events,
-            peer_channel: None,
-            vote_store: start.vote_store.take(),
+            voter,
             loans: start.loans.clone(),
-            config: Arc::clone(&start.config),
-            run: start.run,
-            keys: start.keys.take(),
         };
-        shell.watch(shell.timer.as_fd(), Token::Timer)?;
-        shell.watch(shell.kernel.as_fd(), Token::Kernel)?;
-        shell.watch(shell.completions.as_fd(), Token::Completions)?;
-        shell.watch(shell.inbox.as_fd(), Token::Inbox)?;
-        shell.open_peer_channel(start.me);
+        Token::Timer.watch(&shell.epoll, shell.timer.as_fd())?;
+        Token::Kernel.watch(&shell.epoll, shell.kernel.as_fd())?;
+        Token::Completions.watch(&shell.epoll, shell.completions.as_fd())?;
+        Token::Inbox.watch(&shell.epoll, shell.inbox.as_fd())?;
         Ok(shell)
-    }
-
-    pub(super) fn watch(&self, fd: BorrowedFd<'_>, token: Token) -> io::Result<()> {
-        Ok(self.epoll.add(fd, EpollEvent::new(EpollFlags::EPOLLIN, token.bits()))?)
-    }
-
-    /// Removes a socket from epoll before it is closed. Epoll itself does that only when the last
-    /// copy of the descriptor is closed, for example in a child process. Until then it would report
-    /// packets that nobody reads.
-    pub(super) fn unwatch(&self, fd: BorrowedFd<'_>) {
-        // This fails only if the socket was not watched.
-        let _ = self.epoll.delete(fd);
     }
 }
 
@@ -270,6 +243,7 @@ pub(super) fn run(mut shell: Shell, start: Start) {
     if let Some(why) = no_gate {
         node.step(now, Event::Gate(Err(why)), &mut scratch.actions);
     }
+    shell.voter.follow_config(&node, &shell.epoll);
     shell.execute(now, &mut node, &mut scratch);
     while !shell.exit {
         shell.turn(&mut node, &mut scratch);
@@ -288,7 +262,7 @@ impl Shell {
     /// If the timer is late, all queued packets are read first. So a daemon that was paused hears
     /// its peers before it concludes that they were silent.
     fn turn(&mut self, node: &mut Node, scratch: &mut Scratch) {
-        let peer_tick = self.peer_channel.as_ref().and_then(PeerChannel::deadline);
+        let peer_tick = self.voter.deadline();
         let keepalive = self.keepalive.deadline();
         self.arm(node.deadline().into_iter().chain(peer_tick).chain(keepalive).min());
         self.pause_in_flood();
@@ -307,7 +281,7 @@ impl Shell {
                     more |= self.handle(self.now, token, node, scratch);
                 }
             }
-            self.tick_peers();
+            self.voter.tick(self.now, &self.epoll);
             let Some(due) = node.deadline().filter(|at| self.now >= *at) else { return };
             if !more && self.now < due + PROMPT {
                 return self.step(self.now, Event::Tick, node, scratch);
@@ -351,9 +325,7 @@ impl Shell {
     ) {
         node.step(now, event, &mut scratch.actions);
         self.execute(now, node, scratch);
-        if !Arc::ptr_eq(node.config(), &self.config) {
-            self.reopen_peers(node);
-        }
+        self.voter.follow_config(node, &self.epoll);
     }
 
     /// Handles the events of one source; returns whether there may be more.
@@ -444,7 +416,7 @@ impl Shell {
     /// Uses a port from now on. The worker closes the port that it replaces.
     fn use_port(&mut self, port: Port) -> io::Result<()> {
         for (source, fd) in port.fds() {
-            self.watch(fd, Token::Port(port.index(), source))?;
+            Token::Port(port.index(), source).watch(&self.epoll, fd)?;
         }
         if let Some(old) = self.ports.insert(port.index(), port) {
             self.close_port(old);
@@ -454,7 +426,11 @@ impl Shell {
 
     /// Lets the worker close a port that is not used any more.
     pub(super) fn close_port(&self, port: Port) {
-        port.fds().for_each(|(_, fd)| self.unwatch(fd));
+        for (_, fd) in port.fds() {
+            // Epoll itself forgets a socket only when its last copy is closed, for example in a
+            // child process. Until then it would report packets that nobody reads.
+            let _ = self.epoll.delete(fd);
+        }
         // If the worker's queue is full, the port is closed at once.
         let _ = self.worker.close(port);
     }
@@ -471,23 +447,22 @@ impl Shell {
             Input::Status(to) => drop(to.send(self.complete_status(now, node.status(now)))),
             Input::Ping(to) => drop(to.send(now)),
             Input::Proxy(group, event) => self.step(now, Event::Proxy(group, event), node, scratch),
-            Input::Reload(new_config, to) => {
-                let ids =
-                    |keys: &Option<Keyring>| keys.iter().flat_map(Keyring::ids).collect::<Vec<_>>();
-                self.reloads.push_back((to, ids(&self.keys) != ids(&new_config.keys)));
-                self.apply_config(*new_config, node, scratch);
+            Input::Reload(mut new, to) => {
+                node.set_text(std::mem::take(&mut new.text));
+                let event = self.voter.begin_reload(*new, to, node);
+                self.step(now, event, node, scratch);
             }
             Input::Move(group, to) => self.step(now, Event::Move(group, to), node, scratch),
             Input::Drill(group) => self.step(now, Event::Drill(group), node, scratch),
             Input::Connections(list) => {
-                if let Some(channel) = &mut self.peer_channel {
+                if let Some(channel) = &mut self.voter.channel {
                     channel.send_connections(&list);
                 }
             }
             Input::Devices(to) => drop(to.send(Devices::of(node))),
             Input::Gate(gate, taken) => self.use_gate(now, *gate, taken, node, scratch),
             Input::GateMissing(why) => self.step(now, Event::Gate(Err(why)), node, scratch),
-            Input::VoteStore(vote_store) => self.move_votes(vote_store, node),
+            Input::VoteStore(vote_store) => self.voter.move_votes(vote_store, node),
             Input::Decide(order, to) => {
                 self.step(now, Event::Decide(*order), node, scratch);
                 drop(to.send(node.decisions(now)));
@@ -530,29 +505,18 @@ impl Shell {
         let _ = taken.send(());
     }
 
-    /// Copies this node's votes to `vote_store`, which then replaces the file before.
-    fn move_votes(&mut self, mut vote_store: VoteStore, node: &Node) {
-        for (list, vote) in node.votes() {
-            // If the file is full, the next run does not vote at first.
-            vote_store.write(&list, &vote);
-        }
-        if vote_store.publish().is_ok() {
-            self.vote_store = Some(vote_store);
-        }
-    }
-
-    /// Applies a new configuration, with the secrets and the files that belong to it.
-    fn apply_config(&mut self, new_config: NewConfig, node: &mut Node, scratch: &mut Scratch) {
-        let NewConfig { config, secrets, keys, vote_store, text } = new_config;
-        node.set_text(text);
-        if let (Some(keys), Some(channel)) = (&keys, &mut self.peer_channel) {
-            channel.set_keys(keys.clone());
-        }
-        self.keys = keys;
-        if let Some(vote_store) = vote_store {
-            self.move_votes(vote_store, node);
-        }
-        self.step(self.now, Event::Reload(config, secrets), node, scratch);
+    /// Hands the messages of the other voters to the core; returns whether there may be more.
+    fn receive_from_peers(&mut self, path: usize, node: &mut Node, scratch: &mut Scratch) -> bool {
+        let Some(channel) = &mut self.voter.channel else { return false };
+        let mut step = |now, event: Event<'_>| {
+            self.now = now;
+            node.step(now, event, &mut scratch.actions);
+        };
+        let mut aside = |event| self.client_events.send(event);
+        let taken = channel.receive(path, &mut scratch.packets, &mut step, &mut aside);
+        self.window.1 += taken;
+        self.execute(self.now, node, scratch);
+        taken >= BUDGET
     }
 
     fn receive(

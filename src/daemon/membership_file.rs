@@ -1,16 +1,19 @@
 //! Stores who votes, and to which node this node's vote is lent.
 
 use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::core::lease::record::StoredRecord;
 use crate::core::status::{Condition, Severity, condition};
-use crate::io::clock;
 use crate::io::membership::{Membership, MembershipRecord};
+use crate::io::{clock, wake};
 use crate::types::Instant;
 
+use super::messages::Input;
 use super::state_disk::StateDisk;
+use super::{StartError, io_error};
 
 /// Without this file, this host is a new voter at the next start.
 pub(super) struct MembershipFile {
@@ -35,11 +38,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl MembershipFile {
-    /// The file, with the content that this run has read from it.
-    pub(super) fn new(file: MembershipRecord, membership: Membership) -> Self {
-        let disk = StateDisk::new(file.dir().to_owned());
-        let written = Arc::new(Mutex::new(Written { number: 0, membership }));
-        Self { file, written, storing: AtomicU64::new(0), trouble: Mutex::default(), disk }
+    /// Opens the file in the state directory `dir`; returns its content as well.
+    pub(super) fn open(dir: &Path) -> Result<(Arc<Self>, Membership), StartError> {
+        let file = MembershipRecord::open(dir)
+            .map_err(|source| StartError::State { path: dir.to_owned(), source })?;
+        let membership = file.read().map_err(io_error("random bits"))?;
+        let disk = StateDisk::new(dir.to_owned());
+        let written = Arc::new(Mutex::new(Written { number: 0, membership: membership.clone() }));
+        let this =
+            Self { file, written, storing: AtomicU64::new(0), trouble: Mutex::default(), disk };
+        Ok((Arc::new(this), membership))
     }
 
     /// Tests the disk regularly, and keeps room on it for the next loan. A file that another program
@@ -60,18 +68,23 @@ impl MembershipFile {
         self.disk.is_hung()
     }
 
-    /// Begins to store a record: call [`store`](Self::store) if this returns true. The core repeats
-    /// its order, but a hung disk must not block a thread for each repetition.
-    pub(super) fn begin(&self, number: u64) -> bool {
-        self.storing.swap(number, Ordering::Relaxed) != number
-    }
-
-    /// Stores who votes, and returns whether it is on the disk. Waits for the disk. An old record
-    /// never replaces a later one.
-    pub(super) fn store(&self, number: u64, record: &StoredRecord) -> bool {
-        let is_stored = self.write(number, record);
-        let _ = self.storing.compare_exchange(number, 0, Ordering::Relaxed, Ordering::Relaxed);
-        is_stored
+    /// Stores who votes, and tells the core thread whether it is on the disk.
+    pub(super) fn store(
+        self: &Arc<Self>,
+        number: u64,
+        record: StoredRecord,
+        inbox: &wake::Sender<Input>,
+    ) {
+        // The core repeats its order, but a hung disk must not block a thread for each repetition.
+        if self.storing.swap(number, Ordering::Relaxed) == number {
+            return;
+        }
+        let (this, inbox) = (Arc::clone(self), inbox.clone());
+        drop(tokio::task::spawn_blocking(move || {
+            let is_saved = this.write(number, &record);
+            let _ = this.storing.compare_exchange(number, 0, Ordering::Relaxed, Ordering::Relaxed);
+            let _ = inbox.send(Input::RecordSaved(number, is_saved));
+        }));
     }
 
     fn write(&self, number: u64, record: &StoredRecord) -> bool {

@@ -6,7 +6,7 @@
 //! * The **service runtime** ([`service`]) does everything else: API, proxies, signals, logs, the
 //!   configuration file. Bounded queues connect the two; a full queue drops and counts.
 //!
-//! A [`witness`] only votes, in a thread without privileges.
+//! A [`witness`] runs the same core and the same [`voter`], without groups and without privileges.
 //!
 //! `instance` keeps a second vipd from running for the same node, and records the addresses that a
 //! killed vipd may leave behind.
@@ -44,6 +44,7 @@ mod startup;
 mod state_disk;
 mod token;
 mod vote_file;
+mod voter;
 mod watchdog;
 mod witness;
 
@@ -58,7 +59,7 @@ use tokio::sync::mpsc;
 use crate::cli::{self, exit};
 use crate::config::Config;
 use crate::core::event::{Resume, Secrets};
-use crate::io::membership::{Membership, MembershipRecord};
+use crate::io::membership::Membership;
 use crate::io::vote_store;
 use crate::io::{self, random};
 use crate::types::{GateId, Incarnation};
@@ -119,6 +120,10 @@ enum StartError {
     Trace { path: PathBuf, why: String },
     #[error("{what}: {source}")]
     Io { what: &'static str, source: std::io::Error },
+}
+
+fn io_error(what: &'static str) -> impl Fn(std::io::Error) -> StartError {
+    move |source| StartError::Io { what, source }
 }
 
 /// Runs vipd until it is stopped.
@@ -311,13 +316,10 @@ fn start(
     loaded: &Loaded,
     (runtime, signals): Started,
 ) -> Result<bool, StartError> {
-    let io_error = |what| move |source| StartError::Io { what, source };
     let node = loaded.config.nodes[loaded.me].name.clone();
     let names = [(loaded.config.cluster.as_str(), node.as_str())];
     let instance = instance::Instance::claim(&options.runtime_dir, &names)?;
-    let record = MembershipRecord::open(&options.state_dir)
-        .map_err(|source| StartError::State { path: options.state_dir.clone(), source })?;
-    let membership = record.read().map_err(io_error("random bits"))?;
+    let (membership_file, membership) = MembershipFile::open(&options.state_dir)?;
     let written = instance.store_addresses(&loaded.config);
     let orphans =
         cleanup::leftover_addresses((&loaded.config.cluster, &node), &options.gate_dir, &written);
@@ -352,7 +354,7 @@ fn start(
         .spawn(move || event_loop::run(shell, start))
         .map_err(io_error("the core thread"))?;
     // This kills fence agents that an earlier run left. The core thread runs meanwhile.
-    let files = (MembershipFile::new(record, membership), vote_file);
+    let files = (membership_file, vote_file);
     let service = Arc::new(service::Service::new(
         options.clone(),
         instance,
@@ -390,8 +392,7 @@ fn resume_state(
     let (id, open) = found.as_ref().map(|f| (f.id, f.open.clone())).unzip();
     let boot = id.unwrap_or_default().0;
     let loans = io::loans::Loans::new(options.runtime_dir.join("borrowed"), boot);
-    let random = random::bits();
-    let run = random.map_err(|source| StartError::Io { what: "random bits", source })?;
+    let run = random::bits().map_err(io_error("random bits"))?;
     let (keeper, deadlines) = found.map(|f| (f.keeper, f.deadlines)).unzip();
     let start = event_loop::Start {
         me: loaded.me,
@@ -422,8 +423,7 @@ fn resume_state(
             options.state_dir.clone(),
             config.nodes[loaded.me].name.clone(),
         )
-        .map_err(|source| StartError::Io { what: "the thread of the lease trace", source })?,
-        run: Incarnation(run),
+        .map_err(io_error("the thread of the lease trace"))?,
         config,
     };
     Ok((start, vote_file))

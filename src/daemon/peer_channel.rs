@@ -5,13 +5,12 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Config, Member};
 use crate::core::event::Event;
 use crate::core::refused::Mismatch;
-use crate::core::status::{Condition, Severity, condition};
+use crate::core::status::{Condition, Note, Severity, condition};
 use crate::io::clock;
 use crate::io::peer::{PeerSocket, Received};
 use crate::io::port::Buffers;
@@ -20,10 +19,8 @@ use crate::wire::peer::record::RecordMessage;
 use crate::wire::peer::{Channel, Datagram, Dropped, Entry, Head, Keyring, Opened, Payload};
 
 use super::connections::ClientEvent;
-use super::event_loop::{BUDGET, Scratch, Shell, note};
-use super::recorder::Node;
+use super::event_loop::{BUDGET, note};
 use super::requests::backoff;
-use super::token::{MOST_PATHS, Token};
 
 /// The channel to the other voters, and what is queued for them.
 pub(super) struct PeerChannel {
@@ -111,7 +108,7 @@ impl PeerChannel {
     }
 
     /// Why sockets are missing, what that means, and what to do.
-    pub(super) fn trouble(&self) -> Option<String> {
+    fn trouble(&self) -> Option<String> {
         let missing: Vec<_> = self.socket.missing().collect();
         let error = missing.first()?;
         let ports: Vec<_> = missing.iter().map(|e| e.address.to_string()).collect();
@@ -219,18 +216,18 @@ impl PeerChannel {
         }
     }
 
-    /// Reads at most `budget` datagrams from a path; returns how many there were. `each` gets the
+    /// Reads at most [`BUDGET`] datagrams from a path; returns how many there were. `each` gets the
     /// events for the core, with the time after the datagram arrived. `aside` gets the events about
     /// client connections.
     pub(super) fn receive(
         &mut self,
         path: usize,
-        (buffers, budget): (&mut Buffers, usize),
+        buffers: &mut Buffers,
         each: &mut dyn FnMut(Instant, Event<'static>),
         aside: &mut dyn FnMut(ClientEvent),
     ) -> usize {
         let Self { channel, socket, dropped, answers, voters, .. } = self;
-        let taken = socket.receive(path, buffers, budget, &mut |received| {
+        let taken = socket.receive(path, buffers, BUDGET, &mut |received| {
             let Received { path, bytes, from } = received;
             let now = clock::now();
             match channel.open(now, path, bytes, answers) {
@@ -285,6 +282,11 @@ impl PeerChannel {
         }
     }
 
+    /// The note for missing sockets.
+    pub(super) fn note(&self) -> Option<Note> {
+        Some(note(clock::now(), self.severity(), "voters-port-closed", self.trouble()?))
+    }
+
     /// The condition for missing sockets.
     pub(super) fn condition(&self) -> Option<Condition> {
         let (missing, text) = self.missing.as_ref().zip(self.trouble())?;
@@ -297,86 +299,6 @@ impl PeerChannel {
         let full = [("buffer-overflows", counters.overflow)];
         let sealed = Dropped::ALL.iter().zip(self.dropped).map(|(why, n)| (why.name(), n));
         sealed.chain(socket).chain(full)
-    }
-}
-
-impl Shell {
-    /// Opens the channel to the other voters, if the configuration needs one.
-    pub(super) fn open_peer_channel(&mut self, me: usize) {
-        if let Some(old) = self.peer_channel.take() {
-            // Close the old sockets first: the new ones may need the same port.
-            old.fds().for_each(|(_, fd)| self.unwatch(fd));
-        }
-        let keys = self.keys.clone().filter(|_| self.config.has_channel());
-        let Some(keys) = keys else { return };
-        let channel = PeerChannel::open(&self.config, Member::Node(me), keys, self.run);
-        if let Some(text) = channel.trouble() {
-            self.send_note(note(clock::now(), channel.severity(), "voters-port-closed", text));
-        }
-        self.peer_channel = Some(channel);
-        self.watch_peer_channel();
-    }
-
-    fn watch_peer_channel(&mut self) {
-        let Some(channel) = self.peer_channel.as_ref().filter(|v| v.opened) else { return };
-        let watched = channel.fds().all(|(path, fd)| {
-            let token = Token::Peers(u8::try_from(path).unwrap_or(MOST_PATHS));
-            let error = self.watch(fd, token).err();
-            error.is_none_or(|e| e.kind() == io::ErrorKind::AlreadyExists)
-        });
-        if let Some(channel) = &mut self.peer_channel {
-            // If the kernel has no memory for this now, the next tick tries again.
-            channel.opened = !watched;
-        }
-    }
-
-    /// Handles the timers of the channel.
-    pub(super) fn tick_peers(&mut self) {
-        if let Some(channel) = &mut self.peer_channel
-            && channel.deadline().is_some_and(|at| self.now >= at)
-        {
-            channel.tick(self.now);
-            self.watch_peer_channel();
-        }
-    }
-
-    /// Uses the voters of the configuration that the core has just switched to.
-    pub(super) fn reopen_peers(&mut self, node: &Node) {
-        let voters = |c: &Config| -> Vec<(String, Vec<IpAddr>)> {
-            c.voters().map(|v| (v.name.to_owned(), v.addresses().collect())).collect()
-        };
-        let old = std::mem::replace(&mut self.config, Arc::clone(node.config()));
-        let same = old.port == self.config.port && voters(&old) == voters(&self.config);
-        if !same || self.peer_channel.is_none() || !self.config.has_channel() {
-            self.open_peer_channel(node.me());
-        }
-    }
-
-    /// Hands the messages of the other voters to the core.
-    pub(super) fn receive_from_peers(
-        &mut self,
-        path: usize,
-        node: &mut Node,
-        scratch: &mut Scratch,
-    ) -> bool {
-        let Some(mut channel) = self.peer_channel.take() else { return false };
-        let mut last = self.now;
-        let Scratch { actions, packets, .. } = scratch;
-        let mut step = |now, event: Event<'_>| {
-            last = now;
-            node.step(now, event, actions);
-        };
-        let client_events = &self.client_events;
-        let taken = channel
-            .receive(path, (packets, BUDGET), &mut step, &mut |event| client_events.send(event));
-        self.peer_channel = Some(channel);
-        self.now = last;
-        self.window.1 += taken;
-        self.execute(last, node, scratch);
-        if !Arc::ptr_eq(node.config(), &self.config) {
-            self.reopen_peers(node);
-        }
-        taken >= BUDGET
     }
 }
 

@@ -1,9 +1,10 @@
-//! How a service runtime talks to the thread that decides: the core thread, or a witness's voting
-//! thread.
+//! How the service runtime talks to the core thread, and to threads that wait for a disk.
 
 use std::future::Future;
+use std::io;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 
 use crate::api::{ReloadError, ReloadReport, Unavailable};
@@ -11,15 +12,19 @@ use crate::io::notify::{self, Watchdog};
 use crate::io::{clock, wake};
 use crate::types::Instant;
 
-/// How long that thread may take to answer.
+use super::messages::Input;
+
+/// How long the core thread may take to answer.
 pub(super) const ANSWER: Duration = Duration::from_secs(1);
+/// How long reading the files may take at a reload.
+pub(super) const RELOAD: Duration = Duration::from_secs(3);
 /// How long to wait when its mailbox is full.
 const FULL: Duration = Duration::from_millis(5);
 
 /// Sends a request and waits for the answer.
-pub(super) async fn ask<I, T>(
-    inbox: &wake::Sender<I>,
-    input: impl FnOnce(oneshot::Sender<T>) -> I,
+pub(super) async fn ask<T>(
+    inbox: &wake::Sender<Input>,
+    input: impl FnOnce(oneshot::Sender<T>) -> Input,
 ) -> Result<T, Unavailable> {
     let (to, answer) = oneshot::channel();
     inbox.try_send(input(to)).map_err(|_| Unavailable::Late(ANSWER))?;
@@ -31,7 +36,7 @@ pub(super) async fn ask<I, T>(
 }
 
 /// Sends an input that must not be lost: waits while the mailbox is full.
-pub(super) async fn send<I>(inbox: &wake::Sender<I>, mut input: I) {
+pub(super) async fn send(inbox: &wake::Sender<Input>, mut input: Input) {
     while let Err(wake::Full(back)) = inbox.try_send(input) {
         input = back;
         tokio::time::sleep(FULL).await;
@@ -43,16 +48,28 @@ pub(super) fn backoff((first, longest): (Duration, Duration)) -> impl Iterator<I
     std::iter::successors(Some(first), move |pause| Some((*pause * 2).min(longest)))
 }
 
-/// Reports to systemd's watchdog, but only while the thread answers.
-pub(super) async fn notify_watchdog<I>(
-    inbox: wake::Sender<I>,
-    ping: impl Fn(oneshot::Sender<Instant>) -> I,
-) {
+/// Does work that may wait for a disk in another thread, and waits at most `limit` for it.
+pub(super) async fn blocking<T: Send + 'static>(
+    limit: Duration,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let late = |_| io::Error::other(format!("the disk does not answer within {limit:?}"));
+    Ok(tokio::time::timeout(limit, tokio::task::spawn_blocking(work)).await.map_err(late)??)
+}
+
+/// Asks whether all these core threads are alive; returns when the first of them answered.
+pub(super) async fn ping(inboxes: &[wake::Sender<Input>]) -> Option<Instant> {
+    let answers = try_join_all(inboxes.iter().map(|inbox| ask(inbox, Input::Ping))).await;
+    answers.ok()?.into_iter().min()
+}
+
+/// Reports to systemd's watchdog, but only while all these core threads answer.
+pub(super) async fn notify_watchdog(inboxes: Vec<wake::Sender<Input>>) {
     let Some(watchdog) = Watchdog::from_env() else { return };
     let mut interval = tokio::time::interval(watchdog.period());
     loop {
         interval.tick().await;
-        if let Ok(answered) = ask(&inbox, &ping).await {
+        if let Some(answered) = ping(&inboxes).await {
             watchdog.ping(answered, clock::now());
         }
     }

@@ -48,7 +48,7 @@ use super::instance::{self, Instance};
 use super::joining::Tokens;
 use super::membership_file::MembershipFile;
 use super::proxy_failures::FailureStore;
-use super::requests::{self, ANSWER};
+use super::requests::{self, ANSWER, RELOAD};
 use super::startup::{SignalRequest, Signals};
 use super::vote_file::VoteFile;
 use super::{Loaded, Options, gatekeeper, stale_sessions, watchdog};
@@ -60,8 +60,6 @@ const MOVE_LOOK: Duration = Duration::from_millis(10);
 const MOVE_LOOKS_FOR_GAP: u128 = 60;
 /// The first and the longest pause between attempts to open the kernel's gate.
 const GATE_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
-/// How long reading the files may take at a reload.
-const DISK: Duration = Duration::from_secs(3);
 /// How long a stop waits until the loan of this node's vote is stored.
 const LOAN: Duration = Duration::from_secs(1);
 /// Reports of proxies that may wait.
@@ -186,7 +184,7 @@ pub(super) struct Service {
     pub(super) options: Options,
     pub(super) node: String,
     instance: Instance,
-    membership_file: MembershipFile,
+    membership_file: Arc<MembershipFile>,
     /// Empty while there is no gate, to which votes are bound.
     vote_file: OnceLock<VoteFile>,
     pub(super) inbox: wake::Sender<Input>,
@@ -223,7 +221,7 @@ impl Service {
     pub(super) fn new(
         options: Options,
         instance: Instance,
-        (membership_file, vote_file): (MembershipFile, Option<VoteFile>),
+        (membership_file, vote_file): (Arc<MembershipFile>, Option<VoteFile>),
         (node, loaded): (&str, &Loaded),
         (inbox, decisions, failures): (wake::Sender<Input>, Arc<DecisionStore>, FailureStore),
         (event_file, past): (EventFile, Vec<events::Record>),
@@ -302,7 +300,7 @@ impl Service {
         );
         let web = tokio::spawn(web);
         let signals = tokio::spawn(Arc::clone(&self).handle_signals(signals));
-        let alive = tokio::spawn(requests::notify_watchdog(self.inbox.clone(), Input::Ping));
+        let alive = tokio::spawn(requests::notify_watchdog(vec![self.inbox.clone()]));
         let clocks = tokio::spawn(Arc::clone(&self).clocks());
         let devices = tokio::spawn(Arc::clone(&self).check_devices());
         let retry = tokio::spawn(Arc::clone(&self.decisions).retry(self.inbox.clone()));
@@ -421,14 +419,9 @@ impl Service {
                         async move { this.note(stale_sessions::end(&node, &from, &on).await) },
                     );
                 }
-                Output::SaveRecord(number, state) if self.membership_file.begin(number) => {
-                    let this = Arc::clone(self);
-                    drop(tokio::task::spawn_blocking(move || {
-                        let is_saved = this.membership_file.store(number, &state);
-                        let _ = this.inbox.send(Input::RecordSaved(number, is_saved));
-                    }));
+                Output::SaveRecord(number, state) => {
+                    self.membership_file.store(number, *state, &self.inbox);
                 }
-                Output::SaveRecord(..) => {}
                 Output::SaveLoan(to) => drop(tokio::spawn(Arc::clone(self).save_loan(to))),
                 Output::ResetHost { why, reboots } => {
                     let dir = &self.options.state_dir;
@@ -580,13 +573,11 @@ impl Service {
         let status = if force { None } else { Some(self.ask(Input::Status).await?) };
         let service = Arc::clone(self);
         // Addresses are served meanwhile, also if the disk does not answer.
-        let reading = tokio::task::spawn_blocking(move || service.prepare_reload(status.as_ref()));
-        let read = tokio::time::timeout(DISK, reading).await;
+        let read =
+            requests::blocking(RELOAD, move || service.prepare_reload(status.as_ref())).await;
         let path = self.options.config.display();
-        let late =
-            |_| ReloadError::Refused(format!("{path}: the disk does not answer within {DISK:?}"));
-        let read = read.map_err(late)?.map_err(|e| ReloadError::Refused(e.to_string()))?;
-        let (new_config, warnings) = read?;
+        let (new_config, warnings) =
+            read.map_err(|e| ReloadError::Refused(format!("{path}: {e}")))??;
         let config = Arc::clone(&new_config.config);
         let version = Version::new(&config, new_config.keys.as_ref());
         let in_force = InForce::new(&config, &new_config.text, new_config.keys.as_ref());
@@ -676,20 +667,20 @@ impl Service {
     /// Opens the file for this node's votes again after a failure. Votes are bound to the kernel's
     /// gate, so without one this waits for it first.
     async fn retry_vote_file(self: Arc<Self>) {
-        // If the mailbox is full, the file before stays in use.
-        let take = |vote_store| drop(self.inbox.try_send(Input::VoteStore(vote_store)));
         if self.vote_file.get().is_none() {
             let gate = self.wait_for_gate().await;
             let _one = self.reloading.lock().await;
             let file =
                 self.vote_file.get_or_init(|| VoteFile::new(self.options.vote_path(), gate.0));
             let config = self.config();
-            if config.needs_lease() {
-                file.renew(&config).into_iter().for_each(take);
+            if config.needs_lease()
+                && let Some(votes) = file.renew(&config)
+            {
+                requests::send(&self.inbox, Input::VoteStore(votes)).await;
             }
         }
         if let Some(file) = self.vote_file.get() {
-            file.retry(take).await;
+            file.retry(&self.inbox).await;
         }
     }
 

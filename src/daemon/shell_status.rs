@@ -23,11 +23,7 @@ impl Shell {
         status.dropped.push(("malformed-ip-packets".to_owned(), malformed));
         status.dropped.push(("receive-buffer-overflows".to_owned(), full));
         status.dropped.push(("log-lines-lost".to_owned(), log::dropped()));
-        if let Some(channel) = &self.peer_channel {
-            let counts = channel.dropped().map(|(why, n)| (format!("voters-{why}"), n));
-            status.dropped.extend(counts);
-            status.conditions.extend(channel.condition());
-        }
+        self.voter.complete(&mut status);
         status.gate.clone_from(&self.gate);
         if let Some(since) = self.worker.busy_since().filter(|at| now > *at + BUSY) {
             let text = "the kernel does not answer, so addresses cannot be added or removed now: something \

@@ -1,5 +1,9 @@
 //! Identifies the event sources of the core thread in epoll.
 
+use std::os::fd::BorrowedFd;
+
+use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags};
+
 use crate::io::port::Source;
 use crate::types::IfIndex;
 
@@ -19,8 +23,13 @@ pub(super) const MOST_PATHS: u8 = 7;
 const SOURCES: [Source; 4] = [Source::V4, Source::V6, Source::Arp, Source::Nd];
 
 impl Token {
+    /// Lets `epoll` report this token when `fd` can be read.
+    pub(super) fn watch(self, epoll: &Epoll, fd: BorrowedFd<'_>) -> nix::Result<()> {
+        epoll.add(fd, EpollEvent::new(EpollFlags::EPOLLIN, self.bits()))
+    }
+
     /// The 64 bits for epoll.
-    pub(super) fn bits(self) -> u64 {
+    fn bits(self) -> u64 {
         match self {
             Self::Timer => 0,
             Self::Kernel => 1,

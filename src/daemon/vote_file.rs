@@ -10,11 +10,12 @@ use tokio::sync::Notify;
 
 use crate::config::Config;
 use crate::core::status::{Condition, Severity, condition};
-use crate::io::clock;
 use crate::io::vote_store::{self, Origin, VoteStore, Votes};
+use crate::io::{clock, wake};
 use crate::types::Instant;
 
-use super::requests::backoff;
+use super::messages::Input;
+use super::requests::{backoff, send};
 
 /// The first and the longest pause between attempts.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
@@ -101,8 +102,8 @@ impl VoteFile {
         }
     }
 
-    /// Tries again after each failure, without end. `take` gets the new file.
-    pub(super) async fn retry(&self, take: impl Fn(VoteStore)) {
+    /// Tries again after each failure, without end. The core thread gets the new file.
+    pub(super) async fn retry(&self, inbox: &wake::Sender<Input>) {
         loop {
             self.failed.notified().await;
             for pause in backoff(PAUSES) {
@@ -111,7 +112,7 @@ impl VoteFile {
                     break;
                 }
                 if let Some(vote_store) = self.open() {
-                    take(vote_store);
+                    send(inbox, Input::VoteStore(vote_store)).await;
                     break;
                 }
             }

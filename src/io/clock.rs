@@ -137,6 +137,22 @@ fn timespec(nanos: u64) -> TimeSpec {
     TimeSpec::new(seconds, rest)
 }
 
+/// The kernel's id of the current boot.
+///
+/// # Errors
+/// `/proc/sys` cannot be read.
+pub fn boot_id() -> io::Result<String> {
+    Ok(std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
+}
+
+/// The same as a number.
+///
+/// # Errors
+/// `/proc/sys` cannot be read.
+pub fn boot_number() -> io::Result<u128> {
+    u128::from_str_radix(&boot_id()?.replace('-', ""), 16).map_err(io::Error::other)
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -202,5 +218,11 @@ mod tests {
         let mut timer = Timer::new().unwrap();
         timer.arm(Some(Instant::from_nanos(u64::MAX))).unwrap();
         assert!(!readable(&timer, 0));
+    }
+
+    #[test]
+    fn a_boot_has_a_stable_id() {
+        assert_ne!(boot_number().unwrap(), 0);
+        assert_eq!(boot_number().unwrap(), boot_number().unwrap());
     }
 }

@@ -1,50 +1,22 @@
 //! `vipd --witness`: votes in one or more clusters, and never holds an address.
 //!
-//! One thread ([`event_loop`]) votes, with a [`cluster`] for each file. The service runtime
-//! ([`service`]) does the rest, as on a node. A witness needs no capability: it only uses UDP
-//! sockets and files.
+//! For each file, a [`cluster`] runs a node without groups in a thread of its own. The [`service`]
+//! runtime does the rest. A witness needs no capability: it only uses UDP sockets and files.
 
 mod cluster;
-mod event_loop;
 mod service;
 
-use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
-
-use super::file_on_disk::{FileOnDisk, Version};
-use super::membership_file::MembershipFile;
 use crate::cli;
 use crate::config::{Config, Member};
-use crate::core::lease::record::StoredRecord;
-use crate::core::status::Note;
-use crate::io::membership::{Membership, MembershipRecord};
-use crate::io::{clock, random, wake};
-use crate::types::Incarnation;
 use crate::wire::peer::Keyring;
 
 use super::service::{LoadError, keys, read};
-use super::vote_file::VoteFile;
-use super::{StartError, Started, instance};
-use cluster::{Cluster, NewConfig, SavedState};
-
-/// Queued requests and outputs, at most.
-const QUEUE: usize = 1024;
-
-/// What the voting thread tells the service runtime.
-enum Output {
-    Note(Note),
-    /// Store who votes in a cluster, and answer with the number.
-    SaveRecord {
-        cluster: String,
-        number: u64,
-        state: Box<StoredRecord>,
-    },
-}
+pub(super) use service::run;
 
 #[derive(Clone, Debug)]
 pub(super) struct Options {
@@ -114,10 +86,6 @@ impl Loaded {
         let me = self.config.voter_ix(Member::Witness(self.me));
         let own = self.config.voters().nth(me.index());
         own.into_iter().flat_map(|v| v.addresses()).map(|ip| SocketAddr::new(ip, self.config.port))
-    }
-
-    fn version(&self) -> Version {
-        Version::new(&self.config, Some(&self.keys))
     }
 
     fn name(&self) -> &str {
@@ -190,103 +158,6 @@ fn load_one(path: &Path, name: &str) -> Result<Loaded, Refusal> {
     Ok(Loaded { path: path.to_owned(), config: Arc::new(config), me, keys, warnings })
 }
 
-/// Votes until it is told to stop; returns whether it ended in order. `restart_wanted` is set if
-/// the witness must be started again to use a repaired file.
-///
-/// # Errors
-/// The witness could not start.
-pub(super) fn run(
-    options: Options,
-    Files { good: loaded, bad }: Files,
-    (runtime, signals): Started,
-    restart_wanted: &Cell<bool>,
-) -> Result<bool, StartError> {
-    let io_error = |what| move |source| StartError::Io { what, source };
-    let members: Vec<_> = loaded.iter().map(|l| (l.config.cluster.as_str(), l.name())).collect();
-    let _instance = instance::Instance::claim(&options.runtime_dir, &members)?;
-    let boot = boot().map_err(io_error("the boot id"))?;
-    let server = {
-        let _inside = runtime.enter();
-        crate::api::server::Server::bind(
-            &options.socket,
-            crate::api::access::Access::of_a_witness(),
-        )
-    };
-    let name = loaded.first().map(|l| l.name().to_owned()).unwrap_or_default();
-    let warnings: Vec<_> = loaded.iter().map(|l| l.warnings.clone()).collect();
-    let files = loaded
-        .iter()
-        .map(|l| (FileOnDisk::new(&l.path, l.version()), l.config.cluster.clone()))
-        .collect::<Vec<_>>();
-    let mut membership_files = BTreeMap::new();
-    let mut vote_files = Vec::new();
-    let mut clusters = Vec::new();
-    for one in loaded {
-        let name = one.config.cluster.clone();
-        let (file, membership) = membership(&options, &name)?;
-        let (cluster, vote_file) = open_cluster(&options, one, &membership, boot)?;
-        clusters.push(cluster);
-        vote_files.push((name.clone(), vote_file));
-        membership_files.insert(name, MembershipFile::new(file, membership));
-    }
-    let (inbox, from_service) =
-        wake::mailbox(QUEUE).map_err(io_error("the mailbox of the voting thread"))?;
-    let (to_service, outbox) = mpsc::channel(QUEUE);
-    let event_loop = event_loop::EventLoop::open(clusters, from_service, to_service)
-        .map_err(io_error("the voting thread's sockets"))?;
-    let voting = std::thread::Builder::new()
-        .name("vipd-witness".to_owned())
-        .spawn(move || event_loop.run())
-        .map_err(io_error("the voting thread"))?;
-    let service = Arc::new(service::Service::new(
-        options,
-        (files, membership_files),
-        vote_files,
-        (&name, bad),
-        inbox,
-    ));
-    let end = runtime.block_on(service.run(&warnings, (server, signals), outbox));
-    restart_wanted.set(end == service::End::Again);
-    Ok(voting.join().is_ok() && end != service::End::Failed)
-}
-
-/// The state of a cluster that survives a reboot.
-fn membership(
-    options: &Options,
-    cluster: &str,
-) -> Result<(MembershipRecord, Membership), StartError> {
-    let path = options.state_dir.join(cluster);
-    let opened = MembershipRecord::open(&path).and_then(|file| {
-        let membership = file.read()?;
-        Ok((file, membership))
-    });
-    opened.map_err(|source| StartError::State { path, source })
-}
-
-fn open_cluster(
-    options: &Options,
-    loaded: Loaded,
-    membership: &Membership,
-    boot: u128,
-) -> Result<(Cluster, VoteFile), StartError> {
-    let Loaded { config, me, keys, .. } = loaded;
-    let path = options.runtime_dir.join(format!("votes-{}", config.cluster));
-    let (vote_file, vote_store, votes) = VoteFile::resume(path.clone(), boot, &config)
-        .map_err(|source| StartError::Votes { path, source })?;
-    let saved = SavedState { votes, record: membership.record.clone() };
-    let io_error = |what| move |source| StartError::Io { what, source };
-    let run = Incarnation(random::bits().map_err(io_error("random bits"))?);
-    let new_config = NewConfig { config, me, keys, vote_store };
-    Ok((Cluster::open(clock::now(), new_config, &saved, run), vote_file))
-}
-
-/// Identifies the boot of this host. Votes are bound to it, because their end is counted from it.
-fn boot() -> std::io::Result<u128> {
-    let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-    let digits = text.trim().replace('-', "");
-    u128::from_str_radix(&digits, 16).map_err(std::io::Error::other)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -353,11 +224,5 @@ mod tests {
         assert_eq!(clusters, ["a", "c"]);
         assert_eq!(bad.iter().map(|(path, _)| path).collect::<Vec<_>>(), [&files[1]]);
         std::fs::remove_dir_all(&dir).unwrap();
-    }
-
-    #[test]
-    fn a_boot_has_a_stable_id() {
-        assert_ne!(boot().unwrap(), 0);
-        assert_eq!(boot().unwrap(), boot().unwrap());
     }
 }
