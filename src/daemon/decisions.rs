@@ -1,11 +1,10 @@
 //! Takes decisions of operators from the API to the core, and stores them.
 
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tokio::time::timeout;
 
 use crate::api::ReloadError;
 use crate::api::decisions::{DecisionReport, DecisionRequest, decision_order};
@@ -15,40 +14,29 @@ use crate::core::event::AllDecisions;
 use crate::core::status::{Condition, Severity, condition};
 use crate::io::decisions::DecisionFile;
 use crate::io::leased::Leased;
-use crate::io::{clock, wake};
+use crate::io::{clock, lock, wake};
 use crate::types::{Instant, VoterIx};
 
 use super::event_loop::Input;
 use super::service::Service;
+use super::store::{Saving, Store};
 use super::{Loaded, requests};
 
 /// How long the API waits for the disk.
 const DISK: Duration = Duration::from_secs(2);
-/// The pause between two attempts to store them.
+/// How often to look whether the other hosts have sent decisions that could not be read.
 const AGAIN: Duration = Duration::from_secs(10);
 
 pub(super) struct DecisionStore {
-    dir: PathBuf,
-    file: DecisionFile,
-    state: Mutex<State>,
-    /// Only one thread writes at a time.
-    writing: Mutex<()>,
-    /// Whether other hosts know the decisions, too.
-    has_others: bool,
-}
-
-#[derive(Default)]
-struct State {
-    latest: AllDecisions,
-    /// The number of the last stored version.
-    written: Option<u64>,
-    /// Why they cannot be stored, and since when.
-    trouble: Option<(String, Instant)>,
+    /// The decisions, with the time from which their remaining time counts.
+    decisions: Arc<Store<(u64, Vec<Decision>)>>,
+    leased: Arc<Store<Leased>>,
+    latest: Mutex<AllDecisions>,
     /// Why the file could not be read at the start, and when that was; `None` once what is missing
     /// is known again.
-    unreadable: Option<(String, Instant)>,
-    /// The groups that are held by lease, until this is stored.
-    leased: Option<Leased>,
+    unreadable: Mutex<Option<(String, Instant)>>,
+    /// Whether other hosts know the decisions, too.
+    has_others: bool,
 }
 
 /// Milliseconds since 1970, UTC.
@@ -58,160 +46,99 @@ pub(super) fn utc() -> u64 {
 
 impl DecisionStore {
     /// Opens the store in `dir`; returns the stored decisions as well.
-    pub(super) fn open(dir: PathBuf, loaded: &Loaded) -> (Arc<Self>, Vec<Decision>) {
-        let file = DecisionFile::new(&dir);
-        let (mut will, unreadable) = file.read(utc());
-        let unreadable = unreadable.map(|why| (why, clock::now()));
-        let state = Mutex::new(State { unreadable, ..State::default() });
-        let has_others = loaded.config.nodes.len() > 1;
-        let store = Arc::new(Self { dir, file, state, writing: Mutex::default(), has_others });
-        store.ban_from_former_leases(loaded, &mut will);
-        (store, will)
+    pub(super) fn open(dir: &Path, loaded: &Loaded) -> (Arc<Self>, Vec<Decision>) {
+        let file = DecisionFile::new(dir);
+        let (mut stored, unreadable) = file.read(utc());
+        let write = move |(at, all): &(u64, Vec<Decision>)| file.write(*at, all);
+        let target = dir.to_owned();
+        let store = Arc::new(Self {
+            decisions: Store::latest("the decisions of operators", write),
+            leased: Store::latest("which groups have a lease", move |all: &Leased| {
+                all.write(&target)
+            }),
+            latest: Mutex::default(),
+            unreadable: Mutex::new(unreadable.map(|why| (why, clock::now()))),
+            has_others: loaded.config.nodes.len() > 1,
+        });
+        store.ban_from_former_leases(&Leased::read(dir), loaded, &mut stored);
+        (store, stored)
     }
 
     /// If a group was held by lease in the last run and is not now, other nodes may still hold it
     /// by lease. So this node bans itself from the group until they have this configuration.
     /// Without a channel it could not learn that they have it, so it takes part as any router does.
-    fn ban_from_former_leases(&self, loaded: &Loaded, will: &mut Vec<Decision>) {
+    fn ban_from_former_leases(&self, leased: &Leased, loaded: &Loaded, stored: &mut Vec<Decision>) {
         let (config, now) = (&loaded.config, clock::now());
         let me = VoterIx(u8::try_from(loaded.me).unwrap_or(u8::MAX));
         let mut known = Decisions::default();
-        for decision in will.iter() {
+        for decision in stored.iter() {
             known.merge(now, decision);
         }
-        let before = will.len();
+        let before = stored.len();
         let order = |about, on, why| {
             let (at, by, why) = (utc(), Text::new(VIPD), Text::new(why));
             Order { about, on, left: None, at, by, why }
         };
-        for group in Leased::read(&self.dir).given_up(config) {
+        for group in leased.given_up(config) {
             let about = About::ban(group, &config.nodes[loaded.me].name);
             if config.has_channel() && known.about(now, &about).is_none() {
                 let why = "other hosts may hold it by lease until they have this configuration";
-                will.extend(known.record(now, me, &order(about, true, why)));
+                stored.extend(known.record(now, me, &order(about, true, why)));
             }
         }
         for group in config.groups.iter().filter(|_| !config.has_channel()) {
             let about = About::ban(&group.name, &config.nodes[loaded.me].name);
             if known.about(now, &about).is_some_and(|said| said.by == VIPD) {
                 let why = "this configuration has no key, so hosts cannot compare what they have";
-                will.extend(known.record(now, me, &order(about, false, why)));
+                stored.extend(known.record(now, me, &order(about, false, why)));
             }
         }
         // If this cannot be stored, the next start has to find it out again.
-        if will.len() == before || self.file.write(utc(), will).is_ok() {
+        if stored.len() == before || self.decisions.save((utc(), stored.clone())).wait().is_ok() {
             self.store_leased(config);
         }
     }
 
-    /// Stores which groups are held by lease.
+    /// Stores which groups are held by lease. Waits for the disk.
     pub(super) fn store_leased(&self, config: &Config) {
-        self.state().leased = Some(Leased::of(config));
-        self.write_leased();
+        // The store tries again.
+        let _ = self.leased.save(Leased::of(config)).wait();
     }
 
-    fn write_leased(&self) {
-        let _one = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(leased) = self.state().leased.clone() else { return };
-        if let Err(error) = leased.write(&self.dir) {
-            tracing::warn!("cannot store which groups are held by lease: {error}");
-            return;
+    /// Stores these decisions, or later ones that have arrived before them.
+    pub(super) fn save(&self, decided: AllDecisions) -> Saving {
+        let mut latest = lock(&self.latest);
+        if decided.number >= latest.number {
+            *latest = decided;
         }
-        // Meanwhile there may be another configuration.
-        self.state().leased.take_if(|latest| *latest == leased);
+        self.decisions.save((utc(), latest.all.clone()))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Stores the latest decisions, unless they are stored already. Waits for the disk.
-    fn write(&self) -> Result<(), String> {
-        let _one = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let latest = {
-            let state = self.state();
-            if state.written == Some(state.latest.number) {
-                return Ok(());
-            }
-            state.latest.clone()
-        };
-        let written = self.file.write(utc(), &latest.all).map_err(|error| error.to_string());
-        let mut state = self.state();
-        match &written {
-            Ok(()) => {
-                state.written = Some(latest.number);
-                state.trouble = None;
-            }
-            Err(why) => {
-                let since = state.trouble.as_ref().map_or_else(clock::now, |(_, since)| *since);
-                tracing::error!("cannot store the decisions of operators: {why}");
-                state.trouble = Some((why.clone(), since));
-            }
-        }
-        written
-    }
-
-    /// Stores decisions in another thread, and waits for a limited time.
-    pub(super) async fn store(self: &Arc<Self>, decided: AllDecisions) -> Result<(), String> {
-        {
-            let mut state = self.state();
-            if decided.number > state.latest.number {
-                state.latest = decided;
-            }
-        }
-        let store = Arc::clone(self);
-        let writing = tokio::task::spawn_blocking(move || store.write());
-        match timeout(DISK, writing).await {
-            Ok(Ok(written)) => written,
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("the disk does not answer".to_owned()),
-        }
-    }
-
-    /// Tries again to store what could not be stored, and to get what could not be read.
-    pub(super) async fn retry(self: Arc<Self>, inbox: wake::Sender<Input>) {
-        loop {
+    /// If the file could not be read, waits until all other hosts have sent their decisions.
+    pub(super) async fn wait_for_unread(self: Arc<Self>, inbox: wake::Sender<Input>) {
+        while self.has_others && lock(&self.unreadable).is_some() {
             tokio::time::sleep(AGAIN).await;
-            if self.state().unreadable.is_some()
-                && let Ok(known) = requests::ask(&inbox, Input::Decisions).await
-                && known.shared
-                && known.unheard.is_empty()
-                && self.has_others
-            {
-                // The other hosts know all decisions, and have sent them.
-                self.state().unreadable = None;
-            }
-            if self.state().leased.is_some() {
-                let store = Arc::clone(&self);
-                let _ = tokio::task::spawn_blocking(move || store.write_leased()).await;
-            }
-            let latest = {
-                let state = self.state();
-                let behind = state.written != Some(state.latest.number) && state.latest.number > 0;
-                behind.then(|| state.latest.clone())
-            };
-            if let Some(latest) = latest {
-                // A condition reports a failure.
-                let _ = self.store(latest).await;
+            let known = requests::ask(&inbox, Input::Decisions).await;
+            if known.is_ok_and(|known| known.shared && known.unheard.is_empty()) {
+                *lock(&self.unreadable) = None;
             }
         }
     }
 
     /// Reports that the file cannot be written, or could not be read.
     pub(super) fn conditions(&self) -> Vec<Condition> {
-        let state = self.state();
-        let kept = state.trouble.as_ref().map(|(why, since)| {
+        let kept = self.decisions.trouble().map(|(why, since)| {
             let text = format!(
                 "decisions of operators cannot be stored ({why}): a restart of this host may forget them"
             );
-            condition("decisions-not-kept", Severity::Error, text, *since)
+            condition("decisions-not-kept", Severity::Error, text, since)
         });
-        let read = state.unreadable.as_ref().map(|(why, since)| {
+        let read = lock(&self.unreadable).clone().map(|(why, since)| {
             let text = format!(
                 "not all decisions of operators could be read at the start ({why}), so this host may serve \
                  although it should not. Repeat a standby, ban or maintenance that is missing"
             );
-            condition("decisions-unreadable", Severity::Error, text, *since)
+            condition("decisions-unreadable", Severity::Error, text, since)
         });
         kept.into_iter().chain(read).collect()
     }
@@ -240,9 +167,9 @@ impl Service {
             ));
         }
         // The operator has seen what is missing.
-        self.decisions.state().unreadable = None;
+        *lock(&self.decisions.unreadable) = None;
         let (shared, unheard) = (decided.shared, decided.unheard.clone());
-        let not_kept = self.decisions.store(decided).await.err();
+        let not_kept = self.decisions.save(decided).within(DISK).await.err();
         Ok(DecisionReport { text: words, shared, unheard, not_kept })
     }
 }

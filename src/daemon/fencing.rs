@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -20,13 +20,13 @@ use crate::io::events::Record;
 use crate::io::fence::times::Times;
 use crate::io::fence::{Agents, Outcome, Verb};
 use crate::io::history::{FENCING_EVENTS, History};
-use crate::io::{clock, gateway};
+use crate::io::{clock, gateway, lock};
 
-use super::event_file::EventFile;
 use super::event_loop::Input;
 use super::recorder::Node;
 use super::requests::{self, ANSWER};
 use super::service::Service;
+use super::store::Store;
 
 /// The pause after the start, and while the devices cannot be checked.
 const RETRY: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ impl Devices {
 pub(super) struct Fencing {
     agents: Agents,
     history: Mutex<Vec<Record>>,
-    file: EventFile,
+    file: Arc<Store<Record>>,
     /// The last answer of each device, by node and index.
     answers: Mutex<BTreeMap<(String, usize), Answer>>,
     /// How many agents switch power now. Meanwhile no device is checked.
@@ -62,6 +62,7 @@ pub(super) struct Fencing {
     pub(super) changed: Notify,
     /// How long the devices take.
     times: Mutex<Times>,
+    times_file: Arc<Store<Times>>,
 }
 
 impl Fencing {
@@ -71,15 +72,16 @@ impl Fencing {
         if left > 0 {
             tracing::info!(left, "processes of fence agents that an earlier run left were killed");
         }
-        let (file, history) = History::open_fencing(state_dir);
+        let (mut file, history) = History::open_fencing(state_dir);
         Self {
             agents,
             history: Mutex::new(history),
-            file: EventFile::new("vipd-history", file),
+            file: Store::appending("fencing events", FENCING_EVENTS, move |all| file.add_all(all)),
             answers: Mutex::default(),
             switching: Mutex::default(),
             changed: Notify::new(),
             times: Mutex::new(Times::open(state_dir)),
+            times_file: Store::latest("how long fence devices take", Times::write),
         }
     }
 
@@ -102,7 +104,7 @@ impl Fencing {
         history.push(record.clone());
         let excess = history.len().saturating_sub(FENCING_EVENTS);
         history.drain(..excess);
-        self.file.store(record);
+        self.file.save(record.clone());
     }
 
     pub(super) fn history(&self) -> Vec<Record> {
@@ -130,10 +132,6 @@ impl Fencing {
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Service {
@@ -182,14 +180,10 @@ impl Service {
             *lock(&this.fencing.switching) -= 1;
             let took = done.took;
             if off && switched && done.outcome == Outcome::Off {
-                let (this, victim, device) = (Arc::clone(&this), victim.clone(), device.clone());
-                drop(tokio::task::spawn_blocking(move || {
-                    let kept = lock(&this.fencing.times).record_cut(&victim, &device, took);
-                    if let Err(error) = kept {
-                        tracing::warn!("cannot store how long a fence device took: {error}");
-                    }
-                    this.fencing.changed.notify_one();
-                }));
+                let mut times = lock(&this.fencing.times);
+                times.record_cut(&victim, &device, took);
+                this.fencing.times_file.save(times.clone());
+                this.fencing.changed.notify_one();
             }
             let result = match (off, done.outcome) {
                 (true, Outcome::Off) | (false, Outcome::Done | Outcome::On) => Ok(switched),

@@ -1,40 +1,34 @@
-//! Stores who votes, and to which node this node's vote is lent.
+//! Stores who votes, and to which node this node's vote is lent. Also tests the disk, so that a
+//! full or hung one is known before vipd needs it.
 
-use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use crate::core::lease::record::StoredRecord;
 use crate::core::status::{Condition, Severity, condition};
 use crate::io::membership::{Membership, MembershipRecord};
-use crate::io::{clock, wake};
-use crate::types::Instant;
+use crate::io::{lock, wake};
 
 use super::messages::Input;
-use super::state_disk::StateDisk;
-use super::{StartError, io_error};
+use super::store::{Saving, Store};
+use super::{StartError, io_error, requests};
+
+/// The pause between two tests of the disk.
+const TEST_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a stop waits until the loan of this node's vote is stored.
+const LOAN: Duration = Duration::from_secs(1);
 
 /// Without this file, this host is a new voter at the next start.
 pub(super) struct MembershipFile {
     file: MembershipRecord,
-    /// Locked while the file is written.
-    written: Arc<Mutex<Written>>,
+    latest: Mutex<Membership>,
+    store: Arc<Store<Membership>>,
     /// The number of the record that is being stored; zero if there is none.
     storing: AtomicU64,
-    /// Why the last record could not be stored, and since when.
-    trouble: Mutex<Option<(String, Instant)>>,
-    disk: StateDisk,
-}
-
-struct Written {
-    /// The number of the last record that was stored.
-    number: u64,
-    membership: Membership,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Keeps room on the disk for the next loan.
+    reserve: Arc<Store<()>>,
 }
 
 impl MembershipFile {
@@ -43,29 +37,50 @@ impl MembershipFile {
         let file = MembershipRecord::open(dir)
             .map_err(|source| StartError::State { path: dir.to_owned(), source })?;
         let membership = file.read().map_err(io_error("random bits"))?;
-        let disk = StateDisk::new(dir.to_owned());
-        let written = Arc::new(Mutex::new(Written { number: 0, membership: membership.clone() }));
-        let this =
-            Self { file, written, storing: AtomicU64::new(0), trouble: Mutex::default(), disk };
-        Ok((Arc::new(this), membership))
+        let (target, mut lent) = (file.clone(), membership.lent.clone());
+        let store = Store::latest("which hosts vote", move |new: &Membership| {
+            if new.lent == lent {
+                return target.store(new);
+            }
+            target.store_with_reserve(new).map(|()| lent.clone_from(&new.lent))
+        });
+        let target = file.clone();
+        let reserve =
+            Store::latest("a test file in the state directory", move |()| target.keep_reserve());
+        let (latest, storing) = (Mutex::new(membership.clone()), AtomicU64::new(0));
+        Ok((Arc::new(Self { file, latest, store, storing, reserve }), membership))
     }
 
-    /// Tests the disk regularly, and keeps room on it for the next loan. A file that another program
-    /// has removed or replaced is written again. It never ends.
+    fn change(&self, edit: impl FnOnce(&mut Membership)) -> Saving {
+        let mut latest = lock(&self.latest);
+        edit(&mut latest);
+        self.store.save(latest.clone())
+    }
+
+    /// Tests the disk regularly. A file that another program has removed or replaced is written
+    /// again. It never ends.
     pub(super) async fn watch_disk(&self) {
-        let (file, written) = (self.file.clone(), Arc::clone(&self.written));
-        let write = move || {
-            file.keep_reserve()?;
-            let written = lock(&written);
-            let is_lost = written.membership.record.record.is_some() && file.stored().is_none();
-            if is_lost { file.store(&written.membership) } else { Ok(()) }
-        };
-        self.disk.watch(write).await;
+        loop {
+            let mut test = std::pin::pin!(self.reserve.save(()).result());
+            let works = if let Ok(result) = tokio::time::timeout(TEST_INTERVAL, &mut test).await {
+                result.is_ok()
+            } else {
+                tracing::warn!("the disk of {} does not answer", self.file.dir().display());
+                test.await.is_ok()
+            };
+            if works && lock(&self.latest).record.record.is_some() {
+                let file = self.file.clone();
+                if let Ok(None) = tokio::task::spawn_blocking(move || file.stored()).await {
+                    self.change(|_| {});
+                }
+            }
+            tokio::time::sleep(TEST_INTERVAL).await;
+        }
     }
 
     /// Whether another vipd could not start on this host, because the disk does not answer.
     pub(super) fn is_disk_hung(&self) -> bool {
-        self.disk.is_hung()
+        self.reserve.hung_since().is_some()
     }
 
     /// Stores who votes, and tells the core thread whether it is on the disk.
@@ -75,61 +90,70 @@ impl MembershipFile {
         record: StoredRecord,
         inbox: &wake::Sender<Input>,
     ) {
-        // The core repeats its order, but a hung disk must not block a thread for each repetition.
+        // The core repeats its order until it has the answer.
         if self.storing.swap(number, Ordering::Relaxed) == number {
             return;
         }
+        let saving = self.change(|latest| latest.record = record);
         let (this, inbox) = (Arc::clone(self), inbox.clone());
-        drop(tokio::task::spawn_blocking(move || {
-            let is_saved = this.write(number, &record);
+        tokio::spawn(async move {
+            let is_saved = saving.result().await.is_ok();
             let _ = this.storing.compare_exchange(number, 0, Ordering::Relaxed, Ordering::Relaxed);
-            let _ = inbox.send(Input::RecordSaved(number, is_saved));
-        }));
+            requests::send(&inbox, Input::RecordSaved(number, is_saved)).await;
+        });
     }
 
-    fn write(&self, number: u64, record: &StoredRecord) -> bool {
-        let mut written = lock(&self.written);
-        if number < written.number {
-            return false;
-        }
-        written.number = number;
-        written.membership.record = record.clone();
-        let stored = self.file.store(&written.membership);
-        let mut trouble = lock(&self.trouble);
-        let since = trouble.take().map_or_else(clock::now, |(_, since)| since);
-        if let Err(error) = &stored {
-            tracing::warn!("cannot store who votes: {error}");
-            *trouble = Some((error.to_string(), since));
-        }
-        stored.is_ok()
+    /// Stores that this node's vote is lent, and tells the core thread whether that is on the disk.
+    pub(super) fn lend(self: &Arc<Self>, to: String, inbox: &wake::Sender<Input>) {
+        let before = lock(&self.latest).lent.clone();
+        let saving = self.change(|latest| latest.lent = Some(to.clone()));
+        let (this, inbox) = (Arc::clone(self), inbox.clone());
+        tokio::spawn(async move {
+            // The loan of an earlier run is on the disk already.
+            let saved =
+                if before.as_ref() == Some(&to) { Ok(()) } else { saving.within(LOAN).await };
+            if let Err(why) = &saved {
+                tracing::error!(
+                    "this host cannot lend its vote to {to}, which may stop serving until another \
+                     host is back: {}: {why}",
+                    this.file.dir().display()
+                );
+                this.change(|latest| latest.lent = before);
+            }
+            requests::send(&inbox, Input::LoanSaved(saved.is_ok())).await;
+        });
     }
 
-    /// Stores to which node this node's vote is lent, if to any. Waits for the disk.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub(super) fn lend(&self, to: Option<&str>) -> io::Result<()> {
-        let mut written = lock(&self.written);
-        if written.membership.lent.as_deref() == to {
-            return Ok(());
+    /// Stores that this node's vote is not lent.
+    pub(super) fn end_loan(&self) {
+        if lock(&self.latest).lent.is_some() {
+            self.change(|latest| latest.lent = None);
         }
-        let next = Membership { lent: to.map(str::to_owned), ..written.membership.clone() };
-        self.file.store_with_reserve(&next)?;
-        written.membership = next;
-        Ok(())
     }
 
     pub(super) fn conditions(&self) -> impl Iterator<Item = Condition> {
-        self.disk.condition().into_iter().chain(self.unstored())
-    }
-
-    fn unstored(&self) -> Option<Condition> {
-        let trouble = lock(&self.trouble);
-        let (why, since) = trouble.as_ref()?;
-        let text = format!(
-            "vipd cannot store which hosts vote ({why}): until it can, this host may not vote, and \
-             `vipctl fence confirm` has no effect here. Repair the disk, or make room on it"
-        );
-        Some(condition("agreement-not-kept", Severity::Warn, text, *since))
+        let dir = self.file.dir().display();
+        let disk = self.reserve.trouble().map(|(why, since)| {
+            let text = if self.is_disk_hung() {
+                format!(
+                    "the disk of {dir} does not answer: clients are served, but vipd could not start \
+                     again on this host. Do not restart vipd until the disk works"
+                )
+            } else {
+                format!(
+                    "vipd cannot write to {dir} ({why}): this host can serve, but the voters may be \
+                     unable to change after the loss of a host. Repair the disk, or make room on it"
+                )
+            };
+            condition("disk-failing", Severity::Warn, text, since)
+        });
+        let record = self.store.trouble().map(|(why, since)| {
+            let text = format!(
+                "vipd cannot store which hosts vote ({why}): until it can, this host may not vote, and \
+                 `vipctl fence confirm` has no effect here. Repair the disk, or make room on it"
+            );
+            condition("agreement-not-kept", Severity::Warn, text, since)
+        });
+        disk.into_iter().chain(record)
     }
 }

@@ -12,7 +12,6 @@
 //! killed vipd may leave behind.
 
 mod actions;
-mod background_writer;
 mod checks;
 mod cleanup;
 mod clocks;
@@ -20,11 +19,11 @@ mod cluster_files;
 mod connections;
 mod decisions;
 pub mod doctor;
-mod event_file;
 mod event_loop;
 mod fencing;
 mod file_on_disk;
 mod gatekeeper;
+mod history_files;
 mod hooks;
 mod host_shutdown;
 mod instance;
@@ -32,7 +31,6 @@ pub mod joining;
 mod membership_file;
 mod messages;
 mod peer_channel;
-mod proxy_failures;
 mod recorder;
 pub mod replay;
 mod requests;
@@ -41,7 +39,7 @@ mod service;
 mod shell_status;
 mod stale_sessions;
 mod startup;
-mod state_disk;
+mod store;
 mod token;
 mod vote_file;
 mod voter;
@@ -56,6 +54,8 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
+use crate::api::access::Access;
+use crate::api::server::Server;
 use crate::cli::{self, exit};
 use crate::config::Config;
 use crate::core::event::{Resume, Secrets};
@@ -317,6 +317,7 @@ fn start(
     (runtime, signals): Started,
 ) -> Result<bool, StartError> {
     let node = loaded.config.nodes[loaded.me].name.clone();
+    let inside = runtime.enter();
     let names = [(loaded.config.cluster.as_str(), node.as_str())];
     let instance = instance::Instance::claim(&options.runtime_dir, &names)?;
     let (membership_file, membership) = MembershipFile::open(&options.state_dir)?;
@@ -325,18 +326,10 @@ fn start(
         cleanup::leftover_addresses((&loaded.config.cluster, &node), &options.gate_dir, &written);
     let (mut start, vote_file) = resume_state(options, loaded, orphans, &membership)?;
     let store;
-    (store, start.resume.decisions) = DecisionStore::open(options.state_dir.clone(), loaded);
-    let failures = proxy_failures::FailureStore::open(&options.state_dir);
-    let events = event_file::open(&options.state_dir, &mut start.resume.moves);
-    start.resume.failures = failures.read();
+    (store, start.resume.decisions) = DecisionStore::open(&options.state_dir, loaded);
+    let history = history_files::HistoryFiles::open(&options.state_dir, &mut start.resume);
     start.recorder = recorder(options, loaded)?;
-    let server = {
-        let _inside = runtime.enter();
-        crate::api::server::Server::bind(
-            &options.socket,
-            crate::api::access::Access::of_this_host(),
-        )
-    };
+    let server = Server::bind(&options.socket, Access::of_this_host());
     let (inbox, from_service) =
         io::wake::mailbox(event_loop::INBOX).map_err(io_error("the core thread's mailbox"))?;
     let (to_service, outbox) = mpsc::channel(event_loop::OUTBOX);
@@ -360,9 +353,10 @@ fn start(
         instance,
         files,
         (node.as_str(), loaded),
-        (inbox, store, failures),
-        events,
+        (inbox, store),
+        history,
     ));
+    drop(inside);
     let clean = runtime.block_on(service.run(
         (&loaded.warnings, &loaded.config),
         (server, signals),

@@ -12,7 +12,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::core::event::{Event, Failure};
 use crate::core::routing::{Change, Reconciler, Report, Wanted};
-use crate::io::leftovers::Leftovers;
+use crate::io::durable;
 use crate::io::netlink::{Changes, Reason, Routing};
 use crate::io::{clock, realtime, wake};
 
@@ -54,9 +54,8 @@ impl RoutingHandle {
     ) -> io::Result<Self> {
         let (queue, orders) = wake::mailbox(QUEUE)?;
         let (end, ended) = mpsc::channel();
-        let file = Leftovers::new(file);
         let shift = RoutingThread {
-            reconciler: Reconciler::new(file.read()),
+            reconciler: Reconciler::new(durable::read_json(&file).unwrap_or_default()),
             kernel: Routing::open()?,
             changes: None,
             orders,
@@ -110,7 +109,7 @@ struct RoutingThread {
     changes: Option<Changes>,
     orders: wake::Receiver<Order>,
     events: wake::Sender<Event<'static>>,
-    file: Leftovers,
+    file: PathBuf,
     reported: Report,
     /// The kernel did not list its routes and rules.
     list_failed: bool,
@@ -143,7 +142,8 @@ impl RoutingThread {
             }
         }
         if self.reconciler.is_clean() && !self.list_failed {
-            self.file.forget();
+            // If this fails, the next run finds out that its entries do not exist.
+            let _ = std::fs::remove_file(&self.file);
         }
     }
 
@@ -159,7 +159,7 @@ impl RoutingThread {
     /// Stores which routes and rules may be vipd's. If vipd is killed and the file is missing, they
     /// stay until a run wants them itself.
     fn write(&mut self) {
-        let written = self.file.write(self.reconciler.known());
+        let written = durable::replace_json(&self.file, [self.reconciler.known()]);
         if let Err(error) = &written
             && !self.write_failed
         {

@@ -38,16 +38,15 @@ use super::clocks;
 use super::cluster_files::{ClusterFiles, InForce};
 use super::connections::{ClientConnections, ClientEvent};
 use super::decisions::DecisionStore;
-use super::event_file::EventFile;
 use super::event_loop::{Input, NewConfig, Output};
 use super::fencing::Fencing;
 use super::file_on_disk::{FileOnDisk, Version};
+use super::history_files::HistoryFiles;
 use super::hooks::Hooks;
 use super::host_shutdown::HostShutdown;
 use super::instance::{self, Instance};
 use super::joining::Tokens;
 use super::membership_file::MembershipFile;
-use super::proxy_failures::FailureStore;
 use super::requests::{self, ANSWER, RELOAD};
 use super::startup::{SignalRequest, Signals};
 use super::vote_file::VoteFile;
@@ -60,8 +59,6 @@ const MOVE_LOOK: Duration = Duration::from_millis(10);
 const MOVE_LOOKS_FOR_GAP: u128 = 60;
 /// The first and the longest pause between attempts to open the kernel's gate.
 const GATE_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
-/// How long a stop waits until the loan of this node's vote is stored.
-const LOAN: Duration = Duration::from_secs(1);
 /// Reports of proxies that may wait.
 const PROXY_EVENTS: usize = 256;
 /// The largest configuration file: enough for more than 50,000 addresses.
@@ -189,7 +186,7 @@ pub(super) struct Service {
     vote_file: OnceLock<VoteFile>,
     pub(super) inbox: wake::Sender<Input>,
     pub(super) events: Arc<EventLog>,
-    event_file: EventFile,
+    history: HistoryFiles,
     /// Limits events that packets of other hosts cause.
     limiter: std::sync::Mutex<Limiter>,
     hooks: Hooks,
@@ -212,7 +209,6 @@ pub(super) struct Service {
     pub(super) fencing: Fencing,
     clients: Arc<ClientConnections>,
     pub(super) decisions: Arc<DecisionStore>,
-    failures: FailureStore,
     /// Set once a shutdown of this host has been announced.
     host_shutdown: std::sync::Mutex<Option<HostShutdown>>,
 }
@@ -223,8 +219,8 @@ impl Service {
         instance: Instance,
         (membership_file, vote_file): (Arc<MembershipFile>, Option<VoteFile>),
         (node, loaded): (&str, &Loaded),
-        (inbox, decisions, failures): (wake::Sender<Input>, Arc<DecisionStore>, FailureStore),
-        (event_file, past): (EventFile, Vec<events::Record>),
+        (inbox, decisions): (wake::Sender<Input>, Arc<DecisionStore>),
+        (history, past): (HistoryFiles, Vec<events::Record>),
     ) -> Self {
         let fencing = Fencing::open(&options.runtime_dir, &options.state_dir);
         let events = Arc::new(EventLog::resume(node, Timestamp::now(), past));
@@ -239,7 +235,6 @@ impl Service {
             fencing,
             clients: ClientConnections::new(inbox.clone()),
             decisions,
-            failures,
             node: node.to_owned(),
             options,
             instance,
@@ -248,7 +243,7 @@ impl Service {
             checks: Checks::new(inbox.clone()),
             inbox,
             events,
-            event_file,
+            history,
             limiter: std::sync::Mutex::default(),
             hooks,
             config: std::sync::Mutex::new(Arc::clone(&loaded.config)),
@@ -303,7 +298,7 @@ impl Service {
         let alive = tokio::spawn(requests::notify_watchdog(vec![self.inbox.clone()]));
         let clocks = tokio::spawn(Arc::clone(&self).clocks());
         let devices = tokio::spawn(Arc::clone(&self).check_devices());
-        let retry = tokio::spawn(Arc::clone(&self.decisions).retry(self.inbox.clone()));
+        let retry = tokio::spawn(Arc::clone(&self.decisions).wait_for_unread(self.inbox.clone()));
         let proxy_events = tokio::spawn(forward_proxy_events(self.inbox.clone(), reports));
         let clients = tokio::spawn(Arc::clone(&self).share_connections(client_events));
         let votes = tokio::spawn(Arc::clone(&self).retry_vote_file());
@@ -352,8 +347,8 @@ impl Service {
         let wall = Timestamp::now();
         let id = self.events.append(wall, note.clone());
         let record = events::Record { id, wall, node: self.node.clone(), note };
-        self.event_file.store(&record);
         self.fencing.store(&record);
+        self.history.events.save(record);
     }
 
     /// The core's status, completed with what the service runtime knows.
@@ -363,9 +358,8 @@ impl Service {
         status.hooks = hooks;
         status.conditions.extend(conditions);
         status.conditions.extend(self.decisions.conditions());
-        status.conditions.extend(self.failures.condition());
         status.conditions.extend(self.membership_file.conditions());
-        status.conditions.extend(self.event_file.condition());
+        status.conditions.extend(self.history.conditions());
         status.conditions.extend(self.listen_error());
         status.conditions.extend(self.files.conditions());
         status.conditions.extend(self.refused().or_else(|| self.file.condition()));
@@ -406,12 +400,8 @@ impl Service {
                 Output::Fence { run, victim, device, power, check_gateway } => {
                     self.fence(run, victim, device, (power, check_gateway));
                 }
-                Output::SaveDecisions(all) => {
-                    let decisions = Arc::clone(&self.decisions);
-                    // A condition reports a failure.
-                    tokio::spawn(async move { drop(decisions.store(all).await) });
-                }
-                Output::SaveProxyFailures(all) => self.failures.store(all),
+                Output::SaveDecisions(all) => drop(self.decisions.save(all)),
+                Output::SaveProxyFailures(all) => self.history.save_failures(all),
                 Output::RunChecksNow(checks) => self.checks.run_now(&checks),
                 Output::EndSessions { node, from, on } => {
                     let this = Arc::clone(self);
@@ -422,7 +412,8 @@ impl Service {
                 Output::SaveRecord(number, state) => {
                     self.membership_file.store(number, *state, &self.inbox);
                 }
-                Output::SaveLoan(to) => drop(tokio::spawn(Arc::clone(self).save_loan(to))),
+                Output::SaveLoan(Some(to)) => self.membership_file.lend(to, &self.inbox),
+                Output::SaveLoan(None) => self.membership_file.end_loan(),
                 Output::ResetHost { why, reboots } => {
                     let dir = &self.options.state_dir;
                     if let Some(note) = watchdog::reset(dir, &why, reboots).await {
@@ -442,34 +433,6 @@ impl Service {
         }
         // The core thread has panicked.
         End::Failed
-    }
-
-    /// Stores to which node this node's vote is lent, if to any.
-    async fn save_loan(self: Arc<Self>, to: Option<String>) {
-        let (this, borrower) = (Arc::clone(&self), to.clone());
-        let saving =
-            tokio::task::spawn_blocking(move || this.membership_file.lend(borrower.as_deref()));
-        let saved = if let Ok(saved) = tokio::time::timeout(LOAN, saving).await {
-            saved.unwrap_or_else(|error| Err(error.into()))
-        } else {
-            Err(io::Error::other("the disk does not answer"))
-        };
-        if let Err(error) = &saved {
-            let dir = self.options.state_dir.display();
-            let text = to.as_ref().map_or_else(
-                || "cannot store that the lent vote is back".to_owned(),
-                |to| {
-                    format!(
-                        "this host cannot lend its vote to {to}, which may stop serving until \
-                         another host is back"
-                    )
-                },
-            );
-            tracing::error!("{text}: {dir}: {error}");
-        }
-        if to.is_some() {
-            let _ = self.inbox.send(Input::LoanSaved(saved.is_ok()));
-        }
     }
 
     async fn handle_signals(self: Arc<Self>, mut signals: Signals) {

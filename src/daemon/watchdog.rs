@@ -198,11 +198,9 @@ async fn send_update(inbox: &wake::Sender<Input>, arming: WatchdogUpdate) {
 pub(super) async fn reset(dir: &Path, why: &str, reboots: bool) -> Option<Note> {
     let (dir, why) = (dir.to_owned(), why.to_owned());
     let when = Timestamp::now().to_string();
-    let written = tokio::task::spawn_blocking(move || reset_reason::write(&dir, &when, &why));
-    match tokio::time::timeout(STORE_LIMIT, written).await {
-        Ok(Ok(Ok(()))) => {}
-        Ok(Ok(Err(error))) => tracing::warn!("cannot store why this host is reset: {error}"),
-        Ok(Err(_)) | Err(_) => tracing::warn!("cannot store in time why this host is reset"),
+    let write = move || reset_reason::write(&dir, &when, &why);
+    if let Err(error) | Ok(Err(error)) = super::requests::blocking(STORE_LIMIT, write).await {
+        tracing::warn!("cannot store why this host is reset: {error}");
     }
     if !reboots {
         return None;

@@ -2,7 +2,7 @@
 //! as a whole.
 
 use std::fs;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{durable, file};
 use crate::core::decisions::{Decision, MAX_DECISIONS};
-
-/// The largest file that is read; vipd writes no larger one.
-const MAX_SIZE: u64 = 1 << 20;
 
 /// The file of decisions.
 #[derive(Clone, Debug)]
@@ -38,24 +35,17 @@ impl DecisionFile {
     /// Reads the decisions as of `now`, in milliseconds since 1970 (UTC). Also returns what is
     /// wrong with the file, if anything: damaged lines are skipped, and a copy of the file is kept.
     pub fn read(&self, now: u64) -> (Vec<Decision>, Option<String>) {
-        let mut bytes = Vec::new();
-        let file = file::open(&self.path);
-        match file.and_then(|file| file.take(MAX_SIZE).read_to_end(&mut bytes)) {
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return (Vec::new(), None),
+        let (good, bad) = match durable::read_lines::<Line>(&self.path) {
+            Ok(read) => read,
             Err(error) => return (Vec::new(), Some(format!("{}: {error}", self.path.display()))),
-        }
-        let lines: Vec<_> = bytes.split(|b| *b == b'\n').filter(|line| !line.is_empty()).collect();
-        let good: Vec<_> =
-            lines.iter().filter_map(|line| serde_json::from_slice::<Line>(line).ok()).collect();
-        let bad = lines.len() - good.len();
+        };
         let trouble = (bad > 0 || good.len() > MAX_DECISIONS).then(|| {
             // Only for inspection, so a failure does not matter.
             let _ = fs::copy(&self.path, self.path.with_extension("bad"));
             format!(
                 "{}: {bad} of {} lines are damaged and were skipped",
                 self.path.display(),
-                lines.len()
+                good.len() + bad
             )
         });
         (good.into_iter().take(MAX_DECISIONS).map(|line| line.decision(now)).collect(), trouble)
@@ -67,18 +57,16 @@ impl DecisionFile {
     /// # Errors
     /// The disk failed.
     pub fn write(&self, now: u64, all: &[Decision]) -> io::Result<()> {
-        let mut text = Vec::new();
-        for decision in all {
+        let lines = all.iter().map(|decision| {
             let left =
                 decision.left.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
             let until = left.map(|left| now.saturating_add(left));
-            serde_json::to_writer(&mut text, &Line { until, decision: decision.clone() })?;
-            text.push(b'\n');
-        }
+            Line { until, decision: decision.clone() }
+        });
         if file::open(&self.path).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
             let _ = fs::rename(&self.path, self.path.with_extension("bad"));
         }
-        durable::replace(&self.path, 0o600, &text)
+        durable::replace_json(&self.path, lines)
     }
 }
 

@@ -1,10 +1,13 @@
 //! Replaces small files as a whole: after a crash, a file has either its old or its new content.
 
 use std::fs;
-use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::file;
 
@@ -18,6 +21,45 @@ const RESERVE: usize = 512;
 /// The disk failed; the old content is still there.
 pub fn replace(path: &Path, mode: u32, bytes: &[u8]) -> io::Result<()> {
     replace_with(path, mode, |_| bytes.to_vec())
+}
+
+/// Like [`replace`], for a private file with one line of JSON for each value.
+///
+/// # Errors
+/// The disk failed; the old content is still there.
+pub fn replace_json(path: &Path, values: impl IntoIterator<Item: Serialize>) -> io::Result<()> {
+    replace(path, 0o600, &json_lines(values)?)
+}
+
+pub(super) fn json_lines(values: impl IntoIterator<Item: Serialize>) -> io::Result<Vec<u8>> {
+    let mut text = Vec::new();
+    for value in values {
+        serde_json::to_writer(&mut text, &value)?;
+        text.push(b'\n');
+    }
+    Ok(text)
+}
+
+/// Reads a file with one value; `None` if it is missing or damaged.
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    serde_json::from_slice(&file::read(path, file::STATE).ok()?).ok()
+}
+
+/// Reads a file with one value on each line. Also returns how many lines are damaged. A missing
+/// file has no lines.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn read_lines<T: DeserializeOwned>(path: &Path) -> io::Result<(Vec<T>, usize)> {
+    let mut bytes = Vec::new();
+    match file::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+        opened => opened?.take(file::STATE).read_to_end(&mut bytes)?,
+    };
+    let lines = || bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+    let good: Vec<_> = lines().filter_map(|line| serde_json::from_slice(line).ok()).collect();
+    let damaged = lines().count() - good.len();
+    Ok((good, damaged))
 }
 
 /// Like [`replace`], for a content that names its own file: see [`identity`].
@@ -43,7 +85,16 @@ fn fill(mut new: fs::File, bytes: &[u8], from: &Path, to: &Path) -> io::Result<(
     new.write_all(bytes)?;
     new.sync_all()?;
     fs::rename(from, to)?;
-    to.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
+    sync_directory(to)
+}
+
+/// Waits until the directory entry of `path` is on disk.
+///
+/// # Errors
+/// The disk failed.
+pub fn sync_directory(path: &Path) -> io::Result<()> {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    fs::File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// Writes the file of blank lines at `reserve`, for [`replace_with_reserve`].
@@ -73,28 +124,6 @@ pub fn replace_with_reserve(
     fill(file, &bytes, &taken, path)
 }
 
-/// Overwrites the file at `path`, so it works on a full disk without a reserve. Blank lines follow a
-/// shorter content.
-///
-/// The file keeps its [identity], so a copy of its older content counts as valid when somebody
-/// writes it back into this file. Use this only if the older content does no harm.
-///
-/// # Errors
-/// The content does not fit, or the disk failed.
-pub fn overwrite(path: &Path, content: impl FnOnce(&str) -> Vec<u8>) -> io::Result<()> {
-    let file = fs::OpenOptions::new().write(true).open(path)?;
-    let meta = file.metadata()?;
-    let mut bytes = content(&identity(&meta));
-    let size = usize::try_from(meta.len()).unwrap_or(usize::MAX);
-    // A disk writes at least this much as a whole.
-    if bytes.len() > size.min(RESERVE) {
-        return Err(io::ErrorKind::StorageFull.into());
-    }
-    bytes.resize(size.min(RESERVE), b'\n');
-    file.write_all_at(&bytes, 0)?;
-    file.sync_all()
-}
-
 /// Distinguishes a file from its copies. A file that stores its own identity is recognized as
 /// outdated when somebody restores it from a backup.
 pub fn identity(meta: &fs::Metadata) -> String {
@@ -115,15 +144,12 @@ pub fn rewrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let new = path.with_file_name(format!(".{name}.new"));
     // An interrupted run may have left it.
     file::remove(&new)?;
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
+    let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
     let written = (|| {
         fchown(&file, Some(old.uid()), Some(old.gid()))?;
         // After `fchown`, which clears some bits of the mode.
         file.set_permissions(old.permissions())?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        path.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
+        fill(file, bytes, &new, path)
     })();
     // The error is already known.
     written.inspect_err(|_| drop(file::remove(&new)))

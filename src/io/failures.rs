@@ -5,18 +5,15 @@
 //! clock was set. After a reboot only the wall clock can: if it was set back, the failure counts as
 //! new and is forgotten later; if it was set forward, the failure is forgotten earlier.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{durable, file};
+use super::durable;
 use crate::core::event::{MAX_FAILURES, ProxyFailures};
 use crate::types::Instant;
-
-/// The largest file that is read; vipd writes no larger one.
-const MAX_SIZE: u64 = 8 << 20;
 
 /// The file of failures.
 #[derive(Clone, Debug)]
@@ -54,24 +51,14 @@ impl FailureFile {
 
     /// Reads the failures as of `now`. Skips damaged lines: forgotten failures do little harm.
     pub fn read(&self, now: &Moment) -> Vec<ProxyFailures> {
-        let mut bytes = Vec::new();
-        match file::open(&self.path).and_then(|f| f.take(MAX_SIZE).read_to_end(&mut bytes)) {
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!("{}: {error}", self.path.display()),
+        let path = self.path.display();
+        let read = durable::read_lines::<Line>(&self.path);
+        let (lines, damaged) =
+            read.inspect_err(|error| tracing::warn!("{path}: {error}")).unwrap_or_default();
+        if damaged > 0 {
+            tracing::warn!("{path}: skipped damaged lines, so failures of a proxy are forgotten");
         }
-        let lines = bytes.split(|b| *b == b'\n').filter(|line| !line.is_empty());
-        let read = |line: &[u8]| match serde_json::from_slice::<Line>(line) {
-            Ok(line) => Some(line.failures(now)),
-            Err(error) => {
-                tracing::warn!(
-                    "{}: skipped a damaged line, so failures of a proxy are forgotten: {error}",
-                    self.path.display()
-                );
-                None
-            }
-        };
-        lines.filter_map(read).collect()
+        lines.into_iter().map(|line| line.failures(now)).collect()
     }
 
     /// Replaces all failures. They are on disk when this returns.
@@ -79,12 +66,7 @@ impl FailureFile {
     /// # Errors
     /// The disk failed.
     pub fn write(&self, now: &Moment, all: &[ProxyFailures]) -> io::Result<()> {
-        let mut text = Vec::new();
-        for failures in all {
-            serde_json::to_writer(&mut text, &Line::of(now, failures))?;
-            text.push(b'\n');
-        }
-        durable::replace(&self.path, 0o600, &text)
+        durable::replace_json(&self.path, all.iter().map(|failures| Line::of(now, failures)))
     }
 }
 

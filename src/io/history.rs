@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, BufRead as _, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,12 +13,11 @@ use jiff::Timestamp;
 use super::events::Record;
 use super::{durable, file};
 use crate::core::event::PastFencing;
+use crate::core::status::PastMove;
 
 /// How many fencing events are kept.
 pub const FENCING_EVENTS: usize = 256;
 const EVENTS: usize = 2048;
-/// The longest line in bytes. vipd writes no longer ones.
-const MAX_LINE: usize = 16 << 10;
 const HOUR: Duration = Duration::from_hours(1);
 
 /// A file with one event per line.
@@ -43,8 +42,7 @@ impl History {
 
     /// Reads a file. Skips damaged lines, such as the last one after a power failure.
     fn read(path: PathBuf, kept: usize) -> (Self, Vec<Record>) {
-        let known = file::open(&path).map(|file| read(io::BufReader::new(file.take(file::STATE))));
-        let mut known = known.unwrap_or_default();
+        let (mut known, _) = durable::read_lines(&path).unwrap_or_default();
         let lines = known.len();
         known.drain(..lines.saturating_sub(kept));
         (Self { path, lines, kept }, known)
@@ -60,7 +58,8 @@ impl History {
         }
         let mut options = fs::OpenOptions::new();
         let mut file = file::open_or_create(&self.path, options.append(true).mode(0o600))?;
-        let lines = records.iter().map(line).collect::<io::Result<Vec<_>>>()?;
+        // The leading newline ends a damaged last line.
+        let lines = [vec![b'\n'], durable::json_lines(records)?];
         let length = file.metadata()?.len();
         if let Err(error) = file.write_all(&lines.concat()).and_then(|()| file.sync_data()) {
             // The next attempt must not repeat the events that fitted.
@@ -73,10 +72,9 @@ impl History {
 
     /// Keeps only the latest events in the file.
     fn shorten(&mut self) -> io::Result<()> {
-        let mut kept = read(io::BufReader::new(file::open(&self.path)?.take(file::STATE)));
+        let (mut kept, _) = durable::read_lines::<Record>(&self.path)?;
         kept.drain(..kept.len().saturating_sub(self.kept));
-        let lines = kept.iter().map(line).collect::<io::Result<Vec<_>>>()?;
-        durable::replace(&self.path, 0o600, &lines.concat())?;
+        durable::replace_json(&self.path, &kept)?;
         self.lines = kept.len();
         Ok(())
     }
@@ -120,25 +118,20 @@ fn recent(records: &[Record], now: Timestamp) -> Vec<PastFencing> {
     named.collect()
 }
 
-/// The leading newline ends a damaged last line.
-fn line(record: &Record) -> io::Result<Vec<u8>> {
-    let mut line = vec![b'\n'];
-    serde_json::to_writer(&mut line, record)?;
-    line.push(b'\n');
-    Ok(line)
-}
-
-fn read(mut file: impl io::BufRead) -> Vec<Record> {
-    let mut all = Vec::new();
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        let mut part = io::Read::take(&mut file, MAX_LINE as u64);
-        match part.read_until(b'\n', &mut line) {
-            Ok(0) | Err(_) => return all,
-            Ok(_) => all.extend(serde_json::from_slice::<Record>(&line).ok()),
+/// The last move of each group in these events.
+pub fn last_moves(events: &[Record]) -> Vec<PastMove> {
+    let now = Timestamp::now();
+    let mut all: Vec<PastMove> = Vec::new();
+    for Record { wall, note, .. } in events.iter().rev() {
+        let (Some(group), Some(last)) = (&note.group, &note.moved) else { continue };
+        if all.iter().any(|known| known.group == *group) {
+            continue;
         }
+        let elapsed = Duration::try_from(now.duration_since(*wall)).unwrap_or_default();
+        let ago = elapsed + note.at.since(last.since);
+        all.push(PastMove { group: group.clone(), ago, last: (**last).clone() });
     }
+    all
 }
 
 #[cfg(test)]
@@ -172,7 +165,7 @@ mod tests {
         file.write_all(b"{\"id\":7,\"wall\"").unwrap();
         history.add_all(&[record(2)]).unwrap();
         assert_eq!(History::open_fencing(&dir).1, [record(1), record(2)]);
-        fs::write(dir.join("fencing"), vec![b'x'; 3 * MAX_LINE]).unwrap();
+        fs::write(dir.join("fencing"), vec![b'x'; 48 << 10]).unwrap();
         assert_eq!(History::open_fencing(&dir).1, []);
         fs::remove_dir_all(&dir).unwrap();
     }

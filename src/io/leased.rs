@@ -8,12 +8,10 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{durable, file};
+use super::durable;
 use crate::config::{Config, Group};
 
 const NAME: &str = "leased";
-/// The largest file that is read; vipd writes no larger one.
-const MAX_FILE: u64 = 4 << 20;
 
 /// The leased groups, with their addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,8 +27,7 @@ impl Leased {
 
     /// Reads the list in directory `dir`; empty if that is not possible.
     pub fn read(dir: &Path) -> Self {
-        let bytes = file::read(&dir.join(NAME), MAX_FILE).unwrap_or_default();
-        serde_json::from_slice(&bytes).unwrap_or_default()
+        durable::read_json(&dir.join(NAME)).unwrap_or_default()
     }
 
     /// Writes the list, unless it is unchanged.
@@ -41,7 +38,7 @@ impl Leased {
         if Self::read(dir) == *self {
             return Ok(());
         }
-        durable::replace(&dir.join(NAME), 0o600, &serde_json::to_vec(self)?)
+        durable::replace_json(&dir.join(NAME), [self])
     }
 
     /// The groups of `new` without a lease that had one, by their name or one of their addresses.

@@ -23,7 +23,6 @@ pub mod hook;
 mod http;
 pub mod lease_trace;
 pub mod leased;
-pub mod leftovers;
 pub mod loans;
 pub mod log;
 pub mod membership;

@@ -1,21 +1,17 @@
 //! Stores why vipd is about to reset this host, for the next boot to report.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+use std::{fs, io};
 
-use super::file;
+use super::{clock, durable, file};
 
-/// The id of the current boot.
-const BOOT: &str = "/proc/sys/kernel/random/boot_id";
 /// The largest file that is read; vipd writes no larger one.
 const MAX_SIZE: u64 = 4096;
 
 fn boot() -> String {
     // Without a boot id, all boots look the same and nothing is reported. That is better than
     // reporting a reset that did not happen.
-    fs::read_to_string(BOOT).unwrap_or_default().trim().to_owned()
+    clock::boot_id().unwrap_or_default()
 }
 
 /// Stores in `dir` when and why this host is about to be reset. It is on disk when this returns.
@@ -23,14 +19,9 @@ fn boot() -> String {
 /// # Errors
 /// The disk failed.
 pub fn write(dir: &Path, when: &str, why: &str) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    let path = dir.join("reset");
-    let mut file = file::open_or_create(&path, options.truncate(true).write(true).mode(0o600))?;
     let line = |text: &str| text.replace('\n', " ");
-    write!(file, "{}\n{}\n{}\n", boot(), line(when), line(why))?;
-    file.sync_all()?;
-    // The directory entry must be on disk too, because the host is reset next.
-    File::open(dir)?.sync_all()
+    let text = format!("{}\n{}\n{}\n", boot(), line(when), line(why));
+    durable::replace(&dir.join("reset"), 0o600, text.as_bytes())
 }
 
 /// When and why an earlier boot of this host was reset by vipd, if it was. Removes the file.

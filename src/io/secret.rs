@@ -124,7 +124,7 @@ pub fn create_private(path: &Path, content: &[u8]) -> Result<(), SecretError> {
         opened => opened.at(path)?,
     };
     let written = write_content(&mut file, Permissions::from_mode(PRIVATE), content);
-    written.and_then(|()| sync_directory(path)).inspect_err(|_| discard(path)).at(path)
+    written.and_then(|()| durable::sync_directory(path)).inspect_err(|_| discard(path)).at(path)
 }
 
 /// Adds a new key at the top of a file, and keeps owner and mode. The file is replaced at once, so
@@ -148,11 +148,6 @@ fn write_content(file: &mut File, mode: Permissions, text: &[u8]) -> io::Result<
     file.set_permissions(mode)?;
     file.write_all(text)?;
     file.sync_all()
-}
-
-fn sync_directory(path: &Path) -> io::Result<()> {
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// Removes an incomplete file. Its error was already returned.

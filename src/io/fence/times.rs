@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::{Agents, Metadata};
 use crate::config::{Config, Device, POWER_TIMEOUT, Safety};
-use crate::io::{durable, file};
+use crate::io::durable;
 
 /// How often a device is asked until the power is known to be off: status, off, status.
 const REQUESTS: u32 = 3;
@@ -38,20 +38,23 @@ impl Times {
     /// Reads the times from directory `dir`.
     pub fn open(dir: &Path) -> Self {
         let path = dir.join("fence-times");
-        let text = file::read_text(&path, file::STATE).unwrap_or_default();
-        let cuts = serde_json::from_str(&text).unwrap_or_default();
+        let cuts = durable::read_json(&path).unwrap_or_default();
         Self { path, cuts, answers: BTreeMap::new() }
     }
 
     /// Records that a device took `took` to switch `node` off. A slower cut counts at once, and each
     /// faster one takes a quarter off: some devices are slow only sometimes.
-    ///
-    /// # Errors
-    /// The time could not be written: it is lost when this process ends.
-    pub fn record_cut(&mut self, node: &str, device: &Device, took: Duration) -> io::Result<()> {
+    pub fn record_cut(&mut self, node: &str, device: &Device, took: Duration) {
         let took = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         let known = self.cuts.entry(device_key(node, device)).or_default();
         *known = took.max(*known / 4 * 3);
+    }
+
+    /// Stores the times of the power cuts.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn write(&self) -> io::Result<()> {
         durable::replace(&self.path, 0o640, &serde_json::to_vec(&self.cuts)?)
     }
 
@@ -154,11 +157,12 @@ mod tests {
         };
         let mut times = Times::open(&dir);
         assert_eq!(estimate(&times).await, Some((2 * POWER_TIMEOUT, true)));
-        times.record_cut("hap2", &devices[0], 8 * S).unwrap();
-        times.record_cut("hap2", &devices[1], S).unwrap();
+        times.record_cut("hap2", &devices[0], 8 * S);
+        times.record_cut("hap2", &devices[1], S);
+        times.write().unwrap();
         assert_eq!(estimate(&Times::open(&dir)).await, Some((9 * S, false)));
         // One fast cut does not make a device fast, and slow answers count, too.
-        times.record_cut("hap2", &devices[0], S).unwrap();
+        times.record_cut("hap2", &devices[0], S);
         assert_eq!(estimate(&times).await, Some((7 * S, false)));
         times.record_answer("hap2", &devices[1], 2 * S);
         assert_eq!(estimate(&times).await, Some((12 * S, false)));

@@ -1,0 +1,60 @@
+//! The stored history of this node: its events, and the failures of its proxies.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::core::event::{ProxyFailures, Resume};
+use crate::core::status::{Condition, Severity, condition};
+use crate::io::clock;
+use crate::io::events::Record;
+use crate::io::failures::{FailureFile, Moment};
+use crate::io::history::{self, History};
+
+use super::decisions::utc;
+use super::store::Store;
+
+/// Events that may wait for the disk.
+const WAITING: usize = 1024;
+
+pub(super) struct HistoryFiles {
+    pub(super) events: Arc<Store<Record>>,
+    failures: Arc<Store<(Moment, Vec<ProxyFailures>)>>,
+    /// Identifies the boot of the host.
+    boot: String,
+}
+
+fn now(boot: &str) -> Moment {
+    Moment { boot: clock::now(), utc: utc(), id: boot.to_owned() }
+}
+
+impl HistoryFiles {
+    /// Opens the files in the state directory, and adds to `resume` what the core needs of them.
+    /// Returns the events as well, oldest first.
+    pub(super) fn open(dir: &Path, resume: &mut Resume) -> (Self, Vec<Record>) {
+        let (mut file, past) = History::open_events(dir);
+        resume.moves = history::last_moves(&past);
+        let events = Store::appending("events", WAITING, move |all| file.add_all(all));
+        let (file, boot) = (FailureFile::new(dir), clock::boot_id().unwrap_or_default());
+        resume.failures = file.read(&now(&boot));
+        let write = move |(at, all): &(Moment, Vec<ProxyFailures>)| file.write(at, all);
+        (Self { events, failures: Store::latest("the failures of proxies", write), boot }, past)
+    }
+
+    pub(super) fn save_failures(&self, all: Vec<ProxyFailures>) {
+        self.failures.save((now(&self.boot), all));
+    }
+
+    pub(super) fn conditions(&self) -> impl Iterator<Item = Condition> {
+        let failures = self.failures.trouble().map(|(why, since)| {
+            let text = format!(
+                "failures of proxies cannot be stored, so a restart of vipd forgets them: {why}"
+            );
+            condition("failures-not-kept", Severity::Warn, text, since)
+        });
+        let events = self.events.trouble().map(|(why, since)| {
+            let text = format!("events cannot be stored, so a restart of vipd forgets them: {why}");
+            condition("events-not-kept", Severity::Warn, text, since)
+        });
+        failures.into_iter().chain(events)
+    }
+}
