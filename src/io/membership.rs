@@ -4,11 +4,16 @@
 //! what it promised or to which node it lent its vote. So the file names its host and its own
 //! [identity](durable::identity). A file that was copied or restored counts as lost: this host is then
 //! a new voter, which does not vote before the others have added it.
+//!
+//! `mv` and hard links keep the identity. So a file is emptied when its successor is stored, and the
+//! file `voter` names the last voter that this host was.
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{durable, file, random};
 use crate::core::lease::record::StoredRecord;
@@ -19,6 +24,8 @@ pub struct MembershipRecord {
     path: PathBuf,
     /// Identifies the host.
     host: String,
+    /// The valid file, under whatever names it has by now.
+    current: Arc<Mutex<Option<fs::File>>>,
 }
 
 /// What a voter must not forget.
@@ -46,7 +53,8 @@ impl MembershipRecord {
     pub fn open(dir: &Path) -> io::Result<Self> {
         fs::DirBuilder::new().recursive(true).mode(0o755).create(dir)?;
         let host = file::read_text(Path::new("/etc/machine-id"), file::STATE);
-        Ok(Self { path: dir.join("record"), host: host.unwrap_or_default().trim().to_owned() })
+        let host = host.unwrap_or_default().trim().to_owned();
+        Ok(Self { path: dir.join("record"), host, current: Arc::default() })
     }
 
     /// The stored content. If there is none, or it was written by another host or restored from a
@@ -57,6 +65,7 @@ impl MembershipRecord {
     pub fn read(&self) -> io::Result<Membership> {
         let is_outdated = self.forget_after_earlier_version();
         if let Some(stored) = self.stored().filter(|_| !is_outdated) {
+            self.open_current();
             return Ok(stored);
         }
         let disk = u64::try_from(random::bits()? >> 64).unwrap_or_default();
@@ -87,7 +96,30 @@ impl MembershipRecord {
         let content: Content<'_> = serde_json::from_str(&text).ok()?;
         let identity = durable::identity(&fs::metadata(&self.path).ok()?);
         let is_own = (content.host, content.identity) == (&self.host, &identity);
-        is_own.then_some(content.membership)
+        let is_last = self.last_voter().is_none_or(|disk| disk == content.membership.record.disk);
+        (is_own && is_last).then_some(content.membership)
+    }
+
+    /// The disk number with which this host last stored a record.
+    fn last_voter(&self) -> Option<u64> {
+        file::read_text(&self.dir().join("voter"), file::STATE).ok()?.parse().ok()
+    }
+
+    /// Opens the valid file, and returns the one that was valid before.
+    fn open_current(&self) -> Option<fs::File> {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut current, fs::File::open(&self.path).ok())
+    }
+
+    /// Empties the file that was just replaced, if it still has a name somewhere.
+    fn empty_replaced(&self) {
+        let has_name = |old: &fs::File| old.metadata().is_ok_and(|meta| meta.nlink() > 0);
+        let Some(old) = self.open_current().filter(has_name) else { return };
+        let emptied = fs::File::create(format!("/proc/self/fd/{}", old.as_raw_fd()));
+        if let Err(error) = emptied.and_then(|old| old.sync_all()) {
+            let path = self.path.display();
+            tracing::warn!("cannot empty an old version of {path}: {error}. Never put it back");
+        }
     }
 
     /// Stores all of it. It is on disk when this returns.
@@ -95,7 +127,13 @@ impl MembershipRecord {
     /// # Errors
     /// The disk failed. The file has its old or its new content.
     pub fn store(&self, membership: &Membership) -> io::Result<()> {
-        durable::replace_with(&self.path, 0o600, |identity| self.text(identity, membership))
+        let disk = membership.record.disk;
+        if self.last_voter() != Some(disk) {
+            durable::replace(&self.dir().join("voter"), 0o600, disk.to_string().as_bytes())?;
+        }
+        durable::replace_with(&self.path, 0o600, |identity| self.text(identity, membership))?;
+        self.empty_replaced();
+        Ok(())
     }
 
     /// Like [`store`](Self::store). If the disk is full, this uses the
@@ -106,7 +144,9 @@ impl MembershipRecord {
     pub fn store_with_reserve(&self, membership: &Membership) -> io::Result<()> {
         self.store(membership).or_else(|error| {
             let text = |identity: &str| self.text(identity, membership);
-            durable::replace_with_reserve(&self.path, &self.reserve(), text).map_err(|_| error)
+            durable::replace_with_reserve(&self.path, &self.reserve(), text).map_err(|_| error)?;
+            self.empty_replaced();
+            Ok(())
         })
     }
 
@@ -179,6 +219,29 @@ mod tests {
         fs::write(&file.path, "nonsense").unwrap();
         assert!(is_new());
         fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn an_old_record_that_is_moved_back_counts_as_lost() {
+        for (is_linked, restarts) in [(true, false), (true, true), (false, false), (false, true)] {
+            let (dir, mut file) = open("moved-back");
+            let (mut state, backup) = (file.read().unwrap(), dir.join("backup"));
+            file.store(&promised(&state, 6)).unwrap();
+            fs::hard_link(&file.path, &backup).unwrap();
+            assert_eq!(file.stored(), Some(promised(&state, 6)), "a backup does no harm");
+            if !is_linked {
+                fs::remove_file(&file.path).unwrap();
+            }
+            if restarts {
+                file = MembershipRecord::open(&dir).unwrap();
+                state = file.read().unwrap();
+            }
+            file.store(&promised(&state, 7)).unwrap();
+            assert_eq!(file.stored(), Some(promised(&state, 7)));
+            fs::rename(&backup, &file.path).unwrap();
+            assert_eq!(file.stored(), None, "linked: {is_linked}, restarted: {restarts}");
+            fs::remove_dir_all(&dir).unwrap();
+        }
     }
 
     #[test]
