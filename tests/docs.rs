@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::CommandFactory as _;
+use vipd::core::message::Name;
 
 const OPERATIONS: &str = "docs/operations.md";
 const NAMES: &str = "## Conditions and notes";
@@ -50,7 +51,7 @@ fn documents() -> BTreeMap<String, String> {
     .collect()
 }
 
-// ---- names of conditions and notes ----
+// ---- names of counters ----
 
 /// The shipped code of a source file on one line, without comments, tests and line breaks.
 fn code(source: &str) -> String {
@@ -62,7 +63,7 @@ fn code(source: &str) -> String {
     lines.collect::<Vec<_>>().join(" ")
 }
 
-/// Whether a string literal could be the name of a condition or the kind of a note.
+/// Whether a string literal could be the name of a counter, a condition or a note.
 fn is_name(text: &str) -> bool {
     let mut chars = text.chars();
     chars.next().is_some_and(|c| c.is_ascii_lowercase())
@@ -97,53 +98,6 @@ fn bracketed(code: &str, open: usize) -> &str {
     &code[open..]
 }
 
-/// The names of conditions and the kinds of notes in a source file.
-///
-/// The code writes them in several ways: as arguments of `condition()`, `note()` or `add()`, as
-/// results of a function `name()`, next to a severity, next to the text of the note, or as the kind
-/// for a role.
-fn names(source: &str) -> BTreeSet<String> {
-    let code = code(source);
-    let mut found = BTreeSet::new();
-    for call in ["condition(", "note(", "add(", "fn name("] {
-        for (at, _) in code.match_indices(call) {
-            // Skip other functions whose name has the same end, such as `is_note(`.
-            if code[..at].ends_with(is_word_char) {
-                continue;
-            }
-            let open = at + call.len() - 1;
-            let open = if call.starts_with("fn") {
-                open + code[open..].find('{').expect("a function has a body")
-            } else {
-                open
-            };
-            found.extend(literals(bracketed(&code, open)).map(|(_, name)| name.to_owned()));
-        }
-    }
-    for (at, name) in literals(&code) {
-        let (before, after) = (code[..at].trim_end(), code[at + name.len() + 2..].trim_start());
-        let severity = before.strip_suffix(',').is_some_and(|b| {
-            ["Debug", "Info", "Warn", "Error"]
-                .iter()
-                .any(|s| b.ends_with(&format!("Severity::{s}")))
-        });
-        // `("name", ...)` in a tuple, not in a call.
-        let tuple = before.strip_suffix('(').is_some_and(|b| !b.ends_with(is_word_char));
-        let row = tuple && (after.starts_with(", Severity::") || after.starts_with(", format!("));
-        let role = before.strip_suffix("=>").is_some_and(|b| {
-            b.trim_end().rsplit(' ').next().is_some_and(|w| w.starts_with("Role::"))
-        });
-        if severity || row || role {
-            found.insert(name.to_owned());
-        }
-    }
-    found
-}
-
-fn names_in(dir: &str) -> BTreeSet<String> {
-    files(dir, ".rs").into_iter().flat_map(|path| names(&read(path))).collect()
-}
-
 // ---- headings ----
 
 /// Every heading with its line number.
@@ -170,14 +124,7 @@ fn anchor(heading: &str) -> String {
 fn every_condition_and_note_has_a_heading() {
     let operations = read(OPERATIONS);
     let anchors: Vec<String> = headings(&operations).iter().map(|(_, h)| anchor(h)).collect();
-    let names: BTreeSet<_> =
-        names_in("src/core").into_iter().chain(names_in("src/daemon")).collect();
-    // One name for each way in which the code writes them, to show that `names()` finds them all.
-    for known in
-        ["stalled", "no-carrier", "foreign-router", "address-stuck", "proxy-died", "active"]
-    {
-        assert!(names.contains(known), "{known} is not found in the sources: {names:?}");
-    }
+    let names: BTreeSet<_> = Name::ALL.iter().map(Name::to_string).collect();
     let missing: Vec<_> = names.iter().filter(|name| !anchors.contains(name)).collect();
     assert!(missing.is_empty(), "{OPERATIONS} has no heading for {missing:?}");
 
@@ -370,29 +317,4 @@ fn every_make_target_mentioned_exists() {
             }
         }
     }
-}
-
-#[test]
-fn every_way_to_write_a_name_is_found() {
-    let source = r#"
-        // note("in-a-comment")
-        group.note(now, Severity::Warn, "a-kind", format!("text {x}"), out);
-        all.push(condition("a-condition", severity, text, at));
-        add(
-            "an-added",
-            Severity::Error,
-            text,
-        );
-        let rows = [("a-row", Severity::Info, anomalies.x, "is not a name")];
-        let (name, text) = match t { A(w) => ("a-pair", format!("{ip} {w}")), };
-        T::D { how } => ( Severity::Warn, "a-tuple", format!("died") ),
-        impl X { fn name(&self) -> &'static str { match self { Self::A => "a-returned" } } }
-        let kind = match role { Role::Init => "a-role" };
-        compare("a-key", old, new);
-        #[cfg(test)]
-        mod tests { note("in-a-test"); }
-    "#;
-    let expected =
-        ["a-condition", "a-kind", "a-pair", "a-returned", "a-role", "a-row", "a-tuple", "an-added"];
-    assert!(names(source).iter().eq(expected.iter()), "{:?}", names(source));
 }

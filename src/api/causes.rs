@@ -1,63 +1,83 @@
 //! Groups conditions by their cause, so that one fault raises one alarm.
 
-use crate::core::status::{Condition, Severity};
+use crate::core::status::{Condition, Name, Severity};
 
 /// Each condition that can be a cause, with the conditions that it explains on the same host.
 /// Causes come before their consequences. A condition that is not listed is always reported on its
 /// own.
-const CAUSES: [(&str, &[&str]); 33] = [
-    ("vote-lent", &["nobody-serves", "voter-silent", "no-majority"]),
-    ("decides-alone", &["voter-silent", "peer-unreachable"]),
-    ("self-fencing", &["address-stuck", "proxy-stuck"]),
+const CAUSES: &[(Name, &[Name])] = &[
+    (Name::VoteLent, &[Name::NobodyServes, Name::VoterSilent, Name::NoMajority]),
+    (Name::DecidesAlone, &[Name::VoterSilent, Name::PeerUnreachable]),
+    (Name::SelfFencing, &[Name::AddressStuck, Name::ProxyStuck]),
     (
-        "disk-failing",
-        &["events-not-kept", "failures-not-kept", "agreement-not-kept", "decisions-not-kept"],
+        Name::DiskFailing,
+        &[
+            Name::EventsNotKept,
+            Name::FailuresNotKept,
+            Name::AgreementNotKept,
+            Name::DecisionsNotKept,
+        ],
     ),
-    ("kernel-busy", &["address-failed", "address-stuck", "opening"]),
-    ("no-interface", NO_LINK),
-    ("no-carrier", NO_LINK),
-    ("no-address", NO_LINK),
-    ("no-source", NO_LINK),
-    ("port-failed", NO_LINK),
-    ("gate-missing", &[]),
-    ("voters-port-closed", &["voter-silent", "no-majority", "unsettled", "reload-waits"]),
-    ("voter-refused", &["no-majority", "unsettled", "reload-waits"]),
-    ("voters-unknown", &["nobody-serves", "reload-waits", "configuration-differs"]),
-    ("twin", &["duplicate-node"]),
-    ("file-not-taken", &["configuration-differs", "file-not-loaded"]),
+    (Name::KernelBusy, &[Name::AddressFailed, Name::AddressStuck, Name::Opening]),
+    (Name::NoInterface, NO_LINK),
+    (Name::NoCarrier, NO_LINK),
+    (Name::NoAddress, NO_LINK),
+    (Name::NoSource, NO_LINK),
+    (Name::PortFailed, NO_LINK),
+    (Name::GateMissing, &[]),
     (
-        "configuration-differs",
-        &["unsettled", "reload-waits", "address-list-differs", "interval-differs"],
+        Name::VotersPortClosed,
+        &[Name::VoterSilent, Name::NoMajority, Name::Unsettled, Name::ReloadWaits],
     ),
-    ("reload-waits", &["unsettled"]),
-    ("no-majority", &["unsettled", "voter-silent", "never-heard-peer", "peer-unreachable"]),
-    ("unsettled", &["voter-silent", "never-heard-peer", "peer-unreachable"]),
+    (Name::VoterRefused, &[Name::NoMajority, Name::Unsettled, Name::ReloadWaits]),
+    (Name::VotersUnknown, &[Name::NobodyServes, Name::ReloadWaits, Name::ConfigurationDiffers]),
+    (Name::Twin, &[Name::DuplicateNode]),
+    (Name::FileNotTaken, &[Name::ConfigurationDiffers, Name::FileNotLoaded]),
+    (
+        Name::ConfigurationDiffers,
+        &[Name::Unsettled, Name::ReloadWaits, Name::AddressListDiffers, Name::IntervalDiffers],
+    ),
+    (Name::ReloadWaits, &[Name::Unsettled]),
+    (
+        Name::NoMajority,
+        &[Name::Unsettled, Name::VoterSilent, Name::NeverHeardPeer, Name::PeerUnreachable],
+    ),
+    (Name::Unsettled, &[Name::VoterSilent, Name::NeverHeardPeer, Name::PeerUnreachable]),
     // After those that are more serious: a silent host is the same warning on every host.
-    ("voter-silent", &["never-heard-peer", "peer-unreachable"]),
-    ("never-heard-peer", &["peer-unreachable"]),
-    ("device-failed", &[]),
-    ("fence-failed", &["in-doubt"]),
-    ("proxy-failed", &["check-failing", "check-unknown", "unfit", "failed-often", "kept-together"]),
-    ("check-failing", &["unfit"]),
-    ("address-failed", &["unfit"]),
-    ("address-stuck", &["unfit"]),
-    ("address-contended", &["unfit"]),
-    ("proxy-stuck", &["unfit", "failed-often"]),
-    ("failed-often", &["kept-together"]),
-    ("unfit", &["failed-often", "kept-together"]),
-    ("foreign-router", &["rival", "address-list-differs", "interval-differs"]),
+    (Name::VoterSilent, &[Name::NeverHeardPeer, Name::PeerUnreachable]),
+    (Name::NeverHeardPeer, &[Name::PeerUnreachable]),
+    (Name::DeviceFailed, &[]),
+    (Name::FenceFailed, &[]),
+    (
+        Name::ProxyFailed,
+        &[
+            Name::CheckFailing,
+            Name::CheckUnknown,
+            Name::Unfit,
+            Name::FailedOften,
+            Name::KeptTogether,
+        ],
+    ),
+    (Name::CheckFailing, &[Name::Unfit]),
+    (Name::AddressFailed, &[Name::Unfit]),
+    (Name::AddressStuck, &[Name::Unfit]),
+    (Name::AddressContended, &[Name::Unfit]),
+    (Name::ProxyStuck, &[Name::Unfit, Name::FailedOften]),
+    (Name::FailedOften, &[Name::KeptTogether]),
+    (Name::Unfit, &[Name::FailedOften, Name::KeptTogether]),
+    (Name::ForeignRouter, &[Name::Rival, Name::AddressListDiffers, Name::IntervalDiffers]),
 ];
 
 /// The consequences of a host without a working interface.
-const NO_LINK: &[&str] = &[
-    "voter-silent",
-    "peer-unreachable",
-    "never-heard-peer",
-    "no-majority",
-    "unsettled",
-    "check-failing",
-    "check-unknown",
-    "unfit",
+const NO_LINK: &[Name] = &[
+    Name::VoterSilent,
+    Name::PeerUnreachable,
+    Name::NeverHeardPeer,
+    Name::NoMajority,
+    Name::Unsettled,
+    Name::CheckFailing,
+    Name::CheckUnknown,
+    Name::Unfit,
 ];
 
 /// A condition and its consequences.
@@ -70,11 +90,11 @@ pub(super) struct Cause<'a> {
     /// The highest severity among the condition and its consequences.
     pub(super) severity: Severity,
     /// The names of the consequences.
-    pub(super) explains: Vec<&'a str>,
+    pub(super) explains: Vec<&'a Name>,
 }
 
-fn position(name: &str) -> usize {
-    CAUSES.iter().position(|(cause, _)| *cause == name).unwrap_or(CAUSES.len())
+fn position(name: &Name) -> usize {
+    CAUSES.iter().position(|(cause, _)| cause == name).unwrap_or(CAUSES.len())
 }
 
 /// Merges conditions, each with its group, into causes. The most severe cause comes first.
@@ -99,7 +119,7 @@ pub(super) fn causes<'a>(
     found.sort_by_key(|cause| (position(&cause.condition.name), cause.condition.since));
     let mut causes: Vec<Cause<'a>> = Vec::new();
     for cause in found {
-        let name = cause.condition.name.as_str();
+        let name = &cause.condition.name;
         let is_explained = |known: &&mut Cause<'_>| {
             let explains = CAUSES.get(position(&known.condition.name)).map_or(&[][..], |(_, e)| *e);
             let same_group = known.groups.is_empty()
@@ -108,7 +128,7 @@ pub(super) fn causes<'a>(
             // Conditions about different hosts have different causes.
             let (theirs, own) = (&known.condition.about, &cause.condition.about);
             let same_host = theirs.is_none() || own.is_none() || theirs == own;
-            explains.contains(&name) && same_group && same_host
+            explains.contains(name) && same_group && same_host
         };
         if let Some(known) = causes.iter_mut().find(is_explained) {
             known.severity = known.severity.max(cause.severity);
@@ -157,7 +177,7 @@ mod tests {
         let hook = named("hook-failed", Severity::Warn);
         let odd = named("something-new", Severity::Error);
         let all = causes([&hook, &majority, &refused, &odd].map(|c| (None, c)).into_iter());
-        let names: Vec<_> = all.iter().map(|c| (&*c.condition.name, c.severity)).collect();
+        let names: Vec<_> = all.iter().map(|c| (c.condition.name.as_str(), c.severity)).collect();
         assert_eq!(
             names,
             [
@@ -179,7 +199,7 @@ mod tests {
             let more = named(more, Severity::Error);
             let all = causes(silent.iter().chain([&more]).map(|c| (None, c)));
             assert_eq!(all.len(), 1, "{all:?}");
-            assert_eq!((all[0].condition, &*all[0].explains), (&more, &["voter-silent"][..]));
+            assert_eq!((all[0].condition, &*all[0].explains), (&more, &[&Name::VoterSilent][..]));
         }
         let all = causes(silent.iter().map(|c| (None, c)));
         assert!(all.len() == 2 && all.iter().all(|c| c.severity == Severity::Warn), "{all:?}");

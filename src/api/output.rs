@@ -187,7 +187,7 @@ impl From<&Record> for Event {
             node: node.clone(),
             severity: note.severity.into(),
             group: note.group.clone(),
-            kind: note.kind.clone(),
+            kind: note.kind.to_string(),
             text: note.text.clone(),
             about: note.about.clone(),
             moved,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::causes::causes;
 use crate::core::decisions::{About, Topic};
 use crate::core::status::{
-    AddressState, CandidateStatus, Cause, Condition, DecisionStatus, GroupStatus, Move, Role,
+    AddressState, CandidateStatus, Cause, Condition, DecisionStatus, GroupStatus, Move, Name, Role,
     Severity, Status, VoterStatus,
 };
 use crate::types::{Instant, Priority};
@@ -258,7 +258,7 @@ impl Summary {
     /// Whether vipd has just started and soon knows more: who serves, or whether its gate works.
     pub fn is_starting(status: &Status) -> bool {
         let is_new = status.now.since(status.started) < STARTUP;
-        let unready = |c: &Condition| ["gate-missing", "opening"].contains(&c.name.as_str());
+        let unready = |c: &Condition| matches!(c.name, Name::GateMissing | Name::Opening);
         let mut conditions =
             status.conditions.iter().chain(status.groups.iter().flat_map(|g| &g.conditions));
         is_new && (status.groups.iter().any(|g| g.active.is_none()) || conditions.any(unready))
@@ -279,13 +279,13 @@ fn cluster(status: &Status, now: Now, only: Option<&str>) -> Summary {
     let mut problems: Vec<Problem> = causes(node.chain(of_groups))
         .into_iter()
         .map(|cause| Problem {
-            name: cause.condition.name.clone(),
+            name: cause.condition.name.to_string(),
             severity: cause.severity.into(),
             groups: cause.groups.iter().map(|&name| name.to_owned()).collect(),
             host: cause.condition.about.clone(),
             text: cause.condition.text.clone(),
             since: now.at(cause.condition.since),
-            explains: cause.explains.iter().map(|&name| name.to_owned()).collect(),
+            explains: cause.explains.iter().map(ToString::to_string).collect(),
         })
         .collect();
     let is_about = |d: &&DecisionStatus| {
@@ -486,7 +486,7 @@ fn state(
     };
     // Without a majority, a host cannot take over, even if it is healthy.
     let bars = |c: &Condition| {
-        c.name == "no-majority" || (c.name == "not-heard" && c.severity == Severity::Error)
+        c.name == Name::NoMajority || (c.name == Name::NotHeard && c.severity == Severity::Error)
     };
     let in_maintenance =
         |(group, _): &(&GroupStatus, &CandidateStatus)| status.maintenance(&group.name).is_some();

@@ -45,6 +45,7 @@ use vipd::cli::{
     KeygenArgs, Shape, StatusArgs, Vipctl, When, exit,
 };
 use vipd::config;
+use vipd::core::message::Name;
 use vipd::core::status::Status;
 use vipd::daemon;
 use vipd::daemon::doctor::{self, HostInfo};
@@ -414,14 +415,15 @@ async fn cut(common: &Common, node: &str, yes: bool) -> Result<u8, Failure> {
         let page = client.events(want, WAIT).await?;
         after = page.last;
         let about = |record: &&Record| {
-            record.note.kind.starts_with("fence-") && record.note.about.as_deref() == Some(node)
+            record.note.kind.is_fencing() && record.note.about.as_deref() == Some(node)
         };
         for record in page.events.iter().filter(about) {
             print_text(common, &view::event(record, &zone, color))?;
-            match record.note.kind.as_str() {
-                "fence-done" | "fence-found-off" => return Ok(exit::OK),
-                "fence-failed" | "fence-refused" => return Ok(exit::FAILED),
-                _ => {}
+            if matches!(record.note.kind, Name::FenceDone | Name::FenceFoundOff) {
+                return Ok(exit::OK);
+            }
+            if matches!(record.note.kind, Name::FenceFailed | Name::FenceRefused) {
+                return Ok(exit::FAILED);
             }
         }
     }

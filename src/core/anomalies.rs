@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::types::{Instant, Mac};
 use crate::wire::vrrp::ParseError;
 
-use super::status::Severity;
+use super::message::{Address, Advert, Dropped};
+use super::status::Condition;
 
 /// How long an anomaly is shown after it was last seen.
 pub(crate) const ANOMALY_LIFETIME: Duration = Duration::from_mins(1);
@@ -126,61 +127,35 @@ pub(crate) struct Anomalies {
 }
 
 impl Anomalies {
-    /// The anomalies that need no details but the source, each with the name, severity and text of
-    /// its condition.
-    pub(crate) fn with_condition(&self) -> [(&'static str, Severity, Anomaly, &'static str); 9] {
-        [
-            ("rival", Severity::Warn, self.rival, "was Active at the same time as this node"),
-            (
-                "priorities-differ",
-                Severity::Warn,
-                self.priorities,
-                "has different priorities in its configuration; the advertised priorities decide \
-                 which node is Active",
-            ),
-            (
-                "foreign-router",
-                Severity::Warn,
-                self.foreign,
-                "uses the VRID of this group but is not configured",
-            ),
-            (
-                "duplicate-node",
-                Severity::Error,
-                self.duplicate,
-                "is this node's address, but another machine uses it",
-            ),
-            (
-                "two-owners",
-                Severity::Error,
-                self.owner,
-                "also claims to own the addresses (priority 255)",
-            ),
-            (
-                "equal-priority",
-                Severity::Warn,
-                self.equal,
-                "has the same priority as this node; the higher address wins",
-            ),
-            (
-                "address-list-differs",
-                Severity::Warn,
-                self.list,
-                "advertises other addresses than this node's configuration",
-            ),
-            (
-                "interval-differs",
-                Severity::Info,
-                self.interval,
-                "advertises at another interval than this node",
-            ),
-            (
-                "no-link-local-first",
-                Severity::Info,
-                self.first,
-                "does not advertise a link-local address first",
-            ),
-        ]
+    /// The conditions for the recent anomalies.
+    pub(crate) fn conditions(&self, now: Instant, is_active: bool) -> Vec<Condition> {
+        let mut all = Vec::new();
+        for (anomaly, fact) in [
+            (self.rival, Advert::Rival(None)),
+            (self.priorities, Advert::PrioritiesDiffer),
+            (self.foreign, Advert::Foreign(None)),
+            (self.duplicate, Advert::OwnAddress),
+            (self.owner, Advert::SecondOwner),
+            (self.equal, Advert::EqualPriority),
+            (self.list, Advert::OtherAddresses(Vec::new())),
+            (self.interval, Advert::OtherInterval(None)),
+            (self.first, Advert::NoLinkLocalFirst),
+        ] {
+            if let Some(seen) = anomaly.recent(now) {
+                all.push(Condition::new(seen.since, fact.sent_by(&seen.from.to_string())));
+            }
+        }
+        if let Some(seen) = self.unwanted.repeated(now) {
+            all.push(Condition::new(seen.since, Address::AddedByOther(seen.from)));
+        }
+        if let Some(seen) = self.two_holders.recent(now).filter(|_| is_active) {
+            let from = &seen.from.to_string();
+            all.push(Condition::new(seen.since, Dropped::OfSecondHolder { from, why: None }));
+        }
+        if let (Some(seen), Some(why)) = (self.dropped.recent(now), self.drop_reason) {
+            all.push(Condition::new(seen.since, Dropped::Lately { from: seen.from, why }));
+        }
+        all
     }
 }
 
@@ -197,28 +172,6 @@ pub(crate) enum DropReason {
     Unicast(IpAddr),
     #[error("sent by multicast, expected unicast")]
     Multicast,
-}
-
-impl DropReason {
-    /// The name of the condition.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Parse(ParseError::Version { .. }) => "version-mismatch",
-            Self::Parse(ParseError::AuthType { .. } | ParseError::Auth) => "auth-mismatch",
-            Self::Interval { .. } => "interval-mismatch",
-            Self::Stranger => "stranger",
-            Self::Unicast(_) | Self::Multicast => "transport-mismatch",
-            Self::Parse(
-                ParseError::Hops { .. }
-                | ParseError::Type { .. }
-                | ParseError::Length { .. }
-                | ParseError::Checksum { .. }
-                | ParseError::VrId
-                | ParseError::Count
-                | ParseError::Interval,
-            ) => "bad-packets",
-        }
-    }
 }
 
 /// Limits the log lines about dropped packets to one a second, and to fewer while drops continue.

@@ -8,8 +8,8 @@ use crate::types::Instant;
 
 use super::Node;
 use super::event::Action;
+use super::message;
 use super::rank::Rank;
-use super::status::Severity;
 
 /// How often the pause after a recovery can double.
 const MAX_DOUBLINGS: u32 = 5;
@@ -452,15 +452,9 @@ impl Node {
         self.each_group(out, |group, out| is_first = group.checked(now, result, out).or(is_first));
         let (Some(effect), Some(first)) = (effect, is_first) else { return };
         self.peer_health.mark_changed();
-        let (severity, kind) = match (result.verdict, effect) {
-            (Some(true), _) => (Severity::Info, "check-passed"),
-            (None, _) => (Severity::Info, "check-unknown"),
-            (Some(false), Effect::Disqualify) => (Severity::Error, "check-failed"),
-            (Some(false), Effect::Score(_) | Effect::Warn) => (Severity::Warn, "check-failed"),
-        };
         if !(first && result.verdict == Some(true)) {
-            let text = format!("{}: {}", result.name, result.found);
-            self.groups_and_out(out).1.note(now, severity, None, kind, text);
+            let (check, found, verdict) = (&*result.name, &*result.found, result.verdict);
+            out.push(Action::note(now, message::Check::Changed { check, found, verdict, effect }));
         }
     }
 }

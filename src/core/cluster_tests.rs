@@ -48,7 +48,7 @@ struct Host {
     record: lease::record::StoredRecord,
     /// Until when the kernel's gate is open.
     gate: Option<Instant>,
-    notes: Vec<Note>,
+    notes: Vec<status::Note>,
     proxy_orders: Vec<ProxyOrder>,
 }
 
@@ -295,7 +295,7 @@ impl Cluster {
         let mut status = self.status(host);
         let of_group = status.groups.swap_remove(0).conditions;
         let mut all = status.conditions.into_iter().chain(of_group);
-        all.find(|condition| condition.name == name).map(|condition| condition.text)
+        all.find(|condition| condition.name.as_str() == name).map(|condition| condition.text)
     }
 
     /// The one host that holds the address.
@@ -588,7 +588,7 @@ fn a_host_with_another_key_is_not_called_silent() {
             format!("Copy /s from a host that works to {wrong}, and run `systemctl reload");
         assert!(text.contains("another key") && text.contains(&repair), "{text}");
         for condition in cluster.status(host).conditions {
-            assert!(condition.name != "voter-silent", "{condition:?}");
+            assert!(condition.name.as_str() != "voter-silent", "{condition:?}");
             let blames_network =
                 ["network", "cable", "firewall"].map(|w| condition.text.contains(w));
             assert_eq!(blames_network, [false; 3], "{condition:?}");

@@ -14,9 +14,10 @@ use super::fence::{
     sole_supplies,
 };
 use super::lease::{Candidate, FIRST_FENCE_LEASE, Lease, Verdict};
+use super::message;
 use super::rank::Rank;
 use super::reason::Reason;
-use super::status::{Condition, DeviceStatus, FencingStatus, Severity};
+use super::status::{Condition, DeviceStatus, FencingStatus};
 use super::{Node, why};
 
 /// The time that a node with a stuck address or proxy has to recover or reset itself.
@@ -162,17 +163,7 @@ impl Node {
                 to_switch_on,
             );
             if *unfinished {
-                let text = format!(
-                    "an earlier run of vipd ended while it was cutting the power of {name}, \
-                     which may be off or on"
-                );
-                self.groups_and_out(out).1.note_of(
-                    name.clone(),
-                    now,
-                    Severity::Warn,
-                    "fence-unfinished",
-                    text,
-                );
+                out.push(Action::note(now, message::Fencing::Unfinished.of(name)));
             }
         }
     }
@@ -206,16 +197,13 @@ impl Node {
         }
         let name = self.node_name(node);
         if usize::from(node) == self.me || self.is_heard(now, node) {
-            let text =
-                format!("{name} still answers, so it is not off: the confirmation is ignored");
-            self.groups_and_out(out).1.note_of(name, now, Severity::Warn, "fence-refused", text);
+            out.push(Action::note(now, message::Fencing::ConfirmationRefused.of(&name)));
             return;
         }
         let mut grants = self.unresolved_grants(now, node);
         grants.extend(self.loans_to(now, node));
         self.fencing.targets.entry(node).or_default().confirm(now);
-        let text = format!("an operator confirmed that {name} is off");
-        self.groups_and_out(out).1.note_of(name, now, Severity::Warn, "fence-confirmed", text);
+        out.push(Action::note(now, message::Fencing::Confirmed.of(&name)));
         self.with_lease(out, |lease, out| {
             lease.record_fenced(now, voter(node), &grants, out);
             lease.confirm_off(now, voter(node), OPERATOR_CONFIRMATION);
@@ -253,12 +241,7 @@ impl Node {
             self.with_lease(out, |lease, _| {
                 lease.confirm_off(now, voter(node), DEVICE_CONFIRMATION);
             });
-            let name = self.node_name(node);
-            let text = format!(
-                "{name} has no power, as its fence device reports. The hosts that run go on without \
-                 its vote. Switch it on again"
-            );
-            self.groups_and_out(out).1.note_of(name, now, Severity::Warn, "fence-found-off", text);
+            out.push(Action::note(now, message::Fencing::FoundOff.of(&self.node_name(node))));
         }
     }
 
@@ -579,9 +562,9 @@ impl Node {
                 | FenceEffect::StaysOff(_)
                 | FenceEffect::SwitchedOn => {}
             }
-            if let Some((severity, kind, text)) = why::fence_note(&name, &effect) {
-                self.send_fencing_note(node, &text, out);
-                self.groups_and_out(out).1.note_of(name.clone(), now, severity, kind, text);
+            if let Some(words) = message::fence_effect(&name, &effect) {
+                self.send_fencing_note(node, words.what(), out);
+                out.push(Action::note(now, words));
             }
         }
     }
@@ -638,22 +621,17 @@ impl Node {
             if entry.payload == Payload::Stopped
                 && self.lease.as_ref().is_some_and(|l| l.is_alive(now, from))
             {
-                let name = self.voter_name(from);
-                let text = format!(
-                    "vipd was stopped on {name}, which serves nothing until vipd starts again"
-                );
-                self.groups_and_out(out).1.note_of(name, now, Severity::Info, "peer-stopped", text);
+                out.push(Action::note(now, message::Fencing::Stopped.of(&self.voter_name(from))));
             }
             if let Payload::FencingNote { node, text } = entry.payload {
-                let text = format!("{} reports: {}", self.voter_name(from), text.as_str());
-                let name = self.voter_name(node);
-                self.groups_and_out(out).1.note_of(name, now, Severity::Info, "fence-told", text);
+                let told =
+                    message::Fencing::Told { by: &self.voter_name(from), text: text.as_str() };
+                out.push(Action::note(now, told.of(&self.voter_name(node))));
             }
         }
         for node in fenced {
-            let name = self.voter_name(node);
-            let text = format!("{} reports that {name} is off", self.voter_name(from));
-            self.groups_and_out(out).1.note_of(name, now, Severity::Warn, "fence-heard", text);
+            let heard = message::Fencing::HeardOff { by: &self.voter_name(from) };
+            out.push(Action::note(now, heard.of(&self.voter_name(node))));
         }
     }
 
@@ -662,7 +640,7 @@ impl Node {
         let mut all = Vec::new();
         for (node, target) in &self.fencing.targets {
             let name = self.node_name(*node);
-            all.extend(why::fence_condition(now, &name, target.phase()));
+            all.extend(message::fence_phase(now, &name, target.phase()));
         }
         all
     }

@@ -15,9 +15,9 @@ use super::group::Group;
 use super::lease::{
     AddressList, ChangedGroups, Lease, Setup, StoredVote, Transition, Verdict, YieldReason,
 };
+use super::message;
 use super::rank::Rank;
 use super::reason::Reason;
-use super::status::Severity;
 use super::{Node, why};
 
 /// Verdicts for one group in one step: at most it wins the lease and gives it up again at once.
@@ -191,12 +191,7 @@ impl Node {
 
     pub(super) fn on_duplicate_peer(&mut self, now: Instant, from: VoterIx, out: &mut Vec<Action>) {
         self.with_lease(out, |lease, _| lease.duplicate_seen(now, from));
-        let name = self.voter_name(from);
-        let text = format!(
-            "two machines use the name {name}, or an old snapshot of it is running. No voter \
-             votes for either while both are active. Stop one of them, or rename it"
-        );
-        self.groups_and_out(out).1.note(now, Severity::Error, None, "twin", text);
+        out.push(Action::note(now, message::Voter::Twin(&self.voter_name(from))));
     }
 
     /// The kernel's gate was missing at the start and is there now. [`Event::Gate`] follows once it
@@ -233,25 +228,12 @@ impl Node {
         if self.gate.is_ok() != gate.is_ok() {
             self.gate_since = now;
         }
-        let leased = self.lease.is_some();
-        let (severity, kind, text) = match &gate {
-            Ok(()) => (Severity::Info, "gate-ready", "the kernel's gate is in place".to_owned()),
-            Err(why) if leased => (
-                Severity::Error,
-                "gate-missing",
-                format!(
-                    "{why}. This host gives up its leased groups, and takes none until the \
-                         gate works"
-                ),
-            ),
-            Err(why) => (
-                Severity::Warn,
-                "gate-missing",
-                format!("{why}. If vipd is killed or hangs, its addresses stay on this host"),
-            ),
+        let fact = match &gate {
+            Ok(()) => message::Gate::Ready,
+            Err(why) => message::Gate::Missing { why, leased: self.lease.is_some() },
         };
+        out.push(Action::note(now, fact));
         self.gate = gate;
-        self.groups_and_out(out).1.note(now, severity, None, kind, text);
         if let Err(why) = self.gate.clone() {
             self.each_group(out, |group, out| {
                 if group.is_leased() {

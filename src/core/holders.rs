@@ -15,8 +15,9 @@ use super::decisions::name_hash;
 use super::event::Action;
 use super::fence::Phase;
 use super::group::{GATE_INTERVALS, Group};
+use super::message;
 use super::presence::Peer;
-use super::status::{PeerKind, Severity};
+use super::status::{Note, PeerKind};
 use super::{Node, why, within};
 use crate::config::{Config, Lease};
 use crate::types::{Instant, VoterIx};
@@ -625,17 +626,9 @@ impl Node {
     /// Adds a move to this node's events.
     fn add_to_history(&mut self, now: Instant, id: u16, last: Move, out: &mut Vec<Action>) {
         let Some(group) = self.groups.get(&id).map(|g| g.config.name.clone()) else { return };
-        let ago = now.since(last.since);
-        let late = if ago < RECENT {
-            String::new()
-        } else {
-            format!(" ({} ago)", why::format_duration(ago))
-        };
-        let text = last.words() + &late;
-        self.groups_and_out(out).1.note(now, Severity::Info, Some(&group), "moved", text);
-        if let Some(Action::Note(note)) = out.last_mut() {
-            note.moved = Some(Box::new(last));
-        }
+        let ago = Some(now.since(last.since)).filter(|ago| *ago >= RECENT);
+        let note = Note::new(now, message::Group::Moved { last: &last, ago });
+        out.push(Action::Note(Note { group: Some(group), moved: Some(Box::new(last)), ..note }));
     }
 
     fn moved_message(&self, now: Instant, group: u64, last: &Move) -> Option<Moved> {

@@ -11,7 +11,8 @@ use super::addresses::Op;
 use super::event::{Action, AddressSpec, Failure, KernelAddress, Link, PortSpec, Task, UNGROUPED};
 use super::group::{Group, spec};
 use super::links::NotReady;
-use super::status::{Condition, Severity, condition};
+use super::message;
+use super::status::Condition;
 use super::{MAX_WATCHED, Node};
 
 impl Node {
@@ -233,9 +234,7 @@ impl Node {
             let (group, mut out) = self.group_and_out(id, out);
             if let Some(group) = group {
                 if found > 0 && !group.is_active() && !group.is_resuming() {
-                    let text =
-                        format!("{found} address(es) were already on this host; vipd removes them");
-                    group.note(now, Severity::Warn, "leftover", text, &mut out);
+                    group.note(now, message::Address::Leftover { count: found }, &mut out);
                     group.must_end_connections = true;
                 }
                 group.set_ready(now, ready.map(|_| ()), &mut out);
@@ -252,14 +251,7 @@ impl Node {
     pub(super) fn loopback_conditions(&self, group: &Group) -> Vec<Condition> {
         let addresses = group.config.addresses.iter().filter(|_| !group.is_active());
         let found = addresses.filter_map(|a| Some((a.ip, self.links.on_loopback(a.ip)?)));
-        let conditions = found.map(|(ip, since)| {
-            let text = format!(
-                "{ip} is on the interface lo of this host, which does not hold it. Programs on \
-                 this host cannot reach the holder. Remove it: ip address del {ip} dev lo"
-            );
-            condition("address-on-loopback", Severity::Warn, text, since)
-        });
-        conditions.collect()
+        found.map(|(ip, since)| Condition::new(since, message::Address::OnLoopback(ip))).collect()
     }
 
     pub(super) fn interface(&self, group: &Group) -> Result<&Link, NotReady> {

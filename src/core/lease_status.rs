@@ -9,15 +9,12 @@ use crate::types::{Instant, Priority, VoterIx, Voters};
 use super::Node;
 use super::group::Group;
 use super::lease::{Lease, Peer};
+use super::message::{self, Name, NoMajority, Silent, Unheard, Voter};
 use super::refused::{self, Mismatch, RefusedVoters};
-use super::status::{
-    Condition, LeaseStatus, Severity, VoteStatus, VoterStatus, VotingStatus, condition,
-};
+use super::status::{Condition, LeaseStatus, VoteStatus, VoterStatus, VotingStatus};
 
 /// How long a voter must have missed this one before it is reported.
 const MIN_DEAF_TIME: Duration = Duration::from_secs(1);
-/// How many differing parts of a file are named.
-const MAX_SHOWN_PARTS: usize = 8;
 
 /// The voters of a cluster, as seen by one of them (a node or a witness).
 #[derive(Clone, Copy, Debug)]
@@ -47,27 +44,12 @@ impl Node {
         lease_view.group(now, place, Some(group.effective_priority()))
     }
 
-    /// The voters that this one must hear before it votes.
-    pub(super) fn not_heard_yet(&self, now: Instant) -> Vec<String> {
-        self.lease_view().map(|lease_view| lease_view.not_heard_yet(now)).unwrap_or_default()
-    }
-
-    /// Why no host of this file can get a majority, if the record names too many others.
-    pub(super) fn unknown_voters(&self) -> Option<String> {
-        self.lease_view()?.unknown_voters()
-    }
-
-    /// What an operator must do so that this node hears these voters.
-    pub(super) fn how_to_reach(&self, now: Instant, names: &[String]) -> String {
-        self.lease_view().map(|view| view.how_to_reach(now, names)).unwrap_or_default()
-    }
-
     /// Problems that keep this node or another one from voting or from holding a group.
     pub(super) fn voting_conditions(&self, now: Instant) -> Vec<Condition> {
         let mut found = Vec::new();
         if let Err(why) = &self.gate {
-            let severity = if self.lease.is_some() { Severity::Error } else { Severity::Warn };
-            found.push(condition("gate-missing", severity, why.to_string(), self.gate_since));
+            let fact = message::Gate::Missing { why, leased: self.lease.is_some() };
+            found.push(Condition::new(self.gate_since, fact));
         }
         let Some(lease_view) = self.lease_view() else {
             found.extend(self.refused_nodes(now));
@@ -77,7 +59,7 @@ impl Node {
         // Silent voters are asked for their hardware address all the time. An answer proves that the
         // host is on only if it is recent, and came after vipd there had fallen silent.
         let limit = lease_view.lease.silence_limit();
-        for silent in found.iter_mut().filter(|c| c.name == "voter-silent") {
+        for silent in found.iter_mut().filter(|c| c.name == Name::VoterSilent) {
             let Some(name) = &silent.about else { continue };
             if lease_view.other_voters().any(|(_, voter, peer)| voter == *name && peer.is_stopped())
             {
@@ -89,17 +71,14 @@ impl Node {
                 .filter(|peer| peer.name == *name)
                 .filter_map(|peer| peer.answered);
             if answers.any(|at| at > silent.since + limit && now <= at + limit) {
-                silent.text = format!(
-                    "the host {name} answers, but vipd on it does not. Run `systemctl status vipd` \
-                     there, and check that no firewall drops its packets"
-                );
+                *silent = Condition::new(silent.since, Silent::OnlyDaemon(name));
             }
         }
         found
     }
 }
 
-impl LeaseView<'_> {
+impl<'a> LeaseView<'a> {
     /// Why the messages of a voter are refused, and since when. A valid message disproves that.
     fn refusal(&self, now: Instant, voter: VoterIx) -> Option<(Mismatch, Instant)> {
         self.refused.get(now, voter).filter(|_| !self.lease.is_alive(now, voter))
@@ -110,49 +89,41 @@ impl LeaseView<'_> {
         self.lease.reaches_majority(now)
     }
 
-    /// Why no host of this file can get a majority, if the record names too many others.
-    fn unknown_voters(&self) -> Option<String> {
-        let count = self.lease.voter_count();
-        (!self.lease.knows_majority()).then(|| {
-            format!(
-                "this host cannot serve: {count} hosts vote, and its file does not name most of \
-                 them. Put them back into the file. If they are off for good, run `vipctl explain \
-                 voters-unknown`"
-            )
-        })
+    /// Why this voter does not hear those called `names`.
+    fn unheard(&self, now: Instant, names: &[String]) -> Unheard<'a> {
+        let voters = self.other_voters().filter(|(_, name, _)| names.contains(name));
+        let voters = voters.map(|(voter, name, _)| {
+            let other_file = self.lease.is_alive(now, voter).then_some(Mismatch::File);
+            (name, self.refusal(now, voter).map(|(why, _)| why).or(other_file))
+        });
+        Unheard {
+            voters: voters.collect(),
+            has_majority: self.has_majority(now),
+            needs_confirmation: self.lease.is_settled() && self.lease.needs_confirmation(now),
+            config: self.config,
+        }
     }
 
-    /// What an operator must do so that this voter hears those called `names`.
-    fn how_to_reach(&self, now: Instant, names: &[String]) -> String {
-        let (mut silent, mut refused, mut steps) = (Vec::new(), Vec::new(), Vec::new());
-        for (voter, name, _) in self.other_voters().filter(|(_, name, _)| names.contains(name)) {
-            match self.refusal(now, voter) {
-                Some((why, _)) => refused.push((name, why)),
-                None if self.lease.is_alive(now, voter) => refused.push((name, Mismatch::File)),
-                None => silent.push(name),
-            }
+    /// Each reason why this host cannot get a majority, and since when if that is known.
+    pub(super) fn no_majority(&self, now: Instant) -> Vec<(NoMajority<'a>, Option<Instant>)> {
+        let (lease, mut found) = (self.lease, Vec::new());
+        if !lease.is_settled() {
+            let unheard = self.unheard(now, &self.not_heard_yet(now));
+            found.push((NoMajority::Unsettled(unheard), Some(lease.digest_since())));
         }
-        if !silent.is_empty() {
-            let names = silent.join(" and ");
-            steps.push(format!("Start vipd on {names}, or check the network and the firewalls"));
+        if !lease.knows_majority() {
+            let count = lease.voter_count();
+            found.push((NoMajority::UnknownVoters { count }, Some(lease.file_since())));
+        } else if let Some(why) = self.missing_majority(now) {
+            // The majority was lost when the last voter that it needed fell silent.
+            let lost = lease.silent_voters(now).filter(|voter| lease.has_vote(*voter));
+            let since = lost.filter_map(|voter| lease.peers()[voter.index()].last_heard()).max();
+            found.push((why, since));
         }
-        if let Some((_, why)) = refused.first() {
-            let names: Vec<_> = refused.iter().map(|(name, _)| name.as_str()).collect();
-            let names = names.join(" and ");
-            let wrong = if self.has_majority(now) { &names } else { "the others" };
-            steps.push(why.repair(self.config, wrong));
-        }
-        if refused.is_empty() && self.lease.is_settled() && self.lease.needs_confirmation(now) {
-            steps.push(format!(
-                "If you have verified that the power is off there, run `vipctl fence confirm {}`",
-                silent.join(" ")
-            ));
-        }
-        steps.join(". ")
+        found
     }
 
-    /// Why this host has no majority, and what an operator can do.
-    pub(super) fn missing_majority(&self, now: Instant) -> Option<(String, String)> {
+    fn missing_majority(&self, now: Instant) -> Option<NoMajority<'a>> {
         let lease = self.lease;
         // One of two nodes needs no majority while the other one is stopped or fenced.
         let is_alone = lease.silent_voters(now).any(|voter| lease.is_fenced(voter));
@@ -162,20 +133,18 @@ impl LeaseView<'_> {
         {
             return None;
         }
-        let why = match lease.sole_decider() {
-            _ if lease.reaches_majority(now) => {
-                "after a restart or a lost disk, this host must first hear all others".to_owned()
-            }
-            Some(host) => format!("{} has the only vote, and does not answer", self.name(host)),
-            None => format!(
-                "only {} of {} voters can be reached, and {} are needed",
-                lease.reachable_votes(now),
-                lease.voter_count(),
-                lease.majority()
-            ),
-        };
         let silent: Vec<_> = lease.silent_voters(now).map(|voter| self.name(voter)).collect();
-        Some((why, self.how_to_reach(now, &silent)))
+        let unheard = self.unheard(now, &silent);
+        Some(match lease.sole_decider() {
+            _ if lease.reaches_majority(now) => NoMajority::MustHearAll(unheard),
+            Some(host) => NoMajority::SoleVoterSilent(self.name(host), unheard),
+            None => NoMajority::TooFew {
+                reached: lease.reachable_votes(now),
+                voters: lease.voter_count(),
+                needed: lease.majority(),
+                unheard,
+            },
+        })
     }
 
     /// The state of the voters.
@@ -323,16 +292,9 @@ impl LeaseView<'_> {
     }
 
     /// The parts of another voter's file that differ from this one, as far as known.
-    fn differing_parts(&self, peer: &Peer) -> String {
+    fn differing_parts(&self, peer: &Peer) -> Vec<String> {
         let theirs = peer.config_hashes();
-        let mut parts = self.config.parts_unlike(|name| theirs.get(&name).copied());
-        if parts.is_empty() {
-            return String::new();
-        }
-        let hidden = parts.len().saturating_sub(MAX_SHOWN_PARTS);
-        parts.truncate(MAX_SHOWN_PARTS);
-        let more = if hidden > 0 { format!(" and {hidden} more") } else { String::new() };
-        format!(" (in: {}{more})", parts.join(", "))
+        self.config.parts_unlike(|name| theirs.get(&name).copied())
     }
 
     /// Whether a voter was never heard since this host got its list of voters: it was probably not
@@ -366,37 +328,19 @@ impl LeaseView<'_> {
         if silent.len() > 1 && is_cut_off {
             let heard = silent.iter().filter_map(|(_, e)| e.last_heard());
             let since = heard.max().unwrap_or(started);
-            let own_network = "network of this host: cable, switch port, VLAN, firewall";
-            let text = if silent.iter().all(|(_, e)| self.is_new(e)) {
-                format!(
-                    "no other host has answered yet. Start vipd on all of them. If it runs there, \
-                     check the {own_network}"
-                )
-            } else {
-                format!("this host hears no other host. First check the {own_network}")
-            };
-            return vec![condition("voter-silent", Severity::Warn, text, since)];
+            let are_new = silent.iter().all(|(_, e)| self.is_new(e));
+            let fact = if are_new { Silent::AllNeverHeard } else { Silent::All };
+            return vec![Condition::new(since, fact)];
         }
         let describe = |(node, peer): (&String, &Peer)| {
-            let text = if peer.is_stopped() {
-                format!(
-                    "vipd was stopped on {node}, so {node} does not vote and cannot take over. Run \
-                     `systemctl start vipd` there. If that fails, `journalctl -u vipd` says why"
-                )
+            let fact = if peer.is_stopped() {
+                Silent::Stopped(node)
             } else if self.is_new(peer) {
-                format!(
-                    "{node} has not answered yet. Start vipd there. If it runs, check that no \
-                     firewall drops UDP port {}",
-                    self.config.port
-                )
+                Silent::NeverHeard { node, port: self.config.port }
             } else {
-                format!(
-                    "{node} does not answer: it has no power, no network, or vipd is not \
-                     running there"
-                )
+                Silent::Host(node)
             };
-            let since = peer.last_heard().unwrap_or(self.lease.digest_since());
-            condition("voter-silent", Severity::Warn, text, since).of(node)
+            Condition::new(peer.last_heard().unwrap_or(self.lease.digest_since()), fact)
         };
         silent.into_iter().map(describe).collect()
     }
@@ -411,26 +355,16 @@ impl LeaseView<'_> {
         let names: Vec<_> = deaf.iter().map(|(name, _)| name.as_str()).collect();
         let reached = heard().filter(|(_, _, peer)| peer.hears(lease.me()));
         let reached = reached.fold(Voters::NONE.with(lease.me()), |all, (v, ..)| all.with(v));
-        let (severity, follows) = if lease.is_majority(reached) {
-            (Severity::Warn, "so this host lacks their votes")
-        } else {
-            (Severity::Error, "so this host cannot take over")
-        };
-        let text = format!(
-            "packets of this host do not reach {}, {follows}. Something drops them on UDP port \
-             {}: check `nft list ruleset` on both sides",
-            names.join(" and "),
-            self.config.port
-        );
-        Some(condition("not-heard", severity, text, since))
+        let (port, has_majority) = (self.config.port, lease.is_majority(reached));
+        Some(Condition::new(since, Voter::Deaf { nodes: &names, port, has_majority }))
     }
 
     /// Voters with another file, another clock, a long way, or a name that is used twice.
     fn unusual_voters(&self, now: Instant, started: Instant) -> Vec<Condition> {
         let (lease, file) = (self.lease, self.lease.file_voters());
         let mut found = Vec::new();
-        let mut add = |name: &str, severity, text: String, since: Option<Instant>| {
-            found.push(condition(name, severity, text, since.unwrap_or(started)));
+        let mut add = |fact: Voter<'_>, since: Option<Instant>| {
+            found.push(Condition::new(since.unwrap_or(started), fact));
         };
         let (mut different, mut same_terms, mut differs_since) = (Vec::new(), true, None);
         for (voter, name, peer) in self.other_voters() {
@@ -440,7 +374,7 @@ impl LeaseView<'_> {
                 && peer.head().is_some_and(|head| head.file != lease.file())
                 && (is_needed || !peer.file_has(file))
             {
-                different.push(name.clone() + &self.differing_parts(peer));
+                different.push((name.clone(), self.differing_parts(peer)));
                 same_terms &= peer.file_has(file);
                 // The files differ since the later of the two came into force.
                 let since = peer.active_since().map(|at| at.max(lease.file_since()));
@@ -448,28 +382,17 @@ impl LeaseView<'_> {
             }
             let took = peer.round_trip();
             if took > lease.terms().longest_answer() && lease.is_alive(now, voter) {
-                let text = too_far(&name, took, lease.terms().term);
-                add("voter-far", Severity::Warn, text, None);
+                add(Voter::Far { node: &name, took, term: lease.terms().term }, None);
             }
             if let Some(at) = peer.duplicate_at() {
-                let text = format!(
-                    "two machines use the name {name}. Stop one of them, or rename \
-                                    it"
-                );
-                add("twin", Severity::Error, text, Some(at));
+                add(Voter::Twin(&name), Some(at));
             }
             if let Some(ppm) = peer.wrong_clock() {
-                let text = format!(
-                    "the clock of {name} differs from this host's by {ppm} parts per million, and \
-                     a lease is safe only with correct clocks. If all hosts name {name}, check \
-                     its clock source"
-                );
-                add("clock-differs", Severity::Warn, text, None);
+                add(Voter::ClockDiffers { node: &name, ppm }, None);
             }
         }
         if !different.is_empty() {
-            let text = differs(&different, same_terms);
-            add("configuration-differs", Severity::Warn, text, differs_since);
+            add(Voter::FileDiffers { nodes: &different, same_terms }, differs_since);
         }
         found
     }
@@ -482,65 +405,14 @@ impl LeaseView<'_> {
         found.extend(self.silent_voters(now, started));
         found.extend(self.deaf(now));
         found.extend(self.unusual_voters(now, started));
-        let mut add = |name: &str, severity, text: String, since: Option<Instant>| {
-            found.push(condition(name, severity, text, since.unwrap_or(started)));
-        };
         if lease.waits_for_files(now) {
-            let text = "the list of voters or the lease times of this file take effect once a \
-                        majority of the voters has the same. Install the file on all hosts, and \
-                        reload"
-                .to_owned();
-            add("reload-waits", Severity::Warn, text, Some(lease.file_since()));
+            found.push(Condition::new(lease.file_since(), message::Majority::ReloadWaits));
         }
-        if !lease.is_settled() {
-            let names = self.not_heard_yet(now);
-            let text = format!(
-                "no host can serve until all hosts in the file have been in contact once. Still \
-                 missing: {}. {}",
-                names.join(", "),
-                self.how_to_reach(now, &names)
-            );
-            add("unsettled", Severity::Error, text, Some(lease.digest_since()));
-        }
-        if let Some(text) = self.unknown_voters() {
-            add("voters-unknown", Severity::Error, text, Some(lease.file_since()));
-        } else if let Some((why, repair)) = self.missing_majority(now) {
-            let text = format!(
-                "{why}. This host serves nothing, and does not know what the others serve. {repair}"
-            );
-            // The majority was lost when the last voter that it needed fell silent.
-            let lost = lease.silent_voters(now).filter(|voter| lease.has_vote(*voter));
-            let since = lost.filter_map(|voter| lease.peers()[voter.index()].last_heard()).max();
-            add("no-majority", Severity::Error, text, since);
+        for (why, since) in self.no_majority(now) {
+            found.push(Condition::new(since.unwrap_or(started), why));
         }
         found
     }
-}
-
-/// The text for a voter that answers too slowly.
-fn too_far(name: &str, took: Duration, term: Duration) -> String {
-    // Twice the round trip and a quarter more for variation, rounded up to 100 ms.
-    let longer = (took.as_millis() * 5 / 2).div_ceil(100) * 100;
-    format!(
-        "{name} takes {} ms to answer. With a lease of {} ms, its votes may arrive too late. Set \
-         `lease = \"{longer}ms\"` under [cluster] in the file of all hosts",
-        took.as_millis(),
-        term.as_millis()
-    )
-}
-
-/// The text for hosts with different files; `same_terms` is whether they have the same voters and
-/// terms.
-fn differs(others: &[String], same_terms: bool) -> String {
-    let follows = if same_terms {
-        "each host follows its own file, and votes still count"
-    } else {
-        "the files name different hosts or lease times, and those of the majority count"
-    };
-    format!(
-        "different configuration on {}: {follows}. Run `vipctl apply FILE` with the right file",
-        others.join("; ")
-    )
 }
 
 fn micros(duration: Duration) -> u64 {
@@ -593,12 +465,12 @@ mod tests {
         let start = Instant::from_nanos(1_000_000_000);
         let setup = Setup::new(&config, config.voter_ix(Member::Node(0)), Incarnation(1));
         let confirmed = setup.clone().begun();
-        for (setup, advice) in [(setup, "Start vipd"), (confirmed, "First check the network")] {
+        for (setup, fact) in [(setup, Silent::AllNeverHeard), (confirmed, Silent::All)] {
             let lease = Lease::new(start, &setup);
             let refused = RefusedVoters::default();
             let lease_view = LeaseView { config: &config, lease: &lease, refused: &refused };
             let silent = lease_view.silent_voters(start + Duration::from_secs(9), start);
-            assert!(silent.len() == 1 && silent[0].text.contains(advice), "{silent:?}");
+            assert_eq!(silent, [Condition::new(start, fact)]);
         }
     }
 
@@ -617,9 +489,10 @@ mod tests {
         for (lease, config, name) in [(&all[0], &a, "hap2"), (&all[1], &b, "hap1")] {
             let lease_view = LeaseView { config, lease, refused: &RefusedVoters::default() };
             let found = lease_view.conditions(now, start);
-            let differs = found.iter().find(|c| c.name == "configuration-differs").unwrap();
-            let expected = format!("different configuration on {name} (in: group postgres):");
-            assert!(differs.text.starts_with(&expected), "{}", differs.text);
+            let differs = found.iter().find(|c| c.name == Name::ConfigurationDiffers).unwrap();
+            let nodes = &[(name.to_owned(), vec!["group postgres".to_owned()])];
+            let expected = Voter::FileDiffers { nodes, same_terms: true };
+            assert_eq!(*differs, Condition::new(differs.since, expected));
             assert_eq!(differs.since, start + heartbeat, "when the other was first heard");
         }
     }

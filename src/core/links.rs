@@ -74,21 +74,8 @@ pub(crate) enum NotReady {
     NoSource(String, Family),
     #[error("opening sockets on {0}")]
     Opening(String),
-    #[error("sockets on {0}: {1}")]
+    #[error("vipd cannot open its sockets on {0}: {1}")]
     Failed(String, Failure),
-}
-
-impl NotReady {
-    pub(crate) fn name(&self) -> &'static str {
-        match self {
-            Self::NoAddress(_) => "no-address",
-            Self::NoInterface(_) => "no-interface",
-            Self::NoCarrier(_) => "no-carrier",
-            Self::NoSource(..) => "no-source",
-            Self::Opening(_) => "opening",
-            Self::Failed(..) => "port-failed",
-        }
-    }
 }
 
 impl Links {

@@ -8,7 +8,8 @@ use crate::wire::peer::{Entry, Message, Payload};
 use super::Node;
 use super::event::Action;
 use super::lease::{Borrower, Lease};
-use super::status::{Condition, Severity, condition};
+use super::message;
+use super::status::Condition;
 
 /// How long a stop waits for this at most. Other nodes may still have the vote, and a disk may be
 /// slow.
@@ -125,25 +126,15 @@ impl Node {
         let unnamed = self.lent_to.as_ref().filter(|_| lease.lent() == Some(None));
         let unnamed = unnamed.map(|to| (me.clone(), to.clone()));
         let lent = self.lost_loans(now).into_iter().chain(unnamed).map(|(by, to)| {
-            let (host, there) = if by == *me { ("this host", "here") } else { (&*by, "there") };
-            let text = format!(
-                "{host} lent its vote to {to} when vipd was stopped {there}, and has not heard \
-                 {to} since. Until it does, it votes only for {to}. Start vipd on {to}. If you \
-                 have verified that {to} is powered off, run `vipctl fence confirm {to}`"
-            );
-            condition("vote-lent", Severity::Error, text, self.started)
+            let by = Some(by.as_str()).filter(|by| by != me);
+            Condition::new(self.started, message::Majority::VoteLent { by, to: &to })
         });
         let alone = (lease.borrowed().count() > 0).then(|| {
             // Not every missing host had to lend its vote.
             let missing = lease.silent_voters(now).fold(lease.borrowed(), Voters::with);
             let missing: Vec<_> = missing.iter().map(|voter| self.voter_name(voter)).collect();
-            let missing = missing.join(" and ");
-            let text = format!(
-                "vipd does not answer on {missing}, so {me} decides alone. If {me} fails, no host \
-                 takes over until it is back, or until you confirm that it is off. Start vipd on \
-                 {missing}"
-            );
-            condition("decides-alone", Severity::Warn, text, lease.silent_since(now))
+            let fact = message::Majority::DecidesAlone { me, missing: &missing };
+            Condition::new(lease.silent_since(now), fact)
         });
         lent.chain(alone).collect()
     }

@@ -55,6 +55,7 @@ pub mod lease;
 pub mod lease_status;
 mod links;
 mod loan;
+pub mod message;
 mod moves;
 mod operator;
 mod peer_health;
@@ -93,7 +94,7 @@ use group::Group;
 use links::Links;
 use presence::{Change, Peer};
 use self_fence::SelfFence;
-use status::{Note, PeerKind, Severity};
+use status::PeerKind;
 
 /// 224.0.0.18 (RFC 9568 §5.1.1.2).
 pub const MULTICAST_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
@@ -194,27 +195,6 @@ pub(crate) struct Out<'a> {
 impl Out<'_> {
     fn push(&mut self, action: Action) {
         self.actions.push(action);
-    }
-
-    fn note(
-        &mut self,
-        at: Instant,
-        severity: Severity,
-        group: Option<&str>,
-        kind: &str,
-        text: String,
-    ) {
-        let (group, kind) = (group.map(str::to_owned), kind.to_owned());
-        let note = Note { at, severity, group, kind, text, about: None, moved: None };
-        self.actions.push(Action::Note(note));
-    }
-
-    /// Adds a note about another node.
-    fn note_of(&mut self, peer: String, at: Instant, severity: Severity, kind: &str, text: String) {
-        self.note(at, severity, None, kind, text);
-        if let Some(Action::Note(note)) = self.actions.last_mut() {
-            note.about = Some(peer);
-        }
     }
 
     /// Our source address on an interface.
@@ -523,9 +503,7 @@ impl Node {
         }
         if self.stop_by.is_some_and(|at| now >= at) {
             self.stop_by = None;
-            let text = "vipd stops although it could not give up all addresses and proxies in time"
-                .to_owned();
-            self.groups_and_out(out).1.note(now, Severity::Error, None, "stop-timed-out", text);
+            out.push(Action::note(now, message::Lifecycle::StopTimedOut));
             self.reset_after_failed_stop(now, out);
             out.push(Action::Exit { left: false });
             self.exited = true;
@@ -545,11 +523,7 @@ impl Node {
         let news = self.stalled.is_none_or(|(at, _)| now > at + anomalies::ANOMALY_LIFETIME);
         self.stalled = Some((now, late));
         if news {
-            let text = format!(
-                "vipd did not run for {} ms; another node may have taken over meanwhile",
-                late.as_millis()
-            );
-            self.groups_and_out(out).1.note(now, Severity::Warn, None, "stalled", text);
+            out.push(Action::note(now, message::Lifecycle::Stalled(late)));
         }
     }
 
@@ -622,20 +596,13 @@ impl Node {
             for peer in self.peers.iter_mut().filter(|p| self.links.on_link(ifindex, p.ip)) {
                 for source in sources.into_iter().flatten() {
                     if peer.probe(now, ifindex, source, out) == Change::Lost {
-                        let text = format!("{} ({}) no longer answers", peer.name, peer.ip);
-                        lost.push((peer.name.clone(), text));
+                        let fact =
+                            message::Neighbour::Unreachable { node: &peer.name, ip: peer.ip };
+                        lost.push(Action::note(now, fact));
                     }
                 }
             }
-            for (peer, text) in lost {
-                self.groups_and_out(out).1.note_of(
-                    peer,
-                    now,
-                    Severity::Warn,
-                    "peer-unreachable",
-                    text,
-                );
-            }
+            out.append(&mut lost);
         }
     }
 

@@ -7,7 +7,7 @@ use crate::wire::peer::{Entry, Message, Payload};
 use super::Node;
 use super::event::Action;
 use super::gap::Gap;
-use super::status::Severity;
+use super::message;
 
 impl Node {
     fn place_of(&self, name: &str) -> Option<(u16, ListId)> {
@@ -56,11 +56,8 @@ impl Node {
     fn fall_silent(&mut self, now: Instant, place: u16, out: &mut Vec<Action>) {
         let falls = self.with_lease(out, |lease, out| lease.fall_silent(now, place, out));
         let group = self.config.groups.get(usize::from(place)).filter(|_| falls == Some(true));
-        let Some(name) = group.map(|group| group.name.clone()) else { return };
-        let text = format!(
-            "drill: this host stops serving {name} without notice, as if it had lost power"
-        );
-        self.groups_and_out(out).1.note(now, Severity::Warn, Some(&name), "operator-says", text);
+        let Some(group) = group.map(|group| group.name.as_str()) else { return };
+        out.push(Action::group_note(now, Some(group), message::Operator::Drill { group }));
     }
 
     /// Handles a move to this host, or a drill on it, that another node ordered.

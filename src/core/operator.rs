@@ -6,8 +6,9 @@ use std::time::Duration;
 use super::Node;
 use super::decisions::{About, ActiveDecision, Decision, Decisions, Order, Text, Topic, VIPD};
 use super::event::{Action, AllDecisions};
+use super::message;
 use super::snapshot::UNHEARD_GRACE;
-use super::status::{Condition, DecisionStatus, Severity, condition};
+use super::status::{Condition, DecisionStatus};
 use crate::types::{Instant, VoterIx, Voters};
 use crate::wire::peer::{Entry, Head, Message, Payload};
 
@@ -207,17 +208,10 @@ impl Node {
         if left.is_some_and(|left| left.is_zero()) {
             return;
         }
-        let lasts = left
-            .filter(|_| *on && about.topic != Topic::Cleanup)
-            .map(|left| format!(" for {}", super::why::format_duration(left)));
-        let by = author(by.as_str(), why.as_str());
-        let text = format!("{}{}. Decided by {by}", about.describe(*on), lasts.unwrap_or_default());
-        let group = about.group.as_deref();
-        let mut parts = self.groups_and_out(out).1;
-        parts.note(now, Severity::Info, group, "operator-says", text);
-        if let Some(Action::Note(note)) = out.last_mut() {
-            note.about.clone_from(&about.node);
-        }
+        let lasts = left.filter(|_| *on && about.topic != Topic::Cleanup);
+        let by = &author(by.as_str(), why.as_str());
+        let fact = message::Operator::Decided { about, on: *on, lasts, by };
+        out.push(Action::group_note(now, about.group.as_deref(), fact));
         if about.topic == Topic::Cleanup {
             self.apply_cleanup(now, about, decision.age(), out);
         }
@@ -245,11 +239,9 @@ impl Node {
         if !changed && due.is_none_or(|at| now < at) {
             return false;
         }
-        let ended: Vec<_> = decisions.ended(*applied_at, now).cloned().collect();
-        for about in ended {
-            let text = format!("expired: {}", about.describe(true));
-            let mut parts = self.groups_and_out(out).1;
-            parts.note(now, Severity::Info, about.group.as_deref(), "operator-over", text);
+        for about in decisions.ended(*applied_at, now) {
+            let fact = message::Operator::Expired(about);
+            out.push(Action::group_note(now, about.group.as_deref(), fact));
         }
         for id in self.order.clone() {
             let Some(name) = self.groups.get(&id).map(|g| g.config.name.clone()) else { continue };
@@ -343,24 +335,18 @@ impl Node {
         }
         for group in self.order.iter().filter_map(|id| self.groups.get(id)) {
             let name = &group.config.name;
-            let off = self.maintenance(now, name).map(|found| ("it is in maintenance", found));
+            let off = self.maintenance(now, name);
             let me = &self.config.nodes[self.me].name;
             let decisions = &self.operator.decisions;
-            let standby = || {
-                decisions.about(now, &About::standby(me)).map(|s| ("this node is in standby", s))
-            };
-            let banned =
-                || decisions.about(now, &About::ban(name, me)).map(|s| ("this node is banned", s));
-            let Some((what, found)) = off.or_else(standby).or_else(banned) else { continue };
+            let standby = || decisions.about(now, &About::standby(me));
+            let banned = || decisions.about(now, &About::ban(name, me));
+            let Some(found) = off.or_else(standby).or_else(banned) else { continue };
             if self.active_node(now, group).is_some() {
                 continue;
             }
-            let text = format!(
-                "no node serves {name}: {what}, decided by {}. To end that, run `{}`",
-                author(found.by, found.why),
-                found.about.end_command()
-            );
-            all.push(condition("held-by-nobody", Severity::Error, text, group.since));
+            let by = &author(found.by, found.why);
+            let fact = message::Operator::LeavesUnserved { group: name, about: found.about, by };
+            all.push(Condition::new(group.since, fact));
         }
         all
     }

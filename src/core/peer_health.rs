@@ -8,8 +8,9 @@ use std::time::Duration;
 use super::decisions::name_hash;
 use super::event::{Action, ProxyFailures};
 use super::group::Group;
+use super::message;
 use super::refused::RefusedVoters;
-use super::status::{Condition, NodeCheck, Severity, condition};
+use super::status::{Condition, NodeCheck};
 use super::{Node, why, within};
 use crate::config::{Config, Effect};
 use crate::types::{Instant, VoterIx};
@@ -259,9 +260,9 @@ impl Node {
         let broken = self.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
             let (node, name) = (self.voter_name(voter), &group.config.name);
             let (why, since) = self.peer_health.trouble(now, voter.index(), name)?;
-            let text = format!("{node} cannot serve: {why}. Run `vipctl status` on {node}");
+            let fact = message::Fitness::PeerUnfit { node: &node, why: &why };
             let is_own = self.forbidden(now, name, &node).is_none() && !is_shared(voter.index());
-            is_own.then(|| condition("peer-unfit", Severity::Warn, text, since).of(&node))
+            is_own.then(|| Condition::new(since, fact))
         });
         broken.collect()
     }

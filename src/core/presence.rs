@@ -18,7 +18,8 @@ use super::anomalies::Anomaly;
 use super::event::Action;
 use super::group::Group;
 use super::lease::{self, Lease};
-use super::status::{PeerKind, Severity};
+use super::message;
+use super::status::PeerKind;
 
 /// How many adverts go out per probe while a peer answers. A peer that missed enough adverts to
 /// take over has also missed a probe.
@@ -221,11 +222,8 @@ impl Node {
         }
         self.with_group(id, out, |group, out| {
             if !group.destinations.contains(&from) && group.anomalies.foreign.record(now, from) {
-                let text = format!(
-                    "{from} uses VRID {} but is neither a configured node nor a configured router",
-                    group.config.vrid
-                );
-                group.note(now, Severity::Warn, "foreign-router", text, out);
+                let fact = message::Advert::Foreign(Some(group.config.vrid));
+                group.note(now, fact.sent_by(&from.to_string()), out);
             }
         });
     }

@@ -10,8 +10,8 @@ use crate::wire::vrrp::{self, Advert, Meta};
 use super::anomalies::{DropReason, DropSummary};
 use super::event::Action;
 use super::group::Group;
+use super::message;
 use super::presence::Change;
-use super::status::Severity;
 use super::{Node, Out};
 
 impl Node {
@@ -62,14 +62,9 @@ impl Node {
     pub(super) fn log_drops(&mut self, now: Instant, drops: &DropSummary, out: &mut Vec<Action>) {
         let (group, mut out) = self.group_and_out(drops.group, out);
         let Some(group) = group else { return };
-        let text = format!(
-            "dropped {} VRRP packet(s) for VRID {}; last from {}: {}",
-            drops.count,
-            group.config.vrid,
-            out.name(drops.from),
-            drops.why
-        );
-        group.note(now, Severity::Warn, "packets-dropped", text, &mut out);
+        let (vrid, from) = (group.config.vrid, &out.name(drops.from));
+        let fact = message::Dropped::Count { count: drops.count, vrid, from, why: drops.why };
+        group.note(now, fact, &mut out);
     }
 
     /// Another machine answered ARP or neighbour discovery: `ip` is at `mac`.
@@ -105,17 +100,14 @@ impl Node {
             return;
         }
         let Some(peer) = self.peers.iter_mut().find(|p| p.ip == ip) else { return };
-        let change = peer.answered(now, mac);
-        let name = match change {
+        match peer.answered(now, mac) {
             Change::None | Change::Found | Change::Lost => return,
-            Change::MissedOnce => None,
-            Change::Returned => Some(peer.name.clone()),
-        };
-        let (groups, mut out) = self.groups_and_out(out);
-        if let Some(name) = name {
-            let text = format!("{name} ({ip}) answers again; announcing the addresses again");
-            out.note_of(name, now, Severity::Info, "peer-returned", text);
+            Change::MissedOnce => {}
+            Change::Returned => {
+                out.push(Action::note(now, message::Neighbour::Returned { node: &peer.name, ip }));
+            }
         }
+        let (groups, mut out) = self.groups_and_out(out);
         for group in groups.values_mut().filter(|g| g.is_active() && g.port == Some(ifindex)) {
             group.reassert(now, &mut out);
         }
@@ -146,12 +138,8 @@ impl Group {
                 self.anomalies.drop_reason = Some(why);
                 let peer = self.destinations.contains(&meta.src);
                 if peer && self.is_active() && self.anomalies.two_holders.record(now, meta.src) {
-                    let text = format!(
-                        "{} also advertises, but its packets are dropped ({why}); it may hold the \
-                         addresses too",
-                        out.name(meta.src)
-                    );
-                    self.note(now, Severity::Error, "two-holders", text, out);
+                    let from = &out.name(meta.src);
+                    self.note(now, message::Dropped::OfSecondHolder { from, why: Some(why) }, out);
                 }
                 Err(why)
             }
@@ -209,19 +197,13 @@ impl Group {
             && own == Priority::OWNER
             && self.anomalies.owner.record(now, from)
         {
-            let text =
-                format!("{} also claims to own the addresses (priority 255)", out.name(from));
-            self.note(now, Severity::Error, "two-owners", text, out);
+            self.note_advert(now, from, message::Advert::SecondOwner, out);
         } else if advert.priority == own
             && own > Priority::LEAST
             && self.has_priority_of(from)
             && self.anomalies.equal.record(now, from)
         {
-            let text = format!(
-                "{} has the same priority as this node, {own}; the higher address wins",
-                out.name(from)
-            );
-            self.note(now, Severity::Warn, "equal-priority", text, out);
+            self.note_advert(now, from, message::Advert::EqualPriority, out);
         }
         let Some(election) = self.election(family) else { return };
         let same = advert.same_addresses(&election.addresses);
@@ -231,31 +213,21 @@ impl Group {
         } else {
             election.counters.list_mismatches += 1;
             if self.anomalies.list.record(now, from) {
-                let theirs: Vec<_> = advert.addresses().take(8).map(|ip| ip.to_string()).collect();
-                let text = format!(
-                    "{} advertises other addresses than this node's configuration: {}",
-                    out.name(from),
-                    theirs.join(", ")
-                );
-                self.note(now, Severity::Warn, "address-list-differs", text, out);
+                let theirs = advert.addresses().take(8).collect();
+                self.note_advert(now, from, message::Advert::OtherAddresses(theirs), out);
             }
         }
         if advert.interval == own_interval {
             self.anomalies.interval.end(from);
         } else if self.anomalies.interval.record(now, from) {
-            let text = format!(
-                "{} advertises every {}, but this node every {own_interval}",
-                out.name(from),
-                advert.interval
-            );
-            self.note(now, Severity::Info, "interval-differs", text, out);
+            let intervals = Some((advert.interval, own_interval));
+            self.note_advert(now, from, message::Advert::OtherInterval(intervals), out);
         }
         if family == Family::V6
             && !advert.first_is_link_local()
             && self.anomalies.first.record(now, from)
         {
-            let text = format!("{} does not advertise a link-local address first", out.name(from));
-            self.note(now, Severity::Info, "no-link-local-first", text, out);
+            self.note_advert(now, from, message::Advert::NoLinkLocalFirst, out);
         }
     }
 
@@ -278,11 +250,7 @@ impl Group {
     /// Another machine uses this node's address.
     fn note_duplicate_node(&mut self, now: Instant, from: IpAddr, out: &mut Out<'_>) {
         if self.anomalies.duplicate.record(now, from) {
-            let text = format!(
-                "another machine uses {from}, this node's address; check \
-                 whether a second vipd runs with this node's name"
-            );
-            self.note(now, Severity::Error, "duplicate-node", text, out);
+            self.note_advert(now, from, message::Advert::OwnAddress, out);
         }
     }
 
@@ -301,10 +269,7 @@ impl Group {
         }
         self.anomalies.conflicting_mac = Some(mac);
         if !self.has_just_changed(now) && self.anomalies.conflict.record(now, ip) {
-            let text = format!(
-                "{mac} also answers for {ip}, which this node holds; announcing the address again"
-            );
-            self.note(now, Severity::Warn, "address-conflict", text, out);
+            self.note(now, message::Neighbour::ConflictSeen { ip, mac }, out);
         }
         self.addresses.announce_again(now);
     }

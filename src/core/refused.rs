@@ -8,7 +8,8 @@ use crate::config::Config;
 use crate::types::{Instant, VoterIx};
 
 use super::Node;
-use super::status::{Condition, Severity, condition};
+use super::message::Voter;
+use super::status::Condition;
 
 /// How long a refused message counts. A host that gets no answer sends one every second.
 const LIFETIME: Duration = Duration::from_secs(3);
@@ -35,33 +36,6 @@ struct Refused {
     why: Mismatch,
 }
 
-impl Mismatch {
-    /// What differs, after "another".
-    const fn what(self) -> &'static str {
-        match self {
-            Self::Key => "key",
-            Self::File => "cluster name or list of hosts",
-            Self::Version => "version of vipd",
-        }
-    }
-
-    /// What an operator must do on `host`.
-    pub(super) fn repair(self, config: &Config, host: &str) -> String {
-        match (self, &config.secret) {
-            (Self::Key, Some(secret)) => format!(
-                "Copy {} from a host that works to {host}, and run `systemctl reload vipd` there",
-                secret.display()
-            ),
-            (Self::Version, _) => {
-                "Install the same version on all hosts, one right after the other".to_owned()
-            }
-            (Self::Key, None) | (Self::File, _) => {
-                "Install the same file on all hosts, and run `vipctl reload`".to_owned()
-            }
-        }
-    }
-}
-
 impl RefusedVoters {
     /// A message from the address of a voter was refused.
     pub fn add(&mut self, now: Instant, from: VoterIx, why: Mismatch) {
@@ -85,23 +59,10 @@ pub(super) fn conditions(
 ) -> Vec<Condition> {
     let together = if works { 1 } else { refused.len().max(1) };
     let describe = |those: &[(String, Mismatch, Instant)]| {
-        let (name, why, _) = those.first()?;
+        let why = those.first()?.1;
         let since = those.iter().map(|(.., since)| *since).min()?;
-        let names = those.iter().map(|(name, ..)| name.as_str()).collect::<Vec<_>>().join(" and ");
-        let (follows, wrong) = match (works, config.needs_lease()) {
-            (true, _) => (format!("{names} cannot take over"), names.as_str()),
-            (false, true) => ("this host cannot serve".to_owned(), "the others"),
-            (false, false) => {
-                ("the hosts do not share what operators decide".to_owned(), "the others")
-            }
-        };
-        let text = format!(
-            "vipd runs on {names}, but with another {} than here, so {follows}. {}",
-            why.what(),
-            why.repair(config, wrong)
-        );
-        let found = condition("voter-refused", Severity::Warn, text, since);
-        Some(if those.len() == 1 { found.of(name) } else { found })
+        let nodes = &those.iter().map(|(name, ..)| name.as_str()).collect::<Vec<_>>();
+        Some(Condition::new(since, Voter::Refused { nodes, why, has_majority: works, config }))
     };
     refused.chunks(together).filter_map(describe).collect()
 }

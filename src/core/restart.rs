@@ -5,7 +5,7 @@ use crate::types::Instant;
 
 use super::Node;
 use super::event::Action;
-use super::status::Severity;
+use super::message::Lifecycle;
 
 impl Node {
     /// Leaves everything as it is for the next run of this daemon. There may be none, for example
@@ -16,15 +16,11 @@ impl Node {
             return;
         }
         if let Err(why) = &self.gate {
-            let text =
-                format!("{why}: vipd releases everything instead of leaving it to the next run");
-            self.groups_and_out(out).1.note(now, Severity::Warn, None, "leaving", text);
+            out.push(Action::note(now, Lifecycle::RestartWithoutGate { why }));
             return self.stop(now, out);
         }
         if self.has_commands() {
-            let text = "a proxy is a command that ends with vipd: vipd releases everything instead of \
-                        leaving it to the next run";
-            self.groups_and_out(out).1.note(now, Severity::Info, None, "leaving", text.to_owned());
+            out.push(Action::note(now, Lifecycle::RestartWithCommand));
             return self.stop(now, out);
         }
         // The next run needs time to start.
@@ -40,8 +36,7 @@ impl Node {
         };
         let renewed = self.lease.as_ref().is_none_or(|lease| lease.is_renewed(since));
         if renewed || now >= since + self.config.lease.renew {
-            let text = "leaving everything to the next run of this daemon".to_owned();
-            self.groups_and_out(out).1.note(now, Severity::Info, None, "leaving", text);
+            out.push(Action::note(now, Lifecycle::Restart));
             self.exited = true;
             out.push(Action::Exit { left: true });
         }

@@ -12,9 +12,10 @@ use crate::types::{Instant, VoterIx, Voters};
 
 use super::event::{Action, Watchdog};
 use super::group::Group;
+use super::message::{self, ResetReason};
 use super::reason::Reason;
-use super::status::{Condition, Role, Severity, WatchdogStatus, condition};
-use super::{EVERY_GROUP, Node, why};
+use super::status::{Condition, Role, WatchdogStatus};
+use super::{EVERY_GROUP, Node};
 
 /// How long a host that was cut off must hear a majority, and be heard by it, before no node can be
 /// waiting for its reset any more.
@@ -37,7 +38,7 @@ pub(super) struct SelfFence {
 
 #[derive(Debug)]
 struct ResetDecision {
-    why: String,
+    why: ResetReason,
     since: Instant,
     /// When the host has been reset at the latest.
     by: Instant,
@@ -103,18 +104,15 @@ impl SelfFence {
 
     pub(super) fn conditions(&self) -> impl Iterator<Item = Condition> {
         let missing = match &self.watchdog {
-            Watchdog::Failed(why) => Some(condition(
-                "watchdog-missing",
-                Severity::Error,
-                format!("{why}: no watchdog resets this host if it cannot release a group"),
-                self.since,
-            )),
+            Watchdog::Failed(why) => {
+                Some(Condition::new(self.since, message::Watchdog::Missing { why }))
+            }
             Watchdog::Absent | Watchdog::Armed(_) => None,
         };
-        let reset = self.reset.as_ref().map(|c| {
-            let text = format!("{}: this host is about to be reset", c.why);
-            condition("self-fencing", Severity::Error, text, c.since)
-        });
+        let reset = self
+            .reset
+            .as_ref()
+            .map(|c| Condition::new(c.since, message::Watchdog::ResetPending(&c.why)));
         missing.into_iter().chain(reset)
     }
 }
@@ -124,40 +122,19 @@ impl Node {
         if self.self_fence.watchdog == watchdog {
             return;
         }
-        let mut note = |severity, kind: &str, text| {
-            self.groups_and_out(out).1.note(now, severity, None, kind, text);
-        };
+        let mut note = |fact| out.push(Action::note(now, fact));
         match &watchdog {
             Watchdog::Armed(armed) => {
-                let WatchdogStatus { device, identity, .. } = armed;
-                let after = why::format_duration(Duration::from_micros(armed.timeout_us));
-                let again = if armed.armed_before { "; it was armed already" } else { "" };
-                let text = format!(
-                    "{device} ({identity}) resets this host if vipd hangs for {after}{again}"
-                );
-                note(Severity::Info, "watchdog-armed", text);
+                note(message::Watchdog::Armed(armed));
                 if armed.nowayout {
-                    let text = format!(
-                        "{device} cannot be disarmed (nowayout): it resets this host {after} after \
-                         vipd is stopped"
-                    );
-                    note(Severity::Warn, "watchdog-nowayout", text);
+                    note(message::Watchdog::NoWayOut(armed));
                 }
                 if armed.reset_before {
-                    let text =
-                        format!("{device} reports that it caused the last boot of this host");
-                    note(Severity::Warn, "watchdog-reset", text);
+                    note(message::Watchdog::CausedBoot(armed));
                 }
             }
-            Watchdog::Failed(why) => {
-                let text = format!("{why}: vipd runs without a watchdog");
-                note(Severity::Error, "watchdog-missing", text);
-            }
-            Watchdog::Absent => {
-                let text = "the watchdog is disarmed: it does not reset this host if vipd hangs"
-                    .to_owned();
-                note(Severity::Info, "watchdog-disarmed", text);
-            }
+            Watchdog::Failed(why) => note(message::Watchdog::Missing { why }),
+            Watchdog::Absent => note(message::Watchdog::Disarmed),
         }
         self.self_fence.watchdog = watchdog;
         self.self_fence.since = now;
@@ -194,7 +171,7 @@ impl Node {
 
     /// Why this host must reset itself after it was cut off: it served a group of `lease+fence`,
     /// and the others may be waiting for the reset.
-    fn cut_off_reason(&mut self, now: Instant) -> Option<String> {
+    fn cut_off_reason(&mut self, now: Instant) -> Option<ResetReason> {
         let limit = self.config.cut_off_limit();
         let (Some(limit), Some(lease)) = (limit, &self.lease) else {
             (self.self_fence.served_until, self.self_fence.due) = (None, None);
@@ -226,20 +203,14 @@ impl Node {
             .filter(|voter| lease.heard_at(*voter).is_some() || !lease.was_heard(*voter));
         let away = away.fold(Voters::NONE, Voters::with);
         let lost = holds.is_none() && !connected && lease.is_majority(away);
-        over.filter(|over| now >= *over && lost).map(|_| {
-            format!(
-                "this host held a group and has not reached a majority of the voters for {}",
-                why::format_duration(limit)
-            )
-        })
+        over.filter(|over| now >= *over && lost).map(|_| ResetReason::CutOff(limit))
     }
 
     pub(super) fn reset_after_failed_stop(&mut self, now: Instant, out: &mut Vec<Action>) {
         let left = |g: &Group| !g.is_stopped() && g.has_others();
         let armed = self.self_fence.armed().is_some() && !self.self_fence.is_reset_decided();
         if armed && let Some(group) = self.groups.values().find(|g| left(g)) {
-            let name = &group.config.name;
-            let why = format!("{name}: vipd is stopping and could not release it in time");
+            let why = ResetReason::StopTimedOut { group: group.config.name.clone() };
             self.decide_reset(now, why, out);
         }
     }
@@ -259,32 +230,31 @@ impl Node {
         Some(holder).filter(|name| *name != self.config.nodes[self.me].name)
     }
 
-    fn reset_reason(&self, now: Instant, group: &Group) -> String {
-        let name = &group.config.name;
-        if let Some((what, why)) = group.proxy_stuck() {
-            return format!("{name}: {what} cannot be stopped: {why}");
+    fn reset_reason(&self, now: Instant, group: &Group) -> ResetReason {
+        let name = group.config.name.clone();
+        match group.proxy_stuck() {
+            Some((proxy, why)) => ResetReason::ProxyStuck { group: name, proxy, why: why.into() },
+            None => {
+                ResetReason::AddressesStuck { group: name, holder: self.other_holder(now, group) }
+            }
         }
-        let holder = self.other_holder(now, group);
-        let holder = holder.map_or_else(String::new, |holder| format!(", and {holder} holds them"));
-        format!("{name}: the kernel did not remove the addresses in time{holder}")
     }
 
-    fn decide_reset(&mut self, now: Instant, why: String, out: &mut Vec<Action>) {
+    fn decide_reset(&mut self, now: Instant, why: ResetReason, out: &mut Vec<Action>) {
         let by = now + self.self_fence.armed().unwrap_or_default() + TICK;
         let at_once = matches!(&self.self_fence.watchdog, Watchdog::Armed(armed) if armed.reboots);
-        let how = if at_once {
-            "this host is rebooted at once".to_owned()
+        let fact = if at_once {
+            message::Watchdog::Reboots(&why)
         } else {
-            let left = why::format_duration(by.since(now));
-            format!("the watchdog gets no more keepalives and resets this host within {left}")
+            message::Watchdog::ResetsWithin(&why, by.since(now))
         };
-        self.self_fence.reset = Some(ResetDecision { why: why.clone(), since: now, by });
-        let text = format!("{why}; {how}");
-        self.groups_and_out(out).1.note(now, Severity::Error, None, "self-fencing", text);
+        out.push(Action::note(now, fact));
+        let reset = Action::ResetHost { why: why.to_string() };
+        self.self_fence.reset = Some(ResetDecision { why, since: now, by });
         // Release what can still be released.
         self.each_group(out, |group, out| group.stop_for_good(now, Reason::Resetting, out));
         self.update_leases(now, &EVERY_GROUP, out);
-        out.push(Action::ResetHost { why });
+        out.push(reset);
     }
 }
 

@@ -8,17 +8,18 @@ use crate::config::{Effect, ProxyKind};
 
 use crate::types::{IfIndex, Instant};
 
-use super::addresses::{CONFLICT_LIFETIME, Op, Slot, Trouble};
+use super::addresses::{CONFLICT_LIFETIME, Op, Slot};
 use super::anomalies::ANOMALY_LIFETIME;
 use super::check::CheckState;
 use super::election::Election;
 use super::group::Group;
-use super::links::{Links, NotReady};
+use super::links::Links;
+use super::message::{self, Check, Fitness, Neighbour, ProxyState};
 use super::presence::Peer;
 use super::proxy::{ProxySupervisor, State};
 use super::status::{
     AddressState, AddressStatus, CheckStatus, Condition, ElectionStatus, GroupStatus, Heard,
-    PeerKind, PeerStatus, ProxyStatus, Role, Severity, Status, condition,
+    PeerKind, PeerStatus, ProxyStatus, Role, Severity, Status,
 };
 use super::{Node, why};
 
@@ -80,22 +81,13 @@ impl Node {
         // Problems that clients notice come first.
         let mut conditions = self.unserved_conditions(now);
         if let Some((at, late)) = self.stalled.filter(|(at, _)| now <= *at + ANOMALY_LIFETIME) {
-            let text = format!(
-                "vipd did not run for {} ms; the host is overloaded, or was paused",
-                late.as_millis()
-            );
-            conditions.push(condition("stalled", Severity::Warn, text, at));
+            conditions.push(Condition::new(at, message::Lifecycle::Stalled(late)));
         }
         let active = self.groups.values().filter(|g| g.is_active()).map(|g| g.since).min();
         for peer in self.peers.iter().filter(|_| active.is_some()) {
             if let Some((false, since)) = peer.reachable {
-                let text = format!(
-                    "{} ({}) does not answer ARP or neighbour discovery; the host is down, or the \
-                     network is interrupted",
-                    peer.name, peer.ip
-                );
-                let found = condition("peer-unreachable", Severity::Warn, text, since);
-                conditions.push(found.of(&peer.name));
+                let fact = Neighbour::Unreachable { node: &peer.name, ip: peer.ip };
+                conditions.push(Condition::new(since, fact));
             }
         }
         let heard = |p: &Peer| p.last_advert.is_some() || matches!(p.reachable, Some((true, _)));
@@ -104,9 +96,7 @@ impl Node {
             && !self.peers.is_empty()
             && !self.peers.iter().any(heard)
         {
-            let text = "no other node has been heard since vipd started; check the cabling, the \
-                        VLAN and the firewall";
-            conditions.push(condition("never-heard-peer", Severity::Warn, text.to_owned(), since));
+            conditions.push(Condition::new(since, Neighbour::NoneHeard));
         }
         conditions.extend(self.loan_conditions(now));
         conditions.extend(self.voting_conditions(now));
@@ -170,18 +160,8 @@ impl Node {
         if !group.is_active() || now > seen.last + CONFLICT_LIFETIME {
             return None;
         }
-        let peer = self.peers.iter().find(|peer| peer.has(mac));
-        let who = peer.map_or_else(|| mac.to_string(), |peer| format!("{} ({mac})", peer.name));
-        let text = format!(
-            "{who} also answers for {}: some clients reach it instead of this host. Remove the \
-             address there, and from the configuration of its network",
-            seen.from
-        );
-        let found = condition("address-conflict", Severity::Error, text, seen.since);
-        Some(match peer {
-            Some(peer) => found.of(&peer.name),
-            None => found,
-        })
+        let node = self.peers.iter().find(|peer| peer.has(mac)).map(|peer| peer.name.as_str());
+        Some(Condition::new(seen.since, Neighbour::Conflict { ip: seen.from, mac, node }))
     }
 
     /// Whether this is the address of a known peer. A node's IPv6 adverts have a link-local source
@@ -314,162 +294,66 @@ fn check_status(check: &CheckState) -> CheckStatus {
 /// All conditions of a group.
 fn group_conditions(now: Instant, group: &Group) -> Vec<Condition> {
     let mut all = Vec::new();
-    let mut add = |name: &str, severity, text: String, since| {
-        all.push(condition(name, severity, text, since));
-    };
-    if let Some(why) = group.not_ready() {
-        let severity =
-            if matches!(why, NotReady::Opening(_)) { Severity::Info } else { Severity::Error };
-        add(why.name(), severity, why.to_string(), group.since);
-    }
+    all.extend(group.not_ready().map(|why| Condition::new(group.since, why)));
     if let Some((ip, trouble)) = group.addresses.trouble() {
-        let (name, text) = match trouble {
-            Trouble::NotAdded(why) => ("address-failed", format!("{ip} cannot be added: {why}")),
-            Trouble::NotRemoved(why) => ("address-stuck", format!("{ip} cannot be removed: {why}")),
-            Trouble::Contended => {
-                ("address-contended", format!("another program keeps deleting {ip}"))
-            }
-        };
-        add(name, Severity::Error, text, group.since);
+        all.push(Condition::new(group.since, message::Address::Trouble(ip, trouble)));
     }
     if let Some(at) = group.flap_damping.recovers_at().filter(|_| !group.is_active()) {
-        let relapses = match group.flap_damping.relapses() {
-            0 => String::new(),
-            n => format!(", after {n} relapses"),
-        };
-        let then = if group.config.preempt {
-            "then it takes the addresses back if it is preferred"
-        } else {
-            "it takes the addresses only from a host that fails, as `preempt` is off"
-        };
-        let text = format!(
-            "this host works again, and counts as healthy in {}{relapses}; {then}",
-            why::format_duration(at.since(now))
-        );
-        add("recovering", Severity::Info, text, now);
+        let (relapses, preempt) = (group.flap_damping.relapses(), group.config.preempt);
+        all.push(Condition::new(
+            now,
+            Fitness::Recovering { left: at.since(now), relapses, preempt },
+        ));
     }
-    if let Some(text) = group.affinity_reason().filter(|_| !group.is_active()) {
-        add("kept-together", Severity::Warn, text, group.since);
+    if let Some(why) = &group.affinity_reason().filter(|_| !group.is_active()) {
+        all.push(Condition::new(group.since, Fitness::KeptTogether { why }));
     }
-    health_conditions(group, &mut add);
-    proxy_conditions(group, &mut add);
-    anomaly_conditions(now, group, &mut add);
+    all.extend(health_conditions(group));
+    if let Some(proxy) = &group.proxy {
+        let words = message::Proxy { config: &proxy.config, group: &group.config.name };
+        if let State::Stuck(why) = &proxy.state {
+            all.push(Condition::new(proxy.since, words.is(ProxyState::Stuck(why))));
+        }
+        if let State::Unknown(Some(why)) = &proxy.state {
+            all.push(Condition::new(proxy.since, words.is(ProxyState::Unknown(why))));
+        }
+        if let Some(notice) = &proxy.notice {
+            all.push(Condition::new(group.since, words.is(ProxyState::Notice(notice))));
+        }
+    }
+    all.extend(group.anomalies.conditions(now, group.is_active()));
     all
 }
 
-/// The health of this host. If an operator keeps it from serving, somebody may be working on it.
-fn health_conditions(group: &Group, add: &mut impl FnMut(&str, Severity, String, Instant)) {
-    let worst = if group.forbidden().is_some() { Severity::Info } else { Severity::Error };
-    let mut add = |name: &str, severity: Severity, text, since| {
-        add(name, severity.min(worst), text, since);
-    };
+/// The health of this host.
+fn health_conditions(group: &Group) -> Vec<Condition> {
+    let mut all = Vec::new();
+    let words = |config| message::Proxy { config, group: &group.config.name };
     if let Some((proxy, why)) = group.proxy.as_ref().and_then(|p| Some((p, why::proxy_down(p)?))) {
-        let log = match &proxy.config.what {
-            ProxyKind::Unit(unit) => format!("systemctl status {unit}"),
-            ProxyKind::Command { .. } => "journalctl -u vipd".to_owned(),
-        };
-        let text = format!(
-            "{why}. Run `{log}` to see the reason. After the repair, run `vipctl cleanup {}`: vipd \
-             then starts it at once",
-            group.config.name
-        );
-        add("proxy-failed", Severity::Warn, text, group.unfit_since.unwrap_or(proxy.since));
+        let since = group.unfit_since.unwrap_or(proxy.since);
+        all.push(Condition::new(since, words(&proxy.config).is(ProxyState::Down(&why))));
     }
     if let Some(since) = group.unfit_since {
-        let text = format!(
-            "{}; this node holds the addresses only if no other can",
-            why::unfit_reason(group)
-        );
-        add("unfit", Severity::Error, text, since);
+        all.push(Condition::new(since, Fitness::Unfit { why: &why::unfit_reason(group) }));
     }
     for check in group.health.checks().iter().filter(|k| k.verdict == Some(false)) {
-        let severity = match check.effect {
-            Effect::Disqualify => Severity::Error,
-            Effect::Score(_) | Effect::Warn => Severity::Warn,
-        };
-        add("check-failing", severity, format!("{}: {}", check.name, check.found), check.since);
+        let fact = Check::Failing { check: &check.name, found: &check.found, effect: check.effect };
+        all.push(Condition::new(check.since, fact));
     }
     for check in group.health.checks().iter().filter(|k| k.is_unknown()) {
-        let text = format!(
-            "check {} gives no result: {}; this node keeps the addresses if it holds them, but \
-             other nodes are preferred for a takeover",
-            check.name, check.found
-        );
-        add("check-unknown", Severity::Warn, text, check.since);
+        let fact = Check::Unknown { check: &check.name, found: &check.found };
+        all.push(Condition::new(check.since, fact));
     }
     if let Some(proxy) = group.proxy.as_ref().filter(|c| c.has_failed_too_often() && c.is_fit()) {
-        let text = format!(
-            "{}; other nodes are preferred until the failures expire; to forget them now, run \
-             `vipctl cleanup {}`",
-            why::describe_failures(
-                &proxy.config,
-                proxy.failure_count(),
-                proxy.last_failure.as_deref()
-            ),
-            group.config.name
-        );
-        add("failed-often", Severity::Warn, text, proxy.since);
+        let (times, last) = (proxy.failure_count(), proxy.last_failure.as_deref());
+        let state = ProxyState::FailedOften { times, last };
+        all.push(Condition::new(proxy.since, words(&proxy.config).is(state)));
     }
-}
-
-fn proxy_conditions(group: &Group, add: &mut impl FnMut(&str, Severity, String, Instant)) {
-    let Some(proxy) = &group.proxy else { return };
-    let name = why::proxy_name(&proxy.config);
-    match &proxy.state {
-        State::Stuck(why) => {
-            add(
-                "proxy-stuck",
-                Severity::Error,
-                format!("{name} cannot be stopped: {why}"),
-                proxy.since,
-            );
-        }
-        State::Unknown(Some(why)) => {
-            let text = format!("the state of {name} is unknown: {why}");
-            add("proxy-unknown", Severity::Warn, text, proxy.since);
-        }
-        State::Unknown(None)
-        | State::Stopped
-        | State::Starting
-        | State::Running(_)
-        | State::Stopping
-        | State::Failed => {}
-    }
-    if let Some(text) = &proxy.notice {
-        add("proxy-notice", Severity::Warn, text.to_string(), group.since);
-    }
-}
-
-fn anomaly_conditions(
-    now: Instant,
-    group: &Group,
-    add: &mut impl FnMut(&str, Severity, String, Instant),
-) {
-    let anomalies = &group.anomalies;
-    for (name, severity, anomaly, text) in anomalies.with_condition() {
-        if let Some(seen) = anomaly.recent(now) {
-            add(name, severity, format!("{} {text}", seen.from), seen.since);
+    // If an operator keeps this host from serving, somebody may be working on it.
+    if group.forbidden().is_some() {
+        for condition in &mut all {
+            condition.severity = Severity::Info;
         }
     }
-    if let Some(seen) = anomalies.unwanted.repeated(now) {
-        let text = format!(
-            "another program on this host, such as keepalived, keeps adding {}, which another host \
-             holds. vipd removes it each time. Stop that program, or take the address out of its \
-             configuration",
-            seen.from
-        );
-        add("address-added", Severity::Error, text, seen.since);
-    }
-    if let Some(seen) = anomalies.two_holders.recent(now).filter(|_| group.is_active()) {
-        let text = format!("{} may hold the addresses too; its adverts are dropped", seen.from);
-        add("two-holders", Severity::Error, text, seen.since);
-    }
-    if let (Some(seen), Some(why)) = (anomalies.dropped.recent(now), anomalies.drop_reason) {
-        add(
-            why.name(),
-            Severity::Warn,
-            format!("packets from {} are dropped: {why}", seen.from),
-            seen.since,
-        );
-    }
+    all
 }

@@ -8,6 +8,7 @@ pub use super::candidate_status::{CandidateStatus, NodeCheck};
 use super::decisions::Topic;
 use super::fence::FenceReason;
 pub use super::holders::{Move, PastMove};
+pub use super::message::Name;
 use crate::types::{Family, Instant, Priority, Version, VrId};
 pub use crate::wire::peer::moved::Cause;
 
@@ -575,7 +576,7 @@ pub enum Severity {
 #[serde(rename_all = "kebab-case")]
 pub struct Condition {
     /// The name, which `docs/operations.md` explains.
-    pub name: String,
+    pub name: Name,
     /// The severity.
     pub severity: Severity,
     /// The description with its values.
@@ -597,7 +598,7 @@ impl Condition {
 
 /// Creates a [`Condition`].
 pub fn condition(name: &str, severity: Severity, text: String, since: Instant) -> Condition {
-    Condition { name: name.to_owned(), severity, text, since, about: None }
+    Condition { name: name.into(), severity, text, since, about: None }
 }
 
 /// A single event.
@@ -611,7 +612,7 @@ pub struct Note {
     /// The group concerned, if any.
     pub group: Option<String>,
     /// The kind, such as `active`, `address-restored` or `proxy-died`.
-    pub kind: String,
+    pub kind: Name,
     /// The description with the reason.
     pub text: String,
     /// The node or router concerned, if any.

@@ -12,12 +12,11 @@ use super::Out;
 use super::addresses::Trouble;
 use super::check::CheckState;
 use super::election::Heard;
-use super::fence::{FenceEffect, FenceReason, Phase, Proof};
+use super::fence::{FenceReason, Phase};
 use super::group::Group;
 use super::proxy::{ProxySupervisor, State};
 use super::rank::Rank;
 use super::reason::{Better, Reason};
-use super::status::{Condition, Severity, condition};
 
 /// Why a Backup takes over. `alive`: the last router that was heard still advertises.
 pub(crate) fn takeover_reason(
@@ -169,77 +168,6 @@ pub(crate) fn describe_move(to: &str, from: Option<&str>, cause: Cause, words: &
     format!("now on {to}; {why}")
 }
 
-/// The severity, kind and text of the note about a fencing event; `None` if nothing is logged.
-pub(crate) fn fence_note(
-    name: &str,
-    effect: &FenceEffect,
-) -> Option<(Severity, &'static str, String)> {
-    let ms = |d: &Duration| d.as_millis();
-    Some(match effect {
-        FenceEffect::Off(_)
-        | FenceEffect::On(_)
-        | FenceEffect::QueryPower(_)
-        // Noted with the confirmation.
-        | FenceEffect::Down { proof: Proof::Confirmed, .. } => return None,
-        FenceEffect::Started(why) => (
-            Severity::Warn,
-            "fence-started",
-            format!("{name} {}, so its power is being cut", why.words()),
-        ),
-        FenceEffect::Down { proof: Proof::Found, .. } => {
-            let text = "has no power according to its fence device, so other hosts may take over";
-            (Severity::Warn, "fence-found-off", format!("{name} {text}"))
-        }
-        FenceEffect::Down { proof: Proof::Reset, .. } => (
-            Severity::Warn,
-            "fence-reset",
-            format!(
-                "{name} was silent for so long that its own watchdog has reset it; other hosts \
-                 may take over"
-            ),
-        ),
-        FenceEffect::Down { proof: Proof::Switched, why, took, .. } => (
-            Severity::Warn,
-            "fence-done",
-            format!(
-                "{name} is verified off after {} ms, so other hosts may take over; reason: it {}",
-                ms(took),
-                why.words()
-            ),
-        ),
-        FenceEffect::Failed { why, took, text } => (
-            Severity::Error,
-            "fence-failed",
-            format!(
-                "{name} could not be switched off within {} ms: {text}; no host takes over from \
-                 it until that succeeds; reason: it {}",
-                ms(took),
-                why.words()
-            ),
-        ),
-        FenceEffect::Cancelled(_) => {
-            (Severity::Info, "fence-dropped", format!("{name} no longer needs to be fenced"))
-        }
-        FenceEffect::Limited(why) => (
-            Severity::Error,
-            "fence-limited",
-            format!(
-                "{name} was fenced too often within an hour and is not fenced now, though it {}",
-                why.words()
-            ),
-        ),
-        FenceEffect::Returned => (Severity::Info, "fence-returned", format!("{name} is back")),
-        FenceEffect::StaysOff(text) => (
-            Severity::Warn,
-            "fence-stays-off",
-            format!("{name} could not be switched on again: {text}"),
-        ),
-        FenceEffect::SwitchedOn => {
-            (Severity::Info, "fence-switched-on", format!("{name} is switched on again"))
-        }
-    })
-}
-
 /// The name of a fencing state, since when it lasts, its reason, and the error of the last device.
 pub(crate) fn fence_phase(
     phase: &Phase,
@@ -255,45 +183,6 @@ pub(crate) fn fence_phase(
         }
         Phase::Limited { why, at } => ("limited", Some(*at), Some(*why), None),
     }
-}
-
-/// The condition for a fencing problem, with the command that resolves it.
-pub(crate) fn fence_condition(now: Instant, name: &str, phase: &Phase) -> Option<Condition> {
-    let resolve = format!(
-        "if you have verified that {name} is powered off, run `vipctl fence confirm {name}`"
-    );
-    let found = match phase {
-        Phase::Fencing { why, began, .. } => condition(
-            "fence-running",
-            Severity::Warn,
-            format!("{name} {}, so its power is being cut", why.words()),
-            *began,
-        ),
-        Phase::Failed { why, at, again, text } => condition(
-            "fence-failed",
-            Severity::Error,
-            format!(
-                "{name} {} and could not be switched off: {text}; next attempt in {} s; {resolve}",
-                why.words(),
-                again.since(now).as_secs()
-            ),
-            *at,
-        ),
-        Phase::Limited { why, at } => condition(
-            "fence-limited",
-            Severity::Error,
-            format!(
-                "{name} {}, but was fenced too often within an hour and is not fenced now; \
-                 {resolve}",
-                why.words()
-            ),
-            *at,
-        ),
-        Phase::Idle | Phase::Delayed { .. } | Phase::Asking { .. } | Phase::Down { .. } => {
-            return None;
-        }
-    };
-    Some(found.of(name))
 }
 
 /// How a proxy that should run has failed; `None` if it runs.
@@ -379,15 +268,4 @@ pub(crate) fn format_duration(duration: Duration) -> String {
         (seconds, millis) if millis < 100 => format!("{seconds} s"),
         (seconds, millis) => format!("{seconds}.{} s", millis / 100),
     }
-}
-
-/// Follows the text about a proxy failure during maintenance.
-pub(crate) const MAINTENANCE_NOTE: &str = "; left as it is, because the group is under maintenance";
-/// The same on a host that may not hold the group.
-pub(crate) const FORBIDDEN_NOTE: &str =
-    "; left as it is, because this host is in standby or banned";
-
-/// Follows the text about a proxy failure.
-pub(crate) fn restart_suffix(restarting: bool) -> &'static str {
-    if restarting { "; restarting" } else { "; it failed too often, so this host is unfit" }
 }

@@ -213,7 +213,7 @@ impl Shell {
             at,
             severity,
             group,
-            kind: kind.to_owned(),
+            kind: kind.into(),
             text,
             about: None,
             moved: None,

@@ -553,7 +553,7 @@ impl Shell {
 }
 
 pub(super) fn note(at: Instant, severity: Severity, kind: &str, text: String) -> Note {
-    Note { at, severity, group: None, kind: kind.to_owned(), text, about: None, moved: None }
+    Note { at, severity, group: None, kind: kind.into(), text, about: None, moved: None }
 }
 
 fn failure(error: &io::Error) -> Failure {

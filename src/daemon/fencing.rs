@@ -15,6 +15,7 @@ use crate::api::{ReloadError, Unavailable};
 use crate::config::Device;
 use crate::core::event::{FenceEvent, Power};
 use crate::core::fence::FenceReason;
+use crate::core::message::Name;
 use crate::core::status::{Answer, Note, Severity, Status, condition};
 use crate::io::events::Record;
 use crate::io::fence::times::Times;
@@ -97,7 +98,7 @@ impl Fencing {
     /// Adds events about fencing to the history, which outlives the daemon.
     pub(super) fn store(&self, record: &Record) {
         let kind = &record.note.kind;
-        if !kind.starts_with("fence-") && !["watchdog-reset", "self-fenced"].contains(&&**kind) {
+        if !kind.is_fencing() && !matches!(kind, Name::WatchdogReset | Name::SelfFenced) {
             return;
         }
         let mut history = lock(&self.history);
@@ -288,7 +289,7 @@ impl Service {
             let text = format!("{agent} does not work, so it could not fence {node} now: {text}");
             (Severity::Error, "device-failed", text)
         };
-        let kind = kind.to_owned();
+        let kind = kind.into();
         let event = Note {
             at: clock::now(),
             severity,

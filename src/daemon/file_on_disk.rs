@@ -199,7 +199,7 @@ mod tests {
         let found = || {
             let config = Arc::clone(&file.loaded().config);
             file.compare(hash(&path), keys(&config));
-            file.condition().map(|c| (c.name, c.severity))
+            file.condition().map(|c| (c.name.to_string(), c.severity))
         };
         let is = |name: &str, severity| Some((name.to_owned(), severity));
         assert_eq!(found(), None);

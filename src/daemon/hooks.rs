@@ -346,7 +346,7 @@ impl Shared {
     }
 
     fn note(&self, severity: Severity, group: Option<String>, kind: &str, text: String) {
-        let (at, kind) = (clock::now(), kind.to_owned());
+        let (at, kind) = (clock::now(), kind.into());
         let note = Note { at, severity, group, kind, text, about: None, moved: None };
         self.events.append(Timestamp::now(), note);
     }

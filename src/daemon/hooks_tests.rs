@@ -50,7 +50,7 @@ impl Rig {
 
     fn queue_event(&self, group: &str, kind: &str) {
         let (at, severity) = (clock::now(), Severity::Info);
-        let (group, kind, text) = (Some(group.to_owned()), kind.to_owned(), String::new());
+        let (group, kind, text) = (Some(group.to_owned()), kind.into(), String::new());
         self.hooks.queue_event(&Note { at, severity, group, kind, text, about: None, moved: None });
     }
 
@@ -67,7 +67,7 @@ impl Rig {
 
     fn kinds(&self) -> Vec<String> {
         let all = crate::io::events::EventQuery { after: None, limit: 100, group: None };
-        self.events.page(all).events.into_iter().map(|record| record.note.kind).collect()
+        self.events.page(all).events.into_iter().map(|record| record.note.kind.into()).collect()
     }
 }
 

@@ -24,6 +24,7 @@ use crate::config::edit::Edit;
 use crate::config::{self, Config, HostError};
 use crate::core::event::{ProxyEvent, Secrets};
 use crate::core::hook::State;
+use crate::core::message::Name;
 use crate::core::status::{Condition, Note, Severity, Status, condition};
 use crate::io::clock;
 use crate::io::events::{self, EventLog, Limiter};
@@ -389,8 +390,8 @@ impl Service {
         while let Some(output) = outbox.recv().await {
             match output {
                 Output::Note(note) => {
-                    clean &= note.kind != "stop-timed-out";
-                    if note.kind == "active" || note.kind == "backup" {
+                    clean &= note.kind != Name::StopTimedOut;
+                    if note.kind == Name::Active || note.kind == Name::Backup {
                         let group = note.group.as_deref().unwrap_or_default();
                         notify::status(&format!("{group}: {}: {}", note.kind, note.text));
                     }

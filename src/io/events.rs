@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::core::message::Name;
 use crate::core::status::{Note, Severity};
 use crate::types::Instant;
 
@@ -17,18 +18,18 @@ pub const CAPACITY: usize = 4096;
 
 /// Events caused by other hosts' packets. Anybody who can send packets can cause one for each
 /// group, again and again.
-const CAUSED_BY_PACKETS: [&str; 11] = [
-    "address-conflict",
-    "address-list-differs",
-    "duplicate-node",
-    "equal-priority",
-    "foreign-router",
-    "interval-differs",
-    "no-link-local-first",
-    "packets-dropped",
-    "priorities-differ",
-    "rival",
-    "two-owners",
+const CAUSED_BY_PACKETS: [Name; 11] = [
+    Name::AddressConflict,
+    Name::AddressListDiffers,
+    Name::DuplicateNode,
+    Name::EqualPriority,
+    Name::ForeignRouter,
+    Name::IntervalDiffers,
+    Name::NoLinkLocalFirst,
+    Name::PacketsDropped,
+    Name::PrioritiesDiffer,
+    Name::Rival,
+    Name::TwoOwners,
 ];
 /// How many events of one kind are kept within a [`WINDOW`]. If they continue, each further window
 /// keeps one.
@@ -39,7 +40,7 @@ const WINDOW: Duration = Duration::from_mins(1);
 /// history keeps other events, and the journal stays readable.
 #[derive(Debug, Default)]
 pub struct Limiter {
-    kinds: BTreeMap<String, Burst>,
+    kinds: BTreeMap<Name, Burst>,
 }
 
 #[derive(Debug)]
@@ -54,7 +55,7 @@ impl Limiter {
     /// Returns the event if it should be kept, with the number of events that were left out before
     /// it.
     pub fn pass(&mut self, mut note: Note) -> Option<Note> {
-        if !CAUSED_BY_PACKETS.contains(&note.kind.as_str()) {
+        if !CAUSED_BY_PACKETS.contains(&note.kind) {
             return Some(note);
         }
         let new = Burst { start: note.at, passed: 0, left_out: 0 };
@@ -223,7 +224,7 @@ impl EventLog {
 
 fn log_event(note: &Note) {
     let Note { group, kind, text, .. } = note;
-    let group = group.as_deref();
+    let (group, kind) = (group.as_deref(), kind.as_str());
     // The text is complete without the fields.
     let of = group.map_or_else(String::new, |group| format!("{group}: "));
     match note.severity {
@@ -243,7 +244,7 @@ mod tests {
             at: Instant::BOOT,
             severity: Severity::Info,
             group: group.map(Into::into),
-            kind: "active".into(),
+            kind: Name::Active,
             text: text.into(),
             about: None,
             moved: None,

@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use super::events::Record;
 use super::{durable, file};
 use crate::core::event::PastFencing;
+use crate::core::message::Name;
 use crate::core::status::PastMove;
 
 /// How many fencing events are kept.
@@ -95,22 +96,23 @@ fn recent(records: &[Record], now: Timestamp) -> Vec<PastFencing> {
             continue;
         }
         let past = all.entry(node).or_default();
-        match note.kind.as_str() {
-            "fence-started" => (past.unfinished, past.tried) = (true, true),
-            "fence-done" => {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "few events change the power")]
+        match note.kind {
+            Name::FenceStarted => (past.unfinished, past.tried) = (true, true),
+            Name::FenceDone => {
                 past.fenced.push(ago);
                 (past.off, past.unfinished, past.tried) = (true, false, false);
             }
             // Another device may have reported a failure and cut the power nevertheless.
-            "fence-found-off" => {
+            Name::FenceFoundOff => {
                 past.off |= std::mem::take(&mut past.tried);
                 past.unfinished = false;
             }
-            "fence-failed" | "fence-heard" | "fence-reset" => past.unfinished = false,
-            "fence-confirmed" | "fence-returned" => {
+            Name::FenceFailed | Name::FenceHeard | Name::FenceReset => past.unfinished = false,
+            Name::FenceConfirmed | Name::FenceReturned => {
                 (past.off, past.unfinished, past.tried) = (false, false, false);
             }
-            "fence-switched-on" | "fence-stays-off" => past.off = false,
+            Name::FenceSwitchedOn | Name::FenceStaysOff => past.off = false,
             _ => {}
         }
     }
@@ -145,7 +147,7 @@ mod tests {
             at: Instant::from_nanos(id),
             severity: Severity::Warn,
             group: None,
-            kind: "fence-done".to_owned(),
+            kind: Name::FenceDone,
             text: format!("hap1\nis off, {id}"),
             about: None,
             moved: None,
@@ -177,7 +179,7 @@ mod tests {
         let event = |minutes: i64, kind: &str| {
             let mut event = record(1);
             event.wall = Timestamp::from_second(now.as_second() - 60 * minutes).unwrap();
-            event.note.kind = kind.to_owned();
+            event.note.kind = kind.into();
             event.note.about = Some("hap1".to_owned());
             event
         };

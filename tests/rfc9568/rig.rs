@@ -304,7 +304,7 @@ impl Rig {
                 }
                 Action::Announce { ip, .. } => Effect::Announce(ip),
                 Action::Probe { target, .. } => Effect::Probe(target),
-                Action::Note(note) => Effect::Note(note.kind, note.text),
+                Action::Note(note) => Effect::Note(note.kind.into(), note.text),
                 Action::Reloaded(lines) => Effect::Reloaded(lines),
                 Action::ResetHost { why } => Effect::Reset(why),
                 Action::RunChecksNow(checks) => Effect::RunChecksNow(checks),
@@ -443,7 +443,7 @@ impl Rig {
     pub(crate) fn conditions(&self) -> Vec<String> {
         let status = self.status();
         let groups = status.groups.into_iter().flat_map(|g| g.conditions);
-        status.conditions.into_iter().chain(groups).map(|c| c.name).collect()
+        status.conditions.into_iter().chain(groups).map(|c| c.name.into()).collect()
     }
 
     pub(crate) fn has_condition(&self, condition: &str) -> bool {

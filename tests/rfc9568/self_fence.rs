@@ -53,7 +53,7 @@ fn reset_reason(all: &[Effect]) -> Option<&str> {
 }
 
 fn has_node_condition(rig: &Rig, name: &str) -> bool {
-    rig.status().conditions.iter().any(|c| c.name == name)
+    rig.status().conditions.iter().any(|c| c.name.as_str() == name)
 }
 
 #[test]

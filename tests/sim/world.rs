@@ -473,8 +473,8 @@ impl World {
             Action::RunChecksNow(_) => self.later(host, Duration::ZERO, Arrival::Check(false)),
             Action::Proxy(group, order) => self.proxy(host, group, order),
             Action::Note(note) => {
-                self.moves += u64::from(note.kind == "active");
-                self.notes.push(note.kind);
+                self.moves += u64::from(note.kind.as_str() == "active");
+                self.notes.push(note.kind.into());
             }
             Action::Reloaded(_)
             | Action::Send { .. }

@@ -17,7 +17,8 @@ pub fn event(record: &Record, zone: &TimeZone, color: bool) -> String {
     };
     let time = record.wall.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S%.3f").to_string();
     let group = clean(note.group.as_deref().unwrap_or("-"));
-    let rest = format!("{mark}  {group:<12}  {:<18}  {}", clean(&note.kind), clean(&note.text));
+    let rest =
+        format!("{mark}  {group:<12}  {:<18}  {}", clean(note.kind.as_str()), clean(&note.text));
     format!("{}  {}\n", Tone::Dim.paint(&time, color), tone.paint(&rest, color))
 }
 

@@ -169,7 +169,7 @@ fn condition(group: Option<&str>, c: &Condition, view: &View, clocks: &Clocks) -
         Severity::Info | Severity::Debug => ("-  note", Tone::Plain),
     };
     let of = group.map_or_else(String::new, |g| format!(" {}:", clean(g)));
-    let name = clean(&c.name);
+    let name = clean(c.name.as_str());
     let mut out =
         format!("{}{of} {name} since {}\n", tone.paint(mark, view.color), clocks.since(c.since));
     out.push_str(&indented(&c.text, Tone::Plain, 3, view.width, view.color));

@@ -7,8 +7,8 @@ use crate::types::{Family, Instant, Priority};
 use crate::wire::vrrp::Advert;
 
 use super::super::election::{Election, Rival};
+use super::super::message;
 use super::super::reason::{Better, Reason};
-use super::super::status::Severity;
 use super::super::takeover::Advantage;
 use super::super::{Out, why};
 use super::{AfterRelease, Group, State};
@@ -108,28 +108,10 @@ impl Group {
             Rival::Better if !self.is_leased() => {
                 self.yield_to_better(now, family, from, advert, out);
             }
-            rival @ (Rival::Released | Rival::Worse | Rival::Better) => {
+            Rival::Released | Rival::Worse | Rival::Better => {
                 self.reassert_family(now, family, own, out);
                 if !self.has_just_changed(now) && self.anomalies.rival.record(now, from) {
-                    let text = match rival {
-                        Rival::Released => format!(
-                            "{} gave up the addresses; announced them again",
-                            out.name(from)
-                        ),
-                        Rival::Better => format!(
-                            "{} also claimed the addresses, with priority {}, but has no lease; \
-                             this host keeps them and has announced them again",
-                            out.name(from),
-                            advert.priority
-                        ),
-                        Rival::Worse => format!(
-                            "{} also claimed the addresses, with priority {}, but this host has \
-                             {own}; this host keeps them and has announced them again",
-                            out.name(from),
-                            advert.priority
-                        ),
-                    };
-                    self.note(now, Severity::Warn, "rival", text, out);
+                    self.note_advert(now, from, message::Advert::Rival(Some(advert.priority)), out);
                 }
                 self.addresses.announce_again(now);
             }

@@ -13,8 +13,8 @@ use crate::wire::vrrp::Advert;
 use super::super::Out;
 use super::super::anomalies::ANOMALY_LIFETIME;
 use super::super::election::{Election, Rival};
+use super::super::message;
 use super::super::rank::Rank;
-use super::super::status::Severity;
 use super::Group;
 
 /// For how many intervals both nodes must be Active before it is a dispute. A node that gives way
@@ -86,14 +86,7 @@ impl Group {
             return false;
         }
         if self.anomalies.priorities.record(now, from) {
-            let text = format!(
-                "{} and this host were both Active, and each expected the other to give way, \
-                 because their configurations have different priorities. The higher advertised \
-                 priority decides now. Copy the same configuration to both hosts and reload vipd \
-                 there",
-                out.name(from)
-            );
-            self.note(now, Severity::Warn, "priorities-differ", text, out);
+            self.note_advert(now, from, message::Advert::PrioritiesDiffer, out);
         }
         true
     }

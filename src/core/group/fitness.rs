@@ -8,10 +8,10 @@ use crate::types::{Instant, Priority};
 
 use super::super::check::CheckResult;
 use super::super::event::Action;
+use super::super::message;
 use super::super::proxy::ProxySupervisor;
 use super::super::rank::Rank;
 use super::super::reason::Reason;
-use super::super::status::Severity;
 use super::super::takeover::{Advantage, TakeoverPolicy};
 use super::super::{Out, why};
 use super::{AfterRelease, Group, MIN_YIELD_PAUSE, State};
@@ -152,19 +152,11 @@ impl Group {
         match (self.is_fit(), self.unfit_since) {
             (false, None) => {
                 self.unfit_since = Some(now);
-                let text = format!(
-                    "{}; this host holds the addresses only if no other can",
-                    why::unfit_reason(self)
-                );
-                self.note(now, Severity::Error, "unfit", text, out);
+                self.note(now, message::Fitness::Unfit { why: &why::unfit_reason(self) }, out);
             }
             (true, Some(since)) => {
                 self.unfit_since = None;
-                let text = format!(
-                    "this host can serve again after {}",
-                    why::format_duration(now.since(since))
-                );
-                self.note(now, Severity::Info, "fit", text, out);
+                self.note(now, message::Fitness::Fit { after: now.since(since) }, out);
             }
             (false, Some(_)) | (true, None) => {}
         }

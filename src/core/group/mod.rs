@@ -29,9 +29,10 @@ use super::election::{Election, Heard};
 use super::event::{Action, Task};
 use super::gap::Gap;
 use super::links::NotReady;
+use super::message::{self, Words};
 use super::proxy::ProxySupervisor;
 use super::reason::Reason;
-use super::status::{Role, Severity};
+use super::status::Role;
 use super::takeover::Takeover;
 use super::{Out, why};
 
@@ -501,8 +502,7 @@ impl Group {
         self.end_connections(out);
         let why = self.why.clone();
         if !clean {
-            let text = format!("{why}; the kernel has not removed all addresses yet");
-            self.note(now, Severity::Error, "address-stuck", text, out);
+            self.note(now, message::Address::NotReleased, out);
         }
         match (then, &self.ready) {
             (AfterRelease::Backup, Ok(())) => {
@@ -558,16 +558,8 @@ impl Group {
         if self.addresses.wanted() != want {
             self.addresses.set_wanted(now, want);
         }
-        let role = self.role();
-        let kind = match role {
-            Role::Init | Role::VotesOnly => "init",
-            Role::Backup => "backup",
-            Role::Active => "active",
-            Role::Releasing => "releasing",
-        };
-        let fault = self.ready.is_err() && matches!(role, Role::Init | Role::Releasing);
-        let severity = if fault { Severity::Warn } else { Severity::Info };
-        self.note(now, severity, kind, why.to_string(), out);
+        let fault = self.ready.as_ref().err();
+        self.note(now, message::Group::Entered { role: self.role(), why: &why, fault }, out);
         self.why = why;
     }
 
@@ -582,15 +574,18 @@ impl Group {
         }
     }
 
-    pub(crate) fn note(
+    pub(crate) fn note(&self, now: Instant, fact: impl Into<Words>, out: &mut Out<'_>) {
+        out.push(Action::group_note(now, Some(&self.config.name), fact));
+    }
+
+    pub(crate) fn note_advert(
         &self,
         now: Instant,
-        severity: Severity,
-        kind: &str,
-        text: String,
+        from: IpAddr,
+        fact: message::Advert,
         out: &mut Out<'_>,
     ) {
-        out.note(now, severity, Some(&self.config.name), kind, text);
+        self.note(now, fact.sent_by(&out.name(from)), out);
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {

@@ -3,8 +3,8 @@
 use crate::types::Instant;
 
 use super::super::check::HostRole;
+use super::super::message;
 use super::super::proxy::ProxySupervisor;
-use super::super::status::Severity;
 use super::super::{Out, why};
 use super::Group;
 
@@ -30,12 +30,9 @@ impl Group {
         if !restarting {
             self.health.count_all_failures();
         }
-        let what = why::proxy_name(&proxy.config);
-        let count = proxy.failure_count();
-        let of = proxy.config.migration_threshold;
-        let again = if restarting { "" } else { "; this host is unfit now" };
-        let text = format!("{what} is killed and restarted: {why}; failure {count} of {of}{again}");
-        self.note(now, Severity::Warn, "proxy-renewed", text, out);
+        let words = message::Proxy { config: &proxy.config, group: &self.config.name };
+        let words = words.killed(&why, proxy.failure_count(), restarting);
+        self.note(now, words, out);
     }
 
     fn host_role(&self) -> HostRole {

@@ -4,10 +4,9 @@ use std::net::IpAddr;
 
 use crate::types::Instant;
 
-use super::super::addresses::{AddressChange, Op};
+use super::super::addresses::{AddressChange, Op, Trouble};
 use super::super::event::{AddressSpec, Failure, ProxyEvent};
-use super::super::proxy::ProxyChange;
-use super::super::status::Severity;
+use super::super::message::{self, LeftAlone};
 use super::super::{Out, why};
 use super::{Group, RELEASE_LIMIT, Removal};
 
@@ -69,12 +68,11 @@ impl Group {
             self.last_gap = self.gap.take().and_then(|gap| gap.end(now));
         }
         if let (Err(why), None) = (result, was) {
-            let (kind, action) = match op {
-                Op::Add => ("address-failed", "added"),
-                Op::Del => ("address-stuck", "removed"),
+            let trouble = match op {
+                Op::Add => Trouble::NotAdded(why),
+                Op::Del => Trouble::NotRemoved(why),
             };
-            let text = format!("{} could not be {action}: {why}", spec.ip);
-            self.note(now, Severity::Error, kind, text, out);
+            self.note(now, message::Address::Trouble(spec.ip, trouble), out);
         }
     }
 
@@ -92,63 +90,22 @@ impl Group {
             }
             // An unwanted address can also be left by an earlier run.
             AddressChange::Expected | AddressChange::Unwanted => {}
-            AddressChange::Arrived => {
-                let text = format!("{ip} is back");
-                self.note(now, Severity::Info, "address-arrived", text, out);
-            }
-            AddressChange::Deleted => {
-                let text = format!("another program deleted {ip}; vipd has restored it");
-                self.note(now, Severity::Warn, "address-restored", text, out);
-            }
+            AddressChange::Arrived => self.note(now, message::Address::Arrived(ip), out),
+            AddressChange::Deleted => self.note(now, message::Address::Restored(ip), out),
             AddressChange::Contended => {
-                let text = format!(
-                    "another program deleted {ip} more than {} times in a minute; this host is \
-                     unfit until that stops",
-                    self.config.restore_limit
-                );
-                self.note(now, Severity::Error, "address-contended", text, out);
+                self.note(now, message::Address::Trouble(ip, Trouble::Contended), out);
             }
         }
     }
 
     /// The state of the proxy has changed.
     pub(crate) fn proxy_changed(&mut self, now: Instant, event: &ProxyEvent, out: &mut Out<'_>) {
+        let maintenance = self.is_in_maintenance().then_some(LeftAlone::Maintenance);
         let Some(proxy) = &mut self.proxy else { return };
         let Some(change) = proxy.handle_event(now, event) else { return };
-        let what = why::proxy_name(&proxy.config);
-        let is_forbidden = proxy.is_left_alone() && !self.is_in_maintenance();
-        let suffix = |then| {
-            if self.is_in_maintenance() {
-                why::MAINTENANCE_NOTE
-            } else if is_forbidden {
-                why::FORBIDDEN_NOTE
-            } else {
-                then
-            }
-        };
-        let (severity, kind, text) = match change {
-            ProxyChange::Running => (Severity::Info, "proxy-running", format!("{what} is running")),
-            ProxyChange::Stopped => (Severity::Info, "proxy-stopped", format!("{what} stopped")),
-            ProxyChange::Died { how, .. } if is_forbidden => {
-                let text = format!("{what} stopped ({how}){}", why::FORBIDDEN_NOTE);
-                (Severity::Info, "proxy-stopped", text)
-            }
-            ProxyChange::Died { how, restarting } => {
-                let then = suffix(why::restart_suffix(restarting));
-                (Severity::Warn, "proxy-died", format!("{what} died ({how}){then}"))
-            }
-            ProxyChange::NotStarted { why } => {
-                let then = suffix("; other hosts are preferred until it runs");
-                (Severity::Warn, "proxy-failed", format!("{what} did not start: {why}{then}"))
-            }
-            ProxyChange::Stuck(why) => {
-                (Severity::Error, "proxy-stuck", format!("{what} cannot be stopped: {why}"))
-            }
-            ProxyChange::Unknown(why) => {
-                (Severity::Warn, "proxy-unknown", format!("the state of {what} is unknown: {why}"))
-            }
-            ProxyChange::Notice(text) => (Severity::Warn, "proxy-notice", text.into_string()),
-        };
-        self.note(now, severity, kind, text, out);
+        let left_alone = maintenance.or(proxy.is_left_alone().then_some(LeftAlone::Forbidden));
+        let words = message::Proxy { config: &proxy.config, group: &self.config.name };
+        let words = words.changed(&change, left_alone);
+        self.note(now, words, out);
     }
 }

@@ -11,8 +11,8 @@ use super::super::Out;
 use super::super::anomalies::Anomaly;
 use super::super::election::Election;
 use super::super::event::{Action, AddressSpec, ProxyOrder};
+use super::super::message;
 use super::super::reason::Reason;
-use super::super::status::Severity;
 use super::{Group, STAGGER};
 
 /// Adverts must fit into one Ethernet frame, as they are never fragmented.
@@ -79,7 +79,7 @@ impl Group {
             }
         }
         if !changes.is_empty() {
-            self.note(now, Severity::Info, "reconfigured", changes.join("; "), out);
+            self.note(now, message::Group::Reconfigured { changes }, out);
         }
         self.settle(now, out);
     }

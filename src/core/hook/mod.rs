@@ -17,7 +17,9 @@ use std::collections::BTreeMap;
 use crate::config::{Config, Hook, On};
 use crate::types::{Instant, Priority};
 
-use super::status::{Note, Severity};
+use super::message::{self, Name};
+use super::reason::Reason;
+use super::status::{Note, Role, Severity};
 
 /// The state of a group on this node, for hooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +111,9 @@ impl HookEvent {
     pub fn kind(&self) -> &str {
         match self.what {
             EventKind::State { now, .. } => now.word(),
-            EventKind::Fencing(_) | EventKind::Peer { .. } | EventKind::Other => &self.note.kind,
+            EventKind::Fencing(_) | EventKind::Peer { .. } | EventKind::Other => {
+                self.note.kind.as_str()
+            }
         }
     }
 
@@ -130,10 +134,9 @@ impl HookEvent {
     pub fn sample(now: Instant, group: &str, priority: Priority, state: State) -> Self {
         let what = State::Active;
         let was = if state == what { State::Backup } else { what };
-        let text = "a test: an operator called this hook with vipctl".to_owned();
         Self {
             what: EventKind::State { now: state, was: Some(was) },
-            note: note(now, group, state, text),
+            note: Note::new(now, message::Group::HookTest).in_group(group),
             priority: Some(priority),
         }
     }
@@ -195,37 +198,33 @@ impl HookStates {
     }
 
     /// The event for hooks that follows from `note`, if any.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "hooks treat few names specially")]
     pub fn event_for(&mut self, note: &Note) -> Option<HookEvent> {
         let other = |what| Some(HookEvent { what, note: note.clone(), priority: None });
-        let kind = note.kind.as_str();
-        // The failure of a hook must not call a hook, which may fail in turn.
-        if kind.starts_with("hook-") {
-            return None;
-        }
-        if let Some(rest) = kind.strip_prefix("fence-") {
-            return other(EventKind::Fencing(match rest {
-                "started" => Fencing::Started,
-                "done" | "confirmed" => Fencing::Done,
-                "failed" => Fencing::Failed,
-                _ => Fencing::Other,
-            }));
-        }
+        let kind = &note.kind;
+        let fencing = |progress| other(EventKind::Fencing(progress));
         match kind {
-            "peer-unreachable" => return other(EventKind::Peer { back: false }),
-            "peer-returned" => return other(EventKind::Peer { back: true }),
+            // The failure of a hook must not call a hook, which may fail in turn.
+            Name::HookFailed | Name::HookBehind => return None,
+            Name::FenceStarted => return fencing(Fencing::Started),
+            Name::FenceDone | Name::FenceConfirmed => return fencing(Fencing::Done),
+            Name::FenceFailed => return fencing(Fencing::Failed),
+            _ if kind.is_fencing() => return fencing(Fencing::Other),
+            Name::PeerUnreachable => return other(EventKind::Peer { back: false }),
+            Name::PeerReturned => return other(EventKind::Peer { back: true }),
             _ => {}
         }
         let state = note.group.as_ref().and_then(|group| self.groups.get_mut(group));
         let Some(state) = state else { return other(EventKind::Other) };
         match (kind, note.severity) {
-            ("active", _) => state.role = Some(State::Active),
-            ("backup", _) => state.role = Some(State::Backup),
+            (Name::Active, _) => state.role = Some(State::Active),
+            (Name::Backup, _) => state.role = Some(State::Backup),
             // The addresses are being removed. The state that follows is reported.
-            ("releasing", _) => return None,
-            ("init", Severity::Warn | Severity::Error) => state.role = Some(State::Fault),
-            ("init", Severity::Info | Severity::Debug) => state.role = Some(State::Stop),
-            ("unfit", _) => state.unfit = true,
-            ("fit", _) => state.unfit = false,
+            (Name::Releasing, _) => return None,
+            (Name::Init, Severity::Warn | Severity::Error) => state.role = Some(State::Fault),
+            (Name::Init, Severity::Info | Severity::Debug) => state.role = Some(State::Stop),
+            (Name::Unfit, _) => state.unfit = true,
+            (Name::Fit, _) => state.unfit = false,
             _ => return other(EventKind::Other),
         }
         match state.take_change() {
@@ -234,18 +233,19 @@ impl HookStates {
                 Some(HookEvent { what, note: note.clone(), priority })
             }
             // Worth an event, but the state is the same.
-            None if kind == "unfit" || kind == "fit" => other(EventKind::Other),
+            None if matches!(kind, Name::Unfit | Name::Fit) => other(EventKind::Other),
             None => None,
         }
     }
 
     /// vipd is stopping: returns the missing `stop` of every group.
     pub fn end(&mut self, now: Instant) -> Vec<HookEvent> {
-        let text = "vipd is stopping";
         let stop = |(group, state): (&String, &mut GroupState)| {
             state.role = Some(State::Stop);
             let what = state.take_change()?;
-            let note = note(now, group, State::Stop, text.to_owned());
+            let fact =
+                message::Group::Entered { role: Role::Init, why: &Reason::Stopping, fault: None };
+            let note = Note::new(now, fact).in_group(group.as_str());
             Some(HookEvent { what, note, priority: state.priority })
         };
         self.groups.iter_mut().filter_map(stop).collect()
@@ -257,18 +257,6 @@ impl GroupState {
     fn take_change(&mut self) -> Option<EventKind> {
         let now = self.state().filter(|now| self.reported != Some(*now))?;
         Some(EventKind::State { now, was: self.reported.replace(now) })
-    }
-}
-
-fn note(at: Instant, group: &str, state: State, text: String) -> Note {
-    Note {
-        at,
-        severity: Severity::Info,
-        group: Some(group.to_owned()),
-        kind: state.word().to_owned(),
-        text,
-        about: None,
-        moved: None,
     }
 }
 

@@ -29,15 +29,7 @@ fn states() -> HookStates {
 
 fn a_note(kind: &str, severity: Severity, group: Option<&str>) -> Note {
     let (group, text) = (group.map(str::to_owned), format!("why {kind}"));
-    Note {
-        at: Instant::BOOT,
-        severity,
-        group,
-        kind: kind.to_owned(),
-        text,
-        about: None,
-        moved: None,
-    }
+    Note { at: Instant::BOOT, severity, group, kind: kind.into(), text, about: None, moved: None }
 }
 
 /// The states that hooks receive for some notes about the group. A leading `!` marks a warning.

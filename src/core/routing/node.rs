@@ -9,7 +9,8 @@ use crate::types::{IfIndex, Instant};
 use super::super::Node;
 use super::super::event::{Action, Link};
 use super::super::group::Group;
-use super::super::status::{Condition, RoutingState, RoutingStatus, Severity, condition};
+use super::super::message;
+use super::super::status::{Condition, RoutingState, RoutingStatus};
 use super::super::within;
 use super::{Entry, Report, Trouble, Wanted};
 
@@ -78,44 +79,31 @@ impl Node {
         out: &mut Vec<Action>,
     ) {
         let was = std::mem::take(&mut self.routing.report);
-        let mut notes = Vec::new();
         for (entry, entry_state) in &report.entries {
             let before = was.state(entry).unwrap_or_default();
             let (group, words) = self.owner(entry);
+            let mut note = |fact| out.push(Action::group_note(now, group.as_deref(), fact));
             if entry_state.restored > before.restored {
-                let text = format!("another program deleted {words}; vipd restored it");
-                notes.push((Severity::Warn, "route-restored", group.clone(), text));
+                note(message::Route::Restored(&words));
             }
             match (before.trouble, entry_state.trouble) {
-                (None, Some(Trouble::Refused(why))) => {
-                    let text = format!("{words} could not be added: {}", reason(why));
-                    notes.push((Severity::Error, "route-refused", group, text));
-                }
+                (None, Some(Trouble::Refused(why))) => note(message::Route::Refused(&words, why)),
                 (None | Some(Trouble::Refused(_)), Some(Trouble::Contended)) => {
-                    let text = format!("another program keeps deleting {words}");
-                    notes.push((Severity::Error, "route-contended", group, text));
+                    note(message::Route::Contended(&words));
                 }
-                (Some(_), None) if entry_state.here => {
-                    let text = format!("{words} is in place");
-                    notes.push((Severity::Info, "route-arrived", group, text));
-                }
+                (Some(_), None) if entry_state.here => note(message::Route::Arrived(&words)),
                 _ => {}
             }
         }
         for (entry, why) in &report.stuck {
             if !was.stuck.iter().any(|(other, _)| other == entry) {
-                let text = format!("{} could not be removed: {why}", self.owner(entry).1);
-                notes.push((Severity::Error, "route-stuck", None, text));
+                out.push(Action::note(now, message::Route::Stuck(&self.owner(entry).1, *why)));
             }
         }
         if !report.removed_leftovers.is_empty() {
             let all: Vec<_> =
                 report.removed_leftovers.iter().map(|entry| self.owner(entry).1).collect();
-            let text = format!("removed what an earlier run left over: {}", all.join("; "));
-            notes.push((Severity::Warn, "leftover", None, text));
-        }
-        for (severity, kind, group, text) in notes {
-            self.groups_and_out(out).1.note(now, severity, group.as_deref(), kind, text);
+            out.push(Action::note(now, message::Route::Leftovers(&all)));
         }
         let bad = report.entries.iter().filter(|(_, entry_state)| entry_state.trouble.is_some());
         let bad = bad.map(|(entry, _)| entry).chain(report.stuck.iter().map(|(entry, _)| entry));
@@ -203,22 +191,16 @@ impl Node {
         let is_on = self.routing.on.contains(&group.id);
         let bad = |planned: Planned| {
             let Some(entry) = planned.entry else {
-                let device = planned.interface.unwrap_or_default();
-                let text = format!("{}: there is no interface {device}", planned.words);
-                let d = condition("route-refused", Severity::Error, text, group.since);
-                return Some(d).filter(|_| is_on);
+                let interface = &planned.interface.unwrap_or_default();
+                let fact = message::Route::NoInterface { route: &planned.words, interface };
+                return is_on.then(|| Condition::new(group.since, fact));
             };
             let entry_state = self.routing.report.state(&entry)?;
-            Some(match entry_state.trouble? {
-                Trouble::Refused(why) => {
-                    let text = format!("{} cannot be added: {}", planned.words, reason(why));
-                    condition("route-refused", Severity::Error, text, since(&entry))
-                }
-                Trouble::Contended => {
-                    let text = format!("another program keeps deleting {}", planned.words);
-                    condition("route-contended", Severity::Error, text, since(&entry))
-                }
-            })
+            let fact = match entry_state.trouble? {
+                Trouble::Refused(why) => message::Route::Refused(&planned.words, why),
+                Trouble::Contended => message::Route::Contended(&planned.words),
+            };
+            Some(Condition::new(since(&entry), fact))
         };
         self.planned(group).into_iter().filter_map(bad).collect()
     }
@@ -227,21 +209,9 @@ impl Node {
     pub(in super::super) fn stuck_routing(&self) -> Vec<Condition> {
         let stuck = self.routing.report.stuck.iter().map(|(entry, why)| {
             let since = self.routing.since.get(entry).copied().unwrap_or(self.started);
-            let text = format!("{} cannot be removed: {why}", self.owner(entry).1);
-            condition("route-stuck", Severity::Error, text, since)
+            Condition::new(since, message::Route::Stuck(&self.owner(entry).1, *why))
         });
         stuck.collect()
-    }
-}
-
-/// `EEXIST` (`errno.h`).
-const EXISTS: i32 = 17;
-
-/// Why the kernel refused an entry, with the likely cause.
-fn reason(why: super::Failure) -> String {
-    match why {
-        super::Failure::Errno(EXISTS) => format!("{why}: another program has added the same one"),
-        super::Failure::Errno(_) | super::Failure::TimedOut => why.to_string(),
     }
 }
 

@@ -8,6 +8,7 @@ use nix::net::if_::if_nametoindex;
 
 use super::{Diagnosis, Verdict};
 use crate::config::{Config, Member};
+use crate::core::message::Name;
 use crate::core::status::{PeerStatus, Role, Status, VoterStatus};
 use crate::io::adverts::{self, Advertiser};
 use crate::io::firewall::{self, Traffic};
@@ -120,7 +121,7 @@ pub(super) fn evaluate(
     match status {
         Some(status) => {
             // These texts also say what to do.
-            let refused = status.conditions.iter().filter(|c| c.name == "voter-refused");
+            let refused = status.conditions.iter().filter(|c| c.name == Name::VoterRefused);
             let refused = refused.map(|condition| Diagnosis::bad("peer", condition.text.clone()));
             results.extend(refused.map(|found| found.fix("then run this again")));
             let voters = status.voting.iter().flat_map(|v| &v.voters);

@@ -168,7 +168,7 @@ pub(crate) fn check_status_names_the_command(world: &mut World, lost: usize) {
     let helps = |status: &Status| {
         let first = status.conditions.first();
         first.is_some_and(|c| {
-            c.name == "nobody-serves" && c.text.contains("`vipctl fence confirm hap")
+            c.name.as_str() == "nobody-serves" && c.text.contains("`vipctl fence confirm hap")
         })
     };
     let silent = (0..world.shape.nodes).filter(|host| *host != lost).find(|host| {

@@ -1,0 +1,434 @@
+//! The voters, the majority, the kernel's gate, and why nobody serves a group.
+
+use std::time::Duration;
+
+use super::{APPLY_FILE, Name, Words, confirm_off, error, info, warn};
+use crate::config::Config;
+use crate::core::fence::Phase;
+use crate::core::refused::Mismatch;
+use crate::types::Instant;
+
+/// How many differing parts of a file are named.
+const MAX_SHOWN_PARTS: usize = 8;
+
+/// The kernel's gate.
+pub(crate) enum Gate<'a> {
+    Ready,
+    Missing { why: &'a str, leased: bool },
+}
+
+impl From<Gate<'_>> for Words {
+    fn from(fact: Gate<'_>) -> Self {
+        let step = "`vipctl explain gate-missing` has the repairs; vipd tries again by itself";
+        match fact {
+            Gate::Ready => info(
+                Name::GateReady,
+                "the kernel's gate is in place: this host stops serving in time even if vipd hangs",
+            ),
+            Gate::Missing { why, leased: true } => {
+                error(Name::GateMissing, why, "This host serves no group that needs a lease", step)
+            }
+            Gate::Missing { why, leased: false } => warn(
+                Name::GateMissing,
+                why,
+                "If vipd is killed or hangs, its addresses stay on this host",
+                step,
+            ),
+        }
+    }
+}
+
+/// Voters that send nothing.
+pub(crate) enum Silent<'a> {
+    All,
+    AllNeverHeard,
+    Host(&'a str),
+    NeverHeard { node: &'a str, port: u16 },
+    Stopped(&'a str),
+    OnlyDaemon(&'a str),
+}
+
+impl From<Silent<'_>> for Words {
+    fn from(fact: Silent<'_>) -> Self {
+        let own_network = "network of this host: cable, switch port, VLAN, firewall";
+        let all = |what: &str, step: String| {
+            warn(Name::VoterSilent, what, "This host cannot serve without their votes", step)
+        };
+        let one = |node: &str, what: String, step: &str| {
+            warn(Name::VoterSilent, what, "It does not vote and cannot take over", step).about(node)
+        };
+        match fact {
+            Silent::All => {
+                all("this host hears no other host", format!("First check the {own_network}"))
+            }
+            Silent::AllNeverHeard => all(
+                "no other host has answered yet",
+                format!("Start vipd on all of them. If it runs there, check the {own_network}"),
+            ),
+            Silent::Host(node) => one(
+                node,
+                format!("{node} does not answer"),
+                "Check its power, its network, and that vipd runs there",
+            ),
+            Silent::NeverHeard { node, port } => one(
+                node,
+                format!("{node} has not answered yet"),
+                &format!(
+                    "Start vipd there. If it runs, check that no firewall drops UDP port {port}"
+                ),
+            ),
+            Silent::Stopped(node) => one(
+                node,
+                format!("vipd was stopped on {node}"),
+                "Run `systemctl start vipd` there. If that fails, `journalctl -u vipd` says why",
+            ),
+            Silent::OnlyDaemon(node) => one(
+                node,
+                format!("the host {node} answers, but vipd on it does not"),
+                "Run `systemctl status vipd` there, and check that no firewall drops its packets",
+            ),
+        }
+    }
+}
+
+/// Voters that run, but have a problem.
+pub(crate) enum Voter<'a> {
+    Refused {
+        nodes: &'a [&'a str],
+        why: Mismatch,
+        has_majority: bool,
+        config: &'a Config,
+    },
+    Deaf {
+        nodes: &'a [&'a str],
+        port: u16,
+        has_majority: bool,
+    },
+    Far {
+        node: &'a str,
+        took: Duration,
+        term: Duration,
+    },
+    Twin(&'a str),
+    ClockDiffers {
+        node: &'a str,
+        ppm: i64,
+    },
+    /// Each node with the parts of its file that differ.
+    FileDiffers {
+        nodes: &'a [(String, Vec<String>)],
+        same_terms: bool,
+    },
+}
+
+impl From<Voter<'_>> for Words {
+    fn from(fact: Voter<'_>) -> Self {
+        match fact {
+            Voter::Refused { nodes, why, has_majority, config } => {
+                refused(nodes, why, has_majority, config)
+            }
+            Voter::Deaf { nodes, port, has_majority } => {
+                let what = format!("packets of this host do not reach {}", nodes.join(" and "));
+                let step = format!(
+                    "Something drops them on UDP port {port}: check `nft list ruleset` on both \
+                     sides"
+                );
+                if has_majority {
+                    warn(Name::NotHeard, what, "This host lacks their votes, but has enough", step)
+                } else {
+                    error(Name::NotHeard, what, "This host cannot take over", step)
+                }
+            }
+            Voter::Far { node, took, term } => {
+                let (took, term) = (took.as_millis(), term.as_millis());
+                // Twice the round trip and a quarter more for variation, rounded up to 100 ms.
+                let longer = (took * 5 / 2).div_ceil(100) * 100;
+                warn(
+                    Name::VoterFar,
+                    format!("{node} takes {took} ms to answer, too long for a lease of {term} ms"),
+                    "If another voter fails, nobody may be able to serve",
+                    format!(
+                        "Set `lease = \"{longer}ms\"` under [cluster] in the file of all hosts"
+                    ),
+                )
+            }
+            Voter::Twin(node) => error(
+                Name::Twin,
+                format!("two machines use the name {node}, or an old snapshot of it is running"),
+                "Neither can serve while both run",
+                "Stop one of them, or rename it",
+            ),
+            Voter::ClockDiffers { node, ppm } => warn(
+                Name::ClockDiffers,
+                format!("the clock of {node} differs from this host's by {ppm} parts per million"),
+                "With a wrong clock, two hosts may serve at the same time",
+                format!("If all hosts name {node}, check its clock source"),
+            ),
+            Voter::FileDiffers { nodes, same_terms } => {
+                let nodes: Vec<_> =
+                    nodes.iter().map(|(node, parts)| with_parts(node, parts)).collect();
+                let effect = if same_terms {
+                    "Each host follows its own file, and votes still count"
+                } else {
+                    "The files name different hosts or lease times, and those of the majority \
+                     count"
+                };
+                let what = format!("different configuration on {}", nodes.join("; "));
+                warn(Name::ConfigurationDiffers, what, effect, APPLY_FILE)
+            }
+        }
+    }
+}
+
+fn with_parts(node: &str, parts: &[String]) -> String {
+    let (shown, hidden) = parts.split_at(parts.len().min(MAX_SHOWN_PARTS));
+    match (shown.join(", "), hidden.len()) {
+        _ if parts.is_empty() => node.to_owned(),
+        (shown, 0) => format!("{node} (in: {shown})"),
+        (shown, more) => format!("{node} (in: {shown} and {more} more)"),
+    }
+}
+
+fn refused(nodes: &[&str], why: Mismatch, has_majority: bool, config: &Config) -> Words {
+    let names = nodes.join(" and ");
+    let other = match why {
+        Mismatch::Key => "key",
+        Mismatch::File => "cluster name or list of hosts",
+        Mismatch::Version => "version of vipd",
+    };
+    let effect = match (has_majority, config.needs_lease()) {
+        (true, _) => format!("{names} cannot take over"),
+        (false, true) => "This host cannot serve".to_owned(),
+        (false, false) => "The hosts do not share what operators decide".to_owned(),
+    };
+    let what = format!("vipd runs on {names}, but with another {other} than here");
+    warn(Name::VoterRefused, what, effect, repair(why, &names, has_majority, config))
+        .about(nodes.first().copied().filter(|_| nodes.len() == 1))
+}
+
+/// Only a host that hears a majority knows that the refused `nodes` are the wrong ones.
+fn repair(why: Mismatch, nodes: &str, has_majority: bool, config: &Config) -> String {
+    let wrong = if has_majority { nodes } else { "the others" };
+    match (why, &config.secret) {
+        (Mismatch::Key, Some(secret)) => format!(
+            "Copy {} from a host that works to {wrong}, and run `systemctl reload vipd` there",
+            secret.display()
+        ),
+        (Mismatch::Version, _) => {
+            "Install the same version on all hosts, one right after the other".to_owned()
+        }
+        (Mismatch::Key, None) | (Mismatch::File, _) => {
+            "Install the same file on all hosts, and run `vipctl reload`".to_owned()
+        }
+    }
+}
+
+/// The voters that this host needs and does not hear.
+pub(crate) struct Unheard<'a> {
+    /// Each with the reason why it is refused; `None` if it is silent.
+    pub(crate) voters: Vec<(String, Option<Mismatch>)>,
+    pub(crate) has_majority: bool,
+    pub(crate) needs_confirmation: bool,
+    pub(crate) config: &'a Config,
+}
+
+impl Unheard<'_> {
+    fn names(&self, filter: fn(&Option<Mismatch>) -> bool) -> Vec<&str> {
+        self.voters.iter().filter(|(_, why)| filter(why)).map(|(name, _)| name.as_str()).collect()
+    }
+
+    fn steps(&self) -> String {
+        let (silent, mut steps) = (self.names(Option::is_none), Vec::new());
+        if self.voters.is_empty() {
+            return "If this lasts, compare `vipctl status` on all hosts".to_owned();
+        }
+        if !silent.is_empty() {
+            let names = silent.join(" and ");
+            steps.push(format!("Start vipd on {names}, or check the network and the firewalls"));
+        }
+        if let Some(why) = self.voters.iter().find_map(|(_, why)| *why) {
+            let names = self.names(Option::is_some).join(" and ");
+            steps.push(repair(why, &names, self.has_majority, self.config));
+        } else if self.needs_confirmation {
+            steps.push(format!(
+                "If you have verified that the power is off there, run `vipctl fence confirm {}`",
+                silent.join(" ")
+            ));
+        }
+        steps.join(". ")
+    }
+}
+
+/// Why this host cannot get the votes of a majority.
+pub(crate) enum NoMajority<'a> {
+    Unsettled(Unheard<'a>),
+    UnknownVoters { count: usize },
+    MustHearAll(Unheard<'a>),
+    SoleVoterSilent(String, Unheard<'a>),
+    TooFew { reached: usize, voters: usize, needed: usize, unheard: Unheard<'a> },
+}
+
+impl NoMajority<'_> {
+    fn what_and_step(&self) -> (String, String) {
+        match self {
+            Self::Unsettled(unheard) => (
+                format!(
+                    "all hosts in the file must have been in contact once. Still missing: {}",
+                    unheard.names(|_| true).join(", ")
+                ),
+                format!(
+                    "{}. If that is not possible, run `vipctl explain unsettled`",
+                    unheard.steps()
+                ),
+            ),
+            Self::UnknownVoters { count } => (
+                format!("{count} hosts vote, and the file of this host does not name most of them"),
+                "Put them back into the file. If they are off for good, run `vipctl explain \
+                 voters-unknown`"
+                    .to_owned(),
+            ),
+            Self::MustHearAll(unheard) => (
+                "after a restart or a lost disk, this host must first hear all others".to_owned(),
+                unheard.steps(),
+            ),
+            Self::SoleVoterSilent(node, unheard) => {
+                (format!("{node} has the only vote, and does not answer"), unheard.steps())
+            }
+            Self::TooFew { reached, voters, needed, unheard } => (
+                format!(
+                    "only {reached} of {voters} voters can be reached, and {needed} are needed"
+                ),
+                unheard.steps(),
+            ),
+        }
+    }
+}
+
+impl From<NoMajority<'_>> for Words {
+    fn from(fact: NoMajority<'_>) -> Self {
+        let (name, effect) = match fact {
+            NoMajority::Unsettled(_) => (Name::Unsettled, "Until then this host cannot serve"),
+            NoMajority::UnknownVoters { .. } => (Name::VotersUnknown, "This host cannot serve"),
+            NoMajority::MustHearAll(_)
+            | NoMajority::SoleVoterSilent(..)
+            | NoMajority::TooFew { .. } => (
+                Name::NoMajority,
+                "This host serves nothing, and does not know what the others serve",
+            ),
+        };
+        let (what, step) = fact.what_and_step();
+        error(name, what, effect, step)
+    }
+}
+
+/// The votes that count differ from those of the file.
+pub(crate) enum Majority<'a> {
+    ReloadWaits,
+    /// `by` is `None` for this host.
+    VoteLent {
+        by: Option<&'a str>,
+        to: &'a str,
+    },
+    DecidesAlone {
+        me: &'a str,
+        missing: &'a [String],
+    },
+}
+
+impl From<Majority<'_>> for Words {
+    fn from(fact: Majority<'_>) -> Self {
+        match fact {
+            Majority::ReloadWaits => warn(
+                Name::ReloadWaits,
+                "the file of this host has other voters or lease times than most hosts",
+                "The previous ones stay in force",
+                "Install the file on all hosts, and reload",
+            ),
+            Majority::VoteLent { by, to } => {
+                let (host, there) = by.map_or(("this host", "here"), |by| (by, "there"));
+                error(
+                    Name::VoteLent,
+                    format!(
+                        "{host} lent its vote to {to} when vipd was stopped {there}, and has not \
+                         heard {to} since"
+                    ),
+                    format!("{to} may still serve, so no other host gets that vote"),
+                    format!("Start vipd on {to}. {}", confirm_off(to)),
+                )
+            }
+            Majority::DecidesAlone { me, missing } => {
+                let missing = missing.join(" and ");
+                warn(
+                    Name::DecidesAlone,
+                    format!("vipd does not answer on {missing}, so {me} decides alone"),
+                    format!(
+                        "If {me} fails, no host takes over until it is back, or until you confirm \
+                         that it is off"
+                    ),
+                    format!("Start vipd on {missing}"),
+                )
+            }
+        }
+    }
+}
+
+/// Why no host serves a group.
+pub(crate) enum Unserved<'a> {
+    /// An unreachable node may still hold it.
+    Blocked {
+        node: String,
+        fencing: Option<&'a Phase>,
+        has_device: bool,
+        reset: Option<Instant>,
+    },
+    NoMajority(NoMajority<'a>),
+    NoCandidate {
+        why: Option<String>,
+    },
+}
+
+impl Unserved<'_> {
+    pub(crate) fn of(self, group: &str, now: Instant) -> Words {
+        let seconds = |at: &Instant| at.since(now).as_secs() + 1;
+        let (why, step) = match self {
+            Self::NoMajority(why) => why.what_and_step(),
+            Self::NoCandidate { why } => (
+                why.unwrap_or_else(|| "no host can take it now".to_owned()),
+                format!("`vipctl explain {group}` shows the reason for each host"),
+            ),
+            Self::Blocked { node, fencing, has_device, reset } => {
+                let mut why = vec![format!("{node} is unreachable and may still hold it")];
+                why.extend(fencing.and_then(|phase| match phase {
+                    Phase::Delayed { until, .. } if *until > now && has_device => Some(format!(
+                        "It is powered off in {} s, unless it answers by then",
+                        seconds(until)
+                    )),
+                    Phase::Fencing { .. } => Some("It is being powered off".to_owned()),
+                    Phase::Failed { text, again, .. } => Some(format!(
+                        "Powering it off failed ({text}); the next attempt is in {} s",
+                        seconds(again)
+                    )),
+                    Phase::Limited { .. } => Some(format!(
+                        "It was fenced too often within an hour. To fence it once more, run \
+                         `vipctl fence {node}`"
+                    )),
+                    Phase::Down { .. } => Some("It is off, and another host takes over".to_owned()),
+                    Phase::Asking { .. } | Phase::Delayed { .. } | Phase::Idle => None,
+                }));
+                why.extend(reset.filter(|at| *at > now).map(|at| {
+                    format!(
+                        "Its watchdog resets it within {} s, and then another host takes over",
+                        seconds(&at)
+                    )
+                }));
+                (why.join(". "), confirm_off(&node))
+            }
+        };
+        error(
+            Name::NobodyServes,
+            format!("nobody serves {group}: {why}"),
+            "Clients get no answer",
+            step,
+        )
+    }
+}
