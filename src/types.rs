@@ -355,34 +355,88 @@ pub struct GateId(pub u128);
 #[serde(transparent)]
 pub struct Incarnation(pub u128);
 
-/// The index of a voter in the configuration: nodes in the order of the file, then witnesses.
+/// Identifies a group on one host for one run of vipd. A reload does not change it, and a removed
+/// group keeps it until its addresses are gone.
 #[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    serde::Serialize,
-    serde::Deserialize,
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
 #[serde(transparent)]
-pub struct VoterIx(pub u8);
+pub struct GroupId(pub u16);
+
+impl GroupId {
+    /// The id of the first group.
+    pub const FIRST: Self = Self(0);
+    /// The group of an address that belongs to no group. It is the highest id.
+    pub const NONE: Self = Self(u16::MAX);
+
+    /// The id of the group that is created after this one.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self(self.0.wrapping_add(1))
+    }
+}
+
+impl fmt::Display for GroupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Declares a type for the positions in one kind of list.
+macro_rules! index_type {
+    ($(#[$doc:meta])* $name:ident($number:ty)) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(serde::Serialize, serde::Deserialize)]
+        #[serde(transparent)]
+        pub struct $name(pub $number);
+
+        impl $name {
+            /// Stands for an item that is not in the list. It is the highest position.
+            pub const UNKNOWN: Self = Self(<$number>::MAX);
+
+            /// The position with this index; [`Self::UNKNOWN`] if no list is that long.
+            pub fn from_index(index: usize) -> Self {
+                index.try_into().map_or(Self::UNKNOWN, Self)
+            }
+
+            /// All positions in order, to be zipped with the list.
+            pub fn all() -> impl Iterator<Item = Self> + Clone {
+                (0..<$number>::MAX).map(Self)
+            }
+
+            /// As an index.
+            pub const fn index(self) -> usize {
+                self.0 as usize
+            }
+        }
+    };
+}
+
+index_type! {
+    /// The position of a group in the configuration. A reload can change it.
+    FilePlace(u16)
+}
+
+index_type! {
+    /// The position of an address among those that a group has or is still removing.
+    AddressIx(u16)
+}
+
+index_type! {
+    /// The position of a fence device among those of its node.
+    DeviceIx(u16)
+}
+
+index_type! {
+    /// The position of a host in the configuration: nodes in the order of the file, then witnesses.
+    /// So for a node it is also the position among the nodes.
+    VoterIx(u8)
+}
 
 impl VoterIx {
     /// The most voters of a cluster: a set of them has 32 bits.
     pub const MOST: usize = 32;
-
-    /// A voter that the file of this host does not name.
-    pub const UNKNOWN: Self = Self(u8::MAX);
-
-    /// As an index.
-    pub const fn index(self) -> usize {
-        self.0 as usize
-    }
 }
 
 /// A set of voters.
@@ -448,6 +502,12 @@ impl Voters {
     /// The voters in the set, in order.
     pub fn iter(self) -> impl Iterator<Item = VoterIx> {
         (0..32).map(VoterIx).filter(move |v| self.has(*v))
+    }
+}
+
+impl FromIterator<VoterIx> for Voters {
+    fn from_iter<I: IntoIterator<Item = VoterIx>>(voters: I) -> Self {
+        voters.into_iter().fold(Self::NONE, Self::with)
     }
 }
 

@@ -17,7 +17,7 @@ use vipd::io::netlink::{Change, Monitor, Requests, watch};
 use vipd::io::port::Filters;
 use vipd::io::wake::{self, Receiver};
 use vipd::io::worker::{Completion, Setup, Worker};
-use vipd::types::IfIndex;
+use vipd::types::{AddressIx, GroupId, IfIndex};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -237,7 +237,7 @@ fn the_worker_adds_a_thousand_addresses_and_the_monitor_sees_them() {
     let (worker, completions) = worker();
     let task = |n: u16| {
         let ip = format!("10.9.{}.{}", n / 250, n % 250 + 1);
-        Task::AddAddress { group: 1, slot: n, spec: spec(v0, &ip, 32) }
+        Task::AddAddress { group: GroupId(1), slot: AddressIx(n), spec: spec(v0, &ip, 32) }
     };
     for n in 0..1000 {
         worker.run(task(n)).unwrap();
@@ -247,7 +247,7 @@ fn the_worker_adds_a_thousand_addresses_and_the_monitor_sees_them() {
         let Completion::Done(Task::AddAddress { slot, .. }, Ok(())) = completion else {
             panic!("{completion:?}");
         };
-        assert_eq!(slot, done, "completions come in order");
+        assert_eq!(slot.0, done, "completions come in order");
         done += 1;
         done == 1000
     });

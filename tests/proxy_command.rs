@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 use vipd::config::{Proxy, ProxyKind, Run};
 use vipd::core::event::{ProxyEvent, ProxyOrder};
 use vipd::io::proxy::Supervisor;
+use vipd::types::GroupId;
 
 /// Far more than any step needs. Only a test that fails waits this long.
 const TEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +33,7 @@ fn command(argv: &[&str]) -> Proxy {
 
 struct Rig {
     supervisor: Supervisor,
-    events: mpsc::Receiver<(u16, ProxyEvent)>,
+    events: mpsc::Receiver<(GroupId, ProxyEvent)>,
 }
 
 impl Rig {
@@ -42,7 +43,7 @@ impl Rig {
     }
 
     fn order(&mut self, proxy: &Proxy, order: ProxyOrder) {
-        self.supervisor.order(7, proxy, order);
+        self.supervisor.order(GroupId(7), proxy, order);
     }
 
     /// The next event other than a notice.
@@ -50,9 +51,9 @@ impl Rig {
         loop {
             let event = tokio::time::timeout(TEST_TIMEOUT, self.events.recv()).await;
             match event.expect("an event in time").expect("a supervisor") {
-                (7, ProxyEvent::Notice { .. }) => {}
+                (GroupId(7), ProxyEvent::Notice { .. }) => {}
                 (group, event) => {
-                    assert_eq!(group, 7);
+                    assert_eq!(group, GroupId(7));
                     return event;
                 }
             }

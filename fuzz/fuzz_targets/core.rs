@@ -13,7 +13,7 @@ use vipd::core::event::{
     Action, Event, Failure, KernelAddress, Link, ProxyEvent, Resume, Secrets, Task,
 };
 use vipd::core::lease::record::StoredRecord;
-use vipd::types::{GateId, IfIndex, Incarnation, Instant, Mac, VoterIx};
+use vipd::types::{GateId, IfIndex, Incarnation, Instant, Mac, VoterIx, GroupId};
 use vipd::wire::peer::codec;
 use vipd::wire::peer::record::{Record, VoterId};
 
@@ -104,7 +104,7 @@ impl Fuzz<'_> {
             }
             12 => self.step(Event::Gate(if detail < 200 { Ok(()) } else { Err("gone".into()) })),
             13 => self.step(Event::Proxy(
-                u16::from(detail % 4),
+                GroupId(u16::from(detail % 4)),
                 if detail < 128 { ProxyEvent::Running { pid: 1 } } else { ProxyEvent::Starting },
             )),
             14 => self.step(Event::Move(

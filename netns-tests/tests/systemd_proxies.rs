@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use vipd::config::{Proxy, ProxyKind, Run};
 use vipd::core::event::{ProxyEvent, ProxyOrder};
 use vipd::io::proxy::{Bus, Supervisor};
+use vipd::types::GroupId;
 
 /// Far longer than any step takes; only a failed test waits so long.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,7 +32,7 @@ fn proxy(unit: &str) -> Proxy {
 struct Rig {
     host: Host,
     supervisor: Supervisor,
-    events: mpsc::Receiver<(u16, ProxyEvent)>,
+    events: mpsc::Receiver<(GroupId, ProxyEvent)>,
     notices: Vec<String>,
 }
 
@@ -50,7 +51,7 @@ impl Rig {
     }
 
     fn order(&mut self, proxy: &Proxy, order: ProxyOrder) {
-        self.supervisor.order(1, proxy, order);
+        self.supervisor.order(GroupId(1), proxy, order);
     }
 
     async fn next(&mut self) -> ProxyEvent {
@@ -289,7 +290,7 @@ fn the_death_of_a_proxy_is_noticed_before_systemd_has_stopped_its_unit() {
 async fn the_death_of_a_proxy_is_noticed_inside_its_host() {
     let (tx, mut events) = mpsc::channel(16);
     let mut supervisor = Supervisor::new(tx);
-    supervisor.order(1, &proxy("slow-end.service"), ProxyOrder::Start);
+    supervisor.order(GroupId(1), &proxy("slow-end.service"), ProxyOrder::Start);
     let mut next = async || {
         let event = tokio::time::timeout(TIMEOUT, events.recv()).await;
         event.expect("an event in time").expect("a supervisor").1

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::view::time::format_duration;
 use crate::core::status::{Status, VoterStatus};
+use crate::types::VoterIx;
 
 /// An operator's order about a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +22,7 @@ pub enum FenceOrder {
 ///
 /// # Errors
 /// Why the order is impossible.
-pub fn check_fence(status: &Status, node: &str, order: FenceOrder) -> Result<u16, String> {
+pub fn check_fence(status: &Status, node: &str, order: FenceOrder) -> Result<VoterIx, String> {
     if status.node == node {
         return Err(format!("{node} is this host. Run the command on another host"));
     }
@@ -36,7 +37,7 @@ pub fn check_fence(status: &Status, node: &str, order: FenceOrder) -> Result<u16
     }
     if order == FenceOrder::Confirm
         && status.voting.as_ref().is_some_and(|voting| voting.needs_confirmation)
-        && let Some((place, _)) = (0..).zip(voters).find(|(_, voter)| voter.name == node)
+        && let Some((place, _)) = VoterIx::all().zip(voters).find(|(_, voter)| voter.name == node)
     {
         return Ok(place);
     }
@@ -85,7 +86,7 @@ mod tests {
     fn status() -> Status {
         let device = DeviceStatus { level: 1, agent: "fence_dummy".to_owned(), answer: None };
         let of = |place, node: &str, devices| FencingStatus {
-            place,
+            place: VoterIx(place),
             node: node.to_owned(),
             state: "idle".to_owned(),
             why: None,
@@ -139,7 +140,7 @@ mod tests {
         ];
         for (node, order, expected) in rows {
             match (check_fence(&status(), node, order), expected) {
-                (Ok(place), Ok(expected)) => assert_eq!(place, expected, "{node}"),
+                (Ok(place), Ok(expected)) => assert_eq!(place, VoterIx(expected), "{node}"),
                 (Err(refusal), Err(expected)) => {
                     assert!(refusal.contains(expected), "{node}: {refusal}");
                 }

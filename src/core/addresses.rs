@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use crate::config::Announce;
-use crate::types::{IfIndex, Instant};
+use crate::types::{AddressIx, GroupId, IfIndex, Instant};
 
 use super::event::{Action, AddressSpec, Failure, KernelAddress, Task};
 
@@ -205,9 +205,9 @@ pub(crate) struct Addresses {
     configured: usize,
     want: bool,
     counts: Counts,
-    queue: VecDeque<u16>,
+    queue: VecDeque<AddressIx>,
     /// When to announce which address. An entry whose round has another time is outdated.
-    due: BTreeSet<(Instant, u16)>,
+    due: BTreeSet<(Instant, AddressIx)>,
     forget_problems_at: Option<Instant>,
     /// When to ask next for other machines with one of the addresses, and for which address first.
     conflict_probe: (Instant, usize),
@@ -316,21 +316,21 @@ impl Addresses {
 
     fn queue_all(&mut self) {
         self.queue.clear();
-        self.queue.extend(0..u16::try_from(self.slots.len()).unwrap_or(u16::MAX));
+        self.queue.extend(AddressIx::all().take(self.slots.len()));
     }
 
     /// Sends the kernel the missing requests, as many as `allowance` permits.
     pub(crate) fn reconcile(
         &mut self,
         now: Instant,
-        group: u16,
+        group: GroupId,
         allowance: &mut usize,
         out: &mut Vec<Action>,
     ) {
         while *allowance > 0
             && let Some(ix) = self.queue.pop_front()
         {
-            let Some(slot) = self.slots.get_mut(usize::from(ix)) else { continue };
+            let Some(slot) = self.slots.get_mut(ix.index()) else { continue };
             let Some(op) = slot.next(self.want, now) else { continue };
             slot.set_pending(Some(op), &mut self.counts);
             slot.retry_at = None;
@@ -346,13 +346,13 @@ impl Addresses {
     pub(crate) fn done(
         &mut self,
         now: Instant,
-        ix: u16,
+        ix: AddressIx,
         op: Op,
         spec: &AddressSpec,
         result: Result<(), Failure>,
     ) {
         let Self { slots, want, counts, queue, due, .. } = self;
-        let Some(slot) = slots.get_mut(usize::from(ix)) else { return };
+        let Some(slot) = slots.get_mut(ix.index()) else { return };
         if slot.pending != Some(op) || !slot.spec.is_configured_like(spec) {
             return;
         }
@@ -391,9 +391,14 @@ impl Addresses {
         queue.push_back(ix);
     }
 
-    pub(crate) fn seen(&mut self, now: Instant, ix: u16, address: &KernelAddress) -> AddressChange {
+    pub(crate) fn seen(
+        &mut self,
+        now: Instant,
+        ix: AddressIx,
+        address: &KernelAddress,
+    ) -> AddressChange {
         let Self { slots, want, counts, queue, due, .. } = self;
-        let Some(slot) = slots.get_mut(usize::from(ix)) else { return AddressChange::Expected };
+        let Some(slot) = slots.get_mut(ix.index()) else { return AddressChange::Expected };
         if slot.spec.index != address.index || slot.have || slot.pending == Some(Op::Add) {
             return AddressChange::Expected;
         }
@@ -418,12 +423,12 @@ impl Addresses {
     pub(crate) fn gone(
         &mut self,
         now: Instant,
-        ix: u16,
+        ix: AddressIx,
         address: &KernelAddress,
         limit: u32,
     ) -> AddressChange {
         let Self { slots, want, counts, queue, .. } = self;
-        let Some(slot) = slots.get_mut(usize::from(ix)) else { return AddressChange::Expected };
+        let Some(slot) = slots.get_mut(ix.index()) else { return AddressChange::Expected };
         if slot.spec.index != address.index {
             return AddressChange::Expected;
         }
@@ -483,7 +488,9 @@ impl Addresses {
         if !self.want {
             return;
         }
-        for (ix, slot) in (0..).zip(&mut self.slots).filter(|(_, s)| s.have && !s.retired) {
+        for (ix, slot) in
+            AddressIx::all().zip(&mut self.slots).filter(|(_, s)| s.have && !s.retired)
+        {
             if slot.round.is_none_or(|r| now >= r.began + FRESH_ROUND) {
                 slot.begin_round(now);
                 self.due.insert((now, ix));
@@ -504,7 +511,7 @@ impl Addresses {
             && at <= now
         {
             self.due.pop_first();
-            let slot = self.slots.get_mut(usize::from(ix)).filter(|s| s.have && !s.retired);
+            let slot = self.slots.get_mut(ix.index()).filter(|s| s.have && !s.retired);
             let Some(slot) = slot else { continue };
             let Some(round) = slot.round.as_mut().filter(|r| r.due == at) else { continue };
             *allowance -= 1;
@@ -554,7 +561,7 @@ impl Addresses {
             return;
         }
         self.counts.retry_at = None;
-        for (ix, slot) in (0..).zip(&mut self.slots) {
+        for (ix, slot) in AddressIx::all().zip(&mut self.slots) {
             if slot.have && slot.trouble == Some(Trouble::Contended) {
                 slot.recover(now, &mut self.counts);
             }

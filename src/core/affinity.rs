@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use crate::types::{Instant, VoterIx};
+use crate::types::{FilePlace, GroupId, Instant, VoterIx};
 
 use super::Node;
 use super::event::Action;
@@ -25,14 +25,14 @@ use super::why;
 pub(super) struct AffinityRule {
     sync: bool,
     /// The groups, by their index in the configuration.
-    places: Vec<u16>,
+    places: Vec<FilePlace>,
     /// Since when partners are held by different hosts, while this node is not the one to keep
     /// them.
     split_since: Option<Instant>,
 }
 
 impl AffinityRule {
-    fn others(&self, place: u16) -> impl Iterator<Item = u16> + '_ {
+    fn others(&self, place: FilePlace) -> impl Iterator<Item = FilePlace> + '_ {
         self.places.iter().copied().filter(move |other| *other != place)
     }
 }
@@ -40,8 +40,8 @@ impl AffinityRule {
 impl Node {
     /// Reads from the configuration which groups belong on the same host or on different hosts.
     pub(super) fn load_affinity_rules(&mut self) {
-        let mut named: BTreeMap<(bool, &str), Vec<u16>> = BTreeMap::new();
-        for (place, group) in (0..).zip(&self.config.groups) {
+        let mut named: BTreeMap<(bool, &str), Vec<FilePlace>> = BTreeMap::new();
+        for (place, group) in FilePlace::all().zip(&self.config.groups) {
             for (sync, name) in [(true, &group.sync), (false, &group.spread)] {
                 if let Some(name) = name {
                     named.entry((sync, name)).or_default().push(place);
@@ -57,16 +57,16 @@ impl Node {
         }
     }
 
-    fn placed(&self, place: u16) -> Option<&Group> {
-        self.groups.get(self.order.get(usize::from(place))?)
+    fn placed(&self, place: FilePlace) -> Option<&Group> {
+        self.groups.get(self.order.get(place.index())?)
     }
 
-    fn placed_mut(&mut self, place: u16) -> Option<&mut Group> {
-        self.groups.get_mut(self.order.get(usize::from(place))?)
+    fn placed_mut(&mut self, place: FilePlace) -> Option<&mut Group> {
+        self.groups.get_mut(self.order.get(place.index())?)
     }
 
     /// For each group, its partners and the groups to keep apart from it.
-    pub(super) fn affinity_maps(&self) -> [BTreeMap<u16, Vec<u16>>; 2] {
+    pub(super) fn affinity_maps(&self) -> [BTreeMap<FilePlace, Vec<FilePlace>>; 2] {
         [true, false].map(|sync| {
             let rules = self.affinity_rules.iter().filter(|rule| rule.sync == sync);
             let all =
@@ -76,7 +76,7 @@ impl Node {
     }
 
     /// The names of the group's partners.
-    pub(super) fn partner_names(&self, place: u16) -> String {
+    pub(super) fn partner_names(&self, place: FilePlace) -> String {
         let others = self.affinity_rules.iter().filter(|t| t.sync && t.places.contains(&place));
         let names = others.flat_map(|rule| rule.others(place)).filter_map(|p| self.placed(p));
         names.map(|g| g.config.name.as_str()).collect::<Vec<_>>().join(", ")
@@ -87,12 +87,12 @@ impl Node {
     pub(super) fn update_affinity(
         &mut self,
         now: Instant,
-        touched: &mut RangeInclusive<u16>,
+        touched: &mut RangeInclusive<GroupId>,
         out: &mut Vec<Action>,
     ) {
         let mut rules = std::mem::take(&mut self.affinity_rules);
         for rule in &mut rules {
-            let ids = rule.places.iter().filter_map(|p| self.order.get(usize::from(*p)).copied());
+            let ids = rule.places.iter().filter_map(|p| self.order.get(p.index()).copied());
             let ids: Vec<_> = ids.collect();
             if !ids.iter().any(|id| touched.contains(id)) {
                 continue;
@@ -115,7 +115,7 @@ impl Node {
 
     fn apply_affinity(&mut self, now: Instant, rule: &AffinityRule, out: &mut Vec<Action>) {
         for place in &rule.places {
-            let id = self.order[usize::from(*place)];
+            let id = self.order[place.index()];
             if self.groups.get(&id).is_some_and(Group::is_leased) {
                 self.show_holder(now, *place, id, out);
             }
@@ -134,7 +134,7 @@ impl Node {
             })
             .collect();
         for (place, partners, lost) in summaries {
-            let id = self.order[usize::from(place)];
+            let id = self.order[place.index()];
             self.with_group(id, out, |group, out| {
                 group.apply_partners(now, partners, lost.as_deref(), out);
             });
@@ -145,7 +145,7 @@ impl Node {
     pub(super) fn move_partners(
         &mut self,
         now: Instant,
-        place: u16,
+        place: FilePlace,
         to: VoterIx,
         out: &mut Vec<Action>,
     ) {
@@ -153,7 +153,7 @@ impl Node {
         let others: Vec<_> = rules.flat_map(|rule| rule.others(place)).collect();
         for other in others {
             if self.lease.as_mut().is_some_and(|lease| lease.follow_to(now, other, to)) {
-                self.update_lease(now, other, self.order[usize::from(other)], out);
+                self.update_lease(now, other, self.order[other.index()], out);
             }
         }
     }
@@ -161,7 +161,7 @@ impl Node {
     /// Notes since when this node holds a partner while another node holds the first of them.
     fn detect_split(&self, now: Instant, rule: &mut AffinityRule) {
         let Some(lease) = &self.lease else { return };
-        let holder = |place: u16| match lease.held_until(now, place) {
+        let holder = |place: FilePlace| match lease.held_until(now, place) {
             Some(_) => Some(lease.me()),
             None => lease.holder(now, place).map(|(voter, _)| voter),
         };
@@ -173,7 +173,7 @@ impl Node {
 
     /// If the partners have been on different hosts for longer than a report takes, moves the group
     /// at `place` to the holder of the first one.
-    pub(super) fn rejoin_partners(&mut self, now: Instant, place: u16) {
+    pub(super) fn rejoin_partners(&mut self, now: Instant, place: FilePlace) {
         let Some(lease) = &mut self.lease else { return };
         let limit = lease.silence_limit();
         let is_overdue =

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::types::{Instant, Mac};
+use crate::types::{GroupId, Instant, Mac};
 use crate::wire::vrrp::ParseError;
 
 use super::message::{Address, Advert, Dropped};
@@ -180,13 +180,13 @@ pub(crate) struct DropLog {
     until: Option<Instant>,
     pause: Duration,
     count: u64,
-    last: Option<(u16, IpAddr, DropReason)>,
+    last: Option<(GroupId, IpAddr, DropReason)>,
 }
 
 /// The packets dropped since the last log line.
 pub(crate) struct DropSummary {
     pub(crate) count: u64,
-    pub(crate) group: u16,
+    pub(crate) group: GroupId,
     pub(crate) from: IpAddr,
     pub(crate) why: DropReason,
 }
@@ -195,7 +195,7 @@ impl DropLog {
     pub(crate) fn add(
         &mut self,
         now: Instant,
-        group: u16,
+        group: GroupId,
         from: IpAddr,
         why: DropReason,
     ) -> Option<DropSummary> {

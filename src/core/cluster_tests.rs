@@ -9,7 +9,7 @@ use super::refused::Mismatch;
 use super::status::{Cause, GroupStatus, Status};
 use super::*;
 use crate::config;
-use crate::types::VoterIx;
+use crate::types::{GroupId, VoterIx};
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::moved::{Moved, Step, Taken};
 use crate::wire::peer::{Entry, Message, Payload};
@@ -359,7 +359,7 @@ fn every_host_says_whose_vote_is_lent_and_accepts_the_confirmation() {
         }
         assert!(cluster.status(host).fencing.iter().any(|f| f.node == lost));
     }
-    let lost = u16::try_from(holder).unwrap();
+    let lost = voter(holder);
     cluster.step(first, Event::Fence(FenceEvent::Confirm(lost)));
     cluster.run(S);
     assert!(cluster.holder().is_some());
@@ -369,10 +369,11 @@ fn every_host_says_whose_vote_is_lent_and_accepts_the_confirmation() {
 /// An operator restarts the proxy with a mistake in its file.
 fn break_proxy(cluster: &mut Cluster, host: usize) {
     cluster.hosts[host].is_broken = true;
-    cluster.step(host, Event::Proxy(0, ProxyEvent::Stopping));
-    cluster.step(host, Event::Proxy(0, ProxyEvent::Starting));
+    cluster.step(host, Event::Proxy(GroupId(0), ProxyEvent::Stopping));
+    cluster.step(host, Event::Proxy(GroupId(0), ProxyEvent::Starting));
     cluster.run(100 * MS);
-    cluster.step(host, Event::Proxy(0, ProxyEvent::Failed { why: "exit status 1".into() }));
+    cluster
+        .step(host, Event::Proxy(GroupId(0), ProxyEvent::Failed { why: "exit status 1".into() }));
 }
 
 #[test]
@@ -420,7 +421,8 @@ fn the_proxy_is_left_alone_on_a_host_in_standby_and_on_a_banned_one() {
         };
         decide(&mut cluster, true);
         cluster.hosts[holder].proxy_orders.clear();
-        cluster.step(holder, Event::Proxy(0, ProxyEvent::Stopped { how: "inactive".into() }));
+        cluster
+            .step(holder, Event::Proxy(GroupId(0), ProxyEvent::Stopped { how: "inactive".into() }));
         cluster.run(60 * S);
         assert_eq!(cluster.hosts[holder].proxy_orders, [], "{topic:?}");
         let proxy = cluster.group(holder).proxy.unwrap();
@@ -667,7 +669,8 @@ fn the_holder_of_a_group_on_a_second_network_is_no_foreign_router() {
         [(second_address(holder), false), (IpAddr::from([198, 51, 100, 66]), true)]
     {
         let (mut bytes, dst) = (Vec::new(), MULTICAST_V4.into());
-        let election = &cluster.hosts[holder].node.as_ref().unwrap().groups[&0].elections[0];
+        let election =
+            &cluster.hosts[holder].node.as_ref().unwrap().groups[&GroupId(0)].elections[0];
         election.template.emit(Priority(100), election.flavour(), from, dst, &mut bytes);
         let meta = Meta { src: from, dst, hops: HOPS };
         cluster.step(backup, Event::Datagram { ifindex: ETH1, meta, bytes: &bytes });

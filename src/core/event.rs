@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Config;
-use crate::types::{Family, GateId, IfIndex, Incarnation, Instant, Mac, Priority, VoterIx, Voters};
+use crate::types::{
+    AddressIx, DeviceIx, Family, GateId, GroupId, IfIndex, Incarnation, Instant, Mac, Priority,
+    VoterIx, Voters,
+};
 use crate::wire::peer::record::RecordMessage;
 use crate::wire::peer::{Entry, Message};
 use crate::wire::vrrp::Meta;
@@ -59,7 +62,7 @@ pub enum Event<'a> {
     /// The result of an [`Action::Kernel`].
     Done(Task, Result<(), Failure>),
     /// The state of the proxy of group `0`.
-    Proxy(u16, ProxyEvent),
+    Proxy(GroupId, ProxyEvent),
     /// An authenticated message from another voter. The time of the step was read after it arrived.
     Peer(VoterIx, Message),
     /// An authenticated message about the record from another voter.
@@ -251,9 +254,9 @@ impl KernelAddress {
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum FenceEvent {
     /// An operator orders the fencing of this node.
-    Order(u16),
+    Order(VoterIx),
     /// An operator confirms that this node is off.
-    Confirm(u16),
+    Confirm(VoterIx),
     /// The result of an [`Action::Fence`].
     DeviceFinished {
         /// The number of the run.
@@ -292,16 +295,13 @@ pub enum Power {
     Query,
 }
 
-/// The group of an address that belongs to no group.
-pub const UNGROUPED: u16 = u16::MAX;
-
 /// An output of the core.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Send an advert of an election. [`super::Node::emit`] returns its bytes and destinations.
     Advertise {
         /// The group.
-        group: u16,
+        group: GroupId,
         /// The election of the group.
         family: Family,
         /// The priority in the advert.
@@ -328,7 +328,7 @@ pub enum Action {
     /// Send the kernel a request that may take long. Answered by [`Event::Done`].
     Kernel(Task),
     /// Start, stop or watch a proxy. Answered by [`Event::Proxy`].
-    Proxy(u16, ProxyOrder),
+    Proxy(GroupId, ProxyOrder),
     /// Send an entry to another voter. All entries for a voter in one step share a message.
     Send {
         /// The receiver.
@@ -342,15 +342,15 @@ pub enum Action {
         to: VoterIx,
     },
     /// Set the addresses that the kernel's gate filters, before any of them is added. Each has its
-    /// group, or [`UNGROUPED`] for one that is being removed and whose gate never opens.
-    GuardAddresses(BTreeMap<IpAddr, u16>),
+    /// group, or [`GroupId::NONE`] for one that is being removed and whose gate never opens.
+    GuardAddresses(BTreeMap<IpAddr, GroupId>),
     /// Set the complete list of routes and rules. Answered by [`Event::Routing`], now and after
     /// every change of their state.
     SetRoutes(Wanted),
     /// Open the kernel's gate of a group until a time, or close it. Done before the next action.
     Gate {
         /// The group.
-        group: u16,
+        group: GroupId,
         /// The end of the time; `None` closes the gate.
         until: Option<Instant>,
     },
@@ -391,9 +391,9 @@ pub enum Action {
         /// Identifies this use of the device.
         run: u64,
         /// The node's index in the configuration.
-        node: u16,
+        node: VoterIx,
         /// The device's index among those of the node.
-        device: u16,
+        device: DeviceIx,
         /// The operation.
         power: Power,
         /// Whether this host must reach its gateway before it switches anything off.
@@ -405,7 +405,7 @@ pub enum Action {
     /// End the database sessions of a node that is gone or cannot reach the databases.
     EndSessions {
         /// The node's index in the configuration.
-        of: u16,
+        of: VoterIx,
     },
     /// Reset this host: stop keeping the watchdog alive for good, and reboot if that is allowed.
     ResetHost {
@@ -433,25 +433,25 @@ pub enum Task {
     /// Add an address.
     AddAddress {
         /// The group.
-        group: u16,
+        group: GroupId,
         /// The address's place in the group.
-        slot: u16,
+        slot: AddressIx,
         /// The address.
         spec: AddressSpec,
     },
     /// End the connections to released addresses. Has no [`Event::Done`].
     Disconnect {
         /// The group.
-        group: u16,
+        group: GroupId,
         /// The addresses.
         addresses: Vec<IpAddr>,
     },
     /// Delete an address.
     DelAddress {
         /// The group.
-        group: u16,
+        group: GroupId,
         /// The address's place in the group.
-        slot: u16,
+        slot: AddressIx,
         /// The address.
         spec: AddressSpec,
     },

@@ -280,7 +280,7 @@ impl Node {
         state.failures =
             failures.map(|(count, ago, last)| (count, now.before(ago), last.to_owned()));
         state.checks = self.checks_on(now, node, group);
-        let phase = self.fencing.phase(node).and_then(fenced);
+        let phase = self.fencing.phase(VoterIx::from_index(node)).and_then(fenced);
         state.against.extend(phase.map(str::to_owned));
         match self.lease.as_ref().filter(|_| group.is_leased()) {
             Some(lease) => self.voter(now, lease, group, state),
@@ -291,8 +291,7 @@ impl Node {
 
     /// Another node's state for a leased group, from its reports.
     fn voter(&self, now: Instant, lease: &Lease, group: &Group, state: &mut NodeState) {
-        let place = self.order.iter().position(|id| *id == group.id);
-        let Some(place) = place.and_then(|ix| u16::try_from(ix).ok()) else { return };
+        let Some(place) = self.place(group.id) else { return };
         let Ok(voter) = u8::try_from(state.node).map(VoterIx) else { return };
         state.holds = lease.holder(now, place).is_some_and(|(by, _)| by == voter);
         let rank = lease.candidates(now, place).find(|(by, ..)| *by == voter);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::config::{Config, Device, FenceAction, POWER_TIMEOUT, Probe, Safety, When};
-use crate::types::{Instant, Priority, VoterIx};
+use crate::types::{DeviceIx, FilePlace, Instant, Priority, VoterIx, Voters};
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::{Entry, Message, Payload};
 
@@ -13,7 +13,7 @@ use super::fence::{
     FenceEffect, FenceInput, FenceReason, FenceRequest, Phase, PowerPoll, Target, Turns,
     sole_supplies,
 };
-use super::lease::{Candidate, FIRST_FENCE_LEASE, Lease, Verdict};
+use super::lease::{Candidate, Lease, LeaseKey, Verdict};
 use super::message;
 use super::rank::Rank;
 use super::reason::Reason;
@@ -36,16 +36,16 @@ const DEVICE_CONFIRMATION: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct Fencing {
     poll: PowerPoll,
-    targets: BTreeMap<u16, Target>,
+    targets: BTreeMap<VoterIx, Target>,
     /// The devices in use, by run number: the node, the index of the device, and what it does.
-    runs: BTreeMap<u64, (u16, u16, Power)>,
+    runs: BTreeMap<u64, (VoterIx, DeviceIx, Power)>,
     last_run: u64,
     /// Nodes that an operator ordered to be fenced.
-    orders: BTreeSet<u16>,
+    orders: BTreeSet<VoterIx>,
     /// Since when a majority of the voters, which hear each other, have not heard the node. Of two
     /// nodes, since when this one has not heard the other, and the length of the turns, as both knew
     /// it then.
-    silent_since: BTreeMap<u16, (Instant, Duration)>,
+    silent_since: BTreeMap<VoterIx, (Instant, Duration)>,
     /// How long a device may take to switch another node off; `None` until that is known.
     device_time: Option<Duration>,
     /// Only for two nodes: how long the turns must be for the devices of the other one.
@@ -61,8 +61,7 @@ pub(super) struct Fencing {
 }
 
 impl Fencing {
-    pub(super) fn phase(&self, node: usize) -> Option<&Phase> {
-        let node = u16::try_from(node).ok()?;
+    pub(super) fn phase(&self, node: VoterIx) -> Option<&Phase> {
         self.targets.get(&node).map(Target::phase)
     }
 }
@@ -76,7 +75,7 @@ impl Node {
     ) {
         match event {
             FenceEvent::Order(node) => {
-                if self.devices(node).is_empty() || usize::from(node) == self.me {
+                if self.devices(node).is_empty() || node.index() == self.me {
                     return;
                 }
                 self.fencing.orders.insert(node);
@@ -111,7 +110,7 @@ impl Node {
     fn with_target(
         &mut self,
         now: Instant,
-        node: u16,
+        node: VoterIx,
         out: &mut Vec<Action>,
         act: impl FnOnce(&mut Target, FenceAction, &mut Vec<FenceEffect>),
     ) {
@@ -124,11 +123,17 @@ impl Node {
 
     /// Two nodes do not hear each other, and this one does not reach its gateway either. So it can
     /// serve nobody, and releases its groups for the other node.
-    fn release_if_cut_off(&mut self, now: Instant, node: u16, text: &str, out: &mut Vec<Action>) {
+    fn release_if_cut_off(
+        &mut self,
+        now: Instant,
+        node: VoterIx,
+        text: &str,
+        out: &mut Vec<Action>,
+    ) {
         if self.is_heard(now, node) {
             return;
         }
-        let why = Reason::CutOff(format!("{} is not heard, and {text}", self.node_name(node)));
+        let why = Reason::CutOff(format!("{} is not heard, and {text}", self.voter_name(node)));
         self.each_group(out, |group, out| {
             if group.config.safety == Safety::LeaseFence {
                 group.lose_lease(now, why.clone(), out);
@@ -147,12 +152,12 @@ impl Node {
         for PastFencing { node: name, fenced, off, unfinished, tried } in past {
             let place = self.node_ix(Some(name));
             let place = place.filter(|place| *place != self.me);
-            let Some(node) = place.and_then(|place| u16::try_from(place).ok()) else { continue };
+            let Some(node) = place.map(VoterIx::from_index) else { continue };
             // The level that was used is unknown. The devices of the highest level come first, as
             // they supply the others.
-            let mut all: Vec<(u16, _)> = (0..).zip(self.devices(node)).collect();
+            let mut all: Vec<_> = DeviceIx::all().zip(self.devices(node)).collect();
             all.sort_by_key(|(_, device)| std::cmp::Reverse(device.level));
-            let all: Vec<u16> = all.into_iter().map(|(place, _)| place).collect();
+            let all: Vec<_> = all.into_iter().map(|(place, _)| place).collect();
             let used = if *tried { all.clone() } else { Vec::new() };
             let still_off = *off && self.config.fencing.action == FenceAction::Reboot;
             let to_switch_on = if still_off { all } else { Vec::new() };
@@ -170,7 +175,8 @@ impl Node {
 
     /// Applies the node numbers of a new configuration.
     pub(super) fn renumber_fencing(&mut self, was: &Config) {
-        let place = |node: u16| u16::try_from(self.config.renumber(was, usize::from(node))?).ok();
+        let place =
+            |node: VoterIx| self.config.renumber(was, node.index()).map(VoterIx::from_index);
         let Fencing { targets, runs, orders, silent_since, poll, .. } = &mut self.fencing;
         silent_since.clear();
         *poll = PowerPoll::default();
@@ -187,16 +193,16 @@ impl Node {
     }
 
     /// An operator confirms that a node is off. Refused if the node is heard.
-    fn confirm_off(&mut self, now: Instant, node: u16, out: &mut Vec<Action>) {
-        if node == UNNAMED_NODE {
+    fn confirm_off(&mut self, now: Instant, node: VoterIx, out: &mut Vec<Action>) {
+        if node == VoterIx::UNKNOWN {
             self.with_lease(out, |lease, out| {
                 lease.end_loan();
                 out.push(Action::SaveLoan(None));
             });
             return;
         }
-        let name = self.node_name(node);
-        if usize::from(node) == self.me || self.is_heard(now, node) {
+        let name = self.voter_name(node);
+        if node.index() == self.me || self.is_heard(now, node) {
             out.push(Action::note(now, message::Fencing::ConfirmationRefused.of(&name)));
             return;
         }
@@ -205,8 +211,8 @@ impl Node {
         self.fencing.targets.entry(node).or_default().confirm(now);
         out.push(Action::note(now, message::Fencing::Confirmed.of(&name)));
         self.with_lease(out, |lease, out| {
-            lease.record_fenced(now, voter(node), &grants, out);
-            lease.confirm_off(now, voter(node), OPERATOR_CONFIRMATION);
+            lease.record_fenced(now, node, &grants, out);
+            lease.confirm_off(now, node, OPERATOR_CONFIRMATION);
         });
     }
 
@@ -215,7 +221,7 @@ impl Node {
     /// groups an operator must accept that risk.
     fn poll_power(&mut self, now: Instant, out: &mut Vec<Action>) {
         let Some(lease) = &self.lease else { return };
-        let silent = || lease.silent_voters(now).map(|voter| u16::from(voter.0));
+        let silent = || lease.silent_voters(now);
         let is_needed = lease.is_settled()
             && lease.needs_confirmation(now)
             && !self.is_in_maintenance()
@@ -234,21 +240,21 @@ impl Node {
     fn all_silent_nodes_are_off(
         &mut self,
         now: Instant,
-        nodes: BTreeSet<u16>,
+        nodes: BTreeSet<VoterIx>,
         out: &mut Vec<Action>,
     ) {
         for node in nodes {
             self.with_lease(out, |lease, _| {
-                lease.confirm_off(now, voter(node), DEVICE_CONFIRMATION);
+                lease.confirm_off(now, node, DEVICE_CONFIRMATION);
             });
-            out.push(Action::note(now, message::Fencing::FoundOff.of(&self.node_name(node))));
+            out.push(Action::note(now, message::Fencing::FoundOff.of(&self.voter_name(node))));
         }
     }
 
     /// The votes that are lent to a node: what the operator's confirmation proves to their voters.
-    fn loans_to(&self, now: Instant, node: u16) -> Vec<crate::types::GateId> {
+    fn loans_to(&self, now: Instant, node: VoterIx) -> Vec<crate::types::GateId> {
         let loans = self.lease.iter().flat_map(|lease| lease.loans(now));
-        loans.filter(|(_, loan)| loan.nodes.has(voter(node))).map(|(_, loan)| loan.id).collect()
+        loans.filter(|(_, loan)| loan.nodes.has(node)).map(|(_, loan)| loan.id).collect()
     }
 
     /// Updates every node that can be fenced or was confirmed off.
@@ -258,10 +264,10 @@ impl Node {
         }
         self.update_reachability(now);
         self.poll_power(now, out);
-        let nodes = u16::try_from(self.config.nodes.len()).unwrap_or(u16::MAX);
-        self.fencing.targets.retain(|node, _| *node < nodes);
-        for node in 0..nodes {
-            if usize::from(node) != self.me {
+        let nodes = Voters::first(self.config.nodes.len());
+        self.fencing.targets.retain(|node, _| nodes.has(*node));
+        for node in nodes.iter() {
+            if node.index() != self.me {
                 self.update_silence(now, node);
                 self.update_target(now, node, out);
             }
@@ -270,7 +276,7 @@ impl Node {
         let targets = self.fencing.targets.values().flat_map(Target::deadlines);
         self.fencing.due = targets.chain(resets).filter(|at| *at > now).min();
         let group_leases =
-            (0..nodes).filter_map(|n| self.lease.as_ref()?.due(now, FIRST_FENCE_LEASE + n));
+            nodes.iter().filter_map(|n| self.lease.as_ref()?.due(now, LeaseKey::Fence(n)));
         self.fencing.fence_lease_due = group_leases.min();
     }
 
@@ -287,10 +293,10 @@ impl Node {
 
     /// Updates since when nobody hears a node. Any gap restarts the time, as voters that were out
     /// of reach may have heard the node.
-    fn update_silence(&mut self, now: Instant, node: u16) {
+    fn update_silence(&mut self, now: Instant, node: VoterIx) {
         let lost = self.lease.as_ref().is_some_and(|lease| {
             let majority = lease.is_pair() || lease.reaches_majority(now);
-            majority && lease.is_gone(now, voter(node))
+            majority && lease.is_gone(now, node)
         });
         if lost {
             let turn = self.own_turn().max(self.fencing.peer_turn);
@@ -313,15 +319,15 @@ impl Node {
 
     /// When this node may next use the devices of a lost node. Only two nodes take turns: otherwise
     /// a majority decides which node fences.
-    fn next_turn(&self, now: Instant, node: u16) -> Instant {
+    fn next_turn(&self, now: Instant, node: VoterIx) -> Instant {
         let lease = self.lease.as_ref().filter(|lease| lease.is_pair());
         let Some((lease, (since, turn))) = lease.zip(self.fencing.silent_since.get(&node)) else {
             return now;
         };
         let turns = Turns {
-            first: self.me < usize::from(node),
+            first: self.me < node.index(),
             serves: self.holds_strict_group(now),
-            other_may_serve: lease.may_serve(now, voter(node)),
+            other_may_serve: lease.may_serve(now, node),
             fit: self.groups.values().filter(|g| g.is_leased()).any(super::Group::is_fit),
         };
         turns.next(now, *since + self.config.fencing.wait, *turn)
@@ -333,13 +339,13 @@ impl Node {
     }
 
     /// The time at which the watchdog of a lost node has reset it, if the node announced one.
-    pub(super) fn reset_by(&self, node: u16) -> Option<Instant> {
-        let lost = self.lease.as_ref()?.peers().get(usize::from(node))?;
+    pub(super) fn reset_by(&self, node: VoterIx) -> Option<Instant> {
+        let lost = self.lease.as_ref()?.peers().get(node.index())?;
         let (since, _) = *self.fencing.silent_since.get(&node)?;
         Some(since + lost.head()?.watchdog? + MARGIN)
     }
 
-    fn update_target(&mut self, now: Instant, node: u16, out: &mut Vec<Action>) {
+    fn update_target(&mut self, now: Instant, node: VoterIx, out: &mut Vec<Action>) {
         let known = self.fencing.targets.contains_key(&node);
         if !self.can_be_fenced(node) && !known {
             return;
@@ -355,7 +361,7 @@ impl Node {
         let fencing = &self.config.fencing;
         let input = FenceInput {
             request,
-            heard: self.lease.as_ref().and_then(|lease| lease.heard_at(voter(node))),
+            heard: self.lease.as_ref().and_then(|lease| lease.heard_at(node)),
             may_fence,
             devices: self.devices(node),
             action: fencing.action,
@@ -376,7 +382,7 @@ impl Node {
     fn may_fence(
         &mut self,
         now: Instant,
-        node: u16,
+        node: VoterIx,
         request: Option<&FenceRequest>,
         out: &mut Vec<Action>,
     ) -> bool {
@@ -385,10 +391,10 @@ impl Node {
         if lease.is_pair() {
             let target = self.fencing.targets.get(&node);
             let must_switch_on = target.is_some_and(Target::must_switch_on);
-            return is_ordered || must_switch_on || lease.was_heard(voter(node));
+            return is_ordered || must_switch_on || lease.was_heard(node);
         }
         let alone = !lease.reaches_majority(now) && is_ordered;
-        let group_lease = FIRST_FENCE_LEASE + node;
+        let group_lease = LeaseKey::Fence(node);
         let target = self.fencing.targets.get(&node);
         let candidate = Candidate {
             able: target.is_some_and(Target::needs_permission) && !alone,
@@ -411,7 +417,7 @@ impl Node {
 
     // ---- reasons to fence ----
 
-    fn fence_request(&self, now: Instant, node: u16) -> Option<FenceRequest> {
+    fn fence_request(&self, now: Instant, node: VoterIx) -> Option<FenceRequest> {
         let request = |why, delay| {
             Some(FenceRequest { why, delay, grants: self.unresolved_grants(now, node) })
         };
@@ -441,25 +447,25 @@ impl Node {
 
     /// Whether this node has been up long enough to judge another one. A node that has only just
     /// started or lost its network fences nobody.
-    fn has_settled(&self, now: Instant, node: u16) -> bool {
+    fn has_settled(&self, now: Instant, node: VoterIx) -> bool {
         let Some(lease) = &self.lease else { return false };
         let Some(stable_since) = self.fencing.stable_since else { return false };
         if lease.is_pair() {
             return now >= stable_since + lease.silence_limit();
         }
         let waited = now >= self.started + self.config.fencing.startup_wait;
-        (waited || lease.was_heard(voter(node))) && now >= stable_since + SETTLE_TIME
+        (waited || lease.was_heard(node)) && now >= stable_since + SETTLE_TIME
     }
 
     /// How long this node waits before it fences a silent node. `None` if there is no need: a voter
     /// hears the node, it was stopped, or it does not prevent a takeover.
-    fn delay_for_lost(&self, now: Instant, node: u16) -> Option<Duration> {
-        let (lease, lost) = (self.lease.as_ref()?, voter(node));
-        if !lease.is_gone(now, lost) || lease.is_fenced(lost) {
+    fn delay_for_lost(&self, now: Instant, node: VoterIx) -> Option<Duration> {
+        let lease = self.lease.as_ref()?;
+        if !lease.is_gone(now, node) || lease.is_fenced(node) {
             return None;
         }
         if !lease.is_pair() {
-            let suspect = lease.unresolved_nodes(now).contains_key(&lost);
+            let suspect = lease.unresolved_nodes(now).contains_key(&node);
             let wait = self.config.fencing.wait + self.random_delay();
             return (suspect && self.is_blocked(now)).then_some(wait);
         }
@@ -467,7 +473,7 @@ impl Node {
         if self.network_check_fails() || !(serves || self.is_blocked(now)) {
             return None;
         }
-        if !lease.was_heard(lost) {
+        if !lease.was_heard(node) {
             // It is not fenced, but its devices are asked whether it has power.
             return (!serves).then_some(Duration::ZERO);
         }
@@ -491,15 +497,16 @@ impl Node {
         self.config.fencing.random_delay * dice / 0xffff
     }
 
-    fn reports_stuck(&self, now: Instant, node: u16) -> bool {
+    fn reports_stuck(&self, now: Instant, node: VoterIx) -> bool {
         let Some(lease) = &self.lease else { return false };
-        let leased = (0..).zip(&self.config.groups).filter(|(_, g)| g.safety.is_leased());
-        leased.map(|(place, _)| place).any(|place| lease.is_stuck(now, place, voter(node)))
+        let leased =
+            FilePlace::all().zip(&self.config.groups).filter(|(_, g)| g.safety.is_leased());
+        leased.map(|(place, _)| place).any(|place| lease.is_stuck(now, place, node))
     }
 
     /// Whether a node keeps sending adverts for a group whose lease this node holds.
-    fn is_rival(&self, now: Instant, node: u16) -> bool {
-        let Some(config) = self.config.nodes.get(usize::from(node)) else { return false };
+    fn is_rival(&self, now: Instant, node: VoterIx) -> bool {
+        let Some(config) = self.config.nodes.get(node.index()) else { return false };
         let is_of = |ip| config.address == ip || config.address6.is_some_and(|a| ip == a);
         self.groups.values().any(|group| {
             let rival = group.anomalies.rival.persistent_source(now);
@@ -507,25 +514,21 @@ impl Node {
         })
     }
 
-    fn unresolved_grants(&self, now: Instant, node: u16) -> BTreeSet<crate::types::GateId> {
-        self.lease.as_ref().map(|lease| lease.unresolved_ids(now, voter(node))).unwrap_or_default()
+    fn unresolved_grants(&self, now: Instant, node: VoterIx) -> BTreeSet<crate::types::GateId> {
+        self.lease.as_ref().map(|lease| lease.unresolved_ids(now, node)).unwrap_or_default()
     }
 
     /// Whether a device can cut the node's power, or its own watchdog resets it.
-    fn can_be_fenced(&self, node: u16) -> bool {
+    fn can_be_fenced(&self, node: VoterIx) -> bool {
         !self.devices(node).is_empty() || self.reset_by(node).is_some()
     }
 
-    fn devices(&self, node: u16) -> &[Device] {
-        self.config.nodes.get(usize::from(node)).map_or(&[], |n| &n.fence)
+    fn devices(&self, node: VoterIx) -> &[Device] {
+        self.config.nodes.get(node.index()).map_or(&[], |n| &n.fence)
     }
 
-    fn is_heard(&self, now: Instant, node: u16) -> bool {
-        self.lease.as_ref().is_some_and(|lease| lease.is_alive(now, voter(node)))
-    }
-
-    fn node_name(&self, node: u16) -> String {
-        self.voter_name(voter(node))
+    fn is_heard(&self, now: Instant, node: VoterIx) -> bool {
+        self.lease.as_ref().is_some_and(|lease| lease.is_alive(now, node))
     }
 
     // ---- effects ----
@@ -533,11 +536,11 @@ impl Node {
     fn apply_effects(
         &mut self,
         now: Instant,
-        node: u16,
+        node: VoterIx,
         effects: Vec<FenceEffect>,
         out: &mut Vec<Action>,
     ) {
-        let name = self.node_name(node);
+        let name = self.voter_name(node);
         for effect in effects {
             match &effect {
                 FenceEffect::Off(device) => self.use_device(node, *device, Power::Off, out),
@@ -548,7 +551,7 @@ impl Node {
                 FenceEffect::Down { grants, .. } => {
                     self.fencing.orders.remove(&node);
                     self.with_lease(out, |lease, out| {
-                        lease.record_fenced(now, voter(node), grants, out);
+                        lease.record_fenced(now, node, grants, out);
                     });
                     // A group that waited for this asks for its lease in this step.
                     self.update_leases(now, &super::EVERY_GROUP, out);
@@ -577,13 +580,13 @@ impl Node {
     }
 
     /// Sends the text to the other nodes for their event logs. It is not repeated if it gets lost.
-    fn send_fencing_note(&self, node: u16, text: &str, out: &mut Vec<Action>) {
-        let payload = Payload::FencingNote { node: voter(node), text: Text::new(text) };
+    fn send_fencing_note(&self, node: VoterIx, text: &str, out: &mut Vec<Action>) {
+        let payload = Payload::FencingNote { node, text: Text::new(text) };
         let send = |to| Action::Send { to, entry: Entry::general(payload) };
         out.extend(self.others().map(send));
     }
 
-    fn use_device(&mut self, node: u16, device: u16, power: Power, out: &mut Vec<Action>) {
+    fn use_device(&mut self, node: VoterIx, device: DeviceIx, power: Power, out: &mut Vec<Action>) {
         self.fencing.last_run += 1;
         let run = self.fencing.last_run;
         if power == Power::Off {
@@ -639,24 +642,23 @@ impl Node {
     pub(super) fn fencing_conditions(&self, now: Instant) -> Vec<Condition> {
         let mut all = Vec::new();
         for (node, target) in &self.fencing.targets {
-            let name = self.node_name(*node);
+            let name = self.voter_name(*node);
             all.extend(message::fence_phase(now, &name, target.phase()));
         }
         all
     }
 
     /// The lost node that may still hold a group of `lease+fence` and so prevents a takeover here.
-    pub(super) fn blocking_node(&self, now: Instant, place: u16) -> Option<u16> {
+    pub(super) fn blocking_node(&self, now: Instant, place: FilePlace) -> Option<VoterIx> {
         let lease =
             self.lease.as_ref().filter(|lease| lease.strict_groups().any(|p| p == place))?;
-        let nodes = (0..).zip(&self.config.nodes).map(|(node, _)| node);
-        let mut others = nodes.filter(|node| usize::from(*node) != self.me);
+        let nodes = VoterIx::all().take(self.config.nodes.len());
+        let mut others = nodes.filter(|node| node.index() != self.me);
         if lease.is_pair() {
-            return others
-                .find(|node| lease.is_gone(now, voter(*node)) && !lease.is_fenced(voter(*node)));
+            return others.find(|node| lease.is_gone(now, *node) && !lease.is_fenced(*node));
         }
         let suspects = lease.unresolved_nodes(now);
-        others.find(|node| suspects.contains_key(&voter(*node)))
+        others.find(|node| suspects.contains_key(node))
     }
 
     /// Whether an unresolved grant prevents a takeover by this node.
@@ -668,11 +670,11 @@ impl Node {
     /// The state of each node that can be fenced or may hold a group.
     pub(super) fn fencing_status(&self, now: Instant) -> Vec<FencingStatus> {
         let strict = self.config.groups.iter().any(|g| g.safety == Safety::LeaseFence);
-        let nodes = (0..).zip(&self.config.nodes).filter(|(node, config)| {
+        let nodes = VoterIx::all().zip(&self.config.nodes).filter(|(node, config)| {
             // The borrower of a vote can be confirmed off, too.
             let borrows = || !self.loans_to(now, *node).is_empty();
             let matters = strict || !config.fence.is_empty() || borrows();
-            usize::from(*node) != self.me && matters
+            node.index() != self.me && matters
         });
         let idle = Target::default();
         nodes
@@ -682,7 +684,7 @@ impl Node {
                 let (next, device) = match phase {
                     Phase::Failed { again, .. } => (Some(*again), None),
                     Phase::Delayed { until, .. } => (Some(*until), None),
-                    Phase::Fencing { device, .. } => (None, config.fence.get(usize::from(*device))),
+                    Phase::Fencing { device, .. } => (None, config.fence.get(device.index())),
                     Phase::Idle
                     | Phase::Asking { .. }
                     | Phase::Down { .. }
@@ -714,7 +716,7 @@ impl Node {
     fn unnamed_borrower(&self) -> Option<FencingStatus> {
         let is_elsewhere = self.lease.as_ref().is_some_and(|l| l.lent() == Some(None));
         let node = self.lent_to.clone().filter(|_| is_elsewhere)?;
-        let (place, state) = (UNNAMED_NODE, "idle".to_owned());
+        let (place, state) = (VoterIx::UNKNOWN, "idle".to_owned());
         Some(FencingStatus {
             node,
             place,
@@ -727,12 +729,4 @@ impl Node {
             devices: Vec::new(),
         })
     }
-}
-
-/// Stands for a node that the file does not name.
-const UNNAMED_NODE: u16 = u16::MAX;
-
-/// The voters start with the nodes, in the order of the file.
-fn voter(node: u16) -> VoterIx {
-    VoterIx(u8::try_from(node).unwrap_or(u8::MAX))
 }

@@ -7,14 +7,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::config::{self, Config, Member};
-use crate::types::{GateId, Instant, VoterIx, Voters};
+use crate::types::{FilePlace, GateId, GroupId, Instant, VoterIx, Voters};
 use crate::wire::peer::{Head, Message};
 
-use super::event::{Action, Resume, UNGROUPED};
+use super::event::{Action, Resume};
 use super::group::Group;
-use super::lease::{
-    AddressList, ChangedGroups, Lease, Setup, StoredVote, Transition, Verdict, YieldReason,
-};
+use super::lease::{AddressList, Lease, Setup, StoredVote, Transition, Verdict, YieldReason};
 use super::message;
 use super::rank::Rank;
 use super::reason::Reason;
@@ -22,15 +20,12 @@ use super::{Node, why};
 
 /// Verdicts for one group in one step: at most it wins the lease and gives it up again at once.
 const MAX_VERDICTS: usize = 3;
-/// An empty range of groups.
-#[allow(clippy::reversed_empty_ranges, reason = "empty is what it is")]
-const EMPTY: RangeInclusive<u16> = 1..=0;
 
-/// Extends a range of groups by one.
-fn extended(range: &RangeInclusive<u16>, id: u16) -> RangeInclusive<u16> {
-    let mut changed = ChangedGroups(range.clone());
-    changed.add(id);
-    changed.0
+/// The smallest range with all these groups.
+fn range_of<'a>(ids: impl Iterator<Item = &'a GroupId>) -> RangeInclusive<GroupId> {
+    let empty = (GroupId::NONE, GroupId::FIRST);
+    let (first, last) = ids.fold(empty, |(first, last), id| (first.min(*id), last.max(*id)));
+    first..=last
 }
 
 impl Node {
@@ -50,7 +45,9 @@ impl Node {
         for (list, vote) in start.votes.iter().flatten() {
             lease.restore_vote(now, list, *vote);
         }
-        for (place, group) in (0..).zip(&self.config.groups).filter(|(_, g)| g.safety.is_leased()) {
+        for (place, group) in
+            FilePlace::all().zip(&self.config.groups).filter(|(_, g)| g.safety.is_leased())
+        {
             let open = start.open.get(&group.name).filter(|_| Self::can_resume(start, group));
             if let Some(open) = open {
                 lease.resume(now, place, open);
@@ -81,49 +78,35 @@ impl Node {
     fn lease_setup(&self) -> Setup {
         let me = self.config.voter_ix(Member::Node(self.me));
         let gate = self.lease.as_ref().and_then(Lease::gate);
-        Setup { gate, ..Setup::new(&self.config, me, self.run) }
+        Setup { gate, group_ids: self.order.clone(), ..Setup::new(&self.config, me, self.run) }
     }
 
-    /// Lets the lease act, and maps the positions in its gate actions to group ids.
+    /// Lets the lease act, if there is one.
     pub(super) fn with_lease<T>(
         &mut self,
         out: &mut Vec<Action>,
         act: impl FnOnce(&mut Lease, &mut Vec<Action>) -> T,
     ) -> Option<T> {
-        let lease = self.lease.as_mut()?;
-        let mut before = out.len();
-        let told = act(lease, out);
-        out.retain_mut(|action| {
-            if before > 0 {
-                before -= 1;
-                return true;
-            }
-            let Action::Gate { group, .. } = action else { return true };
-            // Leases for fencing have no group and no gate.
-            let id = self.order.get(usize::from(*group)).copied();
-            *group = id.unwrap_or_default();
-            id.is_some()
-        });
-        Some(told)
+        Some(act(self.lease.as_mut()?, out))
     }
 
     /// Gives up the groups whose lease has ended. This comes before anything else at a new moment.
     /// Returns whether there were any.
     pub(super) fn expire_leases(&mut self, now: Instant, out: &mut Vec<Action>) -> bool {
         let over = self.with_lease(out, |lease, out| lease.expire(now, out)).unwrap_or_default();
-        for place in &over {
+        for place in over.iter().filter_map(|key| key.place()) {
             // The rest of this step must not see the group as Active.
-            if let Some(id) = self.order.get(usize::from(*place)) {
-                self.update_lease(now, *place, *id, out);
+            if let Some(id) = self.order.get(place.index()) {
+                self.update_lease(now, place, *id, out);
             }
         }
         !over.is_empty()
     }
 
     /// Updates when the lease must next act on the group at `place`.
-    fn update_lease_deadline(&mut self, now: Instant, place: u16) {
+    fn update_lease_deadline(&mut self, now: Instant, place: FilePlace) {
         let due = self.lease.as_ref().and_then(|lease| lease.due(now, place));
-        if let Some(kept) = self.lease_deadlines.get_mut(usize::from(place)) {
+        if let Some(kept) = self.lease_deadlines.get_mut(place.index()) {
             *kept = due;
         }
     }
@@ -141,7 +124,7 @@ impl Node {
 
     /// The groups with something due now, as one range. When this node reports to the others, these
     /// are all groups, because the reports of the others expire.
-    pub(super) fn due_groups(&self, now: Instant) -> RangeInclusive<u16> {
+    pub(super) fn due_groups(&self, now: Instant) -> RangeInclusive<GroupId> {
         if self.lease.as_ref().is_some_and(|lease| now >= lease.heartbeat_at()) {
             return super::EVERY_GROUP;
         }
@@ -151,8 +134,7 @@ impl Node {
             let gap = g.gap.as_ref().map(super::gap::Gap::deadline);
             is_due(g.due) || is_due(g.addresses.announce_at()) || is_due(gap)
         });
-        let ids = groups.map(|(id, _)| id).chain(leases.map(|(_, id)| id));
-        ids.fold(EMPTY, |hull, id| extended(&hull, *id))
+        range_of(groups.map(|(id, _)| id).chain(leases.map(|(_, id)| id)))
     }
 
     pub(super) fn tick_lease(&mut self, now: Instant, out: &mut Vec<Action>) {
@@ -166,7 +148,7 @@ impl Node {
         from: VoterIx,
         message: &Message,
         out: &mut Vec<Action>,
-    ) -> RangeInclusive<u16> {
+    ) -> RangeInclusive<GroupId> {
         self.receive_fencing_news(now, from, message, out);
         let changed = self.with_lease(out, |lease, out| lease.receive(now, from, message, out));
         self.receive_move_orders(now, message, out);
@@ -179,9 +161,9 @@ impl Node {
                 self.update_lease_deadline(now, place);
             }
         }
-        let places = changed.map_or(0..=u16::MAX, |changed| changed.0);
-        let ids = (0..).zip(&self.order).filter(|(place, _)| places.contains(place));
-        ids.fold(EMPTY, |hull, (_, id)| extended(&hull, *id))
+        let is_changed = |place| changed.as_ref().is_none_or(|changed| changed.has(place));
+        let groups = FilePlace::all().zip(&self.order).filter(|(place, _)| is_changed(*place));
+        range_of(groups.map(|(_, id)| id))
     }
 
     pub(super) fn on_peer_session(&mut self, now: Instant, from: VoterIx, out: &mut Vec<Action>) {
@@ -248,7 +230,7 @@ impl Node {
     pub(super) fn update_leases(
         &mut self,
         now: Instant,
-        touched: &RangeInclusive<u16>,
+        touched: &RangeInclusive<GroupId>,
         out: &mut Vec<Action>,
     ) {
         self.lease_deadlines.resize(self.order.len(), None);
@@ -258,7 +240,7 @@ impl Node {
         for place in 0..self.order.len() {
             let id = self.order[place];
             if touched.contains(&id) && self.groups.get(&id).is_some_and(Group::is_leased) {
-                self.update_lease(now, u16::try_from(place).unwrap_or(u16::MAX), id, out);
+                self.update_lease(now, FilePlace::from_index(place), id, out);
             }
         }
     }
@@ -266,8 +248,8 @@ impl Node {
     pub(super) fn update_lease(
         &mut self,
         now: Instant,
-        place: u16,
-        id: u16,
+        place: FilePlace,
+        id: GroupId,
         out: &mut Vec<Action>,
     ) {
         let gate = self.gate.is_ok();
@@ -310,7 +292,13 @@ impl Node {
 
     /// Tells a group the holder's rank, so that it can confirm its better health before it asks for
     /// the group.
-    pub(super) fn show_holder(&mut self, now: Instant, place: u16, id: u16, out: &mut Vec<Action>) {
+    pub(super) fn show_holder(
+        &mut self,
+        now: Instant,
+        place: FilePlace,
+        id: GroupId,
+        out: &mut Vec<Action>,
+    ) {
         let holder = self.lease.as_ref().and_then(|lease| lease.holder(now, place));
         if let Some((holder, _)) = holder {
             self.remember_holder(id, holder);
@@ -334,12 +322,12 @@ impl Node {
     fn verdict_reason(
         &self,
         now: Instant,
-        place: u16,
+        place: FilePlace,
         before: Option<VoterIx>,
         verdict: &Verdict,
     ) -> Reason {
         let Some(lease) = &self.lease else { return Reason::Ready };
-        let group = self.order.get(usize::from(place)).and_then(|id| self.groups.get(id));
+        let group = self.order.get(place.index()).and_then(|id| self.groups.get(id));
         match verdict {
             Verdict::Won => match before {
                 Some(voter) if lease.is_alive(now, voter) => {
@@ -381,11 +369,7 @@ impl Node {
     }
 
     fn voter_ix(&self, name: &str) -> Option<VoterIx> {
-        (0..)
-            .map(VoterIx)
-            .zip(self.config.voters())
-            .find(|(_, is)| is.name == name)
-            .map(|(ix, _)| ix)
+        VoterIx::all().zip(self.config.voters()).find(|(_, is)| is.name == name).map(|(ix, _)| ix)
     }
 
     pub(super) fn voter_name(&self, voter: VoterIx) -> String {
@@ -412,10 +396,8 @@ impl Node {
 
     /// Whether votes allow a group to have an address. An address of a group that is not held needs
     /// no votes.
-    pub(super) fn may_serve_address(&self, id: u16, ip: IpAddr) -> bool {
-        let place = self.order.iter().position(|of| *of == id);
-        let place = place.and_then(|place| u16::try_from(place).ok());
-        let lease = self.lease.as_ref().zip(place);
+    pub(super) fn may_serve_address(&self, id: GroupId, ip: IpAddr) -> bool {
+        let lease = self.lease.as_ref().zip(self.place(id));
         lease.is_none_or(|(lease, place)| lease.covers(place, ip))
     }
 
@@ -428,7 +410,7 @@ impl Node {
     /// Tells the gate which address belongs to which group, if that changed. An address is listed
     /// before it is added, and until it is removed.
     pub(super) fn guard(&mut self, out: &mut Vec<Action>) {
-        let mut guarded: BTreeMap<IpAddr, u16> = BTreeMap::new();
+        let mut guarded: BTreeMap<IpAddr, GroupId> = BTreeMap::new();
         for (id, group) in &self.groups {
             for slot in group.addresses.slots() {
                 let leaves = slot.retired || group.retired;
@@ -437,7 +419,7 @@ impl Node {
                     if !taken {
                         // The group has no votes for an address that the file no longer gives it.
                         let closed = slot.retired && group.is_leased();
-                        guarded.insert(slot.spec.ip, if closed { UNGROUPED } else { *id });
+                        guarded.insert(slot.spec.ip, if closed { GroupId::NONE } else { *id });
                     }
                 }
             }
@@ -445,12 +427,12 @@ impl Node {
         // Addresses that a group should have, but that it has no votes for yet.
         let wanted = self.groups.values().filter(|group| !group.retired);
         for address in wanted.flat_map(|group| &group.config.addresses) {
-            guarded.entry(address.ip).or_insert(UNGROUPED);
+            guarded.entry(address.ip).or_insert(GroupId::NONE);
         }
         // Addresses that an earlier run left behind, and that the file no longer has.
         let left = self.links.addresses().filter(|a| !self.links.is_loopback(a.index));
         for ip in left.map(|a| a.ip).filter(|ip| self.orphans.contains(ip)) {
-            guarded.entry(ip).or_insert(UNGROUPED);
+            guarded.entry(ip).or_insert(GroupId::NONE);
         }
         if guarded != self.guarded {
             self.guarded.clone_from(&guarded);

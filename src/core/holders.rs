@@ -20,7 +20,7 @@ use super::presence::Peer;
 use super::status::{Note, PeerKind};
 use super::{Node, why, within};
 use crate::config::{Config, Lease};
-use crate::types::{Instant, VoterIx};
+use crate::types::{FilePlace, GroupId, Instant, VoterIx};
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::moved::{Cause, LONGEST_DETAIL, Moved, Step, Taken};
 use crate::wire::peer::{Entry, Message, Payload};
@@ -88,7 +88,7 @@ pub struct PastMove {
 /// The holders of all groups, by group id.
 #[derive(Default)]
 pub(super) struct Holders {
-    groups: BTreeMap<u16, GroupHistory>,
+    groups: BTreeMap<GroupId, GroupHistory>,
     /// When the next pending move is completed.
     pub(super) due: Option<Instant>,
 }
@@ -205,7 +205,7 @@ impl Node {
     }
 
     /// Another node reports that it holds a group by lease.
-    pub(super) fn record_holder(&mut self, now: Instant, id: u16, holder: VoterIx) {
+    pub(super) fn record_holder(&mut self, now: Instant, id: GroupId, holder: VoterIx) {
         let known = self.holders.groups.entry(id).or_default();
         if let Some(node) = self.config.nodes.get(holder.index()) {
             known.record_holder(now, Holder::Node(holder.index()), &node.name);
@@ -221,7 +221,11 @@ impl Node {
     }
 
     /// Since when `holder` has a group, and its move there.
-    pub(super) fn served(&self, id: u16, holder: Option<&str>) -> (Option<Instant>, Option<Move>) {
+    pub(super) fn served(
+        &self,
+        id: GroupId,
+        holder: Option<&str>,
+    ) -> (Option<Instant>, Option<Move>) {
         let (Some(known), Some(holder)) = (self.holders.groups.get(&id), holder) else {
             return (None, None);
         };
@@ -243,7 +247,7 @@ impl Node {
     pub(super) fn update_holders(
         &mut self,
         now: Instant,
-        touched: &RangeInclusive<u16>,
+        touched: &RangeInclusive<GroupId>,
         out: &mut Vec<Action>,
     ) {
         self.update_unserved(now, touched);
@@ -286,7 +290,7 @@ impl Node {
     fn record_other_router(
         &mut self,
         now: Instant,
-        id: u16,
+        id: GroupId,
         from: Option<IpAddr>,
         out: &mut Vec<Action>,
     ) {
@@ -320,11 +324,17 @@ impl Node {
     }
 
     /// The kernel of the last holder stopped serving a group at `at`, if only vipd had ended there.
-    pub(super) fn record_closed_gate(&mut self, id: u16, at: Instant) {
+    pub(super) fn record_closed_gate(&mut self, id: GroupId, at: Instant) {
         self.holders.groups.entry(id).or_default().gate_closed = Some(at);
     }
 
-    fn record_takeover(&mut self, now: Instant, id: u16, since: Instant, out: &mut Vec<Action>) {
+    fn record_takeover(
+        &mut self,
+        now: Instant,
+        id: GroupId,
+        since: Instant,
+        out: &mut Vec<Action>,
+    ) {
         let (me, Some(group)) = (Holder::Node(self.me), self.groups.get(&id)) else { return };
         let (cause, detail) = group.why.cause();
         // Without a lease, only missing adverts show that a holder is silent.
@@ -378,7 +388,7 @@ impl Node {
 
     /// The last holder of a group that this node has not seen since it started: by the report of
     /// another node, or by the history.
-    fn recorded_holder(&self, id: u16) -> Option<String> {
+    fn recorded_holder(&self, id: GroupId) -> Option<String> {
         let known = self.holders.groups.get(&id)?;
         let told = known.held_before.map(|node| self.holder_name(Holder::Node(node)));
         told.or_else(|| known.last.as_ref().map(|last| last.to.clone()))
@@ -389,7 +399,7 @@ impl Node {
     fn record_release(
         &mut self,
         now: Instant,
-        id: u16,
+        id: GroupId,
         held: Option<Instant>,
         out: &mut Vec<Action>,
     ) {
@@ -411,9 +421,10 @@ impl Node {
     }
 
     /// Updates since when no node has held each leased group.
-    fn update_unserved(&mut self, now: Instant, touched: &RangeInclusive<u16>) {
+    fn update_unserved(&mut self, now: Instant, touched: &RangeInclusive<GroupId>) {
         let Some(lease) = &self.lease else { return };
-        for (place, id) in (0..).zip(&self.order).filter(|(_, id)| touched.contains(*id)) {
+        for (place, id) in FilePlace::all().zip(&self.order).filter(|(_, id)| touched.contains(*id))
+        {
             // A takeover needs the time, and a release sets it.
             if self.groups.get(id).is_none_or(|group| !group.is_leased() || group.is_active()) {
                 continue;
@@ -448,7 +459,7 @@ impl Node {
     }
 
     /// Another node knows longer than this one that no node holds a group.
-    fn receive_unserved(&mut self, id: u16, since: Instant, last: Option<VoterIx>) {
+    fn receive_unserved(&mut self, id: GroupId, since: Instant, last: Option<VoterIx>) {
         let known = self.holders.groups.entry(id).or_default();
         if known.unserved.is_none_or(|own| own <= since) {
             return;
@@ -493,7 +504,7 @@ impl Node {
     fn record_missed_move(
         &mut self,
         now: Instant,
-        id: u16,
+        id: GroupId,
         holder: Option<&str>,
         out: &mut Vec<Action>,
     ) {
@@ -523,7 +534,7 @@ impl Node {
     fn finished_move(
         &self,
         now: Instant,
-        id: u16,
+        id: GroupId,
         pending: PendingMove,
         given: Option<(Instant, VoterIx, Moved)>,
     ) -> Move {
@@ -611,7 +622,7 @@ impl Node {
 
     /// Why a node that held a group until `since` is silent, with details.
     fn silence_cause(&self, node: Option<&str>, since: Instant) -> (Cause, String) {
-        let phase = self.node_ix(node).and_then(|ix| self.fencing.phase(ix));
+        let phase = self.node_ix(node).and_then(|ix| self.fencing.phase(VoterIx::from_index(ix)));
         if let Some(Phase::Down { proof, .. }) = phase {
             return (Cause::Fenced, proof.words().to_owned());
         }
@@ -624,7 +635,7 @@ impl Node {
     }
 
     /// Adds a move to this node's events.
-    fn add_to_history(&mut self, now: Instant, id: u16, last: Move, out: &mut Vec<Action>) {
+    fn add_to_history(&mut self, now: Instant, id: GroupId, last: Move, out: &mut Vec<Action>) {
         let Some(group) = self.groups.get(&id).map(|g| g.config.name.clone()) else { return };
         let ago = Some(now.since(last.since)).filter(|ago| *ago >= RECENT);
         let note = Note::new(now, message::Group::Moved { last: &last, ago });

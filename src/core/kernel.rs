@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::config::{Net, Transport};
-use crate::types::{Family, IfIndex, Instant, is_link_local};
+use crate::types::{AddressIx, Family, GroupId, IfIndex, Instant, is_link_local};
 
 use super::addresses::Op;
-use super::event::{Action, AddressSpec, Failure, KernelAddress, Link, PortSpec, Task, UNGROUPED};
+use super::event::{Action, AddressSpec, Failure, KernelAddress, Link, PortSpec, Task};
 use super::group::{Group, spec};
 use super::links::NotReady;
 use super::message;
@@ -85,7 +85,7 @@ impl Node {
     /// Whether no group of the configuration has the address any more.
     fn has_no_group(&self, ip: IpAddr) -> bool {
         self.vips.get(&ip).is_none_or(|(id, slot)| {
-            let slot = |g: &Group| g.addresses.slots().get(usize::from(*slot)).map(|s| s.retired);
+            let slot = |g: &Group| g.addresses.slots().get(slot.index()).map(|s| s.retired);
             self.groups.get(id).is_none_or(|g| g.retired || slot(g).unwrap_or(true))
         })
     }
@@ -111,17 +111,17 @@ impl Node {
     }
 
     /// The group of an address. While the address moves to another group, both.
-    fn owners(&self, id: u16, slot: u16, ip: IpAddr) -> Vec<(u16, u16)> {
+    fn owners(&self, id: GroupId, slot: AddressIx, ip: IpAddr) -> Vec<(GroupId, AddressIx)> {
         let mut all = vec![(id, slot)];
         let leaves = |g: &Group| {
-            g.retired || g.addresses.slots().get(usize::from(slot)).is_none_or(|s| s.retired)
+            g.retired || g.addresses.slots().get(slot.index()).is_none_or(|s| s.retired)
         };
         if self.groups.get(&id).is_some_and(leaves) {
             let others = self.groups.iter().filter(|(other, _)| **other != id);
             all.extend(others.filter_map(|(other, group)| {
                 let slots = group.addresses.slots();
                 let place = slots.iter().position(|s| s.spec.ip == ip && !s.retired)?;
-                Some((*other, u16::try_from(place).ok()?))
+                Some((*other, AddressIx::from_index(place)))
             }));
         }
         all
@@ -163,7 +163,7 @@ impl Node {
             Some(&(id, slot)) => {
                 let addresses = self.groups.get(&id).map(|g| &g.addresses);
                 let belongs = addresses.is_none_or(|all| {
-                    all.slots().get(usize::from(slot)).is_none_or(|s| {
+                    all.slots().get(slot.index()).is_none_or(|s| {
                         s.spec.index == address.index
                             || (s.spec.index == IfIndex(0) && all.wanted())
                     })
@@ -173,7 +173,9 @@ impl Node {
                 }
                 (id, slot)
             }
-            None if address.ours && self.orphans.contains(&address.ip) => (UNGROUPED, u16::MAX),
+            None if address.ours && self.orphans.contains(&address.ip) => {
+                (GroupId::NONE, AddressIx::UNKNOWN)
+            }
             None => return,
         };
         self.pending_tasks += 1;
@@ -265,7 +267,7 @@ impl Node {
 
     pub(super) fn wanted_ports(
         &self,
-        found: &[(u16, Result<Link, NotReady>)],
+        found: &[(GroupId, Result<Link, NotReady>)],
     ) -> BTreeMap<IfIndex, PortSpec> {
         let mut wanted: BTreeMap<IfIndex, PortSpec> = BTreeMap::new();
         for (id, link) in found {
@@ -317,7 +319,7 @@ impl Node {
     }
 
     /// The interface on which a group's adverts can be sent and received, or why there is none.
-    pub(super) fn readiness(&self, id: u16, link: &Link) -> Result<IfIndex, NotReady> {
+    pub(super) fn readiness(&self, id: GroupId, link: &Link) -> Result<IfIndex, NotReady> {
         let name = link.name.to_string();
         if !link.up {
             return Err(NotReady::NoCarrier(name));
@@ -344,7 +346,7 @@ impl Node {
     /// The addresses of a group with interface numbers instead of names.
     pub(super) fn resolve(
         &self,
-        id: u16,
+        id: GroupId,
         own: &BTreeSet<(IfIndex, Net)>,
     ) -> Vec<(AddressSpec, bool)> {
         let Some(group) = self.groups.get(&id) else { return Vec::new() };
@@ -376,7 +378,7 @@ impl Node {
     pub(super) fn index_addresses(&mut self) {
         self.vips.clear();
         for (id, group) in &self.groups {
-            for (ix, slot) in (0..).zip(group.addresses.slots()) {
+            for (ix, slot) in AddressIx::all().zip(group.addresses.slots()) {
                 let leaves = slot.retired || group.retired;
                 if !leaves || slot.have || slot.pending.is_some() {
                     let old = self.vips.insert(slot.spec.ip, (*id, ix));

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::config::Config;
-use crate::types::{Instant, Priority, VoterIx, Voters};
+use crate::types::{FilePlace, Instant, Priority, VoterIx, Voters};
 
 use super::Node;
 use super::group::Group;
@@ -40,7 +40,7 @@ impl Node {
 
     pub(super) fn lease_status(&self, now: Instant, group: &Group) -> Option<LeaseStatus> {
         let lease_view = self.lease_view().filter(|_| group.config.safety.is_leased())?;
-        let place = u16::try_from(self.order.iter().position(|id| *id == group.id)?).ok()?;
+        let place = self.place(group.id)?;
         lease_view.group(now, place, Some(group.effective_priority()))
     }
 
@@ -235,7 +235,7 @@ impl<'a> LeaseView<'a> {
     pub fn group(
         &self,
         now: Instant,
-        place: u16,
+        place: FilePlace,
         priority: Option<Priority>,
     ) -> Option<LeaseStatus> {
         let lease = self.lease;
@@ -273,7 +273,7 @@ impl<'a> LeaseView<'a> {
             holder: holder.map(|v| self.name(v)),
             until: own,
             left_us: left.map(micros),
-            preempt: self.config.groups.get(usize::from(place)).is_some_and(|g| g.preempt),
+            preempt: self.config.groups.get(place.index()).is_some_and(|g| g.preempt),
             gap_us: gap.map(micros),
             epoch: group_lease.epoch().max(group_lease.voter().epoch().0),
             granted_by: own

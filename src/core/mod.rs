@@ -84,7 +84,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Config, Proxy, Transport};
-use crate::types::{Family, GateId, IfIndex, Incarnation, Instant, Mac, Priority, VrId};
+use crate::types::{
+    AddressIx, Family, FilePlace, GateId, GroupId, IfIndex, Incarnation, Instant, Mac, Priority,
+    VrId,
+};
 
 use crate::wire::peer::record::Record;
 
@@ -109,7 +112,7 @@ const ANNOUNCE_LIMIT: u32 = 64;
 const ANNOUNCE_WINDOW: Duration = Duration::from_millis(1);
 /// The maximum number of virtual addresses per interface that are watched for other claimants.
 const MAX_WATCHED: usize = 64;
-const EVERY_GROUP: RangeInclusive<u16> = 0..=u16::MAX;
+const EVERY_GROUP: RangeInclusive<GroupId> = GroupId::FIRST..=GroupId::NONE;
 /// How long a stop may take in addition to the stop timeouts of the proxies.
 const STOP_LIMIT: Duration = Duration::from_secs(6);
 
@@ -120,13 +123,13 @@ pub struct Node {
     me: usize,
     started: Instant,
     links: Links,
-    groups: BTreeMap<u16, Group>,
+    groups: BTreeMap<GroupId, Group>,
     /// The ids of the groups, in the order of the configuration.
-    order: Vec<u16>,
-    next_id: u16,
+    order: Vec<GroupId>,
+    next_id: GroupId,
     /// The group of each virtual router. The two families of a VRID may belong to different groups.
-    routes: BTreeMap<(IfIndex, Family, VrId), u16>,
-    vips: BTreeMap<IpAddr, (u16, u16)>,
+    routes: BTreeMap<(IfIndex, Family, VrId), GroupId>,
+    vips: BTreeMap<IpAddr, (GroupId, AddressIx)>,
     /// Virtual addresses of an earlier configuration that may still be present.
     orphans: BTreeSet<IpAddr>,
     peers: Vec<Peer>,
@@ -158,7 +161,7 @@ pub struct Node {
     gate: Result<(), Box<str>>,
     gate_since: Instant,
     /// The addresses that the gate protects, with their groups.
-    guarded: BTreeMap<IpAddr, u16>,
+    guarded: BTreeMap<IpAddr, GroupId>,
     /// What is known about the record while there is no lease.
     record: lease::record::StoredRecord,
     fencing: fencing::Fencing,
@@ -178,7 +181,7 @@ struct AnnounceRate {
 }
 
 /// The bounds for a map of groups; the range may be empty.
-fn within(range: &RangeInclusive<u16>) -> (Bound<u16>, Bound<u16>) {
+fn within(range: &RangeInclusive<GroupId>) -> (Bound<GroupId>, Bound<GroupId>) {
     let end = if range.is_empty() { Bound::Excluded } else { Bound::Included };
     (Bound::Included(*range.start()), end(*range.start().max(range.end())))
 }
@@ -256,7 +259,7 @@ impl Node {
             links: Links::default(),
             groups: BTreeMap::new(),
             order: Vec::new(),
-            next_id: 0,
+            next_id: GroupId::FIRST,
             routes: BTreeMap::new(),
             vips: BTreeMap::new(),
             orphans: start.orphans.clone(),
@@ -423,7 +426,7 @@ impl Node {
     /// and destination. `buf` is a reusable buffer.
     pub fn emit(
         &self,
-        group: u16,
+        group: GroupId,
         family: Family,
         priority: Priority,
         buf: &mut Vec<u8>,
@@ -462,7 +465,7 @@ impl Node {
     }
 
     /// The name of a group, under which its state is saved.
-    pub fn group_name(&self, group: u16) -> Option<&str> {
+    pub fn group_name(&self, group: GroupId) -> Option<&str> {
         Some(self.groups.get(&group)?.config.name.as_str())
     }
 
@@ -472,8 +475,13 @@ impl Node {
     }
 
     /// The configuration of a group's proxy.
-    pub fn proxy(&self, group: u16) -> Option<&Proxy> {
+    pub fn proxy(&self, group: GroupId) -> Option<&Proxy> {
         self.groups.get(&group)?.config.proxy.as_ref()
+    }
+
+    /// The position of a group in the configuration; `None` for a removed group.
+    fn place(&self, id: GroupId) -> Option<FilePlace> {
+        self.order.iter().position(|of| *of == id).map(FilePlace::from_index)
     }
 
     /// All virtual addresses of the configuration.
@@ -484,7 +492,7 @@ impl Node {
     // ---- time ----
 
     /// Does what is due. Returns the groups that may have changed.
-    fn tick(&mut self, now: Instant, out: &mut Vec<Action>) -> RangeInclusive<u16> {
+    fn tick(&mut self, now: Instant, out: &mut Vec<Action>) -> RangeInclusive<GroupId> {
         let due = self.due_groups(now);
         self.notice_stall(now, out);
         if self.links.deadline().is_some_and(|at| now >= at) {
@@ -531,7 +539,7 @@ impl Node {
     fn finish_step(
         &mut self,
         now: Instant,
-        mut touched: RangeInclusive<u16>,
+        mut touched: RangeInclusive<GroupId>,
         out: &mut Vec<Action>,
     ) {
         if self.apply_decisions(now, out) {
@@ -568,7 +576,12 @@ impl Node {
         }
     }
 
-    fn reconcile(&mut self, now: Instant, touched: &RangeInclusive<u16>, out: &mut Vec<Action>) {
+    fn reconcile(
+        &mut self,
+        now: Instant,
+        touched: &RangeInclusive<GroupId>,
+        out: &mut Vec<Action>,
+    ) {
         let mut allowance = MAX_TASKS.saturating_sub(self.pending_tasks);
         let before = allowance;
         for (id, group) in self.groups.range_mut(within(touched)) {
@@ -577,7 +590,7 @@ impl Node {
         self.pending_tasks += before - allowance;
     }
 
-    fn announce(&mut self, now: Instant, touched: &RangeInclusive<u16>, out: &mut Vec<Action>) {
+    fn announce(&mut self, now: Instant, touched: &RangeInclusive<GroupId>, out: &mut Vec<Action>) {
         if now >= self.announce_rate.window_start + ANNOUNCE_WINDOW {
             self.announce_rate = AnnounceRate { window_start: now, sent: 0 };
         }
@@ -609,14 +622,14 @@ impl Node {
     fn groups_and_out<'a>(
         &'a mut self,
         actions: &'a mut Vec<Action>,
-    ) -> (&'a mut BTreeMap<u16, Group>, Out<'a>) {
+    ) -> (&'a mut BTreeMap<GroupId, Group>, Out<'a>) {
         let Self { groups, links, peers, advertised_ports, needs_refresh, .. } = self;
         (groups, Out { actions, links, peers, advertised_ports, needs_refresh })
     }
 
     fn group_and_out<'a>(
         &'a mut self,
-        id: u16,
+        id: GroupId,
         actions: &'a mut Vec<Action>,
     ) -> (Option<&'a mut Group>, Out<'a>) {
         let (groups, out) = self.groups_and_out(actions);
@@ -625,7 +638,7 @@ impl Node {
 
     fn with_group(
         &mut self,
-        id: u16,
+        id: GroupId,
         actions: &mut Vec<Action>,
         act: impl FnOnce(&mut Group, &mut Out<'_>),
     ) {

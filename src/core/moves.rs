@@ -1,7 +1,7 @@
 //! Moves and drills that an operator orders. The node that takes over measures how long the address
 //! does not answer.
 
-use crate::types::{Family, Instant, ListId, VoterIx};
+use crate::types::{Family, FilePlace, Instant, ListId, VoterIx};
 use crate::wire::peer::{Entry, Message, Payload};
 
 use super::Node;
@@ -10,9 +10,9 @@ use super::gap::Gap;
 use super::message;
 
 impl Node {
-    fn place_of(&self, name: &str) -> Option<(u16, ListId)> {
+    fn place_of(&self, name: &str) -> Option<(FilePlace, ListId)> {
         let place = self.config.groups.iter().position(|group| group.name == name)?;
-        let place = u16::try_from(place).ok()?;
+        let place = FilePlace::from_index(place);
         let group_lease = self.lease.as_ref()?.group_lease(place);
         Some((
             place,
@@ -53,9 +53,9 @@ impl Node {
         }
     }
 
-    fn fall_silent(&mut self, now: Instant, place: u16, out: &mut Vec<Action>) {
+    fn fall_silent(&mut self, now: Instant, place: FilePlace, out: &mut Vec<Action>) {
         let falls = self.with_lease(out, |lease, out| lease.fall_silent(now, place, out));
-        let group = self.config.groups.get(usize::from(place)).filter(|_| falls == Some(true));
+        let group = self.config.groups.get(place.index()).filter(|_| falls == Some(true));
         let Some(group) = group.map(|group| group.name.as_str()) else { return };
         out.push(Action::group_note(now, Some(group), message::Operator::Drill { group }));
     }
@@ -82,8 +82,8 @@ impl Node {
     }
 
     /// A move to this host begins: starts to probe the address.
-    fn watch_gap(&mut self, now: Instant, place: u16) {
-        let id = self.order.get(usize::from(place)).copied();
+    fn watch_gap(&mut self, now: Instant, place: FilePlace) {
+        let id = self.order.get(place.index()).copied();
         if let Some(group) = id.and_then(|id| self.groups.get_mut(&id))
             && !group.is_active()
             && let Some(first) = group.config.addresses.iter().find(|a| !a.derived)

@@ -13,7 +13,7 @@ use super::refused::RefusedVoters;
 use super::status::{Condition, NodeCheck};
 use super::{Node, why, within};
 use crate::config::{Config, Effect};
-use crate::types::{Instant, VoterIx};
+use crate::types::{GroupId, Instant, VoterIx};
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::health::{CheckHealth, ProxyHealth, ProxyState};
 use crate::wire::peer::{Entry, Message, Payload};
@@ -152,7 +152,7 @@ impl Node {
     pub(super) fn save_proxy_failures(
         &mut self,
         now: Instant,
-        touched: &RangeInclusive<u16>,
+        touched: &RangeInclusive<GroupId>,
         out: &mut Vec<Action>,
     ) {
         let mut changed = false;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::types::{Family, IfIndex, Instant, Mac, VoterIx, is_link_local};
+use crate::types::{Family, GroupId, IfIndex, Instant, Mac, VoterIx, is_link_local};
 use crate::wire::peer::Payload;
 
 use super::Node;
@@ -211,7 +211,7 @@ impl Node {
     pub(super) fn note_foreign_router(
         &mut self,
         now: Instant,
-        id: u16,
+        id: GroupId,
         from: IpAddr,
         out: &mut Vec<Action>,
     ) {

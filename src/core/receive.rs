@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use crate::config::Transport;
-use crate::types::{Family, IfIndex, Instant, Mac, Priority, Version};
+use crate::types::{AddressIx, Family, GroupId, IfIndex, Instant, Mac, Priority, Version};
 use crate::wire::vrrp::{self, Advert, Meta};
 
 use super::anomalies::{DropReason, DropSummary};
@@ -23,7 +23,7 @@ impl Node {
         meta: &Meta,
         bytes: &[u8],
         out: &mut Vec<Action>,
-    ) -> Option<u16> {
+    ) -> Option<GroupId> {
         let family = Family::of(meta.src);
         let id = vrrp::peek_vrid(bytes)
             .and_then(|vrid| self.routes.get(&(ifindex, family, vrid)).copied());
@@ -258,12 +258,12 @@ impl Group {
     fn note_address_conflict(
         &mut self,
         now: Instant,
-        slot: u16,
+        slot: AddressIx,
         ip: IpAddr,
         mac: Mac,
         out: &mut Out<'_>,
     ) {
-        let held = self.addresses.slots().get(usize::from(slot)).is_some_and(|s| s.have);
+        let held = self.addresses.slots().get(slot.index()).is_some_and(|s| s.have);
         if !self.is_active() || !held {
             return;
         }

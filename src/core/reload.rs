@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::config::{self, Change, Config};
-use crate::types::{Instant, Priority};
+use crate::types::{GroupId, Instant, Priority};
 
 use super::event::{Action, ProxyOrder, Secrets};
 use super::group::{Group, Settings};
@@ -57,7 +57,7 @@ impl Node {
         // The daemon refuses a file without this node, so it is found.
         self.me = self.node_ix(Some(name)).unwrap_or(0);
         self.peers = merge(std::mem::take(&mut self.peers), peers(&self.config, self.me));
-        let mut gone: BTreeSet<u16> = self.order.drain(..).collect();
+        let mut gone: BTreeSet<GroupId> = self.order.drain(..).collect();
         for ix in 0..self.config.groups.len() {
             let settings = self.settings(ix, secrets);
             let known = self
@@ -111,9 +111,9 @@ impl Node {
         settings: Settings,
         resumed_until: Option<Instant>,
         out: &mut Vec<Action>,
-    ) -> u16 {
+    ) -> GroupId {
         let id = self.next_id;
-        self.next_id = self.next_id.wrapping_add(1);
+        self.next_id = self.next_id.next();
         let group = Group::new(now, id, settings, resumed_until);
         if group.proxy.is_some() {
             out.push(Action::Proxy(id, ProxyOrder::Watch));

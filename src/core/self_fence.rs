@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::config::TICK;
-use crate::types::{Instant, VoterIx, Voters};
+use crate::types::{GroupId, Instant, VoterIx, Voters};
 
 use super::event::{Action, Watchdog};
 use super::group::Group;
@@ -153,7 +153,7 @@ impl Node {
     pub(super) fn reset_if_stuck(
         &mut self,
         now: Instant,
-        touched: &RangeInclusive<u16>,
+        touched: &RangeInclusive<GroupId>,
         out: &mut Vec<Action>,
     ) -> bool {
         if self.self_fence.armed().is_none() || self.self_fence.is_reset_decided() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::config::{Config, Probe, Sessions};
-use crate::types::{Instant, VoterIx};
+use crate::types::{FilePlace, GroupId, Instant, VoterIx};
 use crate::wire::peer::health::CheckHealth;
 
 use super::Node;
@@ -20,15 +20,14 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct StaleSessions {
     replaced: BTreeMap<VoterIx, (Instant, Instant)>,
     /// The last known holder of each group.
-    holders: BTreeMap<u16, VoterIx>,
+    holders: BTreeMap<GroupId, VoterIx>,
 }
 
 impl StaleSessions {
     /// Applies the node numbers of a new configuration. The sessions of another node must not be
     /// ended.
     pub(super) fn renumber(&mut self, old: &Config, new: &Config) {
-        let place =
-            |VoterIx(node)| u8::try_from(new.renumber(old, usize::from(node))?).ok().map(VoterIx);
+        let place = |node: VoterIx| new.renumber(old, node.index()).map(VoterIx::from_index);
         let (replaced, holders) = (std::mem::take(&mut self.replaced), &mut self.holders);
         let replaced = replaced.into_iter().filter_map(|(node, at)| Some((place(node)?, at)));
         self.replaced = replaced.collect();
@@ -38,14 +37,19 @@ impl StaleSessions {
 }
 
 impl Node {
-    pub(super) fn remember_holder(&mut self, group: u16, holder: VoterIx) {
+    pub(super) fn remember_holder(&mut self, group: GroupId, holder: VoterIx) {
         if self.config.sessions.is_some() {
             self.stale_sessions.holders.insert(group, holder);
         }
     }
 
     /// This node has taken the group over from `silent`, or else from its last known holder.
-    pub(super) fn check_old_holder(&mut self, now: Instant, group: u16, silent: Option<VoterIx>) {
+    pub(super) fn check_old_holder(
+        &mut self,
+        now: Instant,
+        group: GroupId,
+        silent: Option<VoterIx>,
+    ) {
         let last = self.stale_sessions.holders.remove(&group);
         if let Some(before) = silent.or(last).filter(|_| self.config.sessions.is_some()) {
             self.stale_sessions
@@ -72,7 +76,7 @@ impl Node {
             *check_at = now + CHECK_INTERVAL;
             let gone = lease.is_gone(now, *node) || cut_off.contains(node);
             if gone {
-                out.push(Action::EndSessions { of: u16::from(node.0) });
+                out.push(Action::EndSessions { of: *node });
             }
             !gone && now < *until
         });
@@ -86,7 +90,7 @@ impl Node {
         let failing = |(name, check, _): (&str, &CheckHealth, Instant)| {
             check.verdict == Some(false) && needs_databases(&self.config, name)
         };
-        !(0..).zip(&self.order).any(|(place, _)| serves(place))
+        !FilePlace::all().zip(&self.order).any(|(place, _)| serves(place))
             && self.peer_health.checks(now, node.index()).any(failing)
     }
 
@@ -125,10 +129,10 @@ mod tests {
         let at = (Instant::BOOT, Instant::BOOT);
         let mut stale = StaleSessions {
             replaced: BTreeMap::from([(VoterIx(0), at), (VoterIx(1), at)]),
-            holders: BTreeMap::from([(7, VoterIx(0)), (8, VoterIx(1))]),
+            holders: BTreeMap::from([(GroupId(7), VoterIx(0)), (GroupId(8), VoterIx(1))]),
         };
         stale.renumber(&with_nodes(&["a", "b"]), &with_nodes(&["c", "a"]));
         assert_eq!(stale.replaced, BTreeMap::from([(VoterIx(1), at)]));
-        assert_eq!(stale.holders, BTreeMap::from([(7, VoterIx(1))]));
+        assert_eq!(stale.holders, BTreeMap::from([(GroupId(7), VoterIx(1))]));
     }
 }

@@ -9,7 +9,7 @@ use super::decisions::Topic;
 use super::fence::FenceReason;
 pub use super::holders::{Move, PastMove};
 pub use super::message::Name;
-use crate::types::{Family, Instant, Priority, Version, VrId};
+use crate::types::{Family, Instant, Priority, Version, VoterIx, VrId};
 pub use crate::wire::peer::moved::Cause;
 
 /// The state of a node at one moment.
@@ -111,7 +111,7 @@ pub struct FencingStatus {
     /// The node.
     pub node: String,
     /// Its index in the configuration.
-    pub place: u16,
+    pub place: VoterIx,
     /// `idle`, `waiting`, `asking`, `fencing`, `off`, `failed`, `limited`.
     pub state: String,
     /// The reason for the fencing.

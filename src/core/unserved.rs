@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::Safety;
-use crate::types::{Instant, VoterIx, Voters};
+use crate::types::{FilePlace, Instant, Voters};
 
 use super::Node;
 use super::group::Group;
@@ -15,8 +15,9 @@ const MIN_UNSERVED_TIME: Duration = Duration::from_secs(1);
 
 impl Node {
     pub(super) fn unserved_conditions(&self, now: Instant) -> Vec<Condition> {
-        let groups =
-            (0..).zip(&self.order).filter_map(|(place, id)| Some((place, self.groups.get(id)?)));
+        let groups = FilePlace::all()
+            .zip(&self.order)
+            .filter_map(|(place, id)| Some((place, self.groups.get(id)?)));
         let unserved = groups.filter_map(|(place, group)| {
             let since = self.unserved_since(now, place, group)?;
             let why = self.why_unserved(now, place, group);
@@ -27,7 +28,7 @@ impl Node {
 
     /// Since when no host serves a group, as far as known here. `None` if an operator's decision is
     /// the reason, as that has its own condition.
-    fn unserved_since(&self, now: Instant, place: u16, group: &Group) -> Option<Instant> {
+    fn unserved_since(&self, now: Instant, place: FilePlace, group: &Group) -> Option<Instant> {
         let lease = self.lease.as_ref().filter(|_| group.is_leased())?;
         // If the silent voters are a majority, they may serve the group.
         let silent =
@@ -51,14 +52,14 @@ impl Node {
         Some(since).filter(|since| now >= *since + MIN_UNSERVED_TIME)
     }
 
-    fn why_unserved(&self, now: Instant, place: u16, group: &Group) -> Unserved<'_> {
+    fn why_unserved(&self, now: Instant, place: FilePlace, group: &Group) -> Unserved<'_> {
         if group.config.safety == Safety::LeaseFence
             && let Some(lost) = self.blocking_node(now, place)
         {
-            let node = self.config.nodes.get(usize::from(lost));
+            let node = self.config.nodes.get(lost.index());
             return Unserved::Blocked {
-                node: self.voter_name(VoterIx(u8::try_from(lost).unwrap_or(u8::MAX))),
-                fencing: self.fencing.phase(usize::from(lost)),
+                node: self.voter_name(lost),
+                fencing: self.fencing.phase(lost),
                 has_device: node.is_some_and(|node| !node.fence.is_empty()),
                 reset: self.reset_by(lost),
             };

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::config::{self, Config};
-use crate::types::{Instant, Priority};
+use crate::types::{FilePlace, Instant, Priority};
 
 use super::Node;
 use super::event::{Action, Event};
@@ -51,7 +51,8 @@ impl Node {
     }
 
     pub(super) fn witness_status(&self, now: Instant, view: LeaseView<'_>) -> Status {
-        let leased = (0..).zip(&self.config.groups).filter(|(_, g)| g.safety.is_leased());
+        let leased =
+            FilePlace::all().zip(&self.config.groups).filter(|(_, g)| g.safety.is_leased());
         Status {
             cluster: self.config.cluster.clone(),
             node: self.name().to_owned(),

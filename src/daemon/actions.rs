@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::core::event::{Action, Event, Failure, FenceEvent, Power, ProxyEvent, Task};
 use crate::core::status::{Note, Severity};
-use crate::types::{self, IfIndex, Instant, Mac};
+use crate::types::{self, DeviceIx, GroupId, IfIndex, Instant, Mac, VoterIx};
 use crate::wire::announce;
 
 use super::event_loop::{Output, Scratch, Shell};
@@ -20,7 +20,7 @@ pub(super) struct Adverts {
     one: Vec<u8>,
     to: Vec<(IfIndex, IpAddr, Range<usize>)>,
     /// New deadlines of groups' gates; they are set after the adverts are sent.
-    open: Vec<(u16, Instant)>,
+    open: Vec<(GroupId, Instant)>,
 }
 
 impl Shell {
@@ -141,13 +141,13 @@ impl Shell {
         &mut self,
         now: Instant,
         run: u64,
-        (place, device): (u16, u16),
+        (place, device): (VoterIx, DeviceIx),
         (power, check_gateway): (Power, bool),
         node: &mut Node,
         scratch: &mut Scratch,
     ) {
-        let Some(victim) = node.config().nodes.get(usize::from(place)) else { return };
-        let Some(device) = victim.fence.get(usize::from(device)) else { return };
+        let Some(victim) = node.config().nodes.get(place.index()) else { return };
+        let Some(device) = victim.fence.get(device.index()) else { return };
         let (victim, device) = (victim.name.clone(), Box::new(device.clone()));
         let check_gateway =
             node.config().nodes.get(node.me()).map(|n| n.address).filter(|_| check_gateway);
@@ -162,9 +162,8 @@ impl Shell {
         }
     }
 
-    fn end_sessions(&mut self, of: u16, node: &Node) {
-        let (Some(on), Some(gone)) =
-            (&node.config().sessions, node.config().nodes.get(usize::from(of)))
+    fn end_sessions(&mut self, of: VoterIx, node: &Node) {
+        let (Some(on), Some(gone)) = (&node.config().sessions, node.config().nodes.get(of.index()))
         else {
             return;
         };
@@ -224,7 +223,7 @@ impl Shell {
     fn guard(
         &mut self,
         now: Instant,
-        addresses: &BTreeMap<IpAddr, u16>,
+        addresses: &BTreeMap<IpAddr, GroupId>,
         node: &mut Node,
         scratch: &mut Scratch,
     ) {

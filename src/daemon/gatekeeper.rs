@@ -15,7 +15,7 @@ use crate::io::clock;
 use crate::io::netlink::Requests;
 use crate::io::vote_store::name_hash;
 use crate::io::worker::Gatekeeper;
-use crate::types::{GateId, IfIndex, Instant};
+use crate::types::{GateId, GroupId, IfIndex, Instant};
 
 /// How long the kernel may take to list its addresses.
 const LIMIT: Duration = Duration::from_secs(2);
@@ -99,7 +99,7 @@ pub(super) fn filter(dir: &Path) -> Result<Deny, GateError> {
 #[derive(Debug)]
 pub(super) struct Deadlines {
     slots: Slots,
-    groups: BTreeMap<u16, GroupSlots>,
+    groups: BTreeMap<GroupId, GroupSlots>,
     /// What an earlier run left open, by group name.
     left: BTreeMap<String, GroupSlots>,
 }
@@ -122,11 +122,11 @@ impl Deadlines {
     /// slot at the latest, even if the kernel has not heard of the change by then.
     pub(super) fn assign<'n>(
         &mut self,
-        addresses: &BTreeMap<IpAddr, u16>,
-        name: impl Fn(u16) -> Option<&'n str>,
+        addresses: &BTreeMap<IpAddr, GroupId>,
+        name: impl Fn(GroupId) -> Option<&'n str>,
     ) -> BTreeMap<IpAddr, u16> {
         let now = clock::boot();
-        let mut groups: BTreeMap<u16, BTreeSet<IpAddr>> = BTreeMap::new();
+        let mut groups: BTreeMap<GroupId, BTreeSet<IpAddr>> = BTreeMap::new();
         for (ip, id) in addresses {
             groups.entry(*id).or_default().insert(*ip);
         }
@@ -143,7 +143,7 @@ impl Deadlines {
                 self.groups.insert(id, slots_of_group);
             }
         }
-        let slot = |id: u16| self.groups.get(&id).map(|slots_of_group| slots_of_group.slot);
+        let slot = |id: GroupId| self.groups.get(&id).map(|slots_of_group| slots_of_group.slot);
         // An address without a slot would not be gated: give it one that never opens.
         addresses.iter().map(|(ip, id)| (*ip, slot(*id).unwrap_or(CLOSED))).collect()
     }
@@ -180,7 +180,7 @@ impl Deadlines {
     }
 
     /// Opens the gate of a group until a deadline, or closes it.
-    pub(super) fn set(&self, group: u16, until: Option<Instant>) {
+    pub(super) fn set(&self, group: GroupId, until: Option<Instant>) {
         let Some(slots_of_group) = self.groups.get(&group) else { return };
         match until {
             Some(until) => self.slots.open_until(slots_of_group.slot, clock::gate_deadline(until)),

@@ -14,7 +14,7 @@ use crate::core::event::{
 use crate::core::lease::record::StoredRecord;
 use crate::core::status::{Note, Status};
 use crate::io::vote_store::VoteStore;
-use crate::types::{Instant, VoterIx};
+use crate::types::{GroupId, Instant, VoterIx};
 use crate::wire::peer::Keyring;
 
 use super::fencing::Devices;
@@ -26,7 +26,7 @@ pub(super) enum Input {
     Status(oneshot::Sender<Status>),
     /// Asks whether the thread is alive; it answers with the time.
     Ping(oneshot::Sender<Instant>),
-    Proxy(u16, ProxyEvent),
+    Proxy(GroupId, ProxyEvent),
     /// Asks the core to switch to a new configuration; it answers with the changes.
     Reload(Box<NewConfig>, oneshot::Sender<Vec<String>>),
     /// An operator moves a group to another node.
@@ -76,7 +76,7 @@ pub(super) struct NewConfig {
 #[derive(Debug)]
 pub(super) enum Output {
     Note(Note),
-    Proxy(u16, Box<config::Proxy>, ProxyOrder),
+    Proxy(GroupId, Box<config::Proxy>, ProxyOrder),
     /// Let a device switch a node off or on, or say whether it is on. If `check_gateway` is set, first check
     /// that this host, with this address, reaches its gateway.
     Fence {

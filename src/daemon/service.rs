@@ -31,7 +31,7 @@ use crate::io::events::{self, EventLog, Limiter};
 use crate::io::notify;
 use crate::io::proxy::Supervisor;
 use crate::io::{file, systemd_job, wake};
-use crate::types::{GateId, Instant, VoterIx};
+use crate::types::{GateId, GroupId, Instant, VoterIx};
 use crate::wire::peer::Keyring;
 
 use super::checks::Checks;
@@ -694,7 +694,7 @@ impl Service {
 /// Forwards the events of proxies to the core. None is lost: a full mailbox makes this wait.
 async fn forward_proxy_events(
     inbox: wake::Sender<Input>,
-    mut reports: mpsc::Receiver<(u16, ProxyEvent)>,
+    mut reports: mpsc::Receiver<(GroupId, ProxyEvent)>,
 ) {
     while let Some((group, event)) = reports.recv().await {
         requests::send(&inbox, Input::Proxy(group, event)).await;

@@ -18,7 +18,7 @@ use super::sockdiag::{self, Ended};
 use super::wake::Sender;
 use crate::core::event::{Failure, PortSpec, Task};
 use crate::core::status::GateStatus;
-use crate::types::Instant;
+use crate::types::{GroupId, Instant};
 
 /// The most waiting jobs; the core never has so many outstanding.
 const QUEUE: usize = 4096;
@@ -58,7 +58,7 @@ pub enum Completion {
     /// The opened port, or why it could not be opened.
     Port(PortSpec, Result<Port, OpenError>),
     /// The closed connections to a group's released addresses, and these addresses.
-    Disconnected(u16, Vec<IpAddr>, io::Result<Ended>),
+    Disconnected(GroupId, Vec<IpAddr>, io::Result<Ended>),
     /// The thread could not get real-time priority.
     Refused(Refused),
 }
@@ -342,7 +342,7 @@ mod tests {
             preferred: false,
             shares_subnet: false,
         };
-        Task::AddAddress { group: 0, slot, spec }
+        Task::AddAddress { group: GroupId(0), slot: crate::types::AddressIx(slot), spec }
     }
 
     #[test]

@@ -15,13 +15,14 @@ use vipd::config;
 use vipd::core::event::Action;
 use vipd::core::lease::record::StoredRecord;
 use vipd::core::lease::{
-    AddressList, Candidate, Lease, OpenGate, Setup, StoredVote, Transition, Verdict,
+    AddressList, Candidate, Lease, LeaseKey, OpenGate, Setup, StoredVote, Transition, Verdict,
     without_holders,
 };
 use vipd::core::rank::Rank;
 use vipd::core::takeover::TakeoverPolicy;
 use vipd::types::{
-    Digest, GateId, Incarnation, Instant, ListId, NameId, Priority, VoterIx, Voters,
+    Digest, FilePlace, GateId, GroupId, Incarnation, Instant, ListId, NameId, Priority, VoterIx,
+    Voters,
 };
 use vipd::wire::peer::record::{Record, RecordMessage, Step as RecordStep, VoterId};
 use vipd::wire::peer::{Entry, Message, Payload};
@@ -143,6 +144,10 @@ fn voter(host: u8) -> VoterId {
     VoterId { name: name(host), disk: u64::from(host) + 1 }
 }
 
+fn group_id(name: Name) -> GroupId {
+    GroupId(name.try_into().unwrap())
+}
+
 const X: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 
 fn at(tick: u64) -> Instant {
@@ -165,17 +170,16 @@ impl File {
     }
 
     /// The addresses of each group: one of its own, and perhaps `x`.
-    fn lists(&self) -> BTreeMap<u16, AddressList> {
+    fn lists(&self) -> BTreeMap<LeaseKey, AddressList> {
         let own = |name: Name| IpAddr::from([10, 0, 1, u8::try_from(name).unwrap()]);
         let x = |name: Name| Some(X).filter(|_| name == self.x);
         let lists =
             self.groups.iter().map(|g| AddressList::new(false, x(*g).into_iter().chain([own(*g)])));
-        (0..).zip(lists).collect()
+        FilePlace::all().map(LeaseKey::Group).zip(lists).collect()
     }
 
-    fn place(&self, name: Name) -> Option<u16> {
-        let place = self.groups.iter().position(|g| *g == name)?;
-        u16::try_from(place).ok()
+    fn place(&self, name: Name) -> Option<FilePlace> {
+        self.groups.iter().position(|g| *g == name).map(FilePlace::from_index)
     }
 
     fn index(&self, host: u8) -> Option<VoterIx> {
@@ -203,7 +207,7 @@ pub(crate) fn grants_under_outdated_record(mutant: Option<Mutant>) -> bool {
         head.active = asked.digest();
     }
     let payload = Payload::Request { gate: GateId(3), round: 1, epoch: 1, restart: false };
-    let entries = vec![Entry { list: scene.files[1].lists()[&0].id(), payload }];
+    let entries = vec![Entry { list: scene.files[1].lists()[&FilePlace(0).into()].id(), payload }];
     let mut out = Vec::new();
     asked.receive(at(FIRST), VoterIx(1), &Message { head, entries }, &mut out);
     let is_grant = |action: &Action| matches!(action, Action::Send { entry, .. } if matches!(entry.payload, Payload::Grant { .. }));
@@ -268,6 +272,7 @@ impl Scene {
             } else {
                 text.lists()
             },
+            group_ids: text.groups.iter().map(|name| group_id(*name)).collect(),
             // These scenes have no unresolved votes.
             remembers: true,
             run: Incarnation(0),
@@ -313,7 +318,7 @@ impl Scene {
         while let Some(action) = out.pop_front() {
             match action {
                 Action::Gate { group, until } => {
-                    let name = file.groups[usize::from(group)];
+                    let name = *file.groups.iter().find(|name| group_id(**name) == group).unwrap();
                     host.gates.insert(name, until.unwrap_or(Instant::BOOT));
                     if until.is_none() && host.former.is_some_and(|(of, _)| of == name) {
                         host.former = None;
@@ -401,7 +406,7 @@ impl Scene {
     /// Decides about each group as `Node::update_lease` and the groups do.
     fn decide_groups(&self, host: &mut Host, now: Instant, out: &mut Vec<Action>) {
         let file = &self.files[host.file];
-        for (place, name) in (0..).zip(&file.groups) {
+        for (place, name) in FilePlace::all().zip(&file.groups) {
             for _ in 0..3 {
                 let keeps = host.active.contains(name);
                 let candidate = Candidate {
@@ -444,7 +449,9 @@ impl Scene {
     fn switch(&self, host: &mut Host, ix: u8, file: usize, now: Instant, out: &mut Vec<Action>) {
         let (old, new) = (&self.files[host.file], &self.files[file]);
         let setup = self.setup(ix, file);
-        let kept = (0..).zip(&old.groups).filter_map(|(was, name)| Some((was, new.place(*name)?)));
+        let kept = FilePlace::all()
+            .zip(&old.groups)
+            .filter_map(|(was, name)| Some((was, new.place(*name)?)));
         let change = Transition {
             kept: kept.collect(),
             voters: old.voters != new.voters,
@@ -532,7 +539,7 @@ impl Scene {
             }
         }
         assert!(
-            world.hosts[0].lease.held_until(at(FIRST), 0).is_some(),
+            world.hosts[0].lease.held_until(at(FIRST), FilePlace(0)).is_some(),
             "{}: no host holds the lease",
             self.name
         );

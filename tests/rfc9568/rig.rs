@@ -12,7 +12,7 @@ use vipd::core::event::{
     Action, Event, Failure, KernelAddress, Link, PortSpec, Resume, Secrets, Task,
 };
 use vipd::core::status::{GroupStatus, Role, Status};
-use vipd::types::{Family, IfIndex, Instant, Mac, Priority};
+use vipd::types::{Family, GroupId, IfIndex, Instant, Mac, Priority};
 use vipd::wire::vrrp::Meta;
 
 pub(crate) use vipd::types::Family::{V4, V6};
@@ -352,7 +352,7 @@ impl Rig {
         }
     }
 
-    fn advert(&self, group: u16, family: Family, priority: Priority) -> Effect {
+    fn advert(&self, group: GroupId, family: Family, priority: Priority) -> Effect {
         let (mut packets, mut buf) = (Vec::new(), Vec::new());
         self.node.emit(group, family, priority, &mut buf, |port, dst, bytes| {
             packets.push(Sent { port, dst, bytes: bytes.to_vec() });

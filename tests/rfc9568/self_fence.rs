@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use vipd::core::event::{Event, Failure, ProxyEvent, Task, Watchdog};
 use vipd::core::status::{Role, WatchdogStatus};
+use vipd::types::GroupId;
 
 use crate::rfc9568::rig::{Effect, HIGHER, OWN, Packet, Rig, VIP, file, group, ms, parse};
 
@@ -157,15 +158,15 @@ fn a_host_resets_itself_if_it_cannot_remove_an_address_on_stop() {
 
 fn with_proxy() -> Rig {
     let mut rig = holder(PROXY);
-    rig.step(Event::Proxy(0, ProxyEvent::Stopped { how: "not started".into() }));
-    rig.step(Event::Proxy(0, ProxyEvent::Running { pid: 7 }));
+    rig.step(Event::Proxy(GroupId(0), ProxyEvent::Stopped { how: "not started".into() }));
+    rig.step(Event::Proxy(GroupId(0), ProxyEvent::Running { pid: 7 }));
     rig.take();
     rig
 }
 
 #[test]
 fn a_host_resets_itself_if_its_proxy_does_not_stop() {
-    let stuck = || Event::Proxy(0, ProxyEvent::Stuck { why: "it still runs".into() });
+    let stuck = || Event::Proxy(GroupId(0), ProxyEvent::Stuck { why: "it still runs".into() });
     let mut rig = with_proxy();
     rig.receive(&Packet::v3(HIGHER, 200));
     assert_eq!(rig.role(), Role::Backup);

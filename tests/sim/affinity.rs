@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd::types::GroupId;
+
 use super::world::{Affinity, Cluster, Fault, World};
 use super::{seconds, seeds};
 
@@ -31,8 +33,8 @@ pub(crate) fn second_group(affinity_mode: Affinity, preempt: bool) -> String {
 }
 
 /// The group of an address.
-pub(crate) fn group_of(ip: IpAddr) -> u16 {
-    u16::from(ip == IpAddr::from([10, 0, 0, 102]))
+pub(crate) fn group_of(ip: IpAddr) -> GroupId {
+    GroupId(u16::from(ip == IpAddr::from([10, 0, 0, 102])))
 }
 
 fn world_with(seed: u64, affinity_mode: Affinity, preempt: bool) -> World {

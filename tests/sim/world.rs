@@ -13,7 +13,7 @@ use vipd::core::event::{
     Action, Event, Failure, KernelAddress, Link, ProxyEvent, ProxyOrder, Resume, Secrets, Task,
 };
 use vipd::core::status::Role;
-use vipd::types::{Family, IfIndex, Instant, Mac, Priority};
+use vipd::types::{Family, GroupId, IfIndex, Instant, Mac, Priority};
 use vipd::wire::vrrp::Meta;
 
 use crate::affinity;
@@ -139,7 +139,7 @@ enum Arrival {
     Address(KernelAddress),
     AddressGone(KernelAddress),
     Link(Link),
-    Proxy(u16, ProxyEvent),
+    Proxy(GroupId, ProxyEvent),
     /// The check of the second group runs: at its interval (`true`), or because the core asked for
     /// it.
     Check(bool),
@@ -499,7 +499,7 @@ impl World {
         }
     }
 
-    fn advertise(&mut self, host: usize, group: u16, family: Family, priority: Priority) {
+    fn advertise(&mut self, host: usize, group: GroupId, family: Family, priority: Priority) {
         self.check_advert(host, group, priority);
         let mut packets = Vec::new();
         let mut scratch = Vec::new();
@@ -530,11 +530,11 @@ impl World {
     }
 
     /// A stopping host removes its addresses before it sends priority 0. Only a holder advertises.
-    fn check_advert(&self, host: usize, group: u16, priority: Priority) {
+    fn check_advert(&self, host: usize, group: GroupId, priority: Priority) {
         let this = &self.hosts[host];
         let status = this.node.as_ref().expect("the daemon runs").status(self.now);
         let name = Self::name(host);
-        let status = &status.groups[usize::from(group)];
+        let status = &status.groups[usize::from(group.0)];
         if priority == Priority::RELEASE
             && !status.addresses.iter().any(|a| a.address.contains(':'))
         {
@@ -598,7 +598,7 @@ impl World {
         self.later(host, delay, Arrival::Done(task, Ok(())));
     }
 
-    fn proxy(&mut self, host: usize, group: u16, order: ProxyOrder) {
+    fn proxy(&mut self, host: usize, group: GroupId, order: ProxyOrder) {
         let soon = Duration::from_millis(20);
         match order {
             ProxyOrder::Start => {
@@ -662,7 +662,11 @@ impl World {
             Fault::BreakProxy(host) => {
                 self.hosts[host].proxy_broken = true;
                 let how = "killed by signal 9".into();
-                self.later(host, Duration::ZERO, Arrival::Proxy(0, ProxyEvent::Stopped { how }));
+                self.later(
+                    host,
+                    Duration::ZERO,
+                    Arrival::Proxy(GroupId(0), ProxyEvent::Stopped { how }),
+                );
             }
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::super::Node;
 use super::super::event::{Action, Event};
 use super::{Entry, Period, Right};
-use crate::types::{GateId, Instant, ListId, VoterIx};
+use crate::types::{GateId, GroupId, Instant, ListId, VoterIx};
 use crate::wire::peer::Payload;
 
 /// How often periods are looked at that have not ended with a release.
@@ -83,9 +83,9 @@ impl Tracer {
         node.gate_id.zip(Some(std::mem::take(&mut self.entries)))
     }
 
-    fn lease(&mut self, now: Instant, node: &Node, group: u16, until: Instant) -> Option<()> {
+    fn lease(&mut self, now: Instant, node: &Node, group: GroupId, until: Instant) -> Option<()> {
         let lease = node.lease.as_ref()?;
-        let (place, _) = (0..).zip(&node.order).find(|(_, id)| **id == group)?;
+        let place = node.place(group)?;
         let held = lease.held_until(now, place).and(lease.group_lease(place))?;
         let (list, epoch) = (held.active_list(), held.epoch());
         self.extend(now, (list.id(), None), until, || {

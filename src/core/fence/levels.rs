@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use crate::config::Device;
+use crate::types::DeviceIx;
 
 /// The pause between two attempts with the same device.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -25,7 +26,7 @@ pub struct Levels {
 struct LevelDevice {
     level: u8,
     /// Its index in the node's list of devices.
-    index: u16,
+    index: DeviceIx,
     /// Whether the device only tests something and cuts no power.
     test: bool,
     attempts: u32,
@@ -38,14 +39,14 @@ pub enum Next {
     /// Use this device after a pause.
     Use {
         /// Its index in the node's list of devices.
-        device: u16,
+        device: DeviceIx,
         /// The pause before it is used.
         after: Duration,
     },
     /// All devices of a level succeeded.
     Done {
         /// The devices of that level.
-        devices: Vec<u16>,
+        devices: Vec<DeviceIx>,
     },
     /// No level succeeded.
     Failed,
@@ -54,7 +55,7 @@ pub enum Next {
 impl Levels {
     /// Starts at the lowest level.
     pub fn new(devices: &[Device]) -> Self {
-        let mut devices: Vec<_> = (0..)
+        let mut devices: Vec<_> = DeviceIx::all()
             .zip(devices)
             .map(|(index, d)| LevelDevice {
                 level: d.level,
@@ -128,7 +129,7 @@ mod tests {
         let (mut used, mut next) = (Vec::new(), levels.begin());
         for (ok, again) in answers {
             let Next::Use { device, .. } = next else { break };
-            used.push(device);
+            used.push(device.0);
             next = levels.finished(*ok, *again);
         }
         (used, next)
@@ -143,7 +144,9 @@ mod tests {
     #[test]
     fn all_devices_of_a_level_are_used_then_the_next_level() {
         let all = [device(2, 1), device(1, 2), device(1, 1)];
-        let done = |devices: &[u16]| Next::Done { devices: devices.to_vec() };
+        let done = |devices: &[u16]| Next::Done {
+            devices: devices.iter().copied().map(DeviceIx).collect(),
+        };
         let rows: [(Answers, &[u16], Next); 8] = [
             (&[OK, OK, OK], &[1, 2, 1], done(&[1, 2])),
             (&[NO, OK, OK, OK], &[1, 1, 2, 1], done(&[1, 2])),
@@ -164,7 +167,7 @@ mod tests {
     fn tests_run_first_and_only_once() {
         let test = Device { attempts: 1, ..Device::of("fence_heuristics_ping") };
         let all = [device(1, 1), test, device(1, 1)];
-        let done = Next::Done { devices: vec![1, 0, 2] };
+        let done = Next::Done { devices: [1, 0, 2].map(DeviceIx).into() };
         assert_eq!(walk(&all, &[OK, OK, OK, OK]), (vec![1, 0, 2, 0], done));
         assert_eq!(walk(&all, &[NO]), (vec![1], Next::Failed));
     }
@@ -173,7 +176,10 @@ mod tests {
     fn a_device_is_used_after_its_delay_and_retried_after_a_pause() {
         let slow = Device { delay: Duration::from_secs(7), ..device(1, 2) };
         let mut levels = Levels::new(&[slow]);
-        assert_eq!(levels.begin(), Next::Use { device: 0, after: Duration::from_secs(7) });
-        assert_eq!(levels.finished(false, true), Next::Use { device: 0, after: PAUSE });
+        assert_eq!(
+            levels.begin(),
+            Next::Use { device: DeviceIx(0), after: Duration::from_secs(7) }
+        );
+        assert_eq!(levels.finished(false, true), Next::Use { device: DeviceIx(0), after: PAUSE });
     }
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::config::{Device, FenceAction};
-use crate::types::{GateId, Instant};
+use crate::types::{DeviceIx, GateId, Instant};
 
 use super::event::Power;
 
@@ -34,8 +34,9 @@ const ECHO: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
 
 /// The devices that can prove that their node is off. One of several power supplies proves nothing.
-pub fn sole_supplies(devices: &[Device]) -> impl Iterator<Item = u16> {
-    let supplies = move || (0..).zip(devices).filter(|(_, device)| device.switches_power());
+pub fn sole_supplies(devices: &[Device]) -> impl Iterator<Item = DeviceIx> {
+    let supplies =
+        move || DeviceIx::all().zip(devices).filter(|(_, device)| device.switches_power());
     let is_alone = move |level: u8| supplies().filter(|(_, d)| d.level == level).count() == 1;
     supplies().filter(move |(_, device)| is_alone(device.level)).map(|(index, _)| index)
 }
@@ -130,11 +131,11 @@ impl Proof {
 pub enum FenceEffect {
     /// Switch the node off with this device, and verify it. Answered by
     /// [`Target::device_finished`].
-    Off(u16),
+    Off(DeviceIx),
     /// Switch the node on with this device. Answered by [`Target::device_finished`].
-    On(u16),
+    On(DeviceIx),
     /// Ask this device whether the node has power. Answered by [`Target::power_reported`].
-    QueryPower(u16),
+    QueryPower(DeviceIx),
     /// The fencing started.
     Started(FenceReason),
     /// The node is off, so these grants are void.
@@ -198,7 +199,7 @@ pub enum Phase {
         /// When the device will be used; `None` while it is in use.
         at: Option<Instant>,
         /// Its index in the node's list of devices.
-        device: u16,
+        device: DeviceIx,
     },
     /// The node is verified off and was not heard since.
     Down {
@@ -242,12 +243,12 @@ pub struct Target {
     recent: Vec<Instant>,
     /// The devices used to switch the node off, and whether each succeeded. A device that reported
     /// a failure may still have cut the power.
-    used: Vec<(u16, bool)>,
+    used: Vec<(DeviceIx, bool)>,
     /// The devices that still have to switch the node on again.
-    to_switch_on: Vec<u16>,
+    to_switch_on: Vec<DeviceIx>,
     /// Devices in `to_switch_on` that reported a failure when switching off. Their failure to
     /// switch on is ignored.
-    unreliable: Vec<u16>,
+    unreliable: Vec<DeviceIx>,
     /// Whether a device is switching the node on.
     switching_on: bool,
     /// Whether a device failed to switch it on.
@@ -466,7 +467,7 @@ impl Target {
     pub fn device_finished(
         &mut self,
         now: Instant,
-        (device, power): (u16, Power),
+        (device, power): (DeviceIx, Power),
         result: Result<bool, (Box<str>, bool)>,
         action: FenceAction,
         out: &mut Vec<FenceEffect>,
@@ -566,7 +567,12 @@ impl Target {
 
     /// Switches on every device that was used: first the devices in `first`, which supply the node,
     /// then the others, starting with the last one used.
-    fn switch_on_used(&mut self, first: &[u16], action: FenceAction, out: &mut Vec<FenceEffect>) {
+    fn switch_on_used(
+        &mut self,
+        first: &[DeviceIx],
+        action: FenceAction,
+        out: &mut Vec<FenceEffect>,
+    ) {
         let used = std::mem::take(&mut self.used);
         if action != FenceAction::Reboot {
             return;
@@ -594,8 +600,8 @@ impl Target {
         &mut self,
         now: Instant,
         fenced: &[Duration],
-        used: Vec<u16>,
-        to_switch_on: Vec<u16>,
+        used: Vec<DeviceIx>,
+        to_switch_on: Vec<DeviceIx>,
     ) {
         let left = fenced.iter().filter_map(|ago| HOUR.checked_sub(*ago));
         self.recent.extend(left.map(|left| now + left));
@@ -631,7 +637,7 @@ mod tests {
         devices: Vec<Device>,
         action: FenceAction,
         /// The device used last.
-        device: u16,
+        device: DeviceIx,
         /// The last input: the request, whether the node is heard, and the permission.
         input: (Option<FenceRequest>, bool, bool),
         reset_by: Option<Instant>,
@@ -646,7 +652,7 @@ mod tests {
                 target: Target::default(),
                 devices,
                 action: FenceAction::Off,
-                device: 0,
+                device: DeviceIx(0),
                 input: (None, false, false),
                 reset_by: None,
                 turn: 0,
@@ -734,7 +740,7 @@ mod tests {
         let mut bench = Bench::new(1);
         assert_eq!(bench.see(0, Some(request(FenceReason::Lost)), false, false), []);
         assert!(bench.target.needs_permission());
-        let started = [FenceEffect::Started(FenceReason::Lost), FenceEffect::Off(0)];
+        let started = [FenceEffect::Started(FenceReason::Lost), FenceEffect::Off(DeviceIx(0))];
         assert_eq!(bench.see(10, Some(request(FenceReason::Lost)), false, true), started);
         assert_eq!(bench.see(20, None, false, false), [], "a fencing in progress continues");
         assert_eq!(bench.device_finished(510, true), [down(500)]);
@@ -763,12 +769,16 @@ mod tests {
         bench.devices[2].level = 2;
         bench.see(0, Some(request(FenceReason::Lost)), false, true);
         bench.turn = 9_000;
-        assert_eq!(bench.device_finished(10, true), [FenceEffect::Off(1)], "the same level");
+        assert_eq!(
+            bench.device_finished(10, true),
+            [FenceEffect::Off(DeviceIx(1))],
+            "the same level"
+        );
         assert_eq!(bench.device_finished(20, false), [], "the next level");
         assert!(bench.target.deadlines().any(|due| due == at(9_000)));
         assert_eq!(
             bench.see(9_000, Some(request(FenceReason::Lost)), false, true),
-            [FenceEffect::Off(2)]
+            [FenceEffect::Off(DeviceIx(2))]
         );
         bench.turn = 20_000;
         assert_eq!(bench.device_finished(9_100, false).len(), 1, "failed");
@@ -833,12 +843,16 @@ mod tests {
         let mut bench = Bench::new(2);
         bench.action = FenceAction::Reboot;
         bench.see(0, Some(request(FenceReason::Lost)), false, true);
-        assert_eq!(bench.device_finished(10, true), [FenceEffect::Off(1)]);
-        assert_eq!(bench.device_finished(15, true), [FenceEffect::Off(0)], "checked again");
-        assert_eq!(bench.device_finished(20, true), [down(20), FenceEffect::On(0)]);
+        assert_eq!(bench.device_finished(10, true), [FenceEffect::Off(DeviceIx(1))]);
+        assert_eq!(
+            bench.device_finished(15, true),
+            [FenceEffect::Off(DeviceIx(0))],
+            "checked again"
+        );
+        assert_eq!(bench.device_finished(20, true), [down(20), FenceEffect::On(DeviceIx(0))]);
         assert_eq!(
             bench.device_finished(30, false),
-            [FenceEffect::StaysOff("no power".into()), FenceEffect::On(1)]
+            [FenceEffect::StaysOff("no power".into()), FenceEffect::On(DeviceIx(1))]
         );
         assert_eq!(bench.device_finished(40, true), []);
     }
@@ -849,9 +863,9 @@ mod tests {
         let mut bench = Bench { action: FenceAction::Reboot, ..Bench::new(2) };
         bench.devices[1].level = 2;
         bench.see(0, Some(request(FenceReason::Lost)), false, true);
-        assert_eq!(bench.device_finished(10, false), [FenceEffect::Off(1)]);
-        assert_eq!(bench.device_finished(20, true), [down(20), FenceEffect::On(1)]);
-        assert_eq!(bench.device_finished(30, true), [FenceEffect::On(0)]);
+        assert_eq!(bench.device_finished(10, false), [FenceEffect::Off(DeviceIx(1))]);
+        assert_eq!(bench.device_finished(20, true), [down(20), FenceEffect::On(DeviceIx(1))]);
+        assert_eq!(bench.device_finished(30, true), [FenceEffect::On(DeviceIx(0))]);
         assert_eq!(bench.device_finished(40, false), [FenceEffect::SwitchedOn]);
     }
 
@@ -892,7 +906,7 @@ mod tests {
         let restored = [
             FenceEffect::Cancelled(FenceReason::Lost),
             // The device may have cut the power although it reported a failure.
-            FenceEffect::On(0),
+            FenceEffect::On(DeviceIx(0)),
         ];
         assert_eq!(bench.device_finished(10_000, false), restored);
     }
@@ -902,13 +916,13 @@ mod tests {
     fn a_device_is_switched_on_again_when_the_fencing_is_cancelled() {
         let mut bench = Bench { action: FenceAction::Reboot, ..Bench::new(2) };
         bench.see(0, Some(request(FenceReason::Lost)), false, true);
-        assert_eq!(bench.device_finished(10, true), [FenceEffect::Off(1)]);
+        assert_eq!(bench.device_finished(10, true), [FenceEffect::Off(DeviceIx(1))]);
         assert!(matches!(bench.device_finished(20, false)[..], [FenceEffect::Failed { .. }]));
         assert_eq!(
             bench.see(30, None, true, true),
-            [FenceEffect::Cancelled(FenceReason::Lost), FenceEffect::On(1)]
+            [FenceEffect::Cancelled(FenceReason::Lost), FenceEffect::On(DeviceIx(1))]
         );
-        assert_eq!(bench.device_finished(40, false), [FenceEffect::On(0)]);
+        assert_eq!(bench.device_finished(40, false), [FenceEffect::On(DeviceIx(0))]);
         assert_eq!(bench.device_finished(50, true), [FenceEffect::SwitchedOn]);
     }
 
@@ -917,14 +931,23 @@ mod tests {
         let mut bench = Bench::new(1);
         bench.action = FenceAction::Reboot;
         bench.see(0, Some(request(FenceReason::Lost)), false, true);
-        assert_eq!(bench.device_finished(10, true), [down(10), FenceEffect::On(0)]);
+        assert_eq!(bench.device_finished(10, true), [down(10), FenceEffect::On(DeviceIx(0))]);
         assert!(bench.target.is_device_in_use());
         assert_eq!(bench.see(6_000, Some(request(FenceReason::Lost)), false, true), []);
-        let started =
-            [FenceEffect::SwitchedOn, FenceEffect::Started(FenceReason::Lost), FenceEffect::Off(0)];
+        let started = [
+            FenceEffect::SwitchedOn,
+            FenceEffect::Started(FenceReason::Lost),
+            FenceEffect::Off(DeviceIx(0)),
+        ];
         assert_eq!(bench.device_finished(7_000, true), started);
         let mut out = Vec::new();
-        bench.target.device_finished(at(7_010), (0, Power::On), Ok(true), bench.action, &mut out);
+        bench.target.device_finished(
+            at(7_010),
+            (DeviceIx(0), Power::On),
+            Ok(true),
+            bench.action,
+            &mut out,
+        );
         assert_eq!(out, [], "that it is on does not mean that it is off");
     }
 
@@ -936,11 +959,11 @@ mod tests {
             at(0),
             &[minutes(70), minutes(50), minutes(10)],
             vec![],
-            vec![0],
+            vec![DeviceIx(0)],
         );
         assert_eq!(bench.see(1, None, false, false), []);
         assert!(bench.target.needs_permission());
-        assert_eq!(bench.see(2, None, false, true), [FenceEffect::On(0)]);
+        assert_eq!(bench.see(2, None, false, true), [FenceEffect::On(DeviceIx(0))]);
         assert_eq!(bench.device_finished(3, true), [FenceEffect::SwitchedOn]);
         assert_eq!(
             bench.see(4, Some(request(FenceReason::Lost)), false, true),
@@ -950,17 +973,17 @@ mod tests {
         assert_eq!(bench.see(600_000, Some(request(FenceReason::Lost)), false, true).len(), 2);
         // A node that is heard needs no help.
         let mut bench = Bench::new(1);
-        bench.target.restore_history(at(0), &[], vec![], vec![0]);
+        bench.target.restore_history(at(0), &[], vec![], vec![DeviceIx(0)]);
         assert_eq!(bench.see(1, None, true, true), []);
         assert!(!bench.target.needs_permission());
         // A device that reported a failure had cut the power.
         let mut bench = Bench { action: FenceAction::Reboot, ..Bench::new(1) };
-        bench.target.restore_history(at(0), &[], vec![0], vec![]);
+        bench.target.restore_history(at(0), &[], vec![DeviceIx(0)], vec![]);
         let late = FenceRequest { delay: Duration::from_secs(4), ..request(FenceReason::Lost) };
         bench.see(1, Some(late), false, false);
         let mut out = Vec::new();
         bench.target.power_reported(at(2), true, bench.action, &mut out);
-        assert_eq!(out, [found(0, Proof::Found), FenceEffect::On(0)]);
+        assert_eq!(out, [found(0, Proof::Found), FenceEffect::On(DeviceIx(0))]);
     }
 
     #[test]
@@ -979,7 +1002,7 @@ mod tests {
         let mut bench = Bench { action: FenceAction::Reboot, ..Bench::new(1) };
         bench.see(0, Some(request(FenceReason::Lost)), false, true);
         bench.target.confirm(at(200));
-        assert_eq!(bench.device_finished(300, true), [FenceEffect::On(0)]);
+        assert_eq!(bench.device_finished(300, true), [FenceEffect::On(DeviceIx(0))]);
         assert_eq!(bench.device_finished(310, true), [FenceEffect::SwitchedOn]);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::types::Instant;
+use crate::types::{Instant, VoterIx};
 
 /// The time before the first round of questions. Most losses of a majority end sooner.
 const FIRST_DELAY: Duration = Duration::from_secs(2);
@@ -14,8 +14,8 @@ const FIRST_DELAY: Duration = Duration::from_secs(2);
 pub struct PowerPoll {
     next_round: Option<Instant>,
     /// The node that each run of a device asks about.
-    runs: BTreeMap<u64, u16>,
-    off: BTreeSet<u16>,
+    runs: BTreeMap<u64, VoterIx>,
+    off: BTreeSet<VoterIx>,
 }
 
 impl PowerPoll {
@@ -33,12 +33,12 @@ impl PowerPoll {
     }
 
     /// A device of `node` is asked in this round.
-    pub fn asked(&mut self, run: u64, node: u16) {
+    pub fn asked(&mut self, run: u64, node: VoterIx) {
         self.runs.insert(run, node);
     }
 
     /// A device reports that its node is off. Returns the nodes of the round once all of them are.
-    pub fn reported_off(&mut self, run: u64) -> Option<BTreeSet<u16>> {
+    pub fn reported_off(&mut self, run: u64) -> Option<BTreeSet<VoterIx>> {
         self.off.insert(*self.runs.get(&run)?);
         self.runs.values().all(|node| self.off.contains(node)).then(|| {
             self.runs.clear();
@@ -55,13 +55,13 @@ mod tests {
     fn nodes_count_as_off_only_if_all_are_off_in_the_same_round() {
         let (mut poll, at) = (PowerPoll::default(), |s| Instant::BOOT + Duration::from_secs(s));
         assert!(!poll.begin_round(at(0), true) && poll.begin_round(at(2), true));
-        poll.asked(1, 1);
-        poll.asked(2, 2);
+        poll.asked(1, VoterIx(1));
+        poll.asked(2, VoterIx(2));
         assert_eq!(poll.reported_off(1), None);
         assert!(poll.begin_round(at(12), true));
-        poll.asked(3, 1);
-        poll.asked(4, 2);
+        poll.asked(3, VoterIx(1));
+        poll.asked(4, VoterIx(2));
         assert_eq!((poll.reported_off(2), poll.reported_off(4)), (None, None));
-        assert_eq!(poll.reported_off(3), Some(BTreeSet::from([1, 2])));
+        assert_eq!(poll.reported_off(3), Some(BTreeSet::from([1, 2].map(VoterIx))));
     }
 }

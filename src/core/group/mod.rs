@@ -19,7 +19,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::config::{self, Run, Transport};
-use crate::types::{Family, IfIndex, Instant, Priority};
+use crate::types::{Family, GroupId, IfIndex, Instant, Priority};
 use crate::wire::vrrp::Expect;
 
 use super::addresses::Addresses;
@@ -56,7 +56,7 @@ const MAX_YIELD_PAUSE: Duration = Duration::from_mins(5);
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Debug)]
 pub(crate) struct Group {
-    pub(crate) id: u16,
+    pub(crate) id: GroupId,
     pub(crate) config: config::Group,
     pub(crate) priority: Priority,
     /// The other nodes by the source address of their adverts, with their configured priorities if
@@ -152,7 +152,7 @@ enum AfterRelease {
 impl Group {
     pub(crate) fn new(
         now: Instant,
-        id: u16,
+        id: GroupId,
         settings: Settings,
         resumed_until: Option<Instant>,
     ) -> Self {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::types::Instant;
+use crate::types::{AddressIx, Instant};
 
 use super::super::addresses::{AddressChange, Op, Trouble};
 use super::super::event::{AddressSpec, Failure, ProxyEvent};
@@ -56,7 +56,7 @@ impl Group {
     pub(crate) fn address_done(
         &mut self,
         now: Instant,
-        slot: u16,
+        slot: AddressIx,
         op: Op,
         spec: &AddressSpec,
         result: Result<(), Failure>,

@@ -6,18 +6,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{Instant, ListId, VoterIx};
+use crate::types::{FilePlace, Instant, ListId, VoterIx};
 use crate::wire::peer::{Denial, Entry, Payload};
 
 use super::super::event::Action;
 use super::{
-    AddressList, FIRST_FENCE_LEASE, GroupLease, Growth, Holder, Lease, OpenGate, Setup,
-    VoteRequest, Voter,
+    AddressList, GroupLease, Growth, Holder, Lease, LeaseKey, OpenGate, Setup, VoteRequest, Voter,
 };
 
 impl Lease {
     /// Takes over a group that an earlier run of this daemon left open in the kernel.
-    pub fn resume(&mut self, now: Instant, group: u16, open: &OpenGate) {
+    pub fn resume(&mut self, now: Instant, group: impl Into<LeaseKey>, open: &OpenGate) {
+        let group = group.into();
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         let left = AddressList::new(group_lease.list.is_strict(), open.addresses.iter().copied());
         let covered = group_lease.list.intersection(&left);
@@ -31,7 +31,7 @@ impl Lease {
     }
 
     /// A held group goes on with `covered`: all of its addresses, or those that it has votes for.
-    fn serve_subset(&mut self, now: Instant, group: u16, covered: &AddressList) {
+    fn serve_subset(&mut self, now: Instant, group: LeaseKey, covered: &AddressList) {
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         group_lease.growth = None;
         if covered.id() != group_lease.list.id() {
@@ -50,7 +50,8 @@ impl Lease {
 
     /// Whether votes allow a group to serve an address. A held group may serve only the addresses
     /// that were granted.
-    pub fn covers(&self, group: u16, ip: std::net::IpAddr) -> bool {
+    pub fn covers(&self, group: impl Into<LeaseKey>, ip: std::net::IpAddr) -> bool {
+        let group = group.into();
         let growth = self.group_leases.get(&group).and_then(|lease| lease.growth.as_ref());
         growth.is_none_or(|growth| growth.covered.has(ip))
     }
@@ -66,14 +67,14 @@ impl Lease {
         &mut self,
         now: Instant,
         setup: &Setup,
-        kept: &BTreeMap<u16, u16>,
+        kept: &BTreeMap<FilePlace, FilePlace>,
         out: &mut Vec<Action>,
     ) {
         let quiet = now + self.terms.quiet.max(setup.terms.quiet);
         for (old, mut group_lease) in std::mem::take(&mut self.group_leases) {
             let id = group_lease.list.id();
-            let new = if old < FIRST_FENCE_LEASE {
-                kept.get(&old).copied()
+            let new = if let LeaseKey::Group(old) = old {
+                kept.get(&old).copied().map(LeaseKey::Group)
             } else {
                 setup.lists.iter().find(|(_, list)| list.id() == id).map(|(place, _)| *place)
             };
@@ -84,6 +85,7 @@ impl Lease {
                 self.store_voter(group_lease.list.clone(), voter);
             }
             if let Some(new) = new.filter(|_| list.is_some()) {
+                group_lease.group_id = setup.group_id(new);
                 self.group_leases.insert(new, group_lease);
             } else {
                 self.old_lists_until = self.old_lists_until.max(group_lease.holder.until());
@@ -99,7 +101,8 @@ impl Lease {
                     // Votes for the right to fence a node are dropped while the node has no fence
                     // device, so wait until any of them has ended.
                     group_lease.quiet_until =
-                        if *group >= FIRST_FENCE_LEASE { quiet } else { Instant::BOOT };
+                        if group.place().is_none() { quiet } else { Instant::BOOT };
+                    group_lease.group_id = setup.group_id(*group);
                     self.group_leases.insert(*group, group_lease);
                 }
             }
@@ -110,7 +113,13 @@ impl Lease {
 
     /// The file changed a group's addresses. The vote for the old list was already stored by the
     /// caller.
-    fn set_list(&mut self, now: Instant, group: u16, list: &AddressList, out: &mut Vec<Action>) {
+    fn set_list(
+        &mut self,
+        now: Instant,
+        group: LeaseKey,
+        list: &AddressList,
+        out: &mut Vec<Action>,
+    ) {
         let voter = self.take_voter(list);
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         let before = group_lease.active_list().clone();
@@ -123,7 +132,7 @@ impl Lease {
             group_lease.holder.close();
         } else if covered.addresses().is_empty() {
             group_lease.holder.close();
-            out.push(Action::Gate { group, until: None });
+            group_lease.set_gate(None, out);
         } else {
             if covered.id() != before.id() {
                 // The gate may be open for the removed addresses until the old votes end; nothing
@@ -136,7 +145,7 @@ impl Lease {
     }
 
     /// Requests votes for all addresses of a group that has only some.
-    pub(super) fn request_all(&mut self, now: Instant, group: u16, out: &mut Vec<Action>) {
+    pub(super) fn request_all(&mut self, now: Instant, group: LeaseKey, out: &mut Vec<Action>) {
         let (Some(gate), terms) = (self.gate, self.terms) else { return };
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         let (list, epoch) = (
@@ -179,7 +188,7 @@ impl Lease {
     pub(super) fn count_vote_for_all(
         &mut self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
         from: VoterIx,
         round: u64,
         out: &mut Vec<Action>,
@@ -194,14 +203,14 @@ impl Lease {
         if let Some(until) = growth.holder.count_vote(now, from, round, quorum, implied_votes) {
             group_lease.holder = std::mem::take(&mut growth.holder);
             group_lease.growth = None;
-            out.push(Action::Gate { group, until: Some(until) });
+            group_lease.set_gate(Some(until), out);
             self.addresses_added = true;
         }
     }
 
     /// A voter refused all addresses of a group that has only some. The granted ones are not
     /// affected.
-    pub(super) fn handle_denial_for_all(&mut self, group: u16, why: Denial) {
+    pub(super) fn handle_denial_for_all(&mut self, group: LeaseKey, why: Denial) {
         if let (Some(group_lease), Denial::Epoch { highest }) =
             (self.group_leases.get_mut(&group), why)
         {
@@ -211,8 +220,8 @@ impl Lease {
 
     /// The group that requested votes for this list, and whether they are for more addresses than
     /// it serves.
-    pub(super) fn requested_group(&self, list: ListId) -> Option<(u16, bool)> {
-        if let Some(group) = self.place(list) {
+    pub(super) fn requested_group(&self, list: ListId) -> Option<(LeaseKey, bool)> {
+        if let Some(group) = self.key(list) {
             let grows = self.group_leases.get(&group).is_some_and(|lease| lease.growth.is_some());
             return Some((group, grows));
         }

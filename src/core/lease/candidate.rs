@@ -6,10 +6,10 @@ use crate::wire::peer::{Denial, Entry, Payload};
 
 use super::super::event::Action;
 use super::peers::NotCompared;
-use super::{GroupLease, Lease, VoteRequest};
+use super::{GroupLease, Lease, LeaseKey, VoteRequest};
 
 impl Lease {
-    pub(super) fn request_votes(&mut self, now: Instant, group: u16, out: &mut Vec<Action>) {
+    pub(super) fn request_votes(&mut self, now: Instant, group: LeaseKey, out: &mut Vec<Action>) {
         self.request_votes_for(now, group, false, out);
     }
 
@@ -19,7 +19,7 @@ impl Lease {
     fn request_votes_for(
         &mut self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
         restart: bool,
         out: &mut Vec<Action>,
     ) {
@@ -138,7 +138,7 @@ impl Lease {
     fn count_vote(
         &mut self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
         from: VoterIx,
         round: u64,
         out: &mut Vec<Action>,
@@ -152,7 +152,7 @@ impl Lease {
         let was_open = group_lease.holder.is_open();
         if let Some(until) = group_lease.holder.count_vote(now, from, round, quorum, implied_votes)
         {
-            out.push(Action::Gate { group, until: Some(until) });
+            group_lease.set_gate(Some(until), out);
             group_lease.won |= !was_open;
             group_lease.handovers.finish(now, self.me);
             if let Some((_, epoch)) = group_lease.raised_epoch.filter(|(first, _)| round >= *first)
@@ -165,7 +165,7 @@ impl Lease {
     pub(super) fn handle_denial(
         &mut self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
         from: VoterIx,
         round: u64,
         why: Denial,
@@ -193,7 +193,12 @@ impl Lease {
     }
 
     /// A candidate that cannot win releases its votes and retries later.
-    pub(super) fn withdraw_request(&mut self, now: Instant, group: u16, out: &mut Vec<Action>) {
+    pub(super) fn withdraw_request(
+        &mut self,
+        now: Instant,
+        group: LeaseKey,
+        out: &mut Vec<Action>,
+    ) {
         let (majority, terms) = (self.majority(), self.terms);
         if let Some(group_lease) = self.group_leases.get_mut(&group) {
             group_lease.schedule_retry(now, &terms, majority);
@@ -205,7 +210,7 @@ impl Lease {
     pub(super) fn close_gate(
         &mut self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
         successor: Option<VoterIx>,
         out: &mut Vec<Action>,
     ) {
@@ -228,7 +233,7 @@ impl Lease {
         if let Some(next) = successor {
             group_lease.handovers.begin(next);
         }
-        out.push(Action::Gate { group, until: None });
+        group_lease.set_gate(None, out);
         // An unreliable gate may still be open, so its votes are not released, including this
         // node's own. They end by themselves.
         if group_lease.candidate.frozen {
@@ -269,7 +274,9 @@ mod tests {
     use super::super::{AddressList, Candidate, Rank, Setup, Verdict};
     use super::*;
     use crate::config;
-    use crate::types::{Digest, GateId, Incarnation, NameId, Priority};
+    use crate::types::{Digest, FilePlace, GateId, Incarnation, NameId, Priority};
+
+    const GROUP: LeaseKey = LeaseKey::Group(FilePlace(0));
 
     /// A lease with a single voter, which holds its group.
     fn holding_lease(now: Instant, out: &mut Vec<Action>) -> (Lease, Candidate) {
@@ -283,7 +290,8 @@ mod tests {
             gate: Some(GateId(7)),
             record: StoredRecord::default(),
             nodes: 1,
-            lists: BTreeMap::from([(0, AddressList::new(false, [[192, 0, 2, 85].into()]))]),
+            group_ids: Vec::new(),
+            lists: BTreeMap::from([(GROUP, AddressList::new(false, [[192, 0, 2, 85].into()]))]),
             run: Incarnation(1),
             remembers: true,
             priorities: BTreeMap::new(),
@@ -292,8 +300,8 @@ mod tests {
         let mut lease = Lease::new(now, &setup);
         let candidate =
             Candidate { able: true, rank: Rank::new(Priority::DEFAULT, 0), ..Candidate::NONE };
-        lease.decide(now, 0, candidate, out);
-        assert!(lease.held_until(now, 0).is_some());
+        lease.decide(now, GROUP, candidate, out);
+        assert!(lease.held_until(now, GROUP).is_some());
         (lease, candidate)
     }
 
@@ -304,17 +312,17 @@ mod tests {
             let (mut lease, candidate) = holding_lease(now, &mut out);
             lease.decide(
                 now,
-                0,
+                GROUP,
                 Candidate { able: false, keeps: true, frozen, ..candidate },
                 &mut out,
             );
             let later = now + Duration::from_millis(201);
             lease.expire(later, &mut out);
-            assert_eq!(lease.held_until(later, 0), None);
-            let voter = lease.group_leases[&0].voter.grant(later);
+            assert_eq!(lease.held_until(later, GROUP), None);
+            let voter = lease.group_leases[&GROUP].voter.grant(later);
             assert_eq!(voter.is_some(), frozen, "frozen: {frozen}");
             let candidate = Candidate { able: false, keeps: true, frozen, ..candidate };
-            let verdict = lease.decide(later, 0, candidate, &mut out);
+            let verdict = lease.decide(later, GROUP, candidate, &mut out);
             assert!(
                 matches!(verdict, Some(Verdict::Lost(_))),
                 "its addresses must be removed: {verdict:?}"

@@ -2,7 +2,7 @@
 
 use crate::types::Instant;
 
-use super::{GroupLease, Lease};
+use super::{GroupLease, Lease, LeaseKey};
 
 impl Lease {
     /// When a request sent at `at` is renewed. All groups renew at the same moments, to share
@@ -27,14 +27,15 @@ impl Lease {
     }
 
     /// When [`Lease::decide`] is due for a group, if no message arrives before.
-    pub fn due(&self, now: Instant, group: u16) -> Option<Instant> {
+    pub fn due(&self, now: Instant, group: impl Into<LeaseKey>) -> Option<Instant> {
+        let group = group.into();
         self.group_lease_deadline(now, group, self.group_leases.get(&group)?)
     }
 
     fn group_lease_deadline(
         &self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
         group_lease: &GroupLease,
     ) -> Option<Instant> {
         if group_lease.holder.is_open() && group_lease.candidate.frozen {

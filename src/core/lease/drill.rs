@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::types::Instant;
 
 use super::super::event::Action;
-use super::{Candidate, Lease};
+use super::{Candidate, Lease, LeaseKey};
 
 /// How long the other nodes have to take the group over, once the votes have ended.
 const TAKEOVER_TIME: Duration = Duration::from_secs(3);
@@ -15,7 +15,13 @@ impl Lease {
     /// again only after another node has taken it, or after a timeout. Returns whether the drill
     /// began: it needs a group that is held here, and votes that are not strict, as strict votes
     /// would not end.
-    pub fn fall_silent(&mut self, now: Instant, group: u16, out: &mut Vec<Action>) -> bool {
+    pub fn fall_silent(
+        &mut self,
+        now: Instant,
+        group: impl Into<LeaseKey>,
+        out: &mut Vec<Action>,
+    ) -> bool {
+        let group = group.into();
         let until = now + self.terms.vote + TAKEOVER_TIME;
         let group_lease = self.group_leases.get_mut(&group).filter(|lease| lease.is_held(now));
         let Some(group_lease) = group_lease.filter(|lease| !lease.list.is_strict()) else {
@@ -32,7 +38,7 @@ impl Lease {
     pub(super) fn apply_drill(
         &mut self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
         candidate: Candidate,
     ) -> Candidate {
         let is_taken = self.reported_holder(now, group).is_some();

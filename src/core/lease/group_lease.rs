@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::config;
-use crate::types::{Instant, VoterIx, Voters};
+use crate::types::{GroupId, Instant, VoterIx, Voters};
 use crate::wire::peer::{Denial, Report};
 
+use super::super::event::Action;
 use super::super::rank::Rank;
 use super::super::takeover::{Takeover, TakeoverPolicy};
 use super::handover::Handovers;
@@ -136,6 +137,8 @@ pub(super) struct Growth {
 /// The lease state of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct GroupLease {
+    /// The group whose gate this lease opens; `None` for the right to fence a node.
+    pub(super) group_id: Option<GroupId>,
     /// The addresses that the file gives the group.
     pub(super) list: AddressList,
     /// This node's vote for `list`.
@@ -189,6 +192,7 @@ pub struct GroupLease {
 impl GroupLease {
     pub(super) fn new(list: AddressList, voter: Voter) -> Self {
         Self {
+            group_id: None,
             list,
             holder: Holder::default(),
             growth: None,
@@ -217,6 +221,11 @@ impl GroupLease {
             successor_until: None,
             denials: Vec::new(),
         }
+    }
+
+    /// Opens the kernel's gate of the group until a time, or closes it.
+    pub(super) fn set_gate(&self, until: Option<Instant>, out: &mut Vec<Action>) {
+        out.extend(self.group_id.map(|group| Action::Gate { group, until }));
     }
 
     /// The voters have new numbers. What is about a removed voter is forgotten.

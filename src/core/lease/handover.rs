@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::types::{Instant, VoterIx, Voters};
 
 use super::super::takeover::Advantage;
-use super::{Lease, Rank, YieldReason};
+use super::{Lease, LeaseKey, Rank, YieldReason};
 
 /// How long a node that did not take a group is not chosen again. Doubles with each failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ impl Handovers {
 impl Lease {
     /// Whether `node` would get the group if this holder released it: a majority of the voters
     /// grants votes, and has a working connection with `node` in both directions.
-    pub(super) fn can_win(&self, now: Instant, group: u16, node: VoterIx) -> bool {
+    pub(super) fn can_win(&self, now: Instant, group: LeaseKey, node: VoterIx) -> bool {
         let Some(head) = self.peers.get(node.index()).and_then(super::Peer::head) else {
             return false;
         };
@@ -73,13 +73,13 @@ impl Lease {
     }
 
     /// Whether the group may be given to `node` without an operator's order.
-    pub(super) fn can_take(&self, now: Instant, group: u16, node: VoterIx) -> bool {
+    pub(super) fn can_take(&self, now: Instant, group: LeaseKey, node: VoterIx) -> bool {
         let must_wait =
             self.group_leases.get(&group).is_some_and(|lease| lease.handovers.must_wait(now, node));
         !must_wait && self.can_win(now, group, node)
     }
 
-    pub(super) fn best_candidate(&self, now: Instant, group: u16) -> Option<VoterIx> {
+    pub(super) fn best_candidate(&self, now: Instant, group: LeaseKey) -> Option<VoterIx> {
         let all = self.candidates(now, group).filter(|(v, ..)| self.can_take(now, group, *v));
         all.map(|(voter, rank, _)| (rank, Reverse(voter))).max().map(|(_, voter)| voter.0)
     }
@@ -89,7 +89,7 @@ impl Lease {
     pub(super) fn holder_of_the_rest(
         &self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
     ) -> Option<(VoterIx, YieldReason)> {
         let group_lease = self.group_leases.get(&group).filter(|lease| lease.growth.is_some())?;
         let (other, rank) = self.holder(now, group)?;
@@ -104,7 +104,7 @@ impl Lease {
     pub(super) fn better_candidate(
         &mut self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
     ) -> Option<(VoterIx, YieldReason)> {
         let candidate = self.group_leases.get(&group)?.candidate;
         // A node may report that it wants the group from an earlier holder. Check that it would
@@ -144,9 +144,10 @@ mod tests {
     use super::super::{AddressList, Candidate, Setup, Verdict};
     use super::*;
     use crate::config;
-    use crate::types::{Digest, GateId, Incarnation, NameId, Priority};
+    use crate::types::{Digest, FilePlace, GateId, Incarnation, NameId, Priority};
     use crate::wire::peer::{Entry, Head, Message, Payload, Report};
 
+    const GROUP: LeaseKey = LeaseKey::Group(FilePlace(0));
     const PREFERRED: VoterIx = VoterIx(1);
     const ALL: Voters = Voters(0b1_1111);
 
@@ -178,7 +179,8 @@ mod tests {
                 gate: Some(GateId(7)),
                 record: StoredRecord::default(),
                 nodes: 5,
-                lists: BTreeMap::from([(0, list())]),
+                group_ids: Vec::new(),
+                lists: BTreeMap::from([(GROUP, list())]),
                 run: Incarnation(1),
                 remembers: true,
                 priorities: BTreeMap::new(),
@@ -235,11 +237,11 @@ mod tests {
                 self.lease.receive(self.now, voter, &message, &mut self.out);
             }
             self.lease.expire(self.now, &mut self.out);
-            match self.lease.decide(self.now, 0, self.candidate, &mut self.out) {
+            match self.lease.decide(self.now, GROUP, self.candidate, &mut self.out) {
                 Some(Verdict::Won) => (self.candidate.able, self.candidate.keeps) = (false, true),
                 Some(Verdict::Yield { to, .. }) => {
                     (self.candidate.able, self.candidate.keeps) = (true, false);
-                    self.lease.decide(self.now, 0, self.candidate, &mut self.out);
+                    self.lease.decide(self.now, GROUP, self.candidate, &mut self.out);
                     return Some(to);
                 }
                 _ => {}
@@ -286,7 +288,7 @@ mod tests {
         let mut rig = Rig::new();
         rig.epoch = u64::MAX;
         assert!((0..100).any(|_| rig.step().is_none() && rig.candidate.keeps));
-        assert!(rig.lease.group_lease(0).is_some_and(|lease| lease.epoch() < 10));
+        assert!(rig.lease.group_lease(GROUP).is_some_and(|lease| lease.epoch() < 10));
     }
 
     #[test]

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use sha2::{Digest as _, Sha256};
 
 use crate::config::{Group, Safety};
-use crate::types::{Instant, ListId, VoterIx, Voters};
+use crate::types::{FilePlace, Instant, ListId, VoterIx, Voters};
 use crate::wire::peer::{Addresses, Denial, Entry, Payload, Unresolved};
 
 use super::super::event::Action;
-use super::{Grant, Lease, StoredVote, VoteRequest, Voter};
+use super::{Grant, Lease, LeaseKey, StoredVote, VoteRequest, Voter};
 
 /// How many lists are kept that no group of this host has.
 const MAX_OTHER_LISTS: usize = 512;
@@ -106,7 +106,7 @@ pub(super) struct OtherList {
 pub(super) struct AddressLists {
     pub(super) others: BTreeMap<ListId, OtherList>,
     /// The groups of this host, by their list.
-    places: BTreeMap<ListId, u16>,
+    places: BTreeMap<ListId, LeaseKey>,
     /// For each list, the lists that share an address with it.
     overlapping: BTreeMap<ListId, BTreeSet<ListId>>,
     partial: BTreeMap<ListId, BTreeSet<IpAddr>>,
@@ -114,17 +114,21 @@ pub(super) struct AddressLists {
 
 impl Lease {
     /// The group of this host that has this list.
-    pub fn place(&self, list: ListId) -> Option<u16> {
+    pub fn place(&self, list: ListId) -> Option<FilePlace> {
+        self.key(list)?.place()
+    }
+
+    pub(super) fn key(&self, list: ListId) -> Option<LeaseKey> {
         self.lists.places.get(&list).copied()
     }
 
     /// The groups of this host that a list concerns: the one that has it, or else those that share
     /// an address with it.
-    pub(super) fn places(&self, list: ListId) -> impl Iterator<Item = u16> + use<> {
-        let own = self.place(list);
+    pub(super) fn keys(&self, list: ListId) -> impl Iterator<Item = LeaseKey> + use<> {
+        let own = self.key(list);
         let overlapping = self.lists.overlapping.get(&list).filter(|_| own.is_none());
         let others: Vec<_> =
-            overlapping.into_iter().flatten().filter_map(|other| self.place(*other)).collect();
+            overlapping.into_iter().flatten().filter_map(|other| self.key(*other)).collect();
         own.into_iter().chain(others)
     }
 
@@ -160,14 +164,14 @@ impl Lease {
 
     /// This voter's state for a list.
     pub(super) fn voter(&self, list: ListId) -> Option<&Voter> {
-        match self.place(list) {
+        match self.key(list) {
             Some(group) => self.group_leases.get(&group).map(|lease| &lease.voter),
             None => self.lists.others.get(&list).map(|other| &other.voter),
         }
     }
 
     pub(super) fn voter_mut(&mut self, list: ListId) -> Option<&mut Voter> {
-        match self.place(list) {
+        match self.key(list) {
             Some(group) => self.group_leases.get_mut(&group).map(|lease| &mut lease.voter),
             None => self.lists.others.get_mut(&list).map(|other| &mut other.voter),
         }
@@ -176,7 +180,7 @@ impl Lease {
     /// The part of the vote for a list that must survive a restart; `None` for a list without
     /// addresses.
     pub(crate) fn vote_for(&self, list: ListId) -> Option<(AddressList, StoredVote)> {
-        let (list, voter) = match self.place(list) {
+        let (list, voter) = match self.key(list) {
             Some(group) => self.group_leases.get(&group).map(|lease| (&lease.list, &lease.voter)),
             None => self.lists.others.get(&list).map(|other| (&other.list, &other.voter)),
         }?;
@@ -230,7 +234,8 @@ impl Lease {
     }
 
     /// Of the votes for any address of a group that were not released, the one that lasts longest.
-    pub fn last_vote(&self, group: u16) -> Option<Grant> {
+    pub fn last_vote(&self, group: impl Into<LeaseKey>) -> Option<Grant> {
+        let group = group.into();
         let group_lease = self.group_leases.get(&group)?;
         let overlapping =
             self.overlapping_voters(group_lease.list.id).filter_map(Voter::last_grant);
@@ -238,7 +243,7 @@ impl Lease {
     }
 
     /// The proof that this voter needs before it can vote for any address of a group.
-    pub(super) fn unresolved_for(&self, now: Instant, group: u16) -> Option<Unresolved> {
+    pub(super) fn unresolved_for(&self, now: Instant, group: LeaseKey) -> Option<Unresolved> {
         let group_lease = self.group_leases.get(&group)?;
         let overlapping =
             || self.overlapping_voters(group_lease.list.id).find_map(|voter| voter.unresolved(now));
@@ -324,7 +329,7 @@ impl Lease {
     /// Whether no gate on this host can be open by a vote for this list.
     fn is_unused(&self, now: Instant, list: ListId) -> bool {
         now >= self.old_lists_until
-            && self.place(list).is_none()
+            && self.key(list).is_none()
             && !self.group_leases.values().any(|s| s.candidate.frozen || s.active_list().id == list)
     }
 
@@ -350,7 +355,7 @@ impl Lease {
         out: &mut Vec<Action>,
     ) {
         let Some(gate) = self.gate.filter(|_| unresolved.nodes.has(self.me)) else { return };
-        if let Some(group) = self.place(list) {
+        if let Some(group) = self.key(list) {
             self.announce_closed(now, group, out);
         } else if self.knows(list) && self.is_unused(now, list) {
             let payload = Payload::Release { gate, round: now.nanos(), successor: None };

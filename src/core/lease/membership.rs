@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::config::Config;
-use crate::types::{Digest, Instant, VoterIx, Voters};
+use crate::types::{Digest, FilePlace, Instant, VoterIx, Voters};
 use crate::wire::peer::record::{Record, RecordMessage, Step};
 
 use super::super::event::Action;
@@ -48,7 +48,7 @@ pub(super) struct Proposing {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transition {
     /// The position of each old group in the new configuration.
-    pub kept: BTreeMap<u16, u16>,
+    pub kept: BTreeMap<FilePlace, FilePlace>,
     /// Whether the voters of the file changed.
     pub voters: bool,
     /// The new number of each old voter.
@@ -63,8 +63,11 @@ impl Transition {
         let places = (0..).zip(old.voters());
         let places = places.filter_map(|(ix, v)| Some((VoterIx(ix), VoterIx(find(v.name)?.0))));
         let mut found = Self { voters, places: places.collect(), ..Self::default() };
-        for (new_place, group) in (0..).zip(&new.groups).filter(|(_, g)| g.safety.is_leased()) {
-            let mut before = (0..).zip(&old.groups).filter(|(_, g)| g.safety.is_leased());
+        for (new_place, group) in
+            FilePlace::all().zip(&new.groups).filter(|(_, g)| g.safety.is_leased())
+        {
+            let mut before =
+                FilePlace::all().zip(&old.groups).filter(|(_, g)| g.safety.is_leased());
             if let Some((old_place, _)) = before.find(|(_, g)| g.name == group.name) {
                 found.kept.insert(old_place, new_place);
             }

@@ -6,7 +6,7 @@ use crate::types::{Instant, ListId, VoterIx};
 use crate::wire::peer::{Denial, Entry, Message, Payload, Report};
 
 use super::super::event::Action;
-use super::{ChangedGroups, GroupLease, Lease, VoteRequest, YieldReason, group_lease};
+use super::{ChangedGroups, GroupLease, Lease, LeaseKey, VoteRequest, YieldReason, group_lease};
 
 impl Lease {
     /// A session with a new run of `from` began.
@@ -69,13 +69,13 @@ impl Lease {
                 // This may concern every group.
                 changed = ChangedGroups::ALL;
             }
-            for group in self.places(*list) {
+            for group in self.keys(*list) {
                 if self.is_news(now, group, from, payload) {
                     changed.add(group);
                 }
             }
             self.receive_entry(now, from, (same, fresh), (*list, payload), out);
-            for group in self.places(*list) {
+            for group in self.keys(*list) {
                 if self.group_leases.get(&group).is_some_and(|lease| lease.won) {
                     changed.add(group);
                 }
@@ -139,11 +139,11 @@ impl Lease {
             }
             Payload::Fenced { node, id } => self.handle_fenced(now, *node, *id, out),
             Payload::Report(report) if fresh => {
-                let groups = self.places(list);
+                let groups = self.keys(list);
                 groups.for_each(|group| self.handle_report(now, (group, list), from, report, out));
             }
             Payload::Move { to } => {
-                for group in self.places(list) {
+                for group in self.keys(list) {
                     self.order_move(now, group, *to);
                 }
             }
@@ -193,7 +193,7 @@ impl Lease {
             let forgotten = has_same_record && voter.node_reported(from, None);
             voter.release(now, from, gate, round, successor) || forgotten
         });
-        for group in self.places(list) {
+        for group in self.keys(list) {
             self.peers[from.index()].released_list(group, list);
             let Some(group_lease) = self.group_leases.get_mut(&group) else { continue };
             // The node released its votes as a candidate. It never held the group.
@@ -216,7 +216,7 @@ impl Lease {
     fn handle_report(
         &mut self,
         now: Instant,
-        (group, list): (u16, ListId),
+        (group, list): (LeaseKey, ListId),
         from: VoterIx,
         report: &Report,
         out: &mut Vec<Action>,
@@ -235,7 +235,8 @@ impl Lease {
 
     /// An operator wants to move the group to `to`. Returns whether this node holds the group and
     /// can do that.
-    pub fn order_move(&mut self, now: Instant, group: u16, to: VoterIx) -> bool {
+    pub fn order_move(&mut self, now: Instant, group: impl Into<LeaseKey>, to: VoterIx) -> bool {
+        let group = group.into();
         let group_lease = self.movable_group(now, group, to);
         let moves =
             group_lease.map(|lease| lease.move_at = Some((now + group_lease::MOVE_DELAY, to)));
@@ -244,7 +245,8 @@ impl Lease {
 
     /// A group that is kept together with this one is at `to`, or moves there. Returns whether this
     /// node holds this group and can follow.
-    pub fn follow_to(&mut self, now: Instant, group: u16, to: VoterIx) -> bool {
+    pub fn follow_to(&mut self, now: Instant, group: impl Into<LeaseKey>, to: VoterIx) -> bool {
+        let group = group.into();
         if !self.can_take(now, group, to) {
             return false;
         }
@@ -255,7 +257,12 @@ impl Lease {
     }
 
     /// The lease of a group that this node holds, if `to` can take it.
-    fn movable_group(&mut self, now: Instant, group: u16, to: VoterIx) -> Option<&mut GroupLease> {
+    fn movable_group(
+        &mut self,
+        now: Instant,
+        group: LeaseKey,
+        to: VoterIx,
+    ) -> Option<&mut GroupLease> {
         let report = self.peers.get(to.index())?.report_on(now, group, self.silence_limit())?;
         let moves = report.priority.is_some() && to != self.me && self.can_win(now, group, to);
         let group_lease = self.group_leases.get_mut(&group)?;

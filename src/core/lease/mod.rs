@@ -62,7 +62,7 @@ use std::time::Duration;
 
 use crate::config;
 use crate::types::{
-    Digest, GateId, Incarnation, Instant, ListId, NameId, Priority, VoterIx, Voters,
+    Digest, FilePlace, GateId, Incarnation, Instant, ListId, NameId, Priority, VoterIx, Voters,
 };
 use crate::wire::peer::record::{LeaseTimes, Record};
 use crate::wire::peer::{Denial, Entry, Head, Payload};
@@ -83,8 +83,7 @@ use peers::NotCompared;
 pub use peers::Peer;
 use record::{Agreement, Quorum};
 pub use reports::ChangedGroups;
-pub use setup::{OpenGate, Setup, StoredVote, without_holders};
-pub use unresolved::FIRST_FENCE_LEASE;
+pub use setup::{LeaseKey, OpenGate, Setup, StoredVote, without_holders};
 pub use voter::{Grant, RESERVATION, VoteRequest, Voter};
 
 /// The lease state of one voter, for all groups.
@@ -122,7 +121,7 @@ pub struct Lease {
     /// After how long this host's watchdog resets it; `None` while it is not armed.
     watchdog: Option<Duration>,
     peers: Vec<Peer>,
-    group_leases: BTreeMap<u16, GroupLease>,
+    group_leases: BTreeMap<LeaseKey, GroupLease>,
     /// When this node next reports its state to every voter.
     heartbeat_at: Instant,
     nodes: usize,
@@ -143,11 +142,11 @@ pub struct Lease {
     /// between hosts.
     config_hashes: NotCompared<(Vec<(u32, u64)>, u64)>,
     /// The priorities that the file gives the nodes, by group.
-    priorities: NotCompared<BTreeMap<u16, Vec<Priority>>>,
+    priorities: NotCompared<BTreeMap<LeaseKey, Vec<Priority>>>,
     /// For each group, the groups that it is kept apart from.
-    anti_affinity: NotCompared<BTreeMap<u16, Vec<u16>>>,
+    anti_affinity: NotCompared<BTreeMap<FilePlace, Vec<FilePlace>>>,
     /// For each group, the groups that it is kept together with.
-    affinity: NotCompared<BTreeMap<u16, Vec<u16>>>,
+    affinity: NotCompared<BTreeMap<FilePlace, Vec<FilePlace>>>,
     /// Number of changes of the voters in this run. Part of [`run_id`](Self::run_id), so that an
     /// earlier proof does not count after a change.
     switch_count: u64,
@@ -208,12 +207,13 @@ impl Lease {
             } else {
                 voter
             };
-            lease.group_leases.insert(*group, GroupLease::new(list.clone(), voter));
-        }
-        // Votes for the right to fence are not stored: wait until those of an earlier run have
-        // ended.
-        for (_, group_lease) in lease.group_leases.range_mut(FIRST_FENCE_LEASE..) {
-            group_lease.quiet_until = now + setup.terms.quiet;
+            let mut group_lease = GroupLease::new(list.clone(), voter);
+            group_lease.group_id = setup.group_id(*group);
+            if let LeaseKey::Fence(_) = group {
+                // These votes are not stored: wait until those of an earlier run have ended.
+                group_lease.quiet_until = now + setup.terms.quiet;
+            }
+            lease.group_leases.insert(*group, group_lease);
         }
         lease.index_lists();
         lease
@@ -230,7 +230,7 @@ impl Lease {
             voter = Voter::restored(grant, vote.epoch).strict(possible_holders, self.run_id());
         }
         if let Some(group_lease) =
-            self.place(list.id()).and_then(|group| self.group_leases.get_mut(&group))
+            self.key(list.id()).and_then(|group| self.group_leases.get_mut(&group))
         {
             group_lease.epoch = voter.epoch().0;
             group_lease.voter = voter;
@@ -283,7 +283,8 @@ impl Lease {
     }
 
     /// The lease state of a group.
-    pub fn group_lease(&self, group: u16) -> Option<&GroupLease> {
+    pub fn group_lease(&self, group: impl Into<LeaseKey>) -> Option<&GroupLease> {
+        let group = group.into();
         self.group_leases.get(&group)
     }
 
@@ -334,7 +335,11 @@ impl Lease {
 
     /// The holder whose lease ended without a release before this node took the group, and when its
     /// gate closed, if only vipd had ended there. Returned once.
-    pub fn take_replaced_holder(&mut self, group: u16) -> Option<(VoterIx, Instant)> {
+    pub fn take_replaced_holder(
+        &mut self,
+        group: impl Into<LeaseKey>,
+    ) -> Option<(VoterIx, Instant)> {
+        let group = group.into();
         let vote = self.group_leases.get_mut(&group)?.replaced.0.take()?;
         let config::Lease { term, vote: lasted, restart, quiet, .. } = self.terms;
         let is_restart = self.peers.get(vote.to.index()).is_some_and(Peer::announced_restart);
@@ -398,18 +403,20 @@ impl Lease {
     }
 
     /// Until when this node may serve the group.
-    pub fn held_until(&self, now: Instant, group: u16) -> Option<Instant> {
+    pub fn held_until(&self, now: Instant, group: impl Into<LeaseKey>) -> Option<Instant> {
+        let group = group.into();
         self.group_leases.get(&group)?.holder.held_until(now)
     }
 
     /// The other node that reports that it serves the group, and its rank.
-    pub fn holder(&self, now: Instant, group: u16) -> Option<(VoterIx, Rank)> {
+    pub fn holder(&self, now: Instant, group: impl Into<LeaseKey>) -> Option<(VoterIx, Rank)> {
+        let group = group.into();
         let (voter, effective) = self.reported_holder(now, group)?;
         Some((voter, self.rank(now, group, voter, effective)))
     }
 
     /// The other node that reports that it serves the group, and its priority.
-    fn reported_holder(&self, now: Instant, group: u16) -> Option<(VoterIx, Priority)> {
+    fn reported_holder(&self, now: Instant, group: LeaseKey) -> Option<(VoterIx, Priority)> {
         self.other_voters().find_map(|voter| {
             let report = self.peers[voter.index()].report_on(now, group, self.silence_limit())?;
             let holds = report.holds > Duration::ZERO;
@@ -421,8 +428,9 @@ impl Lease {
     pub fn candidates(
         &self,
         now: Instant,
-        group: u16,
+        group: impl Into<LeaseKey>,
     ) -> impl Iterator<Item = (VoterIx, Rank, bool)> {
+        let group = group.into();
         self.other_voters().filter_map(move |voter| {
             let report = self.peers[voter.index()].report_on(now, group, self.silence_limit())?;
             Some((voter, self.rank(now, group, voter, report.priority?), report.wants))
@@ -430,7 +438,7 @@ impl Lease {
     }
 
     /// The rank of a node that reports the priority `effective`.
-    fn rank(&self, now: Instant, group: u16, voter: VoterIx, effective: Priority) -> Rank {
+    fn rank(&self, now: Instant, group: LeaseKey, voter: VoterIx, effective: Priority) -> Rank {
         let configured = self.priorities.0.get(&group).and_then(|all| all.get(voter.index()));
         let heard = Rank::reported(configured.copied().unwrap_or(effective), effective);
         heard.with_conflicts(self.conflicts(now, group, voter))
@@ -482,7 +490,7 @@ impl Lease {
 
     /// Why this voter refuses every request for a list now.
     fn refusal(&self, now: Instant, list: ListId) -> Option<Denial> {
-        let group_lease = self.place(list).and_then(|group| self.group_leases.get(&group));
+        let group_lease = self.key(list).and_then(|group| self.group_leases.get(&group));
         let quiet = group_lease.map_or(Instant::BOOT, |s| s.quiet_until);
         let quiet = quiet.max(self.quiet_until);
         if !self.agreement.grants_votes() {
@@ -526,7 +534,7 @@ impl Lease {
             Err(why) => Payload::Deny { gate, round, why },
         };
         out.push(Action::Send { to: request.from, entry: Entry { list, payload } });
-        if let Some(group) = self.place(list) {
+        if let Some(group) = self.key(list) {
             self.repeat_report(now, group, out);
         }
     }
@@ -567,7 +575,7 @@ impl Lease {
 
     /// Closes every gate whose lease has ended and returns the groups. Call this before anything
     /// else at a new moment.
-    pub fn expire(&mut self, now: Instant, out: &mut Vec<Action>) -> Vec<u16> {
+    pub fn expire(&mut self, now: Instant, out: &mut Vec<Action>) -> Vec<LeaseKey> {
         let over = |s: &GroupLease| s.holder.is_open() && s.holder.held_until(now).is_none();
         let over: Vec<_> =
             self.group_leases.iter().filter(|(_, s)| over(s)).map(|(g, _)| *g).collect();
@@ -594,10 +602,11 @@ impl Lease {
     pub fn decide(
         &mut self,
         now: Instant,
-        group: u16,
+        group: impl Into<LeaseKey>,
         candidate: Candidate,
         out: &mut Vec<Action>,
     ) -> Option<Verdict> {
+        let group = group.into();
         let rank = candidate.rank.with_conflicts(self.own_conflicts(now, group));
         let candidate = self.apply_drill(now, group, Candidate { rank, ..candidate });
         self.group_leases.get_mut(&group)?.set_candidate(now, candidate);
@@ -606,7 +615,12 @@ impl Lease {
         verdict
     }
 
-    fn evaluate(&mut self, now: Instant, group: u16, out: &mut Vec<Action>) -> Option<Verdict> {
+    fn evaluate(
+        &mut self,
+        now: Instant,
+        group: LeaseKey,
+        out: &mut Vec<Action>,
+    ) -> Option<Verdict> {
         let group_lease = self.group_leases.get_mut(&group)?;
         let candidate = group_lease.candidate;
         if group_lease.holder.is_open() {
@@ -664,7 +678,7 @@ impl Lease {
     }
 
     /// Requests the lease when it is this node's turn.
-    fn request_if_due(&mut self, now: Instant, group: u16, out: &mut Vec<Action>) {
+    fn request_if_due(&mut self, now: Instant, group: LeaseKey, out: &mut Vec<Action>) {
         let Some(group_lease) = self.group_leases.get(&group) else { return };
         if let Some(at) = group_lease.holder.requested_at() {
             if now >= at + group_lease.request_timeout(now, &self.terms, self.round_trip(now)) {
@@ -681,12 +695,13 @@ impl Lease {
     /// group. That holder may lack only this node's vote; a request would then use up epochs and
     /// take votes from its renewals. If another node holds a group that is kept together with this
     /// one, that node requests first.
-    fn request_at(&self, now: Instant, group: u16, group_lease: &GroupLease) -> Instant {
+    fn request_at(&self, now: Instant, group: LeaseKey, group_lease: &GroupLease) -> Instant {
         let others = self.candidates(now, group).map(|(voter, rank, _)| (voter, rank));
         let last = self.last_vote(group);
         let position = group_lease.candidates_before(self.me, others, last);
         let turn = group_lease.earliest_request(now, self.me, position, last);
-        let affinity = self.affinity.0.get(&group).into_iter().flatten().copied();
+        let partners = group.place().and_then(|place| self.affinity.0.get(&place));
+        let affinity = partners.into_iter().flatten().copied().map(LeaseKey::Group);
         let held = affinity
             .chain([group])
             .flat_map(|group| self.peers.iter().filter_map(move |e| e.holds_until(group)));

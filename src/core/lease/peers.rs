@@ -6,6 +6,8 @@ use std::time::Duration;
 use crate::types::{Digest, Instant, ListId, VoterIx, Voters};
 use crate::wire::peer::{Head, Report};
 
+use super::LeaseKey;
+
 /// Clocks are compared over intervals of this length, so that a change of the network delay by
 /// milliseconds does not look like clock drift.
 const INTERVAL: Duration = Duration::from_mins(1);
@@ -19,7 +21,7 @@ pub struct Peer {
     heard: Option<Instant>,
     head: Option<Head>,
     /// Its last report about each group of this host, when it came, and for which list.
-    reports: BTreeMap<u16, (Instant, ListId, Report)>,
+    reports: BTreeMap<LeaseKey, (Instant, ListId, Report)>,
     drift: Drift,
     duplicate_at: Option<Instant>,
     active_since: NotCompared<Option<Instant>>,
@@ -187,7 +189,7 @@ impl Peer {
     pub fn store_report(
         &mut self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
         (list, report): (ListId, Report),
         limit: Duration,
     ) {
@@ -241,23 +243,30 @@ impl Peer {
     }
 
     /// Its last report about a group, if that is no older than `limit`.
-    pub fn report_on(&self, now: Instant, group: u16, limit: Duration) -> Option<&Report> {
+    pub fn report_on(
+        &self,
+        now: Instant,
+        group: impl Into<LeaseKey>,
+        limit: Duration,
+    ) -> Option<&Report> {
+        let group = group.into();
         self.reports.get(&group).filter(|(at, ..)| now <= *at + limit).map(|(.., report)| report)
     }
 
     /// The list that its last report about a group was for.
-    pub fn report_list(&self, group: u16) -> Option<ListId> {
+    pub fn report_list(&self, group: LeaseKey) -> Option<ListId> {
         self.reports.get(&group).map(|(_, list, _)| *list)
     }
 
     /// Until when it holds a group, by its last report.
-    pub fn holds_until(&self, group: u16) -> Option<Instant> {
+    pub fn holds_until(&self, group: impl Into<LeaseKey>) -> Option<Instant> {
+        let group = group.into();
         let (at, _, report) = self.reports.get(&group)?;
         Some(*at + report.holds).filter(|_| !report.holds.is_zero())
     }
 
     /// It released a list that shares addresses with a group.
-    pub fn released_list(&mut self, group: u16, list: ListId) {
+    pub fn released_list(&mut self, group: LeaseKey, list: ListId) {
         if let Some((_, of, report)) = self.reports.get_mut(&group)
             && *of == list
         {

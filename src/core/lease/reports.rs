@@ -6,26 +6,32 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::config::Config;
-use crate::types::{Instant, Priority, VoterIx};
+use crate::types::{FilePlace, Instant, Priority, VoterIx};
 use crate::wire::peer::{Entry, Payload, Report};
 
 use super::super::event::Action;
-use super::Lease;
 use super::peers::{MAX_CONFIG_HASHES, NotCompared};
+use super::{Lease, LeaseKey};
 
 /// The groups that a message may have changed something about: a range of positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ChangedGroups(pub RangeInclusive<u16>);
+pub struct ChangedGroups(RangeInclusive<LeaseKey>);
 
 impl ChangedGroups {
     /// No group.
-    #[allow(clippy::reversed_empty_ranges, reason = "empty is what it is")]
-    pub const NOTHING: Self = Self(1..=0);
+    pub const NOTHING: Self = Self(Self::LAST..=Self::FIRST);
     /// Every group.
-    pub const ALL: Self = Self(0..=u16::MAX);
+    pub const ALL: Self = Self(Self::FIRST..=Self::LAST);
+    const FIRST: LeaseKey = LeaseKey::Group(FilePlace(0));
+    const LAST: LeaseKey = LeaseKey::Fence(VoterIx::UNKNOWN);
+
+    /// Whether a group is in the range.
+    pub fn has(&self, place: FilePlace) -> bool {
+        self.0.contains(&place.into())
+    }
 
     /// Extends the range to a group.
-    pub fn add(&mut self, group: u16) {
+    pub fn add(&mut self, group: LeaseKey) {
         let all = &self.0;
         self.0 = if all.is_empty() {
             group..=group
@@ -48,7 +54,7 @@ impl Lease {
     pub(super) fn is_news(
         &self,
         now: Instant,
-        group: u16,
+        group: LeaseKey,
         from: VoterIx,
         payload: &Payload,
     ) -> bool {
@@ -83,7 +89,7 @@ impl Lease {
         }
     }
 
-    pub(super) fn report(&mut self, now: Instant, group: u16) -> Option<Report> {
+    pub(super) fn report(&mut self, now: Instant, group: LeaseKey) -> Option<Report> {
         let holder = self.holder(now, group).map(|(_, rank)| rank);
         let (vote, loan) = (self.last_vote(group), self.unresolved_loan());
         let unresolved = self.unresolved_for(now, group);
@@ -108,7 +114,7 @@ impl Lease {
     }
 
     /// Reports to every voter at once if this node's state changed in a way that they act on.
-    pub(super) fn report_change(&mut self, now: Instant, group: u16, out: &mut Vec<Action>) {
+    pub(super) fn report_change(&mut self, now: Instant, group: LeaseKey, out: &mut Vec<Action>) {
         let Some(report) = self.report(now, group) else { return };
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         if group_lease.reported.as_ref().map(relevant_part) == Some(relevant_part(&report)) {
@@ -121,7 +127,7 @@ impl Lease {
 
     /// Sends the last report once more, with the next request or answer. The first one may have
     /// been lost, or ignored because a later datagram overtook it.
-    pub(super) fn repeat_report(&mut self, now: Instant, group: u16, out: &mut Vec<Action>) {
+    pub(super) fn repeat_report(&mut self, now: Instant, group: LeaseKey, out: &mut Vec<Action>) {
         let repeat_report =
             self.group_leases.get_mut(&group).is_some_and(|s| std::mem::take(&mut s.repeat_report));
         let Some(report) = repeat_report.then(|| self.report(now, group)).flatten() else { return };
@@ -158,7 +164,7 @@ impl Lease {
     }
 
     /// Sets the priorities that the file gives the nodes, by group.
-    pub fn set_priorities(&mut self, priorities: BTreeMap<u16, Vec<Priority>>) {
+    pub fn set_priorities(&mut self, priorities: BTreeMap<LeaseKey, Vec<Priority>>) {
         self.priorities = NotCompared(priorities);
     }
 

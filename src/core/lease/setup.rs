@@ -1,13 +1,40 @@
 //! The input of a new lease.
 
 use crate::config;
-use crate::types::{Digest, GateId, Incarnation, Instant, NameId, Priority, VoterIx, Voters};
+use crate::types::{
+    Digest, FilePlace, GateId, GroupId, Incarnation, Instant, NameId, Priority, VoterIx, Voters,
+};
 use crate::wire::peer::record::{Record, VoterId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::record::StoredRecord;
-use super::{AddressList, FIRST_FENCE_LEASE, Grant, Voter};
+use super::{AddressList, Grant, Voter};
+
+/// What a lease is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum LeaseKey {
+    /// The addresses of a group.
+    Group(FilePlace),
+    /// The right to fence a node. So only one node fences it, and that one has a majority.
+    Fence(VoterIx),
+}
+
+impl LeaseKey {
+    /// The group, if the lease is for one.
+    pub fn place(self) -> Option<FilePlace> {
+        match self {
+            Self::Group(place) => Some(place),
+            Self::Fence(_) => None,
+        }
+    }
+}
+
+impl From<FilePlace> for LeaseKey {
+    fn from(place: FilePlace) -> Self {
+        Self::Group(place)
+    }
+}
 
 /// The input of a new lease.
 #[derive(Clone, Debug)]
@@ -28,24 +55,31 @@ pub struct Setup {
     pub record: StoredRecord,
     /// How many voters are nodes, which can hold groups. They have the first numbers.
     pub nodes: usize,
-    /// What leases are for, by position: the addresses of each group, and from
-    /// [`FIRST_FENCE_LEASE`] on the right to fence each node that has a fence device.
-    pub lists: BTreeMap<u16, AddressList>,
+    /// The addresses of each group, and the right to fence each node that has a fence device.
+    pub lists: BTreeMap<LeaseKey, AddressList>,
+    /// The ids of the groups in the order of the file. A host without a gate needs none.
+    pub group_ids: Vec<GroupId>,
     /// Identifies this run.
     pub run: Incarnation,
     /// Whether no vote of an earlier run is missing. Else this voter grants nothing at first, for as
     /// long as a vote can last.
     pub remembers: bool,
     /// The priorities that the file gives the nodes, for groups whose checks cost points.
-    pub priorities: BTreeMap<u16, Vec<Priority>>,
+    pub priorities: BTreeMap<LeaseKey, Vec<Priority>>,
 }
 
 impl Setup {
     /// The input for voter `me`, without a gate and without earlier votes.
     pub fn new(config: &config::Config, me: VoterIx, run: Incarnation) -> Self {
-        let groups = (0..).zip(&config.groups).filter(|(_, g)| g.safety.is_leased());
+        let groups = FilePlace::all()
+            .map(LeaseKey::Group)
+            .zip(&config.groups)
+            .filter(|(_, g)| g.safety.is_leased());
         let groups = groups.map(|(place, group)| (place, AddressList::of(group)));
-        let fenced = (FIRST_FENCE_LEASE..).zip(&config.nodes).filter(|(_, n)| !n.fence.is_empty());
+        let fenced = VoterIx::all()
+            .map(LeaseKey::Fence)
+            .zip(&config.nodes)
+            .filter(|(_, n)| !n.fence.is_empty());
         let fenced = fenced.map(|(place, node)| (place, AddressList::fence_right(&node.name)));
         // A cluster of two nodes has no such right: each may fence the other.
         let is_pair = config.nodes.len() == 2 && config.witnesses.is_empty();
@@ -60,14 +94,20 @@ impl Setup {
             record: StoredRecord::default(),
             nodes: config.nodes.len(),
             lists: groups.chain(fenced).collect(),
+            group_ids: Vec::new(),
             run,
             remembers: false,
-            priorities: (0..)
+            priorities: FilePlace::all()
+                .map(LeaseKey::Group)
                 .zip(&config.groups)
                 .filter(|(_, g)| config.has_scores(&g.name))
                 .map(|(place, g)| (place, g.priorities.clone()))
                 .collect(),
         }
+    }
+
+    pub(super) fn group_id(&self, key: LeaseKey) -> Option<GroupId> {
+        self.group_ids.get(key.place()?.index()).copied()
     }
 
     /// The same on a host whose voters have agreed on their first record. The number of each disk

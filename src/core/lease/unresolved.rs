@@ -12,17 +12,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::types::{GateId, Instant, ListId, NameId, VoterIx, Voters};
+use crate::types::{FilePlace, GateId, Instant, ListId, NameId, VoterIx, Voters};
 use crate::wire::peer::record::Step;
 use crate::wire::peer::{Entry, Payload, Report, Unresolved};
 
 use super::super::event::Action;
-use super::Lease;
 use super::record::Quorum;
-
-/// The position of the lease for fencing node 0; those of the other nodes follow. Only the holder
-/// of a node's lease may fence that node. So only one node does, and it has a majority.
-pub const FIRST_FENCE_LEASE: u16 = 0x8000;
+use super::{Lease, LeaseKey};
 
 /// How many proofs are kept, to be repeated to voters that did not receive them.
 const MAX_PROOFS: usize = 64;
@@ -74,30 +70,28 @@ impl Lease {
     }
 
     /// The positions of the groups with strict votes.
-    pub fn strict_groups(&self) -> impl Iterator<Item = u16> {
-        self.group_leases
-            .iter()
-            .filter(|(_, lease)| lease.list.is_strict())
-            .map(|(group, _)| *group)
+    pub fn strict_groups(&self) -> impl Iterator<Item = FilePlace> {
+        let strict = self.group_leases.iter().filter(|(_, lease)| lease.list.is_strict());
+        strict.filter_map(|(key, _)| key.place())
     }
 
     /// The positions of the groups with simple votes.
-    pub(super) fn simple_groups(&self) -> impl Iterator<Item = u16> {
+    pub(super) fn simple_groups(&self) -> impl Iterator<Item = LeaseKey> {
         let simple = self.group_leases.iter().filter(|(_, lease)| !lease.list.is_strict());
         simple.map(|(group, _)| *group)
     }
 
-    fn is_strict(&self, group: u16) -> bool {
+    fn is_strict(&self, group: LeaseKey) -> bool {
         self.group_leases.get(&group).is_some_and(|lease| lease.list.is_strict())
     }
 
-    pub(super) fn needed_votes(&self, group: u16) -> Quorum {
+    pub(super) fn needed_votes(&self, group: LeaseKey) -> Quorum {
         let open = self.group_leases.get(&group).is_some_and(|lease| lease.holder.is_open());
         if open && self.is_pair() && self.is_strict(group) { 1.into() } else { self.quorum }
     }
 
     /// The voters that count for a group without a request.
-    pub(super) fn implied_votes(&self, group: u16) -> Voters {
+    pub(super) fn implied_votes(&self, group: LeaseKey) -> Voters {
         let Proofs { fenced, stopped, .. } = self.proofs;
         if self.is_pair() && self.is_strict(group) {
             fenced.union(stopped)
@@ -130,7 +124,8 @@ impl Lease {
 
     /// Whether a reachable voter reports that it failed to remove an address or to stop the proxy
     /// of a group.
-    pub fn is_stuck(&self, now: Instant, group: u16, voter: VoterIx) -> bool {
+    pub fn is_stuck(&self, now: Instant, group: impl Into<LeaseKey>, voter: VoterIx) -> bool {
+        let group = group.into();
         let peer = self.peers.get(voter.index());
         peer.and_then(|e| e.report_on(now, group, self.silence_limit()))
             .is_some_and(|report| report.stuck)
@@ -173,7 +168,7 @@ impl Lease {
     /// For each node, what is unresolved about it, as reported by this and every reachable voter.
     pub fn unresolved_nodes(&self, now: Instant) -> BTreeMap<VoterIx, BTreeSet<GateId>> {
         let mut all: BTreeMap<VoterIx, BTreeSet<GateId>> = BTreeMap::new();
-        for group in self.strict_groups() {
+        for group in self.strict_groups().map(LeaseKey::Group) {
             let own = self.unresolved_for(now, group);
             let others = self.other_voters().filter_map(|voter| {
                 self.peers[voter.index()].report_on(now, group, self.silence_limit())?.unresolved
@@ -201,14 +196,15 @@ impl Lease {
     }
 
     /// Whether another voter reports that it needs a proof before it votes for a group.
-    pub(super) fn has_unresolved(&self, now: Instant, group: u16, voter: VoterIx) -> bool {
+    pub(super) fn has_unresolved(&self, now: Instant, group: LeaseKey, voter: VoterIx) -> bool {
         let report = self.peers[voter.index()].report_on(now, group, self.silence_limit());
         let unresolved = report.and_then(|report| report.unresolved);
         unresolved.is_some_and(|unresolved| !self.is_resolved(&unresolved))
     }
 
     /// Whether this node could hold a group and only unresolved votes prevent it.
-    pub fn is_blocked(&self, now: Instant, group: u16) -> bool {
+    pub fn is_blocked(&self, now: Instant, group: impl Into<LeaseKey>) -> bool {
+        let group = group.into();
         if !self.group_leases.get(&group).is_some_and(super::GroupLease::is_candidate) {
             return false;
         }
@@ -373,7 +369,7 @@ impl Lease {
             .filter_map(|(list, voter)| voter.host_restarted(now, from, gate).then_some(list))
             .collect();
         for list in returned {
-            for group in self.places(list) {
+            for group in self.keys(list) {
                 self.group_leases.entry(group).and_modify(|lease| lease.votes_freed(now));
             }
             self.save_vote(now, list, out);
@@ -386,7 +382,7 @@ impl Lease {
     pub(super) fn handle_unresolved(
         &mut self,
         now: Instant,
-        (group, list): (u16, ListId),
+        (group, list): (LeaseKey, ListId),
         from: VoterIx,
         report: &Report,
         out: &mut Vec<Action>,
@@ -427,7 +423,7 @@ impl Lease {
     }
 
     /// Releases the votes for a group, if its gate is closed and nothing can open it.
-    pub(super) fn announce_closed(&mut self, now: Instant, group: u16, out: &mut Vec<Action>) {
+    pub(super) fn announce_closed(&mut self, now: Instant, group: LeaseKey, out: &mut Vec<Action>) {
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         let candidate = group_lease.candidate;
         if !group_lease.candidate_known

@@ -83,7 +83,7 @@ impl Lease {
     /// The last vote goes to the node that serves most, or else could serve, or else has a vote.
     fn claim_to_last_vote(&self, now: Instant, host: VoterIx) -> impl Ord + use<> {
         let (mut held, mut is_able) = (0, false);
-        for (group, lease) in self.group_leases.range(..super::FIRST_FENCE_LEASE) {
+        for (group, lease) in self.group_leases.iter().filter(|(key, _)| key.place().is_some()) {
             let report = if host == self.me {
                 lease.reported.as_ref()
             } else {

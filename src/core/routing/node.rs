@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use crate::config;
-use crate::types::{IfIndex, Instant};
+use crate::types::{GroupId, IfIndex, Instant};
 
 use super::super::Node;
 use super::super::event::{Action, Link};
@@ -18,7 +18,7 @@ use super::{Entry, Report, Trouble, Wanted};
 #[derive(Debug, Default)]
 pub(in super::super) struct NodeRouting {
     /// Groups whose addresses were added and not released since.
-    on: BTreeSet<u16>,
+    on: BTreeSet<GroupId>,
     /// The last request; `None` before the first.
     wanted: Option<Wanted>,
     report: Report,
@@ -37,11 +37,11 @@ impl Node {
     /// Requests the needed routes and rules if they have changed.
     pub(in super::super) fn update_routing(
         &mut self,
-        touched: &RangeInclusive<u16>,
+        touched: &RangeInclusive<GroupId>,
         out: &mut Vec<Action>,
     ) {
         let concerned =
-            |(id, group): (&u16, &Group)| has_any(group) || self.routing.on.contains(id);
+            |(id, group): (&GroupId, &Group)| has_any(group) || self.routing.on.contains(id);
         let first = self.routing.wanted.is_none();
         if self.resyncing || !(first || self.groups.range(within(touched)).any(concerned)) {
             return;

@@ -20,6 +20,7 @@ use super::spawn::{self, Child, Options, Spawned};
 use super::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
 use crate::config::without_secrets;
 use crate::core::event::ProxyEvent;
+use crate::types::GroupId;
 
 /// How long a command must run to count as started: enough time to fail because of a bad
 /// configuration or a port in use.
@@ -251,7 +252,7 @@ impl Command {
         let ended = std::mem::replace(&mut self.phase, Phase::Down { how: boxed(&how) });
         let stopping = matches!(ended, Phase::Stopping { .. });
         let last_line = ended.last_line().await;
-        tracing::debug!(group = self.report.group, program = self.program(), how, "proxy ended");
+        tracing::debug!(group = %self.report.group, program = self.program(), how, "proxy ended");
         match self.pending.as_ref().map(|(target, _)| *target) {
             Some(Target::Start) if stopping => self.prepare().await,
             Some(Target::Start) => {
@@ -343,7 +344,7 @@ impl Phase {
 /// Logs what comes through a pipe, line by line, and returns the last line.
 ///
 /// Reads to the end even if lines are no longer logged, so that the command never blocks.
-async fn log_output(group: u16, stream: &'static str, fd: OwnedFd) -> String {
+async fn log_output(group: GroupId, stream: &'static str, fd: OwnedFd) -> String {
     let Ok(mut pipe) = pipe::Receiver::from_owned_fd(fd) else { return String::new() };
     let (mut left, mut dropped) = (MAX_LINES, 0_u64);
     let mut second = Deadline::after(Duration::from_secs(1));
@@ -367,7 +368,7 @@ async fn log_output(group: u16, stream: &'static str, fd: OwnedFd) -> String {
             }
             () = second.wait(), if left < MAX_LINES => {
                 if dropped > 0 {
-                    tracing::info!(target: "proxy", group, stream, dropped, "lines not logged");
+                    tracing::info!(target: "proxy", %group, stream, dropped, "lines not logged");
                 }
                 (left, dropped, second) = (MAX_LINES, 0, Deadline::after(Duration::from_secs(1)));
             }
@@ -376,7 +377,7 @@ async fn log_output(group: u16, stream: &'static str, fd: OwnedFd) -> String {
 }
 
 fn log(
-    group: u16,
+    group: GroupId,
     stream: &str,
     line: &mut Vec<u8>,
     last: &mut String,
@@ -394,7 +395,7 @@ fn log(
         *dropped += 1;
     } else {
         *left -= 1;
-        tracing::info!(target: "proxy", group, stream, "{text}");
+        tracing::info!(target: "proxy", %group, stream, "{text}");
     }
     *last = text;
 }

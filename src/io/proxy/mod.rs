@@ -30,6 +30,7 @@ use tokio::task::JoinHandle;
 
 use crate::config::{Proxy, ProxyKind};
 use crate::core::event::{ProxyEvent, ProxyOrder};
+use crate::types::GroupId;
 
 pub use unit::{Bus, Unmanageable, may_manage};
 
@@ -41,7 +42,7 @@ pub const GRACE: Duration = Duration::from_secs(1);
 const KILL_GRACE: Duration = Duration::from_millis(100);
 
 /// Receives [`ProxyEvent`]s with the index of their group.
-pub type Events = mpsc::Sender<(u16, ProxyEvent)>;
+pub type Events = mpsc::Sender<(GroupId, ProxyEvent)>;
 
 /// Carries out [`ProxyOrder`]s, with one task for each group.
 ///
@@ -52,7 +53,7 @@ pub struct Supervisor {
     bus: Bus,
     events: Events,
     runtime: Handle,
-    groups: BTreeMap<u16, Worker>,
+    groups: BTreeMap<GroupId, Worker>,
 }
 
 impl Supervisor {
@@ -76,7 +77,7 @@ impl Supervisor {
     ///
     /// If `proxy` is not the same as before, it replaces the old one. An old unit is left as it is;
     /// an old command is stopped first, because nothing else could stop it later.
-    pub fn order(&mut self, group: u16, proxy: &Proxy, order: ProxyOrder) {
+    pub fn order(&mut self, group: GroupId, proxy: &Proxy, order: ProxyOrder) {
         if self.groups.get(&group).is_none_or(|w| w.what != proxy.what) {
             let previous = self.groups.remove(&group).map(Worker::retire);
             let worker = self.spawn(group, proxy, previous);
@@ -96,7 +97,7 @@ impl Supervisor {
         }
     }
 
-    fn spawn(&self, group: u16, proxy: &Proxy, previous: Option<Task>) -> Worker {
+    fn spawn(&self, group: GroupId, proxy: &Proxy, previous: Option<Task>) -> Worker {
         let (latest, rx) = watch::channel(LatestOrders::new(proxy));
         let orders = Orders { rx, watches: 0, targets: 0 };
         let report =
@@ -258,7 +259,7 @@ impl Orders {
 /// Reports the state of one group's proxy to the core.
 #[derive(Debug)]
 struct Report {
-    group: u16,
+    group: GroupId,
     events: Events,
     last_reported: Option<ProxyEvent>,
     muted: bool,
@@ -284,7 +285,7 @@ impl Report {
     /// Reports something other than a state.
     async fn notice(&self, event: ProxyEvent) {
         if !self.muted {
-            tracing::debug!(group = self.group, ?event, "proxy");
+            tracing::debug!(group = %self.group, ?event, "proxy");
             // Without a receiver, the daemon is ending.
             let _ = self.events.send((self.group, event)).await;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use vipd::config::Config;
 use vipd::core::event::{Event, FenceEvent, ProxyEvent};
-use vipd::types::{GateId, VoterIx};
+use vipd::types::{GateId, GroupId, VoterIx};
 
 use super::host::{Arrival, Host};
 use super::plan::{MS, Mutant, Real, US, nanos, successor};
@@ -235,7 +235,7 @@ impl World {
             self.note(host, || format!("its proxy is broken: {broken}"));
             if broken {
                 let died = ProxyEvent::Stopped { how: "killed by signal 9".into() };
-                self.schedule(host, 0, Arrival::Proxy(0, died));
+                self.schedule(host, 0, Arrival::Proxy(GroupId(0), died));
             }
         } else {
             let refuses_addresses = !self.hosts[host].refuses_addresses;
@@ -344,11 +344,11 @@ impl World {
         }
         let config = &self.files[self.hosts[host].file].config;
         let place = config.nodes.iter().position(|node| node.name == to);
-        let place = place.and_then(|place| u16::try_from(place).ok()).unwrap_or(u16::MAX);
+        let place = place.map_or(VoterIx::UNKNOWN, VoterIx::from_index);
         let others = self.hosts.iter().enumerate().filter(|(other, _)| *other != host);
         let mut elsewhere = others.filter_map(|(other, is)| {
             let config = is.node()?.config();
-            Some((other, u16::try_from(config.node_ix(&to)?).ok()?))
+            Some((other, VoterIx::from_index(config.node_ix(&to)?)))
         });
         let elsewhere = elsewhere.next_back();
         let (on, place) = elsewhere.filter(|_| self.random.chance(50)).unwrap_or((host, place));

@@ -11,7 +11,7 @@ use vipd::core::event::{
 };
 use vipd::core::lease::record::StoredRecord;
 use vipd::core::lease::{AddressList, StoredVote};
-use vipd::types::{GateId, IfIndex, Instant, ListId, Mac, VoterIx};
+use vipd::types::{DeviceIx, GateId, GroupId, IfIndex, Instant, ListId, Mac, VoterIx};
 use vipd::wire::peer::Message;
 use vipd::wire::peer::record::{Record, RecordMessage};
 use vipd::wire::vrrp::Meta;
@@ -115,7 +115,7 @@ pub(crate) enum Arrival {
     AddressGone(KernelAddress),
     Link,
     Done(Task, Result<(), Failure>),
-    Proxy(u16, ProxyEvent),
+    Proxy(GroupId, ProxyEvent),
     Gate(Result<(), Box<str>>),
     Reload(usize),
     Move(Box<str>, VoterIx),
@@ -125,7 +125,7 @@ pub(crate) enum Arrival {
     Agent {
         run: u64,
         voter: usize,
-        device: u16,
+        device: DeviceIx,
         power: Power,
         mode: super::power::Mode,
     },
@@ -147,7 +147,7 @@ pub(crate) enum Arrival {
     PowerOn,
     /// The fence agent of another host switches an outlet of this one.
     Outlet {
-        device: u16,
+        device: DeviceIx,
         on: bool,
         by: usize,
         incarnation: u32,

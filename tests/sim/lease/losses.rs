@@ -1,6 +1,7 @@
 //! Hosts are lost one after the other, an operator confirms that they are off, and they return.
 
 use vipd::core::event::{Event, FenceEvent};
+use vipd::types::VoterIx;
 
 use super::host::Arrival;
 use super::plan::{MS, Mutant, Random, Real, Shape};
@@ -55,7 +56,7 @@ fn confirm_silent(world: &mut World) {
     for _ in 0..2 {
         let on = world.random.pick(&nodes);
         for off in (0..world.hosts.len()).filter(|host| !running.contains(host)) {
-            world.deliver(on, Event::Fence(FenceEvent::Confirm(u16::try_from(off).unwrap())));
+            world.deliver(on, Event::Fence(FenceEvent::Confirm(VoterIx::from_index(off))));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use vipd::config::{Lease, name_id};
 use vipd::core::lease::{AddressList, StoredVote};
-use vipd::types::{GateId, Instant, ListId, Priority, VoterIx};
+use vipd::types::{GateId, GroupId, Instant, ListId, Priority, VoterIx};
 use vipd::wire::peer::{Entry, Payload};
 
 use super::plan::{Real, nanos};
@@ -338,7 +338,13 @@ impl World {
 
     /// Only a host that serves may advertise. With `late`, the daemon was frozen after its decision
     /// and could not know.
-    pub(crate) fn check_advert(&mut self, host: usize, id: u16, priority: Priority, late: bool) {
+    pub(crate) fn check_advert(
+        &mut self,
+        host: usize,
+        id: GroupId,
+        priority: Priority,
+        late: bool,
+    ) {
         let this = &self.hosts[host];
         let Some(daemon) = &this.daemon else { return };
         let Some(group) = daemon.group_name(id).map(str::to_owned) else { return };

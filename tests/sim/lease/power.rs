@@ -6,7 +6,7 @@ use std::time::Duration;
 use vipd::config::{Device, FenceAction, Fencing};
 use vipd::core::event::{FenceEvent, Power};
 use vipd::core::fence::FenceReason;
-use vipd::types::VoterIx;
+use vipd::types::{DeviceIx, VoterIx};
 
 use super::host::Arrival;
 use super::plan::{MS, Mutant, Real, Shape, nanos};
@@ -151,12 +151,11 @@ impl World {
         &mut self,
         host: usize,
         run: u64,
-        (node, device): (u16, u16),
+        (node, device): (VoterIx, DeviceIx),
         (power, check_gateway): (Power, bool),
     ) {
-        let ix = VoterIx(u8::try_from(node).unwrap());
-        let Some(voter) = self.voter_of(host, ix) else { return };
-        let outlet = &self.grid.outlets[voter][usize::from(device)];
+        let Some(voter) = self.voter_of(host, node) else { return };
+        let outlet = &self.grid.outlets[voter][device.index()];
         let mode = if outlet.unreachable[host] { Mode::Hangs } else { outlet.mode };
         if power == Power::Query {
             let answers = matches!(mode, Mode::Works | Mode::Slow | Mode::Stuck);
@@ -190,7 +189,7 @@ impl World {
         } * MS;
         let name = self.names[voter].clone();
         self.note(host, || {
-            format!("starts fence agent {run}: {power:?} with device {device} of {name}, {mode:?}, {} ms", took / MS)
+            format!("starts fence agent {run}: {power:?} with device {device:?} of {name}, {mode:?}, {} ms", took / MS)
         });
         let does = match mode {
             Mode::Works | Mode::Slow => {
@@ -212,16 +211,16 @@ impl World {
 
     /// An outlet is switched. An agent ends with its daemon, but a slow device still carries out
     /// its order.
-    pub(crate) fn switched(&mut self, host: usize, device: u16, on: bool, by: (usize, u32)) {
+    pub(crate) fn switched(&mut self, host: usize, device: DeviceIx, on: bool, by: (usize, u32)) {
         if self.hosts[by.0].incarnation != by.1 && self.grid.slow.is_none() {
             return;
         }
-        let outlet = &mut self.grid.outlets[host][usize::from(device)];
+        let outlet = &mut self.grid.outlets[host][device.index()];
         outlet.on = on;
         if !on {
             outlet.off_by = Some(by);
         }
-        self.note(host, || format!("outlet {device} is now on: {on}"));
+        self.note(host, || format!("outlet {device:?} is now on: {on}"));
         if !self.has_power(host) {
             if self.hosts[host].powered {
                 self.grid.count.off += 1;
@@ -236,7 +235,7 @@ impl World {
     /// The result that a fence agent reports.
     pub(crate) fn agent_done(&mut self, what: Arrival) -> Arrival {
         let Arrival::Agent { run, voter, device, power, mode } = what else { return what };
-        let outlet = &self.grid.outlets[voter][usize::from(device)];
+        let outlet = &self.grid.outlets[voter][device.index()];
         // One of several devices of a level says nothing about the host, which may have power from
         // the others.
         let alone =
@@ -361,7 +360,7 @@ impl World {
             return false;
         }
         self.grid.count.confirmed += 1;
-        self.deliver(to, vipd::core::event::Event::Fence(FenceEvent::Confirm(u16::from(ix.0))));
+        self.deliver(to, vipd::core::event::Event::Fence(FenceEvent::Confirm(ix)));
         true
     }
 
@@ -371,7 +370,7 @@ impl World {
         }
         if let Some(ix) = self.ix_of(to, self.hosts[host].voter) {
             self.grid.count.ordered += 1;
-            self.schedule(to, 0, Arrival::Fence(FenceEvent::Order(u16::from(ix.0))));
+            self.schedule(to, 0, Arrival::Fence(FenceEvent::Order(ix)));
         }
     }
 

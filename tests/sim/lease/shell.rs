@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vipd::config::Lease;
 use vipd::core::event::{Action, Failure, ProxyEvent, ProxyOrder, Task};
-use vipd::types::{Family, GateId, Instant, Priority, VoterIx};
+use vipd::types::{Family, GateId, GroupId, Instant, Priority, VoterIx};
 use vipd::wire::peer::{Entry, Message, Payload};
 use vipd::wire::vrrp::Meta;
 
@@ -164,7 +164,7 @@ impl World {
         }
     }
 
-    fn gate(&mut self, host: usize, group: u16, until: Option<Instant>) {
+    fn gate(&mut self, host: usize, group: GroupId, until: Option<Instant>) {
         let name =
             self.hosts[host].daemon.as_ref().and_then(|d| d.group_name(group)).map(str::to_owned);
         let Some(name) = name else { return };
@@ -207,7 +207,7 @@ impl World {
         }
     }
 
-    fn advertise(&mut self, host: usize, id: u16, family: Family, prio: Priority, late: bool) {
+    fn advertise(&mut self, host: usize, id: GroupId, family: Family, prio: Priority, late: bool) {
         self.check_advert(host, id, prio, late);
         if !self.shape.adverts {
             return;
@@ -277,7 +277,7 @@ impl World {
         }
     }
 
-    fn proxy(&mut self, host: usize, group: u16, order: ProxyOrder) {
+    fn proxy(&mut self, host: usize, group: GroupId, order: ProxyOrder) {
         let soon = 5 * MS + self.random.draw(10 * MS);
         let stopped = || Arrival::Proxy(group, ProxyEvent::Stopped { how: "inactive".into() });
         match order {
