@@ -65,8 +65,8 @@ fn survive_random_faults(affinity: Affinity, preempt: bool) {
         let mut world = world_with(seed, affinity, preempt);
         world.run(seconds(5));
         for _ in 0..20 {
-            let host = usize::try_from(world.draw(3)).unwrap();
-            let fault = match world.draw(6) {
+            let host = world.random.below(3);
+            let fault = match world.random.draw(6) {
                 0 => Fault::CheckFails(host),
                 1 => Fault::CheckPasses(host),
                 _ => world.draw_fault(),
@@ -131,7 +131,7 @@ fn groups_with_sync_stay_if_the_check_fails_on_every_host() {
         let [holder, _] = assert_placed(&world, Affinity::Together);
         let moves = world.moves();
         for fault in [Fault::CheckFails, Fault::CheckPasses] {
-            let first = usize::try_from(world.draw(3)).unwrap();
+            let first = world.random.below(3);
             let hosts = (0..3).map(|n| (first + n) % 3);
             // The check fails last on the holder, and passes first on it.
             let mut hosts: Vec<_> = hosts.collect();

@@ -26,6 +26,7 @@ extern crate vipd_core as vipd;
 
 mod affinity;
 mod lease;
+mod traces;
 mod world;
 
 use std::time::Duration;

@@ -16,7 +16,8 @@ use vipd::core::status::Role;
 use vipd::types::{Family, GroupId, IfIndex, Instant, Mac, Priority};
 use vipd::wire::vrrp::Meta;
 
-use crate::affinity;
+use crate::lease::Random;
+use crate::{affinity, traces};
 
 const ETH0: IfIndex = IfIndex(2);
 /// The longest time that the kernel takes for a request.
@@ -165,7 +166,7 @@ struct Host {
 
 pub(crate) struct World {
     pub(crate) seed: u64,
-    random: u64,
+    pub(crate) random: Random,
     pub(crate) now: Instant,
     config: Arc<config::Config>,
     hosts: Vec<Host>,
@@ -191,7 +192,7 @@ impl World {
             .unwrap_or_else(|m| panic!("{}", config::render(&m, "sim.toml", &text, false)));
         let mut world = Self {
             seed,
-            random: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
+            random: Random::new(seed),
             now: Instant::from_nanos(1_000_000_000),
             config: Arc::new(config),
             hosts: (0..3).map(|_| Host::off()).collect(),
@@ -298,7 +299,7 @@ impl World {
 
     pub(crate) fn run_random(&mut self, longest: Duration) {
         let micros = u64::try_from(longest.as_micros()).unwrap();
-        let duration = Duration::from_micros(self.draw(micros));
+        let duration = Duration::from_micros(self.random.draw(micros));
         self.run(duration);
     }
 
@@ -423,7 +424,7 @@ impl World {
     fn run_check(&mut self, host: usize, in_turn: bool) {
         let passed = !self.hosts[host].check_fails;
         if in_turn {
-            let pause = Duration::from_micros(90_000 + self.draw(20_000));
+            let pause = Duration::from_micros(90_000 + self.random.draw(20_000));
             self.later(host, pause, Arrival::Check(in_turn));
         }
         if in_turn && self.hosts[host].reported == Some(passed) {
@@ -457,6 +458,7 @@ impl World {
     // ---- actions of the core ----
 
     fn run_action(&mut self, host: usize, action: Action) {
+        traces::action(self.now.nanos(), host, self.hosts[host].node.as_ref(), &action);
         match action {
             Action::Advertise { group, family, priority } => {
                 self.advertise(host, group, family, priority);
@@ -551,11 +553,11 @@ impl World {
     }
 
     fn send(&mut self, from: usize, to: usize, what: Arrival) {
-        let lost = u32::try_from(self.draw(100)).unwrap() < self.loss;
+        let lost = u32::try_from(self.random.draw(100)).unwrap() < self.loss;
         if lost || self.cut[from][to] || !self.hosts[from].carrier || !self.hosts[to].carrier {
             return;
         }
-        let delay = Duration::from_micros(50 + self.draw(400));
+        let delay = Duration::from_micros(50 + self.random.draw(400));
         self.later(to, delay, what);
     }
 
@@ -579,9 +581,9 @@ impl World {
 
     fn kernel(&mut self, host: usize, task: Task) {
         let micros = u64::try_from(MAX_KERNEL_DELAY.as_micros()).unwrap();
-        let delay = Duration::from_micros(10 + self.draw(micros));
+        let delay = Duration::from_micros(10 + self.random.draw(micros));
         // The kernel's event and its answer are independent: either may come first.
-        let echo = Duration::from_micros(10 + self.draw(2 * micros));
+        let echo = Duration::from_micros(10 + self.random.draw(2 * micros));
         match &task {
             Task::AddAddress { spec, .. } => {
                 self.hosts[host].addresses.insert(spec.ip);
@@ -651,7 +653,7 @@ impl World {
             Fault::Delete(host, address) => {
                 let ip = vip(address);
                 if self.hosts[host].addresses.remove(&ip) {
-                    let delay = Duration::from_micros(self.draw(500));
+                    let delay = Duration::from_micros(self.random.draw(500));
                     self.later(host, delay, Arrival::AddressGone(kernel_address(ip)));
                 }
             }
@@ -672,8 +674,8 @@ impl World {
     }
 
     pub(crate) fn draw_fault(&mut self) -> Fault {
-        let host = usize::try_from(self.draw(3)).unwrap();
-        match self.draw(14) {
+        let host = self.random.below(3);
+        match self.random.draw(14) {
             0 => Fault::PowerLoss(host),
             1 | 2 => Fault::PowerOn(host),
             3 => Fault::Stop(host),
@@ -681,9 +683,9 @@ impl World {
             5 => Fault::Isolate(host),
             6 => Fault::Mute(host),
             7 => Fault::Heal,
-            8 => Fault::Loss(u32::try_from(self.draw(60)).unwrap()),
-            9 => Fault::Stall(host, Duration::from_millis(self.draw(3000))),
-            10 | 11 => Fault::Delete(host, usize::try_from(self.draw(2)).unwrap()),
+            8 => Fault::Loss(u32::try_from(self.random.draw(60)).unwrap()),
+            9 => Fault::Stall(host, Duration::from_millis(self.random.draw(3000))),
+            10 | 11 => Fault::Delete(host, self.random.below(2)),
             12 => Fault::CarrierDown(host),
             _ => Fault::CarrierUp(host),
         }
@@ -712,7 +714,7 @@ impl World {
     fn carrier(&mut self, host: usize, up: bool) {
         if self.hosts[host].carrier != up && self.hosts[host].node.is_some() {
             self.hosts[host].carrier = up;
-            let delay = Duration::from_micros(self.draw(500));
+            let delay = Duration::from_micros(self.random.draw(500));
             self.later(host, delay, Arrival::Link(link(host, up)));
         }
     }
@@ -758,17 +760,9 @@ impl World {
         }
         self.step(host, Event::ResyncEnd);
         if self.config.groups.len() > 1 {
-            let soon = Duration::from_micros(self.draw(100_000));
+            let soon = Duration::from_micros(self.random.draw(100_000));
             self.later(host, soon, Arrival::Check(true));
         }
-    }
-
-    /// A number less than `below`. xorshift64*: the seed determines every number.
-    pub(crate) fn draw(&mut self, below: u64) -> u64 {
-        self.random ^= self.random >> 12;
-        self.random ^= self.random << 25;
-        self.random ^= self.random >> 27;
-        self.random.wrapping_mul(0x2545_f491_4f6c_dd1d) % below.max(1)
     }
 }
 

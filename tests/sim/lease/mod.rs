@@ -25,3 +25,6 @@ mod sessions;
 mod shell;
 mod storm;
 mod world;
+
+pub(crate) use plan::{Mutant, Random};
+pub(crate) use scenes::{SAFE_SCENES, Scene, play};

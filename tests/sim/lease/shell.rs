@@ -11,6 +11,7 @@ use vipd::wire::vrrp::Meta;
 use super::host::{Arrival, Gate, kernel_address};
 use super::plan::{MS, Mutant, Real, US, own};
 use super::world::World;
+use crate::traces;
 
 impl World {
     /// Carries out the actions of one step. With `late`, the daemon was frozen since its decision.
@@ -61,11 +62,18 @@ impl World {
                     });
                 }
             }
-            self.post(host, to, Message { head, entries });
+            let message = Message { head, entries };
+            traces::message(self.now, host, to, &message);
+            self.post(host, to, message);
         }
     }
 
     fn run_action(&mut self, host: usize, action: Action, late: bool) {
+        // Only the messages and the disk of a witness matter to the cluster.
+        if self.hosts[host].voter < self.shape.nodes || !matches!(action, Action::Note(_)) {
+            let node = self.hosts[host].node();
+            traces::action(self.now, host, node, &action);
+        }
         match action {
             Action::Advertise { group, family, priority } => {
                 self.advertise(host, group, family, priority, late);
