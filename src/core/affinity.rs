@@ -16,7 +16,7 @@ use crate::types::{FilePlace, GroupId, Instant, VoterIx};
 
 use super::Node;
 use super::event::Action;
-use super::group::{Availability, Group, GroupAffinity, Partners};
+use super::group::{Availability, Group, Partners};
 use super::rank::Rank;
 use super::why;
 
@@ -53,7 +53,7 @@ impl Node {
             .map(|((sync, _), places)| AffinityRule { sync, places, split_since: None })
             .collect();
         for group in self.groups.values_mut() {
-            group.affinity = GroupAffinity::default();
+            group.affinity.clear();
         }
     }
 
@@ -220,8 +220,7 @@ impl Node {
             let before = |own: &Group| others.iter().filter(|g| g.moves_before(own, now)).count();
             let before = self.placed(*place).filter(|g| !g.is_active()).map_or(0, before);
             if let Some(group) = self.placed_mut(*place).filter(|g| !g.is_leased()) {
-                (group.affinity.conflicts, group.affinity.conflicts_by_router) =
-                    (conflicts + before, conflicts_by_router);
+                group.affinity.set_conflicts(conflicts + before, conflicts_by_router);
             }
         }
     }

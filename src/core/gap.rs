@@ -13,9 +13,57 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(1);
 /// Probing stops after this time.
 const MAX_MOVE_TIME: Duration = Duration::from_secs(2);
 
+/// The measurements of one group.
+#[derive(Debug, Default)]
+pub(crate) struct GapMeter {
+    running: Option<Gap>,
+    last: Option<Duration>,
+}
+
+impl GapMeter {
+    /// A move to this host begins.
+    pub(crate) fn begin(&mut self, now: Instant, ip: IpAddr) {
+        *self = Self { running: Some(Gap::begin(now, ip)), last: None };
+    }
+
+    /// The address to probe, if a probe is due; schedules the next one.
+    pub(crate) fn next_probe(&mut self, now: Instant) -> Option<IpAddr> {
+        self.running.take_if(|gap| gap.is_over(now));
+        let gap = self.running.as_mut()?;
+        gap.ask(now).then_some(gap.ip)
+    }
+
+    /// Another host answered for `ip`.
+    pub(crate) fn answered(&mut self, now: Instant, ip: IpAddr) {
+        if let Some(gap) = &mut self.running {
+            gap.answered(now, ip);
+        }
+    }
+
+    pub(crate) fn address_added(&mut self, now: Instant, ip: IpAddr) {
+        if let Some(gap) = self.running.take_if(|gap| gap.ip == ip) {
+            self.last = gap.end(now);
+        }
+    }
+
+    /// How long the address did not answer when this host took it.
+    pub(crate) fn last(&self) -> Option<Duration> {
+        self.last
+    }
+
+    /// This host no longer holds the address.
+    pub(crate) fn forget(&mut self) {
+        self.last = None;
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.running.map(|gap| gap.ask_at)
+    }
+}
+
 /// The measurement for one move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Gap {
+struct Gap {
     ip: IpAddr,
     until: Instant,
     ask_at: Instant,
@@ -23,16 +71,12 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    pub(crate) fn begin(now: Instant, ip: IpAddr) -> Self {
+    fn begin(now: Instant, ip: IpAddr) -> Self {
         Self { ip, until: now + MAX_MOVE_TIME, ask_at: now, answered: None }
     }
 
-    pub(crate) fn ip(&self) -> IpAddr {
-        self.ip
-    }
-
     /// Whether a probe is due; schedules the next one.
-    pub(crate) fn ask(&mut self, now: Instant) -> bool {
+    fn ask(&mut self, now: Instant) -> bool {
         let due = now >= self.ask_at;
         if due {
             self.ask_at = now + PROBE_INTERVAL;
@@ -41,23 +85,19 @@ impl Gap {
     }
 
     /// Another host answered for `ip`.
-    pub(crate) fn answered(&mut self, now: Instant, ip: IpAddr) {
+    fn answered(&mut self, now: Instant, ip: IpAddr) {
         if ip == self.ip {
             self.answered = Some(now);
         }
     }
 
-    pub(crate) fn deadline(&self) -> Instant {
-        self.ask_at
-    }
-
     /// Whether the time for the move is over.
-    pub(crate) fn is_over(&self, now: Instant) -> bool {
+    fn is_over(&self, now: Instant) -> bool {
         now >= self.until
     }
 
     /// The address is here. Returns the gap, if another host had answered before.
-    pub(crate) fn end(&self, now: Instant) -> Option<Duration> {
+    fn end(&self, now: Instant) -> Option<Duration> {
         self.answered.map(|at| now.since(at))
     }
 }

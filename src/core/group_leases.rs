@@ -131,8 +131,8 @@ impl Node {
         let is_due = |at: Option<Instant>| at.is_some_and(|at| now >= at);
         let leases = self.lease_deadlines.iter().zip(&self.order).filter(|(due, _)| is_due(**due));
         let groups = self.groups.iter().filter(|(_, g)| {
-            let gap = g.gap.as_ref().map(super::gap::Gap::deadline);
-            is_due(g.due) || is_due(g.addresses.announce_at()) || is_due(gap)
+            let gap = g.gap.deadline();
+            is_due(g.due()) || is_due(g.addresses.announce_at()) || is_due(gap)
         });
         range_of(groups.map(|(id, _)| id).chain(leases.map(|(_, id)| id)))
     }
@@ -413,7 +413,7 @@ impl Node {
         let mut guarded: BTreeMap<IpAddr, GroupId> = BTreeMap::new();
         for (id, group) in &self.groups {
             for slot in group.addresses.slots() {
-                let leaves = slot.retired || group.retired;
+                let leaves = slot.retired || group.is_retired();
                 if !leaves || slot.have || slot.pending.is_some() {
                     let taken = leaves && guarded.contains_key(&slot.spec.ip);
                     if !taken {
@@ -425,7 +425,7 @@ impl Node {
             }
         }
         // Addresses that a group should have, but that it has no votes for yet.
-        let wanted = self.groups.values().filter(|group| !group.retired);
+        let wanted = self.groups.values().filter(|group| !group.is_retired());
         for address in wanted.flat_map(|group| &group.config.addresses) {
             guarded.entry(address.ip).or_insert(GroupId::NONE);
         }

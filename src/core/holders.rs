@@ -254,7 +254,7 @@ impl Node {
         let mut changed = Vec::new();
         for (id, group) in self.groups.range(within(touched)) {
             let known = self.holders.groups.entry(*id).or_default();
-            let held = group.is_active().then_some(group.since);
+            let held = group.is_active().then_some(group.since());
             let heard = if group.is_leased() { None } else { group.advertisers(now).next() };
             let heard = heard.map(|heard| heard.from);
             let elsewhere = heard.map(|from| holder_at(from, &self.peers, &self.config));
@@ -307,7 +307,7 @@ impl Node {
         }
         let was_here = before.is_some_and(|(holder, _)| holder == Holder::Node(self.me));
         let (cause, detail) = match self.groups.get(&id) {
-            Some(group) if was_here => group.why.cause(),
+            Some(group) if was_here => group.why().cause(),
             Some(_) | None => (Cause::Unknown, String::new()),
         };
         let from = before.map(|(holder, _)| self.holder_name(holder));
@@ -336,7 +336,7 @@ impl Node {
         out: &mut Vec<Action>,
     ) {
         let (me, Some(group)) = (Holder::Node(self.me), self.groups.get(&id)) else { return };
-        let (cause, detail) = group.why.cause();
+        let (cause, detail) = group.why().cause();
         // Without a lease, only missing adverts show that a holder is silent.
         let adverts =
             if group.is_leased() { Duration::ZERO } else { group.config.interval.duration() };
@@ -411,7 +411,7 @@ impl Node {
             self.finish_moves(now, out);
         }
         let Some(group) = self.groups.get(&id) else { return };
-        let (cause, detail) = group.why.cause();
+        let (cause, detail) = group.why().cause();
         // What failed before this node held the group cost no service.
         let down = group.down_since().zip(held).map(|(down, held)| now.since(down.max(held)));
         let down = down.unwrap_or_default();
@@ -566,7 +566,7 @@ impl Node {
                 (Cause::Free, String::new())
             };
         }
-        let measured = self.groups.get(&id).and_then(|group| group.last_gap);
+        let measured = self.groups.get(&id).and_then(|group| group.gap.last());
         let gap = if let Some((at, _, moved)) = given
             && let Step::Released { down } = moved.step
         {

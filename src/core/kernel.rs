@@ -86,7 +86,7 @@ impl Node {
     fn has_no_group(&self, ip: IpAddr) -> bool {
         self.vips.get(&ip).is_none_or(|(id, slot)| {
             let slot = |g: &Group| g.addresses.slots().get(slot.index()).map(|s| s.retired);
-            self.groups.get(id).is_none_or(|g| g.retired || slot(g).unwrap_or(true))
+            self.groups.get(id).is_none_or(|g| g.is_retired() || slot(g).unwrap_or(true))
         })
     }
 
@@ -114,7 +114,7 @@ impl Node {
     fn owners(&self, id: GroupId, slot: AddressIx, ip: IpAddr) -> Vec<(GroupId, AddressIx)> {
         let mut all = vec![(id, slot)];
         let leaves = |g: &Group| {
-            g.retired || g.addresses.slots().get(slot.index()).is_none_or(|s| s.retired)
+            g.is_retired() || g.addresses.slots().get(slot.index()).is_none_or(|s| s.retired)
         };
         if self.groups.get(&id).is_some_and(leaves) {
             let others = self.groups.iter().filter(|(other, _)| **other != id);
@@ -224,24 +224,15 @@ impl Node {
             let addresses = self.resolve(id, &own);
             let links = &self.links;
             let Some(group) = self.groups.get_mut(&id) else { continue };
-            group.port = ready.as_ref().ok().copied();
-            if let Some(port) = group.port
-                && !group.retired
+            if let Ok(port) = ready
+                && !group.is_retired()
             {
                 for family in group.config.families() {
                     self.routes.insert((port, family, group.config.vrid), id);
                 }
             }
             let found = group.addresses.configure(addresses, |s| links.has(s.index, s.ip));
-            let (group, mut out) = self.group_and_out(id, out);
-            if let Some(group) = group {
-                if found > 0 && !group.is_active() && !group.is_resuming() {
-                    group.note(now, message::Address::Leftover { count: found }, &mut out);
-                    group.must_end_connections = true;
-                }
-                group.set_ready(now, ready.map(|_| ()), &mut out);
-                group.settle(now, &mut out);
-            }
+            self.with_group(id, out, |group, out| group.set_port(now, ready, found, out));
         }
         self.remove_retired_groups(out);
         self.index_addresses();
@@ -379,7 +370,7 @@ impl Node {
         self.vips.clear();
         for (id, group) in &self.groups {
             for (ix, slot) in AddressIx::all().zip(group.addresses.slots()) {
-                let leaves = slot.retired || group.retired;
+                let leaves = slot.retired || group.is_retired();
                 if !leaves || slot.have || slot.pending.is_some() {
                     let old = self.vips.insert(slot.spec.ip, (*id, ix));
                     if let Some(old) = old.filter(|_| leaves) {

@@ -398,7 +398,7 @@ impl Node {
         } else {
             Instant::BOOT
         };
-        let groups = self.groups.values().filter_map(|g| g.due).min();
+        let groups = self.groups.values().filter_map(Group::due).min();
         let announce = self.groups.values().filter_map(|g| g.addresses.announce_at()).min();
         [
             groups,
@@ -415,7 +415,7 @@ impl Node {
             self.stale_sessions_deadline(),
             self.holders.due,
             self.loan_deadline(),
-            self.groups.values().filter_map(|g| g.gap.map(|gap| gap.deadline())).min(),
+            self.groups.values().filter_map(|g| g.gap.deadline()).min(),
         ]
         .into_iter()
         .flatten()
@@ -434,7 +434,7 @@ impl Node {
     ) {
         let Some(group) = self.groups.get(&group) else { return };
         let Some(election) = group.elections.iter().find(|e| e.family == family) else { return };
-        let Some(port) = group.port else { return };
+        let Some(port) = group.port() else { return };
         let Some(src) = self.links.port(port).and_then(|p| p.source(family)) else { return };
         let mut to = |dst: IpAddr| {
             buf.clear();
@@ -564,7 +564,7 @@ impl Node {
         self.announce(now, &touched, out);
         self.probe_peers(now, out);
         for (_, group) in self.groups.range_mut(within(&touched)) {
-            group.due = group.deadline();
+            group.update_due();
         }
         self.finish_restart(now, out);
         let is_stopped = self.stop_by.is_some() && self.groups.values().all(Group::is_stopped);

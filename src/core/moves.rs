@@ -6,7 +6,6 @@ use crate::wire::peer::{Entry, Message, Payload};
 
 use super::Node;
 use super::event::Action;
-use super::gap::Gap;
 use super::message;
 
 impl Node {
@@ -88,25 +87,18 @@ impl Node {
             && !group.is_active()
             && let Some(first) = group.config.addresses.iter().find(|a| !a.derived)
         {
-            group.last_gap = None;
-            group.gap = Some(Gap::begin(now, first.ip));
+            group.gap.begin(now, first.ip);
         }
     }
 
     /// Probes the addresses that are about to move here.
     pub(super) fn probe_gaps(&mut self, now: Instant, out: &mut Vec<Action>) {
         for group in self.groups.values_mut() {
-            let Some(gap) = &mut group.gap else { continue };
-            if gap.is_over(now) {
-                group.gap = None;
-                continue;
-            }
-            let port = group.port.and_then(|ix| self.links.port(ix));
-            let source = port.and_then(|p| Some((p.index, p.source(Family::of(gap.ip()))?)));
-            // Schedules the next probe even if none can be sent now.
-            let due = gap.ask(now);
-            if let Some((ifindex, source)) = source.filter(|_| due) {
-                out.push(Action::Probe { ifindex, source, target: gap.ip(), mac: None });
+            let Some(target) = group.gap.next_probe(now) else { continue };
+            let port = group.port().and_then(|ix| self.links.port(ix));
+            let source = port.and_then(|p| Some((p.index, p.source(Family::of(target))?)));
+            if let Some((ifindex, source)) = source {
+                out.push(Action::Probe { ifindex, source, target, mac: None });
             }
         }
     }

@@ -227,7 +227,7 @@ impl Node {
         self.each_group(out, |g, out| {
             if about.group.as_ref().is_none_or(|name| *name == g.config.name) {
                 g.proxy.iter_mut().for_each(|proxy| proxy.forget_failures(now, age));
-                g.flap_damping.reset(g.penalty());
+                g.end_recovery_delay();
                 g.settle(now, out);
             }
         });
@@ -282,7 +282,7 @@ impl Node {
 
     /// Whether all leased groups are in maintenance. Then no node is fenced.
     pub(super) fn is_in_maintenance(&self) -> bool {
-        let mut leased = self.groups.values().filter(|g| g.is_leased() && !g.retired);
+        let mut leased = self.groups.values().filter(|g| g.is_leased() && !g.is_retired());
         leased.all(super::group::Group::is_in_maintenance)
     }
 
@@ -346,7 +346,7 @@ impl Node {
             }
             let by = &author(found.by, found.why);
             let fact = message::Operator::LeavesUnserved { group: name, about: found.about, by };
-            all.push(Condition::new(group.since, fact));
+            all.push(Condition::new(group.since(), fact));
         }
         all
     }

@@ -205,7 +205,7 @@ impl Node {
             Some(ProxyHealth { group, state, count, ago, words })
         };
         let mut all: Vec<_> =
-            self.groups.values().filter(|g| !g.retired).filter_map(entry).collect();
+            self.groups.values().filter(|g| !g.is_retired()).filter_map(entry).collect();
         all.sort_by_key(|proxy| std::cmp::Reverse(proxy.count));
         all.into_iter().take(MAX_ENTRIES).map(Payload::ProxyHealth).collect()
     }
@@ -222,7 +222,7 @@ impl Node {
                 words: Text::new(words),
             }
         };
-        let mut all: Vec<_> = self.groups.values().filter(|g| !g.retired).map(entry).collect();
+        let mut all: Vec<_> = self.groups.values().filter(|g| !g.is_retired()).map(entry).collect();
         all.sort_by_key(|group| group.verdict);
         all.into_iter().take(MAX_ENTRIES).map(Payload::CheckHealth)
     }
@@ -233,7 +233,7 @@ impl Node {
         if group.forbidden().is_some() || group.is_in_maintenance() {
             return None;
         }
-        if let Some(since) = group.unfit_since {
+        if let Some(since) = group.history.unfit_since() {
             return Some((why::unfit_reason(group), since));
         }
         let proxy = group.proxy.as_ref().and_then(why::proxy_down);
@@ -241,7 +241,7 @@ impl Node {
         let lease = self.lease.as_ref().filter(|_| group.is_leased() && !group.is_active());
         let obstacle = || self.own_obstacle(now, lease?);
         let why = proxy.or_else(not_ready).or_else(obstacle)?;
-        Some((why, group.since)).filter(|(_, since)| now >= *since + MIN_TROUBLE_TIME)
+        Some((why, group.since())).filter(|(_, since)| now >= *since + MIN_TROUBLE_TIME)
     }
 
     /// The other nodes that cannot serve a group.
@@ -326,9 +326,7 @@ impl Node {
             .map(|(name, ..)| name)
             .collect();
         for group in groups.values_mut() {
-            if group.health.set_passing_elsewhere(|name| passing.contains(name)) {
-                group.due = Some(now);
-            }
+            group.set_passing_elsewhere(now, |name| passing.contains(name));
         }
     }
 

@@ -181,8 +181,8 @@ impl Node {
                 || own.address6.is_some_and(|own| own == *ip)
                 || own.paths.contains(ip)
         };
-        let sources = self.groups.values().filter(|group| !group.retired).flat_map(|group| {
-            let port = group.port.and_then(|port| self.links.port(port));
+        let sources = self.groups.values().filter(|group| !group.is_retired()).flat_map(|group| {
+            let port = group.port().and_then(|port| self.links.port(port));
             group.config.families().filter_map(move |family| port?.source(family))
         });
         let all: BTreeSet<_> = sources.filter(|ip| !is_named(ip) && !is_link_local(*ip)).collect();

@@ -1,18 +1,15 @@
-//! Received VRRP packets and neighbour answers: finds the group that they concern, does the checks
-//! that need state (RFC 9568 §7.1), and reports anomalies.
+//! Received VRRP packets and neighbour answers: finds the group that they concern.
 
 use std::net::IpAddr;
 
-use crate::config::Transport;
-use crate::types::{AddressIx, Family, GroupId, IfIndex, Instant, Mac, Priority, Version};
-use crate::wire::vrrp::{self, Advert, Meta};
+use crate::types::{Family, GroupId, IfIndex, Instant, Mac};
+use crate::wire::vrrp::{self, Meta};
 
-use super::anomalies::{DropReason, DropSummary};
+use super::Node;
+use super::anomalies::DropSummary;
 use super::event::Action;
-use super::group::Group;
 use super::message;
 use super::presence::Change;
-use super::{Node, Out};
 
 impl Node {
     /// Handles a VRRP packet. Returns the group that it changed.
@@ -81,9 +78,7 @@ impl Node {
         }
         if let Some(&(id, slot)) = self.vips.get(&ip) {
             self.with_group(id, out, |group, out| {
-                if let Some(gap) = &mut group.gap {
-                    gap.answered(now, ip);
-                }
+                group.gap.answered(now, ip);
                 group.note_address_conflict(now, slot, ip, mac, out);
             });
             return;
@@ -93,7 +88,7 @@ impl Node {
             // The kernel drops adverts whose source is our own address, so this answer is the only
             // evidence.
             self.each_group(out, |group, out| {
-                if group.port == Some(ifindex) {
+                if group.port() == Some(ifindex) {
                     group.note_duplicate_node(now, ip, out);
                 }
             });
@@ -108,169 +103,8 @@ impl Node {
             }
         }
         let (groups, mut out) = self.groups_and_out(out);
-        for group in groups.values_mut().filter(|g| g.is_active() && g.port == Some(ifindex)) {
+        for group in groups.values_mut().filter(|g| g.is_active() && g.port() == Some(ifindex)) {
             group.reassert(now, &mut out);
         }
-    }
-}
-
-impl Group {
-    /// Checks a packet for this virtual router, and handles the advert or counts why it was
-    /// dropped.
-    fn receive(
-        &mut self,
-        now: Instant,
-        family: Family,
-        meta: &Meta,
-        bytes: &[u8],
-        out: &mut Out<'_>,
-    ) -> Result<(), DropReason> {
-        let result = self.check(family, meta, bytes);
-        match result {
-            Ok(advert) => {
-                self.note_anomalies(now, family, meta.src, &advert, out);
-                self.handle_advert(now, family, meta.src, &advert, out);
-                Ok(())
-            }
-            Err(why) => {
-                self.count(family, why);
-                self.anomalies.dropped.record(now, meta.src);
-                self.anomalies.drop_reason = Some(why);
-                let peer = self.destinations.contains(&meta.src);
-                if peer && self.is_active() && self.anomalies.two_holders.record(now, meta.src) {
-                    let from = &out.name(meta.src);
-                    self.note(now, message::Dropped::OfSecondHolder { from, why: Some(why) }, out);
-                }
-                Err(why)
-            }
-        }
-    }
-
-    /// All checks of a received packet: first the transport, then the packet, then the interval.
-    fn check<'a>(
-        &self,
-        family: Family,
-        meta: &Meta,
-        bytes: &'a [u8],
-    ) -> Result<Advert<'a>, DropReason> {
-        let to_group = meta.dst.is_multicast();
-        match self.config.transport {
-            Transport::Multicast if !to_group => return Err(DropReason::Unicast(meta.dst)),
-            Transport::Unicast { .. } if to_group => return Err(DropReason::Multicast),
-            Transport::Unicast { .. } if !self.destinations.contains(&meta.src) => {
-                return Err(DropReason::Stranger);
-            }
-            Transport::Multicast | Transport::Unicast { .. } => {}
-        }
-        let advert = vrrp::parse(meta, &self.expect(), bytes)?;
-        let election = self.elections.iter().find(|e| e.family == family);
-        let own = election.map_or(self.config.interval, |e| e.interval);
-        if self.config.version == Version::V2 && advert.interval != own {
-            let (got, expected) = (advert.interval.get() / 100, own.get() / 100);
-            return Err(DropReason::Interval { got, expected });
-        }
-        Ok(advert)
-    }
-
-    fn count(&mut self, family: Family, why: DropReason) {
-        let Some(election) = self.election(family) else { return };
-        match why {
-            DropReason::Parse(error) => election.counters.parse[error.index()] += 1,
-            DropReason::Interval { .. } => election.counters.interval_discards += 1,
-            DropReason::Stranger | DropReason::Unicast(_) | DropReason::Multicast => {
-                election.counters.transport_errors += 1;
-            }
-        }
-    }
-
-    /// Reports what is suspicious about an accepted advert.
-    fn note_anomalies(
-        &mut self,
-        now: Instant,
-        family: Family,
-        from: IpAddr,
-        advert: &Advert<'_>,
-        out: &mut Out<'_>,
-    ) {
-        let own = self.effective_priority();
-        if advert.priority == Priority::OWNER
-            && own == Priority::OWNER
-            && self.anomalies.owner.record(now, from)
-        {
-            self.note_advert(now, from, message::Advert::SecondOwner, out);
-        } else if advert.priority == own
-            && own > Priority::LEAST
-            && self.has_priority_of(from)
-            && self.anomalies.equal.record(now, from)
-        {
-            self.note_advert(now, from, message::Advert::EqualPriority, out);
-        }
-        let Some(election) = self.election(family) else { return };
-        let same = advert.same_addresses(&election.addresses);
-        let own_interval = election.interval;
-        if same {
-            self.anomalies.list.end(from);
-        } else {
-            election.counters.list_mismatches += 1;
-            if self.anomalies.list.record(now, from) {
-                let theirs = advert.addresses().take(8).collect();
-                self.note_advert(now, from, message::Advert::OtherAddresses(theirs), out);
-            }
-        }
-        if advert.interval == own_interval {
-            self.anomalies.interval.end(from);
-        } else if self.anomalies.interval.record(now, from) {
-            let intervals = Some((advert.interval, own_interval));
-            self.note_advert(now, from, message::Advert::OtherInterval(intervals), out);
-        }
-        if family == Family::V6
-            && !advert.first_is_link_local()
-            && self.anomalies.first.record(now, from)
-        {
-            self.note_advert(now, from, message::Advert::NoLinkLocalFirst, out);
-        }
-    }
-
-    /// Whether the sender may be configured with the priority of this node. Failing checks can make
-    /// different priorities equal for a while.
-    fn has_priority_of(&self, from: IpAddr) -> bool {
-        let known = self.rivals.iter().find(|(ip, _)| *ip == from);
-        self.effective_priority() == self.priority
-            && known.and_then(|(_, priority)| *priority).is_none_or(|of| of == self.priority)
-    }
-
-    /// A packet with our own source address that this node did not send.
-    fn own_source(&mut self, now: Instant, family: Family, from: IpAddr, out: &mut Out<'_>) {
-        if let Some(election) = self.election(family) {
-            election.counters.own_source += 1;
-        }
-        self.note_duplicate_node(now, from, out);
-    }
-
-    /// Another machine uses this node's address.
-    fn note_duplicate_node(&mut self, now: Instant, from: IpAddr, out: &mut Out<'_>) {
-        if self.anomalies.duplicate.record(now, from) {
-            self.note_advert(now, from, message::Advert::OwnAddress, out);
-        }
-    }
-
-    /// Another machine answers for an address that this node holds.
-    fn note_address_conflict(
-        &mut self,
-        now: Instant,
-        slot: AddressIx,
-        ip: IpAddr,
-        mac: Mac,
-        out: &mut Out<'_>,
-    ) {
-        let held = self.addresses.slots().get(slot.index()).is_some_and(|s| s.have);
-        if !self.is_active() || !held {
-            return;
-        }
-        self.anomalies.conflicting_mac = Some(mac);
-        if !self.has_just_changed(now) && self.anomalies.conflict.record(now, ip) {
-            self.note(now, message::Neighbour::ConflictSeen { ip, mac }, out);
-        }
-        self.addresses.announce_again(now);
     }
 }

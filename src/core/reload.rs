@@ -85,14 +85,7 @@ impl Node {
             self.order.push(id);
         }
         for id in gone {
-            self.with_group(id, out, |group, out| {
-                group.retired = true;
-                if group.is_leased() {
-                    // No lease renews this gate any more.
-                    out.push(Action::Gate { group: id, until: None });
-                }
-                group.stop_for_good(now, Reason::Removed, out);
-            });
+            self.with_group(id, out, |group, out| group.retire(now, out));
         }
         self.needs_refresh = true;
         self.load_affinity_rules();
@@ -126,7 +119,7 @@ impl Node {
     pub(super) fn remove_retired_groups(&mut self, out: &mut Vec<Action>) {
         let before = self.groups.len();
         self.groups.retain(|id, group| {
-            let keep = !(group.retired && group.is_stopped());
+            let keep = !(group.is_retired() && group.is_stopped());
             if !keep && group.proxy.is_some() {
                 out.push(Action::Proxy(*id, ProxyOrder::Unwatch));
             }

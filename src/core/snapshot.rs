@@ -42,7 +42,7 @@ impl Node {
                 .order
                 .iter()
                 .filter_map(|id| self.groups.get(id))
-                .chain(self.groups.values().filter(|g| g.retired))
+                .chain(self.groups.values().filter(|g| g.is_retired()))
                 .map(|g| self.group_status(now, g))
                 .collect(),
             conditions: self.conditions(now),
@@ -83,7 +83,7 @@ impl Node {
         if let Some((at, late)) = self.stalled.filter(|(at, _)| now <= *at + ANOMALY_LIFETIME) {
             conditions.push(Condition::new(at, message::Lifecycle::Stalled(late)));
         }
-        let active = self.groups.values().filter(|g| g.is_active()).map(|g| g.since).min();
+        let active = self.groups.values().filter(|g| g.is_active()).map(|g| g.since()).min();
         for peer in self.peers.iter().filter(|_| active.is_some()) {
             if let Some((false, since)) = peer.reachable {
                 let fact = Neighbour::Unreachable { node: &peer.name, ip: peer.ip };
@@ -114,12 +114,12 @@ impl Node {
         GroupStatus {
             name: group.config.name.clone(),
             role: group.role(),
-            since: group.since,
-            why: group.why.to_string(),
+            since: group.since(),
+            why: group.why().to_string(),
             vrid: group.config.vrid,
             version: group.config.version,
             interface: group
-                .port
+                .port()
                 .and_then(|ix| self.links.get(ix))
                 .map(|l| l.name.to_string())
                 .or_else(|| group.config.interface.clone()),
@@ -137,9 +137,10 @@ impl Node {
             lease: self.lease_status(now, group),
             checks: group.health.checks().iter().map(check_status).collect(),
             recovering: group
-                .flap_damping
+                .history
+                .flap_damping()
                 .recovers_at()
-                .map(|at| (at, group.flap_damping.relapses())),
+                .map(|at| (at, group.history.flap_damping().relapses())),
             candidates,
             outlook,
             routing: self.routing_status(group),
@@ -294,19 +295,19 @@ fn check_status(check: &CheckState) -> CheckStatus {
 /// All conditions of a group.
 fn group_conditions(now: Instant, group: &Group) -> Vec<Condition> {
     let mut all = Vec::new();
-    all.extend(group.not_ready().map(|why| Condition::new(group.since, why)));
+    all.extend(group.not_ready().map(|why| Condition::new(group.since(), why)));
     if let Some((ip, trouble)) = group.addresses.trouble() {
-        all.push(Condition::new(group.since, message::Address::Trouble(ip, trouble)));
+        all.push(Condition::new(group.since(), message::Address::Trouble(ip, trouble)));
     }
-    if let Some(at) = group.flap_damping.recovers_at().filter(|_| !group.is_active()) {
-        let (relapses, preempt) = (group.flap_damping.relapses(), group.config.preempt);
+    if let Some(at) = group.history.flap_damping().recovers_at().filter(|_| !group.is_active()) {
+        let (relapses, preempt) = (group.history.flap_damping().relapses(), group.config.preempt);
         all.push(Condition::new(
             now,
             Fitness::Recovering { left: at.since(now), relapses, preempt },
         ));
     }
     if let Some(why) = &group.affinity_reason().filter(|_| !group.is_active()) {
-        all.push(Condition::new(group.since, Fitness::KeptTogether { why }));
+        all.push(Condition::new(group.since(), Fitness::KeptTogether { why }));
     }
     all.extend(health_conditions(group));
     if let Some(proxy) = &group.proxy {
@@ -318,7 +319,7 @@ fn group_conditions(now: Instant, group: &Group) -> Vec<Condition> {
             all.push(Condition::new(proxy.since, words.is(ProxyState::Unknown(why))));
         }
         if let Some(notice) = &proxy.notice {
-            all.push(Condition::new(group.since, words.is(ProxyState::Notice(notice))));
+            all.push(Condition::new(group.since(), words.is(ProxyState::Notice(notice))));
         }
     }
     all.extend(group.anomalies.conditions(now, group.is_active()));
@@ -330,10 +331,10 @@ fn health_conditions(group: &Group) -> Vec<Condition> {
     let mut all = Vec::new();
     let words = |config| message::Proxy { config, group: &group.config.name };
     if let Some((proxy, why)) = group.proxy.as_ref().and_then(|p| Some((p, why::proxy_down(p)?))) {
-        let since = group.unfit_since.unwrap_or(proxy.since);
+        let since = group.history.unfit_since().unwrap_or(proxy.since);
         all.push(Condition::new(since, words(&proxy.config).is(ProxyState::Down(&why))));
     }
-    if let Some(since) = group.unfit_since {
+    if let Some(since) = group.history.unfit_since() {
         all.push(Condition::new(since, Fitness::Unfit { why: &why::unfit_reason(group) }));
     }
     for check in group.health.checks().iter().filter(|k| k.verdict == Some(false)) {

@@ -47,7 +47,7 @@ impl Node {
         let ended = lease.peers().iter().filter_map(|e| e.holds_until(place));
         let last = self.last_holder(group).and_then(|name| self.node_ix(Some(name)));
         let heard = last.and_then(|voter| lease.peers().get(voter)?.last_heard());
-        let known = heard.into_iter().chain([group.since, self.started]);
+        let known = heard.into_iter().chain([group.since(), self.started]);
         let since = ended.filter(|at| *at <= now).chain(known).max()?;
         Some(since).filter(|since| now >= *since + MIN_UNSERVED_TIME)
     }

@@ -8,6 +8,7 @@ use crate::wire::vrrp::Advert;
 
 use super::super::election::{Election, Rival};
 use super::super::message;
+use super::super::rank::Rank;
 use super::super::reason::{Better, Reason};
 use super::super::takeover::Advantage;
 use super::super::{Out, why};
@@ -23,7 +24,7 @@ impl Group {
         advert: &Advert<'_>,
         out: &mut Out<'_>,
     ) {
-        let is_backup = self.state == State::Backup;
+        let is_backup = self.state() == State::Backup;
         let Some(election) = self.election(family) else { return };
         let successor = election.successor_of(now, from);
         election.record_advert(now, from, advert);
@@ -35,8 +36,10 @@ impl Group {
             election.heard = Some(successor);
             return;
         }
-        self.update_dispute(now, from, advert);
-        match self.state {
+        if self.disputes.update(now, from, advert) {
+            self.anomalies.priorities.record(now, from);
+        }
+        match self.state() {
             State::Init { .. } | State::Releasing { then: AfterRelease::Init, .. } => {}
             State::Backup | State::Releasing { then: AfterRelease::Backup, .. } => {
                 self.advert_in_backup(now, family, from, advert, out);
@@ -66,7 +69,7 @@ impl Group {
             // Even without preemption the addresses do not stay on a host whose health is worse.
             self.takeover.decide(now, policy, (own, theirs), is_confirmed)
         };
-        let releasing = matches!(self.state, State::Releasing { .. });
+        let releasing = matches!(self.state(), State::Releasing { .. });
         let Some(election) = self.election(family) else { return };
         if releasing {
             election.learned = advert.interval;
@@ -148,5 +151,30 @@ impl Group {
             election.learned = advert.interval;
         }
         self.release(now, AfterRelease::Backup, why, out);
+    }
+
+    /// Called when an Active node appears to be worse. Returns whether this node must give way all
+    /// the same, because of a dispute that the other node wins by its advertised priority.
+    fn must_give_way(
+        &mut self,
+        now: Instant,
+        source: Option<IpAddr>,
+        from: IpAddr,
+        advert: &Advert<'_>,
+        out: &mut Out<'_>,
+    ) -> bool {
+        let advertised = |priority| Rank::reported(priority, priority);
+        let (own, theirs) = (advertised(self.effective_priority()), advertised(advert.priority));
+        let is_rival = self.rivals.iter().any(|(ip, _)| *ip == from);
+        if !is_rival || Election::compare(own, source, from, theirs) != Rival::Better {
+            return false;
+        }
+        if !self.disputes.record(now, from, advert.priority, self.config.interval.duration()) {
+            return false;
+        }
+        if self.anomalies.priorities.record(now, from) {
+            self.note_advert(now, from, message::Advert::PrioritiesDiffer, out);
+        }
+        true
     }
 }

@@ -46,14 +46,30 @@ pub(crate) struct Partners {
 #[derive(Debug, Default)]
 pub(crate) struct GroupAffinity {
     /// `None` if the group has no partners.
-    pub(crate) partners: Option<Partners>,
+    partners: Option<Partners>,
     /// How many groups this host holds that should be kept apart from this one.
-    pub(crate) conflicts: usize,
+    conflicts: usize,
     /// The same number for each router that advertises such groups.
-    pub(crate) conflicts_by_router: Vec<(IpAddr, usize)>,
+    conflicts_by_router: Vec<(IpAddr, usize)>,
 }
 
 impl GroupAffinity {
+    pub(crate) fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    pub(crate) fn set_conflicts(&mut self, own: usize, by_router: Vec<(IpAddr, usize)>) {
+        (self.conflicts, self.conflicts_by_router) = (own, by_router);
+    }
+
+    pub(super) fn conflicts(&self) -> usize {
+        self.conflicts
+    }
+
+    pub(super) fn has_partners(&self) -> bool {
+        self.partners.is_some()
+    }
+
     pub(super) fn penalty(&self) -> u8 {
         self.partners.as_ref().map_or(0, |b| b.penalty)
     }
@@ -92,8 +108,8 @@ impl Group {
         } else if self.ready.is_err() || self.forbidden().is_some() {
             Availability::Unavailable
         } else {
-            match self.state {
-                State::Backup if self.is_allowed() => Availability::Available,
+            match self.state() {
+                State::Backup if self.limits.is_allowed() => Availability::Available,
                 State::Releasing { .. } => Availability::Releasing,
                 State::Init { .. } | State::Backup | State::Active => Availability::NotReady,
             }
@@ -145,7 +161,7 @@ impl Group {
     /// When all routers that advertised the group will be considered silent.
     pub(crate) fn silent_at(&self) -> Option<Instant> {
         let own = self.effective_priority();
-        let listens = self.state == State::Backup && !self.is_leased();
+        let listens = self.state() == State::Backup && !self.is_leased();
         self.elections.iter().filter(|_| listens).filter_map(|e| e.down_at(own)).max()
     }
 
@@ -155,10 +171,10 @@ impl Group {
             (Err(why), _) => format!("cannot be held here: {why}"),
             (Ok(()), Some(why)) => format!("must not be held here: {why}"),
             (Ok(()), None) if self.is_in_maintenance() => "is under maintenance here".to_owned(),
-            (Ok(()), None) => match self.state {
-                State::Init { .. } => format!("is not ready here yet: {}", self.why),
+            (Ok(()), None) => match self.state() {
+                State::Init { .. } => format!("is not ready here yet: {}", self.why()),
                 State::Backup | State::Active | State::Releasing { .. } => {
-                    format!("is no longer held here: {}", self.why)
+                    format!("is no longer held here: {}", self.why())
                 }
             },
         }

@@ -4,18 +4,14 @@
 //! the one in its own configuration. If the configurations differ, each node may expect the other
 //! to give way. Then the advertised priorities decide, as both nodes know them for certain.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::types::{Instant, Priority};
 use crate::wire::vrrp::Advert;
 
-use super::super::Out;
 use super::super::anomalies::ANOMALY_LIFETIME;
-use super::super::election::{Election, Rival};
-use super::super::message;
-use super::super::rank::Rank;
-use super::Group;
 
 /// For how many intervals both nodes must be Active before it is a dispute. A node that gives way
 /// normally does so sooner, once it knows the other node's checks and groups.
@@ -25,7 +21,7 @@ const MAX_MISSED_ADVERTS: u32 = 3;
 
 /// Another Active node that does not give way.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Dispute {
+struct Dispute {
     /// The priority that it advertises. If that changes, the dispute starts anew.
     priority: Priority,
     since: Instant,
@@ -43,51 +39,41 @@ impl Dispute {
     }
 }
 
-impl Group {
+/// The disputes of a group, by the address of the other node.
+#[derive(Debug, Default)]
+pub(super) struct Disputes(BTreeMap<IpAddr, Dispute>);
+
+impl Disputes {
     /// Whether the advertised priorities decide between this node and `from`.
-    pub(super) fn is_disputed(&self, from: IpAddr) -> bool {
-        self.disputes.get(&from).is_some_and(|dispute| dispute.is_established)
+    pub(super) fn is_established(&self, from: IpAddr) -> bool {
+        self.0.get(&from).is_some_and(|dispute| dispute.is_established)
     }
 
-    /// Continues or ends a dispute when the other node's advert arrives.
-    pub(super) fn update_dispute(&mut self, now: Instant, from: IpAddr, advert: &Advert<'_>) {
-        let Some(dispute) = self.disputes.get_mut(&from) else { return };
+    /// Continues or ends a dispute when the other node's advert arrives. Returns whether it is
+    /// established.
+    pub(super) fn update(&mut self, now: Instant, from: IpAddr, advert: &Advert<'_>) -> bool {
+        let Some(dispute) = self.0.get_mut(&from) else { return false };
         if !dispute.continues(now, advert.priority, advert.interval.duration()) {
-            self.disputes.remove(&from);
+            self.0.remove(&from);
         } else if dispute.is_established {
             dispute.last = now;
-            self.anomalies.priorities.record(now, from);
         }
+        self.is_established(from)
     }
 
-    /// Called when an Active node appears to be worse. Returns whether this node must give way all
-    /// the same, because of a dispute that the other node wins by its advertised priority.
-    pub(super) fn must_give_way(
+    /// Both nodes are Active, and the other one wins by its advertised priority. Returns whether the
+    /// dispute is established.
+    pub(super) fn record(
         &mut self,
         now: Instant,
-        source: Option<IpAddr>,
         from: IpAddr,
-        advert: &Advert<'_>,
-        out: &mut Out<'_>,
+        priority: Priority,
+        interval: Duration,
     ) -> bool {
-        let advertised = |priority| Rank::reported(priority, priority);
-        let (own, theirs) = (advertised(self.effective_priority()), advertised(advert.priority));
-        let is_rival = self.rivals.iter().any(|(ip, _)| *ip == from);
-        if !is_rival || Election::compare(own, source, from, theirs) != Rival::Better {
-            return false;
-        }
-        let new =
-            Dispute { priority: advert.priority, since: now, last: now, is_established: false };
-        let dispute = self.disputes.entry(from).or_insert(new);
+        let new = Dispute { priority, since: now, last: now, is_established: false };
+        let dispute = self.0.entry(from).or_insert(new);
         dispute.last = now;
-        dispute.is_established |=
-            now >= dispute.since + self.config.interval.duration() * DISPUTE_INTERVALS;
-        if !dispute.is_established {
-            return false;
-        }
-        if self.anomalies.priorities.record(now, from) {
-            self.note_advert(now, from, message::Advert::PrioritiesDiffer, out);
-        }
-        true
+        dispute.is_established |= now >= dispute.since + interval * DISPUTE_INTERVALS;
+        dispute.is_established
     }
 }

@@ -14,7 +14,7 @@ use super::super::rank::Rank;
 use super::super::reason::Reason;
 use super::super::takeover::{Advantage, TakeoverPolicy};
 use super::super::{Out, why};
-use super::{AfterRelease, Group, MIN_YIELD_PAUSE, State};
+use super::{AfterRelease, Group, State};
 
 impl Group {
     /// Whether this host can serve the group.
@@ -31,9 +31,9 @@ impl Group {
         self.health.penalty().max(self.proxy.as_ref().map_or(0, ProxySupervisor::penalty))
     }
 
-    /// Makes a recovery of this host count at once, because clients get no answer from the holder.
+    /// Makes a recovery of this host count at once.
     pub(crate) fn end_recovery_delay(&mut self) {
-        self.flap_damping.reset(self.penalty());
+        self.history.end_recovery_delay(self.penalty());
     }
 
     /// The rank of this host. A holder is ranked by its current health. Any other host is ranked
@@ -41,7 +41,7 @@ impl Group {
     pub(crate) fn rank(&self) -> Rank {
         let own = self.own_penalty(self.is_active() || self.is_resuming());
         Rank::new(self.priority, own.max(self.affinity.penalty()))
-            .with_conflicts(self.affinity.conflicts)
+            .with_conflicts(self.affinity.conflicts())
     }
 
     /// The penalty without that of partners. `held`: this host holds the group or one of its
@@ -49,7 +49,8 @@ impl Group {
     pub(crate) fn own_penalty(&self, held: bool) -> u8 {
         let is_last = self.has_failed_too_often() || self.lacks_proxy();
         let for_proxy = if is_last { Rank::LAST_RESORT } else { 0 };
-        let history = self.flap_damping.penalty().max(for_proxy).max(self.health.unknown_penalty());
+        let history =
+            self.history.flap_damping().penalty().max(for_proxy).max(self.health.unknown_penalty());
         if held { self.penalty() } else { self.penalty().max(history) }
     }
 
@@ -75,7 +76,7 @@ impl Group {
     pub(crate) fn ranks_against(&self, from: IpAddr, priority: Priority) -> (Rank, Rank) {
         match self.rivals.iter().find(|(ip, _)| *ip == from) {
             Some((_, configured)) => {
-                let configured = configured.filter(|_| !self.is_disputed(from));
+                let configured = configured.filter(|_| !self.disputes.is_established(from));
                 let theirs = Rank::reported(configured.unwrap_or(priority), priority);
                 // Both sides must compare the same values, or both might consider themselves
                 // better.
@@ -111,7 +112,7 @@ impl Group {
         out: &mut Out<'_>,
     ) {
         let (own, policy) = (self.rank(), self.takeover_policy());
-        let is_better = self.state == State::Backup
+        let is_better = self.state() == State::Backup
             && holder
                 .is_some_and(|holder| policy.advantage(own, holder) == Some(Advantage::Health));
         if let Some(checks) = self.health.recheck(now, is_better) {
@@ -129,14 +130,14 @@ impl Group {
     ) -> Option<bool> {
         let was_confirmed = self.health.is_confirmed();
         let change = self.health.record(now, result);
-        let waiting = self.state == State::Init { start_at: None } && !self.stopping;
+        let waiting = self.state() == State::Init { start_at: None } && !self.stopping;
         if waiting && self.ready.is_ok() && !self.is_resuming() {
             self.leave_init_when_ready(now, out);
         }
         if !was_confirmed
             && self.health.is_confirmed()
             && !self.is_leased()
-            && self.state == State::Backup
+            && self.state() == State::Backup
         {
             // `recheck_if_better` ran the checks again because the holder's health is worse. Take over
             // without waiting for its next advert.
@@ -148,14 +149,13 @@ impl Group {
 
     /// Logs when this host becomes unfit and when it is fit again.
     pub(super) fn note_fitness(&mut self, now: Instant, out: &mut Out<'_>) {
-        self.flap_damping.update(now, self.penalty(), self.recovery_delay);
-        match (self.is_fit(), self.unfit_since) {
+        let unfit_since = self.history.unfit_since();
+        self.history.update(now, self.penalty());
+        match (self.is_fit(), unfit_since) {
             (false, None) => {
-                self.unfit_since = Some(now);
                 self.note(now, message::Fitness::Unfit { why: &why::unfit_reason(self) }, out);
             }
             (true, Some(since)) => {
-                self.unfit_since = None;
                 self.note(now, message::Fitness::Fit { after: now.since(since) }, out);
             }
             (false, Some(_)) | (true, None) => {}
@@ -169,13 +169,10 @@ impl Group {
     /// other vendors may not, so it gives up if there are any.
     pub(super) fn yield_if_unfit(&mut self, now: Instant, out: &mut Out<'_>) {
         if self.is_fit() || self.is_in_maintenance() {
-            self.yield_at = None;
-            self.yield_pause = MIN_YIELD_PAUSE;
-            return;
+            return self.history.cancel_yield();
         }
-        if self.must_yield_when_unfit() && self.yield_at.is_none_or(|at| now >= at) {
+        if self.must_yield_when_unfit() && self.history.take_yield(now) {
             let why = Reason::Unfit(why::unfit_reason(self));
-            self.yield_at = None;
             self.release(now, AfterRelease::Backup, why, out);
         }
     }
@@ -189,6 +186,6 @@ impl Group {
 
     /// When an unfit holder gives up next to look for a better host.
     pub(super) fn yields_at(&self) -> Option<Instant> {
-        self.yield_at.filter(|_| !self.is_fit() && self.must_yield_when_unfit())
+        self.history.yield_at().filter(|_| !self.is_fit() && self.must_yield_when_unfit())
     }
 }

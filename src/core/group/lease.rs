@@ -22,7 +22,7 @@ impl Group {
     pub(crate) fn candidate(&self, gate: bool) -> Candidate {
         let is_resuming = self.resumed_until.is_some() && !self.stopping;
         Candidate {
-            able: self.state == State::Backup
+            able: self.state() == State::Backup
                 && self.ready.is_ok()
                 && gate
                 && !self.stopping
@@ -32,7 +32,7 @@ impl Group {
             rank: self.rank(),
             takeover: self.takeover_policy(),
             is_confirmed: self.health.is_confirmed() && self.affinity.is_confirmed(),
-            gap: self.last_gap,
+            gap: self.gap.last(),
             stuck: self.is_stuck(),
         }
     }
@@ -40,7 +40,7 @@ impl Group {
     /// The lease has ended, or this node gives the group away.
     pub(crate) fn lose_lease(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
         self.end_resume(now);
-        self.last_gap = None;
+        self.gap.forget();
         if self.is_active() {
             self.release(now, AfterRelease::Backup, why, out);
             self.settle(now, out);
@@ -51,10 +51,7 @@ impl Group {
     /// still be removing the addresses.
     pub(crate) fn send_priority0_advert(&mut self, out: &mut Out<'_>) {
         if std::mem::take(&mut self.must_send_priority0) && self.ready.is_ok() {
-            for ix in 0..self.elections.len() {
-                let family = self.elections[ix].family;
-                self.send(family, Priority::RELEASE, out);
-            }
+            self.send_all(Priority::RELEASE, out);
         }
     }
 

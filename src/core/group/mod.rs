@@ -3,18 +3,31 @@
 //!
 //! A group becomes Active when all its elections have been silent for their `Active_Down_Interval`.
 //! It gives up when one of them hears a better router.
+//!
+//! [`Group`] makes the transitions, and its components keep the state:
+//!
+//! | component | state |
+//! |---|---|
+//! | `Lifecycle` | Init, Backup, Active or Releasing; since when, and why |
+//! | `Election` | the timers and the last advert of one family |
+//! | `Addresses`, `ProxySupervisor`, `Health` | the addresses, the proxy, the checks |
+//! | `FitnessHistory` | past failures that still count |
+//! | `OperatorLimits`, `GroupAffinity` | what operators and other groups forbid |
+//! | `Disputes` | other nodes that do not give way |
 
 mod adverts;
 mod affinity;
 mod decisions;
 mod dispute;
 mod fitness;
+mod history;
 mod lease;
 mod proxy_restart;
+mod receive;
 mod reports;
 mod settings;
+mod state;
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -24,10 +37,10 @@ use crate::wire::vrrp::Expect;
 
 use super::addresses::Addresses;
 use super::anomalies::Anomalies;
-use super::check::{FlapDamping, Health};
+use super::check::Health;
 use super::election::{Election, Heard};
 use super::event::{Action, Task};
-use super::gap::Gap;
+use super::gap::GapMeter;
 use super::links::NotReady;
 use super::message::{self, Words};
 use super::proxy::ProxySupervisor;
@@ -35,6 +48,9 @@ use super::reason::Reason;
 use super::status::Role;
 use super::takeover::Takeover;
 use super::{Out, why};
+use dispute::Disputes;
+use history::FitnessHistory;
+use state::{AfterRelease, Lifecycle, Removal, State};
 
 pub(crate) use affinity::{Availability, GroupAffinity, Partners};
 pub(crate) use lease::GATE_INTERVALS;
@@ -46,12 +62,6 @@ const HANDOVER_TIME: Duration = Duration::from_secs(1);
 const RELEASE_LIMIT: Duration = Duration::from_secs(5);
 /// The time between the takeovers of unfit nodes, which all have the same priority.
 const STAGGER: Duration = Duration::from_millis(5);
-/// An unfit holder gives up from time to time to find a better host. This is the first pause
-/// between two attempts; it doubles.
-const MIN_YIELD_PAUSE: Duration = Duration::from_secs(10);
-/// The longest such pause.
-const MAX_YIELD_PAUSE: Duration = Duration::from_mins(5);
-
 /// One group on this node.
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Debug)]
@@ -62,13 +72,11 @@ pub(crate) struct Group {
     /// The other nodes by the source address of their adverts, with their configured priorities if
     /// checks cost points. In that case an advert's priority is the configured one minus the
     /// penalty.
-    pub(crate) rivals: Vec<(IpAddr, Option<Priority>)>,
+    rivals: Vec<(IpAddr, Option<Priority>)>,
     /// Nodes that stay Active although this node considers itself better.
-    disputes: BTreeMap<IpAddr, dispute::Dispute>,
+    disputes: Disputes,
     pub(crate) health: Health,
-    pub(crate) flap_damping: FlapDamping,
-    /// How long a lower penalty must last before it counts.
-    recovery_delay: Duration,
+    pub(crate) history: FitnessHistory,
     pub(crate) password: Option<[u8; 8]>,
     /// The addresses of all other nodes and routers that may hold the group.
     pub(crate) destinations: Vec<IpAddr>,
@@ -76,36 +84,28 @@ pub(crate) struct Group {
     pub(crate) addresses: Addresses,
     pub(crate) proxy: Option<ProxySupervisor>,
     pub(crate) anomalies: Anomalies,
-    pub(crate) since: Instant,
-    pub(crate) why: Reason,
     /// The interface for adverts, once known.
-    pub(crate) port: Option<IfIndex>,
-    pub(crate) retired: bool,
+    port: Option<IfIndex>,
+    /// The file no longer has the group.
+    retired: bool,
     /// An earlier run of vipd held the addresses, and the kernel serves them until this time. This
     /// run continues to hold them as soon as it can.
     resumed_until: Option<Instant>,
-    /// A move to this host in progress, to measure the interruption.
-    pub(crate) gap: Option<Gap>,
-    /// How long the last such interruption was.
-    pub(crate) last_gap: Option<Duration>,
+    pub(crate) gap: GapMeter,
     /// Priority 0 must be sent as soon as the gate is closed.
     must_send_priority0: bool,
     /// How much later than the first node this one takes over while it is unfit.
     stagger: Duration,
     /// Client connections must be ended once the addresses are gone: the node gave way at once, or
     /// gives up the addresses of an earlier run.
-    pub(crate) must_end_connections: bool,
+    must_end_connections: bool,
     /// [`Group::deadline`] after the last step that changed the group.
-    pub(crate) due: Option<Instant>,
-    state: State,
+    due: Option<Instant>,
+    lifecycle: Lifecycle,
     removal: Removal,
     ready: Result<(), NotReady>,
     stopping: bool,
     takeover: Takeover,
-    /// Since when this host cannot serve.
-    pub(crate) unfit_since: Option<Instant>,
-    yield_at: Option<Instant>,
-    yield_pause: Duration,
     replacement: Option<Box<Settings>>,
     /// When to replace or remove the stopped group. The last advert still needs it for one step.
     cleanup_at: Option<Instant>,
@@ -113,40 +113,6 @@ pub(crate) struct Group {
     limits: decisions::OperatorLimits,
     /// The limits from `sync` and `spread`.
     pub(crate) affinity: GroupAffinity,
-}
-
-/// The state of the group. Each state has the deadline that can end it. The timers of the elections
-/// run independently.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum State {
-    /// Not participating. At `start_at` the group becomes Backup; it is set once the interface is
-    /// ready.
-    Init {
-        start_at: Option<Instant>,
-    },
-    Backup,
-    Active,
-    /// The addresses are being removed. Adverts continue until that is done, or until the limit.
-    Releasing {
-        until: Instant,
-        then: AfterRelease,
-    },
-}
-
-/// Whether the addresses are still present although they should be gone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Removal {
-    None,
-    /// They must be gone by this time.
-    DueBy(Instant),
-    /// They were not gone in time.
-    Overdue,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AfterRelease {
-    Init,
-    Backup,
 }
 
 impl Group {
@@ -168,35 +134,28 @@ impl Group {
             config,
             priority,
             rivals,
-            disputes: BTreeMap::new(),
+            disputes: Disputes::default(),
             health: Health::new(now, &checks),
-            flap_damping: FlapDamping::default(),
-            recovery_delay,
+            history: FitnessHistory::new(recovery_delay),
             password,
             destinations,
             elections,
             addresses: Addresses::new(resumed_until.is_some()),
             proxy,
             anomalies: Anomalies::default(),
-            since: now,
-            why: Reason::Starting,
             port: None,
             retired: false,
             resumed_until,
-            gap: None,
-            last_gap: None,
+            gap: GapMeter::default(),
             must_send_priority0: false,
             stagger,
             due: None,
             must_end_connections: false,
-            state: State::Init { start_at: None },
+            lifecycle: Lifecycle::new(now, State::Init { start_at: None }, Reason::Starting),
             removal: Removal::None,
             ready: Err(NotReady::Opening("the interface".to_owned())),
             stopping: false,
             takeover: Takeover::default(),
-            unfit_since: None,
-            yield_at: None,
-            yield_pause: MIN_YIELD_PAUSE,
             replacement: None,
             cleanup_at: None,
             limits: decisions::OperatorLimits::default(),
@@ -204,8 +163,30 @@ impl Group {
         }
     }
 
+    fn state(&self) -> State {
+        self.lifecycle.state()
+    }
+
+    /// Since when the group has its role.
+    pub(crate) fn since(&self) -> Instant {
+        self.lifecycle.since()
+    }
+
+    /// Why the group has its role.
+    pub(crate) fn why(&self) -> &Reason {
+        self.lifecycle.why()
+    }
+
+    pub(crate) fn port(&self) -> Option<IfIndex> {
+        self.port
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.retired
+    }
+
     pub(crate) fn role(&self) -> Role {
-        match self.state {
+        match self.state() {
             State::Init { .. } => Role::Init,
             State::Backup => Role::Backup,
             State::Active => Role::Active,
@@ -214,7 +195,7 @@ impl Group {
     }
 
     pub(crate) fn is_active(&self) -> bool {
-        self.state == State::Active
+        self.state() == State::Active
     }
 
     pub(crate) fn not_ready(&self) -> Option<&NotReady> {
@@ -222,7 +203,7 @@ impl Group {
     }
 
     /// The requirements for received adverts.
-    pub(crate) fn expect(&self) -> Expect {
+    fn expect(&self) -> Expect {
         let min_hops = match self.config.transport {
             Transport::Multicast => crate::wire::vrrp::HOPS,
             Transport::Unicast { min_hops } => min_hops,
@@ -236,18 +217,31 @@ impl Group {
 
     // ---- the interface ----
 
-    /// The interface became able or unable to carry adverts.
-    pub(crate) fn set_ready(
+    /// Takes the interface for adverts, or why there is none. `found` is how many of the addresses
+    /// were already there when they were configured.
+    pub(crate) fn set_port(
         &mut self,
         now: Instant,
-        ready: Result<(), NotReady>,
+        port: Result<IfIndex, NotReady>,
+        found: usize,
         out: &mut Out<'_>,
     ) {
+        self.port = port.as_ref().ok().copied();
+        if found > 0 && !self.is_active() && !self.is_resuming() {
+            self.note(now, message::Address::Leftover { count: found }, out);
+            self.must_end_connections = true;
+        }
+        self.set_ready(now, port.map(|_| ()), out);
+        self.settle(now, out);
+    }
+
+    /// The interface became able or unable to carry adverts.
+    fn set_ready(&mut self, now: Instant, ready: Result<(), NotReady>, out: &mut Out<'_>) {
         if self.ready == ready {
             return;
         }
         self.ready = ready;
-        match (&self.ready, &self.state) {
+        match (&self.ready, self.state()) {
             (Ok(()), State::Init { .. }) if self.resumed_until.is_some() => self.resume(now, out),
             (Ok(()), State::Init { .. }) if !self.stopping => self.leave_init_when_ready(now, out),
             (Err(why), State::Active) => {
@@ -259,8 +253,7 @@ impl Group {
                 self.enter_init(now, why, out);
             }
             (Err(why), State::Init { .. }) => {
-                self.why = Reason::NotReady(why.clone());
-                self.state = State::Init { start_at: None };
+                self.lifecycle.stay_in_init(None, Reason::NotReady(why.clone()));
             }
             (Err(_), State::Releasing { .. })
             | (
@@ -272,20 +265,16 @@ impl Group {
 
     /// Starts to participate once every check has run and the start delay is over.
     fn leave_init_when_ready(&mut self, now: Instant, out: &mut Out<'_>) {
-        if self.stay_out_if_forbidden() {
+        let delay = self.config.start_delay;
+        if let Some(why) = self.limits.forbidden() {
+            self.lifecycle.stay_in_init(None, Reason::Forbidden(why.to_owned()));
             return;
         }
-        if let Some(check) = self.health.not_run().next() {
-            self.why = Reason::FirstResult(check.to_owned());
-            self.state = State::Init { start_at: None };
-            return;
-        }
-        let start_at = now + self.config.start_delay;
-        self.state = State::Init { start_at: Some(start_at) };
-        if self.config.start_delay.is_zero() {
-            self.leave_init(now, out);
-        } else {
-            self.why = Reason::StartDelay(self.config.start_delay);
+        let not_run = self.health.not_run().next().map(str::to_owned);
+        match not_run {
+            Some(check) => self.lifecycle.stay_in_init(None, Reason::FirstResult(check)),
+            None if delay.is_zero() => self.leave_init(now, out),
+            None => self.lifecycle.stay_in_init(Some(now + delay), Reason::StartDelay(delay)),
         }
     }
 
@@ -293,15 +282,81 @@ impl Group {
     /// Backup.
     fn leave_init(&mut self, now: Instant, out: &mut Out<'_>) {
         let owner = !self.is_leased() && self.effective_priority() == Priority::OWNER;
-        let owner = owner && self.may_take() && self.affinity.partners.is_none();
+        let owner = owner && self.may_take() && !self.affinity.has_partners();
         self.takeover.reset();
-        self.flap_damping.reset(self.penalty());
+        self.end_recovery_delay();
         for election in &mut self.elections {
             election.start_down_timer(now, election.interval);
         }
         self.enter(now, State::Backup, Reason::Ready, out);
         if owner {
             self.become_active(now, Reason::Owner, out);
+        }
+    }
+
+    // ---- decisions of operators ----
+
+    /// Why operators do not allow this host to hold the group.
+    pub(crate) fn forbidden(&self) -> Option<&str> {
+        self.limits.forbidden()
+    }
+
+    pub(crate) fn is_in_maintenance(&self) -> bool {
+        self.limits.is_in_maintenance()
+    }
+
+    /// Whether operators and the group's partners allow this host to take it.
+    fn may_take(&self) -> bool {
+        self.limits.is_allowed() && self.affinity.blocker().is_none()
+    }
+
+    pub(crate) fn set_held_before(&mut self, before: bool) {
+        self.limits.set_held_before(before);
+    }
+
+    pub(crate) fn apply_decisions(
+        &mut self,
+        now: Instant,
+        forbidden: Option<String>,
+        maintenance: bool,
+        out: &mut Out<'_>,
+    ) {
+        let is_new =
+            self.limits.update(forbidden, maintenance, self.is_active() || self.is_resuming());
+        self.update_proxy_control();
+        if is_new {
+            self.apply_ban(now, out);
+        }
+        self.settle(now, out);
+    }
+
+    fn update_proxy_control(&mut self) {
+        if let Some(proxy) = &mut self.proxy {
+            proxy.set_left_alone(self.limits.leaves_proxy_alone(proxy.config.run));
+        }
+    }
+
+    fn apply_ban(&mut self, now: Instant, out: &mut Out<'_>) {
+        let Some(why) = self.forbidden().map(|why| Reason::Forbidden(why.to_owned())) else {
+            if matches!(self.state(), State::Init { .. }) && self.ready.is_ok() && !self.stopping {
+                self.leave_init_when_ready(now, out);
+            }
+            return;
+        };
+        if self.is_resuming() {
+            self.end_resume(now);
+            if !self.is_leased() {
+                out.push(Action::Gate { group: self.id, until: None });
+            }
+        }
+        match self.state() {
+            State::Active => self.release(now, AfterRelease::Init, why, out),
+            State::Backup => self.enter_init(now, why, out),
+            State::Releasing { .. } => self.lifecycle.end_release_in_init(),
+            State::Init { .. } if self.ready.is_ok() && !self.stopping => {
+                self.lifecycle.stay_in_init(None, why);
+            }
+            State::Init { .. } => {}
         }
     }
 
@@ -319,7 +374,7 @@ impl Group {
         if !self.is_leased() && self.resumed_until.is_some_and(|until| now >= until) {
             self.end_resume(now);
         }
-        match self.state {
+        match self.state() {
             State::Init { start_at: Some(at) } if now >= at && !self.stopping => {
                 self.leave_init(now, out);
             }
@@ -379,16 +434,14 @@ impl Group {
     pub(crate) fn become_active(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
         let own = self.effective_priority();
         self.extend_gate(now, out);
-        for ix in 0..self.elections.len() {
-            self.elections[ix].start_advert_timer(now);
-            self.elections[ix].counters.activations += 1;
-            let family = self.elections[ix].family;
-            self.send(family, own, out);
+        for election in &mut self.elections {
+            election.start_advert_timer(now);
+            election.counters.activations += 1;
         }
+        self.send_all(own, out);
         self.takeover.reset();
         if !self.is_fit() && !self.is_leased() {
-            self.yield_at = Some(now + self.yield_pause);
-            self.yield_pause = (self.yield_pause * 2).min(MAX_YIELD_PAUSE);
+            self.history.schedule_yield(now);
         }
         self.enter(now, State::Active, why, out);
         out.advertised_on(self.port);
@@ -412,6 +465,16 @@ impl Group {
         self.enter(now, State::Init { start_at: None }, why, out);
     }
 
+    /// The file no longer has the group.
+    pub(crate) fn retire(&mut self, now: Instant, out: &mut Out<'_>) {
+        self.retired = true;
+        if self.is_leased() {
+            // No lease renews this gate any more.
+            out.push(Action::Gate { group: self.id, until: None });
+        }
+        self.stop_for_good(now, Reason::Removed, out);
+    }
+
     /// Stops for good.
     pub(crate) fn stop_for_good(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
         (self.replacement, self.cleanup_at) = (None, None);
@@ -422,23 +485,18 @@ impl Group {
     fn stop(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
         self.stopping = true;
         self.end_resume(now);
-        match self.state {
+        match self.state() {
             State::Active => self.release(now, AfterRelease::Init, why, out),
-            State::Releasing { until, .. } => {
-                self.state = State::Releasing { until, then: AfterRelease::Init }
-            }
+            State::Releasing { .. } => self.lifecycle.end_release_in_init(),
             State::Backup => self.enter_init(now, why, out),
-            State::Init { .. } => {
-                self.state = State::Init { start_at: None };
-                self.why = why;
-            }
+            State::Init { .. } => self.lifecycle.stay_in_init(None, why),
         }
         self.settle(now, out);
     }
 
     /// Whether the group has stopped completely, with its addresses and its proxy.
     pub(crate) fn is_stopped(&self) -> bool {
-        matches!(self.state, State::Init { .. })
+        matches!(self.state(), State::Init { .. })
             && self.stopping
             && self.addresses.all_gone()
             && self.proxy.as_ref().is_none_or(ProxySupervisor::is_settled)
@@ -449,19 +507,20 @@ impl Group {
     pub(crate) fn settle(&mut self, now: Instant, out: &mut Out<'_>) {
         self.restart_hung_proxy(now, out);
         self.note_fitness(now, out);
-        self.track_removal(now);
-        if let State::Releasing { until, then } = self.state
+        self.removal.track(now, &self.addresses);
+        if let State::Releasing { until, then } = self.state()
             && (self.addresses.all_gone() || now >= until)
         {
             self.finish_release(now, then, out);
         }
-        if self.must_end_connections && (self.state == State::Active || self.addresses.all_gone()) {
+        if self.must_end_connections && (self.state() == State::Active || self.addresses.all_gone())
+        {
             self.must_end_connections = false;
-            if self.state != State::Active {
+            if self.state() != State::Active {
                 self.end_connections(out);
             }
         }
-        if self.state == State::Active && !self.is_leased() {
+        if self.state() == State::Active && !self.is_leased() {
             self.yield_if_unfit(now, out);
         }
         let id = self.id;
@@ -470,7 +529,8 @@ impl Group {
                 Run::Always => !(self.stopping && proxy.must_stop() && self.addresses.all_gone()),
                 Run::Active => {
                     let up = proxy.is_up();
-                    let take = self.state == State::Active && (up || self.addresses.all_present());
+                    let take = self.lifecycle.state() == State::Active
+                        && (up || self.addresses.all_present());
                     take || (up && !self.addresses.all_gone())
                 }
             };
@@ -494,13 +554,10 @@ impl Group {
     fn finish_release(&mut self, now: Instant, then: AfterRelease, out: &mut Out<'_>) {
         let clean = self.addresses.all_gone();
         if clean && self.ready.is_ok() && !self.is_leased() {
-            for ix in 0..self.elections.len() {
-                let family = self.elections[ix].family;
-                self.send(family, Priority::RELEASE, out);
-            }
+            self.send_all(Priority::RELEASE, out);
         }
         self.end_connections(out);
-        let why = self.why.clone();
+        let why = self.why().clone();
         if !clean {
             self.note(now, message::Address::NotReleased, out);
         }
@@ -545,22 +602,27 @@ impl Group {
 
     /// Whether the former holder may still answer or advertise, which is expected.
     pub(crate) fn has_just_changed(&self, now: Instant) -> bool {
-        now < self.since + HANDOVER_TIME
+        now < self.since() + HANDOVER_TIME
     }
 
     fn enter(&mut self, now: Instant, state: State, why: Reason, out: &mut Out<'_>) {
-        self.state = state;
-        self.since = now;
-        if !self.is_leased() && matches!(self.state, State::Init { .. } | State::Backup) {
+        self.lifecycle = Lifecycle::new(now, state, why);
+        if !self.is_leased() && matches!(self.state(), State::Init { .. } | State::Backup) {
             out.push(Action::Gate { group: self.id, until: None });
         }
-        let want = self.state == State::Active;
+        let want = self.state() == State::Active;
         if self.addresses.wanted() != want {
             self.addresses.set_wanted(now, want);
         }
         let fault = self.ready.as_ref().err();
-        self.note(now, message::Group::Entered { role: self.role(), why: &why, fault }, out);
-        self.why = why;
+        self.note(now, message::Group::Entered { role: self.role(), why: self.why(), fault }, out);
+    }
+
+    /// Sends an advert for each family.
+    fn send_all(&mut self, priority: Priority, out: &mut Out<'_>) {
+        for ix in 0..self.elections.len() {
+            self.send(self.elections[ix].family, priority, out);
+        }
     }
 
     fn send(&mut self, family: Family, priority: Priority, out: &mut Out<'_>) {
@@ -588,27 +650,44 @@ impl Group {
         self.note(now, fact.sent_by(&out.name(from)), out);
     }
 
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    /// When [`Group::tick`] is due.
+    pub(crate) fn due(&self) -> Option<Instant> {
+        self.due
+    }
+
+    /// Call this at the end of each step that may have changed the group.
+    pub(crate) fn update_due(&mut self) {
+        self.due = self.deadline();
+    }
+
+    /// Takes which checks pass on other hosts.
+    pub(crate) fn set_passing_elsewhere(&mut self, now: Instant, passes: impl Fn(&str) -> bool) {
+        if self.health.set_passing_elsewhere(passes) {
+            self.due = Some(now);
+        }
+    }
+
+    fn deadline(&self) -> Option<Instant> {
         let own = self.effective_priority();
-        let election = match &self.state {
+        let election = match self.state() {
             State::Init { .. } if self.resumed_until.is_some() && !self.is_leased() => {
                 self.resumed_until
             }
-            State::Init { start_at } => *start_at,
+            State::Init { start_at } => start_at,
             State::Backup if self.is_leased() || !self.may_take() => None,
             State::Backup => self.down_at(own),
             State::Active => {
                 self.elections.iter().filter_map(Election::advert_at).chain(self.yields_at()).min()
             }
-            State::Releasing { until, .. } if self.is_leased() => Some(*until),
+            State::Releasing { until, .. } if self.is_leased() => Some(until),
             State::Releasing { until, .. } => {
-                self.elections.iter().filter_map(Election::advert_at).chain([*until]).min()
+                self.elections.iter().filter_map(Election::advert_at).chain([until]).min()
             }
         };
-        let recovers_at = self.flap_damping.recovers_at();
+        let recovers_at = self.history.flap_damping().recovers_at();
         let proxy = self.proxy_deadline();
         let cleanup_at = self.cleanup_at.filter(|_| self.is_stopped());
-        let removal_deadline = self.removal_deadline();
+        let removal_deadline = self.removal.deadline();
         let all =
             [election, proxy, self.addresses.retry_at(), cleanup_at, removal_deadline, recovers_at];
         all.into_iter().flatten().min()

@@ -8,27 +8,9 @@ use super::super::addresses::{AddressChange, Op, Trouble};
 use super::super::event::{AddressSpec, Failure, ProxyEvent};
 use super::super::message::{self, LeftAlone};
 use super::super::{Out, why};
-use super::{Group, RELEASE_LIMIT, Removal};
+use super::{Group, Removal};
 
 impl Group {
-    /// Watches whether addresses that must go are removed in time.
-    pub(super) fn track_removal(&mut self, now: Instant) {
-        self.removal = match self.removal {
-            _ if self.addresses.wanted() || self.addresses.all_gone() => Removal::None,
-            Removal::None => Removal::DueBy(now + RELEASE_LIMIT),
-            Removal::DueBy(limit) if now >= limit => Removal::Overdue,
-            Removal::DueBy(_) | Removal::Overdue => return,
-        };
-    }
-
-    /// When the addresses must be gone.
-    pub(super) fn removal_deadline(&self) -> Option<Instant> {
-        match self.removal {
-            Removal::DueBy(limit) => Some(limit),
-            Removal::None | Removal::Overdue => None,
-        }
-    }
-
     /// Whether the kernel has not removed the addresses in time.
     pub(crate) fn addresses_stuck(&self) -> bool {
         self.removal == Removal::Overdue
@@ -64,8 +46,8 @@ impl Group {
     ) {
         let was = self.addresses.trouble();
         self.addresses.done(now, slot, op, spec, result);
-        if op == Op::Add && self.gap.is_some_and(|gap| gap.ip() == spec.ip) {
-            self.last_gap = self.gap.take().and_then(|gap| gap.end(now));
+        if op == Op::Add {
+            self.gap.address_added(now, spec.ip);
         }
         if let (Err(why), None) = (result, was) {
             let trouble = match op {

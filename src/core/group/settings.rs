@@ -58,25 +58,21 @@ impl Group {
         let advertises_anew =
             self.config != config || self.priority != priority || self.destinations != destinations;
         self.health.configure(now, &checks);
-        self.recovery_delay = recovery_delay(&config, &checks);
+        self.history.set_recovery_delay(recovery_delay(&config, &checks));
         self.stagger = STAGGER * node_index;
         self.config = config;
         self.priority = priority;
         self.rivals = rivals;
         self.destinations = destinations;
-        self.disputes.clear();
+        self.disputes = super::Disputes::default();
         self.anomalies.priorities = Anomaly::default();
         for election in &mut self.elections {
             let (addresses, template) = template(&self.config, self.password, election.family);
             election.configure(self.config.interval, self.config.checksum, addresses, template);
         }
         if self.is_active() && advertises_anew {
-            let own = self.effective_priority();
-            for ix in 0..self.elections.len() {
-                self.elections[ix].start_advert_timer(now);
-                let family = self.elections[ix].family;
-                self.send(family, own, out);
-            }
+            self.elections.iter_mut().for_each(|election| election.start_advert_timer(now));
+            self.send_all(self.effective_priority(), out);
         }
         if !changes.is_empty() {
             self.note(now, message::Group::Reconfigured { changes }, out);

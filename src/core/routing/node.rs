@@ -187,13 +187,13 @@ impl Node {
 
     /// The problems with a group's routes and rules.
     pub(in super::super) fn routing_conditions(&self, group: &Group) -> Vec<Condition> {
-        let since = |entry: &Entry| self.routing.since.get(entry).copied().unwrap_or(group.since);
+        let since = |entry: &Entry| self.routing.since.get(entry).copied().unwrap_or(group.since());
         let is_on = self.routing.on.contains(&group.id);
         let bad = |planned: Planned| {
             let Some(entry) = planned.entry else {
                 let interface = &planned.interface.unwrap_or_default();
                 let fact = message::Route::NoInterface { route: &planned.words, interface };
-                return is_on.then(|| Condition::new(group.since, fact));
+                return is_on.then(|| Condition::new(group.since(), fact));
             };
             let entry_state = self.routing.report.state(&entry)?;
             let fact = match entry_state.trouble? {
