@@ -488,7 +488,7 @@ fn a_node_with_another_key_is_reported_on_every_host() -> Result {
         wait_condition(cluster.vipd(n), "voter-refused", 3 * SECOND)?;
         let text = printed(&cluster.vipd(n).ctl(&["status"])?);
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        let follows = if n == stranger { "this host cannot serve" } else { "cannot take over" };
+        let follows = if n == stranger { "cannot serve" } else { "cannot take over" };
         assert!(text.contains("another key") && text.contains(follows), "{text}");
         assert!(!text.contains("does not answer") && !text.contains("network"), "{text}");
     }

@@ -239,7 +239,7 @@ fn a_route_of_another_program_is_reported_and_the_addresses_stay() -> Result {
     hap1.ip("route add default via 192.168.34.200 table 100\n")?;
     let (vipd1, vipd2) = scene.cluster.start(&group(), GROUP)?;
     wait_condition(&vipd1, "route-refused", 3 * SECOND)?;
-    wait_event(&vipd1, "route-refused", "another program has added the same one", SECOND)?;
+    wait_event(&vipd1, "route-refused", "another program", SECOND)?;
     assert!(listed(hap1).contains("default via 192.168.34.200"));
     assert_eq!(present(hap1), [false, true, true, true]);
     let shown = String::from_utf8_lossy(&vipd1.ctl(&["status"])?.stdout).into_owned();

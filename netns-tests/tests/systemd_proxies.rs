@@ -7,7 +7,7 @@ use std::time::Duration;
 use netns_tests::nspawn::Host;
 use tokio::sync::mpsc;
 use vipd::config::{Proxy, ProxyKind, Run};
-use vipd::core::event::{ProxyEvent, ProxyOrder};
+use vipd::core::event::{ProxyEvent, ProxyNotice, ProxyOrder};
 use vipd::io::proxy::{Bus, Supervisor};
 use vipd::types::GroupId;
 
@@ -33,7 +33,7 @@ struct Rig {
     host: Host,
     supervisor: Supervisor,
     events: mpsc::Receiver<(GroupId, ProxyEvent)>,
-    notices: Vec<String>,
+    notices: Vec<ProxyNotice>,
 }
 
 impl Rig {
@@ -58,7 +58,7 @@ impl Rig {
         loop {
             let event = tokio::time::timeout(TIMEOUT, self.events.recv()).await;
             match event.expect("an event in time").expect("a supervisor") {
-                (_, ProxyEvent::Notice { text }) => self.notices.push(text.into()),
+                (_, ProxyEvent::Notice(notice)) => self.notices.push(notice),
                 (_, event) => return event,
             }
         }
@@ -121,11 +121,7 @@ async fn haproxy_is_started_watched_and_stopped() {
     assert!(matches!(rig.outcome().await, ProxyEvent::Stopped { .. }));
     assert_eq!(rig.main_pid("haproxy.service"), "0");
 
-    let wanted = ["haproxy.service is enabled"];
-    for text in wanted {
-        assert!(rig.notices.iter().any(|n| n.starts_with(text)), "{text}: {:?}", rig.notices);
-    }
-    assert_eq!(rig.notices.len(), wanted.len(), "each is reported once: {:?}", rig.notices);
+    assert_eq!(rig.notices, [ProxyNotice::Enabled], "it is reported once");
 }
 
 #[tokio::test]

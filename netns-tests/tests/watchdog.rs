@@ -149,7 +149,7 @@ fn a_host_is_not_reset_when_vipd_is_stopped_or_restarted() -> Result {
                  cat /sys/class/watchdog/watchdog0/state >/run/state";
     restart_after(&mut machine, leave)?;
     let log = machine.run("cat /run/log")?;
-    assert!(log.contains("leaving everything to the next run"), "{log}");
+    assert!(log.contains("leaving: vipd restarts"), "{log}");
     assert_eq!(machine.run("cat /run/state")?.trim(), "active", "{log}");
     assert_event(&mut machine, "watchdog-armed", "it was armed already")?;
     assert_not_reset(&mut machine, "restarted");

@@ -146,21 +146,16 @@ pub(super) fn causes<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::status::condition;
-    use crate::types::Instant;
-
-    fn named(name: &str, severity: Severity) -> Condition {
-        condition(name, severity, format!("text of {name}"), Instant::BOOT)
-    }
+    use crate::api::condition;
 
     #[test]
     fn one_unplugged_cable_is_one_alarm() {
-        let cable = named("no-carrier", Severity::Error);
-        let silent = ["hap2", "hap3"].map(|n| named("voter-silent", Severity::Warn).of(n));
+        let cable = condition("no-carrier", Severity::Error, "");
+        let silent = ["hap2", "hap3"].map(|n| condition("voter-silent", Severity::Warn, n));
         let rest = [
-            named("no-majority", Severity::Error),
-            named("unsettled", Severity::Error),
-            named("peer-unreachable", Severity::Warn).of("hap2"),
+            condition("no-majority", Severity::Error, ""),
+            condition("unsettled", Severity::Error, ""),
+            condition("peer-unreachable", Severity::Warn, "hap2"),
         ];
         let node = silent.iter().chain(&rest).map(|c| (None, c));
         let groups = ["postgres", "web"].map(|g| (Some(g), &cable));
@@ -172,10 +167,10 @@ mod tests {
 
     #[test]
     fn a_cause_takes_the_severity_of_its_worst_consequence() {
-        let refused = named("voter-refused", Severity::Warn).of("hap1");
-        let majority = named("no-majority", Severity::Error);
-        let hook = named("hook-failed", Severity::Warn);
-        let odd = named("something-new", Severity::Error);
+        let refused = condition("voter-refused", Severity::Warn, "hap1");
+        let majority = condition("no-majority", Severity::Error, "");
+        let hook = condition("hook-failed", Severity::Warn, "");
+        let odd = condition("something-new", Severity::Error, "");
         let all = causes([&hook, &majority, &refused, &odd].map(|c| (None, c)).into_iter());
         let names: Vec<_> = all.iter().map(|c| (c.condition.name.as_str(), c.severity)).collect();
         assert_eq!(
@@ -191,12 +186,9 @@ mod tests {
     /// The host that lacks a majority reports that, and not one of the silent hosts as an error.
     #[test]
     fn a_silent_host_is_the_same_warning_on_every_host() {
-        let silent = |n: &str| {
-            condition("voter-silent", Severity::Warn, format!("{n} is silent"), Instant::BOOT).of(n)
-        };
-        let silent = ["hap1", "hap2"].map(silent);
+        let silent = ["hap1", "hap2"].map(|n| condition("voter-silent", Severity::Warn, n));
         for more in ["no-majority", "unsettled"] {
-            let more = named(more, Severity::Error);
+            let more = condition(more, Severity::Error, "");
             let all = causes(silent.iter().chain([&more]).map(|c| (None, c)));
             assert_eq!(all.len(), 1, "{all:?}");
             assert_eq!((all[0].condition, &*all[0].explains), (&more, &[&Name::VoterSilent][..]));
@@ -207,8 +199,8 @@ mod tests {
 
     #[test]
     fn conditions_about_different_hosts_stay_apart() {
-        let silent = named("voter-silent", Severity::Warn).of("hap1");
-        let far = named("peer-unreachable", Severity::Warn).of("hap2");
+        let silent = condition("voter-silent", Severity::Warn, "hap1");
+        let far = condition("peer-unreachable", Severity::Warn, "hap2");
         assert_eq!(causes([&silent, &far].map(|c| (None, c)).into_iter()).len(), 2);
     }
 }

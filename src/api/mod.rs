@@ -192,3 +192,15 @@ pub struct Health {
     /// The daemon's version.
     pub version: String,
 }
+
+/// A condition for tests, about the host `about` unless that is empty.
+#[cfg(test)]
+pub(crate) fn condition(
+    name: &str,
+    severity: crate::core::status::Severity,
+    about: &str,
+) -> crate::core::status::Condition {
+    let (text, since) = (format!("text of {name} {about}"), Instant::BOOT);
+    let about = (!about.is_empty()).then(|| about.to_owned());
+    crate::core::status::Condition { name: name.into(), severity, text, since, about }
+}

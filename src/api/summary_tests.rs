@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::core::status::condition;
+use crate::api::condition;
 
 /// Hap1 serves, and a check has these results on the two hosts.
 fn status(effect: &str, passes: [bool; 2]) -> Status {
@@ -90,7 +90,7 @@ fn the_groups_the_problems_and_the_whole_have_the_same_level() {
         (shown.state, shown.groups.iter().map(|group| group.state).collect::<Vec<_>>())
     };
     assert_eq!(levels(&status), (State::Ok, vec![State::Ok, State::Ok]));
-    let problem = condition("hook-failed", Severity::Warn, String::new(), Instant::BOOT);
+    let problem = condition("hook-failed", Severity::Warn, "");
     status.groups[1].conditions = vec![problem.clone()];
     assert_eq!(levels(&status), (State::Warning, vec![State::Ok, State::Warning]));
     status.groups[1].conditions.clear();

@@ -574,8 +574,16 @@ pub enum ProxyEvent {
         why: Box<str>,
     },
     /// Not a state: a problem that the operator should solve. Reported once.
-    Notice {
-        /// The problem and its solution.
-        text: Box<str>,
-    },
+    Notice(ProxyNotice),
+}
+
+/// A setting of a proxy that will cause trouble later.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub enum ProxyNotice {
+    /// A command runs as vipd's own user, because vipd may not change users.
+    OwnUser,
+    /// Only the holder should run the unit, but systemd starts it at boot.
+    Enabled,
+    /// Only the holder should run the unit, but these other units start it.
+    TriggeredBy(Box<str>),
 }

@@ -8,7 +8,7 @@ use crate::config::{Proxy, Run};
 use crate::types::Instant;
 use crate::wire::peer::health::ProxyState;
 
-use super::event::{MAX_FAILURES, ProxyEvent, ProxyFailures, ProxyOrder};
+use super::event::{MAX_FAILURES, ProxyEvent, ProxyFailures, ProxyNotice, ProxyOrder};
 use super::rank::Rank;
 
 /// The longest pause between attempts to start a proxy.
@@ -28,7 +28,7 @@ pub(crate) struct ProxySupervisor {
     pub(crate) since: Instant,
     pub(crate) last_failure: Option<Box<str>>,
     /// The last warning about how the proxy is run, such as a unit that systemd starts by itself.
-    pub(crate) notice: Option<Box<str>>,
+    pub(crate) notice: Option<ProxyNotice>,
     wanted: bool,
     order: Option<ProxyOrder>,
     /// When each failure expires, the oldest first.
@@ -87,7 +87,7 @@ pub(crate) enum ProxyChange {
     NotStarted { why: Box<str> },
     Stuck(Box<str>),
     Unknown(Box<str>),
-    Notice(Box<str>),
+    Notice(ProxyNotice),
 }
 
 impl ProxySupervisor {
@@ -361,10 +361,10 @@ impl ProxySupervisor {
                     is_new.then(|| ProxyChange::Unknown(why.clone())),
                 )
             }
-            ProxyEvent::Notice { text } => {
-                self.notice = Some(text.clone());
+            ProxyEvent::Notice(notice) => {
+                self.notice = Some(notice.clone());
                 self.state = was;
-                return Some(ProxyChange::Notice(text.clone()));
+                return Some(ProxyChange::Notice(notice.clone()));
             }
         };
         if state != was {

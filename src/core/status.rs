@@ -588,19 +588,6 @@ pub struct Condition {
     pub about: Option<String>,
 }
 
-impl Condition {
-    /// The same condition, about a node or a router.
-    #[must_use]
-    pub fn of(self, node: &str) -> Self {
-        Self { about: Some(node.to_owned()), ..self }
-    }
-}
-
-/// Creates a [`Condition`].
-pub fn condition(name: &str, severity: Severity, text: String, since: Instant) -> Condition {
-    Condition { name: name.into(), severity, text, since, about: None }
-}
-
 /// A single event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use std::ops::Range;
 
 use crate::core::event::{Action, Event, Failure, FenceEvent, Power, ProxyEvent, Task};
-use crate::core::status::{Note, Severity};
+use crate::core::message;
+use crate::core::status::Note;
 use crate::types::{self, DeviceIx, GroupId, IfIndex, Instant, Mac, VoterIx};
 use crate::wire::announce;
 
@@ -48,8 +49,9 @@ impl Shell {
         let names: Vec<_> = voters.iter().filter_map(|v| names.get(v.index()).copied()).collect();
         if let Err(error) = self.loans.write(&names) {
             tracing::error!(
-                "cannot store the votes that other hosts lent to this one, so the next start does not \
-                 use them: {error}"
+                "cannot store the votes that other hosts lent to this one: {error}. After a \
+                 restart of vipd this host could not serve alone. Start vipd on the other hosts \
+                 first"
             );
         }
     }
@@ -181,42 +183,16 @@ impl Shell {
         group: Option<&str>,
         ended: io::Result<u32>,
     ) {
-        let (severity, kind, text) = match ended {
+        let fact = match &ended {
             Ok(0) => return,
-            Ok(count) => (
-                Severity::Info,
-                "connections-ended",
-                format!("{count} connection(s) to addresses that this host gave up were closed"),
-            ),
+            Ok(count) => message::Clients::Closed(*count),
             // A timeout can go away, so it is reported each time.
-            Err(why) if why.kind() == io::ErrorKind::TimedOut => (
-                Severity::Warn,
-                "connections-kept",
-                "the kernel did not answer in time: clients may keep dead connections to addresses \
-                 that this host gave up"
-                    .to_owned(),
-            ),
+            Err(why) if why.kind() == io::ErrorKind::TimedOut => message::Clients::NotClosed(why),
             // Any other error lasts as long as this kernel runs, so it is reported once.
             Err(_) if std::mem::replace(&mut self.close_error_reported, true) => return,
-            Err(why) => (
-                Severity::Warn,
-                "connections-kept",
-                format!(
-                    "this kernel cannot close connections to addresses that this host gave up \
-                     ({why}): clients notice only when they time out"
-                ),
-            ),
+            Err(why) => message::Clients::NotClosed(why),
         };
-        let group = group.map(str::to_owned);
-        self.send_note(Note {
-            at,
-            severity,
-            group,
-            kind: kind.into(),
-            text,
-            about: None,
-            moved: None,
-        });
+        self.send_note(Note::new(at, fact).in_group(group));
     }
 
     /// Puts these addresses behind the gate, before the first of them is added.

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use crate::core::status::{Note, Severity};
+use crate::core::message;
+use crate::core::status::Note;
 use crate::io::clock;
 use crate::io::timekeeping::{self, Reading};
-
-use super::event_loop::note;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -27,12 +26,8 @@ pub(super) async fn watch(leased: impl Fn() -> bool, report: impl Fn(Note)) {
         }
         let reading = timekeeping::read();
         let jump = before.replace(reading).and_then(|before| timekeeping::jump(before, reading));
-        if let Some(by) = jump {
-            let text = format!(
-                "since the last check, the hardware clock and the kernel's clock moved {by} s apart: \
-                 this host was paused, or somebody set the hardware clock"
-            );
-            report(note(clock::now(), Severity::Error, "clock-jumped", text));
+        if let Some(seconds) = jump {
+            report(Note::new(clock::now(), message::Host::ClockJumped { seconds }));
         }
     }
 }
@@ -41,9 +36,5 @@ fn report_source(report: &impl Fn(Note)) {
     let Some(source) = timekeeping::source().filter(|s| timekeeping::is_paravirtual(s)) else {
         return;
     };
-    let text = format!(
-        "this host is a virtual machine (its clock is {source}): a lease cannot protect clients if the \
-         machine is paused while it serves"
-    );
-    report(note(clock::now(), Severity::Warn, "clock-source", text));
+    report(Note::new(clock::now(), message::Host::VirtualClock { source: &source }));
 }

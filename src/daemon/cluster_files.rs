@@ -27,14 +27,14 @@ use crate::api::summary::Now;
 use crate::api::{ApplyRequest, ReloadError};
 use crate::config::edit::Edit;
 use crate::config::{self, Config};
-use crate::core::status::{Condition, Severity, Status, condition};
+use crate::core::message::{self, Name, Words};
+use crate::core::status::{Condition, Note, Status};
 use crate::io::transfer::Connection;
 use crate::io::{clock, config_file, durable, file};
-use crate::types::Instant;
 use crate::wire::peer::{Keyring, TransferKey};
 
 use super::doctor;
-use super::event_loop::{Input, note};
+use super::event_loop::Input;
 use super::joining::{self, Valid};
 use super::service::{CONFIG_FILE, Service, unusable_secrets};
 
@@ -107,26 +107,7 @@ pub(super) struct ClusterFiles {
     applying: Mutex<()>,
     /// One file at a time.
     taking: Mutex<()>,
-    /// Each with its explanation, and since when it lasts.
-    problems: std::sync::Mutex<BTreeMap<Problem, (String, Instant)>>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Problem {
-    /// vipd cannot listen for the other hosts.
-    PortClosed,
-    /// This host does not use the newest applied file.
-    NotTaken,
-}
-
-impl Problem {
-    /// The name of the condition.
-    fn name(self) -> &'static str {
-        match self {
-            Self::PortClosed => "files-port-closed",
-            Self::NotTaken => "file-not-taken",
-        }
-    }
+    problems: std::sync::Mutex<BTreeMap<Name, Condition>>,
 }
 
 impl ClusterFiles {
@@ -172,18 +153,15 @@ impl ClusterFiles {
     }
 
     /// Sets or ends a problem.
-    fn report(&self, problem: Problem, why: Option<String>) {
+    fn report(&self, problem: Name, why: Option<Words>) {
         let mut all = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
-        let since = all.remove(&problem).map_or_else(clock::now, |(_, since)| since);
-        all.extend(why.map(|why| (problem, (why, since))));
+        let since = all.remove(&problem).map_or_else(clock::now, |known| known.since);
+        all.extend(why.map(|why| (problem, Condition::new(since, why))));
     }
 
     pub(super) fn conditions(&self) -> Vec<Condition> {
         let all = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
-        let shown = all.iter().map(|(problem, (text, since))| {
-            condition(problem.name(), Severity::Warn, text.clone(), *since)
-        });
-        shown.collect()
+        all.values().cloned().collect()
     }
 }
 
@@ -235,7 +213,7 @@ impl Service {
         let mut in_force = self.files.in_force.subscribe();
         loop {
             let addresses = in_force.borrow_and_update().addresses(&self.node);
-            self.files.report(Problem::PortClosed, None);
+            self.files.report(Name::FilesPortClosed, None);
             let all = join_all(addresses.iter().map(|address| self.listen(*address)));
             let moved = in_force.wait_for(|now| now.addresses(&self.node) != addresses);
             tokio::select! {
@@ -250,16 +228,13 @@ impl Service {
             match TcpListener::bind(address).await {
                 Ok(listener) => break listener,
                 Err(error) => self.files.report(
-                    Problem::PortClosed,
-                    Some(format!(
-                        "this host cannot receive an applied configuration, because vipd cannot \
-                         listen on TCP {address}: {error}. It tries again every second"
-                    )),
+                    Name::FilesPortClosed,
+                    Some(message::Port::Files(address, &error).into()),
                 ),
             }
             tokio::time::sleep(PAUSE).await;
         };
-        self.files.report(Problem::PortClosed, None);
+        self.files.report(Name::FilesPortClosed, None);
         let mut opening: JoinSet<io::Result<(Connection, Option<Valid>)>> = JoinSet::new();
         let mut newest: VecDeque<AbortHandle> = VecDeque::new();
         loop {
@@ -387,13 +362,12 @@ impl Service {
         }
         if !is_loaded {
             let loaded = self.reload_file(true).await.map_err(|e| e.to_string())?;
-            let changes = loaded.changes.join("; ");
-            let text = format!("loaded the file that {} applied: {changes}", file.by);
-            self.note(note(clock::now(), Severity::Info, "file-taken", text));
+            let fact = message::Applied::Loaded { by: &file.by, changes: &loaded.changes };
+            self.note(Note::new(clock::now(), fact));
         }
         // Without this record, the host only takes the same file once more.
         store(&self.files.last, file).await;
-        self.files.report(Problem::NotTaken, None);
+        self.files.report(Name::FileNotTaken, None);
         Ok((FileState::Takes, Vec::new()))
     }
 
@@ -582,14 +556,14 @@ impl Service {
         tokio::time::sleep(FIRST).await;
         loop {
             let problem = self.follow().await;
-            self.files.report(Problem::NotTaken, problem);
+            self.files.report(Name::FileNotTaken, problem);
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
     /// Takes the newest applied file: the one of another host, or of an interrupted `vipctl apply`
     /// on this one. Returns why that failed.
-    async fn follow(self: &Arc<Self>) -> Option<String> {
+    async fn follow(self: &Arc<Self>) -> Option<Words> {
         // While an operator applies a file here, nothing is interrupted.
         let idle = self.files.applying.try_lock();
         let begun = if idle.is_ok() { self.files.interrupted().await } else { None };
@@ -607,19 +581,16 @@ impl Service {
                 }
                 return None;
             }
-            FileState::Edited => "the file of this host was edited meanwhile. Compare them with \
-                                  `vipctl config`, then apply the right one with `vipctl apply \
-                                  FILE --overwrite`"
-                .to_owned(),
+            FileState::Edited => message::Applied::EditedHere { by: &newest.by },
             FileState::Same
             | FileState::Differs
             | FileState::Leaves
             | FileState::Failed
             | FileState::NoAnswer => {
-                format!("{}. vipd tries again every 10 seconds", taken.details.join("; "))
+                message::Applied::Failed { by: &newest.by, why: &taken.details }
             }
         };
-        Some(format!("this host does not use the file that {} applied: {why}", newest.by))
+        Some(why.into())
     }
 
     /// Whether a file removes this host although it has run all the time, together with a majority.
@@ -660,11 +631,7 @@ impl Service {
         };
         let mut hosts: Vec<_> = names.chain([self.node.as_str()]).map(take).collect();
         self.send(&mistaken, &file, false, &mut hosts).await;
-        let text = format!(
-            "this host keeps its file: {} had removed it although it served, and gets the file back",
-            wrong.by
-        );
-        self.note(note(clock::now(), Severity::Warn, "file-taken", text));
+        self.note(Note::new(clock::now(), message::Applied::Reverted { by: &wrong.by }));
     }
 
     /// The newest applied file of the other hosts, if this one does not have it.

@@ -11,7 +11,8 @@ use crate::api::decisions::{DecisionReport, DecisionRequest, decision_order};
 use crate::config::Config;
 use crate::core::decisions::{About, Decision, Decisions, Order, Text, VIPD};
 use crate::core::event::AllDecisions;
-use crate::core::status::{Condition, Severity, condition};
+use crate::core::message;
+use crate::core::status::Condition;
 use crate::io::decisions::DecisionFile;
 use crate::io::leased::Leased;
 use crate::io::{clock, lock, wake};
@@ -127,19 +128,13 @@ impl DecisionStore {
 
     /// Reports that the file cannot be written, or could not be read.
     pub(super) fn conditions(&self) -> Vec<Condition> {
-        let kept = self.decisions.trouble().map(|(why, since)| {
-            let text = format!(
-                "decisions of operators cannot be stored ({why}): a restart of this host may forget them"
-            );
-            condition("decisions-not-kept", Severity::Error, text, since)
-        });
-        let read = lock(&self.unreadable).clone().map(|(why, since)| {
-            let text = format!(
-                "not all decisions of operators could be read at the start ({why}), so this host may serve \
-                 although it should not. Repeat a standby, ban or maintenance that is missing"
-            );
-            condition("decisions-unreadable", Severity::Error, text, since)
-        });
+        let kept = self
+            .decisions
+            .trouble()
+            .map(|(why, since)| Condition::new(since, message::Disk::Decisions(&why)));
+        let read = lock(&self.unreadable)
+            .clone()
+            .map(|(why, since)| Condition::new(since, message::Disk::DecisionsUnreadable(&why)));
         kept.into_iter().chain(read).collect()
     }
 }

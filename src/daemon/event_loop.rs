@@ -15,7 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 use crate::config::Config;
 use crate::core;
 use crate::core::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task};
-use crate::core::status::{GateStatus, Note, Severity};
+use crate::core::message;
+use crate::core::status::{GateStatus, Note};
 use crate::io::clock::{self, Timer};
 use crate::io::loans::Loans;
 use crate::io::netlink::{self, Monitor};
@@ -155,9 +156,8 @@ impl Shell {
         let router = RoutingHandle::spawn(start.leftovers.clone(), PRIORITY - 1, events.clone())?;
         let errors = outbox.clone();
         netlink::watch(Monitor::open()?, Some(PRIORITY - 1), events, move |trouble| {
-            let text = trouble.to_string();
-            let _ =
-                errors.try_send(Output::Note(note(clock::now(), Severity::Warn, "netlink", text)));
+            let note = Note::new(clock::now(), message::Host::Netlink(&trouble));
+            let _ = errors.try_send(Output::Note(note));
         })?;
         let (keys, vote_store) = (start.keys.take(), start.vote_store.take());
         let voter = Voter::new(keys, start.resume.run, vote_store, outbox.clone());
@@ -212,17 +212,13 @@ fn filters(spec: &PortSpec) -> Filters {
 pub(super) fn run(mut shell: Shell, start: Start) {
     let now = clock::now();
     if let Err(refused) = realtime::enter(PRIORITY) {
-        shell.send_note(note(now, Severity::Warn, "realtime-refused", refused.to_string()));
+        shell.send_note(Note::new(now, message::Host::NoRealtime(&refused)));
     }
     if let Err(error) = realtime::limit_running(RUNAWAY) {
-        let text = format!(
-            "the kernel will not kill vipd if its core thread hangs: RLIMIT_RTTIME: {error}"
-        );
-        shell.send_note(note(now, Severity::Warn, "realtime-refused", text));
+        shell.send_note(Note::new(now, message::Host::NoTimeLimit(&error)));
     }
     if let Err(error) = realtime::lock_memory() {
-        let text = format!("memory is not locked ({error}): a page fault may delay an advert");
-        shell.send_note(note(now, Severity::Warn, "memory-not-locked", text));
+        shell.send_note(Note::new(now, message::Host::MemoryNotLocked(&error)));
     }
     let mut scratch = Scratch {
         actions: Vec::new(),
@@ -387,7 +383,7 @@ impl Shell {
                 let why = failure(&error.source);
                 let text = error.to_string();
                 if self.port_error.as_deref() != Some(&text) {
-                    self.send_note(note(now, Severity::Error, "port-failed", text.clone()));
+                    self.send_note(Note::new(now, message::Port::Vrrp(&error)));
                     self.port_error = Some(text);
                 }
                 (Task::OpenPort(spec), Err(why))
@@ -406,7 +402,7 @@ impl Shell {
                 return self.step(now, Event::Gate(ready), node, scratch);
             }
             Completion::Refused(refused) => {
-                self.send_note(note(now, Severity::Warn, "realtime-refused", refused.to_string()));
+                self.send_note(Note::new(now, message::Host::NoRealtime(&refused)));
                 return;
             }
         };
@@ -550,10 +546,6 @@ impl Shell {
         self.execute(now, node, scratch);
         taken >= BUDGET
     }
-}
-
-pub(super) fn note(at: Instant, severity: Severity, kind: &str, text: String) -> Note {
-    Note { at, severity, group: None, kind: kind.into(), text, about: None, moved: None }
 }
 
 fn failure(error: &io::Error) -> Failure {

@@ -15,8 +15,8 @@ use crate::api::{ReloadError, Unavailable};
 use crate::config::Device;
 use crate::core::event::{FenceEvent, Power};
 use crate::core::fence::FenceReason;
-use crate::core::message::Name;
-use crate::core::status::{Answer, Note, Severity, Status, condition};
+use crate::core::message::{self, Name};
+use crate::core::status::{Answer, Condition, Note, Status};
 use crate::io::events::Record;
 use crate::io::fence::times::Times;
 use crate::io::fence::{Agents, Outcome, Verb};
@@ -120,16 +120,10 @@ impl Fencing {
                 let Some(answer) = device.answer.as_ref().filter(|answer| !answer.good) else {
                     continue;
                 };
-                let text = format!(
-                    "{} does not work, so it could not fence {} now: {}",
-                    device.agent, node.node, answer.text
-                );
-                status.conditions.push(condition(
-                    "device-failed",
-                    Severity::Error,
-                    text,
-                    answer.since,
-                ));
+                let (node, agent) = (&node.node, &device.agent);
+                let fact =
+                    message::Power::Device { node, agent, works: false, answer: &answer.text };
+                status.conditions.push(Condition::new(answer.since, fact));
             }
         }
     }
@@ -280,26 +274,9 @@ impl Service {
         }
     }
 
-    fn report_device(&self, node: &str, device: &Device, good: bool, text: &str) {
-        let agent = &device.agent;
-        let (severity, kind, text) = if good {
-            let text = format!("{agent} for {node} answers again: {text}");
-            (Severity::Info, "device-answers", text)
-        } else {
-            let text = format!("{agent} does not work, so it could not fence {node} now: {text}");
-            (Severity::Error, "device-failed", text)
-        };
-        let kind = kind.into();
-        let event = Note {
-            at: clock::now(),
-            severity,
-            group: None,
-            kind,
-            text,
-            about: Some(node.to_owned()),
-            moved: None,
-        };
-        self.note(event);
+    fn report_device(&self, node: &str, device: &Device, works: bool, answer: &str) {
+        let fact = message::Power::Device { node, agent: &device.agent, works, answer };
+        self.note(Note::new(clock::now(), fact));
     }
 
     /// Whether the fence devices of a node say that it has power.

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::config::{self, Config};
-use crate::core::status::{Condition, Severity, condition};
+use crate::core::message;
+use crate::core::status::Condition;
 use crate::io::check::cached_file::CachedFile;
 use crate::io::{clock, file};
 use crate::types::Instant;
@@ -113,51 +114,15 @@ impl FileOnDisk {
 
     pub(super) fn condition(&self) -> Option<Condition> {
         let (since, difference) = self.difference().clone()?;
-        let path = self.path.display();
         let secret = self.loaded().config.secret.clone().unwrap_or_default();
-        let secret = secret.display();
-        let (name, severity, text) = match difference {
-            Difference::Edited => (
-                "file-not-loaded",
-                Severity::Info,
-                format!(
-                    "{path} was edited and is not loaded yet, so the previous version is in force. \
-                     Run `vipctl check`, then `vipctl reload`"
-                ),
-            ),
-            Difference::Mistakes => (
-                "file-not-loaded",
-                Severity::Warn,
-                format!(
-                    "{path} was edited and has mistakes. The previous version is in force, but vipd \
-                     would not start again. Run `vipctl check`, correct the file, then run `vipctl \
-                     reload`"
-                ),
-            ),
-            Difference::Keys => (
-                "file-not-loaded",
-                Severity::Info,
-                format!("{secret} was edited and is not loaded yet. Run `vipctl reload`"),
-            ),
-            Difference::OtherKeys => (
-                "file-not-loaded",
-                Severity::Warn,
-                format!(
-                    "{secret} has none of the keys in force: after a restart or reload of vipd, the \
-                     other hosts refuse this one. Copy the file from a host that works. A new key is \
-                     added to the old one at first: `vipctl keygen {secret} --add`"
-                ),
-            ),
-            Difference::Unusable(why) => (
-                "cannot-restart",
-                Severity::Warn,
-                format!(
-                    "vipd runs, but could not start again: {why}. Repair that before the next restart \
-                     or upgrade: `vipctl check` says how"
-                ),
-            ),
+        let fact = match &difference {
+            Difference::Edited => message::File::Edited(&self.path),
+            Difference::Mistakes => message::File::Mistakes(&self.path),
+            Difference::Keys => message::File::KeysEdited(&secret),
+            Difference::OtherKeys => message::File::OtherKeys(&secret),
+            Difference::Unusable(why) => message::File::Unusable(why),
         };
-        Some(condition(name, severity, text, since))
+        Some(Condition::new(since, fact))
     }
 }
 
@@ -170,6 +135,7 @@ fn hash(path: &Path) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::status::Severity;
 
     const FILE: &str = "
         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"

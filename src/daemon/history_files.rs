@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::core::event::{ProxyFailures, Resume};
-use crate::core::status::{Condition, Severity, condition};
+use crate::core::message;
+use crate::core::status::Condition;
 use crate::io::clock;
 use crate::io::events::Record;
 use crate::io::failures::{FailureFile, Moment};
@@ -45,16 +46,14 @@ impl HistoryFiles {
     }
 
     pub(super) fn conditions(&self) -> impl Iterator<Item = Condition> {
-        let failures = self.failures.trouble().map(|(why, since)| {
-            let text = format!(
-                "failures of proxies cannot be stored, so a restart of vipd forgets them: {why}"
-            );
-            condition("failures-not-kept", Severity::Warn, text, since)
-        });
-        let events = self.events.trouble().map(|(why, since)| {
-            let text = format!("events cannot be stored, so a restart of vipd forgets them: {why}");
-            condition("events-not-kept", Severity::Warn, text, since)
-        });
+        let failures = self
+            .failures
+            .trouble()
+            .map(|(why, since)| Condition::new(since, message::Disk::ProxyFailures(&why)));
+        let events = self
+            .events
+            .trouble()
+            .map(|(why, since)| Condition::new(since, message::Disk::Events(&why)));
         failures.into_iter().chain(events)
     }
 }

@@ -16,7 +16,8 @@ use crate::api::{HookReport, LONGEST_WAIT};
 use crate::config::{Config, Hook, HookKind};
 use crate::core::hook::call::{Call, CallContext, call};
 use crate::core::hook::{HookEvent, HookStates, State};
-use crate::core::status::{Condition, HookCall, HookStatus, Note, Severity, condition};
+use crate::core::message;
+use crate::core::status::{Condition, HookCall, HookStatus, Note};
 use crate::io::clock;
 use crate::io::events::EventLog;
 use crate::io::hook::{self, Outcome, Post, Script};
@@ -136,10 +137,8 @@ impl Hooks {
             }
         }
         if first {
-            let text = format!(
-                "hooks are too slow: {WAITING} events wait, and the oldest are dropped from now on"
-            );
-            self.0.note(Severity::Warn, key, "hook-behind", text);
+            let group = key.as_deref();
+            self.0.note(group, message::Hook::Behind { group, dropped: 1, waiting: WAITING });
         }
     }
 
@@ -163,17 +162,12 @@ impl Hooks {
         let stats: Vec<_> = all.hooks.iter().filter_map(|hook| all.stats.get(&hook.name)).collect();
         let failing_since = stats.iter().filter_map(|hook_stats| {
             let (since, last) = (hook_stats.failing_since?, hook_stats.status.last.as_ref()?);
-            let text = describe(&hook_stats.status, last);
-            Some(condition("hook-failed", Severity::Warn, text, since))
+            Some(Condition::new(since, message::Hook::Failed(&hook_stats.status, last)))
         });
         let dropped_since = all.queues.iter().filter_map(|(group, queue)| {
-            let (since, left_out) = queue.dropped_since?;
-            let of = group.as_ref().map_or_else(String::new, |group| format!(" of {group}"));
-            let text = format!(
-                "hooks are too slow: {left_out} events{of} were dropped, {} wait",
-                queue.waiting.len()
-            );
-            Some(condition("hook-behind", Severity::Warn, text, since))
+            let (since, dropped) = queue.dropped_since?;
+            let (group, waiting) = (group.as_deref(), queue.waiting.len());
+            Some(Condition::new(since, message::Hook::Behind { group, dropped, waiting }))
         });
         let conditions = failing_since.chain(dropped_since).collect();
         (stats.iter().map(|hook_stats| hook_stats.status.clone()).collect(), conditions)
@@ -335,36 +329,23 @@ impl Shared {
         hook_stats.failing_since =
             last.failed.as_ref().map(|_| hook_stats.failing_since.unwrap_or(last.at));
         hook_stats.status.last = Some(last.clone());
-        let text = describe(&hook_stats.status, &last);
+        let status = hook_stats.status.clone();
         drop(all);
         if last.failed.is_some() {
-            self.note(Severity::Warn, last.group.clone(), "hook-failed", text);
+            self.note(last.group.as_deref(), message::Hook::Failed(&status, &last));
         } else {
-            tracing::info!(ms = last.took_ms, "hook {text}");
+            tracing::info!(ms = last.took_ms, "{}", message::hook_call(&status, &last));
         }
         Some(last)
     }
 
-    fn note(&self, severity: Severity, group: Option<String>, kind: &str, text: String) {
-        let (at, kind) = (clock::now(), kind.into());
-        let note = Note { at, severity, group, kind, text, about: None, moved: None };
-        self.events.append(Timestamp::now(), note);
+    fn note(&self, group: Option<&str>, fact: message::Hook<'_>) {
+        self.events.append(Timestamp::now(), Note::new(clock::now(), fact).in_group(group));
     }
 }
 
 fn failure(why: String) -> Outcome {
     Outcome { result: Err(why), output: String::new(), called: false }
-}
-
-/// Describes the latest call.
-fn describe(hook: &HookStatus, last: &HookCall) -> String {
-    let of = last.group.as_ref().map_or_else(String::new, |group| format!(" of {group}"));
-    let how = last.failed.as_deref().unwrap_or("done");
-    let said = match last.output.as_str() {
-        "" => String::new(),
-        output => format!("; output: {}", output.replace('\n', " | ")),
-    };
-    format!("{} ({}) for {}{of}: {how}{said}", hook.name, hook.target, last.kind)
 }
 
 /// The token for a webhook. It is read for each call, because it may change.

@@ -3,6 +3,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use super::*;
+use crate::core::status::Severity;
 
 /// One script for all hooks. It sleeps if a test wants that, and logs each call.
 struct Rig {
@@ -137,7 +138,7 @@ async fn a_failure_is_reported_until_a_call_succeeds() {
     assert_eq!((last.kind.as_str(), last.group.as_deref()), ("backup", Some("a")));
     assert_eq!((last.failed.as_deref(), last.output.as_str()), (Some("exit status 1"), "no mail"));
     let expected = "for backup of a: exit status 1; output: no mail";
-    assert!(conditions[0].text.ends_with(expected), "{conditions:?}");
+    assert!(conditions[0].text.contains(expected), "{conditions:?}");
     assert_eq!(rig.kinds(), ["hook-failed"]);
     let report = rig.hooks.test("h0", None, State::Active).await.unwrap();
     assert_eq!(report.call.failed, None);

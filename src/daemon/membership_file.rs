@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::core::lease::record::StoredRecord;
-use crate::core::status::{Condition, Severity, condition};
+use crate::core::message::{self, Words};
+use crate::core::status::Condition;
 use crate::io::membership::{Membership, MembershipRecord};
 use crate::io::{lock, wake};
 
@@ -65,7 +66,7 @@ impl MembershipFile {
             let works = if let Ok(result) = tokio::time::timeout(TEST_INTERVAL, &mut test).await {
                 result.is_ok()
             } else {
-                tracing::warn!("the disk of {} does not answer", self.file.dir().display());
+                tracing::warn!("{}", Words::from(message::Disk::Hung(self.file.dir())).text());
                 test.await.is_ok()
             };
             if works && lock(&self.latest).record.record.is_some() {
@@ -132,28 +133,19 @@ impl MembershipFile {
     }
 
     pub(super) fn conditions(&self) -> impl Iterator<Item = Condition> {
-        let dir = self.file.dir().display();
+        let dir = self.file.dir();
         let disk = self.reserve.trouble().map(|(why, since)| {
-            let text = if self.is_disk_hung() {
-                format!(
-                    "the disk of {dir} does not answer: clients are served, but vipd could not start \
-                     again on this host. Do not restart vipd until the disk works"
-                )
+            let fact = if self.is_disk_hung() {
+                message::Disk::Hung(dir)
             } else {
-                format!(
-                    "vipd cannot write to {dir} ({why}): this host can serve, but the voters may be \
-                     unable to change after the loss of a host. Repair the disk, or make room on it"
-                )
+                message::Disk::Failing(dir, &why)
             };
-            condition("disk-failing", Severity::Warn, text, since)
+            Condition::new(since, fact)
         });
-        let record = self.store.trouble().map(|(why, since)| {
-            let text = format!(
-                "vipd cannot store which hosts vote ({why}): until it can, this host may not vote, and \
-                 `vipctl fence confirm` has no effect here. Repair the disk, or make room on it"
-            );
-            condition("agreement-not-kept", Severity::Warn, text, since)
-        });
+        let record = self
+            .store
+            .trouble()
+            .map(|(why, since)| Condition::new(since, message::Disk::Membership(&why)));
         disk.into_iter().chain(record)
     }
 }

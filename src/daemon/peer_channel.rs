@@ -1,7 +1,6 @@
 //! The channel to the other voters. All entries of a step for one voter share a datagram, which is
 //! sealed and sent over every path.
 
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
@@ -9,8 +8,9 @@ use std::time::Duration;
 
 use crate::config::{Config, Member};
 use crate::core::event::Event;
+use crate::core::message::{self, Words};
 use crate::core::refused::Mismatch;
-use crate::core::status::{Condition, Note, Severity, condition};
+use crate::core::status::{Condition, Note};
 use crate::io::clock;
 use crate::io::peer::{PeerSocket, Received};
 use crate::io::port::Buffers;
@@ -19,7 +19,7 @@ use crate::wire::peer::record::RecordMessage;
 use crate::wire::peer::{Channel, Datagram, Dropped, Entry, Head, Keyring, Opened, Payload};
 
 use super::connections::ClientEvent;
-use super::event_loop::{BUDGET, note};
+use super::event_loop::BUDGET;
 use super::requests::backoff;
 
 /// The channel to the other voters, and what is queued for them.
@@ -107,32 +107,12 @@ impl PeerChannel {
         }
     }
 
-    /// Why sockets are missing, what that means, and what to do.
-    fn trouble(&self) -> Option<String> {
-        let missing: Vec<_> = self.socket.missing().collect();
-        let error = missing.first()?;
-        let ports: Vec<_> = missing.iter().map(|e| e.address.to_string()).collect();
-        let (ports, port) = (ports.join(" and "), error.address.port());
-        let heard = if self.socket.is_complete() {
-            "vipd hears the other voters in another way"
-        } else {
-            "vipd does not hear the other voters there"
-        };
-        Some(if error.source.kind() == io::ErrorKind::AddrInUse {
-            format!(
-                "another program uses UDP port {ports}; {heard}. Find it with `ss -ulpn sport = \
-                 :{port}` and stop it, or give the cluster another `port`"
-            )
-        } else {
-            format!(
-                "vipd cannot open UDP port {ports}, so it does not hear the other voters there: {error}"
-            )
-        })
-    }
-
-    /// A warning if vipd hears the other voters without these sockets.
-    fn severity(&self) -> Severity {
-        if self.socket.is_complete() { Severity::Warn } else { Severity::Error }
+    /// Why sockets are missing.
+    fn trouble(&self) -> Option<Words> {
+        let why = &self.socket.missing().next()?.source;
+        let addresses = &self.socket.missing().map(|e| e.address).collect::<Vec<_>>();
+        let still_hears = self.socket.is_complete();
+        Some(message::Port::Voters { addresses, why, still_hears }.into())
     }
 
     pub(super) fn set_keys(&mut self, keys: Keyring) {
@@ -284,13 +264,12 @@ impl PeerChannel {
 
     /// The note for missing sockets.
     pub(super) fn note(&self) -> Option<Note> {
-        Some(note(clock::now(), self.severity(), "voters-port-closed", self.trouble()?))
+        Some(Note::new(clock::now(), self.trouble()?))
     }
 
     /// The condition for missing sockets.
     pub(super) fn condition(&self) -> Option<Condition> {
-        let (missing, text) = self.missing.as_ref().zip(self.trouble())?;
-        Some(condition("voters-port-closed", self.severity(), text, missing.since))
+        Some(Condition::new(self.missing.as_ref()?.since, self.trouble()?))
     }
 
     pub(super) fn dropped(&self) -> impl Iterator<Item = (&'static str, u64)> {

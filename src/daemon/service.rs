@@ -24,8 +24,8 @@ use crate::config::edit::Edit;
 use crate::config::{self, Config, HostError};
 use crate::core::event::{ProxyEvent, Secrets};
 use crate::core::hook::State;
-use crate::core::message::Name;
-use crate::core::status::{Condition, Note, Severity, Status, condition};
+use crate::core::message::{self, Name};
+use crate::core::status::{Condition, Note, Status};
 use crate::io::clock;
 use crate::io::events::{self, EventLog, Limiter};
 use crate::io::notify;
@@ -373,11 +373,7 @@ impl Service {
 
     fn listen_error(&self) -> Option<Condition> {
         let (why, since) = self.listen_error.now()?;
-        let text = format!(
-            "metrics and the status page are not available, because vipd cannot listen on {why}; it \
-             tries again every second"
-        );
-        Some(condition("http-unavailable", Severity::Warn, text, since))
+        Some(Condition::new(since, message::Port::Http(&why)))
     }
 
     /// Carries out the orders of the core thread, until [`Output::Exit`].
@@ -524,13 +520,7 @@ impl Service {
     fn refused(&self) -> Option<Condition> {
         let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let (why, since) = refused.as_ref()?;
-        let why = why.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
-        let text = format!(
-            "the last reload was refused, so the previous configuration is in force: {}. The next start of \
-             vipd reads the new file",
-            why.trim().trim_end_matches(['.', ':'])
-        );
-        Some(condition("reload-refused", Severity::Warn, text, *since))
+        Some(Condition::new(*since, message::File::ReloadRefused(why)))
     }
 
     async fn try_reload(self: &Arc<Self>, force: bool) -> Result<ReloadReport, ReloadError> {

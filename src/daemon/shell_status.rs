@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::core::status::{Severity, Status, condition};
+use crate::core::message;
+use crate::core::status::{Condition, Status};
 use crate::io::log;
 use crate::io::port::Port;
 use crate::types::Instant;
@@ -26,17 +27,10 @@ impl Shell {
         self.voter.complete(&mut status);
         status.gate.clone_from(&self.gate);
         if let Some(since) = self.worker.busy_since().filter(|at| now > *at + BUSY) {
-            let text = "the kernel does not answer, so addresses cannot be added or removed now: something \
-                        holds its network lock"
-                .to_owned();
-            status.conditions.push(condition("kernel-busy", Severity::Error, text, since));
+            status.conditions.push(Condition::new(since, message::Host::KernelBusy));
         }
         if let Some(since) = log::busy_since().filter(|at| now > *at + BUSY) {
-            let text =
-                "the journal does not answer: clients are served, but messages of vipd are lost. \
-                        `vipctl events` has the events"
-                    .to_owned();
-            status.conditions.push(condition("journal-hung", Severity::Warn, text, since));
+            status.conditions.push(Condition::new(since, message::Host::JournalHung));
         }
         status
     }

@@ -7,12 +7,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::config::Sessions;
-use crate::core::status::{Note, Severity};
+use crate::core::message;
+use crate::core::status::Note;
 use crate::io::clock;
 use crate::io::sessions::{self, Failed};
 use crate::types::Instant;
-
-use super::event_loop::note;
 
 /// How long one attempt may take.
 const ATTEMPT: Duration = Duration::from_secs(5);
@@ -56,23 +55,13 @@ async fn end_on(
 }
 
 fn report(at: Instant, node: &str, all: &[(SocketAddr, Result<u64, String>)]) -> Note {
-    let each: Vec<_> = all
-        .iter()
-        .map(|(server, done)| match done {
-            Ok(count) => format!("{count} on {server}"),
-            Err(why) => format!("none on {server}: {why}"),
-        })
-        .collect();
-    let failed = all.iter().any(|(_, done)| done.is_err());
-    let (severity, kind) =
-        if failed { (Severity::Warn, "sessions-kept") } else { (Severity::Info, "sessions-ended") };
-    let text = format!("the sessions that {node} left were ended: {}", each.join(", "));
-    note(at, severity, kind, text)
+    Note::new(at, message::Clients::Sessions { node, ended: all })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::status::Severity;
 
     #[test]
     fn the_report_names_every_server() {
@@ -86,6 +75,6 @@ mod tests {
         all[1].1 = Err("refused".to_owned());
         let bad = report(Instant::BOOT, "hap1", &all);
         assert_eq!((bad.kind.as_str(), bad.severity), ("sessions-kept", Severity::Warn));
-        assert!(bad.text.ends_with("none on 192.0.2.2:5432: refused"), "{}", bad.text);
+        assert!(bad.text.contains("none on 192.0.2.2:5432: refused"), "{}", bad.text);
     }
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::config::Config;
-use crate::core::status::{Condition, Severity, condition};
+use crate::core::message::{self, Words};
+use crate::core::status::Condition;
 use crate::io::vote_store::{self, Origin, VoteStore, Votes};
 use crate::io::{clock, wake};
 use crate::types::Instant;
@@ -89,10 +90,7 @@ impl VoteFile {
             Err(error) => {
                 let why = format!("{}: {error}", self.path.display());
                 if state.trouble.is_none() {
-                    tracing::warn!(
-                        "votes cannot be stored, so after a crash of vipd this host does not vote at \
-                         first: {why}"
-                    );
+                    tracing::warn!("{}", Words::from(message::Disk::Votes(&why)).text());
                 }
                 let since = state.trouble.as_ref().map_or_else(clock::now, |(_, since)| *since);
                 state.trouble = Some((why, since));
@@ -122,11 +120,7 @@ impl VoteFile {
     pub(super) fn condition(&self) -> Option<Condition> {
         let state = self.state();
         let (why, since) = state.trouble.as_ref()?;
-        let text = format!(
-            "votes cannot be stored ({why}): clients are served as before, but after a crash of vipd this \
-             host does not vote for the length of a lease"
-        );
-        Some(condition("votes-not-kept", Severity::Warn, text, *since))
+        Some(Condition::new(*since, message::Disk::Votes(why)))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

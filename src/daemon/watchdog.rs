@@ -9,12 +9,13 @@ use tokio::sync::{oneshot, watch};
 
 use crate::config;
 use crate::core::event::{Event, Watchdog};
-use crate::core::status::{Note, Severity, WatchdogStatus};
+use crate::core::message;
+use crate::core::status::{Note, WatchdogStatus};
 use crate::io::watchdog::{self, Watchdog as Device};
 use crate::io::{clock, reset_reason, wake};
 use crate::types::Instant;
 
-use super::event_loop::{Input, Output, Scratch, Shell, note};
+use super::event_loop::{Input, Output, Scratch, Shell};
 use super::recorder::Node;
 
 /// Keepalives within the timeout.
@@ -207,14 +208,11 @@ pub(super) async fn reset(dir: &Path, why: &str, reboots: bool) -> Option<Note> 
     }
     tokio::time::sleep(LOG_DELAY).await;
     let refused = tokio::task::spawn_blocking(watchdog::reboot_now).await.ok()?.err()?;
-    let text =
-        format!("vipd is not allowed to reboot this host ({refused}): the watchdog will reset it");
-    Some(note(clock::now(), Severity::Warn, "reboot-refused", text))
+    Some(Note::new(clock::now(), message::Power::RebootRefused(&refused)))
 }
 
 /// Reports why vipd reset this host before the last boot.
 pub(super) fn reset_note(dir: &Path) -> Option<Note> {
     let (when, why) = reset_reason::take(dir)?;
-    let text = format!("vipd reset this host at {when}: {why}");
-    Some(note(clock::now(), Severity::Warn, "self-fenced", text))
+    Some(Note::new(clock::now(), message::Power::WasReset { when: &when, why: &why }))
 }

@@ -339,8 +339,11 @@ No problems are known.
 fn a_host_that_is_cut_off() {
     let mut status = leased(None, false);
     let text = "1 of 3 voters are heard, 2 must be: nothing can be held here".to_owned();
-    status.conditions =
-        vec![crate::core::status::condition("no-majority", Severity::Error, text, at(4))];
+    status.conditions = vec![Condition {
+        text,
+        since: at(4),
+        ..crate::api::condition("no-majority", Severity::Error, "")
+    }];
     let all = shown(&status, 120);
     let (_, lease) = all.split_once("\n\n").unwrap().1.split_once("\n\n").unwrap();
     assert_eq!(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{Name, OTHER_TAKES_OVER, Words, error, info, warn};
 use crate::config::{self, Effect, ProxyKind};
+use crate::core::event::ProxyNotice;
 use crate::core::proxy::ProxyChange;
 use crate::core::why::{describe_failures, format_duration, proxy_name};
 
@@ -124,9 +125,10 @@ pub(crate) enum ProxyState<'a> {
     FailedOften { times: u32, last: Option<&'a str> },
     Stuck(&'a str),
     Unknown(&'a str),
-    Notice(&'a str),
+    Notice(&'a ProxyNotice),
 }
 
+const ON_EVERY_HOST: &str = "It then runs on hosts that do not hold the addresses";
 const UNTIL_IT_RUNS: &str = "Other hosts are preferred until it runs";
 
 impl Proxy<'_> {
@@ -161,7 +163,7 @@ impl Proxy<'_> {
             ),
             ProxyChange::Stuck(why) => self.is(ProxyState::Stuck(why)),
             ProxyChange::Unknown(why) => self.is(ProxyState::Unknown(why)),
-            ProxyChange::Notice(text) => self.is(ProxyState::Notice(text)),
+            ProxyChange::Notice(notice) => self.is(ProxyState::Notice(notice)),
         }
     }
 
@@ -203,9 +205,27 @@ impl Proxy<'_> {
                 "vipd would not notice if it ended",
                 "Check the name of the unit in the file, and `systemctl status dbus`",
             ),
-            ProxyState::Notice(text) => {
-                warn(Name::ProxyNotice, text, "Clients are not affected yet", "Change that setting")
-            }
+            ProxyState::Notice(ProxyNotice::OwnUser) => warn(
+                Name::ProxyNotice,
+                format!(
+                    "{proxy} runs as vipd's own user, without capabilities, because vipd may not \
+                     change users"
+                ),
+                "It can read vipd's files, and may be unable to bind its ports",
+                "Run it as a systemd `unit` instead",
+            ),
+            ProxyState::Notice(ProxyNotice::Enabled) => warn(
+                Name::ProxyNotice,
+                format!("{proxy} is enabled, so systemd starts it at boot"),
+                ON_EVERY_HOST,
+                format!("Run `systemctl disable {proxy}`"),
+            ),
+            ProxyState::Notice(ProxyNotice::TriggeredBy(by)) => warn(
+                Name::ProxyNotice,
+                format!("{proxy} is triggered by {by}"),
+                ON_EVERY_HOST,
+                format!("Run `systemctl disable --now {by}`"),
+            ),
         }
     }
 

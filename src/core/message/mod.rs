@@ -7,6 +7,7 @@
 //! A warning or an error cannot be written without three parts: what happened, what it means for
 //! clients, and what to do.
 
+mod daemon;
 mod fencing;
 mod group;
 mod health;
@@ -14,6 +15,7 @@ mod name;
 mod network;
 mod voting;
 
+pub use daemon::{Applied, Clients, Disk, File, Hook, Host, Port, Power, hook_call};
 pub(crate) use fencing::{Fencing, ResetReason, Watchdog, fence_effect, fence_phase};
 pub(crate) use group::{Group, Lifecycle, Operator};
 pub(crate) use health::{Check, Fitness, LeftAlone, Proxy, ProxyState};
@@ -26,7 +28,7 @@ use super::status::{Condition, Note, Severity};
 use crate::types::Instant;
 
 /// A fact in words. Only this module can create it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Words {
     name: Name,
     severity: Severity,
@@ -70,7 +72,8 @@ impl Words {
         &self.what
     }
 
-    fn text(&self) -> String {
+    /// All of it, for the log.
+    pub fn text(&self) -> String {
         match &self.advice {
             // The output of another program may end the first sentence already.
             Some((effect, step)) => {

@@ -310,7 +310,9 @@ impl From<Address> for Words {
             ),
             Address::Leftover { count } => warn(
                 Name::Leftover,
-                format!("{count} virtual address(es) were already on this host; vipd removes them"),
+                format!(
+                    "{count} address(es) of the group were already on this host; vipd removes them"
+                ),
                 "Clients may have reached the wrong host",
                 "If this happens at every boot, take them out of the network configuration",
             ),

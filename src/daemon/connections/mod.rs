@@ -19,13 +19,14 @@ use tokio::task::JoinHandle;
 
 use crate::api::Connections;
 use crate::core::connections::{ConnectionTable, Count, PeerTables, ResetQueue};
-use crate::core::status::{ConnectionsStatus, GroupStatus, Note, Role, Severity, Status};
+use crate::core::message;
+use crate::core::status::{ConnectionsStatus, GroupStatus, Note, Role, Status};
 use crate::io::tickle::Tickles;
 use crate::io::{clock, sockdiag, wake};
 use crate::types::{Instant, VoterIx};
 use crate::wire::peer::connections::{Connection, ConnectionList};
 
-use super::event_loop::{Input, note};
+use super::event_loop::Input;
 
 /// While there is something to send, this much is sent per tick: 200 datagrams and 5000 segments a
 /// second.
@@ -319,23 +320,7 @@ impl State {
 impl ResetReport {
     fn note(self, now: Instant) -> Note {
         let Self { addresses, sent, failed, error, left_out, .. } = self;
-        let to = match addresses.first() {
-            Some(ip) if addresses.len() == 1 => ip.to_string(),
-            _ => format!("{} addresses", addresses.len()),
-        };
-        let missed = failed + left_out;
-        if missed == 0 {
-            let text = format!(
-                "{sent} client(s) were told that their connection to an earlier holder of {to} is gone"
-            );
-            return note(now, Severity::Info, "clients-told", text);
-        }
-        let why = error.map_or_else(|| "there are too many".to_owned(), |e| e.to_string());
-        let text = format!(
-            "{missed} of {} clients could not be told that their connection to an earlier holder of \
-             {to} is gone ({why}): they notice only when they time out",
-            missed + sent
-        );
-        note(now, Severity::Warn, "clients-not-told", text)
+        let (addresses, missed) = (&Vec::from_iter(addresses), failed + left_out);
+        Note::new(now, message::Clients::Reset { addresses, sent, missed, why: error })
     }
 }

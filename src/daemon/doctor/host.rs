@@ -11,22 +11,23 @@ use super::super::{gatekeeper, instance};
 use super::{Diagnosis, Verdict};
 use crate::api::summary::{Level, Problem, Summary};
 use crate::config::{Config, lint};
+use crate::core::message::Name;
 use crate::core::status::Status;
 use crate::io::file;
 
 /// Problems of vipd for which doctor has tests of its own.
-const FOUND_ELSEWHERE: [&str; 11] = [
-    "cannot-restart",
-    "voter-refused",
-    "voter-silent",
-    "never-heard-peer",
-    "configuration-differs",
-    "check-failing",
-    "check-unknown",
-    "unfit",
-    "no-address",
-    "device-failed",
-    "foreign-router",
+const FOUND_ELSEWHERE: [Name; 11] = [
+    Name::CannotRestart,
+    Name::VoterRefused,
+    Name::VoterSilent,
+    Name::NeverHeardPeer,
+    Name::ConfigurationDiffers,
+    Name::CheckFailing,
+    Name::CheckUnknown,
+    Name::Unfit,
+    Name::NoAddress,
+    Name::DeviceFailed,
+    Name::ForeignRouter,
 ];
 
 /// Files and directories in which other programs configure the network.
@@ -228,13 +229,13 @@ fn binds(
 fn problems(status: &Status, now: Timestamp) -> Vec<Diagnosis> {
     let all = Summary::new(status, now, None).map(|summary| summary.problems).unwrap_or_default();
     let new = |problem: &Problem| {
-        problem.severity >= Level::Warn && !FOUND_ELSEWHERE.contains(&problem.name.as_str())
+        problem.severity >= Level::Warn && !FOUND_ELSEWHERE.contains(&problem.name.as_str().into())
     };
     let result = |problem: Problem| {
         let error = problem.severity == Level::Error;
         let verdict = if error { Verdict::Bad } else { Verdict::Warning };
         let result = Diagnosis::new("vipd", verdict, problem.text);
-        result.fix(format!("`vipctl explain {}` says what to do", problem.name))
+        result.fix(format!("`vipctl explain {}` says more", problem.name))
     };
     all.into_iter().filter(new).map(result).collect()
 }
@@ -242,9 +243,9 @@ fn problems(status: &Status, now: Timestamp) -> Vec<Diagnosis> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::condition;
     use crate::config::parse;
-    use crate::core::status::{Severity, condition};
-    use crate::types::Instant;
+    use crate::core::status::Severity;
 
     const FILE: &str = "
         cluster = { name = \"lb\" }
@@ -295,7 +296,7 @@ mod tests {
 
     #[test]
     fn a_problem_with_a_test_of_its_own_is_not_repeated() {
-        let add = |name: &str, severity| condition(name, severity, "x".to_owned(), Instant::BOOT);
+        let add = |name: &str, severity| condition(name, severity, "");
         let conditions = vec![
             add("gate-missing", Severity::Error),
             add("voter-silent", Severity::Warn),

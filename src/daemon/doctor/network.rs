@@ -291,9 +291,10 @@ fn peer(config: &Config, voter: &VoterStatus) -> Diagnosis {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::condition;
     use crate::config::parse;
-    use crate::core::status::{Severity, VotingStatus, condition};
-    use crate::types::{Instant, Priority, VrId};
+    use crate::core::status::{Severity, VotingStatus};
+    use crate::types::{Priority, VrId};
 
     const FILE: &str = "
         [cluster]\nname = \"lb\"\nsecret = \"/s\"
@@ -418,9 +419,7 @@ mod tests {
         let mut status = status();
         let voter = &mut status.voting.as_mut().unwrap().voters[1];
         (voter.alive, voter.refused) = (false, true);
-        let text = "the keys differ".to_owned();
-        let refused = condition("voter-refused", Severity::Warn, text, Instant::BOOT);
-        status.conditions = vec![refused.of("hap2")];
-        assert_eq!(wrong(&healthy(), Some(&status)), ["the keys differ"]);
+        status.conditions = vec![condition("voter-refused", Severity::Warn, "hap2")];
+        assert_eq!(wrong(&healthy(), Some(&status)), [status.conditions[0].text.as_str()]);
     }
 }

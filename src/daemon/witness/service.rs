@@ -13,7 +13,8 @@ use tokio::sync::oneshot;
 use crate::api::access::Access;
 use crate::api::server::Server;
 use crate::api::{Backend, ReloadError, ReloadReport, Unavailable};
-use crate::core::status::{Severity, Status, condition};
+use crate::core::message::{self, Words};
+use crate::core::status::{Condition, Status};
 use crate::daemon::instance::Instance;
 use crate::daemon::messages::Input;
 use crate::daemon::requests::{self, ANSWER, RELOAD};
@@ -54,7 +55,7 @@ pub(in crate::daemon) fn run(
     let _instance = Instance::claim(&options.runtime_dir, &members)?;
     let events = EventLog::new(members.first().map_or("", |(_, name)| name), Timestamp::now());
     for (_, refusal) in &bad {
-        tracing::error!("this witness does not vote in the cluster of a file: {refusal}");
+        tracing::error!("{}", Words::from(message::File::RefusedByWitness(refusal)).text());
     }
     for loaded in good.iter().filter(|loaded| !loaded.warnings.is_empty()) {
         tracing::warn!("{}", loaded.warnings);
@@ -194,13 +195,8 @@ impl Backend for Service {
         let mut status = all.next().unwrap_or_default();
         status.further = all.collect();
         for (_, why) in lock(&self.bad).iter() {
-            let text = format!("this witness does not vote in the cluster of a file: {why}");
-            status.conditions.push(condition(
-                "file-refused",
-                Severity::Error,
-                text,
-                status.started,
-            ));
+            let fact = message::File::RefusedByWitness(why);
+            status.conditions.push(Condition::new(status.started, fact));
         }
         Ok(status)
     }

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use super::spawn::{self, Child, Options, Spawned};
 use super::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
 use crate::config::without_secrets;
-use crate::core::event::ProxyEvent;
+use crate::core::event::{ProxyEvent, ProxyNotice};
 use crate::types::GroupId;
 
 /// How long a command must run to count as started: enough time to fail because of a bad
@@ -201,12 +201,7 @@ impl Command {
     async fn launched(&mut self, launched: Launched) {
         if matches!(launched, Ok((_, true))) && !self.has_warned {
             self.has_warned = true;
-            let text = format!(
-                "{} runs as vipd's own user, without capabilities, because vipd may not change \
-                 users",
-                self.program()
-            );
-            self.report.notice(ProxyEvent::Notice { text: text.into() }).await;
+            self.report.notice(ProxyEvent::Notice(ProxyNotice::OwnUser)).await;
         }
         match launched {
             Ok((Spawned { child, out, err, .. }, _)) => {

@@ -22,6 +22,7 @@ use snapshot::{Snapshot, start_failure};
 use super::pidfd::{self, Pidfd};
 use super::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
 use crate::core::event::ProxyEvent;
+use crate::core::event::ProxyNotice;
 
 /// The pause before the first new attempt to connect to systemd. Each further pause is twice as
 /// long.
@@ -121,7 +122,7 @@ struct Unit {
     /// The main process whose end the pidfd reported before systemd did.
     dead: Option<u32>,
     pidfd: Option<(u32, Pidfd)>,
-    reported: BTreeSet<String>,
+    reported: BTreeSet<ProxyNotice>,
 }
 
 /// An order that is not answered yet.
@@ -264,9 +265,9 @@ impl Unit {
     }
 
     async fn evaluate(&mut self, session: &Session, now: Snapshot) -> Result<(), Box<str>> {
-        for text in now.findings(&self.name, self.settings.active_only) {
-            if self.reported.insert(text.clone()) {
-                self.report.notice(ProxyEvent::Notice { text: text.into() }).await;
+        for notice in now.findings(self.settings.active_only) {
+            if self.reported.insert(notice.clone()) {
+                self.report.notice(ProxyEvent::Notice(notice)).await;
             }
         }
         if self.dead.is_some_and(|pid| now.is_past_end_of(pid)) {

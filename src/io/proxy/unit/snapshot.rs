@@ -6,6 +6,7 @@ use zbus::{OwnedObjectPath, OwnedVariant};
 
 use super::super::boxed;
 use crate::core::event::ProxyEvent;
+use crate::core::event::ProxyNotice;
 
 /// A unit's properties at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -138,21 +139,13 @@ impl Snapshot {
     }
 
     /// Finds settings with which systemd itself would start a unit that vipd should control.
-    pub(super) fn findings(&self, name: &str, active_only: bool) -> Vec<String> {
+    pub(super) fn findings(&self, active_only: bool) -> Vec<ProxyNotice> {
         let mut found = Vec::new();
         if active_only && matches!(&*self.file, "enabled" | "enabled-runtime") {
-            found.push(format!(
-                "{name} is {}, so systemd starts it at boot on every host: run `systemctl disable \
-                 {name}`",
-                self.file
-            ));
+            found.push(ProxyNotice::Enabled);
         }
         if active_only && !self.triggered_by.is_empty() {
-            let by = self.triggered_by.join(" ");
-            found.push(format!(
-                "{name} is triggered by {by}, so systemd starts it on every host: run `systemctl \
-                 disable --now {by}`"
-            ));
+            found.push(ProxyNotice::TriggeredBy(self.triggered_by.join(" ").into()));
         }
         found
     }
@@ -261,10 +254,10 @@ mod tests {
     fn units_that_systemd_would_start_itself_are_found() {
         let mut unit = unit("inactive", "", 0, 0);
         unit.file = "enabled".into();
-        assert_eq!(unit.findings("a.service", true).len(), 1);
-        assert_eq!(unit.findings("a.service", false).len(), 0);
+        assert_eq!(unit.findings(true).len(), 1);
+        assert_eq!(unit.findings(false).len(), 0);
         unit.triggered_by = vec!["a.socket".into()];
-        assert_eq!(unit.findings("a.service", true).len(), 2);
+        assert_eq!(unit.findings(true).len(), 2);
     }
 
     #[test]
