@@ -69,8 +69,12 @@ impl Server {
     /// addresses can be served without it.
     pub fn bind(path: &Path, access: Access) -> Self {
         let listener = Self::listen(path, access);
-        let listener =
-            listener.inspect_err(|e| tracing::error!("{e}. vipctl cannot connect; trying again"));
+        let listener = listener.inspect_err(|e| {
+            tracing::error!(
+                "{e}. vipctl cannot connect; clients notice nothing. Check the owner and the free \
+                 space of that directory; vipd tries again"
+            )
+        });
         let listener = listener.ok();
         Self { listener, path: path.to_owned(), access }
     }
@@ -108,7 +112,11 @@ impl Server {
         if is_gone || self.listener.is_none() {
             match Self::listen(&self.path, self.access) {
                 Ok(listener) => {
-                    tracing::warn!("{} was missing and was created again", self.path.display());
+                    tracing::warn!(
+                        "{} was missing, so vipctl could not connect; vipd has created it again. \
+                         If this repeats, find the program that deletes it",
+                        self.path.display()
+                    );
                     self.listener = Some(listener);
                 }
                 // The directory may be missing too. The next check tries again.

@@ -289,7 +289,8 @@ impl Gatekeeper for KernelGate {
     fn remove(self: Box<Self>) {
         if let Some(ip) = self.left() {
             tracing::warn!(
-                "{ip} is still on this host, so the kernel's gate stays and drops its packets"
+                "{ip} is still on this host, so the kernel's gate stays and drops its packets. \
+                 Run `vipd --cleanup` to remove both"
             );
             return;
         }
@@ -297,7 +298,8 @@ impl Gatekeeper for KernelGate {
         let removed = gate.dismantle().and_then(|()| deny.map_or(Ok(()), |mut deny| deny.remove()));
         if let Err(error) = removed {
             tracing::warn!(
-                "the kernel's gate is not removed completely, run `vipd --cleanup`: {error}"
+                "the kernel's gate is not removed completely: {error}. It may still drop packets \
+                 of the virtual addresses. Run `vipd --cleanup`"
             );
         }
     }

@@ -152,7 +152,10 @@ impl Hooks {
         }
         let mut busy = self.0.busy.subscribe();
         if tokio::time::timeout(LAST_CALLS, busy.wait_for(|busy| *busy == 0)).await.is_err() {
-            tracing::warn!("hooks still run after {LAST_CALLS:?}: they are killed");
+            tracing::warn!(
+                "vipd is stopping, and kills the hooks that still run after {LAST_CALLS:?}. Their \
+                 work may be incomplete. Check it, and make them faster"
+            );
         }
     }
 
@@ -229,7 +232,10 @@ impl Shared {
                     (hook_stats.failing_since, hook_stats.status.last) = (None, None);
                 }
             }
-            Err(error) => tracing::error!(%error, "a hook script could not be checked"),
+            Err(error) => tracing::error!(
+                "a hook script could not be checked: {error}. It may fail at the next event. Test \
+                 it with `vipctl hook NAME`"
+            ),
         }
     }
 

@@ -82,7 +82,11 @@ impl Instance {
                 return Err(InstanceError::Locked { dir: dir.to_owned() });
             }
             Err(error) => {
-                tracing::warn!("cannot lock {}: {error}", dir.display());
+                tracing::warn!(
+                    "cannot lock {}: {error}. vipd goes on, but a second vipd could use the same \
+                     files. Check the owner and the free space of that directory",
+                    dir.display()
+                );
                 None
             }
         };
@@ -107,7 +111,12 @@ impl Instance {
         let new = config.groups.iter().flat_map(|g| &g.addresses).map(|a| a.ip);
         let all: BTreeSet<IpAddr> = new.chain(old.iter().copied()).collect();
         if let Err(error) = self.write(&all) {
-            tracing::warn!("{}: {error}", self.addresses.display());
+            tracing::warn!(
+                "cannot store the virtual addresses in {}: {error}. After a crash of vipd, an \
+                 address that the configuration no longer has may stay on this host. Check the \
+                 owner and the free space of that directory",
+                self.addresses.display()
+            );
         }
         old
     }

@@ -188,7 +188,11 @@ impl Service {
         mut connection: Connection,
         token: Valid,
     ) -> io::Result<()> {
-        tracing::warn!(host = token.edit.name(), "a new host fetches the configuration and keys");
+        tracing::warn!(
+            host = token.edit.name(),
+            "a new host fetches the configuration and keys with a valid token. If no operator has \
+             added it, remove it and change the key"
+        );
         let file = token.edit.apply(self.files.in_force().text()).map_err(io::Error::other)?;
         let known = files::hash(&file).ok_or(io::ErrorKind::InvalidData)?;
         let (welcome, secrets) =

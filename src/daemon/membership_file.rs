@@ -116,7 +116,7 @@ impl MembershipFile {
             if let Err(why) = &saved {
                 tracing::error!(
                     "this host cannot lend its vote to {to}, which may stop serving until another \
-                     host is back: {}: {why}",
+                     host is back: {}: {why}. Repair the disk, and start vipd again",
                     this.file.dir().display()
                 );
                 this.change(|latest| latest.lent = before);

@@ -247,7 +247,10 @@ fn write(mut file: BufWriter<std::fs::File>, queue: &Receiver<Raw>) {
         // Flush each line: a daemon that is killed loses at most the current step.
         if let Err(error) = written.and_then(|()| file.write_all(b"\n")).and_then(|()| file.flush())
         {
-            tracing::error!("the trace ends here: {error}");
+            tracing::error!(
+                "cannot write the file of --record, so it ends here: {error}. Clients notice \
+                 nothing. To record again, make room and restart vipd"
+            );
             return;
         }
     }

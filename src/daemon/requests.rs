@@ -85,7 +85,10 @@ pub(super) async fn reload(
     match &result {
         Ok(report) if report.changes.is_empty() => tracing::info!("reloaded: nothing changed"),
         Ok(report) => tracing::info!(changes = report.changes.join("; "), "reloaded"),
-        Err(error) => tracing::error!("reload refused: {error}"),
+        Err(error) => tracing::error!(
+            "reload refused, so the previous configuration stays in force. Correct this, and run \
+             `vipctl reload`: {error}"
+        ),
     }
     let refused = if result.is_ok() { "" } else { "; last reload refused" };
     notify::ready(&format!("{state}{refused}"));

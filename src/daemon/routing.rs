@@ -163,7 +163,10 @@ impl RoutingThread {
         if let Err(error) = &written
             && !self.write_failed
         {
-            tracing::warn!("cannot store the list of routes and rules, trying again: {error}");
+            tracing::warn!(
+                "cannot store the list of routes and rules: {error}. After a crash of vipd they \
+                 may stay on this host. Make room in /run; vipd tries again"
+            );
         }
         self.write_failed = written.is_err();
     }
@@ -178,7 +181,11 @@ impl RoutingThread {
                 Ok(seen) => self.reconciler.observe(clock::now(), seen, lost),
                 Err(error) => {
                     if !std::mem::replace(&mut self.list_failed, true) {
-                        tracing::warn!("cannot list routes and rules: {error}");
+                        tracing::warn!(
+                            "cannot list routes and rules: {error}. vipd does not notice a \
+                             deleted one until it can. Compare `ip route` with `vipctl status \
+                             --all`"
+                        );
                     }
                     return;
                 }

@@ -55,6 +55,8 @@ use super::{Loaded, Options, gatekeeper, stale_sessions, watchdog};
 
 /// How long a move may take, and how often its progress is checked.
 const MOVE_LIMIT: Duration = Duration::from_secs(3);
+const CANNOT_STOP: &str = "vipd cannot stop, because its core thread hangs. Its addresses may \
+    stay on this host. If it does not end, kill it and run `vipd --cleanup`";
 const MOVE_LOOK: Duration = Duration::from_millis(10);
 /// After the move, how many more times to check for the length of the interruption.
 const MOVE_LOOKS_FOR_GAP: u128 = 60;
@@ -454,7 +456,7 @@ impl Service {
         tracing::info!(signal, "stopping: giving up every address");
         notify::stopping("giving up every address");
         if self.inbox.try_send(Input::Stop).is_err() {
-            tracing::error!("the core thread does not answer the order to stop");
+            tracing::error!("{CANNOT_STOP}");
         }
     }
 
@@ -465,7 +467,7 @@ impl Service {
         *self.host_shutdown.lock().unwrap_or_else(PoisonError::into_inner) = Some(shutdown);
         tracing::info!("this host is shutting down: giving up every address first");
         if self.inbox.try_send(Input::Stop).is_err() {
-            tracing::error!("the core thread does not answer the order to stop");
+            tracing::error!("{CANNOT_STOP}");
         }
     }
 
@@ -473,13 +475,14 @@ impl Service {
     fn leave(&self, why: &str) {
         if let Some(trouble) = self.start_problem() {
             tracing::warn!(
-                "the next run could not continue, so this one gives up every address: {trouble}"
+                "the next run could not continue, so this one gives up every address: {trouble}. \
+                 Another host takes over if it can. Run `vipctl check` before you start vipd"
             );
             return self.stop(why);
         }
         tracing::info!(why, "stopping: leaving every address to the next run");
         if self.inbox.try_send(Input::Restart).is_err() {
-            tracing::error!("the core thread does not answer the order to leave");
+            tracing::error!("{CANNOT_STOP}");
         }
         notify::stopping("leaving every address to the next run");
     }

@@ -105,7 +105,11 @@ impl<T: Send + 'static> Store<T> {
         let before = state.failure.take();
         if let Err(why) = &result {
             if before.is_none() {
-                tracing::warn!("cannot store {}, trying again: {why}", self.what);
+                tracing::warn!(
+                    "cannot store {}: {why}. `vipctl status` shows the consequences. Repair the \
+                     disk of the state directory, or make room on it; vipd tries again",
+                    self.what
+                );
             }
             state.failure = Some((why.clone(), before.map_or_else(clock::now, |(_, since)| since)));
             state.waiting.splice(..0, values);

@@ -77,7 +77,10 @@ impl Keepalive {
             // This gives the next run the whole timeout.
             let _ = device.keep_alive();
         } else if let Err(error) = device.disarm() {
-            tracing::error!("the watchdog cannot be disarmed, so it will reset this host: {error}");
+            tracing::error!(
+                "the watchdog cannot be disarmed, so it will reset this host: {error}. To prevent \
+                 that, start vipd again at once"
+            );
         }
     }
 }
@@ -201,7 +204,10 @@ pub(super) async fn reset(dir: &Path, why: &str, reboots: bool) -> Option<Note> 
     let when = Timestamp::now().to_string();
     let write = move || reset_reason::write(&dir, &when, &why);
     if let Err(error) | Ok(Err(error)) = super::requests::blocking(STORE_LIMIT, write).await {
-        tracing::warn!("cannot store why this host is reset: {error}");
+        tracing::warn!(
+            "cannot store why this host is reset: {error}. After the boot, look for the reason \
+             with `journalctl -b -1 -u vipd`"
+        );
     }
     if !reboots {
         return None;

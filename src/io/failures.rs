@@ -53,10 +53,19 @@ impl FailureFile {
     pub fn read(&self, now: &Moment) -> Vec<ProxyFailures> {
         let path = self.path.display();
         let read = durable::read_lines::<Line>(&self.path);
-        let (lines, damaged) =
-            read.inspect_err(|error| tracing::warn!("{path}: {error}")).unwrap_or_default();
+        let (lines, damaged) = read
+            .inspect_err(|error| {
+                tracing::warn!(
+                    "cannot read {path}: {error}. Earlier failures of a proxy are forgotten. Check \
+                 the owner of the file, and the disk"
+                )
+            })
+            .unwrap_or_default();
         if damaged > 0 {
-            tracing::warn!("{path}: skipped damaged lines, so failures of a proxy are forgotten");
+            tracing::warn!(
+                "{path}: skipped damaged lines, so failures of a proxy are forgotten. If this \
+                 repeats, check the disk"
+            );
         }
         lines.into_iter().map(|line| line.failures(now)).collect()
     }

@@ -85,7 +85,11 @@ impl MembershipRecord {
             .and_then(|()| fs::File::open(self.dir())?.sync_all())
             .and_then(|()| file::remove(&earlier));
         if let Err(error) = removed {
-            tracing::warn!("cannot remove {}: {error}", earlier.display());
+            tracing::warn!(
+                "cannot remove {}, a file of an earlier version: {error}. While it exists, this \
+                 host forgets at each start which hosts vote. Repair the disk, and restart vipd",
+                earlier.display()
+            );
         }
         true
     }

@@ -7,6 +7,7 @@ use zbus::proxy::CacheProperties;
 
 /// How long to wait for systemd. Without an answer, the stop counts as final.
 const LIMIT: Duration = Duration::from_millis(300);
+const ADVICE: &str = "Another host takes over if it can. Check `systemctl status dbus`";
 /// A variable that systemd sets for its services.
 const SERVICE_VARIABLE: &str = "INVOCATION_ID";
 /// The type of systemd's job for `restart`, and for `try-restart` of a running unit.
@@ -22,12 +23,15 @@ pub async fn is_restart() -> bool {
         Ok(Ok(job)) => job.as_deref() == Some(RESTART),
         Ok(Err(error)) => {
             tracing::warn!(
-                "cannot ask systemd whether this is a restart, so it counts as a stop: {error}"
+                "cannot ask systemd whether this is a restart, so it counts as a stop: {error}. \
+                 {ADVICE}"
             );
             false
         }
         Err(_) => {
-            tracing::warn!("systemd did not say whether this is a restart, so it counts as a stop");
+            tracing::warn!(
+                "systemd did not say whether this is a restart, so it counts as a stop. {ADVICE}"
+            );
             false
         }
     }

@@ -141,7 +141,10 @@ struct Task(JoinHandle<()>);
 impl Task {
     async fn finished(mut self) {
         if let Err(error) = (&mut self.0).await {
-            tracing::error!(%error, "the task of a proxy failed");
+            tracing::error!(
+                "vipd failed to supervise a proxy: {error}. The proxy may still run. Restart \
+                 vipd, and report this bug"
+            );
         }
     }
 }

@@ -21,8 +21,7 @@ use snapshot::{Snapshot, start_failure};
 
 use super::pidfd::{self, Pidfd};
 use super::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
-use crate::core::event::ProxyEvent;
-use crate::core::event::ProxyNotice;
+use crate::core::event::{ProxyEvent, ProxyNotice};
 
 /// The pause before the first new attempt to connect to systemd. Each further pause is twice as
 /// long.
@@ -392,8 +391,11 @@ impl Unit {
             let killed = session.manager.kill_unit(&self.name, "all", sigkill).await;
             if let Err(e) = killed {
                 let why = refusal(&self.name, &e).ok_or_else(|| no_systemd(&e))?;
-                let text = "the unit did not stop in time, and killing it failed";
-                tracing::warn!(unit = self.name, %why, "{text}");
+                tracing::warn!(
+                    "{} did not stop in time, and killing it failed: {why}. Clients may still be \
+                     connected to it. Run `systemctl kill -s KILL {0}`",
+                    self.name
+                );
             }
             return Ok(());
         }
