@@ -73,8 +73,6 @@ const SESSIONS: &str = "#sessions=>[sessions]\nservers = [\"192.0.2.40:5432\"]\n
 const WATCHDOG: &str = "#watchdog=>[watchdog]\ndevice = \"/dev/watchdog0\"\n#watchdog";
 const HTTP_SERVER: &str = "#watchdog=>[http]\nport = 8113\n#watchdog";
 const ROUTERS: &str = "#group=>routers = [{ address = \"192.0.2.30\" }]\n#group";
-const NAMED: &str = "now checks that";
-const CALLED: &str = "run, url, user or token-file";
 
 /// A key of the reference; edits for both files; the edit for the new file; and the text expected
 /// in the report, if it is not the key.
@@ -177,27 +175,15 @@ const ROWS: &[Row] = &[
     ("fencing.check", &[], "#fencing=>check = \"never\"", ""),
     ("check", &[], "#hook=>[[check]]\nname = \"disk\"\nfile = \"/run/full\"", "+ check disk"),
     ("check.name", &[], "name = \"db\"=>name = \"pg\"", "+ check pg"),
-    ("check.tcp", &[], "127.0.0.1:5000=>127.0.0.1:5001", NAMED),
-    ("check.http", &[], "tcp = \"127.0.0.1:5000\"=>http = \"http://127.0.0.1:7000/\"", NAMED),
-    ("check.status", &[HTTP], "#check=>status = [200]", NAMED),
-    ("check.body", &[HTTP], "#check=>body = \"ready\"", NAMED),
-    ("check.haproxy", &[], "tcp = \"127.0.0.1:5000\"=>haproxy = \"/run/haproxy/admin.sock\"", NAMED),
-    ("check.backend", &["tcp = \"127.0.0.1:5000\"=>haproxy = \"/run/haproxy/admin.sock\""], "#check=>backend = \"pg\"", NAMED),
-    ("check.servers", &["tcp = \"127.0.0.1:5000\"=>haproxy = \"/run/haproxy/admin.sock\"\nbackend = \"pg\""], "#check=>servers = 2", NAMED),
-    ("check.postgresql", &[], "tcp = \"=>postgresql = \"", NAMED),
-    ("check.user", &["tcp = \"=>postgresql = \""], "#check=>user = \"vipd\"", NAMED),
-    ("check.database", &["tcp = \"=>postgresql = \""], "#check=>database = \"app\"", NAMED),
-    ("check.password-file", &["tcp = \"=>role = \"primary\"\npostgresql = \""], "#check=>password-file = \"/etc/vipd/db\"", NAMED),
-    ("check.patroni", &[], "tcp = \"127.0.0.1:5000\"=>patroni = [\"http://192.0.2.50:8008\"]", NAMED),
-    ("check.role", &["tcp = \"127.0.0.1:5000\"=>patroni = [\"http://192.0.2.50:8008\"]"], "#check=>role = \"replica\"", NAMED),
-    ("check.unit", &[], "tcp = \"127.0.0.1:5000\"=>unit = \"a.service\"", NAMED),
-    ("check.process", &[], "tcp = \"127.0.0.1:5000\"=>process = \"/run/a.pid\"", NAMED),
-    ("check.file", &[], "tcp = \"127.0.0.1:5000\"=>file = \"/run/a\"", NAMED),
-    ("check.value", &["tcp = \"127.0.0.1:5000\"=>file = \"/run/a\""], "#check=>value = \"in\"", NAMED),
-    ("check.interface", &[], "tcp = \"127.0.0.1:5000\"=>interface = \"eth1\"", NAMED),
-    ("check.neighbour", &[], "tcp = \"127.0.0.1:5000\"=>neighbour = \"192.0.2.1\"", NAMED),
-    ("check.ping", &[], "tcp = \"127.0.0.1:5000\"=>ping = \"192.0.2.1\"", NAMED),
-    ("check.run", &[], "tcp = \"127.0.0.1:5000\"=>run = [\"/etc/vipd/healthy\"]", NAMED),
+    ("check.status", &[HTTP], "#check=>status = [200]", ""),
+    ("check.body", &[HTTP], "#check=>body = \"ready\"", ""),
+    ("check.backend", &["tcp = \"127.0.0.1:5000\"=>haproxy = \"/run/haproxy/admin.sock\""], "#check=>backend = \"pg\"", ""),
+    ("check.servers", &["tcp = \"127.0.0.1:5000\"=>haproxy = \"/run/haproxy/admin.sock\"\nbackend = \"pg\""], "#check=>servers = 2", ""),
+    ("check.user", &["tcp = \"=>postgresql = \""], "#check=>user = \"vipd\"", ""),
+    ("check.database", &["tcp = \"=>postgresql = \""], "#check=>database = \"app\"", ""),
+    ("check.password-file", &["tcp = \"=>role = \"primary\"\npostgresql = \""], "#check=>password-file = \"/etc/vipd/db\"", ""),
+    ("check.role", &["tcp = \"127.0.0.1:5000\"=>patroni = [\"http://192.0.2.50:8008\"]"], "#check=>role = \"replica\"", ""),
+    ("check.value", &["tcp = \"127.0.0.1:5000\"=>file = \"/run/a\""], "#check=>value = \"in\"", ""),
     ("check.effect", &[], "#check=>effect = \"score\"", ""),
     ("check.weight", &["#check=>effect = \"score\"\n#check"], "#check=>weight = 20", ""),
     ("check.restart-proxy", &[PROXY], "#check=>restart-proxy = true", ""),
@@ -209,10 +195,10 @@ const ROWS: &[Row] = &[
     ("check.fall", &[], "#check=>fall = 4", ""),
     ("hook", &[], "#fencing=>[[hook]]\nname = \"b\"\nrun = [\"/etc/vipd/b\"]", "+ hook b"),
     ("hook.name", &[], "name = \"notify\"=>name = \"n\"", "+ hook n"),
-    ("hook.run", &[], "/etc/vipd/notify=>/etc/vipd/other", CALLED),
-    ("hook.url", &[], "run = [\"/etc/vipd/notify\"]=>url = \"http://127.0.0.1:9093/vipd\"", CALLED),
-    ("hook.token-file", &["run = [\"/etc/vipd/notify\"]=>url = \"http://127.0.0.1:9093/vipd\""], "#hook=>token-file = \"/etc/vipd/token\"", CALLED),
-    ("hook.user", &[], "#hook=>user = \"notify\"", CALLED),
+    ("hook.run", &[], "/etc/vipd/notify=>/etc/vipd/other", ""),
+    ("hook.url", &[], "run = [\"/etc/vipd/notify\"]=>url = \"http://127.0.0.1:9093/vipd\"", ""),
+    ("hook.token-file", &["run = [\"/etc/vipd/notify\"]=>url = \"http://127.0.0.1:9093/vipd\""], "#hook=>token-file = \"/etc/vipd/token\"", ""),
+    ("hook.user", &[], "#hook=>user = \"notify\"", ""),
     ("hook.style", &[], "#hook=>style = \"pacemaker\"", ""),
     ("hook.on", &[], "#hook=>on = [\"active\"]", ""),
     ("hook.groups", &[], "#hook=>groups = [\"web\"]", ""),
@@ -236,6 +222,16 @@ const ROWS: &[Row] = &[
     ("http.keepalived-names", &[HTTP_SERVER], "#watchdog=>keepalived-names = true", ""),
 ];
 const HTTP: &str = "tcp = \"127.0.0.1:5000\"=>http = \"http://127.0.0.1:7000/\"";
+
+/// [`ROWS`], and a row for each kind of check, made from its example.
+fn rows() -> Vec<(String, &'static [&'static str], String, &'static str)> {
+    let kinds = vipd::config::check_kinds().map(|(kind, example)| {
+        let other: &[_] = &[":5000=>:5001"];
+        (format!("check.{kind}"), other, format!("tcp = \"127.0.0.1:5001\"=>{example}"), "")
+    });
+    let written = ROWS.iter().map(|&(key, both, new, word)| (key.into(), both, new.into(), word));
+    written.chain(kinds).collect()
+}
 
 /// Fields about the past of a node, which a reload keeps.
 const HISTORY: &[&str] = &[
@@ -361,9 +357,13 @@ fn difference(reloaded: &str, fresh: &str) -> Option<String> {
 fn a_reload_gives_the_same_node_as_a_start_and_reports_the_key() {
     let mut wrong = Vec::new();
     let mut fresh = BTreeMap::new();
-    for (key, base_edits, edit, word) in ROWS {
+    for (key, base_edits, edit, word) in &rows() {
         let old = base_edits.iter().fold(FILE.to_owned(), |text, edit| edit_text(&text, edit));
         let new = edit_text(&old, edit);
+        // `settings` and `hashes` are the last fields, and follow the text.
+        let built =
+            |text| format!("{:?}", parse(text)).split(" hashes: ").next().unwrap().to_owned();
+        assert_ne!(built(&old), built(&new), "{key} is declared, but `build` does not use it");
         let word = if word.is_empty() { key.rsplit('.').next().unwrap() } else { word };
         for (from, to, is_back) in [(&old, &new, false), (&new, &old, true)] {
             let mut rig = start_node(from);
@@ -416,6 +416,22 @@ fn a_reload_gives_the_same_node_as_a_start_and_reports_the_key() {
 }
 
 #[test]
+fn the_report_has_derived_defaults_and_no_secrets() {
+    let report = |old: &str, edit| -> Vec<_> {
+        let changes = vipd::config::changes(&parse(old), &parse(&edit_text(old, edit)));
+        changes.iter().map(ToString::to_string).collect()
+    };
+    let two_nodes = "[[node]]\nname = \"hap3\"\naddress = \"192.0.2.13\"=>";
+    assert_eq!(
+        report(&edit_text(FILE, "safety = \"vrrp\"=>"), two_nodes),
+        ["- node hap3", "web: safety lease -> vrrp", "web: interval 1s -> 100ms"]
+    );
+    assert_eq!(report(FILE, "#check=>interval = \"1000ms\"\ntimeout = \"0.3s\""), [""; 0]);
+    assert_eq!(report(&edit_text(FILE, HTTP), "7000/=>7000/s3cret"), ["check db: http changed"]);
+    assert_eq!(report(&edit_text(FILE, FENCE), "10.0.0.1=>10.0.0.2"), ["node hap2: fence changed"]);
+}
+
+#[test]
 fn every_key_of_the_reference_has_a_row() {
     fn walk(value: &serde_json::Value, path: &str, all: &mut BTreeSet<String>) {
         for (name, inner) in value["properties"].as_object().into_iter().flatten() {
@@ -436,7 +452,7 @@ fn every_key_of_the_reference_has_a_row() {
     let mut keys = BTreeSet::new();
     walk(&serde_json::from_str(&vipd::config::schema()).unwrap(), "", &mut keys);
     keys.remove("cluster");
-    let tested: BTreeSet<_> = ROWS.iter().map(|(key, ..)| (*key).to_owned()).collect();
+    let tested: BTreeSet<_> = rows().into_iter().map(|(key, ..)| key).collect();
     assert_eq!(keys.difference(&tested).collect::<Vec<_>>(), Vec::<&String>::new());
 }
 

@@ -1,18 +1,18 @@
 //! Lists what a new file changes, key by key. This is the answer to a reload.
 //!
-//! Each struct is destructured completely, so the code does not compile if a new key is not
-//! compared.
+//! It compares the values in force of all declared keys, so a new key needs no code here.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
-use std::net::IpAddr;
-use std::time::Duration;
 
-use super::walk::show;
-use super::{
-    Address, Announce, Check, Config, Effect, Fencing, Group, Hook, HttpServer, Lease, Node, Proxy,
-    Sessions, Watchdog, Witness,
-};
+use super::form::WORD;
+use super::sections::FILE;
+use super::table::{Key, Kind, Table};
+use super::value::Setting;
+use super::{Address, Config, Group};
+
+/// The keys that [`Report::group`] reports entry by entry.
+const BY_ENTRY: [&str; 5] = ["priority", "priorities", "addresses", "routes", "rules"];
 
 /// One difference between two files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,331 +32,131 @@ impl fmt::Display for Change {
     }
 }
 
-/// The differences of one table.
-struct Table<'a> {
-    all: &'a mut Vec<Change>,
-    group: Option<String>,
-    /// The text before each key.
-    prefix: String,
-}
-
-impl Table<'_> {
-    fn push(&mut self, text: &str) {
-        let text = format!("{}{text}", self.prefix);
-        self.all.push(Change { group: self.group.clone(), text });
-    }
-
-    /// Compares a key whose values are short enough to be shown.
-    fn value<T: PartialEq + fmt::Display>(&mut self, key: &str, old: &T, new: &T) {
-        if old != new {
-            self.push(&format!("{key} {old} -> {new}"));
-        }
-    }
-
-    fn time(&mut self, key: &str, old: Duration, new: Duration) {
-        self.value(key, &show(old), &show(new));
-    }
-
-    /// Compares a key whose values are long or secret, and are not shown.
-    fn other<T: PartialEq + ?Sized>(&mut self, key: &str, old: &T, new: &T) {
-        if old != new {
-            self.push(&format!("{key} changed"));
-        }
-    }
-
-    /// Compares lists, and shows each entry that was added or removed.
-    fn entries<T: PartialEq>(&mut self, old: &[T], new: &[T], text: impl Fn(&T) -> String) {
-        for entry in new.iter().filter(|e| !old.contains(e)) {
-            self.push(&format!("+ {}", text(entry)));
-        }
-        for entry in old.iter().filter(|e| !new.contains(e)) {
-            self.push(&format!("- {}", text(entry)));
-        }
-    }
-}
-
-/// Lists the changes in `new`; empty if it means the same as `old`.
+/// Lists the changes in `new`; empty if every key has the same value as in `old`.
 pub fn changes(old: &Config, new: &Config) -> Vec<Change> {
-    let mut all = Vec::new();
-    let Config {
-        cluster,
-        secret,
-        port,
-        lease,
-        fixed_voters,
-        nodes,
-        witnesses,
-        groups,
-        fencing: fences,
-        checks,
-        hooks,
-        sessions: ends,
-        watchdog: resets,
-        http: listens,
-        hashes: _,
-    } = new;
-    let mut table = Table { all: &mut all, group: None, prefix: "cluster ".into() };
-    table.value("name", &old.cluster, cluster);
-    table.other("secret", &old.secret, secret);
-    table.value("port", &old.port, port);
-    // The other terms are derived from this one.
-    let Lease { term, renew: _, vote: _, restart: _, quiet: _ } = lease;
-    table.time("lease", old.lease.term, *term);
-    table.other("voters", &old.fixed_voters, fixed_voters);
-    named(&mut all, "node", (&old.nodes, nodes), |n| &n.name, node);
-    named(&mut all, "witness", (&old.witnesses, witnesses), |w| &w.name, witness);
-    let priorities = |config: &Config, group: &Group| -> Vec<_> {
-        let names = config.nodes.iter().map(|n| n.name.clone());
-        names.zip(group.priorities.iter().copied()).collect()
-    };
-    named(
-        &mut all,
-        "group",
-        (&old.groups, groups),
-        |g| &g.name,
-        |was, is, table| {
-            table.group = Some(is.name.clone());
-            table.prefix.clear();
-            let before = priorities(old, was);
-            for (node, priority) in priorities(new, is) {
-                if let Some((_, before)) = before.iter().find(|(name, _)| *name == node) {
-                    table.value(&format!("priority of {node}"), before, &priority);
-                }
-            }
-            group(was, is, table);
-        },
-    );
-    let mut table = Table { all: &mut all, group: None, prefix: "fencing ".into() };
-    fencing(&old.fencing, fences, &mut table);
-    named(&mut all, "check", (&old.checks, checks), |c| &c.name, check);
-    named(&mut all, "hook", (&old.hooks, hooks), |h| &h.name, hook);
-    let mut table = Table { all: &mut all, group: None, prefix: String::new() };
-    match (&old.sessions, ends) {
-        (Some(old), Some(new)) => sessions(old, new, &mut table),
-        (old, new) => table.other("sessions", old, new),
-    }
-    match (&old.watchdog, resets) {
-        (Some(old), Some(new)) => watchdog(old, new, &mut table),
-        (old, new) => table.other("watchdog", old, new),
-    }
-    match (&old.http, listens) {
-        (Some(old), Some(new)) => http(old, new, &mut table),
-        (old, new) => table.other("http", old, new),
-    }
-    all
-}
-
-/// Compares tables with names: which were added, changed or removed, and whether their order
-/// changed.
-fn named<T>(
-    all: &mut Vec<Change>,
-    kind: &str,
-    (old, new): (&[T], &[T]),
-    name: impl Fn(&T) -> &String,
-    compare: impl Fn(&T, &T, &mut Table<'_>),
-) {
-    let at = |list: &[T], wanted: &T| list.iter().position(|t| name(t) == name(wanted));
-    for is in new {
-        if let Some(was) = at(old, is).and_then(|ix| old.get(ix)) {
-            let prefix = format!("{kind} {}: ", name(is));
-            compare(was, is, &mut Table { all, group: None, prefix });
+    let mut report = Report { old, new, all: Vec::new(), group: None };
+    for (key, was, is) in pairs(&FILE, &old.settings, &new.settings) {
+        if let Kind::Tables { of, .. } = key.kind {
+            report.named(key.name, of, was.entries(), is.entries());
         } else {
-            let text = format!("+ {kind} {}", name(is));
-            all.push(Change { group: None, text });
+            report.key("", key, was, is);
         }
     }
-    for was in old.iter().filter(|was| at(new, was).is_none()) {
-        all.push(Change { group: None, text: format!("- {kind} {}", name(was)) });
-    }
-    let places: Vec<_> = old.iter().filter_map(|was| at(new, was)).collect();
-    if !places.is_sorted() {
-        all.push(Change { group: None, text: format!("the order of the {kind} tables changed") });
-    }
+    report.all
 }
 
-fn node(old: &Node, new: &Node, table: &mut Table<'_>) {
-    // The priority is compared in each group.
-    let Node { name: _, address, address6, paths, priority: _, fence } = new;
-    table.value("address", &old.address, address);
-    table.other("address6", &old.address6, address6);
-    table.other("paths", &old.paths, paths);
-    table.other("fence", &old.fence, fence);
-}
-
-fn witness(old: &Witness, new: &Witness, table: &mut Table<'_>) {
-    let Witness { name: _, address, paths } = new;
-    table.value("address", &old.address, address);
-    table.other("paths", &old.paths, paths);
-}
-
-fn group(old: &Group, new: &Group, table: &mut Table<'_>) {
-    let Group {
-        name: _,
-        safety,
-        vrid,
-        version,
-        interface,
-        interval,
-        priorities: _,
-        preempt,
-        preempt_delay,
-        start_delay,
-        checksum,
-        transport,
-        routers,
-        password_file,
-        addresses,
-        announce,
-        sync,
-        spread,
-        stickiness,
-        recovery_delay,
-        restore_limit,
-        proxy: serves,
-        routes,
-        rules,
-    } = new;
-    table.value("safety", &old.safety.name(), &safety.name());
-    table.value("vrid", &old.vrid, vrid);
-    table.value("version", &old.version, version);
-    table.other("interface", &old.interface, interface);
-    table.value("interval", &old.interval, interval);
-    table.value("preempt", &old.preempt, preempt);
-    table.time("preempt-delay", old.preempt_delay, *preempt_delay);
-    table.time("start-delay", old.start_delay, *start_delay);
-    table.other("checksum", &old.checksum, checksum);
-    table.other("transport or min-ttl", &old.transport, transport);
-    table.other("routers", &old.routers, routers);
-    table.other("password-file", &old.password_file, password_file);
-    // The virtual router's link-local address is set by its own key.
-    let local = |a: &&Address| a.derived;
-    table.other(
-        "link-local",
-        &old.addresses.iter().find(local).map(|a| a.ip),
-        &addresses.iter().find(local).map(|a| a.ip),
-    );
-    virtual_addresses(&old.addresses, addresses, table);
-    let Announce { schedule, refresh } = announce;
-    table.other("announce.schedule", &old.announce.schedule, schedule);
-    table.other("announce.refresh", &old.announce.refresh, refresh);
-    table.other("sync", &old.sync, sync);
-    table.other("spread", &old.spread, spread);
-    table.value("stickiness", &old.stickiness, stickiness);
-    table.other("recovery-delay", &old.recovery_delay, recovery_delay);
-    table.value("restore-limit", &old.restore_limit, restore_limit);
-    match (&old.proxy, serves) {
-        (Some(old), Some(new)) => proxy(old, new, table),
-        (old, new) => table.other("proxy", old, new),
+impl Setting {
+    fn entries(&self) -> &[Self] {
+        if let Self::List(all) = self { all } else { &[] }
     }
-    table.entries(&old.routes, routes, |r| format!("route {r}"));
-    table.entries(&old.rules, rules, ToString::to_string);
-}
 
-/// Compares by lookup, because there can be tens of thousands of addresses, and the lease must be
-/// renewed meanwhile.
-fn virtual_addresses(old: &[Address], new: &[Address], table: &mut Table<'_>) {
-    let by_ip = |all: &[Address]| -> BTreeMap<IpAddr, Address> {
-        all.iter().filter(|a| !a.derived).map(|a| (a.ip, a.clone())).collect()
-    };
-    let (old, new) = (by_ip(old), by_ip(new));
-    for (ip, address) in new.iter().filter(|(ip, a)| old.get(ip) != Some(a)) {
-        table.push(&format!("+ address {ip}/{}", address.prefix));
+    fn text(&self) -> &str {
+        if let Self::Text(text) = self { text } else { "none" }
     }
-    for (ip, address) in old.iter().filter(|(ip, a)| new.get(ip) != Some(a)) {
-        table.push(&format!("- address {ip}/{}", address.prefix));
+
+    /// The name of a node, a witness, a group, a check or a hook, which is its first key.
+    fn name(&self) -> &str {
+        self.entries().first().map_or("", Self::text)
     }
 }
 
-fn proxy(old: &Proxy, new: &Proxy, table: &mut Table<'_>) {
-    let Proxy {
-        what,
-        run,
-        config,
-        start_timeout,
-        stop_timeout,
-        migration_threshold,
-        failure_expiry,
-    } = new;
-    table.other("proxy.unit, proxy.command or proxy.user", &old.what, what);
-    table.other("proxy.run", &old.run, run);
-    table.other("proxy.config", &old.config, config);
-    table.time("proxy.start-timeout", old.start_timeout, *start_timeout);
-    table.time("proxy.stop-timeout", old.stop_timeout, *stop_timeout);
-    table.value("proxy.migration-threshold", &old.migration_threshold, migration_threshold);
-    table.time("proxy.failure-expiry", old.failure_expiry, *failure_expiry);
+/// Each key of a table with its old and its new value.
+fn pairs<'a>(
+    table: &'a Table,
+    old: &'a Setting,
+    new: &'a Setting,
+) -> impl Iterator<Item = (&'a Key, &'a Setting, &'a Setting)> {
+    table.keys.iter().zip(old.entries()).zip(new.entries()).map(|((key, old), new)| (key, old, new))
 }
 
-fn fencing(old: &Fencing, new: &Fencing, table: &mut Table<'_>) {
-    let Fencing { when, action, wait, head_start, random_delay, startup_wait, limit, check } = new;
-    table.other("when", &old.when, when);
-    table.value("action", &old.action.name(), &action.name());
-    table.time("wait", old.wait, *wait);
-    table.time("head-start", old.head_start, *head_start);
-    table.time("random-delay", old.random_delay, *random_delay);
-    table.time("startup-wait", old.startup_wait, *startup_wait);
-    table.value("limit", &old.limit, limit);
-    table.other("check", &old.check, check);
+/// Whether the values of a key are shown. Lists are long, and free text or a URL may be secret.
+fn is_shown(kind: &Kind) -> bool {
+    matches!(kind, Kind::Bool | Kind::Int { .. } | Kind::Time { .. } | Kind::Choice(_))
+        || matches!(kind, Kind::Text(form) if !form.hide && !std::ptr::eq(*form, &raw const WORD))
 }
 
-fn check(old: &Check, new: &Check, table: &mut Table<'_>) {
-    let Check {
-        name: _,
-        what,
-        effect,
-        interval,
-        fast_interval,
-        timeout,
-        rise,
-        fall,
-        restart_proxy,
-        groups,
-    } = new;
-    if old.what != *what {
-        table.push(&format!("now checks that {}", what.describe()));
+struct Report<'a> {
+    old: &'a Config,
+    new: &'a Config,
+    all: Vec<Change>,
+    /// The group that is being compared.
+    group: Option<&'a str>,
+}
+
+impl<'a> Report<'a> {
+    fn push(&mut self, text: String) {
+        self.all.push(Change { group: self.group.map(str::to_owned), text });
     }
-    match (old.effect, *effect) {
-        (Effect::Score(old), Effect::Score(new)) => table.value("weight", &old, &new),
-        (old, new) => table.other("effect", &old, &new),
+
+    fn table(&mut self, prefix: &str, table: &Table, old: &Setting, new: &Setting) {
+        for (key, old, new) in pairs(table, old, new) {
+            self.key(prefix, key, old, new);
+        }
     }
-    table.time("interval", old.interval, *interval);
-    table.time("fast-interval", old.fast_interval, *fast_interval);
-    table.time("timeout", old.timeout, *timeout);
-    table.value("rise", &old.rise, rise);
-    table.value("fall", &old.fall, fall);
-    table.value("restart-proxy", &old.restart_proxy, restart_proxy);
-    table.other("groups", &old.groups, groups);
-}
 
-fn hook(old: &Hook, new: &Hook, table: &mut Table<'_>) {
-    let Hook { name: _, what, style, on, groups, timeout, recipient } = new;
-    table.other("run, url, user or token-file", &old.what, what);
-    table.other("style", &old.style, style);
-    table.other("on", &old.on, on);
-    table.other("groups", &old.groups, groups);
-    table.time("timeout", old.timeout, *timeout);
-    table.other("recipient", &old.recipient, recipient);
-}
+    fn key(&mut self, prefix: &str, key: &Key, old: &Setting, new: &Setting) {
+        let Key { name, kind, .. } = key;
+        if BY_ENTRY.contains(name) || old == new {
+            return;
+        }
+        if let (Kind::Table(table), Setting::List(_), Setting::List(_)) = (kind, old, new) {
+            self.table(&format!("{prefix}{name}."), table, old, new);
+        } else if is_shown(kind) {
+            self.push(format!("{prefix}{name} {} -> {}", old.text(), new.text()));
+        } else {
+            self.push(format!("{prefix}{name} changed"));
+        }
+    }
 
-fn sessions(old: &Sessions, new: &Sessions, table: &mut Table<'_>) {
-    let Sessions { servers, user, database, password_file, tls } = new;
-    table.other("sessions.servers", &old.servers, servers);
-    table.value("sessions.user", &old.user, user);
-    table.value("sessions.database", &old.database, database);
-    table.other("sessions.password-file", &old.password_file, password_file);
-    table.other("sessions.tls or sessions.ca", &old.tls, tls);
-}
+    /// Compares tables with names: which were added, changed or removed, and their order.
+    fn named(&mut self, kind: &str, table: &Table, old: &[Setting], new: &'a [Setting]) {
+        for is in new {
+            let name = is.name();
+            match old.iter().find(|was| was.name() == name) {
+                None => self.push(format!("+ {kind} {name}")),
+                Some(was) if kind == "group" => {
+                    self.group = Some(name);
+                    self.table("", table, was, is);
+                    self.group(name);
+                    self.group = None;
+                }
+                Some(was) => self.table(&format!("{kind} {name}: "), table, was, is),
+            }
+        }
+        let place = |was: &Setting| new.iter().position(|is| is.name() == was.name());
+        for was in old.iter().filter(|was| place(was).is_none()) {
+            self.push(format!("- {kind} {}", was.name()));
+        }
+        if !old.iter().filter_map(place).is_sorted() {
+            self.push(format!("the order of the {kind} tables changed"));
+        }
+    }
 
-fn http(old: &HttpServer, new: &HttpServer, table: &mut Table<'_>) {
-    let HttpServer { port, address, keepalived_names } = new;
-    table.value("http.port", &old.port, port);
-    table.other("http.address", &old.address, address);
-    table.value("http.keepalived-names", &old.keepalived_names, keepalived_names);
-}
+    fn group(&mut self, name: &str) {
+        let find = |config: &'a Config| config.groups.iter().find(|group| group.name == name);
+        let (Some(old), Some(new)) = (find(self.old), find(self.new)) else { return };
+        for (node, is) in self.new.nodes.iter().zip(&new.priorities) {
+            let mut before = self.old.nodes.iter().zip(&old.priorities);
+            if let Some((_, was)) = before.find(|(n, was)| n.name == node.name && *was != is) {
+                self.push(format!("priority of {} {was} -> {is}", node.name));
+            }
+        }
+        self.only_in('+', new, old);
+        self.only_in('-', old, new);
+    }
 
-fn watchdog(old: &Watchdog, new: &Watchdog, table: &mut Table<'_>) {
-    let Watchdog { device, timeout, reboot, fence } = new;
-    table.other("watchdog.device", &old.device, device);
-    table.time("watchdog.timeout", old.timeout, *timeout);
-    table.value("watchdog.reboot", &old.reboot, reboot);
-    table.value("watchdog.fence", &old.fence, fence);
+    /// Lists the addresses, routes and rules that `other` lacks.
+    fn only_in(&mut self, sign: char, group: &Group, other: &Group) {
+        // There can be tens of thousands of addresses, and the lease must be renewed meanwhile.
+        let known: BTreeSet<&Address> = other.addresses.iter().collect();
+        for a in group.addresses.iter().filter(|a| !known.contains(a)) {
+            self.push(format!("{sign} address {}/{}", a.ip, a.prefix));
+        }
+        for route in group.routes.iter().filter(|route| !other.routes.contains(route)) {
+            self.push(format!("{sign} route {route}"));
+        }
+        for rule in group.rules.iter().filter(|rule| !other.rules.contains(rule)) {
+            self.push(format!("{sign} {rule}"));
+        }
+    }
 }

@@ -4,7 +4,7 @@
 use sha2::{Digest as _, Sha256};
 use toml::de::{DeTable, DeValue};
 
-use super::keys::FILE;
+use super::sections::FILE;
 use super::walk::integer;
 use super::{Config, Lease, Voter};
 use crate::types::{Digest, NameId};

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use super::routing::Net;
+use super::Net;
 use crate::types::{Family, is_link_local};
 
 /// Why a text does not have the required format.
@@ -27,7 +27,7 @@ impl Refusal {
 
 /// A format: its name, its check, and a pattern for editors.
 #[derive(Debug)]
-pub(super) struct Form {
+pub(crate) struct Form {
     /// The name with its article: `an IP address`.
     pub(super) what: &'static str,
     /// Refuses text that does not have the format.
@@ -277,7 +277,7 @@ fn url(s: &str) -> Result<(), Refusal> {
 }
 
 /// Parses the address of a host.
-pub(super) fn node_ip(s: &str) -> Result<IpAddr, Refusal> {
+fn node_ip(s: &str) -> Result<IpAddr, Refusal> {
     if let Some((ip, _)) = s.split_once('/').filter(|(ip, _)| ip.parse::<IpAddr>().is_ok()) {
         return Err(Refusal::write("write the address without a prefix length", ip));
     }
@@ -314,7 +314,7 @@ pub(super) fn socket(s: &str) -> Result<SocketAddr, Refusal> {
 }
 
 /// Parses an address that can be reached without naming an interface.
-pub(super) fn voter_ip(s: &str) -> Result<IpAddr, Refusal> {
+fn voter_ip(s: &str) -> Result<IpAddr, Refusal> {
     match node_ip(s)? {
         ip if is_link_local(ip) => Err(Refusal::new(
             "link-local addresses do not work here; write the global or unique-local one",
@@ -324,7 +324,7 @@ pub(super) fn voter_ip(s: &str) -> Result<IpAddr, Refusal> {
 }
 
 /// Parses an address to listen on, which may be unspecified.
-pub(super) fn listen(s: &str) -> Result<IpAddr, Refusal> {
+fn listen(s: &str) -> Result<IpAddr, Refusal> {
     match ip(s)? {
         ip if ip.is_multicast() => Err(Refusal::new("a multicast address accepts no connections")),
         ip => Ok(ip),
@@ -332,7 +332,7 @@ pub(super) fn listen(s: &str) -> Result<IpAddr, Refusal> {
 }
 
 /// Parses an IPv6 address of a host.
-pub(super) fn node_ip6(s: &str) -> Result<Ipv6Addr, Refusal> {
+fn node_ip6(s: &str) -> Result<Ipv6Addr, Refusal> {
     match node_ip(s)? {
         IpAddr::V6(ip) if ip.is_unicast_link_local() => Err(Refusal::new(
             "the kernel chooses link-local addresses; write the global or unique-local one",
@@ -363,7 +363,7 @@ pub(super) fn cidr(s: &str) -> Result<(IpAddr, u8), Refusal> {
 }
 
 /// Parses a network. An address alone is a network of one: 192.168.34.85 is 192.168.34.85/32.
-pub(super) fn network(s: &str) -> Result<(IpAddr, u8), Refusal> {
+pub(super) fn network(s: &str) -> Result<Net, Refusal> {
     let (address, length) = s.split_once('/').map_or((s, None), |(a, l)| (a, Some(l)));
     let ip = ip(address)?;
     let prefix = match length {
@@ -381,7 +381,7 @@ pub(super) fn network(s: &str) -> Result<(IpAddr, u8), Refusal> {
     if ip.is_multicast() {
         return Err(Refusal::new("multicast"));
     }
-    Ok((ip, prefix))
+    Ok(Net { ip, prefix })
 }
 
 /// Parses a prefix length of at least `least`, without a sign or leading zeros.
@@ -423,7 +423,7 @@ fn not_the_subnet(ip: IpAddr, prefix: u8) -> Result<(), Refusal> {
 }
 
 /// Parses the link-local address of a virtual router. The prefix length 64 is optional.
-pub(super) fn link_local(s: &str) -> Result<Ipv6Addr, Refusal> {
+fn link_local(s: &str) -> Result<Ipv6Addr, Refusal> {
     match ip(s.strip_suffix("/64").unwrap_or(s))? {
         IpAddr::V6(ip) if ip.is_unicast_link_local() => Ok(ip),
         IpAddr::V6(_) | IpAddr::V4(_) => Err(Refusal::new("not in fe80::/10")),

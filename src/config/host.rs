@@ -1,6 +1,6 @@
 //! Finds the entry of a host in the file.
 
-use super::check::{same_host, short};
+use super::rules::{same_host, short};
 use super::walk::nearest;
 use super::{Config, Member};
 

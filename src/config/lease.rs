@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Config;
+use super::sections::cluster::ClusterKeys;
 use crate::types::VoterIx;
 
 /// The terms of the majority lease. All of them are derived from one setting.
@@ -37,8 +38,6 @@ impl Lease {
     pub const SHORTEST: Duration = Duration::from_millis(100);
     /// The longest term. The addresses of a failed holder are unavailable for even longer.
     pub const LONGEST: Duration = Duration::from_secs(10);
-    /// The default term.
-    pub const DEFAULT: Duration = Duration::from_millis(220);
     /// The minimum time for a restart of the daemon; a busy host needs some hundred milliseconds.
     /// For the same time, a host does not vote after it has booted.
     const RESTART: Duration = Duration::from_millis(600);
@@ -101,7 +100,7 @@ impl Lease {
 
 impl Default for Lease {
     fn default() -> Self {
-        Self::of(Self::DEFAULT)
+        Self::of(ClusterKeys::default().lease.value())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::diag::{Diagnostic, Span};
-use super::{Check, Config, Effect, Group, Probe, Run};
+use super::{Check, Config, Effect, Group, Run, Subject};
 
 impl Config {
     /// The HAProxy configurations to check with [`haproxy`], each with the addresses that may be
@@ -33,20 +33,10 @@ impl Config {
     pub fn untested_proxies(&self) -> impl Iterator<Item = &Group> {
         let tests = |check: &Check| {
             (check.effect != Effect::Warn || check.restart_proxy)
-                && match check.what {
-                    Probe::Tcp(_)
-                    | Probe::Http(_)
-                    | Probe::Haproxy { .. }
-                    | Probe::Postgresql(_)
-                    | Probe::Run { .. } => true,
-                    Probe::Patroni(_)
-                    | Probe::Unit(_)
-                    | Probe::Process(_)
-                    | Probe::File { .. }
-                    | Probe::Interface(_)
-                    | Probe::Neighbour(_)
-                    | Probe::Ping(_) => false,
-                }
+                && matches!(
+                    check.what.subject(),
+                    Subject::Service(_) | Subject::Database { via_proxy: true }
+                )
         };
         let with_proxy = self.groups.iter().filter(|group| group.proxy.is_some());
         with_proxy.filter(move |group| !self.checks_of(&group.name).any(tests))

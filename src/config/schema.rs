@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
 
-use super::keys::{ADDRESS, FILE, Key, Kind, Need, ROUTER, TABLES, Table};
+use super::sections::FILE;
+use super::sections::group::{ADDRESS, ROUTER};
+use super::table::{Key, Kind, Need, Table};
 
 /// The JSON schema (draft 7) of the file, for editors.
 pub fn schema() -> String {
@@ -37,7 +39,7 @@ fn property(key: &Key) -> Value {
             Need::Required => format!("{} Required.", key.doc),
             Need::Optional(without) => format!("{} Default: {without}.", key.doc),
             Need::Default(default) => {
-                if let Some(default) = as_json(default) {
+                if let Some(default) = as_json(&key.toml(default)) {
                     map.insert("default".to_owned(), default);
                 }
                 key.doc.to_owned()
@@ -94,7 +96,7 @@ fn kind(kind: &Kind) -> Value {
 /// All keys with their defaults and meanings, as Markdown tables.
 pub fn reference() -> String {
     let mut out = String::new();
-    for t in TABLES {
+    for t in FILE.descendants() {
         let title = if std::ptr::eq(t, &raw const ADDRESS) || std::ptr::eq(t, &raw const ROUTER) {
             t.header.to_owned()
         } else {
@@ -106,7 +108,7 @@ pub fn reference() -> String {
             let default = match key.need {
                 Need::Required => "required".to_owned(),
                 Need::Optional(without) => without.to_owned(),
-                Need::Default(default) => format!("`{default}`"),
+                Need::Default(default) => format!("`{}`", key.toml(default)),
             };
             let _ = writeln!(out, "| `{}` | {default} | {} |", key.name, key.doc);
         }
@@ -122,13 +124,13 @@ pub fn manual() -> String {
          DESCRIPTION\nA TOML file, the same on every host. \\fBvipctl check\\fR points at every \
          mistake and says what the file means. Examples are in /usr/share/doc/vipd/examples.\n"
             .to_owned();
-    for table in TABLES {
+    for table in FILE.descendants() {
         let _ = write!(out, ".SH \"{}\"\n{}\n", roff(table.header), roff(table.doc));
         for key in table.keys {
             let default = match key.need {
                 Need::Required => "required".to_owned(),
                 Need::Optional(without) => without.to_owned(),
-                Need::Default(default) => format!("default: {default}"),
+                Need::Default(default) => format!("default: {}", key.toml(default)),
             };
             let (name, default, doc) = (roff(key.name), roff(&default), roff(key.doc));
             let _ = write!(out, ".TP\n\\fB{name}\\fR ({default})\n{doc}\n");

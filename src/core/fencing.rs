@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::{Config, Device, FenceAction, POWER_TIMEOUT, Probe, Safety, When};
+use crate::config::{Config, Device, FenceAction, POWER_TIMEOUT, Safety, Subject, When};
 use crate::types::{DeviceIx, FilePlace, Instant, Priority, VoterIx, Voters};
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::{Entry, Message, Payload};
@@ -484,9 +484,7 @@ impl Node {
     fn network_check_fails(&self) -> bool {
         let of_network = |name: &str| {
             let check = self.config.checks.iter().find(|check| check.name == name);
-            check.is_some_and(|check| {
-                matches!(check.what, Probe::Interface(_) | Probe::Neighbour(_) | Probe::Ping(_))
-            })
+            check.is_some_and(|check| matches!(check.what.subject(), Subject::Network(_)))
         };
         let mut failing = self.groups.values().flat_map(|group| group.health.failing());
         failing.any(|check| of_network(&check.name))

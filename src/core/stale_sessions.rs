@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::{Config, Probe, Sessions};
+use crate::config::{Config, Sessions, Subject};
 use crate::types::{FilePlace, GroupId, Instant, VoterIx};
 use crate::wire::peer::health::CheckHealth;
 
@@ -105,17 +105,10 @@ fn needs_databases(config: &Config, check: &str) -> bool {
         servers.map(std::net::SocketAddr::ip).any(|server| server == ip)
     };
     let check = config.checks.iter().find(|known| known.name == check);
-    check.is_some_and(|check| match &check.what {
-        Probe::Postgresql(_) | Probe::Patroni(_) | Probe::Haproxy { backend: Some(_), .. } => true,
-        Probe::Tcp(address) => is_database(address.ip()),
-        Probe::Neighbour(ip) | Probe::Ping(ip) => is_database(*ip),
-        Probe::Http(_)
-        | Probe::Haproxy { backend: None, .. }
-        | Probe::Unit(_)
-        | Probe::Process(_)
-        | Probe::File { .. }
-        | Probe::Interface(_)
-        | Probe::Run { .. } => false,
+    check.is_some_and(|check| match check.what.subject() {
+        Subject::Database { .. } => true,
+        Subject::Service(ip) | Subject::Network(ip) => ip.is_some_and(is_database),
+        Subject::Host => false,
     })
 }
 

@@ -4,6 +4,7 @@
 //! A state is stored at once: if a voter ends before or after that, its answer is simply lost.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use stateright::{Model, Property};
 use vipd::core::lease::record::{Agreement, Output, StoredRecord};
@@ -65,7 +66,8 @@ fn set(hosts: &[u64]) -> BTreeSet<VoterId> {
 
 impl Scene {
     fn first(&self) -> Record {
-        let record = Record::first(set(self.voters), vipd::config::Lease::default().into());
+        static LEASE: LazyLock<vipd::config::Lease> = LazyLock::new(Default::default);
+        let record = Record::first(set(self.voters), (*LEASE).into());
         Record { next: set(self.next), ..record }
     }
 
