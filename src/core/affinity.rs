@@ -10,19 +10,19 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
 
-use crate::types::{FilePlace, GroupId, Instant, VoterIx};
+use crate::types::{FilePlace, Instant};
 
-use super::Node;
 use super::event::Action;
 use super::group::{Availability, Group, Partners};
+use super::host::Host;
 use super::rank::Rank;
 use super::why;
+use super::{EVERY_GROUP, GroupRange};
 
 /// Groups that belong on the same host (`sync`), or on different hosts.
 #[derive(Debug)]
-pub(super) struct AffinityRule {
+struct AffinityRule {
     sync: bool,
     /// The groups, by their index in the configuration.
     places: Vec<FilePlace>,
@@ -37,11 +37,17 @@ impl AffinityRule {
     }
 }
 
-impl Node {
+/// All rules of the configuration.
+#[derive(Debug, Default)]
+pub(super) struct Affinity {
+    rules: Vec<AffinityRule>,
+}
+
+impl Affinity {
     /// Reads from the configuration which groups belong on the same host or on different hosts.
-    pub(super) fn load_affinity_rules(&mut self) {
+    pub(super) fn load(&mut self, host: &mut Host) {
         let mut named: BTreeMap<(bool, &str), Vec<FilePlace>> = BTreeMap::new();
-        for (place, group) in FilePlace::all().zip(&self.config.groups) {
+        for (place, group) in FilePlace::all().zip(&host.config().groups) {
             for (sync, name) in [(true, &group.sync), (false, &group.spread)] {
                 if let Some(name) = name {
                     named.entry((sync, name)).or_default().push(place);
@@ -49,26 +55,18 @@ impl Node {
             }
         }
         let several = named.into_iter().filter(|(_, places)| places.len() > 1);
-        self.affinity_rules = several
+        self.rules = several
             .map(|((sync, _), places)| AffinityRule { sync, places, split_since: None })
             .collect();
-        for group in self.groups.values_mut() {
+        for group in host.groups_mut(&EVERY_GROUP) {
             group.affinity.clear();
         }
     }
 
-    fn placed(&self, place: FilePlace) -> Option<&Group> {
-        self.groups.get(self.order.get(place.index())?)
-    }
-
-    fn placed_mut(&mut self, place: FilePlace) -> Option<&mut Group> {
-        self.groups.get_mut(self.order.get(place.index())?)
-    }
-
     /// For each group, its partners and the groups to keep apart from it.
-    pub(super) fn affinity_maps(&self) -> [BTreeMap<FilePlace, Vec<FilePlace>>; 2] {
+    pub(super) fn maps(&self) -> [BTreeMap<FilePlace, Vec<FilePlace>>; 2] {
         [true, false].map(|sync| {
-            let rules = self.affinity_rules.iter().filter(|rule| rule.sync == sync);
+            let rules = self.rules.iter().filter(|rule| rule.sync == sync);
             let all =
                 rules.flat_map(|rule| rule.places.iter().map(|p| (*p, rule.others(*p).collect())));
             all.collect()
@@ -76,152 +74,134 @@ impl Node {
     }
 
     /// The names of the group's partners.
-    pub(super) fn partner_names(&self, place: FilePlace) -> String {
-        let others = self.affinity_rules.iter().filter(|t| t.sync && t.places.contains(&place));
-        let names = others.flat_map(|rule| rule.others(place)).filter_map(|p| self.placed(p));
+    pub(super) fn partner_names(&self, host: &Host, place: FilePlace) -> String {
+        let names = self.partners(place).filter_map(|p| host.group_at(p));
         names.map(|g| g.config.name.as_str()).collect::<Vec<_>>().join(", ")
     }
 
-    /// Tells each group that the step changed how its partners are, and releases groups that must
-    /// not be held without them. Extends `touched` to all groups of a rule.
-    pub(super) fn update_affinity(
+    pub(super) fn partners(&self, place: FilePlace) -> impl Iterator<Item = FilePlace> {
+        let rules = self.rules.iter().filter(move |rule| rule.sync && rule.places.contains(&place));
+        rules.flat_map(move |rule| rule.others(place))
+    }
+
+    /// The numbers of the rules about a changed group, each with the partners that it has. Extends
+    /// `touched` to all groups of these rules.
+    pub(super) fn touched_rules(
+        &self,
+        host: &Host,
+        touched: &mut GroupRange,
+    ) -> Vec<(usize, Vec<FilePlace>)> {
+        let mut found = Vec::new();
+        for (number, rule) in self.rules.iter().enumerate() {
+            let ids = rule.places.iter().filter_map(|place| host.order().get(place.index()));
+            if ids.clone().any(|id| touched.contains(id)) {
+                *touched = super::range_of(ids.chain([touched.start(), touched.end()]));
+                found.push((number, if rule.sync { rule.places.clone() } else { Vec::new() }));
+            }
+        }
+        found
+    }
+
+    /// Tells each group of a rule how the others are, and releases groups that must not be held
+    /// without their partners.
+    pub(super) fn apply(
         &mut self,
+        host: &mut Host,
         now: Instant,
-        touched: &mut RangeInclusive<GroupId>,
+        rule: usize,
         out: &mut Vec<Action>,
     ) {
-        let mut rules = std::mem::take(&mut self.affinity_rules);
-        for rule in &mut rules {
-            let ids = rule.places.iter().filter_map(|p| self.order.get(p.index()).copied());
-            let ids: Vec<_> = ids.collect();
-            if !ids.iter().any(|id| touched.contains(id)) {
-                continue;
-            }
-            let (first, last) = ids.iter().fold((*touched.start(), *touched.end()), |hull, id| {
-                (hull.0.min(*id), hull.1.max(*id))
-            });
-            *touched = first..=last;
-            if rule.sync {
-                self.apply_affinity(now, rule, out);
-                self.detect_split(now, rule);
-            } else {
-                self.count_conflicts(now, rule);
-            }
+        let rule = &mut self.rules[rule];
+        if rule.sync {
+            apply_affinity(host, now, rule, out);
+            detect_split(host, now, rule);
+        } else {
+            count_conflicts(host, now, rule);
         }
-        self.affinity_rules = rules;
-    }
-
-    // ---- same host ----
-
-    fn apply_affinity(&mut self, now: Instant, rule: &AffinityRule, out: &mut Vec<Action>) {
-        for place in &rule.places {
-            let id = self.order[place.index()];
-            if self.groups.get(&id).is_some_and(Group::is_leased) {
-                self.show_holder(now, *place, id, out);
-            }
-        }
-        let members: Vec<_> =
-            rule.places.iter().filter_map(|p| Some((*p, self.placed(*p)?))).collect();
-        let held = members.iter().any(|(_, g)| g.availability() == Availability::Held);
-        let summaries: Vec<_> = members
-            .iter()
-            .map(|(place, group)| {
-                let others = members.iter().filter(|(other, _)| other != place).map(|(_, g)| *g);
-                let mut lost =
-                    others.clone().filter(|g| group.is_active() && g.is_lost_to_other_router(now));
-                let lost = lost.next().map(describe_absence);
-                (*place, summarize(&others, held), lost)
-            })
-            .collect();
-        for (place, partners, lost) in summaries {
-            let id = self.order[place.index()];
-            self.with_group(id, out, |group, out| {
-                group.apply_partners(now, partners, lost.as_deref(), out);
-            });
-        }
-    }
-
-    /// Moves the partners of a group to the node that the group moves to.
-    pub(super) fn move_partners(
-        &mut self,
-        now: Instant,
-        place: FilePlace,
-        to: VoterIx,
-        out: &mut Vec<Action>,
-    ) {
-        let rules = self.affinity_rules.iter().filter(|t| t.sync && t.places.contains(&place));
-        let others: Vec<_> = rules.flat_map(|rule| rule.others(place)).collect();
-        for other in others {
-            if self.lease.as_mut().is_some_and(|lease| lease.follow_to(now, other, to)) {
-                self.update_lease(now, other, self.order[other.index()], out);
-            }
-        }
-    }
-
-    /// Notes since when this node holds a partner while another node holds the first of them.
-    fn detect_split(&self, now: Instant, rule: &mut AffinityRule) {
-        let Some(lease) = &self.lease else { return };
-        let holder = |place: FilePlace| match lease.held_until(now, place) {
-            Some(_) => Some(lease.me()),
-            None => lease.holder(now, place).map(|(voter, _)| voter),
-        };
-        let first = rule.places.iter().find_map(|place| holder(*place));
-        let here = rule.places.iter().any(|place| lease.held_until(now, *place).is_some());
-        let is_split = here && first.is_some_and(|first| first != lease.me());
-        rule.split_since = is_split.then(|| rule.split_since.unwrap_or(now));
     }
 
     /// If the partners have been on different hosts for longer than a report takes, moves the group
     /// at `place` to the holder of the first one.
-    pub(super) fn rejoin_partners(&mut self, now: Instant, place: FilePlace) {
-        let Some(lease) = &mut self.lease else { return };
+    pub(super) fn rejoin_partners(&self, host: &mut Host, now: Instant, place: FilePlace) {
+        let Some(lease) = host.lease_mut() else { return };
         let limit = lease.silence_limit();
         let is_overdue =
             |rule: &&AffinityRule| rule.split_since.is_some_and(|since| now >= since + limit);
-        let mut rules = self.affinity_rules.iter().filter(|t| t.sync && t.places.contains(&place));
+        let mut rules = self.rules.iter().filter(|t| t.sync && t.places.contains(&place));
         if let Some(rule) = rules.find(is_overdue)
             && let Some((first, _)) = rule.places.iter().find_map(|p| lease.holder(now, *p))
         {
             lease.follow_to(now, place, first);
         }
     }
+}
 
-    // ---- different hosts ----
-
-    /// The groups on `node` that should be kept apart from `group`: how many, and their names.
-    pub(super) fn anti_affinity_conflicts(
-        &self,
-        now: Instant,
-        group: &Group,
-        node: &str,
-    ) -> Option<(usize, String)> {
-        let spread = group.config.spread.as_ref()?;
-        let others = self.order.iter().filter_map(|id| self.groups.get(id));
-        let others =
-            others.filter(|g| g.id != group.id && g.config.spread.as_ref() == Some(spread));
-        let has = |g: &&Group| self.active_node(now, g).as_deref() == Some(node);
-        let names: Vec<_> = others.filter(has).map(|g| g.config.name.as_str()).collect();
-        (!names.is_empty()).then(|| (names.len(), names.join(", ")))
+fn apply_affinity(host: &mut Host, now: Instant, rule: &AffinityRule, out: &mut Vec<Action>) {
+    let members: Vec<_> =
+        rule.places.iter().filter_map(|p| Some((*p, host.group_at(*p)?))).collect();
+    let held = members.iter().any(|(_, g)| g.availability() == Availability::Held);
+    let summaries: Vec<_> = members
+        .iter()
+        .map(|(place, group)| {
+            let others = members.iter().filter(|(other, _)| other != place).map(|(_, g)| *g);
+            let mut lost =
+                others.clone().filter(|g| group.is_active() && g.is_lost_to_other_router(now));
+            let lost = lost.next().map(describe_absence);
+            (*place, summarize(&others, held), lost)
+        })
+        .collect();
+    for (place, partners, lost) in summaries {
+        let id = host.order()[place.index()];
+        host.with_group(id, out, |group, out| {
+            group.apply_partners(now, partners, lost.as_deref(), out);
+        });
     }
+}
 
-    /// Counts the conflicts of groups in plain VRRP, from the adverts of the other routers.
-    fn count_conflicts(&mut self, now: Instant, rule: &AffinityRule) {
-        for place in &rule.places {
-            let others: Vec<_> = rule.others(*place).filter_map(|p| self.placed(p)).collect();
-            let conflicts =
-                others.iter().filter(|g| g.availability() == Availability::Held).count();
-            let mut conflicts_by_router: Vec<(IpAddr, usize)> = Vec::new();
-            for ip in others.iter().flat_map(|g| g.advertisers(now)).map(|heard| heard.from) {
-                match conflicts_by_router.iter_mut().find(|(of, _)| *of == ip) {
-                    Some((_, n)) => *n += 1,
-                    None => conflicts_by_router.push((ip, 1)),
-                }
+/// Notes since when this node holds a partner while another node holds the first of them.
+fn detect_split(host: &Host, now: Instant, rule: &mut AffinityRule) {
+    let Some(lease) = host.lease() else { return };
+    let holder = |place: FilePlace| match lease.held_until(now, place) {
+        Some(_) => Some(lease.me()),
+        None => lease.holder(now, place).map(|(voter, _)| voter),
+    };
+    let first = rule.places.iter().find_map(|place| holder(*place));
+    let here = rule.places.iter().any(|place| lease.held_until(now, *place).is_some());
+    let is_split = here && first.is_some_and(|first| first != lease.me());
+    rule.split_since = is_split.then(|| rule.split_since.unwrap_or(now));
+}
+
+/// The groups on `node` that should be kept apart from `group`: how many, and their names.
+pub(super) fn anti_affinity_conflicts(
+    host: &Host,
+    now: Instant,
+    group: &Group,
+    node: &str,
+) -> Option<(usize, String)> {
+    let spread = group.config.spread.as_ref()?;
+    let others = host.order().iter().filter_map(|id| host.groups().get(id));
+    let others = others.filter(|g| g.id != group.id && g.config.spread.as_ref() == Some(spread));
+    let has = |g: &&Group| host.active_node(now, g).as_deref() == Some(node);
+    let names: Vec<_> = others.filter(has).map(|g| g.config.name.as_str()).collect();
+    (!names.is_empty()).then(|| (names.len(), names.join(", ")))
+}
+
+/// Counts the conflicts of groups in plain VRRP, from the adverts of the other routers.
+fn count_conflicts(host: &mut Host, now: Instant, rule: &AffinityRule) {
+    for place in &rule.places {
+        let others: Vec<_> = rule.others(*place).filter_map(|p| host.group_at(p)).collect();
+        let conflicts = others.iter().filter(|g| g.availability() == Availability::Held).count();
+        let mut conflicts_by_router: Vec<(IpAddr, usize)> = Vec::new();
+        for ip in others.iter().flat_map(|g| g.advertisers(now)).map(|heard| heard.from) {
+            match conflicts_by_router.iter_mut().find(|(of, _)| *of == ip) {
+                Some((_, n)) => *n += 1,
+                None => conflicts_by_router.push((ip, 1)),
             }
-            let before = |own: &Group| others.iter().filter(|g| g.moves_before(own, now)).count();
-            let before = self.placed(*place).filter(|g| !g.is_active()).map_or(0, before);
-            if let Some(group) = self.placed_mut(*place).filter(|g| !g.is_leased()) {
-                group.affinity.set_conflicts(conflicts + before, conflicts_by_router);
-            }
+        }
+        let before = |own: &Group| others.iter().filter(|g| g.moves_before(own, now)).count();
+        let before = host.group_at(*place).filter(|g| !g.is_active()).map_or(0, before);
+        if let Some(group) = host.group_at_mut(*place).filter(|g| !g.is_leased()) {
+            group.affinity.set_conflicts(conflicts + before, conflicts_by_router);
         }
     }
 }

@@ -6,9 +6,6 @@ use std::time::Duration;
 use crate::config::{self, Effect};
 use crate::types::Instant;
 
-use super::Node;
-use super::event::Action;
-use super::message;
 use super::rank::Rank;
 
 /// How often the pause after a recovery can double.
@@ -441,21 +438,6 @@ impl FlapDamping {
 
     fn pause(&self, pause: Duration) -> Duration {
         pause * 2_u32.pow(self.relapses)
-    }
-}
-
-impl Node {
-    /// Passes the result of a check to its groups, and logs a change once.
-    pub(super) fn checked(&mut self, now: Instant, result: &CheckResult, out: &mut Vec<Action>) {
-        let effect = self.config.checks.iter().find(|c| *c.name == *result.name).map(|c| c.effect);
-        let mut is_first = None;
-        self.each_group(out, |group, out| is_first = group.checked(now, result, out).or(is_first));
-        let (Some(effect), Some(first)) = (effect, is_first) else { return };
-        self.peer_health.mark_changed();
-        if !(first && result.verdict == Some(true)) {
-            let (check, found, verdict) = (&*result.name, &*result.found, result.verdict);
-            out.push(Action::note(now, message::Check::Changed { check, found, verdict, effect }));
-        }
     }
 }
 

@@ -3,13 +3,20 @@
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "the rest does not matter here")]
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
 use super::decisions::{About, Order, Topic};
+use super::event::{Action, Event, Resume, Secrets};
 use super::event::{FenceEvent, KernelAddress, Link, ProxyEvent, ProxyOrder, Task};
+use super::group::Group;
 use super::refused::Mismatch;
 use super::status::{Cause, GroupStatus, Status};
-use super::*;
-use crate::config;
-use crate::types::{GroupId, VoterIx};
+use super::{MULTICAST_V4, Node, check, decisions, lease, status};
+use crate::config::{self, Config};
+use crate::types::{GateId, GroupId, IfIndex, Incarnation, Instant, Mac, Priority, VoterIx};
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::moved::{Moved, Step, Taken};
 use crate::wire::peer::{Entry, Message, Payload};
@@ -302,7 +309,7 @@ impl Cluster {
     fn holder(&self) -> Option<usize> {
         let holds = |host: &usize| {
             let node = self.hosts[*host].node.as_ref();
-            node.is_some_and(|node| node.groups.values().any(Group::is_active))
+            node.is_some_and(|node| node.host().groups().values().any(Group::is_active))
         };
         let all: Vec<_> = (0..3).filter(holds).collect();
         assert!(all.len() < 2, "{all:?}");
@@ -670,7 +677,7 @@ fn the_holder_of_a_group_on_a_second_network_is_no_foreign_router() {
     {
         let (mut bytes, dst) = (Vec::new(), MULTICAST_V4.into());
         let election =
-            &cluster.hosts[holder].node.as_ref().unwrap().groups[&GroupId(0)].elections[0];
+            &cluster.hosts[holder].node.as_ref().unwrap().host().groups()[&GroupId(0)].elections[0];
         election.template.emit(Priority(100), election.flavour(), from, dst, &mut bytes);
         let meta = Meta { src: from, dst, hops: HOPS };
         cluster.step(backup, Event::Datagram { ifindex: ETH1, meta, bytes: &bytes });

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::Config;
+use crate::config::{self, Config};
 use crate::types::{
     AddressIx, DeviceIx, Family, GateId, GroupId, IfIndex, Incarnation, Instant, Mac, Priority,
     VoterIx, Voters,
@@ -152,6 +152,19 @@ pub struct Resume {
     /// The last move of each group.
     #[serde(default)]
     pub moves: Vec<PastMove>,
+}
+
+impl Resume {
+    /// Whether this run may take over a group that an earlier run left open: it must have one of
+    /// the same addresses, and know who votes.
+    pub(super) fn can_resume(&self, group: &config::Group) -> bool {
+        let open = self.open.get(&group.name);
+        !group.safety.is_leased()
+            || self.record.record.is_some()
+                && open.is_some_and(|open| {
+                    group.addresses.iter().any(|a| open.addresses.contains(&a.ip))
+                })
+    }
 }
 
 /// All decisions of operators.

@@ -4,18 +4,18 @@
 use std::cmp::Reverse;
 
 use crate::config::Safety;
-use crate::types::{Instant, VoterIx, Voters};
+use crate::types::{Instant, VoterIx};
 use crate::wire::peer::health::ProxyState;
 
 use super::fence::Phase;
 use super::group::Group;
 use super::lease::Lease;
+use super::peer_health::{self, UNSETTLED};
 use super::rank::Rank;
+use super::snapshot::View;
 use super::status::{CandidateStatus, NodeCheck};
-use super::{Node, why};
-
-/// Why a node does not vote yet.
-const UNSETTLED: &str = "the hosts in the file have not all been in contact yet";
+use super::why;
+use super::{affinity, loan, presence};
 
 /// The state of one node for one group.
 struct NodeState {
@@ -29,7 +29,7 @@ struct NodeState {
     checks: Vec<NodeCheck>,
 }
 
-impl Node {
+impl View<'_> {
     /// The state of each node for a group, in the order of the file, and a sentence about what
     /// would happen if the holder failed now.
     pub(super) fn explain_candidates(
@@ -37,11 +37,11 @@ impl Node {
         now: Instant,
         group: &Group,
     ) -> (Vec<CandidateStatus>, String) {
-        let all: Vec<_> = (0..self.config.nodes.len()).map(|n| self.state(now, group, n)).collect();
+        let all: Vec<_> =
+            (0..self.host.config().nodes.len()).map(|n| self.state(now, group, n)).collect();
         // A router without vipd may have a higher priority, but a Backup does not report that.
-        let next = next(&all).filter(|_| Self::other_routers(now, group).is_empty());
-        let decider =
-            self.lease.as_ref().filter(|_| group.is_leased()).and_then(Lease::sole_decider);
+        let next = next(&all).filter(|_| other_routers(now, group).is_empty());
+        let decider = self.host.lease().filter(|_| group.is_leased()).and_then(Lease::sole_decider);
         let holder_decides =
             all.iter().any(|s| s.holds && decider.is_some_and(|d| d.index() == s.node));
         let told = all.iter().map(|state| {
@@ -49,8 +49,8 @@ impl Node {
             let proxy = self.proxy_state(now, group, state.node);
             CandidateStatus {
                 proxy: proxy.map(|state| state.word().to_owned()),
-                node: self.config.nodes[state.node].name.clone(),
-                me: state.node == self.me,
+                node: self.host.config().nodes[state.node].name.clone(),
+                me: state.node == self.host.me(),
                 holds: state.holds,
                 next: next == Some(state.node) && !holder_decides,
                 priority: state.rank.map(Rank::effective),
@@ -65,23 +65,10 @@ impl Node {
         (told.collect(), self.outlook(now, group, &all, next))
     }
 
-    /// The routers without vipd that take part in the election of a plain VRRP group: those of the
-    /// configuration, and one that advertises without being there.
-    pub(super) fn other_routers(now: Instant, group: &Group) -> Vec<String> {
-        if group.is_leased() {
-            return Vec::new();
-        }
-        let mut names: Vec<_> = group.config.routers.iter().map(|r| r.name.clone()).collect();
-        names.extend(group.anomalies.foreign.recent(now).map(|seen| seen.from.to_string()));
-        names.sort_unstable();
-        names.dedup();
-        names
-    }
-
     /// The state of a group's proxy on a node, as far as known.
     fn proxy_state(&self, now: Instant, group: &Group, node: usize) -> Option<ProxyState> {
         match &group.proxy {
-            Some(proxy) if node == self.me => Some(proxy.state.kind()),
+            Some(proxy) if node == self.host.me() => Some(proxy.state.kind()),
             Some(_) => self.peer_health.proxy(now, node, &group.config.name),
             None => None,
         }
@@ -90,32 +77,32 @@ impl Node {
     /// How many more hosts can fail, whichever they are, before no host can serve the group. `None`
     /// if no host serves it now, or if that is not known.
     pub(super) fn may_fail(&self, now: Instant, group: &Group) -> Option<usize> {
-        self.active_node(now, group)?;
+        self.host.active_node(now, group)?;
         if group.is_in_maintenance() {
             return Some(0);
         }
-        if !Self::other_routers(now, group).is_empty() {
+        if !other_routers(now, group).is_empty() {
             return None;
         }
-        let lease = self.lease.as_ref().filter(|_| group.is_leased());
+        let lease = self.host.lease().filter(|_| group.is_leased());
         // Every host must get the same answer, so this node counts itself as the others count it.
         let able = |node: usize| {
             let state = self.state(now, group, node);
             match (lease, state.rank) {
                 (_, Some(rank)) => Some(state.holds || !rank.is_unfit()),
                 (Some(_), None) => Some(state.holds),
-                (None, None) if node == self.me => Some(state.holds),
+                (None, None) if node == self.host.me() => Some(state.holds),
                 // A Backup in plain VRRP sends nothing, unless the nodes have a channel.
-                (None, None) if self.config.has_channel() => {
-                    let name = &self.config.nodes[node].name;
+                (None, None) if self.host.config().has_channel() => {
+                    let name = &self.host.config().nodes[node].name;
                     let is_well = self.peer_health.trouble(now, node, &group.config.name).is_none()
-                        && self.forbidden(now, &group.config.name, name).is_none();
-                    Some(is_well && self.is_heard_lately(now, node))
+                        && self.operator.forbidden(now, &group.config.name, name).is_none();
+                    Some(is_well && self.operator.is_heard_lately(now, node))
                 }
                 (None, None) => self.answers(node),
             }
         };
-        let able: Option<Vec<bool>> = (0..self.config.nodes.len()).map(able).collect();
+        let able: Option<Vec<bool>> = (0..self.host.config().nodes.len()).map(able).collect();
         let spare = able?.iter().filter(|able| **able).count().saturating_sub(1);
         // Borrowed votes are lost with the host that has them.
         let votes = lease.map(|lease| {
@@ -127,9 +114,9 @@ impl Node {
 
     /// Whether another node's host answers the probes of this one.
     fn answers(&self, node: usize) -> Option<bool> {
-        let name = &self.config.nodes[node].name;
-        let peer = self.peers.iter().find(|peer| peer.name == *name)?;
-        peer.reachable.filter(|_| self.is_probing()).map(|(answers, _)| answers)
+        let name = &self.host.config().nodes[node].name;
+        let peer = self.host.peers.iter().find(|peer| peer.name == *name)?;
+        peer.reachable.filter(|_| presence::is_probing(self.host)).map(|(answers, _)| answers)
     }
 
     fn outlook(
@@ -139,7 +126,7 @@ impl Node {
         all: &[NodeState],
         next: Option<usize>,
     ) -> String {
-        let routers = Self::other_routers(now, group);
+        let routers = other_routers(now, group);
         if !routers.is_empty() {
             return format!(
                 "routers without vipd take part in the election ({}). vipd does not know whether \
@@ -150,7 +137,7 @@ impl Node {
         let Some(holder) = all.iter().find(|s| s.holds) else {
             return "no holder is known".to_owned();
         };
-        let name = |node: usize| self.config.nodes[node].name.as_str();
+        let name = |node: usize| self.host.config().nodes[node].name.as_str();
         let gone = name(holder.node);
         if group.is_in_maintenance() {
             return format!(
@@ -158,7 +145,7 @@ impl Node {
             );
         }
         let Some(next) = next else {
-            return match &self.lease {
+            return match self.host.lease() {
                 Some(_) if group.is_leased() => {
                     format!("if {gone} died now, no host could take over")
                 }
@@ -168,7 +155,7 @@ impl Node {
             };
         };
         let next = name(next);
-        match self.lease.as_ref().filter(|_| group.is_leased()) {
+        match self.host.lease().filter(|_| group.is_leased()) {
             None => {
                 format!("if {gone} died now, {next} would take over when {gone}'s adverts stop")
             }
@@ -192,7 +179,7 @@ impl Node {
     }
 
     fn state(&self, now: Instant, group: &Group, node: usize) -> NodeState {
-        let name = &self.config.nodes[node].name;
+        let name = &self.host.config().nodes[node].name;
         let mut state = NodeState {
             node,
             holds: false,
@@ -201,14 +188,14 @@ impl Node {
             failures: None,
             checks: Vec::new(),
         };
-        state.against.extend(self.forbidden(now, &group.config.name, name));
-        if group.is_in_maintenance() && self.active_node(now, group).as_ref() != Some(name) {
+        state.against.extend(self.operator.forbidden(now, &group.config.name, name));
+        if group.is_in_maintenance() && self.host.active_node(now, group).as_ref() != Some(name) {
             state.against.push("the group is in maintenance".to_owned());
         }
         let bar = self.cannot_win(now, group, node);
         let is_barred = bar.is_some();
         state.against.extend(bar);
-        if node == self.me {
+        if node == self.host.me() {
             own(now, group, &mut state);
         } else {
             self.other(now, group, &mut state);
@@ -216,7 +203,9 @@ impl Node {
         state.rank = state.rank.filter(|_| !is_barred);
         let proxy = group.proxy.as_ref().zip(self.proxy_state(now, group, node));
         state.against.extend(proxy.and_then(|(p, state)| why::missing_proxy(&p.config, state)));
-        if let Some((conflicts, names)) = self.anti_affinity_conflicts(now, group, name) {
+        if let Some((conflicts, names)) =
+            affinity::anti_affinity_conflicts(self.host, now, group, name)
+        {
             state.rank = state.rank.map(|rank| rank.with_conflicts(conflicts));
             state.against.push(format!(
                 "it already holds {names}, to be kept apart from this \
@@ -228,9 +217,10 @@ impl Node {
 
     /// Why a node cannot get the group, even if it is healthy.
     fn cannot_win(&self, now: Instant, group: &Group, node: usize) -> Option<String> {
-        let lease = self.lease.as_ref().filter(|_| group.is_leased() && !group.is_active())?;
-        let is_free = self.active_node(now, group).is_none();
-        let own = self.own_obstacle(now, lease).filter(|_| node == self.me);
+        let lease = self.host.lease().filter(|_| group.is_leased() && !group.is_active())?;
+        let is_free = self.host.active_node(now, group).is_none();
+        let own =
+            peer_health::own_obstacle(self.gate, now, lease).filter(|_| node == self.host.me());
         let shared = || {
             let is_settled = lease.is_settled();
             if is_settled { self.why_votes_are_missing(now) } else { Some(UNSETTLED.to_owned()) }
@@ -238,36 +228,18 @@ impl Node {
         if let Some(why) = own.or_else(|| shared().filter(|_| is_free)) {
             return Some(why);
         }
-        (node == self.me && lease.lent().is_some())
+        (node == self.host.me() && lease.lent().is_some())
             .then(|| "its vote was lent to another host, which may still serve".to_owned())
-    }
-
-    /// Why this node cannot get any lease, for a reason that other nodes need not have.
-    pub(super) fn own_obstacle(&self, now: Instant, lease: &Lease) -> Option<String> {
-        if !lease.is_settled() {
-            return Some(UNSETTLED.to_owned());
-        }
-        if let Err(why) = &self.gate {
-            return Some(why.to_string());
-        }
-        let is_deaf = |voter: &VoterIx| lease.peers()[voter.index()].deaf_since().is_some();
-        let all = Voters::first(lease.peers().len());
-        let deaf = all.iter().filter(is_deaf).fold(Voters::NONE, Voters::with);
-        if deaf != Voters::NONE && !lease.is_majority(Voters(all.0 & !deaf.0)) {
-            return Some("too few other hosts hear it".to_owned());
-        }
-        (!lease.reaches_majority(now))
-            .then(|| "it does not hear a majority of the voters".to_owned())
     }
 
     /// Why no node can take a free group, although this one hears a majority of the voters.
     pub(super) fn why_votes_are_missing(&self, now: Instant) -> Option<String> {
-        let lease = self.lease.as_ref()?;
+        let lease = self.host.lease()?;
         let (votes, majority) = (lease.available_votes(now), lease.majority());
         if votes >= majority || !lease.reaches_majority(now) {
             return None;
         }
-        let lent = self.lost_loans(now).into_iter().next();
+        let lent = loan::lost_loans(self.host, now).into_iter().next();
         Some(match lent {
             Some((by, to)) => format!("{by} lent its vote to {to}, which may still serve"),
             None => format!("only {votes} voters can vote now, and {majority} are needed"),
@@ -279,25 +251,25 @@ impl Node {
         let failures = self.peer_health.failures(now, node, &group.config.name);
         state.failures =
             failures.map(|(count, ago, last)| (count, now.before(ago), last.to_owned()));
-        state.checks = self.checks_on(now, node, group);
+        state.checks = self.peer_health.checks_on(now, node, group);
         let phase = self.fencing.phase(VoterIx::from_index(node)).and_then(fenced);
         state.against.extend(phase.map(str::to_owned));
-        match self.lease.as_ref().filter(|_| group.is_leased()) {
+        match self.host.lease().filter(|_| group.is_leased()) {
             Some(lease) => self.voter(now, lease, group, state),
             None => self.rival(now, group, state),
         }
-        state.against.extend(self.node_problems(now, node, group));
+        state.against.extend(self.peer_health.node_problems(now, node, group));
     }
 
     /// Another node's state for a leased group, from its reports.
     fn voter(&self, now: Instant, lease: &Lease, group: &Group, state: &mut NodeState) {
-        let Some(place) = self.place(group.id) else { return };
+        let Some(place) = self.host.place(group.id) else { return };
         let Ok(voter) = u8::try_from(state.node).map(VoterIx) else { return };
         state.holds = lease.holder(now, place).is_some_and(|(by, _)| by == voter);
         let rank = lease.candidates(now, place).find(|(by, ..)| *by == voter);
         state.rank = rank.map(|(_, rank, _)| rank);
         if !lease.is_alive(now, voter) {
-            let is_refused = self.peer_health.refused.get(now, voter).is_some();
+            let is_refused = self.refused.get(now, voter).is_some();
             let why = if is_refused { "its key or its file differs" } else { "it does not answer" };
             state.against.push(why.to_owned());
         } else if !state.holds && !lease.hears_majority(voter) {
@@ -312,17 +284,30 @@ impl Node {
 
     /// Another node's state for a plain VRRP group, from its adverts.
     fn rival(&self, now: Instant, group: &Group, state: &mut NodeState) {
-        let name = &self.config.nodes[state.node].name;
-        state.holds = self.active_node(now, group).as_ref() == Some(name);
+        let name = &self.host.config().nodes[state.node].name;
+        state.holds = self.host.active_node(now, group).as_ref() == Some(name);
         let heard = group.elections.iter().filter_map(|e| e.heard);
-        let own =
-            heard.filter(|h| self.peers.iter().any(|p| p.has_address(h.from) && p.name == *name));
+        let own = heard
+            .filter(|h| self.host.peers.iter().any(|p| p.has_address(h.from) && p.name == *name));
         let last = own.filter(|_| state.holds).max_by_key(|h| h.at);
         state.rank = last.map(|h| group.ranks_against(h.from, h.priority).1);
         if !state.holds && state.against.is_empty() {
             state.against.push("a Backup in plain VRRP does not report its state".to_owned());
         }
     }
+}
+
+/// The routers without vipd that take part in the election of a plain VRRP group: those of the
+/// configuration, and one that advertises without being there.
+pub(super) fn other_routers(now: Instant, group: &Group) -> Vec<String> {
+    if group.is_leased() {
+        return Vec::new();
+    }
+    let mut names: Vec<_> = group.config.routers.iter().map(|r| r.name.clone()).collect();
+    names.extend(group.anomalies.foreign.recent(now).map(|seen| seen.from.to_string()));
+    names.sort_unstable();
+    names.dedup();
+    names
 }
 
 fn own(now: Instant, group: &Group, state: &mut NodeState) {

@@ -13,12 +13,15 @@ use super::fence::{
     FenceEffect, FenceInput, FenceReason, FenceRequest, Phase, PowerPoll, Target, Turns,
     sole_supplies,
 };
+use super::group::Group;
+use super::host::Host;
 use super::lease::{Candidate, Lease, LeaseKey, Verdict};
+use super::loan::Loan;
 use super::message;
 use super::rank::Rank;
 use super::reason::Reason;
 use super::status::{Condition, DeviceStatus, FencingStatus};
-use super::{Node, why};
+use super::why;
 
 /// The time that a node with a stuck address or proxy has to recover or reset itself.
 const STUCK_DELAY: Duration = Duration::from_secs(1);
@@ -51,9 +54,9 @@ pub(super) struct Fencing {
     /// Only for two nodes: how long the turns must be for the devices of the other one.
     peer_turn: Duration,
     /// The next deadline.
-    pub(super) due: Option<Instant>,
+    due: Option<Instant>,
     /// When to ask again for the permission to fence.
-    pub(super) fence_lease_due: Option<Instant>,
+    fence_lease_due: Option<Instant>,
     /// The time of the last update. After a long gap this node knows nothing about the others.
     updated_at: Instant,
     /// Since when this node has been running without a gap and has reached a majority.
@@ -61,112 +64,92 @@ pub(super) struct Fencing {
 }
 
 impl Fencing {
+    pub(super) fn deadline(&self, host: &Host) -> Option<Instant> {
+        self.due.into_iter().chain(host.lease().and(self.fence_lease_due)).min()
+    }
+
     pub(super) fn phase(&self, node: VoterIx) -> Option<&Phase> {
         self.targets.get(&node).map(Target::phase)
     }
-}
 
-impl Node {
-    pub(super) fn on_fence_event(
+    /// Takes an order of an operator, or the answer of a device. Returns what follows for which node.
+    pub(super) fn on_event(
         &mut self,
+        host: &mut Host,
         now: Instant,
-        event: FenceEvent,
+        event: &FenceEvent,
         out: &mut Vec<Action>,
-    ) {
-        match event {
+    ) -> Option<(VoterIx, Vec<FenceEffect>)> {
+        let action = host.config().fencing.action;
+        match *event {
             FenceEvent::Order(node) => {
-                if self.devices(node).is_empty() || node.index() == self.me {
-                    return;
+                if !devices(host, node).is_empty() && node.index() != host.me() {
+                    self.orders.insert(node);
                 }
-                self.fencing.orders.insert(node);
+                None
             }
-            FenceEvent::Confirm(node) => self.confirm_off(now, node, out),
-            FenceEvent::DeviceFinished { run, result } => {
-                let Some((node, device, power)) = self.fencing.runs.remove(&run) else { return };
-                self.with_target(now, node, out, |target, action, effects| {
-                    target.device_finished(now, (device, power), result, action, effects);
-                });
+            FenceEvent::Confirm(node) => {
+                self.confirm_off(host, now, node, out);
+                None
+            }
+            FenceEvent::DeviceTime(time) => {
+                self.device_time = Some(time);
+                None
+            }
+            FenceEvent::DeviceFinished { run, ref result } => {
+                self.finish_run(run, |target, used, effects| {
+                    target.device_finished(now, used, result.clone(), action, effects);
+                })
             }
             FenceEvent::PowerReported { run, off } => {
-                if off && let Some(nodes) = self.fencing.poll.reported_off(run) {
-                    self.all_silent_nodes_are_off(now, nodes, out);
+                if off && let Some(nodes) = self.poll.reported_off(run) {
+                    all_silent_nodes_are_off(host, now, nodes, out);
                 }
-                let Some((node, ..)) = self.fencing.runs.remove(&run) else { return };
-                self.with_target(now, node, out, |target, action, effects| {
-                    target.power_reported(now, off, action, effects);
-                });
+                self.finish_run(run, |target, _, effects| {
+                    target.power_reported(now, off, action, effects)
+                })
             }
-            FenceEvent::CutOff { run, text } => {
-                let Some((node, ..)) = self.fencing.runs.remove(&run) else { return };
-                self.with_target(now, node, out, |target, action, effects| {
-                    target.host_cut_off(now, &text, action, effects);
-                });
-                self.release_if_cut_off(now, node, &text, out);
-            }
-            FenceEvent::DeviceTime(time) => self.fencing.device_time = Some(time),
+            FenceEvent::CutOff { run, ref text } => self.finish_run(run, |target, _, effects| {
+                target.host_cut_off(now, text, action, effects)
+            }),
         }
     }
 
-    fn with_target(
+    fn finish_run(
         &mut self,
-        now: Instant,
-        node: VoterIx,
-        out: &mut Vec<Action>,
-        act: impl FnOnce(&mut Target, FenceAction, &mut Vec<FenceEffect>),
-    ) {
-        let (action, mut effects) = (self.config.fencing.action, Vec::new());
-        if let Some(target) = self.fencing.targets.get_mut(&node) {
-            act(target, action, &mut effects);
+        run: u64,
+        act: impl FnOnce(&mut Target, (DeviceIx, Power), &mut Vec<FenceEffect>),
+    ) -> Option<(VoterIx, Vec<FenceEffect>)> {
+        let (node, device, power) = self.runs.remove(&run)?;
+        let mut effects = Vec::new();
+        if let Some(target) = self.targets.get_mut(&node) {
+            act(target, (device, power), &mut effects);
         }
-        self.apply_effects(now, node, effects, out);
-    }
-
-    /// Two nodes do not hear each other, and this one does not reach its gateway either. So it can
-    /// serve nobody, and releases its groups for the other node.
-    fn release_if_cut_off(
-        &mut self,
-        now: Instant,
-        node: VoterIx,
-        text: &str,
-        out: &mut Vec<Action>,
-    ) {
-        if self.is_heard(now, node) {
-            return;
-        }
-        let why = Reason::CutOff(format!("{} is not heard, and {text}", self.voter_name(node)));
-        self.each_group(out, |group, out| {
-            if group.config.safety == Safety::LeaseFence {
-                group.lose_lease(now, why.clone(), out);
-            }
-        });
+        Some((node, effects))
     }
 
     /// Takes over the fencings of an earlier run. They count towards the limit, and a node that is
     /// still off because that run ended too early is switched on.
-    pub(super) fn restore_fencing(
+    pub(super) fn restore(
         &mut self,
+        host: &Host,
         now: Instant,
         past: &[PastFencing],
         out: &mut Vec<Action>,
     ) {
         for PastFencing { node: name, fenced, off, unfinished, tried } in past {
-            let place = self.node_ix(Some(name));
-            let place = place.filter(|place| *place != self.me);
+            let place = host.node_ix(Some(name));
+            let place = place.filter(|place| *place != host.me());
             let Some(node) = place.map(VoterIx::from_index) else { continue };
             // The level that was used is unknown. The devices of the highest level come first, as
             // they supply the others.
-            let mut all: Vec<_> = DeviceIx::all().zip(self.devices(node)).collect();
+            let mut all: Vec<_> = DeviceIx::all().zip(devices(host, node)).collect();
             all.sort_by_key(|(_, device)| std::cmp::Reverse(device.level));
             let all: Vec<_> = all.into_iter().map(|(place, _)| place).collect();
             let used = if *tried { all.clone() } else { Vec::new() };
-            let still_off = *off && self.config.fencing.action == FenceAction::Reboot;
+            let still_off = *off && host.config().fencing.action == FenceAction::Reboot;
             let to_switch_on = if still_off { all } else { Vec::new() };
-            self.fencing.targets.entry(node).or_default().restore_history(
-                now,
-                fenced,
-                used,
-                to_switch_on,
-            );
+            self.targets.entry(node).or_default().restore_history(now, fenced, used, to_switch_on);
             if *unfinished {
                 out.push(Action::note(now, message::Fencing::Unfinished.of(name)));
             }
@@ -174,10 +157,10 @@ impl Node {
     }
 
     /// Applies the node numbers of a new configuration.
-    pub(super) fn renumber_fencing(&mut self, was: &Config) {
+    pub(super) fn renumber(&mut self, host: &Host, was: &Config) {
         let place =
-            |node: VoterIx| self.config.renumber(was, node.index()).map(VoterIx::from_index);
-        let Fencing { targets, runs, orders, silent_since, poll, .. } = &mut self.fencing;
+            |node: VoterIx| host.config().renumber(was, node.index()).map(VoterIx::from_index);
+        let Fencing { targets, runs, orders, silent_since, poll, .. } = self;
         silent_since.clear();
         *poll = PowerPoll::default();
         let old = std::mem::take(targets);
@@ -193,24 +176,24 @@ impl Node {
     }
 
     /// An operator confirms that a node is off. Refused if the node is heard.
-    fn confirm_off(&mut self, now: Instant, node: VoterIx, out: &mut Vec<Action>) {
+    fn confirm_off(&mut self, host: &mut Host, now: Instant, node: VoterIx, out: &mut Vec<Action>) {
         if node == VoterIx::UNKNOWN {
-            self.with_lease(out, |lease, out| {
+            host.with_lease(out, |lease, out| {
                 lease.end_loan();
                 out.push(Action::SaveLoan(None));
             });
             return;
         }
-        let name = self.voter_name(node);
-        if node.index() == self.me || self.is_heard(now, node) {
+        let name = host.voter_name(node);
+        if node.index() == host.me() || is_heard(host, now, node) {
             out.push(Action::note(now, message::Fencing::ConfirmationRefused.of(&name)));
             return;
         }
-        let mut grants = self.unresolved_grants(now, node);
-        grants.extend(self.loans_to(now, node));
-        self.fencing.targets.entry(node).or_default().confirm(now);
+        let mut grants = unresolved_grants(host, now, node);
+        grants.extend(loans_to(host, now, node));
+        self.targets.entry(node).or_default().confirm(now);
         out.push(Action::note(now, message::Fencing::Confirmed.of(&name)));
-        self.with_lease(out, |lease, out| {
+        host.with_lease(out, |lease, out| {
             lease.record_fenced(now, node, &grants, out);
             lease.confirm_off(now, node, OPERATOR_CONFIRMATION);
         });
@@ -219,160 +202,147 @@ impl Node {
     /// Asks the devices whether all silent hosts are off, if that would restore the service. Only
     /// `lease+fence` keeps those hosts from serving if they return and do not hear this one. For other
     /// groups an operator must accept that risk.
-    fn poll_power(&mut self, now: Instant, out: &mut Vec<Action>) {
-        let Some(lease) = &self.lease else { return };
+    fn poll_power(&mut self, host: &Host, now: Instant, out: &mut Vec<Action>) {
+        let Some(lease) = host.lease() else { return };
         let silent = || lease.silent_voters(now);
         let is_needed = lease.is_settled()
             && lease.needs_confirmation(now)
-            && !self.is_in_maintenance()
-            && self.config.groups.iter().all(|group| group.safety != Safety::Lease)
-            && silent().all(|node| sole_supplies(self.devices(node)).next().is_some());
-        if !self.fencing.poll.begin_round(now, is_needed) {
+            && !host.is_in_maintenance()
+            && host.config().groups.iter().all(|group| group.safety != Safety::Lease)
+            && silent().all(|node| sole_supplies(devices(host, node)).next().is_some());
+        if !self.poll.begin_round(now, is_needed) {
             return;
         }
-        let devices = |node| sole_supplies(self.devices(node)).map(move |device| (node, device));
+        let devices = |node| sole_supplies(devices(host, node)).map(move |device| (node, device));
         for (node, device) in silent().flat_map(devices).collect::<Vec<_>>() {
-            self.use_device(node, device, Power::Query, out);
-            self.fencing.poll.asked(self.fencing.last_run, node);
+            self.use_device(host, node, device, Power::Query, out);
+            self.poll.asked(self.last_run, node);
         }
     }
 
-    fn all_silent_nodes_are_off(
+    /// Begins the update after an event. Returns the nodes for [`Fencing::update_target`]; `None` if
+    /// no node can be fenced or was confirmed off.
+    pub(super) fn begin_update(
         &mut self,
+        host: &Host,
         now: Instant,
-        nodes: BTreeSet<VoterIx>,
         out: &mut Vec<Action>,
-    ) {
-        for node in nodes {
-            self.with_lease(out, |lease, _| {
-                lease.confirm_off(now, node, DEVICE_CONFIRMATION);
-            });
-            out.push(Action::note(now, message::Fencing::FoundOff.of(&self.voter_name(node))));
+    ) -> Option<Voters> {
+        if self.targets.is_empty() && !host.config().can_fence() {
+            return None;
         }
+        self.update_reachability(host, now);
+        self.poll_power(host, now, out);
+        let nodes = Voters::first(host.config().nodes.len());
+        self.targets.retain(|node, _| nodes.has(*node));
+        Some(nodes.iter().filter(|node| node.index() != host.me()).collect())
     }
 
-    /// The votes that are lent to a node: what the operator's confirmation proves to their voters.
-    fn loans_to(&self, now: Instant, node: VoterIx) -> Vec<crate::types::GateId> {
-        let loans = self.lease.iter().flat_map(|lease| lease.loans(now));
-        loans.filter(|(_, loan)| loan.nodes.has(node)).map(|(_, loan)| loan.id).collect()
-    }
-
-    /// Updates every node that can be fenced or was confirmed off.
-    pub(super) fn update_fencing(&mut self, now: Instant, out: &mut Vec<Action>) {
-        if self.fencing.targets.is_empty() && !self.config.can_fence() {
-            return;
-        }
-        self.update_reachability(now);
-        self.poll_power(now, out);
-        let nodes = Voters::first(self.config.nodes.len());
-        self.fencing.targets.retain(|node, _| nodes.has(*node));
-        for node in nodes.iter() {
-            if node.index() != self.me {
-                self.update_silence(now, node);
-                self.update_target(now, node, out);
-            }
-        }
-        let resets = self.fencing.targets.keys().filter_map(|node| self.reset_by(*node));
-        let targets = self.fencing.targets.values().flat_map(Target::deadlines);
-        self.fencing.due = targets.chain(resets).filter(|at| *at > now).min();
-        let group_leases =
-            nodes.iter().filter_map(|n| self.lease.as_ref()?.due(now, LeaseKey::Fence(n)));
-        self.fencing.fence_lease_due = group_leases.min();
+    pub(super) fn update_deadlines(&mut self, host: &Host, now: Instant) {
+        let nodes = Voters::first(host.config().nodes.len());
+        let resets = self.targets.keys().filter_map(|node| self.reset_by(host, *node));
+        let targets = self.targets.values().flat_map(Target::deadlines);
+        self.due = targets.chain(resets).filter(|at| *at > now).min();
+        let group_leases = nodes.iter().filter_map(|n| host.lease()?.due(now, LeaseKey::Fence(n)));
+        self.fence_lease_due = group_leases.min();
     }
 
     /// Updates since when this node has been running without a gap and has reached a majority. Of
     /// two nodes, running without a gap is enough.
-    fn update_reachability(&mut self, now: Instant) {
-        let Some(lease) = &self.lease else { return };
-        let slept = now.since(self.fencing.updated_at) > lease.silence_limit() / 2;
-        self.fencing.updated_at = now;
+    fn update_reachability(&mut self, host: &Host, now: Instant) {
+        let Some(lease) = host.lease() else { return };
+        let slept = now.since(self.updated_at) > lease.silence_limit() / 2;
+        self.updated_at = now;
         let sees = lease.is_pair() || lease.reaches_majority(now);
-        let stable_since = self.fencing.stable_since.filter(|_| !slept);
-        self.fencing.stable_since = sees.then_some(stable_since.unwrap_or(now));
+        let stable_since = self.stable_since.filter(|_| !slept);
+        self.stable_since = sees.then_some(stable_since.unwrap_or(now));
     }
 
     /// Updates since when nobody hears a node. Any gap restarts the time, as voters that were out
     /// of reach may have heard the node.
-    fn update_silence(&mut self, now: Instant, node: VoterIx) {
-        let lost = self.lease.as_ref().is_some_and(|lease| {
+    fn update_silence(&mut self, host: &Host, now: Instant, node: VoterIx) {
+        let lost = host.lease().is_some_and(|lease| {
             let majority = lease.is_pair() || lease.reaches_majority(now);
             majority && lease.is_gone(now, node)
         });
         if lost {
-            let turn = self.own_turn().max(self.fencing.peer_turn);
-            self.fencing.silent_since.entry(node).or_insert((now, turn));
+            let turn = self.own_turn(host).max(self.peer_turn);
+            self.silent_since.entry(node).or_insert((now, turn));
         } else {
-            self.fencing.silent_since.remove(&node);
+            self.silent_since.remove(&node);
         }
     }
 
     /// How long the turns of two nodes must be for the devices that this one uses.
-    fn own_turn(&self) -> Duration {
-        self.config.fencing.turn(self.fencing.device_time.unwrap_or(POWER_TIMEOUT))
+    fn own_turn(&self, host: &Host) -> Duration {
+        host.config().fencing.turn(self.device_time.unwrap_or(POWER_TIMEOUT))
     }
 
     /// Tells the other one of two nodes how long the turns must be.
-    pub(super) fn turn_entry(&self) -> Option<Payload> {
-        let is_pair = self.lease.as_ref().is_some_and(Lease::is_pair);
-        is_pair.then(|| Payload::FencingTurn { length: self.own_turn() })
+    pub(super) fn turn_entry(&self, host: &Host) -> Option<Payload> {
+        let is_pair = host.lease().is_some_and(Lease::is_pair);
+        is_pair.then(|| Payload::FencingTurn { length: self.own_turn(host) })
     }
 
     /// When this node may next use the devices of a lost node. Only two nodes take turns: otherwise
     /// a majority decides which node fences.
-    fn next_turn(&self, now: Instant, node: VoterIx) -> Instant {
-        let lease = self.lease.as_ref().filter(|lease| lease.is_pair());
-        let Some((lease, (since, turn))) = lease.zip(self.fencing.silent_since.get(&node)) else {
+    fn next_turn(&self, host: &Host, now: Instant, node: VoterIx) -> Instant {
+        let lease = host.lease().filter(|lease| lease.is_pair());
+        let Some((lease, (since, turn))) = lease.zip(self.silent_since.get(&node)) else {
             return now;
         };
         let turns = Turns {
-            first: self.me < node.index(),
-            serves: self.holds_strict_group(now),
+            first: host.me() < node.index(),
+            serves: holds_strict_group(host, now),
             other_may_serve: lease.may_serve(now, node),
-            fit: self.groups.values().filter(|g| g.is_leased()).any(super::Group::is_fit),
+            fit: host.groups().values().filter(|g| g.is_leased()).any(Group::is_fit),
         };
-        turns.next(now, *since + self.config.fencing.wait, *turn)
-    }
-
-    fn holds_strict_group(&self, now: Instant) -> bool {
-        let Some(lease) = &self.lease else { return false };
-        lease.strict_groups().any(|place| lease.held_until(now, place).is_some())
+        turns.next(now, *since + host.config().fencing.wait, *turn)
     }
 
     /// The time at which the watchdog of a lost node has reset it, if the node announced one.
-    pub(super) fn reset_by(&self, node: VoterIx) -> Option<Instant> {
-        let lost = self.lease.as_ref()?.peers().get(node.index())?;
-        let (since, _) = *self.fencing.silent_since.get(&node)?;
+    pub(super) fn reset_by(&self, host: &Host, node: VoterIx) -> Option<Instant> {
+        let lost = host.lease()?.peers().get(node.index())?;
+        let (since, _) = *self.silent_since.get(&node)?;
         Some(since + lost.head()?.watchdog? + MARGIN)
     }
 
-    fn update_target(&mut self, now: Instant, node: VoterIx, out: &mut Vec<Action>) {
-        let known = self.fencing.targets.contains_key(&node);
-        if !self.can_be_fenced(node) && !known {
-            return;
+    /// Decides the next step for one node.
+    pub(super) fn update_target(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        node: VoterIx,
+        out: &mut Vec<Action>,
+    ) -> Vec<FenceEffect> {
+        self.update_silence(host, now, node);
+        let known = self.targets.contains_key(&node);
+        if !self.can_be_fenced(host, node) && !known {
+            return Vec::new();
         }
-        let request = self.fence_request(now, node);
+        let request = self.fence_request(host, now, node);
         if request.is_none() && !known {
-            return;
+            return Vec::new();
         }
-        let may_fence = self.may_fence(now, node, request.as_ref(), out);
+        let may_fence = self.may_fence(host, now, node, request.as_ref(), out);
         let is_lost = request.as_ref().is_some_and(|request| request.why == FenceReason::Lost);
-        let turn = if is_lost { self.next_turn(now, node) } else { now };
-        let mut target = self.fencing.targets.remove(&node).unwrap_or_default();
-        let fencing = &self.config.fencing;
+        let turn = if is_lost { self.next_turn(host, now, node) } else { now };
+        let mut target = self.targets.remove(&node).unwrap_or_default();
+        let fencing = &host.config().fencing;
         let input = FenceInput {
             request,
-            heard: self.lease.as_ref().and_then(|lease| lease.heard_at(node)),
+            heard: host.lease().and_then(|lease| lease.heard_at(node)),
             may_fence,
-            devices: self.devices(node),
+            devices: devices(host, node),
             action: fencing.action,
             limit: fencing.limit,
-            reset_by: self.reset_by(node),
+            reset_by: self.reset_by(host, node),
             turn,
         };
         let mut effects = Vec::new();
         target.step(now, &input, &mut effects);
-        self.fencing.targets.insert(node, target);
-        self.apply_effects(now, node, effects, out);
+        self.targets.insert(node, target);
+        effects
     }
 
     /// Whether this node may fence `node` now. Normally it needs the fencing lease of that node,
@@ -381,65 +351,65 @@ impl Node {
     /// and again.
     fn may_fence(
         &mut self,
+        host: &mut Host,
         now: Instant,
         node: VoterIx,
         request: Option<&FenceRequest>,
         out: &mut Vec<Action>,
     ) -> bool {
-        let Some(lease) = &self.lease else { return true };
+        let Some(lease) = host.lease() else { return true };
         let is_ordered = request.is_some_and(|request| request.why == FenceReason::Ordered);
         if lease.is_pair() {
-            let target = self.fencing.targets.get(&node);
+            let target = self.targets.get(&node);
             let must_switch_on = target.is_some_and(Target::must_switch_on);
             return is_ordered || must_switch_on || lease.was_heard(node);
         }
         let alone = !lease.reaches_majority(now) && is_ordered;
         let group_lease = LeaseKey::Fence(node);
-        let target = self.fencing.targets.get(&node);
+        let target = self.targets.get(&node);
         let candidate = Candidate {
             able: target.is_some_and(Target::needs_permission) && !alone,
             keeps: target.is_some_and(Target::is_device_in_use),
             // The first node of the file is preferred.
-            rank: Rank::new(Priority(u8::MAX - u8::try_from(self.me).unwrap_or(u8::MAX)), 0),
+            rank: Rank::new(Priority(u8::MAX - u8::try_from(host.me()).unwrap_or(u8::MAX)), 0),
             ..Candidate::NONE
         };
         let decide = |lease: &mut Lease, out: &mut Vec<Action>| {
             lease.decide(now, group_lease, candidate, out)
         };
-        let won = self.with_lease(out, decide).flatten() == Some(Verdict::Won);
+        let won = host.with_lease(out, decide).flatten() == Some(Verdict::Won);
         alone
             || won
-            || self
-                .lease
-                .as_ref()
+            || host
+                .lease()
                 .is_some_and(|l| candidate.keeps && l.held_until(now, group_lease).is_some())
     }
 
     // ---- reasons to fence ----
 
-    fn fence_request(&self, now: Instant, node: VoterIx) -> Option<FenceRequest> {
+    fn fence_request(&self, host: &Host, now: Instant, node: VoterIx) -> Option<FenceRequest> {
         let request = |why, delay| {
-            Some(FenceRequest { why, delay, grants: self.unresolved_grants(now, node) })
+            Some(FenceRequest { why, delay, grants: unresolved_grants(host, now, node) })
         };
-        if self.fencing.orders.contains(&node) {
+        if self.orders.contains(&node) {
             return request(FenceReason::Ordered, Duration::ZERO);
         }
-        if self.is_in_maintenance() {
+        if host.is_in_maintenance() {
             return None;
         }
-        let when = &self.config.fencing.when;
-        if !self.can_be_fenced(node) || !self.has_settled(now, node) {
+        let when = &host.config().fencing.when;
+        if !self.can_be_fenced(host, node) || !self.has_settled(host, now, node) {
             return None;
         }
         if let Some(delay) =
-            self.delay_for_lost(now, node).filter(|_| when.contains(&When::LostHolder))
+            self.delay_for_lost(host, now, node).filter(|_| when.contains(&When::LostHolder))
         {
             return request(FenceReason::Lost, delay);
         }
-        if when.contains(&When::Rival) && self.is_rival(now, node) {
+        if when.contains(&When::Rival) && is_rival(host, now, node) {
             return request(FenceReason::Rival, Duration::ZERO);
         }
-        if when.contains(&When::Stuck) && self.reports_stuck(now, node) {
+        if when.contains(&When::Stuck) && reports_stuck(host, now, node) {
             return request(FenceReason::Stuck, STUCK_DELAY);
         }
         None
@@ -447,163 +417,105 @@ impl Node {
 
     /// Whether this node has been up long enough to judge another one. A node that has only just
     /// started or lost its network fences nobody.
-    fn has_settled(&self, now: Instant, node: VoterIx) -> bool {
-        let Some(lease) = &self.lease else { return false };
-        let Some(stable_since) = self.fencing.stable_since else { return false };
+    fn has_settled(&self, host: &Host, now: Instant, node: VoterIx) -> bool {
+        let Some(lease) = host.lease() else { return false };
+        let Some(stable_since) = self.stable_since else { return false };
         if lease.is_pair() {
             return now >= stable_since + lease.silence_limit();
         }
-        let waited = now >= self.started + self.config.fencing.startup_wait;
+        let waited = now >= host.started() + host.config().fencing.startup_wait;
         (waited || lease.was_heard(node)) && now >= stable_since + SETTLE_TIME
     }
 
     /// How long this node waits before it fences a silent node. `None` if there is no need: a voter
     /// hears the node, it was stopped, or it does not prevent a takeover.
-    fn delay_for_lost(&self, now: Instant, node: VoterIx) -> Option<Duration> {
-        let lease = self.lease.as_ref()?;
+    fn delay_for_lost(&self, host: &Host, now: Instant, node: VoterIx) -> Option<Duration> {
+        let lease = host.lease()?;
         if !lease.is_gone(now, node) || lease.is_fenced(node) {
             return None;
         }
         if !lease.is_pair() {
             let suspect = lease.unresolved_nodes(now).contains_key(&node);
-            let wait = self.config.fencing.wait + self.random_delay();
-            return (suspect && self.is_blocked(now)).then_some(wait);
+            let wait = host.config().fencing.wait + random_delay(host);
+            return (suspect && is_blocked(host, now)).then_some(wait);
         }
-        let serves = self.holds_strict_group(now);
-        if self.network_check_fails() || !(serves || self.is_blocked(now)) {
+        let serves = holds_strict_group(host, now);
+        if network_check_fails(host) || !(serves || is_blocked(host, now)) {
             return None;
         }
         if !lease.was_heard(node) {
             // It is not fenced, but its devices are asked whether it has power.
             return (!serves).then_some(Duration::ZERO);
         }
-        Some(self.next_turn(now, node).since(now))
-    }
-
-    /// Whether a network check fails on this host. Then the silence of another node proves nothing.
-    fn network_check_fails(&self) -> bool {
-        let of_network = |name: &str| {
-            let check = self.config.checks.iter().find(|check| check.name == name);
-            check.is_some_and(|check| matches!(check.what.subject(), Subject::Network(_)))
-        };
-        let mut failing = self.groups.values().flat_map(|group| group.health.failing());
-        failing.any(|check| of_network(&check.name))
-    }
-
-    fn random_delay(&self) -> Duration {
-        let dice = u32::try_from(self.run.0 & 0xffff).unwrap_or(0);
-        self.config.fencing.random_delay * dice / 0xffff
-    }
-
-    fn reports_stuck(&self, now: Instant, node: VoterIx) -> bool {
-        let Some(lease) = &self.lease else { return false };
-        let leased =
-            FilePlace::all().zip(&self.config.groups).filter(|(_, g)| g.safety.is_leased());
-        leased.map(|(place, _)| place).any(|place| lease.is_stuck(now, place, node))
-    }
-
-    /// Whether a node keeps sending adverts for a group whose lease this node holds.
-    fn is_rival(&self, now: Instant, node: VoterIx) -> bool {
-        let Some(config) = self.config.nodes.get(node.index()) else { return false };
-        let is_of = |ip| config.address == ip || config.address6.is_some_and(|a| ip == a);
-        self.groups.values().any(|group| {
-            let rival = group.anomalies.rival.persistent_source(now);
-            group.is_leased() && group.is_active() && rival.is_some_and(is_of)
-        })
-    }
-
-    fn unresolved_grants(&self, now: Instant, node: VoterIx) -> BTreeSet<crate::types::GateId> {
-        self.lease.as_ref().map(|lease| lease.unresolved_ids(now, node)).unwrap_or_default()
+        Some(self.next_turn(host, now, node).since(now))
     }
 
     /// Whether a device can cut the node's power, or its own watchdog resets it.
-    fn can_be_fenced(&self, node: VoterIx) -> bool {
-        !self.devices(node).is_empty() || self.reset_by(node).is_some()
-    }
-
-    fn devices(&self, node: VoterIx) -> &[Device] {
-        self.config.nodes.get(node.index()).map_or(&[], |n| &n.fence)
-    }
-
-    fn is_heard(&self, now: Instant, node: VoterIx) -> bool {
-        self.lease.as_ref().is_some_and(|lease| lease.is_alive(now, node))
+    fn can_be_fenced(&self, host: &Host, node: VoterIx) -> bool {
+        !devices(host, node).is_empty() || self.reset_by(host, node).is_some()
     }
 
     // ---- effects ----
 
-    fn apply_effects(
+    pub(super) fn apply(
         &mut self,
+        host: &mut Host,
         now: Instant,
         node: VoterIx,
-        effects: Vec<FenceEffect>,
+        effect: &FenceEffect,
         out: &mut Vec<Action>,
     ) {
-        let name = self.voter_name(node);
-        for effect in effects {
-            match &effect {
-                FenceEffect::Off(device) => self.use_device(node, *device, Power::Off, out),
-                FenceEffect::On(device) => self.use_device(node, *device, Power::On, out),
-                FenceEffect::QueryPower(device) => {
-                    self.use_device(node, *device, Power::Query, out);
-                }
-                FenceEffect::Down { grants, .. } => {
-                    self.fencing.orders.remove(&node);
-                    self.with_lease(out, |lease, out| {
-                        lease.record_fenced(now, node, grants, out);
-                    });
-                    // A group that waited for this asks for its lease in this step.
-                    self.update_leases(now, &super::EVERY_GROUP, out);
-                }
-                FenceEffect::Failed { .. } | FenceEffect::Limited(_) => {
-                    self.fencing.orders.remove(&node);
-                }
-                FenceEffect::Started(_)
-                | FenceEffect::Cancelled(_)
-                | FenceEffect::Returned
-                | FenceEffect::StaysOff(_)
-                | FenceEffect::SwitchedOn => {}
+        match effect {
+            FenceEffect::Off(device) => self.use_device(host, node, *device, Power::Off, out),
+            FenceEffect::On(device) => self.use_device(host, node, *device, Power::On, out),
+            FenceEffect::QueryPower(device) => {
+                self.use_device(host, node, *device, Power::Query, out);
             }
-            if let Some(words) = message::fence_effect(&name, &effect) {
-                self.send_fencing_note(node, words.what(), out);
-                out.push(Action::note(now, words));
+            FenceEffect::Down { grants, .. } => {
+                self.orders.remove(&node);
+                host.with_lease(out, |lease, out| {
+                    lease.record_fenced(now, node, grants, out);
+                });
             }
+            FenceEffect::Failed { .. } | FenceEffect::Limited(_) => {
+                self.orders.remove(&node);
+            }
+            FenceEffect::Started(_)
+            | FenceEffect::Cancelled(_)
+            | FenceEffect::Returned
+            | FenceEffect::StaysOff(_)
+            | FenceEffect::SwitchedOn => {}
         }
     }
 
-    /// Tells the other voters that this node serves nothing from now on. So they do not fence it,
-    /// and do not wait for its votes to end.
-    pub(super) fn announce_stop(&self, out: &mut Vec<Action>) {
-        let send = |to| Action::Send { to, entry: Entry::general(Payload::Stopped) };
-        out.extend(self.others().map(send));
-    }
-
-    /// Sends the text to the other nodes for their event logs. It is not repeated if it gets lost.
-    fn send_fencing_note(&self, node: VoterIx, text: &str, out: &mut Vec<Action>) {
-        let payload = Payload::FencingNote { node, text: Text::new(text) };
-        let send = |to| Action::Send { to, entry: Entry::general(payload) };
-        out.extend(self.others().map(send));
-    }
-
-    fn use_device(&mut self, node: VoterIx, device: DeviceIx, power: Power, out: &mut Vec<Action>) {
-        self.fencing.last_run += 1;
-        let run = self.fencing.last_run;
+    fn use_device(
+        &mut self,
+        host: &Host,
+        node: VoterIx,
+        device: DeviceIx,
+        power: Power,
+        out: &mut Vec<Action>,
+    ) {
+        self.last_run += 1;
+        let run = self.last_run;
         if power == Power::Off {
             // A result of an earlier run proves nothing about this one.
-            self.fencing.runs.retain(|_, (of, ..)| *of != node);
+            self.runs.retain(|_, (of, ..)| *of != node);
         }
         if power == Power::Query {
             // The earlier question is still unanswered: this one replaces it.
-            self.fencing.runs.retain(|_, known| *known != (node, device, power));
+            self.runs.retain(|_, known| *known != (node, device, power));
         }
-        self.fencing.runs.insert(run, (node, device, power));
-        let pair = self.lease.as_ref().is_some_and(Lease::is_pair);
-        let check_gateway = pair && !self.fencing.orders.contains(&node);
+        self.runs.insert(run, (node, device, power));
+        let pair = host.lease().is_some_and(Lease::is_pair);
+        let check_gateway = pair && !self.orders.contains(&node);
         out.push(Action::Fence { run, node, device, power, check_gateway });
     }
 
     /// Reports what other nodes say about fencing.
-    pub(super) fn receive_fencing_news(
+    pub(super) fn receive(
         &mut self,
+        host: &Host,
         now: Instant,
         from: VoterIx,
         message: &Message,
@@ -612,72 +524,53 @@ impl Node {
         let mut fenced = BTreeSet::new();
         for entry in &message.entries {
             if let Payload::FencingTurn { length } = entry.payload {
-                self.fencing.peer_turn = length;
+                self.peer_turn = length;
             }
             if let Payload::Fenced { node, id } = entry.payload
-                && self.lease.as_ref().is_some_and(|lease| !lease.has_proof(node, id))
+                && host.lease().is_some_and(|lease| !lease.has_proof(node, id))
             {
                 fenced.insert(node);
             }
             if entry.payload == Payload::Stopped
-                && self.lease.as_ref().is_some_and(|l| l.is_alive(now, from))
+                && host.lease().is_some_and(|l| l.is_alive(now, from))
             {
-                out.push(Action::note(now, message::Fencing::Stopped.of(&self.voter_name(from))));
+                out.push(Action::note(now, message::Fencing::Stopped.of(&host.voter_name(from))));
             }
             if let Payload::FencingNote { node, text } = entry.payload {
                 let told =
-                    message::Fencing::Told { by: &self.voter_name(from), text: text.as_str() };
-                out.push(Action::note(now, told.of(&self.voter_name(node))));
+                    message::Fencing::Told { by: &host.voter_name(from), text: text.as_str() };
+                out.push(Action::note(now, told.of(&host.voter_name(node))));
             }
         }
         for node in fenced {
-            let heard = message::Fencing::HeardOff { by: &self.voter_name(from) };
-            out.push(Action::note(now, heard.of(&self.voter_name(node))));
+            let heard = message::Fencing::HeardOff { by: &host.voter_name(from) };
+            out.push(Action::note(now, heard.of(&host.voter_name(node))));
         }
     }
 
     /// The problems with the fencing of other nodes, and the command that resolves each.
-    pub(super) fn fencing_conditions(&self, now: Instant) -> Vec<Condition> {
+    pub(super) fn conditions(&self, host: &Host, now: Instant) -> Vec<Condition> {
         let mut all = Vec::new();
-        for (node, target) in &self.fencing.targets {
-            let name = self.voter_name(*node);
+        for (node, target) in &self.targets {
+            let name = host.voter_name(*node);
             all.extend(message::fence_phase(now, &name, target.phase()));
         }
         all
     }
 
-    /// The lost node that may still hold a group of `lease+fence` and so prevents a takeover here.
-    pub(super) fn blocking_node(&self, now: Instant, place: FilePlace) -> Option<VoterIx> {
-        let lease =
-            self.lease.as_ref().filter(|lease| lease.strict_groups().any(|p| p == place))?;
-        let nodes = VoterIx::all().take(self.config.nodes.len());
-        let mut others = nodes.filter(|node| node.index() != self.me);
-        if lease.is_pair() {
-            return others.find(|node| lease.is_gone(now, *node) && !lease.is_fenced(*node));
-        }
-        let suspects = lease.unresolved_nodes(now);
-        others.find(|node| suspects.contains_key(node))
-    }
-
-    /// Whether an unresolved grant prevents a takeover by this node.
-    fn is_blocked(&self, now: Instant) -> bool {
-        let Some(lease) = &self.lease else { return false };
-        lease.strict_groups().any(|place| lease.is_blocked(now, place))
-    }
-
     /// The state of each node that can be fenced or may hold a group.
-    pub(super) fn fencing_status(&self, now: Instant) -> Vec<FencingStatus> {
-        let strict = self.config.groups.iter().any(|g| g.safety == Safety::LeaseFence);
-        let nodes = VoterIx::all().zip(&self.config.nodes).filter(|(node, config)| {
+    pub(super) fn status(&self, host: &Host, loan: &Loan, now: Instant) -> Vec<FencingStatus> {
+        let strict = host.config().groups.iter().any(|g| g.safety == Safety::LeaseFence);
+        let nodes = VoterIx::all().zip(&host.config().nodes).filter(|(node, config)| {
             // The borrower of a vote can be confirmed off, too.
-            let borrows = || !self.loans_to(now, *node).is_empty();
+            let borrows = || !loans_to(host, now, *node).is_empty();
             let matters = strict || !config.fence.is_empty() || borrows();
-            node.index() != self.me && matters
+            node.index() != host.me() && matters
         });
         let idle = Target::default();
         nodes
             .map(|(node, config)| {
-                let phase = self.fencing.targets.get(&node).unwrap_or(&idle).phase();
+                let phase = self.targets.get(&node).unwrap_or(&idle).phase();
                 let (state, since, why, text) = why::fence_phase(phase);
                 let (next, device) = match phase {
                     Phase::Failed { again, .. } => (Some(*again), None),
@@ -705,26 +598,152 @@ impl Node {
                     devices: devices.collect(),
                 }
             })
-            .chain(self.unnamed_borrower())
+            .chain(unnamed_borrower(host, loan))
             .collect()
     }
+}
 
-    /// The borrower of this node's vote if the file no longer names it. It may serve, and can be
-    /// confirmed off.
-    fn unnamed_borrower(&self) -> Option<FencingStatus> {
-        let is_elsewhere = self.lease.as_ref().is_some_and(|l| l.lent() == Some(None));
-        let node = self.lent_to.clone().filter(|_| is_elsewhere)?;
-        let (place, state) = (VoterIx::UNKNOWN, "idle".to_owned());
-        Some(FencingStatus {
-            node,
-            place,
-            state,
-            why: None,
-            since: None,
-            text: None,
-            next: None,
-            agent: None,
-            devices: Vec::new(),
-        })
+/// Two nodes do not hear each other, and this one does not reach its gateway either. So it can
+/// serve nobody, and releases its groups for the other node.
+pub(super) fn release_if_cut_off(
+    host: &mut Host,
+    now: Instant,
+    node: VoterIx,
+    text: &str,
+    out: &mut Vec<Action>,
+) {
+    if is_heard(host, now, node) {
+        return;
     }
+    let why = Reason::CutOff(format!("{} is not heard, and {text}", host.voter_name(node)));
+    host.each_group(out, |group, out| {
+        if group.config.safety == Safety::LeaseFence {
+            group.lose_lease(now, why.clone(), out);
+        }
+    });
+}
+
+fn all_silent_nodes_are_off(
+    host: &mut Host,
+    now: Instant,
+    nodes: BTreeSet<VoterIx>,
+    out: &mut Vec<Action>,
+) {
+    for node in nodes {
+        host.with_lease(out, |lease, _| {
+            lease.confirm_off(now, node, DEVICE_CONFIRMATION);
+        });
+        out.push(Action::note(now, message::Fencing::FoundOff.of(&host.voter_name(node))));
+    }
+}
+
+/// The votes that are lent to a node: what the operator's confirmation proves to their voters.
+fn loans_to(host: &Host, now: Instant, node: VoterIx) -> Vec<crate::types::GateId> {
+    let loans = host.lease().into_iter().flat_map(|lease| lease.loans(now));
+    loans.filter(|(_, loan)| loan.nodes.has(node)).map(|(_, loan)| loan.id).collect()
+}
+
+fn holds_strict_group(host: &Host, now: Instant) -> bool {
+    let Some(lease) = host.lease() else { return false };
+    lease.strict_groups().any(|place| lease.held_until(now, place).is_some())
+}
+
+/// Whether a network check fails on this host. Then the silence of another node proves nothing.
+fn network_check_fails(host: &Host) -> bool {
+    let of_network = |name: &str| {
+        let check = host.config().checks.iter().find(|check| check.name == name);
+        check.is_some_and(|check| matches!(check.what.subject(), Subject::Network(_)))
+    };
+    let mut failing = host.groups().values().flat_map(|group| group.health.failing());
+    failing.any(|check| of_network(&check.name))
+}
+
+fn random_delay(host: &Host) -> Duration {
+    let dice = u32::try_from(host.run().0 & 0xffff).unwrap_or(0);
+    host.config().fencing.random_delay * dice / 0xffff
+}
+
+fn reports_stuck(host: &Host, now: Instant, node: VoterIx) -> bool {
+    let Some(lease) = host.lease() else { return false };
+    let leased = FilePlace::all().zip(&host.config().groups).filter(|(_, g)| g.safety.is_leased());
+    leased.map(|(place, _)| place).any(|place| lease.is_stuck(now, place, node))
+}
+
+/// Whether a node keeps sending adverts for a group whose lease this node holds.
+fn is_rival(host: &Host, now: Instant, node: VoterIx) -> bool {
+    let Some(config) = host.config().nodes.get(node.index()) else { return false };
+    let is_of = |ip| config.address == ip || config.address6.is_some_and(|a| ip == a);
+    host.groups().values().any(|group| {
+        let rival = group.anomalies.rival.persistent_source(now);
+        group.is_leased() && group.is_active() && rival.is_some_and(is_of)
+    })
+}
+
+fn unresolved_grants(host: &Host, now: Instant, node: VoterIx) -> BTreeSet<crate::types::GateId> {
+    host.lease().map(|lease| lease.unresolved_ids(now, node)).unwrap_or_default()
+}
+
+fn devices(host: &Host, node: VoterIx) -> &[Device] {
+    host.config().nodes.get(node.index()).map_or(&[], |n| &n.fence)
+}
+
+fn is_heard(host: &Host, now: Instant, node: VoterIx) -> bool {
+    host.lease().is_some_and(|lease| lease.is_alive(now, node))
+}
+
+/// Tells the other voters that this node serves nothing from now on. So they do not fence it,
+/// and do not wait for its votes to end.
+pub(super) fn announce_stop(host: &Host, out: &mut Vec<Action>) {
+    let send = |to| Action::Send { to, entry: Entry::general(Payload::Stopped) };
+    out.extend(host.others().map(send));
+}
+
+/// Logs an effect, and sends it to the other nodes for their logs. It is not repeated if it gets lost.
+pub(super) fn report(
+    host: &Host,
+    now: Instant,
+    node: VoterIx,
+    effect: &FenceEffect,
+    out: &mut Vec<Action>,
+) {
+    let Some(words) = message::fence_effect(&host.voter_name(node), effect) else { return };
+    let entry = Entry::general(Payload::FencingNote { node, text: Text::new(words.what()) });
+    out.extend(host.others().map(|to| Action::Send { to, entry }));
+    out.push(Action::note(now, words));
+}
+
+/// The lost node that may still hold a group of `lease+fence` and so prevents a takeover here.
+pub(super) fn blocking_node(host: &Host, now: Instant, place: FilePlace) -> Option<VoterIx> {
+    let lease = host.lease().filter(|lease| lease.strict_groups().any(|p| p == place))?;
+    let nodes = VoterIx::all().take(host.config().nodes.len());
+    let mut others = nodes.filter(|node| node.index() != host.me());
+    if lease.is_pair() {
+        return others.find(|node| lease.is_gone(now, *node) && !lease.is_fenced(*node));
+    }
+    let suspects = lease.unresolved_nodes(now);
+    others.find(|node| suspects.contains_key(node))
+}
+
+/// Whether an unresolved grant prevents a takeover by this node.
+fn is_blocked(host: &Host, now: Instant) -> bool {
+    let Some(lease) = host.lease() else { return false };
+    lease.strict_groups().any(|place| lease.is_blocked(now, place))
+}
+
+/// The borrower of this node's vote if the file no longer names it. It may serve, and can be
+/// confirmed off.
+fn unnamed_borrower(host: &Host, loan: &Loan) -> Option<FencingStatus> {
+    let node = loan.unnamed_borrower(host)?.clone();
+    let (place, state) = (VoterIx::UNKNOWN, "idle".to_owned());
+    Some(FencingStatus {
+        node,
+        place,
+        state,
+        why: None,
+        since: None,
+        text: None,
+        next: None,
+        agent: None,
+        devices: Vec::new(),
+    })
 }

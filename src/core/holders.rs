@@ -6,19 +6,21 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::GroupRange;
 use super::decisions::name_hash;
 use super::event::Action;
 use super::fence::Phase;
+use super::fencing::Fencing;
 use super::group::{GATE_INTERVALS, Group};
+use super::host::Host;
 use super::message;
 use super::presence::Peer;
 use super::status::{Note, PeerKind};
-use super::{Node, why, within};
+use super::{why, within};
 use crate::config::{Config, Lease};
 use crate::types::{FilePlace, GroupId, Instant, VoterIx};
 use crate::wire::peer::decisions::Text;
@@ -90,7 +92,7 @@ pub struct PastMove {
 pub(super) struct Holders {
     groups: BTreeMap<GroupId, GroupHistory>,
     /// When the next pending move is completed.
-    pub(super) due: Option<Instant>,
+    due: Option<Instant>,
 }
 
 /// Hides the history, because tests compare nodes by their debug output, and two equal nodes may
@@ -186,36 +188,45 @@ fn is_advertising(
     adverts.any(|at| now <= at + patience)
 }
 
-impl Node {
-    pub(super) fn restore_holders(&mut self, now: Instant, past: &[PastMove]) {
+impl Holders {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.due
+    }
+
+    pub(super) fn restore(&mut self, host: &Host, now: Instant, past: &[PastMove]) {
         for PastMove { group, ago, last } in past {
-            let known = self.groups.iter().find(|(_, g)| g.config.name == *group);
+            let known = host.groups().iter().find(|(_, g)| g.config.name == *group);
             if let Some((id, _)) = known {
                 let last = Move { since: now.before(*ago), ..last.clone() };
-                self.holders.groups.entry(*id).or_default().last = Some(last);
+                self.groups.entry(*id).or_default().last = Some(last);
             }
         }
     }
 
     /// Adapts the holders to a new configuration, which may have other nodes and groups.
-    pub(super) fn renumber_holders(&mut self, old: &Config) {
-        let Self { holders, groups, config, .. } = self;
-        holders.groups.retain(|id, _| groups.contains_key(id));
-        holders.groups.values_mut().for_each(|known| known.renumber(old, config));
+    pub(super) fn renumber(&mut self, host: &Host, old: &Config) {
+        self.groups.retain(|id, _| host.groups().contains_key(id));
+        self.groups.values_mut().for_each(|known| known.renumber(old, host.config()));
     }
 
     /// Another node reports that it holds a group by lease.
-    pub(super) fn record_holder(&mut self, now: Instant, id: GroupId, holder: VoterIx) {
-        let known = self.holders.groups.entry(id).or_default();
-        if let Some(node) = self.config.nodes.get(holder.index()) {
+    pub(super) fn record_holder(
+        &mut self,
+        host: &Host,
+        now: Instant,
+        id: GroupId,
+        holder: VoterIx,
+    ) {
+        let known = self.groups.entry(id).or_default();
+        if let Some(node) = host.config().nodes.get(holder.index()) {
             known.record_holder(now, Holder::Node(holder.index()), &node.name);
         }
     }
 
     /// The last holder of a group, if that is another node.
-    pub(super) fn last_holder(&self, group: &Group) -> Option<&str> {
-        match self.holders.groups.get(&group.id)?.holder?.0 {
-            Holder::Node(ix) if ix != self.me => Some(&self.config.nodes.get(ix)?.name),
+    pub(super) fn last_holder<'a>(&self, host: &'a Host, group: &Group) -> Option<&'a str> {
+        match self.groups.get(&group.id)?.holder?.0 {
+            Holder::Node(ix) if ix != host.me() => Some(&host.config().nodes.get(ix)?.name),
             Holder::Node(_) | Holder::Router(_) => None,
         }
     }
@@ -223,13 +234,14 @@ impl Node {
     /// Since when `holder` has a group, and its move there.
     pub(super) fn served(
         &self,
+        host: &Host,
         id: GroupId,
         holder: Option<&str>,
     ) -> (Option<Instant>, Option<Move>) {
-        let (Some(known), Some(holder)) = (self.holders.groups.get(&id), holder) else {
+        let (Some(known), Some(holder)) = (self.groups.get(&id), holder) else {
             return (None, None);
         };
-        let is_me = self.node_ix(Some(holder)) == Some(self.me);
+        let is_me = host.node_ix(Some(holder)) == Some(host.me());
         if let Some(pending) = known.pending.as_ref().filter(|_| is_me) {
             return (Some(pending.since), None);
         }
@@ -244,44 +256,46 @@ impl Node {
     }
 
     /// Records the groups that this node took or gave up in this step, and new holders elsewhere.
-    pub(super) fn update_holders(
+    pub(super) fn update(
         &mut self,
+        host: &Host,
+        fencing: &Fencing,
         now: Instant,
-        touched: &RangeInclusive<GroupId>,
+        touched: &GroupRange,
         out: &mut Vec<Action>,
     ) {
-        self.update_unserved(now, touched);
+        self.update_unserved(host, now, touched);
         let mut changed = Vec::new();
-        for (id, group) in self.groups.range(within(touched)) {
-            let known = self.holders.groups.entry(*id).or_default();
+        for (id, group) in host.groups().range(within(touched)) {
+            let known = self.groups.entry(*id).or_default();
             let held = group.is_active().then_some(group.since());
             let heard = if group.is_leased() { None } else { group.advertisers(now).next() };
             let heard = heard.map(|heard| heard.from);
-            let elsewhere = heard.map(|from| holder_at(from, &self.peers, &self.config));
+            let elsewhere = heard.map(|from| holder_at(from, &host.peers, host.config()));
             let is_new = elsewhere.is_some() && elsewhere != known.holder.map(|(holder, _)| holder);
             // A router that is no node cannot replace a holder that still advertises: it may send
             // as many adverts as it likes.
             let patience = 4 * group.config.interval.duration();
             let is_stranger = matches!(elsewhere, Some(Holder::Router(_)));
             let is_claim = is_stranger
-                && is_advertising(now, known.holder, patience, &self.peers, &self.config);
+                && is_advertising(now, known.holder, patience, &host.peers, host.config());
             if known.held != held || (is_new && !is_claim) {
                 changed.push((*id, known.held, held, heard));
             }
         }
         for (id, before, held, heard) in changed {
             if before == held {
-                self.record_other_router(now, id, heard, out);
+                self.record_other_router(host, now, id, heard, out);
                 continue;
             }
-            self.holders.groups.entry(id).or_default().held = held;
+            self.groups.entry(id).or_default().held = held;
             match held {
-                Some(since) => self.record_takeover(now, id, since, out),
-                None => self.record_release(now, id, before, out),
+                Some(since) => self.record_takeover(host, fencing, now, id, since, out),
+                None => self.record_release(host, fencing, now, id, before, out),
             }
         }
-        if self.holders.due.is_some() {
-            self.finish_moves(now, out);
+        if self.due.is_some() {
+            self.finish_moves(host, fencing, now, out);
         }
     }
 
@@ -289,60 +303,55 @@ impl Node {
     /// sign of a move.
     fn record_other_router(
         &mut self,
+        host: &Host,
         now: Instant,
         id: GroupId,
         from: Option<IpAddr>,
         out: &mut Vec<Action>,
     ) {
         let Some(from) = from else { return };
-        let peer = self.peers.iter().find(|peer| peer.has_address(from));
-        let holder = holder_at(from, &self.peers, &self.config);
-        let known = self.holders.groups.entry(id).or_default();
+        let peer = host.peers.iter().find(|peer| peer.has_address(from));
+        let holder = holder_at(from, &host.peers, host.config());
+        let known = self.groups.entry(id).or_default();
         let before = known.holder;
         let name = peer.map_or_else(|| from.to_string(), |peer| peer.name.clone());
         known.record_holder(now, holder, &name);
-        let is_told = self.config.has_channel() && peer.is_some_and(|p| p.kind == PeerKind::Node);
+        let is_told = host.config().has_channel() && peer.is_some_and(|p| p.kind == PeerKind::Node);
         if is_told || known.last.as_ref().is_some_and(|last| last.to == name) {
             return;
         }
-        let was_here = before.is_some_and(|(holder, _)| holder == Holder::Node(self.me));
-        let (cause, detail) = match self.groups.get(&id) {
+        let was_here = before.is_some_and(|(holder, _)| holder == Holder::Node(host.me()));
+        let (cause, detail) = match host.groups().get(&id) {
             Some(group) if was_here => group.why().cause(),
             Some(_) | None => (Cause::Unknown, String::new()),
         };
-        let from = before.map(|(holder, _)| self.holder_name(holder));
+        let from = before.map(|(holder, _)| holder_name(host, holder));
         let last = Move { to: name, from, since: now, gap_ms: None, cause, detail, number: 0 };
-        self.add_to_history(now, id, last, out);
-    }
-
-    fn holder_name(&self, holder: Holder) -> String {
-        match holder {
-            Holder::Node(ix) => self.config.nodes.get(ix).map(|n| n.name.clone()),
-            Holder::Router(ip) => Some(ip.to_string()),
-        }
-        .unwrap_or_default()
+        add_to_history(host, now, id, last, out);
     }
 
     /// The kernel of the last holder stopped serving a group at `at`, if only vipd had ended there.
     pub(super) fn record_closed_gate(&mut self, id: GroupId, at: Instant) {
-        self.holders.groups.entry(id).or_default().gate_closed = Some(at);
+        self.groups.entry(id).or_default().gate_closed = Some(at);
     }
 
     fn record_takeover(
         &mut self,
+        host: &Host,
+        fencing: &Fencing,
         now: Instant,
         id: GroupId,
         since: Instant,
         out: &mut Vec<Action>,
     ) {
-        let (me, Some(group)) = (Holder::Node(self.me), self.groups.get(&id)) else { return };
+        let (me, Some(group)) = (Holder::Node(host.me()), host.groups().get(&id)) else { return };
         let (cause, detail) = group.why().cause();
         // Without a lease, only missing adverts show that a holder is silent.
         let adverts =
             if group.is_leased() { Duration::ZERO } else { group.config.interval.duration() };
         let patience = MIN_PROBE_TIME.max(4 * adverts);
-        let name = &self.config.nodes[self.me].name;
-        let known = self.holders.groups.entry(id).or_default();
+        let name = host.name();
+        let known = self.groups.entry(id).or_default();
         let gate_closed = known.gate_closed.take();
         let is_outage = |at: &Instant| cause != Cause::Resumed && since >= *at + MIN_OUTAGE;
         let unserved = known.unserved.take().filter(is_outage);
@@ -358,7 +367,7 @@ impl Node {
         let before = before.filter(|holder| *holder != me && cause != Cause::Free);
         let heard = match before {
             Some(Holder::Node(ix)) => u8::try_from(ix).ok().and_then(|ix| {
-                let lease = self.lease.as_ref().filter(|_| group.is_leased())?;
+                let lease = host.lease().filter(|_| group.is_leased())?;
                 lease.heard_at(VoterIx(ix))
             }),
             Some(Holder::Router(_)) | None => None,
@@ -370,8 +379,8 @@ impl Node {
         });
         let heard = heard.or(advert);
         let is_free = matches!(cause, Cause::Free | Cause::Resumed) && unserved.is_none();
-        let recorded = || self.recorded_holder(id).filter(|last| last != name && !is_free);
-        let from = before.map(|holder| self.holder_name(holder)).or_else(recorded);
+        let recorded = || self.recorded_holder(host, id).filter(|last| last != name && !is_free);
+        let from = before.map(|holder| holder_name(host, holder)).or_else(recorded);
         let until = if matches!(cause, Cause::HostSilent | Cause::LeaseLost) {
             since + patience
         } else if matches!(cause, Cause::Free | Cause::Resumed) {
@@ -381,16 +390,16 @@ impl Node {
         };
         let pending =
             PendingMove { from, since, heard, gate_closed, unserved, cause, detail, until };
-        self.holders.groups.entry(id).or_default().pending = Some(pending);
-        self.holders.due = self.holders.due.into_iter().chain([until]).min();
-        self.finish_moves(now, out);
+        self.groups.entry(id).or_default().pending = Some(pending);
+        self.due = self.due.into_iter().chain([until]).min();
+        self.finish_moves(host, fencing, now, out);
     }
 
     /// The last holder of a group that this node has not seen since it started: by the report of
     /// another node, or by the history.
-    fn recorded_holder(&self, id: GroupId) -> Option<String> {
-        let known = self.holders.groups.get(&id)?;
-        let told = known.held_before.map(|node| self.holder_name(Holder::Node(node)));
+    fn recorded_holder(&self, host: &Host, id: GroupId) -> Option<String> {
+        let known = self.groups.get(&id)?;
+        let told = known.held_before.map(|node| holder_name(host, Holder::Node(node)));
         told.or_else(|| known.last.as_ref().map(|last| last.to.clone()))
     }
 
@@ -398,38 +407,39 @@ impl Node {
     /// nodes.
     fn record_release(
         &mut self,
+        host: &Host,
+        fencing: &Fencing,
         now: Instant,
         id: GroupId,
         held: Option<Instant>,
         out: &mut Vec<Action>,
     ) {
         // Completes the move to this node first, with what is known by now.
-        if let Some(pending) =
-            self.holders.groups.get_mut(&id).and_then(|known| known.pending.as_mut())
-        {
+        if let Some(pending) = self.groups.get_mut(&id).and_then(|known| known.pending.as_mut()) {
             pending.until = now;
-            self.finish_moves(now, out);
+            self.finish_moves(host, fencing, now, out);
         }
-        let Some(group) = self.groups.get(&id) else { return };
+        let Some(group) = host.groups().get(&id) else { return };
         let (cause, detail) = group.why().cause();
         // What failed before this node held the group cost no service.
         let down = group.down_since().zip(held).map(|(down, held)| now.since(down.max(held)));
         let down = down.unwrap_or_default();
         let (group, step) = (name_hash(&group.config.name), Step::Released { down });
         let moved = Moved { group, cause, detail: Text::new(&detail), step };
-        self.send_moved(moved, out);
+        send_moved(host, moved, out);
     }
 
     /// Updates since when no node has held each leased group.
-    fn update_unserved(&mut self, now: Instant, touched: &RangeInclusive<GroupId>) {
-        let Some(lease) = &self.lease else { return };
-        for (place, id) in FilePlace::all().zip(&self.order).filter(|(_, id)| touched.contains(*id))
+    fn update_unserved(&mut self, host: &Host, now: Instant, touched: &GroupRange) {
+        let Some(lease) = host.lease() else { return };
+        for (place, id) in
+            FilePlace::all().zip(host.order()).filter(|(_, id)| touched.contains(*id))
         {
             // A takeover needs the time, and a release sets it.
-            if self.groups.get(id).is_none_or(|group| !group.is_leased() || group.is_active()) {
+            if host.groups().get(id).is_none_or(|group| !group.is_leased() || group.is_active()) {
                 continue;
             }
-            let known = self.holders.groups.entry(*id).or_default();
+            let known = self.groups.entry(*id).or_default();
             if lease.holder(now, place).is_some() {
                 (known.unserved, known.held_before) = (None, None);
             } else if known.unserved.is_none() {
@@ -443,9 +453,15 @@ impl Node {
     }
 
     /// Tells another node, which may have just started, since when no node has held each group.
-    pub(super) fn tell_unserved(&self, now: Instant, to: VoterIx, out: &mut Vec<Action>) {
-        let unserved = self.holders.groups.iter().filter_map(|(id, known)| {
-            let (group, ago) = (self.groups.get(id)?, now.since(known.unserved?));
+    pub(super) fn tell_unserved(
+        &self,
+        host: &Host,
+        now: Instant,
+        to: VoterIx,
+        out: &mut Vec<Action>,
+    ) {
+        let unserved = self.groups.iter().filter_map(|(id, known)| {
+            let (group, ago) = (host.groups().get(id)?, now.since(known.unserved?));
             let last = match known.holder {
                 Some((Holder::Node(ix), _)) => Some(ix),
                 Some((Holder::Router(_), _)) | None => known.held_before,
@@ -459,43 +475,49 @@ impl Node {
     }
 
     /// Another node knows longer than this one that no node holds a group.
-    fn receive_unserved(&mut self, id: GroupId, since: Instant, last: Option<VoterIx>) {
-        let known = self.holders.groups.entry(id).or_default();
+    fn receive_unserved(
+        &mut self,
+        host: &Host,
+        id: GroupId,
+        since: Instant,
+        last: Option<VoterIx>,
+    ) {
+        let known = self.groups.entry(id).or_default();
         if known.unserved.is_none_or(|own| own <= since) {
             return;
         }
-        let last = last.map(VoterIx::index).filter(|last| *last < self.config.nodes.len());
+        let last = last.map(VoterIx::index).filter(|last| *last < host.config().nodes.len());
         (known.unserved, known.held_before) = (Some(since), last.or(known.held_before));
     }
 
-    fn send_moved(&self, moved: Moved, out: &mut Vec<Action>) {
-        let entry = Entry::general(Payload::Moved(moved));
-        out.extend(self.others().map(|to| Action::Send { to, entry }));
-    }
-
     /// Completes the moves whose cause is known by now, and sends them to the other nodes.
-    fn finish_moves(&mut self, now: Instant, out: &mut Vec<Action>) {
-        let all = &mut self.holders.groups;
+    fn finish_moves(
+        &mut self,
+        host: &Host,
+        fencing: &Fencing,
+        now: Instant,
+        out: &mut Vec<Action>,
+    ) {
+        let all = &mut self.groups;
         let done = all.iter_mut().filter(|(_, known)| {
             known.pending.as_ref().is_some_and(|pending| now >= pending.until)
         });
         let done: Vec<_> = done
             .filter_map(|(id, known)| Some((*id, known.pending.take()?, known.given)))
             .collect();
-        self.holders.due =
-            self.holders.groups.values().filter_map(|k| Some(k.pending.as_ref()?.until)).min();
+        self.due = self.groups.values().filter_map(|k| Some(k.pending.as_ref()?.until)).min();
         for (id, pending, given) in done {
-            let last = self.finished_move(now, id, pending, given);
-            self.record_missed_move(now, id, last.from.as_deref(), out);
-            let Some(group) = self.groups.get(&id) else { continue };
+            let last = self.finished_move(host, fencing, now, id, pending, given);
+            self.record_missed_move(host, fencing, now, id, last.from.as_deref(), out);
+            let Some(group) = host.groups().get(&id) else { continue };
             let mark = name_hash(&group.config.name);
             if last.cause != Cause::Resumed {
-                self.add_to_history(now, id, last.clone(), out);
+                add_to_history(host, now, id, last.clone(), out);
             }
-            if let Some(moved) = self.moved_message(now, mark, &last) {
-                self.send_moved(moved, out);
+            if let Some(moved) = moved_message(host, now, mark, &last) {
+                send_moved(host, moved, out);
             }
-            self.holders.groups.entry(id).or_default().last = Some(last);
+            self.groups.entry(id).or_default().last = Some(last);
         }
     }
 
@@ -503,36 +525,40 @@ impl Node {
     /// node saw.
     fn record_missed_move(
         &mut self,
+        host: &Host,
+        fencing: &Fencing,
         now: Instant,
         id: GroupId,
         holder: Option<&str>,
         out: &mut Vec<Action>,
     ) {
-        let (Some(holder), Some(known)) = (holder, self.holders.groups.get(&id)) else { return };
-        let seen = known.previous.filter(|(seen, _)| self.holder_name(*seen) == holder);
+        let (Some(holder), Some(known)) = (holder, self.groups.get(&id)) else { return };
+        let seen = known.previous.filter(|(seen, _)| holder_name(host, *seen) == holder);
         let Some((_, since)) = seen else { return };
         // A holder that is still running reports the move itself.
         let goes_on =
-            self.is_reachable(now, Some(holder)) && !self.has_restarted(since, Some(holder));
+            is_reachable(host, now, Some(holder)) && !has_restarted(host, since, Some(holder));
         if goes_on || known.last.as_ref().is_none_or(|last| last.to == holder) {
             return;
         }
         let from = known.last.as_ref().map(|last| last.to.clone());
-        let is_silent = !self.is_reachable(now, from.as_deref())
-            && from.as_ref().is_some_and(|from| *from != self.config.nodes[self.me].name);
+        let is_silent = !is_reachable(host, now, from.as_deref())
+            && from.as_ref().is_some_and(|from| *from != host.name());
         let (cause, detail) = if is_silent {
-            self.silence_cause(from.as_deref(), since)
+            silence_cause(host, fencing, from.as_deref(), since)
         } else {
             (Cause::Unknown, String::new())
         };
         let to = holder.to_owned();
         let last = Move { to, from, since, gap_ms: None, cause, detail, number: since.nanos() };
-        self.holders.groups.entry(id).or_default().last = Some(last.clone());
-        self.add_to_history(now, id, last, out);
+        self.groups.entry(id).or_default().last = Some(last.clone());
+        add_to_history(host, now, id, last, out);
     }
 
     fn finished_move(
         &self,
+        host: &Host,
+        fencing: &Fencing,
         now: Instant,
         id: GroupId,
         pending: PendingMove,
@@ -541,7 +567,7 @@ impl Node {
         let PendingMove {
             from, since, heard, gate_closed, unserved, mut cause, mut detail, ..
         } = pending;
-        let before = self.node_ix(from.as_deref());
+        let before = host.node_ix(from.as_deref());
         let ended = unserved.unwrap_or(since);
         // The reason must come from the previous holder, and explain why its service ended.
         let is_said = |at: Instant, by: VoterIx| {
@@ -551,22 +577,22 @@ impl Node {
         if matches!(cause, Cause::LeaseLost | Cause::HostSilent) {
             // A lease ends before its holder counts as silent. If the holder is reachable again,
             // its daemon may have crashed.
-            cause = match self.is_reachable(now, from.as_deref()) {
+            cause = match is_reachable(host, now, from.as_deref()) {
                 _ if from.is_none() => Cause::Free,
                 false => Cause::HostSilent,
-                true if self.has_restarted(since, from.as_deref()) => Cause::DaemonSilent,
+                true if has_restarted(host, since, from.as_deref()) => Cause::DaemonSilent,
                 true => cause,
             };
         }
         if unserved.is_some() && matches!(cause, Cause::Free | Cause::GivenUp) {
-            let is_lost = from.is_some() && !self.is_reachable(now, from.as_deref());
+            let is_lost = from.is_some() && !is_reachable(host, now, from.as_deref());
             (cause, detail) = if is_lost {
-                self.silence_cause(from.as_deref(), ended)
+                silence_cause(host, fencing, from.as_deref(), ended)
             } else {
                 (Cause::Free, String::new())
             };
         }
-        let measured = self.groups.get(&id).and_then(|group| group.gap.last());
+        let measured = host.groups().get(&id).and_then(|group| group.gap.last());
         let gap = if let Some((at, _, moved)) = given
             && let Step::Released { down } = moved.step
         {
@@ -575,96 +601,36 @@ impl Node {
         } else {
             let is_silent = cause == Cause::HostSilent;
             if is_silent {
-                (cause, detail) = self.silence_cause(from.as_deref(), since);
+                (cause, detail) = silence_cause(host, fencing, from.as_deref(), since);
             }
             let mut ended = heard.filter(|_| is_silent);
             if cause == Cause::DaemonSilent {
                 ended = gate_closed;
-                if before.is_some_and(|node| self.announced_restart(node)) {
+                if before.is_some_and(|node| announced_restart(host, node)) {
                     cause = Cause::RestartFailed;
                 }
             }
             measured.or(ended.map(|at| since.since(at)))
         };
         // If no node has ever held the group, nobody has missed it.
-        let is_first = self.holders.groups.get(&id).is_none_or(|known| known.last.is_none());
+        let is_first = self.groups.get(&id).is_none_or(|known| known.last.is_none());
         let outage = unserved.filter(|_| from.is_some() || !is_first).map(|at| since.since(at));
         let gap = gap.filter(|_| from.is_some()).max(outage);
         let gap_ms = gap.and_then(|gap| u64::try_from(gap.as_millis()).ok());
-        let to = self.config.nodes[self.me].name.clone();
+        let to = host.name().to_owned();
         Move { to, from, since, gap_ms, cause, detail, number: since.nanos() }
     }
 
-    /// The position of a node in the configuration.
-    pub(super) fn node_ix(&self, name: Option<&str>) -> Option<usize> {
-        self.config.node_ix(name?)
-    }
-
-    /// Whether vipd on a node was restarted after the node had lost a group at `since`.
-    fn has_restarted(&self, since: Instant, node: Option<&str>) -> bool {
-        let ix = self.node_ix(node);
-        let peer = ix.zip(self.lease.as_ref()).and_then(|(ix, lease)| lease.peers().get(ix));
-        peer.and_then(super::lease::Peer::started).is_some_and(|at| at + REASON_AGE > since)
-    }
-
-    /// Whether vipd was being restarted on a node when it last held a group.
-    fn announced_restart(&self, node: usize) -> bool {
-        let peer = self.lease.as_ref().and_then(|lease| lease.peers().get(node));
-        peer.is_some_and(super::lease::Peer::announced_restart)
-    }
-
-    /// Whether a node is heard as a voter.
-    fn is_reachable(&self, now: Instant, node: Option<&str>) -> bool {
-        let voter = self.node_ix(node).and_then(|ix| u8::try_from(ix).ok()).map(VoterIx);
-        let lease = self.lease.as_ref();
-        lease.zip(voter).is_some_and(|(lease, voter)| lease.is_alive(now, voter))
-    }
-
-    /// Why a node that held a group until `since` is silent, with details.
-    fn silence_cause(&self, node: Option<&str>, since: Instant) -> (Cause, String) {
-        let phase = self.node_ix(node).and_then(|ix| self.fencing.phase(VoterIx::from_index(ix)));
-        if let Some(Phase::Down { proof, .. }) = phase {
-            return (Cause::Fenced, proof.words().to_owned());
-        }
-        // Since then this node probes its hardware address. The kernel answers that even if vipd
-        // does not run.
-        let peer = self.peers.iter().filter(|peer| Some(&*peer.name) == node);
-        let mut answers = peer.filter_map(|peer| peer.answered);
-        let is_on = answers.any(|at| at > since);
-        (if is_on { Cause::DaemonSilent } else { Cause::HostSilent }, String::new())
-    }
-
-    /// Adds a move to this node's events.
-    fn add_to_history(&mut self, now: Instant, id: GroupId, last: Move, out: &mut Vec<Action>) {
-        let Some(group) = self.groups.get(&id).map(|g| g.config.name.clone()) else { return };
-        let ago = Some(now.since(last.since)).filter(|ago| *ago >= RECENT);
-        let note = Note::new(now, message::Group::Moved { last: &last, ago });
-        out.push(Action::Note(Note { group: Some(group), moved: Some(Box::new(last)), ..note }));
-    }
-
-    fn moved_message(&self, now: Instant, group: u64, last: &Move) -> Option<Moved> {
-        let from = self.node_ix(last.from.as_deref()).and_then(|ix| u8::try_from(ix).ok());
-        let taken = Taken {
-            number: last.number,
-            ago: now.since(last.since),
-            from: from.map(VoterIx),
-            gap: last.gap_ms.map(Duration::from_millis),
-        };
-        let detail = Text::<LONGEST_DETAIL>::new(&last.detail);
-        let is_ours = last.to == self.config.nodes[self.me].name;
-        is_ours.then_some(Moved { group, cause: last.cause, detail, step: Step::Taken(taken) })
-    }
-
     /// The moves of the groups that this node holds, for nodes that missed them.
-    pub(super) fn moves(&self, now: Instant) -> impl Iterator<Item = Payload> {
-        let held = self.holders.groups.iter().filter(|(_, known)| known.held.is_some());
+    pub(super) fn moves(&self, host: &Host, now: Instant) -> impl Iterator<Item = Payload> {
+        let held = self.groups.iter().filter(|(_, known)| known.held.is_some());
         let mut all: Vec<_> = held
-            .filter_map(|(id, known)| Some((self.groups.get(id)?, known.last.as_ref()?)))
+            .filter_map(|(id, known)| Some((host.groups().get(id)?, known.last.as_ref()?)))
             .collect();
         all.sort_by_key(|(_, last)| std::cmp::Reverse(last.since));
         all.truncate(MAX_REPEATED_MOVES);
         let moved_message = |(group, last): (&Group, &Move)| {
-            self.moved_message(now, name_hash(&group.config.name), last)
+            moved_message(host, now, name_hash(&group.config.name), last)
         };
         all.into_iter()
             .filter_map(moved_message)
@@ -673,8 +639,10 @@ impl Node {
             .into_iter()
     }
 
-    pub(super) fn receive_moves(
+    pub(super) fn receive(
         &mut self,
+        host: &Host,
+        fencing: &Fencing,
         now: Instant,
         from: VoterIx,
         message: &Message,
@@ -682,12 +650,13 @@ impl Node {
     ) {
         for entry in &message.entries {
             let Payload::Moved(moved) = entry.payload else { continue };
-            let named = self.groups.iter().find(|(_, g)| name_hash(&g.config.name) == moved.group);
+            let named =
+                host.groups().iter().find(|(_, g)| name_hash(&g.config.name) == moved.group);
             let Some(id) = named.map(|(id, _)| *id) else { continue };
-            let Some(to) = self.config.nodes.get(from.index()).map(|n| n.name.clone()) else {
+            let Some(to) = host.config().nodes.get(from.index()).map(|n| n.name.clone()) else {
                 continue;
             };
-            let known = self.holders.groups.entry(id).or_default();
+            let known = self.groups.entry(id).or_default();
             let taken = match moved.step {
                 Step::Taken(taken) => taken,
                 Step::Released { .. } => {
@@ -695,7 +664,7 @@ impl Node {
                     continue;
                 }
                 Step::Unserved { ago, last } => {
-                    self.receive_unserved(id, now.before(ago), last);
+                    self.receive_unserved(host, id, now.before(ago), last);
                     continue;
                 }
             };
@@ -711,9 +680,9 @@ impl Node {
                 known.previous = known.holder;
             }
             known.holder = Some((holder, since));
-            let before = taken.from.and_then(|v| self.config.nodes.get(v.index()));
+            let before = taken.from.and_then(|v| host.config().nodes.get(v.index()));
             let before = before.map(|node| node.name.clone());
-            self.record_missed_move(now, id, before.as_deref(), out);
+            self.record_missed_move(host, fencing, now, id, before.as_deref(), out);
             let last = Move {
                 to,
                 from: before,
@@ -723,12 +692,85 @@ impl Node {
                 detail: moved.detail.as_str().to_owned(),
                 number: taken.number,
             };
-            self.holders.groups.entry(id).or_default().last = Some(last.clone());
+            self.groups.entry(id).or_default().last = Some(last.clone());
             if last.cause != Cause::Resumed {
-                self.add_to_history(now, id, last, out);
+                add_to_history(host, now, id, last, out);
             }
         }
     }
+}
+
+fn holder_name(host: &Host, holder: Holder) -> String {
+    match holder {
+        Holder::Node(ix) => host.config().nodes.get(ix).map(|n| n.name.clone()),
+        Holder::Router(ip) => Some(ip.to_string()),
+    }
+    .unwrap_or_default()
+}
+
+fn send_moved(host: &Host, moved: Moved, out: &mut Vec<Action>) {
+    let entry = Entry::general(Payload::Moved(moved));
+    out.extend(host.others().map(|to| Action::Send { to, entry }));
+}
+
+/// Whether vipd on a node was restarted after the node had lost a group at `since`.
+fn has_restarted(host: &Host, since: Instant, node: Option<&str>) -> bool {
+    let ix = host.node_ix(node);
+    let peer = ix.zip(host.lease()).and_then(|(ix, lease)| lease.peers().get(ix));
+    peer.and_then(super::lease::Peer::started).is_some_and(|at| at + REASON_AGE > since)
+}
+
+/// Whether vipd was being restarted on a node when it last held a group.
+fn announced_restart(host: &Host, node: usize) -> bool {
+    let peer = host.lease().and_then(|lease| lease.peers().get(node));
+    peer.is_some_and(super::lease::Peer::announced_restart)
+}
+
+/// Whether a node is heard as a voter.
+fn is_reachable(host: &Host, now: Instant, node: Option<&str>) -> bool {
+    let voter = host.node_ix(node).and_then(|ix| u8::try_from(ix).ok()).map(VoterIx);
+    let lease = host.lease();
+    lease.zip(voter).is_some_and(|(lease, voter)| lease.is_alive(now, voter))
+}
+
+/// Why a node that held a group until `since` is silent, with details.
+fn silence_cause(
+    host: &Host,
+    fencing: &Fencing,
+    node: Option<&str>,
+    since: Instant,
+) -> (Cause, String) {
+    let phase = host.node_ix(node).and_then(|ix| fencing.phase(VoterIx::from_index(ix)));
+    if let Some(Phase::Down { proof, .. }) = phase {
+        return (Cause::Fenced, proof.words().to_owned());
+    }
+    // Since then this node probes its hardware address. The kernel answers that even if vipd
+    // does not run.
+    let peer = host.peers.iter().filter(|peer| Some(&*peer.name) == node);
+    let mut answers = peer.filter_map(|peer| peer.answered);
+    let is_on = answers.any(|at| at > since);
+    (if is_on { Cause::DaemonSilent } else { Cause::HostSilent }, String::new())
+}
+
+/// Adds a move to this node's events.
+fn add_to_history(host: &Host, now: Instant, id: GroupId, last: Move, out: &mut Vec<Action>) {
+    let Some(group) = host.groups().get(&id).map(|g| g.config.name.clone()) else { return };
+    let ago = Some(now.since(last.since)).filter(|ago| *ago >= RECENT);
+    let note = Note::new(now, message::Group::Moved { last: &last, ago });
+    out.push(Action::Note(Note { group: Some(group), moved: Some(Box::new(last)), ..note }));
+}
+
+fn moved_message(host: &Host, now: Instant, group: u64, last: &Move) -> Option<Moved> {
+    let from = host.node_ix(last.from.as_deref()).and_then(|ix| u8::try_from(ix).ok());
+    let taken = Taken {
+        number: last.number,
+        ago: now.since(last.since),
+        from: from.map(VoterIx),
+        gap: last.gap_ms.map(Duration::from_millis),
+    };
+    let detail = Text::<LONGEST_DETAIL>::new(&last.detail);
+    let is_ours = last.to == host.name();
+    is_ours.then_some(Moved { group, cause: last.cause, detail, step: Step::Taken(taken) })
 }
 
 #[cfg(test)]

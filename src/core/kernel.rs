@@ -3,105 +3,209 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use crate::config::{Net, Transport};
-use crate::types::{AddressIx, Family, GroupId, IfIndex, Instant, is_link_local};
+use crate::types::{AddressIx, Family, GroupId, IfIndex, Instant, VrId, is_link_local};
 
 use super::addresses::Op;
 use super::event::{Action, AddressSpec, Failure, KernelAddress, Link, PortSpec, Task};
 use super::group::{Group, spec};
+use super::host::Host;
+use super::lease::Lease;
 use super::links::NotReady;
 use super::message;
 use super::status::Condition;
-use super::{MAX_WATCHED, Node};
+use super::{EVERY_GROUP, GroupRange};
 
-impl Node {
-    pub(super) fn link(&mut self, now: Instant, link: Link) {
-        // Clients still send to the old hardware address, for example after a change in a bond.
-        if self.links.get(link.index).is_some_and(|known| known.mac != link.mac) {
-            let is_there =
-                |g: &&mut Group| g.addresses.slots().iter().any(|s| s.spec.index == link.index);
-            self.groups
-                .values_mut()
-                .filter(is_there)
-                .for_each(|group| group.addresses.announce_again(now));
-        }
-        self.links.link(link);
-        self.needs_refresh = true;
+/// The maximum number of kernel requests in progress, so that many addresses do not delay others.
+const MAX_TASKS: usize = 256;
+/// The maximum number of announcements per millisecond, so that thousands of them never delay an
+/// advert.
+const ANNOUNCE_LIMIT: u32 = 64;
+const ANNOUNCE_WINDOW: Duration = Duration::from_millis(1);
+/// The maximum number of virtual addresses per interface that are watched for other claimants.
+const MAX_WATCHED: usize = 64;
+
+/// Which group each address and each virtual router belongs to, and what the kernel was asked.
+#[derive(Debug, Default)]
+pub(super) struct Kernel {
+    /// The group of each virtual router. The two families of a VRID may belong to different groups.
+    routers: BTreeMap<(IfIndex, Family, VrId), GroupId>,
+    vips: BTreeMap<IpAddr, (GroupId, AddressIx)>,
+    /// Virtual addresses of an earlier configuration that may still be present.
+    orphans: BTreeSet<IpAddr>,
+    /// The addresses that the gate protects, with their groups.
+    guarded: BTreeMap<IpAddr, GroupId>,
+    pending_tasks: usize,
+    announce_rate: AnnounceRate,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct AnnounceRate {
+    window_start: Instant,
+    sent: u32,
+}
+
+impl Kernel {
+    pub(super) fn new(orphans: BTreeSet<IpAddr>) -> Self {
+        Self { orphans, ..Self::default() }
     }
 
-    pub(super) fn link_gone(&mut self, now: Instant, index: IfIndex, out: &mut Vec<Action>) {
-        for address in self.links.link_gone(index) {
-            self.address_lost(now, address, out);
+    pub(super) fn group_of_router(
+        &self,
+        port: IfIndex,
+        family: Family,
+        vrid: VrId,
+    ) -> Option<GroupId> {
+        self.routers.get(&(port, family, vrid)).copied()
+    }
+
+    pub(super) fn group_of_address(&self, ip: IpAddr) -> Option<(GroupId, AddressIx)> {
+        self.vips.get(&ip).copied()
+    }
+
+    /// When the next address must be announced.
+    pub(super) fn deadline(&self, host: &Host) -> Option<Instant> {
+        let at = host.groups().values().filter_map(|g| g.addresses.announce_at()).min()?;
+        let AnnounceRate { window_start, sent } = self.announce_rate;
+        Some(if sent >= ANNOUNCE_LIMIT { at.max(window_start + ANNOUNCE_WINDOW) } else { at })
+    }
+
+    /// Remembers the virtual addresses that are present, because the next file may not have them.
+    pub(super) fn prepare_reload(&mut self, host: &Host) {
+        let all = host.config().groups.iter().flat_map(|g| &g.addresses).map(|a| a.ip);
+        self.orphans.extend(all.filter(|ip| host.links.carrying(*ip).is_some()));
+    }
+
+    /// Tells a new gate all addresses.
+    pub(super) fn guard_anew(&mut self, host: &Host, out: &mut Vec<Action>) {
+        self.guarded.clear();
+        self.guard(host, out);
+    }
+
+    pub(super) fn reconcile(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        touched: &GroupRange,
+        out: &mut Vec<Action>,
+    ) {
+        let mut allowance = MAX_TASKS.saturating_sub(self.pending_tasks);
+        let before = allowance;
+        for group in host.groups_mut(touched) {
+            group.addresses.reconcile(now, group.id, &mut allowance, out);
         }
-        for group in self.groups.values_mut() {
+        self.pending_tasks += before - allowance;
+    }
+
+    pub(super) fn announce(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        touched: &GroupRange,
+        out: &mut Vec<Action>,
+    ) {
+        if now >= self.announce_rate.window_start + ANNOUNCE_WINDOW {
+            self.announce_rate = AnnounceRate { window_start: now, sent: 0 };
+        }
+        let mut allowance = ANNOUNCE_LIMIT - self.announce_rate.sent;
+        for group in host.groups_mut(touched) {
+            group.addresses.announce(now, &group.config.announce, &mut allowance, out);
+        }
+        self.announce_rate.sent = ANNOUNCE_LIMIT - allowance;
+    }
+
+    pub(super) fn link_gone(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        index: IfIndex,
+        out: &mut Vec<Action>,
+    ) {
+        for address in host.links.link_gone(index) {
+            self.address_lost(host, now, address, out);
+        }
+        for group in host.groups_mut(&EVERY_GROUP) {
             group.addresses.interface_gone(index);
         }
-        self.needs_refresh = true;
+        host.request_refresh();
     }
 
-    pub(super) fn address(&mut self, now: Instant, address: KernelAddress, out: &mut Vec<Action>) {
-        self.links.address(address);
-        if self.links.is_loopback(address.index) {
-            self.links.update_loopback(now, |ip| self.vips.contains_key(ip));
+    pub(super) fn address(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        address: KernelAddress,
+        out: &mut Vec<Action>,
+    ) {
+        host.links.address(address);
+        if host.links.is_loopback(address.index) {
+            host.links.update_loopback(now, |ip| self.vips.contains_key(ip));
         }
         let Some(&(id, slot)) = self.vips.get(&address.ip) else {
-            self.needs_refresh |= self.may_be_a_source(&address);
-            self.sweep(address, out);
+            if may_be_a_source(host, &address) {
+                host.request_refresh();
+            }
+            self.sweep(host, address, out);
             return;
         };
-        self.with_group(id, out, |group, out| {
+        host.with_group(id, out, |group, out| {
             let meaning = group.addresses.seen(now, slot, &address);
             group.address_changed(now, address.ip, meaning, out);
         });
-        self.sweep(address, out);
+        self.sweep(host, address, out);
     }
 
     pub(super) fn address_gone(
         &mut self,
+        host: &mut Host,
         now: Instant,
         address: KernelAddress,
         out: &mut Vec<Action>,
     ) {
-        self.links.address_gone(address);
-        if self.links.has(address.index, address.ip) {
+        host.links.address_gone(address);
+        if host.links.has(address.index, address.ip) {
             // The interface still has it with another prefix length.
             return;
         }
-        if self.links.is_loopback(address.index) {
-            self.links.update_loopback(now, |ip| self.vips.contains_key(ip));
+        if host.links.is_loopback(address.index) {
+            host.links.update_loopback(now, |ip| self.vips.contains_key(ip));
         }
-        if self.links.carrying(address.ip).is_none() {
+        if host.links.carrying(address.ip).is_none() {
             // If it comes back, another program has added it.
             self.orphans.remove(&address.ip);
         }
-        if self.guarded.contains_key(&address.ip) && self.has_no_group(address.ip) {
+        if self.guarded.contains_key(&address.ip) && self.has_no_group(host, address.ip) {
             // Other programs may now use the address on this host, so the gate must let it pass.
-            self.links.schedule_lookup(now);
+            host.links.schedule_lookup(now);
         }
-        self.address_lost(now, address, out);
+        self.address_lost(host, now, address, out);
     }
 
     /// Whether no group of the configuration has the address any more.
-    fn has_no_group(&self, ip: IpAddr) -> bool {
+    fn has_no_group(&self, host: &Host, ip: IpAddr) -> bool {
         self.vips.get(&ip).is_none_or(|(id, slot)| {
             let slot = |g: &Group| g.addresses.slots().get(slot.index()).map(|s| s.retired);
-            self.groups.get(id).is_none_or(|g| g.is_retired() || slot(g).unwrap_or(true))
+            host.groups().get(id).is_none_or(|g| g.is_retired() || slot(g).unwrap_or(true))
         })
     }
 
-    pub(super) fn address_lost(
+    fn address_lost(
         &mut self,
+        host: &mut Host,
         now: Instant,
         address: KernelAddress,
         out: &mut Vec<Action>,
     ) {
         let Some(&(id, slot)) = self.vips.get(&address.ip) else {
-            self.needs_refresh |= self.may_be_a_source(&address);
+            if may_be_a_source(host, &address) {
+                host.request_refresh();
+            }
             return;
         };
-        for (id, slot) in self.owners(id, slot, address.ip) {
-            self.with_group(id, out, |group, out| {
+        for (id, slot) in owners(host, id, slot, address.ip) {
+            host.with_group(id, out, |group, out| {
                 let limit = group.config.restore_limit;
                 let meaning = group.addresses.gone(now, slot, &address, limit);
                 group.address_changed(now, address.ip, meaning, out);
@@ -110,58 +214,33 @@ impl Node {
         }
     }
 
-    /// The group of an address. While the address moves to another group, both.
-    fn owners(&self, id: GroupId, slot: AddressIx, ip: IpAddr) -> Vec<(GroupId, AddressIx)> {
-        let mut all = vec![(id, slot)];
-        let leaves = |g: &Group| {
-            g.is_retired() || g.addresses.slots().get(slot.index()).is_none_or(|s| s.retired)
-        };
-        if self.groups.get(&id).is_some_and(leaves) {
-            let others = self.groups.iter().filter(|(other, _)| **other != id);
-            all.extend(others.filter_map(|(other, group)| {
-                let slots = group.addresses.slots();
-                let place = slots.iter().position(|s| s.spec.ip == ip && !s.retired)?;
-                Some((*other, AddressIx::from_index(place)))
-            }));
-        }
-        all
-    }
-
-    /// Whether adverts could be sent from an address: this node's own address on any interface, or
-    /// an address on an interface with sockets of vipd. All others are ignored.
-    fn may_be_a_source(&self, address: &KernelAddress) -> bool {
-        let own = self.config.nodes[self.me].address_of(Family::of(address.ip));
-        !address.ours && (own == Some(address.ip) || self.links.has_port(address.index))
-    }
-
-    pub(super) fn resync_end(&mut self, now: Instant, out: &mut Vec<Action>) {
-        self.resyncing = false;
-        let gone = self.links.resync_end();
+    pub(super) fn resync_end(&mut self, host: &mut Host, now: Instant, out: &mut Vec<Action>) {
+        let gone = host.links.resync_end();
         for index in gone.links {
-            self.link_gone(now, index, out);
+            self.link_gone(host, now, index, out);
         }
         for address in gone.addresses {
-            self.address_gone(now, address, out);
+            self.address_gone(host, now, address, out);
         }
-        let links = &self.links;
+        let links = &host.links;
         self.orphans.retain(|ip| links.carrying(*ip).is_some());
-        self.refresh(now, out);
-        let all: Vec<_> = self.links.addresses().copied().collect();
+        self.refresh(host, now, out);
+        let all: Vec<_> = host.links.addresses().copied().collect();
         for address in all {
-            self.sweep(address, out);
+            self.sweep(host, address, out);
         }
     }
 
     /// Removes a virtual address from an interface where it does not belong, or after it left the
     /// configuration. While the interface of a group is not known, its addresses belong nowhere,
     /// unless this host holds them. An address on the loopback interface belongs to the operator.
-    pub(super) fn sweep(&mut self, address: KernelAddress, out: &mut Vec<Action>) {
-        if self.resyncing || self.links.is_loopback(address.index) {
+    fn sweep(&mut self, host: &Host, address: KernelAddress, out: &mut Vec<Action>) {
+        if host.links.is_resyncing() || host.links.is_loopback(address.index) {
             return;
         }
         let (group, slot) = match self.vips.get(&address.ip) {
             Some(&(id, slot)) => {
-                let addresses = self.groups.get(&id).map(|g| &g.addresses);
+                let addresses = host.groups().get(&id).map(|g| &g.addresses);
                 let belongs = addresses.is_none_or(|all| {
                     all.slots().get(slot.index()).is_none_or(|s| {
                         s.spec.index == address.index
@@ -182,89 +261,75 @@ impl Node {
         out.push(Action::Kernel(Task::DelAddress { group, slot, spec: address.spec() }));
     }
 
+    /// Takes the result of a request. Returns whether it was about sockets that are still needed.
     pub(super) fn done(
         &mut self,
+        host: &mut Host,
         now: Instant,
         task: Task,
         result: Result<(), Failure>,
         out: &mut Vec<Action>,
-    ) {
+    ) -> bool {
         let (id, slot, op, spec) = match task {
             Task::OpenPort(spec) => {
-                if self.links.opened(now, &spec, result) {
-                    self.needs_refresh = true;
-                    // The other nodes must know the address from which this one advertises.
-                    self.peer_health.mark_changed();
+                let is_needed = host.links.opened(now, &spec, result);
+                if is_needed {
+                    host.request_refresh();
                 }
-                return;
+                return is_needed;
             }
-            Task::ClosePort(_) | Task::Disconnect { .. } => return,
+            Task::ClosePort(_) | Task::Disconnect { .. } => return false,
             Task::AddAddress { group, slot, spec } => (group, slot, Op::Add, spec),
             Task::DelAddress { group, slot, spec } => (group, slot, Op::Del, spec),
         };
         self.pending_tasks = self.pending_tasks.saturating_sub(1);
-        self.with_group(id, out, |group, out| {
+        host.with_group(id, out, |group, out| {
             group.address_done(now, slot, op, &spec, result, out);
             group.settle(now, out);
         });
+        false
     }
 
     /// Looks up the interface, source and addresses of every group, and plans the sockets.
-    pub(super) fn refresh(&mut self, now: Instant, out: &mut Vec<Action>) {
+    fn refresh(&mut self, host: &mut Host, now: Instant, out: &mut Vec<Action>) {
         let found: Vec<_> =
-            self.groups.iter().map(|(id, g)| (*id, self.interface(g).cloned())).collect();
-        let wanted = self.wanted_ports(&found);
-        let (close, open) = self.links.plan_ports(now, wanted);
+            host.groups().iter().map(|(id, g)| (*id, host.interface(g).cloned())).collect();
+        let wanted = self.wanted_ports(host, &found);
+        let (close, open) = host.links.plan_ports(now, wanted);
         out.extend(close.into_iter().map(|i| Action::Kernel(Task::ClosePort(i))));
         out.extend(open.into_iter().map(|spec| Action::Kernel(Task::OpenPort(spec))));
-        self.routes.clear();
-        let own = self.own_subnets();
+        self.routers.clear();
+        let own = self.own_subnets(host);
         for (id, link) in found {
-            let ready = link.and_then(|l| self.readiness(id, &l));
-            let addresses = self.resolve(id, &own);
-            let links = &self.links;
-            let Some(group) = self.groups.get_mut(&id) else { continue };
+            let ready = link.and_then(|l| self.readiness(host, id, &l));
+            let addresses = resolve(host, id, &own);
+            let (Some(group), mut out) = host.group_and_out(id, out) else { continue };
             if let Ok(port) = ready
                 && !group.is_retired()
             {
                 for family in group.config.families() {
-                    self.routes.insert((port, family, group.config.vrid), id);
+                    self.routers.insert((port, family, group.config.vrid), id);
                 }
             }
-            let found = group.addresses.configure(addresses, |s| links.has(s.index, s.ip));
-            self.with_group(id, out, |group, out| group.set_port(now, ready, found, out));
+            let found = group.addresses.configure(addresses, |s| out.links.has(s.index, s.ip));
+            group.set_port(now, ready, found, &mut out);
         }
-        self.remove_retired_groups(out);
-        self.index_addresses();
-        self.links.update_loopback(now, |ip| self.vips.contains_key(ip));
-        self.guard(out);
+        host.remove_retired_groups(out);
+        self.index_addresses(host);
+        host.links.update_loopback(now, |ip| self.vips.contains_key(ip));
+        self.guard(host, out);
     }
 
-    /// Virtual addresses on the loopback interface, if this host does not hold their group.
-    pub(super) fn loopback_conditions(&self, group: &Group) -> Vec<Condition> {
-        let addresses = group.config.addresses.iter().filter(|_| !group.is_active());
-        let found = addresses.filter_map(|a| Some((a.ip, self.links.on_loopback(a.ip)?)));
-        found.map(|(ip, since)| Condition::new(since, message::Address::OnLoopback(ip))).collect()
-    }
-
-    pub(super) fn interface(&self, group: &Group) -> Result<&Link, NotReady> {
-        if let Some(name) = &group.config.interface {
-            self.links.named(name).ok_or_else(|| NotReady::NoInterface(name.clone()))
-        } else {
-            let own = self.config.nodes[self.me].address;
-            self.links.carrying(own).ok_or(NotReady::NoAddress(own))
-        }
-    }
-
-    pub(super) fn wanted_ports(
+    fn wanted_ports(
         &self,
+        host: &Host,
         found: &[(GroupId, Result<Link, NotReady>)],
     ) -> BTreeMap<IfIndex, PortSpec> {
         let mut wanted: BTreeMap<IfIndex, PortSpec> = BTreeMap::new();
         for (id, link) in found {
-            let (Ok(link), Some(group)) = (link, self.groups.get(id)) else { continue };
+            let (Ok(link), Some(group)) = (link, host.groups().get(id)) else { continue };
             if !link.up {
-                if let Some(spec) = self.links.port(link.index) {
+                if let Some(spec) = host.links.port(link.index) {
                     wanted.insert(link.index, spec.clone());
                 }
                 continue;
@@ -277,7 +342,7 @@ impl Node {
                 watch: Vec::new(),
             });
             for family in group.config.families() {
-                match self.source(link.index, group, family) {
+                match self.source(host, link.index, group, family) {
                     Some(IpAddr::V4(ip)) => port.v4 = Some(ip),
                     Some(IpAddr::V6(ip)) => port.v6 = Some(ip),
                     None => {}
@@ -294,81 +359,56 @@ impl Node {
 
     /// The source address of a group's adverts: the node's own address if the interface has it.
     /// IPv6 multicast must come from a link-local one (RFC 9568 §5.1.2.1).
-    pub(super) fn source(&self, index: IfIndex, group: &Group, family: Family) -> Option<IpAddr> {
-        let own = self.config.nodes[self.me].address_of(family).filter(|ip| {
+    fn source(&self, host: &Host, index: IfIndex, group: &Group, family: Family) -> Option<IpAddr> {
+        let own = host.config().nodes[host.me()].address_of(family).filter(|ip| {
             match (ip, group.config.transport) {
                 (IpAddr::V4(_), _) | (IpAddr::V6(_), Transport::Unicast { .. }) => true,
                 (IpAddr::V6(ip), Transport::Multicast) => is_link_local(*ip),
             }
         });
-        self.links.source(index, family, own, |ip| self.is_virtual(ip))
+        host.links.source(index, family, own, |ip| self.is_virtual(host, ip))
     }
 
-    pub(super) fn is_virtual(&self, ip: IpAddr) -> bool {
+    fn is_virtual(&self, host: &Host, ip: IpAddr) -> bool {
         self.vips.contains_key(&ip)
-            || self.groups.values().any(|g| g.config.addresses.iter().any(|a| a.ip == ip))
+            || host.groups().values().any(|g| g.config.addresses.iter().any(|a| a.ip == ip))
     }
 
     /// The interface on which a group's adverts can be sent and received, or why there is none.
-    pub(super) fn readiness(&self, id: GroupId, link: &Link) -> Result<IfIndex, NotReady> {
+    fn readiness(&self, host: &Host, id: GroupId, link: &Link) -> Result<IfIndex, NotReady> {
         let name = link.name.to_string();
         if !link.up {
             return Err(NotReady::NoCarrier(name));
         }
-        let Some(group) = self.groups.get(&id) else { return Ok(link.index) };
+        let Some(group) = host.groups().get(&id) else { return Ok(link.index) };
         for family in group.config.families() {
-            let usable = self.links.port(link.index);
+            let usable = host.links.port(link.index);
             if usable.is_some_and(|p| p.source(family).is_some()) {
                 continue;
             }
-            let source = |family| self.source(link.index, group, family);
+            let source = |family| self.source(host, link.index, group, family);
             // The lease elects the holder, so it can serve IPv4 while IPv6 is disabled, for example.
             let is_optional =
                 group.is_leased() && group.config.families().any(|f| source(f).is_some());
             return Err(match source(family) {
                 None if is_optional => continue,
                 None => NotReady::NoSource(name, family),
-                Some(_) => self.links.port_trouble(link.index, &name),
+                Some(_) => host.links.port_trouble(link.index, &name),
             });
         }
         Ok(link.index)
     }
 
-    /// The addresses of a group with interface numbers instead of names.
-    pub(super) fn resolve(
-        &self,
-        id: GroupId,
-        own: &BTreeSet<(IfIndex, Net)>,
-    ) -> Vec<(AddressSpec, bool)> {
-        let Some(group) = self.groups.get(&id) else { return Vec::new() };
-        let default = self.interface(group).map_or(IfIndex(0), |l| l.index);
-        let index = |name: &Option<String>| match name {
-            Some(name) => self.links.named(name).map_or(IfIndex(0), |l| l.index),
-            None => default,
-        };
-        let mut all: Vec<_> = group
-            .config
-            .addresses
-            .iter()
-            .filter(|a| self.may_serve_address(id, a.ip))
-            .map(|a| (spec(a, index(&a.interface)), a.advertise))
-            .collect();
-        for (spec, _) in &mut all {
-            spec.shares_subnet = own.contains(&(spec.index, Net::of(spec.ip, spec.prefix)));
-        }
-        all
-    }
-
     /// The IPv4 subnets in which this host has an address of its own, with their interfaces.
-    fn own_subnets(&self) -> BTreeSet<(IfIndex, Net)> {
-        let own = self.links.addresses().filter(|a| a.ip.is_ipv4() && !a.ours);
-        let own = own.filter(|a| !self.is_virtual(a.ip));
+    fn own_subnets(&self, host: &Host) -> BTreeSet<(IfIndex, Net)> {
+        let own = host.links.addresses().filter(|a| a.ip.is_ipv4() && !a.ours);
+        let own = own.filter(|a| !self.is_virtual(host, a.ip));
         own.map(|a| (a.index, Net::of(a.ip, a.prefix))).collect()
     }
 
-    pub(super) fn index_addresses(&mut self) {
+    fn index_addresses(&mut self, host: &Host) {
         self.vips.clear();
-        for (id, group) in &self.groups {
+        for (id, group) in host.groups() {
             for (ix, slot) in AddressIx::all().zip(group.addresses.slots()) {
                 let leaves = slot.retired || group.is_retired();
                 if !leaves || slot.have || slot.pending.is_some() {
@@ -380,4 +420,127 @@ impl Node {
             }
         }
     }
+
+    /// Reads interfaces and addresses again if they may have changed, or if votes allow further
+    /// addresses. Returns whether it did.
+    pub(super) fn refresh_if_outdated(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        out: &mut Vec<Action>,
+    ) -> bool {
+        if host.lease_mut().is_some_and(Lease::take_addresses_added) {
+            host.request_refresh();
+        }
+        let is_due = !host.links.is_resyncing() && host.take_refresh_request();
+        if is_due {
+            self.refresh(host, now, out);
+        }
+        is_due
+    }
+
+    /// Tells the gate which address belongs to which group, if that changed. An address is listed
+    /// before it is added, and until it is removed.
+    fn guard(&mut self, host: &Host, out: &mut Vec<Action>) {
+        let mut guarded: BTreeMap<IpAddr, GroupId> = BTreeMap::new();
+        for (id, group) in host.groups() {
+            for slot in group.addresses.slots() {
+                let leaves = slot.retired || group.is_retired();
+                if !leaves || slot.have || slot.pending.is_some() {
+                    let taken = leaves && guarded.contains_key(&slot.spec.ip);
+                    if !taken {
+                        // The group has no votes for an address that the file no longer gives it.
+                        let closed = slot.retired && group.is_leased();
+                        guarded.insert(slot.spec.ip, if closed { GroupId::NONE } else { *id });
+                    }
+                }
+            }
+        }
+        // Addresses that a group should have, but that it has no votes for yet.
+        let wanted = host.groups().values().filter(|group| !group.is_retired());
+        for address in wanted.flat_map(|group| &group.config.addresses) {
+            guarded.entry(address.ip).or_insert(GroupId::NONE);
+        }
+        // Addresses that an earlier run left behind, and that the file no longer has.
+        let left = host.links.addresses().filter(|a| !host.links.is_loopback(a.index));
+        for ip in left.map(|a| a.ip).filter(|ip| self.orphans.contains(ip)) {
+            guarded.entry(ip).or_insert(GroupId::NONE);
+        }
+        if guarded != self.guarded {
+            self.guarded.clone_from(&guarded);
+            out.push(Action::GuardAddresses(guarded));
+        }
+    }
+}
+
+pub(super) fn link(host: &mut Host, now: Instant, link: Link) {
+    // Clients still send to the old hardware address, for example after a change in a bond.
+    if host.links.get(link.index).is_some_and(|known| known.mac != link.mac) {
+        let is_there =
+            |g: &&mut Group| g.addresses.slots().iter().any(|s| s.spec.index == link.index);
+        host.groups_mut(&EVERY_GROUP)
+            .filter(is_there)
+            .for_each(|group| group.addresses.announce_again(now));
+    }
+    host.links.link(link);
+    host.request_refresh();
+}
+
+/// The group of an address. While the address moves to another group, both.
+fn owners(host: &Host, id: GroupId, slot: AddressIx, ip: IpAddr) -> Vec<(GroupId, AddressIx)> {
+    let mut all = vec![(id, slot)];
+    let leaves = |g: &Group| {
+        g.is_retired() || g.addresses.slots().get(slot.index()).is_none_or(|s| s.retired)
+    };
+    if host.groups().get(&id).is_some_and(leaves) {
+        let others = host.groups().iter().filter(|(other, _)| **other != id);
+        all.extend(others.filter_map(|(other, group)| {
+            let slots = group.addresses.slots();
+            let place = slots.iter().position(|s| s.spec.ip == ip && !s.retired)?;
+            Some((*other, AddressIx::from_index(place)))
+        }));
+    }
+    all
+}
+
+/// Whether adverts could be sent from an address: this node's own address on any interface, or
+/// an address on an interface with sockets of vipd. All others are ignored.
+fn may_be_a_source(host: &Host, address: &KernelAddress) -> bool {
+    let own = host.config().nodes[host.me()].address_of(Family::of(address.ip));
+    !address.ours && (own == Some(address.ip) || host.links.has_port(address.index))
+}
+
+/// Virtual addresses on the loopback interface, if this host does not hold their group.
+pub(super) fn loopback_conditions(host: &Host, group: &Group) -> Vec<Condition> {
+    let addresses = group.config.addresses.iter().filter(|_| !group.is_active());
+    let found = addresses.filter_map(|a| Some((a.ip, host.links.on_loopback(a.ip)?)));
+    found.map(|(ip, since)| Condition::new(since, message::Address::OnLoopback(ip))).collect()
+}
+
+/// The addresses of a group with interface numbers instead of names.
+fn resolve(host: &Host, id: GroupId, own: &BTreeSet<(IfIndex, Net)>) -> Vec<(AddressSpec, bool)> {
+    let Some(group) = host.groups().get(&id) else { return Vec::new() };
+    let default = host.interface(group).map_or(IfIndex(0), |l| l.index);
+    let index = |name: &Option<String>| match name {
+        Some(name) => host.links.named(name).map_or(IfIndex(0), |l| l.index),
+        None => default,
+    };
+    let mut all: Vec<_> = group
+        .config
+        .addresses
+        .iter()
+        .filter(|a| may_serve_address(host, id, a.ip))
+        .map(|a| (spec(a, index(&a.interface)), a.advertise))
+        .collect();
+    for (spec, _) in &mut all {
+        spec.shares_subnet = own.contains(&(spec.index, Net::of(spec.ip, spec.prefix)));
+    }
+    all
+}
+
+/// Whether votes allow a group to have an address. An address of a group that is not held needs
+/// no votes.
+fn may_serve_address(host: &Host, id: GroupId, ip: IpAddr) -> bool {
+    let lease = host.lease().zip(host.place(id));
+    lease.is_none_or(|(lease, place)| lease.covers(place, ip))
 }

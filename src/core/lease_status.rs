@@ -6,11 +6,11 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::types::{FilePlace, Instant, Priority, VoterIx, Voters};
 
-use super::Node;
 use super::group::Group;
 use super::lease::{Lease, Peer};
 use super::message::{self, Name, NoMajority, Silent, Unheard, Voter};
 use super::refused::{self, Mismatch, RefusedVoters};
+use super::snapshot::View;
 use super::status::{Condition, LeaseStatus, VoteStatus, VoterStatus, VotingStatus};
 
 /// How long a voter must have missed this one before it is reported.
@@ -27,10 +27,10 @@ pub struct LeaseView<'a> {
     pub refused: &'a RefusedVoters,
 }
 
-impl Node {
+impl View<'_> {
     pub(super) fn lease_view(&self) -> Option<LeaseView<'_>> {
-        let lease = self.lease.as_ref()?;
-        Some(LeaseView { config: &self.config, lease, refused: &self.peer_health.refused })
+        let lease = self.host.lease()?;
+        Some(LeaseView { config: self.host.config(), lease, refused: &self.refused })
     }
 
     /// The state of the voters, if any group is leased.
@@ -40,22 +40,18 @@ impl Node {
 
     pub(super) fn lease_status(&self, now: Instant, group: &Group) -> Option<LeaseStatus> {
         let lease_view = self.lease_view().filter(|_| group.config.safety.is_leased())?;
-        let place = self.place(group.id)?;
+        let place = self.host.place(group.id)?;
         lease_view.group(now, place, Some(group.effective_priority()))
     }
 
     /// Problems that keep this node or another one from voting or from holding a group.
     pub(super) fn voting_conditions(&self, now: Instant) -> Vec<Condition> {
-        let mut found = Vec::new();
-        if let Err(why) = &self.gate {
-            let fact = message::Gate::Missing { why, leased: self.lease.is_some() };
-            found.push(Condition::new(self.gate_since, fact));
-        }
+        let mut found = Vec::from_iter(self.gate.condition(self.host));
         let Some(lease_view) = self.lease_view() else {
             found.extend(self.refused_nodes(now));
             return found;
         };
-        found.extend(lease_view.conditions(now, self.started));
+        found.extend(lease_view.conditions(now, self.host.started()));
         // Silent voters are asked for their hardware address all the time. An answer proves that the
         // host is on only if it is recent, and came after vipd there had fallen silent.
         let limit = lease_view.lease.silence_limit();
@@ -66,6 +62,7 @@ impl Node {
                 continue;
             }
             let mut answers = self
+                .host
                 .peers
                 .iter()
                 .filter(|peer| peer.name == *name)

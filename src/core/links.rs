@@ -105,6 +105,11 @@ impl Links {
         self.addresses.remove(&(address.index, address.ip, address.prefix));
     }
 
+    /// Whether the kernel is still listing its interfaces and addresses.
+    pub(crate) fn is_resyncing(&self) -> bool {
+        self.resync.is_some()
+    }
+
     pub(crate) fn resync_begin(&mut self) {
         self.resync = Some(Seen::default());
     }

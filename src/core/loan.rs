@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::types::{Instant, VoterIx, Voters};
 use crate::wire::peer::{Entry, Message, Payload};
 
-use super::Node;
 use super::event::Action;
+use super::host::Host;
 use super::lease::{Borrower, Lease};
 use super::message;
 use super::status::Condition;
@@ -21,7 +21,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state of the loan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Loan {
+enum State {
     /// This node is not stopping, or no node needs its vote.
     NotNeeded,
     /// Requested at the first time. Until the second, another node has the vote or the voters change.
@@ -33,118 +33,140 @@ pub(super) enum Loan {
     Announced(Instant, VoterIx, Instant),
 }
 
-impl Node {
+#[derive(Debug)]
+pub(super) struct Loan {
+    state: State,
+    /// The node that got the vote at the last stop. It is kept by name, as the configuration may
+    /// change.
+    lent_to: Option<String>,
+}
+
+impl Loan {
+    pub(super) fn new(lent_to: Option<String>) -> Self {
+        Self { state: State::NotNeeded, lent_to }
+    }
+
+    /// The borrower of this node's vote, if the file no longer names it.
+    pub(super) fn unnamed_borrower(&self, host: &Host) -> Option<&String> {
+        self.lent_to
+            .as_ref()
+            .filter(|_| host.lease().is_some_and(|lease| lease.lent() == Some(None)))
+    }
+
     /// Continues to lend this node's vote. Returns whether the stop has to wait for that.
-    pub(super) fn lend_vote(&mut self, now: Instant, out: &mut Vec<Action>) -> bool {
-        let Some(lease) = &mut self.lease else { return false };
-        let since = match self.loan {
-            Loan::NotNeeded => now,
-            Loan::AwaitVotes(since, _)
-            | Loan::AwaitBorrower(since, _)
-            | Loan::Saving(since, _)
-            | Loan::Announced(since, ..) => since,
+    pub(super) fn lend_vote(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        out: &mut Vec<Action>,
+    ) -> bool {
+        let Some(lease) = host.lease_mut() else { return false };
+        let since = match self.state {
+            State::NotNeeded => now,
+            State::AwaitVotes(since, _)
+            | State::AwaitBorrower(since, _)
+            | State::Saving(since, _)
+            | State::Announced(since, ..) => since,
         };
         if now >= since + MAX_WAIT {
             return false;
         }
-        match self.loan {
-            Loan::NotNeeded | Loan::AwaitVotes(..) | Loan::AwaitBorrower(..) => {
+        match self.state {
+            State::NotNeeded | State::AwaitVotes(..) | State::AwaitBorrower(..) => {
                 if lease.is_changing_voters(now) && now < since + MAX_WAIT_FOR_VOTERS {
-                    self.loan = Loan::AwaitVotes(since, since + MAX_WAIT_FOR_VOTERS);
+                    self.state = State::AwaitVotes(since, since + MAX_WAIT_FOR_VOTERS);
                     return true;
                 }
-                let from = if let Loan::AwaitBorrower(_, from) = self.loan { from } else { now };
+                let from = if let State::AwaitBorrower(_, from) = self.state { from } else { now };
                 let borrower = lease.borrower(now, from);
                 let to = match borrower {
                     Borrower::Node(to) | Borrower::NotHeard(to) => to,
                     Borrower::Nobody => return false,
                 };
                 if let Some(at) = lease.others_vote_until(now, to) {
-                    self.loan = Loan::AwaitVotes(since, at);
+                    self.state = State::AwaitVotes(since, at);
                     return true;
                 }
                 if borrower == Borrower::NotHeard(to) {
-                    self.loan = Loan::AwaitBorrower(since, from);
+                    self.state = State::AwaitBorrower(since, from);
                     return true;
                 }
                 lease.lend(to);
-                self.loan = Loan::Saving(since, to);
-                let name = self.config.nodes.get(to.index()).map(|node| node.name.clone());
+                self.state = State::Saving(since, to);
+                let name = host.config().nodes.get(to.index()).map(|node| node.name.to_owned());
                 out.push(Action::SaveLoan(name));
             }
-            Loan::Announced(_, to, at) if now >= at => {
-                self.loan = Loan::Announced(since, to, now + REPEAT_INTERVAL);
+            State::Announced(_, to, at) if now >= at => {
+                self.state = State::Announced(since, to, now + REPEAT_INTERVAL);
                 // The borrower must know every epoch that this voter knows.
                 lease.report_to(now, to, out);
                 out.push(Action::Send { to, entry: Entry::general(Payload::Lend) });
             }
-            Loan::Saving(..) | Loan::Announced(..) => {}
+            State::Saving(..) | State::Announced(..) => {}
         }
         true
     }
 
     /// When [`lend_vote`](Self::lend_vote) must run again.
-    pub(super) fn loan_deadline(&self) -> Option<Instant> {
-        match self.loan {
-            Loan::NotNeeded => None,
-            Loan::AwaitVotes(since, at) | Loan::Announced(since, _, at) => {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        match self.state {
+            State::NotNeeded => None,
+            State::AwaitVotes(since, at) | State::Announced(since, _, at) => {
                 Some(at.min(since + MAX_WAIT))
             }
-            Loan::AwaitBorrower(since, _) | Loan::Saving(since, _) => Some(since + MAX_WAIT),
+            State::AwaitBorrower(since, _) | State::Saving(since, _) => Some(since + MAX_WAIT),
         }
-        .filter(|_| !self.exited)
     }
 
     /// The loan was stored, or that failed.
-    pub(super) fn on_loan_saved(&mut self, now: Instant, kept: bool) {
-        let Loan::Saving(since, to) = self.loan else { return };
+    pub(super) fn on_saved(&mut self, host: &mut Host, now: Instant, kept: bool) {
+        let State::Saving(since, to) = self.state else { return };
         if kept {
-            self.loan = Loan::Announced(since, to, now);
+            self.state = State::Announced(since, to, now);
         } else {
             // The vote is not lent, and the stop waits no longer.
-            self.loan = Loan::AwaitVotes(now.before(MAX_WAIT), now);
-            self.lease.iter_mut().for_each(Lease::end_loan);
+            self.state = State::AwaitVotes(now.before(MAX_WAIT), now);
+            host.lease_mut().into_iter().for_each(Lease::end_loan);
         }
     }
 
     /// The borrower confirmed the loan, so the stop need not wait any longer.
-    pub(super) fn receive_loan_answer(&mut self, from: VoterIx, message: &Message) {
+    pub(super) fn receive(&mut self, from: VoterIx, message: &Message) {
         let has = message.entries.iter().any(|entry| entry.payload == Payload::Borrowed);
-        if let Loan::Announced(since, to, _) = self.loan
+        if let State::Announced(since, to, _) = self.state
             && has
             && to == from
         {
             let long_ago = since.before(MAX_WAIT);
-            self.loan = Loan::Announced(long_ago, to, long_ago);
+            self.state = State::Announced(long_ago, to, long_ago);
         }
     }
 
     /// Conditions for a vote that is lent, and for votes that are borrowed.
-    pub(super) fn loan_conditions(&self, now: Instant) -> Vec<Condition> {
-        let Some(lease) = &self.lease else { return Vec::new() };
-        let me = &self.config.nodes[self.me].name;
-        let unnamed = self.lent_to.as_ref().filter(|_| lease.lent() == Some(None));
-        let unnamed = unnamed.map(|to| (me.clone(), to.clone()));
-        let lent = self.lost_loans(now).into_iter().chain(unnamed).map(|(by, to)| {
-            let by = Some(by.as_str()).filter(|by| by != me);
-            Condition::new(self.started, message::Majority::VoteLent { by, to: &to })
+    pub(super) fn conditions(&self, host: &Host, now: Instant) -> Vec<Condition> {
+        let Some(lease) = host.lease() else { return Vec::new() };
+        let me = host.name();
+        let unnamed = self.unnamed_borrower(host);
+        let unnamed = unnamed.map(|to| (me.to_owned(), to.clone()));
+        let lent = lost_loans(host, now).into_iter().chain(unnamed).map(|(by, to)| {
+            let by = Some(by.as_str()).filter(|by| *by != me);
+            Condition::new(host.started(), message::Majority::VoteLent { by, to: &to })
         });
         let alone = (lease.borrowed().count() > 0).then(|| {
             // Not every missing host had to lend its vote.
             let missing = lease.silent_voters(now).fold(lease.borrowed(), Voters::with);
-            let missing: Vec<_> = missing.iter().map(|voter| self.voter_name(voter)).collect();
+            let missing: Vec<_> = missing.iter().map(|voter| host.voter_name(voter)).collect();
             let fact = message::Majority::DecidesAlone { me, missing: &missing };
             Condition::new(lease.silent_since(now), fact)
         });
         lent.chain(alone).collect()
     }
+}
 
-    /// The votes that are lent to a node that this one does not hear either: by and to which node.
-    pub(super) fn lost_loans(&self, now: Instant) -> Vec<(String, String)> {
-        let Some(lease) = &self.lease else { return Vec::new() };
-        let nodes =
-            lease.loans(now).flat_map(|(by, loan)| loan.nodes.iter().map(move |to| (by, to)));
-        let lost = nodes.filter(|(_, to)| !lease.is_alive(now, *to));
-        lost.map(|(by, to)| (self.voter_name(by), self.voter_name(to))).collect()
-    }
+/// The votes that are lent to a node that this one does not hear either: by and to which node.
+pub(super) fn lost_loans(host: &Host, now: Instant) -> Vec<(String, String)> {
+    let Some(lease) = host.lease() else { return Vec::new() };
+    let nodes = lease.loans(now).flat_map(|(by, loan)| loan.nodes.iter().map(move |to| (by, to)));
+    let lost = nodes.filter(|(_, to)| !lease.is_alive(now, *to));
+    lost.map(|(by, to)| (host.voter_name(by), host.voter_name(to))).collect()
 }

@@ -2,22 +2,25 @@
 //! theirs, and saves the failures of the local proxies.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::decisions::name_hash;
 use super::event::{Action, ProxyFailures};
+use super::gate_state::GateState;
 use super::group::Group;
-use super::message;
-use super::refused::RefusedVoters;
-use super::status::{Condition, NodeCheck};
-use super::{Node, why, within};
+use super::host::Host;
+use super::lease::Lease;
+use super::status::NodeCheck;
+use super::why;
+use super::{EVERY_GROUP, GroupRange, presence};
 use crate::config::{Config, Effect};
-use crate::types::{GroupId, Instant, VoterIx};
+use crate::types::{Instant, VoterIx, Voters};
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::health::{CheckHealth, ProxyHealth, ProxyState};
-use crate::wire::peer::{Entry, Message, Payload};
+use crate::wire::peer::{Message, Payload};
 
+/// Why a node does not vote yet.
+pub(super) const UNSETTLED: &str = "the hosts in the file have not all been in contact yet";
 /// How often the health is sent.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The minimum time between two messages, however much changes.
@@ -48,8 +51,6 @@ pub(super) struct PeerHealth {
     send_at: Instant,
     /// The health has changed since it was last sent.
     changed: bool,
-    /// The voters that cannot report anything, because their messages are refused.
-    pub(super) refused: RefusedVoters,
 }
 
 /// The last report of a node, by group and by check, with the time of receipt.
@@ -125,13 +126,16 @@ impl PeerHealth {
             },
         )
     }
-}
 
-impl Node {
     /// Restores the proxy failures that an earlier run saved.
-    pub(super) fn restore_proxy_failures(&mut self, now: Instant, kept: &[ProxyFailures]) {
-        self.peer_health = PeerHealth { send_at: now, ..PeerHealth::of(&self.config) };
-        for group in self.groups.values_mut() {
+    pub(super) fn restore_proxy_failures(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        kept: &[ProxyFailures],
+    ) {
+        *self = Self { send_at: now, ..Self::of(host.config()) };
+        for group in host.groups_mut(&EVERY_GROUP) {
             let past = kept.iter().find(|past| past.group == group.config.name);
             if let (Some(proxy), Some(past)) = (&mut group.proxy, past) {
                 proxy.restore_failures(now, past);
@@ -140,23 +144,23 @@ impl Node {
     }
 
     /// Starts anew after a reload, which may have changed nodes, groups and checks.
-    pub(super) fn reset_peer_health(&mut self, now: Instant) {
-        let PeerHealth { sent_at, send_at, .. } = self.peer_health;
+    pub(super) fn reload(&mut self, host: &Host, now: Instant) {
+        let Self { sent_at, send_at, .. } = *self;
         // Without a channel to the peers until now nothing was sent, and that does not count as
         // late.
-        self.peer_health =
-            PeerHealth { sent_at, send_at: send_at.max(now), ..PeerHealth::of(&self.config) };
+        *self = Self { sent_at, send_at: send_at.max(now), ..Self::of(host.config()) };
     }
 
     /// Saves the failures of proxies if they have changed.
     pub(super) fn save_proxy_failures(
         &mut self,
+        host: &mut Host,
         now: Instant,
-        touched: &RangeInclusive<GroupId>,
+        touched: &GroupRange,
         out: &mut Vec<Action>,
     ) {
         let mut changed = false;
-        for (_, group) in self.groups.range_mut(within(touched)) {
+        for group in host.groups_mut(touched) {
             changed |= group
                 .proxy
                 .as_mut()
@@ -164,133 +168,44 @@ impl Node {
         }
         if changed {
             let past = |g: &Group| g.proxy.as_ref()?.failure_history(now, &g.config.name);
-            out.push(Action::SaveProxyFailures(self.groups.values().filter_map(past).collect()));
+            out.push(Action::SaveProxyFailures(host.groups().values().filter_map(past).collect()));
         }
-        if changed || std::mem::take(&mut self.peer_health.changed) {
-            self.peer_health.send_at =
-                self.peer_health.send_at.min(now.max(self.peer_health.sent_at + MIN_INTERVAL));
-        }
-    }
-
-    pub(super) fn health_deadline(&self) -> Option<Instant> {
-        self.config.has_channel().then_some(self.peer_health.send_at)
-    }
-
-    /// Sends this node's health to the other nodes, if that is due.
-    pub(super) fn send_health(&mut self, now: Instant, out: &mut Vec<Action>) {
-        if !self.config.has_channel() || now < self.peer_health.send_at {
-            return;
-        }
-        (self.peer_health.sent_at, self.peer_health.send_at) = (now, now + INTERVAL);
-        self.compare_checks(now);
-        let mut all = self.proxy_entries(now);
-        all.extend(self.group_entries(now));
-        all.extend(self.check_entries(now));
-        all.extend(self.moves(now));
-        all.extend(self.turn_entry());
-        all.extend(self.source_entries());
-        for to in self.others() {
-            let tell = |payload| Action::Send { to, entry: Entry::general(payload) };
-            out.extend(all.iter().copied().map(tell));
+        if changed || std::mem::take(&mut self.changed) {
+            self.send_at = self.send_at.min(now.max(self.sent_at + MIN_INTERVAL));
         }
     }
 
-    fn proxy_entries(&self, now: Instant) -> Vec<Payload> {
-        let entry = |group: &Group| {
-            let proxy = group.proxy.as_ref()?;
-            let words = Text::new(proxy.last_failure.as_deref().unwrap_or_default());
-            let count = u16::try_from(proxy.failure_count()).unwrap_or(u16::MAX);
-            let ago = proxy.last_failure_age(now).unwrap_or_default();
-            let (group, state) = (name_hash(&group.config.name), proxy.state.kind());
-            Some(ProxyHealth { group, state, count, ago, words })
-        };
-        let mut all: Vec<_> =
-            self.groups.values().filter(|g| !g.is_retired()).filter_map(entry).collect();
-        all.sort_by_key(|proxy| std::cmp::Reverse(proxy.count));
-        all.into_iter().take(MAX_ENTRIES).map(Payload::ProxyHealth).collect()
+    pub(super) fn deadline(&self, host: &Host) -> Option<Instant> {
+        host.config().has_channel().then_some(self.send_at)
     }
 
-    /// Whether this node can serve each group. Those that it cannot serve come first.
-    fn group_entries(&self, now: Instant) -> impl Iterator<Item = Payload> {
-        let entry = |group: &Group| {
-            let trouble = self.trouble(now, group);
-            let (words, since) = trouble.as_ref().map_or(("", now), |(why, since)| (why, *since));
-            CheckHealth {
-                check: name_hash(&group_check(&group.config.name)),
-                verdict: Some(trouble.is_none()),
-                since: now.since(since),
-                words: Text::new(words),
-            }
-        };
-        let mut all: Vec<_> = self.groups.values().filter(|g| !g.is_retired()).map(entry).collect();
-        all.sort_by_key(|group| group.verdict);
-        all.into_iter().take(MAX_ENTRIES).map(Payload::CheckHealth)
-    }
-
-    /// Why this node cannot serve a group, and since when. An operator's decision is no trouble, and
-    /// neither is what keeps every node from serving: all of them would refer to each other.
-    fn trouble(&self, now: Instant, group: &Group) -> Option<(String, Instant)> {
-        if group.forbidden().is_some() || group.is_in_maintenance() {
+    /// This node's health, if it is time to send it to the other nodes.
+    pub(super) fn report_if_due(
+        &mut self,
+        host: &mut Host,
+        gate: &GateState,
+        now: Instant,
+    ) -> Option<Vec<Payload>> {
+        if !host.config().has_channel() || now < self.send_at {
             return None;
         }
-        if let Some(since) = group.history.unfit_since() {
-            return Some((why::unfit_reason(group), since));
-        }
-        let proxy = group.proxy.as_ref().and_then(why::proxy_down);
-        let not_ready = || group.not_ready().map(ToString::to_string);
-        let lease = self.lease.as_ref().filter(|_| group.is_leased() && !group.is_active());
-        let obstacle = || self.own_obstacle(now, lease?);
-        let why = proxy.or_else(not_ready).or_else(obstacle)?;
-        Some((why, group.since())).filter(|(_, since)| now >= *since + MIN_TROUBLE_TIME)
-    }
-
-    /// The other nodes that cannot serve a group.
-    pub(super) fn peer_conditions(&self, now: Instant, group: &Group) -> Vec<Condition> {
-        // During the first start no node can serve, which has a condition of its own.
-        if self.lease.as_ref().is_some_and(|lease| !lease.is_settled()) {
-            return Vec::new();
-        }
-        // A check that fails here, too, has a condition of its own.
-        let fails_here = |name: &str| group.health.failing().any(|check| &*check.name == name);
-        let is_shared = |node| {
-            let mut checks = self.peer_health.checks(now, node);
-            checks.any(|(name, check, _)| check.verdict == Some(false) && fails_here(name))
-        };
-        let is_silent = |voter| self.lease.as_ref().is_some_and(|l| !l.is_alive(now, voter));
-        let broken = self.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
-            let (node, name) = (self.voter_name(voter), &group.config.name);
-            let (why, since) = self.peer_health.trouble(now, voter.index(), name)?;
-            let fact = message::Fitness::PeerUnfit { node: &node, why: &why };
-            let is_own = self.forbidden(now, name, &node).is_none() && !is_shared(voter.index());
-            is_own.then(|| Condition::new(since, fact))
-        });
-        broken.collect()
-    }
-
-    fn check_entries(&self, now: Instant) -> impl Iterator<Item = Payload> {
-        let (mut failing, mut passing) = (BTreeMap::new(), BTreeMap::new());
-        for check in self.groups.values().flat_map(|g| g.health.checks()) {
-            let list = if check.verdict == Some(true) { &mut passing } else { &mut failing };
-            if list.len() < MAX_ENTRIES {
-                list.insert(&*check.name, check);
-            }
-        }
-        let all: Vec<_> = failing.into_iter().chain(passing).take(MAX_ENTRIES).collect();
-        all.into_iter().map(move |(name, check)| {
-            let words = Text::new(check.failure_text());
-            let since = now.since(check.since);
-            Payload::CheckHealth(CheckHealth {
-                check: name_hash(name),
-                verdict: check.verdict,
-                since,
-                words,
-            })
-        })
+        (self.sent_at, self.send_at) = (now, now + INTERVAL);
+        self.compare_checks(host, now);
+        let mut all = proxy_entries(host, now);
+        all.extend(group_entries(host, gate, now));
+        all.extend(check_entries(host, now));
+        Some(all)
     }
 
     /// Stores the health that another node has sent.
-    pub(super) fn receive_health(&mut self, now: Instant, from: VoterIx, message: &Message) {
-        let PeerHealth { nodes, groups, checks, .. } = &mut self.peer_health;
+    pub(super) fn receive(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        from: VoterIx,
+        message: &Message,
+    ) {
+        let Self { nodes, groups, checks, .. } = self;
         let Some(node) = nodes.get_mut(from.index()) else { return };
         for entry in &message.entries {
             if let Payload::ProxyHealth(proxy) = entry.payload
@@ -305,27 +220,26 @@ impl Node {
         }
         for entry in &message.entries {
             if let Payload::AdvertSource(ip) = entry.payload {
-                self.record_source(from, ip);
+                presence::record_source(host, from, ip);
             }
         }
         if message.entries.iter().any(|entry| matches!(entry.payload, Payload::CheckHealth(_))) {
-            self.compare_checks(now);
+            self.compare_checks(host, now);
         }
     }
 
     /// Tells each group which checks pass on another node. Only for those may the proxy be
     /// restarted on the host that holds the addresses.
-    fn compare_checks(&mut self, now: Instant) {
-        if !self.config.checks.iter().any(|check| check.restart_proxy) {
+    fn compare_checks(&mut self, host: &mut Host, now: Instant) {
+        if !host.config().checks.iter().any(|check| check.restart_proxy) {
             return;
         }
-        let Self { peer_health, groups, .. } = self;
-        let passing: BTreeSet<&str> = (0..peer_health.nodes.len())
-            .flat_map(|node| peer_health.checks(now, node))
+        let passing: BTreeSet<&str> = (0..self.nodes.len())
+            .flat_map(|node| self.checks(now, node))
             .filter(|(_, check, _)| check.verdict == Some(true))
             .map(|(name, ..)| name)
             .collect();
-        for group in groups.values_mut() {
+        for group in host.groups_mut(&EVERY_GROUP) {
             group.set_passing_elsewhere(now, |name| passing.contains(name));
         }
     }
@@ -339,7 +253,7 @@ impl Node {
             since,
             found: check.words.as_str().to_owned(),
         };
-        self.peer_health.checks(now, node).filter(|(name, ..)| about(name)).map(status).collect()
+        self.checks(now, node).filter(|(name, ..)| about(name)).map(status).collect()
     }
 
     /// Why another node is not healthy, from its own reports: failing checks and proxy failures.
@@ -347,7 +261,7 @@ impl Node {
         let counts = |name: &str| {
             group.health.checks().iter().any(|k| &*k.name == name && k.effect != Effect::Warn)
         };
-        let checks = self.peer_health.checks(now, node);
+        let checks = self.checks(now, node);
         let mut all: Vec<_> = checks
             .filter(|(name, ..)| counts(name))
             .filter_map(|(name, check, _)| match (check.verdict, check.words.as_str()) {
@@ -359,10 +273,102 @@ impl Node {
             })
             .collect();
         if let (Some(proxy), Some((count, _, last))) =
-            (&group.proxy, self.peer_health.failures(now, node, &group.config.name))
+            (&group.proxy, self.failures(now, node, &group.config.name))
         {
             all.push(why::describe_failures(&proxy.config, count, Some(last)));
         }
         all
     }
+}
+
+/// Why this node cannot get any lease, for a reason that other nodes need not have.
+pub(super) fn own_obstacle(gate: &GateState, now: Instant, lease: &Lease) -> Option<String> {
+    if !lease.is_settled() {
+        return Some(UNSETTLED.to_owned());
+    }
+    if let Some(why) = gate.problem() {
+        return Some(why.to_string());
+    }
+    let is_deaf = |voter: &VoterIx| lease.peers()[voter.index()].deaf_since().is_some();
+    let all = Voters::first(lease.peers().len());
+    let deaf = all.iter().filter(is_deaf).fold(Voters::NONE, Voters::with);
+    if deaf != Voters::NONE && !lease.is_majority(Voters(all.0 & !deaf.0)) {
+        return Some("too few other hosts hear it".to_owned());
+    }
+    (!lease.reaches_majority(now)).then(|| "it does not hear a majority of the voters".to_owned())
+}
+
+fn proxy_entries(host: &Host, now: Instant) -> Vec<Payload> {
+    let entry = |group: &Group| {
+        let proxy = group.proxy.as_ref()?;
+        let words = Text::new(proxy.last_failure.as_deref().unwrap_or_default());
+        let count = u16::try_from(proxy.failure_count()).unwrap_or(u16::MAX);
+        let ago = proxy.last_failure_age(now).unwrap_or_default();
+        let (group, state) = (name_hash(&group.config.name), proxy.state.kind());
+        Some(ProxyHealth { group, state, count, ago, words })
+    };
+    let mut all: Vec<_> =
+        host.groups().values().filter(|g| !g.is_retired()).filter_map(entry).collect();
+    all.sort_by_key(|proxy| std::cmp::Reverse(proxy.count));
+    all.into_iter().take(MAX_ENTRIES).map(Payload::ProxyHealth).collect()
+}
+
+/// Whether this node can serve each group. Those that it cannot serve come first.
+fn group_entries(host: &Host, gate: &GateState, now: Instant) -> impl Iterator<Item = Payload> {
+    let entry = |group: &Group| {
+        let trouble = trouble(host, gate, now, group);
+        let (words, since) = trouble.as_ref().map_or(("", now), |(why, since)| (why, *since));
+        CheckHealth {
+            check: name_hash(&group_check(&group.config.name)),
+            verdict: Some(trouble.is_none()),
+            since: now.since(since),
+            words: Text::new(words),
+        }
+    };
+    let mut all: Vec<_> = host.groups().values().filter(|g| !g.is_retired()).map(entry).collect();
+    all.sort_by_key(|group| group.verdict);
+    all.into_iter().take(MAX_ENTRIES).map(Payload::CheckHealth)
+}
+
+/// Why this node cannot serve a group, and since when. An operator's decision is no trouble, and
+/// neither is what keeps every node from serving: all of them would refer to each other.
+fn trouble(
+    host: &Host,
+    gate: &GateState,
+    now: Instant,
+    group: &Group,
+) -> Option<(String, Instant)> {
+    if group.forbidden().is_some() || group.is_in_maintenance() {
+        return None;
+    }
+    if let Some(since) = group.history.unfit_since() {
+        return Some((why::unfit_reason(group), since));
+    }
+    let proxy = group.proxy.as_ref().and_then(why::proxy_down);
+    let not_ready = || group.not_ready().map(ToString::to_string);
+    let lease = host.lease().filter(|_| group.is_leased() && !group.is_active());
+    let obstacle = || own_obstacle(gate, now, lease?);
+    let why = proxy.or_else(not_ready).or_else(obstacle)?;
+    Some((why, group.since())).filter(|(_, since)| now >= *since + MIN_TROUBLE_TIME)
+}
+
+fn check_entries(host: &Host, now: Instant) -> impl Iterator<Item = Payload> {
+    let (mut failing, mut passing) = (BTreeMap::new(), BTreeMap::new());
+    for check in host.groups().values().flat_map(|g| g.health.checks()) {
+        let list = if check.verdict == Some(true) { &mut passing } else { &mut failing };
+        if list.len() < MAX_ENTRIES {
+            list.insert(&*check.name, check);
+        }
+    }
+    let all: Vec<_> = failing.into_iter().chain(passing).take(MAX_ENTRIES).collect();
+    all.into_iter().map(move |(name, check)| {
+        let words = Text::new(check.failure_text());
+        let since = now.since(check.since);
+        Payload::CheckHealth(CheckHealth {
+            check: name_hash(name),
+            verdict: check.verdict,
+            since,
+            words,
+        })
+    })
 }

@@ -10,13 +10,15 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::config::Config;
 use crate::types::{Family, GroupId, IfIndex, Instant, Mac, VoterIx, is_link_local};
 use crate::wire::peer::Payload;
 
-use super::Node;
+use super::EVERY_GROUP;
 use super::anomalies::Anomaly;
 use super::event::Action;
 use super::group::Group;
+use super::host::Host;
 use super::lease::{self, Lease};
 use super::message;
 use super::status::PeerKind;
@@ -171,94 +173,141 @@ impl Peer {
     }
 }
 
-impl Node {
-    /// The addresses from which this node advertises and that the configuration does not name: those
-    /// on other networks than its own address.
-    pub(super) fn source_entries(&self) -> impl Iterator<Item = Payload> {
-        let own = &self.config.nodes[self.me];
-        let is_named = |ip: &IpAddr| {
-            own.address == *ip
-                || own.address6.is_some_and(|own| own == *ip)
-                || own.paths.contains(ip)
-        };
-        let sources = self.groups.values().filter(|group| !group.is_retired()).flat_map(|group| {
-            let port = group.port().and_then(|port| self.links.port(port));
-            group.config.families().filter_map(move |family| port?.source(family))
-        });
-        let all: BTreeSet<_> = sources.filter(|ip| !is_named(ip) && !is_link_local(*ip)).collect();
-        all.into_iter().take(MAX_SOURCES).map(Payload::AdvertSource)
-    }
-
-    /// Another node reports that it advertises from `ip`.
-    pub(super) fn record_source(&mut self, from: VoterIx, ip: IpAddr) {
-        let Some(node) = self.config.nodes.get(from.index()) else { return };
-        let Some(peer) = self.peers.iter_mut().find(|peer| peer.name == node.name) else { return };
-        if peer.has_address(ip) {
-            return;
-        }
-        if peer.sources.len() == MAX_SOURCES {
-            peer.sources.remove(0);
-        }
-        peer.sources.push(ip);
-        for group in self.groups.values_mut() {
-            if group.anomalies.foreign.is_from(ip) {
-                group.anomalies.foreign = Anomaly::default();
+pub(super) fn probe_peers(host: &mut Host, now: Instant, out: &mut Vec<Action>) {
+    while let Some(ifindex) = host.take_advertised_port() {
+        let Some(port) = host.links.port(ifindex) else { continue };
+        let sources = [port.source(Family::V4), port.source(Family::V6)];
+        let mut lost = Vec::new();
+        for peer in host.peers.iter_mut().filter(|p| host.links.on_link(ifindex, p.ip)) {
+            for source in sources.into_iter().flatten() {
+                if peer.probe(now, ifindex, source, out) == Change::Lost {
+                    let fact = message::Neighbour::Unreachable { node: &peer.name, ip: peer.ip };
+                    lost.push(Action::note(now, fact));
+                }
             }
         }
+        out.append(&mut lost);
     }
+}
 
-    /// Reports an accepted advert of a router that is neither a node nor configured for the group.
-    pub(super) fn note_foreign_router(
-        &mut self,
-        now: Instant,
-        id: GroupId,
-        from: IpAddr,
-        out: &mut Vec<Action>,
-    ) {
-        let is_node = |p: &Peer| p.kind == PeerKind::Node && p.has_address(from);
-        // A node's link-local address is not known, so it cannot be recognised.
-        if is_link_local(from) || self.peers.iter().any(is_node) || self.awaits_sources(now) {
-            return;
-        }
-        self.with_group(id, out, |group, out| {
-            if !group.destinations.contains(&from) && group.anomalies.foreign.record(now, from) {
-                let fact = message::Advert::Foreign(Some(group.config.vrid));
-                group.note(now, fact.sent_by(&from.to_string()), out);
-            }
-        });
+/// The addresses from which this node advertises and that the configuration does not name: those
+/// on other networks than its own address.
+pub(super) fn source_entries(host: &Host) -> impl Iterator<Item = Payload> {
+    let own = &host.config().nodes[host.me()];
+    let is_named = |ip: &IpAddr| {
+        own.address == *ip || own.address6.is_some_and(|own| own == *ip) || own.paths.contains(ip)
+    };
+    let sources = host.groups().values().filter(|group| !group.is_retired()).flat_map(|group| {
+        let port = group.port().and_then(|port| host.links.port(port));
+        group.config.families().filter_map(move |family| port?.source(family))
+    });
+    let all: BTreeSet<_> = sources.filter(|ip| !is_named(ip) && !is_link_local(*ip)).collect();
+    all.into_iter().take(MAX_SOURCES).map(Payload::AdvertSource)
+}
+
+/// Another node reports that it advertises from `ip`.
+pub(super) fn record_source(host: &mut Host, from: VoterIx, ip: IpAddr) {
+    let Some(name) = host.config().nodes.get(from.index()).map(|node| node.name.clone()) else {
+        return;
+    };
+    let Some(peer) = host.peers.iter_mut().find(|peer| peer.name == name) else { return };
+    if peer.has_address(ip) {
+        return;
     }
-
-    /// Whether a node may not have reported yet from which addresses it advertises.
-    fn awaits_sources(&self, now: Instant) -> bool {
-        let peers = self.lease.iter().flat_map(Lease::peers);
-        let mut starts = peers.filter_map(lease::Peer::started).chain([self.started]);
-        self.config.has_channel() && starts.any(|start| now < start + REPORT_TIME)
+    if peer.sources.len() == MAX_SOURCES {
+        peer.sources.remove(0);
     }
-
-    /// Whether the reachability of the peers is up to date: only a holder probes them.
-    pub(super) fn is_probing(&self) -> bool {
-        self.groups.values().any(Group::is_active)
-    }
-
-    /// Asks for the hardware addresses of silent voters, each time this node sends its state to the
-    /// peers.
-    ///
-    /// The kernel itself repeats an unanswered question only after a second. Until then it delays
-    /// all packets to that voter, even if the network works again. Any answer ends that.
-    pub(super) fn ask_silent_voters(&self, now: Instant, out: &mut Vec<Action>) {
-        let Some(lease) = self.lease.as_ref().filter(|lease| now >= lease.heartbeat_at()) else {
-            return;
-        };
-        let Some(own) = self.config.voters().nth(lease.me().index()) else { return };
-        let silent =
-            lease.silent_voters(now).filter_map(|voter| self.config.voters().nth(voter.index()));
-        for (source, target) in silent.flat_map(|voter| own.addresses().zip(voter.addresses())) {
-            let link = self.links.carrying(source);
-            if let Some(link) = link.filter(|link| self.links.on_link(link.index, target)) {
-                out.push(Action::Probe { ifindex: link.index, source, target, mac: None });
-            }
+    peer.sources.push(ip);
+    for group in host.groups_mut(&EVERY_GROUP) {
+        if group.anomalies.foreign.is_from(ip) {
+            group.anomalies.foreign = Anomaly::default();
         }
     }
+}
+
+/// Reports an accepted advert of a router that is neither a node nor configured for the group.
+pub(super) fn note_foreign_router(
+    host: &mut Host,
+    now: Instant,
+    id: GroupId,
+    from: IpAddr,
+    out: &mut Vec<Action>,
+) {
+    let is_node = |p: &Peer| p.kind == PeerKind::Node && p.has_address(from);
+    // A node's link-local address is not known, so it cannot be recognised.
+    if is_link_local(from) || host.peers.iter().any(is_node) || awaits_sources(host, now) {
+        return;
+    }
+    host.with_group(id, out, |group, out| {
+        if !group.destinations.contains(&from) && group.anomalies.foreign.record(now, from) {
+            let fact = message::Advert::Foreign(Some(group.config.vrid));
+            group.note(now, fact.sent_by(&from.to_string()), out);
+        }
+    });
+}
+
+/// Whether a node may not have reported yet from which addresses it advertises.
+fn awaits_sources(host: &Host, now: Instant) -> bool {
+    let peers = host.lease().into_iter().flat_map(Lease::peers);
+    let mut starts = peers.filter_map(lease::Peer::started).chain([host.started()]);
+    host.config().has_channel() && starts.any(|start| now < start + REPORT_TIME)
+}
+
+/// Whether the reachability of the peers is up to date: only a holder probes them.
+pub(super) fn is_probing(host: &Host) -> bool {
+    host.groups().values().any(Group::is_active)
+}
+
+/// Asks for the hardware addresses of silent voters, each time this node sends its state to the
+/// peers.
+///
+/// The kernel itself repeats an unanswered question only after a second. Until then it delays
+/// all packets to that voter, even if the network works again. Any answer ends that.
+pub(super) fn ask_silent_voters(host: &Host, now: Instant, out: &mut Vec<Action>) {
+    let Some(lease) = host.lease().filter(|lease| now >= lease.heartbeat_at()) else {
+        return;
+    };
+    let Some(own) = host.config().voters().nth(lease.me().index()) else { return };
+    let silent =
+        lease.silent_voters(now).filter_map(|voter| host.config().voters().nth(voter.index()));
+    for (source, target) in silent.flat_map(|voter| own.addresses().zip(voter.addresses())) {
+        let link = host.links.carrying(source);
+        if let Some(link) = link.filter(|link| host.links.on_link(link.index, target)) {
+            out.push(Action::Probe { ifindex: link.index, source, target, mac: None });
+        }
+    }
+}
+
+/// All other nodes, by their own addresses, and the routers of all groups.
+pub(super) fn peers(config: &Config, me: usize) -> Vec<Peer> {
+    let nodes = config.nodes.iter().enumerate().filter(|(ix, _)| *ix != me).flat_map(|(_, n)| {
+        let addresses = [Some(n.address), n.address6.map(IpAddr::V6)];
+        addresses.into_iter().flatten().map(|ip| (n.name.clone(), ip, PeerKind::Node, &*n.paths))
+    });
+    let routers = config.groups.iter().flat_map(|g| &g.routers);
+    let routers = routers.map(|r| (r.name.clone(), r.address, PeerKind::Router, &[][..]));
+    let mut peers: Vec<Peer> = Vec::new();
+    for (name, ip, kind, paths) in nodes.chain(routers) {
+        if !peers.iter().any(|p| p.ip == ip) {
+            let mut peer = Peer::new(name, ip, kind);
+            peer.paths = paths.to_vec();
+            peers.push(peer);
+        }
+    }
+    peers
+}
+
+/// Keeps the state of peers that stay.
+pub(super) fn merge(old: Vec<Peer>, mut new: Vec<Peer>) -> Vec<Peer> {
+    for was in old {
+        if let Some(is) = new.iter_mut().find(|p| p.ip == was.ip && p.name == was.name) {
+            // A router may have become a node.
+            let (kind, paths) = (is.kind, std::mem::take(&mut is.paths));
+            *is = was;
+            (is.kind, is.paths) = (kind, paths);
+        }
+    }
+    new
 }
 
 #[cfg(test)]
@@ -272,6 +321,7 @@ mod tests {
     use crate::wire::peer::{Head, Message};
 
     use super::*;
+    use crate::core::Node;
 
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
     const THERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 2));

@@ -7,7 +7,6 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::types::{Instant, VoterIx};
 
-use super::Node;
 use super::message::Voter;
 use super::status::Condition;
 
@@ -65,16 +64,4 @@ pub(super) fn conditions(
         Some(Condition::new(since, Voter::Refused { nodes, why, has_majority: works, config }))
     };
     refused.chunks(together).filter_map(describe).collect()
-}
-
-impl Node {
-    /// The conditions for refused nodes, if no group has a lease.
-    pub(super) fn refused_nodes(&self, now: Instant) -> Vec<Condition> {
-        let silent = self.others().filter(|voter| !self.is_heard_lately(now, voter.index()));
-        let refused = silent.filter_map(|voter| {
-            let (why, since) = self.peer_health.refused.get(now, voter)?;
-            Some((self.voter_name(voter), why, since))
-        });
-        conditions(&self.config, &refused.collect::<Vec<_>>(), false)
-    }
 }

@@ -4,18 +4,18 @@
 //! other nodes were told to rely on that. The decision is final, as another node may already rely
 //! on it.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::config::TICK;
-use crate::types::{GroupId, Instant, VoterIx, Voters};
+use crate::types::{Instant, VoterIx, Voters};
 
+use super::GroupRange;
 use super::event::{Action, Watchdog};
 use super::group::Group;
+use super::host::Host;
 use super::message::{self, ResetReason};
 use super::reason::Reason;
 use super::status::{Condition, Role, WatchdogStatus};
-use super::{EVERY_GROUP, Node};
 
 /// How long a host that was cut off must hear a majority, and be heard by it, before no node can be
 /// waiting for its reset any more.
@@ -81,8 +81,8 @@ impl SelfFence {
     }
 
     /// The next deadline.
-    pub(super) fn due(&self) -> Option<Instant> {
-        self.due.filter(|_| self.armed().is_some() && !self.is_reset_decided())
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.due.filter(|_| self.can_reset())
     }
 
     /// The time after which the host is reset without a keepalive from vipd.
@@ -115,11 +115,15 @@ impl SelfFence {
             .map(|c| Condition::new(c.since, message::Watchdog::ResetPending(&c.why)));
         missing.into_iter().chain(reset)
     }
-}
 
-impl Node {
-    pub(super) fn on_watchdog(&mut self, now: Instant, watchdog: Watchdog, out: &mut Vec<Action>) {
-        if self.self_fence.watchdog == watchdog {
+    pub(super) fn on_watchdog(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        watchdog: Watchdog,
+        out: &mut Vec<Action>,
+    ) {
+        if self.watchdog == watchdog {
             return;
         }
         let mut note = |fact| out.push(Action::note(now, fact));
@@ -136,45 +140,45 @@ impl Node {
             Watchdog::Failed(why) => note(message::Watchdog::Missing { why }),
             Watchdog::Absent => note(message::Watchdog::Disarmed),
         }
-        self.self_fence.watchdog = watchdog;
-        self.self_fence.since = now;
-        self.announce_watchdog();
+        self.watchdog = watchdog;
+        self.since = now;
+        self.announce_watchdog(host);
     }
 
     /// Tells the other voters, with the next message, how soon this host is reset if it is cut off.
-    pub(super) fn announce_watchdog(&mut self) {
-        let armed = self.self_fence.armed().and_then(|_| self.config.reset_after());
-        if let Some(lease) = &mut self.lease {
+    pub(super) fn announce_watchdog(&self, host: &mut Host) {
+        let armed = self.armed().and_then(|_| host.config().reset_after());
+        if let Some(lease) = host.lease_mut() {
             lease.set_watchdog(armed);
         }
     }
 
-    /// Resets this host if it cannot release a group. Returns whether that is decided.
-    pub(super) fn reset_if_stuck(
+    /// Why this host must be reset now: it cannot release a group, or it was cut off.
+    pub(super) fn update(
         &mut self,
+        host: &Host,
         now: Instant,
-        touched: &RangeInclusive<GroupId>,
-        out: &mut Vec<Action>,
-    ) -> bool {
-        if self.self_fence.armed().is_none() || self.self_fence.is_reset_decided() {
-            return false;
+        touched: &GroupRange,
+    ) -> Option<ResetReason> {
+        if !self.can_reset() {
+            return None;
         }
-        let groups = self.groups.range(super::within(touched)).map(|(_, g)| g);
+        let groups = host.groups().range(super::within(touched)).map(|(_, g)| g);
         let stuck =
-            groups.filter(|g| g.is_stuck()).find(|g| self.leftovers(now, g).require_reset());
-        let why = stuck.map(|group| self.reset_reason(now, group));
-        if let Some(why) = why.or_else(|| self.cut_off_reason(now)) {
-            self.decide_reset(now, why, out);
-        }
-        self.self_fence.is_reset_decided()
+            groups.filter(|g| g.is_stuck()).find(|g| leftovers(host, now, g).require_reset());
+        stuck.map(|group| reset_reason(host, now, group)).or_else(|| self.cut_off_reason(host, now))
+    }
+
+    fn can_reset(&self) -> bool {
+        self.armed().is_some() && !self.is_reset_decided()
     }
 
     /// Why this host must reset itself after it was cut off: it served a group of `lease+fence`,
     /// and the others may be waiting for the reset.
-    fn cut_off_reason(&mut self, now: Instant) -> Option<ResetReason> {
-        let limit = self.config.cut_off_limit();
-        let (Some(limit), Some(lease)) = (limit, &self.lease) else {
-            (self.self_fence.served_until, self.self_fence.due) = (None, None);
+    fn cut_off_reason(&mut self, host: &Host, now: Instant) -> Option<ResetReason> {
+        let limit = host.config().cut_off_limit();
+        let (Some(limit), Some(lease)) = (limit, host.lease()) else {
+            (self.served_until, self.due) = (None, None);
             return None;
         };
         let holds = lease.strict_groups().filter_map(|place| lease.held_until(now, place)).max();
@@ -184,18 +188,18 @@ impl Node {
         };
         let connected = lease.heard(now).iter().filter(hears).fold(Voters::NONE, Voters::with);
         let connected = lease.is_majority(connected);
-        let fence = &mut self.self_fence;
-        fence.connected_since = connected.then(|| fence.connected_since.unwrap_or(now));
+
+        self.connected_since = connected.then(|| self.connected_since.unwrap_or(now));
         // A host that was just cut off still believes for a moment that it is heard.
         let since =
-            fence.connected_since.zip(fence.served_until).map(|(since, until)| since.max(until));
+            self.connected_since.zip(self.served_until).map(|(since, until)| since.max(until));
         if holds.is_some() {
-            fence.served_until = holds;
+            self.served_until = holds;
         } else if since.is_some_and(|since| now >= since + RECONNECTED) {
-            fence.served_until = None;
+            self.served_until = None;
         }
-        let over = fence.served_until.map(|until| until + limit);
-        fence.due = over.filter(|over| *over > now);
+        let over = self.served_until.map(|until| until + limit);
+        self.due = over.filter(|over| *over > now);
         // Voters that were stopped in order have announced it, so they do not count as a majority
         // against this host.
         let away = lease
@@ -206,55 +210,54 @@ impl Node {
         over.filter(|over| now >= *over && lost).map(|_| ResetReason::CutOff(limit))
     }
 
-    pub(super) fn reset_after_failed_stop(&mut self, now: Instant, out: &mut Vec<Action>) {
-        let left = |g: &Group| !g.is_stopped() && g.has_others();
-        let armed = self.self_fence.armed().is_some() && !self.self_fence.is_reset_decided();
-        if armed && let Some(group) = self.groups.values().find(|g| left(g)) {
-            let why = ResetReason::StopTimedOut { group: group.config.name.clone() };
-            self.decide_reset(now, why, out);
-        }
+    /// Why this host must be reset after a stop has taken too long.
+    pub(super) fn after_failed_stop(&self, host: &Host) -> Option<ResetReason> {
+        let group = host.groups().values().find(|g| !g.is_stopped() && g.has_others())?;
+        self.can_reset().then(|| ResetReason::StopTimedOut { group: group.config.name.clone() })
     }
 
-    fn leftovers(&self, now: Instant, group: &Group) -> Leftovers {
-        Leftovers {
-            addresses: group.addresses_stuck(),
-            proxy: group.proxy_stuck().is_some(),
-            others: group.has_others(),
-            held: self.other_holder(now, group).is_some(),
-            listens: group.role() == Role::Backup,
-        }
-    }
-
-    fn other_holder(&self, now: Instant, group: &Group) -> Option<String> {
-        let holder = self.active_node(now, group)?;
-        Some(holder).filter(|name| *name != self.config.nodes[self.me].name)
-    }
-
-    fn reset_reason(&self, now: Instant, group: &Group) -> ResetReason {
-        let name = group.config.name.clone();
-        match group.proxy_stuck() {
-            Some((proxy, why)) => ResetReason::ProxyStuck { group: name, proxy, why: why.into() },
-            None => {
-                ResetReason::AddressesStuck { group: name, holder: self.other_holder(now, group) }
-            }
-        }
-    }
-
-    fn decide_reset(&mut self, now: Instant, why: ResetReason, out: &mut Vec<Action>) {
-        let by = now + self.self_fence.armed().unwrap_or_default() + TICK;
-        let at_once = matches!(&self.self_fence.watchdog, Watchdog::Armed(armed) if armed.reboots);
+    /// Makes the reset final, and stops all groups.
+    pub(super) fn decide_reset(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        why: ResetReason,
+        out: &mut Vec<Action>,
+    ) {
+        let by = now + self.armed().unwrap_or_default() + TICK;
+        let at_once = matches!(&self.watchdog, Watchdog::Armed(armed) if armed.reboots);
         let fact = if at_once {
             message::Watchdog::Reboots(&why)
         } else {
             message::Watchdog::ResetsWithin(&why, by.since(now))
         };
         out.push(Action::note(now, fact));
-        let reset = Action::ResetHost { why: why.to_string() };
-        self.self_fence.reset = Some(ResetDecision { why, since: now, by });
+        self.reset = Some(ResetDecision { why, since: now, by });
         // Release what can still be released.
-        self.each_group(out, |group, out| group.stop_for_good(now, Reason::Resetting, out));
-        self.update_leases(now, &EVERY_GROUP, out);
-        out.push(reset);
+        host.each_group(out, |group, out| group.stop_for_good(now, Reason::Resetting, out));
+    }
+}
+
+fn leftovers(host: &Host, now: Instant, group: &Group) -> Leftovers {
+    Leftovers {
+        addresses: group.addresses_stuck(),
+        proxy: group.proxy_stuck().is_some(),
+        others: group.has_others(),
+        held: other_holder(host, now, group).is_some(),
+        listens: group.role() == Role::Backup,
+    }
+}
+
+fn other_holder(host: &Host, now: Instant, group: &Group) -> Option<String> {
+    let holder = host.active_node(now, group)?;
+    Some(holder).filter(|name| *name != host.name())
+}
+
+fn reset_reason(host: &Host, now: Instant, group: &Group) -> ResetReason {
+    let name = group.config.name.clone();
+    match group.proxy_stuck() {
+        Some((proxy, why)) => ResetReason::ProxyStuck { group: name, proxy, why: why.into() },
+        None => ResetReason::AddressesStuck { group: name, holder: other_holder(host, now, group) },
     }
 }
 

@@ -9,59 +9,124 @@ use crate::config::{Effect, ProxyKind};
 use crate::types::{IfIndex, Instant};
 
 use super::addresses::{CONFLICT_LIFETIME, Op, Slot};
-use super::anomalies::ANOMALY_LIFETIME;
 use super::check::CheckState;
 use super::election::Election;
+use super::fencing::Fencing;
+use super::gate_state::GateState;
 use super::group::Group;
+use super::holders::Holders;
+use super::host::Host;
+use super::lifecycle::Lifecycle;
 use super::links::Links;
+use super::loan::Loan;
 use super::message::{self, Check, Fitness, Neighbour, ProxyState};
+use super::operator::Operator;
+use super::peer_health::PeerHealth;
 use super::presence::Peer;
 use super::proxy::{ProxySupervisor, State};
+use super::receive::Receiver;
+use super::refused::RefusedVoters;
+use super::routing::Routing;
+use super::self_fence::SelfFence;
 use super::status::{
     AddressState, AddressStatus, CheckStatus, Condition, ElectionStatus, GroupStatus, Heard,
-    PeerKind, PeerStatus, ProxyStatus, Role, Severity, Status,
+    PeerKind, PeerStatus, ProxyStatus, Severity, Status,
 };
-use super::{Node, why};
+use super::why;
+use super::{explain, kernel, presence, refused, witness};
 
 /// How long a holder may hear no peer before that is reported.
 pub(super) const UNHEARD_GRACE: Duration = Duration::from_secs(3);
 
-impl Node {
+/// The components that the status describes. It cannot change them.
+pub(super) struct View<'a> {
+    pub(super) host: &'a Host,
+    pub(super) gate: &'a GateState,
+    pub(super) receiver: &'a Receiver,
+    pub(super) lifecycle: &'a Lifecycle,
+    pub(super) loan: &'a Loan,
+    pub(super) fencing: &'a Fencing,
+    pub(super) self_fence: &'a SelfFence,
+    pub(super) operator: &'a Operator,
+    pub(super) peer_health: &'a PeerHealth,
+    pub(super) refused: &'a RefusedVoters,
+    pub(super) holders: &'a Holders,
+    pub(super) routing: &'a Routing,
+}
+
+impl View<'_> {
     /// The current state of this node.
-    pub fn status(&self, now: Instant) -> Status {
-        if let Some(view) = self.lease_view().filter(|_| self.is_witness()) {
-            return self.witness_status(now, view);
+    pub(super) fn status(&self, now: Instant) -> Status {
+        if let Some(view) = self.lease_view().filter(|_| self.host.is_witness()) {
+            return witness::witness_status(self.host, now, view);
         }
         Status {
-            cluster: self.config.cluster.clone(),
-            node: self.config.nodes[self.me].name.clone(),
+            cluster: self.host.config().cluster.clone(),
+            node: self.host.name().to_owned(),
             now,
-            started: self.started,
+            started: self.host.started(),
             peers: self.peer_statuses(now),
             groups: self
-                .order
+                .host
+                .order()
                 .iter()
-                .filter_map(|id| self.groups.get(id))
-                .chain(self.groups.values().filter(|g| g.is_retired()))
+                .filter_map(|id| self.host.groups().get(id))
+                .chain(self.host.groups().values().filter(|g| g.is_retired()))
                 .map(|g| self.group_status(now, g))
                 .collect(),
             conditions: self.conditions(now),
             voting: self.voting_status(now),
-            fencing: self.fencing_status(now),
-            decisions: self.decision_status(now),
+            fencing: self.fencing.status(self.host, self.loan, now),
+            decisions: self.operator.status(now),
             gate: None,
             watchdog: self.self_fence.status(),
-            dropped: vec![("vrid-errors".to_owned(), self.unknown_vrid)],
+            dropped: vec![("vrid-errors".to_owned(), self.receiver.unknown_vrid())],
             hooks: Vec::new(),
             connections: Vec::new(),
             further: Vec::new(),
         }
     }
 
+    /// The other nodes that cannot serve a group.
+    fn peer_conditions(&self, now: Instant, group: &Group) -> Vec<Condition> {
+        // During the first start no node can serve, which has a condition of its own.
+        if self.host.lease().is_some_and(|lease| !lease.is_settled()) {
+            return Vec::new();
+        }
+        // A check that fails here, too, has a condition of its own.
+        let fails_here = |name: &str| group.health.failing().any(|check| &*check.name == name);
+        let is_shared = |node| {
+            let mut checks = self.peer_health.checks(now, node);
+            checks.any(|(name, check, _)| check.verdict == Some(false) && fails_here(name))
+        };
+        let is_silent = |voter| self.host.lease().is_some_and(|l| !l.is_alive(now, voter));
+        let broken = self.host.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
+            let (node, name) = (self.host.voter_name(voter), &group.config.name);
+            let (why, since) = self.peer_health.trouble(now, voter.index(), name)?;
+            let fact = Fitness::PeerUnfit { node: &node, why: &why };
+            let is_own =
+                self.operator.forbidden(now, name, &node).is_none() && !is_shared(voter.index());
+            is_own.then(|| Condition::new(since, fact))
+        });
+        broken.collect()
+    }
+
+    /// The conditions for refused nodes, if no group has a lease.
+    pub(super) fn refused_nodes(&self, now: Instant) -> Vec<Condition> {
+        let silent =
+            self.host.others().filter(|voter| !self.operator.is_heard_lately(now, voter.index()));
+        let refused = silent.filter_map(|voter| {
+            let (why, since) = self.refused.get(now, voter)?;
+            Some((self.host.voter_name(voter), why, since))
+        });
+        refused::conditions(self.host.config(), &refused.collect::<Vec<_>>(), false)
+    }
+
     fn peer_statuses(&self, now: Instant) -> Vec<PeerStatus> {
-        let is_probing = self.is_probing();
-        let mut peers: Vec<_> = self.peers.iter().map(|p| peer_status(p, is_probing)).collect();
-        for seen in self.groups.values().filter_map(|g| g.anomalies.foreign.recent(now)) {
+        let is_probing = presence::is_probing(self.host);
+        let mut peers: Vec<_> =
+            self.host.peers.iter().map(|p| peer_status(p, is_probing)).collect();
+        for seen in self.host.groups().values().filter_map(|g| g.anomalies.foreign.recent(now)) {
             if !peers.iter().any(|p| p.address == seen.from) {
                 peers.push(PeerStatus {
                     name: seen.from.to_string(),
@@ -80,11 +145,9 @@ impl Node {
     fn conditions(&self, now: Instant) -> Vec<Condition> {
         // Problems that clients notice come first.
         let mut conditions = self.unserved_conditions(now);
-        if let Some((at, late)) = self.stalled.filter(|(at, _)| now <= *at + ANOMALY_LIFETIME) {
-            conditions.push(Condition::new(at, message::Lifecycle::Stalled(late)));
-        }
-        let active = self.groups.values().filter(|g| g.is_active()).map(|g| g.since()).min();
-        for peer in self.peers.iter().filter(|_| active.is_some()) {
+        conditions.extend(self.lifecycle.condition(now));
+        let active = self.host.groups().values().filter(|g| g.is_active()).map(|g| g.since()).min();
+        for peer in self.host.peers.iter().filter(|_| active.is_some()) {
             if let Some((false, since)) = peer.reachable {
                 let fact = Neighbour::Unreachable { node: &peer.name, ip: peer.ip };
                 conditions.push(Condition::new(since, fact));
@@ -93,24 +156,24 @@ impl Node {
         let heard = |p: &Peer| p.last_advert.is_some() || matches!(p.reachable, Some((true, _)));
         if let Some(since) = active
             && now >= since + UNHEARD_GRACE
-            && !self.peers.is_empty()
-            && !self.peers.iter().any(heard)
+            && !self.host.peers.is_empty()
+            && !self.host.peers.iter().any(heard)
         {
             conditions.push(Condition::new(since, Neighbour::NoneHeard));
         }
-        conditions.extend(self.loan_conditions(now));
+        conditions.extend(self.loan.conditions(self.host, now));
         conditions.extend(self.voting_conditions(now));
-        conditions.extend(self.fencing_conditions(now));
+        conditions.extend(self.fencing.conditions(self.host, now));
         conditions.extend(self.self_fence.conditions());
-        conditions.extend(self.operator_conditions(now));
-        conditions.extend(self.stuck_routing());
+        conditions.extend(self.operator.conditions(self.host, now));
+        conditions.extend(self.routing.stuck_conditions(self.host));
         conditions
     }
 
     fn group_status(&self, now: Instant, group: &Group) -> GroupStatus {
         let (candidates, outlook) = self.explain_candidates(now, group);
-        let active = self.active_node(now, group);
-        let (served_since, moved) = self.served(group.id, active.as_deref());
+        let active = self.host.active_node(now, group);
+        let (served_since, moved) = self.holders.served(self.host, group.id, active.as_deref());
         GroupStatus {
             name: group.config.name.clone(),
             role: group.role(),
@@ -120,7 +183,7 @@ impl Node {
             version: group.config.version,
             interface: group
                 .port()
-                .and_then(|ix| self.links.get(ix))
+                .and_then(|ix| self.host.links.get(ix))
                 .map(|l| l.name.to_string())
                 .or_else(|| group.config.interface.clone()),
             priority: group.priority,
@@ -129,8 +192,8 @@ impl Node {
             served_since,
             moved,
             may_fail: self.may_fail(now, group),
-            routers: Self::other_routers(now, group),
-            addresses: address_statuses(group, &self.links),
+            routers: explain::other_routers(now, group),
+            addresses: address_statuses(group, &self.host.links),
             elections: group.elections.iter().map(election_status).collect(),
             proxy: group.proxy.as_ref().map(proxy_status),
             safety: group.config.safety.name().to_owned(),
@@ -143,13 +206,13 @@ impl Node {
                 .map(|at| (at, group.history.flap_damping().relapses())),
             candidates,
             outlook,
-            routing: self.routing_status(group),
+            routing: self.routing.status(self.host, group),
             conditions: {
                 let mut all = group_conditions(now, group);
                 all.extend(self.peer_conditions(now, group));
                 all.extend(self.conflict(now, group));
-                all.extend(self.routing_conditions(group));
-                all.extend(self.loopback_conditions(group));
+                all.extend(self.routing.conditions(self.host, group));
+                all.extend(kernel::loopback_conditions(self.host, group));
                 all
             },
         }
@@ -161,34 +224,8 @@ impl Node {
         if !group.is_active() || now > seen.last + CONFLICT_LIFETIME {
             return None;
         }
-        let node = self.peers.iter().find(|peer| peer.has(mac)).map(|peer| peer.name.as_str());
+        let node = self.host.peers.iter().find(|peer| peer.has(mac)).map(|peer| peer.name.as_str());
         Some(Condition::new(seen.since, Neighbour::Conflict { ip: seen.from, mac, node }))
-    }
-
-    /// Whether this is the address of a known peer. A node's IPv6 adverts have a link-local source
-    /// that may not be configured, so the other family's advert is preferred.
-    fn is_peer(&self, ip: IpAddr) -> bool {
-        self.peers.iter().any(|p| p.has_address(ip))
-    }
-
-    /// The name of the Active node, if its last advert is recent enough.
-    pub(super) fn active_node(&self, now: Instant, group: &Group) -> Option<String> {
-        if matches!(group.role(), Role::Active | Role::Releasing) {
-            return Some(self.config.nodes[self.me].name.clone());
-        }
-        if let Some(lease) = self.lease_status(now, group) {
-            return lease.holder;
-        }
-        let own = group.effective_priority();
-        let heard = group
-            .elections
-            .iter()
-            .filter_map(|e| e.heard.map(|h| (h, e.learned.down_interval(e.version, own))))
-            .filter(|(h, down)| h.priority.0 > 0 && now <= h.at + *down)
-            .map(|(h, _)| h)
-            .max_by_key(|h| (self.is_peer(h.from), h.at))?;
-        let peer = self.peers.iter().find(|p| p.has_address(heard.from));
-        Some(peer.map_or_else(|| heard.from.to_string(), |p| p.name.clone()))
     }
 }
 

@@ -8,8 +8,9 @@ use crate::config::{Config, Sessions, Subject};
 use crate::types::{FilePlace, GroupId, Instant, VoterIx};
 use crate::wire::peer::health::CheckHealth;
 
-use super::Node;
 use super::event::Action;
+use super::host::Host;
+use super::peer_health::PeerHealth;
 
 /// How long this node waits until a replaced holder counts as silent. A lease ends before that.
 const WAIT_FOR_SILENCE: Duration = Duration::from_secs(3);
@@ -34,42 +35,43 @@ impl StaleSessions {
         let known = std::mem::take(holders).into_iter();
         *holders = known.filter_map(|(group, node)| Some((group, place(node)?))).collect();
     }
-}
 
-impl Node {
-    pub(super) fn remember_holder(&mut self, group: GroupId, holder: VoterIx) {
-        if self.config.sessions.is_some() {
-            self.stale_sessions.holders.insert(group, holder);
+    pub(super) fn remember_holder(&mut self, host: &Host, group: GroupId, holder: VoterIx) {
+        if host.config().sessions.is_some() {
+            self.holders.insert(group, holder);
         }
     }
 
     /// This node has taken the group over from `silent`, or else from its last known holder.
     pub(super) fn check_old_holder(
         &mut self,
+        host: &Host,
         now: Instant,
         group: GroupId,
         silent: Option<VoterIx>,
     ) {
-        let last = self.stale_sessions.holders.remove(&group);
-        if let Some(before) = silent.or(last).filter(|_| self.config.sessions.is_some()) {
-            self.stale_sessions
-                .replaced
-                .entry(before)
-                .or_insert((now + CHECK_INTERVAL, now + WAIT_FOR_SILENCE));
+        let last = self.holders.remove(&group);
+        if let Some(before) = silent.or(last).filter(|_| host.config().sessions.is_some()) {
+            self.replaced.entry(before).or_insert((now + CHECK_INTERVAL, now + WAIT_FOR_SILENCE));
         }
     }
 
     /// Ends the sessions of replaced holders that are gone or cannot reach the databases.
-    pub(super) fn end_stale_sessions(&mut self, now: Instant, out: &mut Vec<Action>) {
-        let Some(lease) = &self.lease else { return self.stale_sessions.replaced.clear() };
+    pub(super) fn tick(
+        &mut self,
+        host: &Host,
+        peer_health: &PeerHealth,
+        now: Instant,
+        out: &mut Vec<Action>,
+    ) {
+        let Some(lease) = host.lease() else { return self.replaced.clear() };
         let cut_off: Vec<_> = self
-            .stale_sessions
             .replaced
             .keys()
             .copied()
-            .filter(|node| self.is_cut_off(now, *node))
+            .filter(|node| is_cut_off(host, peer_health, now, *node))
             .collect();
-        self.stale_sessions.replaced.retain(|node, (check_at, until)| {
+        self.replaced.retain(|node, (check_at, until)| {
             if now < *check_at {
                 return true;
             }
@@ -82,21 +84,21 @@ impl Node {
         });
     }
 
-    /// Whether another node holds no group, and a check that needs the databases fails there. Such
-    /// a node cannot end its own sessions.
-    fn is_cut_off(&self, now: Instant, node: VoterIx) -> bool {
-        let Some(lease) = &self.lease else { return false };
-        let serves = |place| lease.holder(now, place).is_some_and(|(holder, _)| holder == node);
-        let failing = |(name, check, _): (&str, &CheckHealth, Instant)| {
-            check.verdict == Some(false) && needs_databases(&self.config, name)
-        };
-        !FilePlace::all().zip(&self.order).any(|(place, _)| serves(place))
-            && self.peer_health.checks(now, node.index()).any(failing)
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.replaced.values().map(|(check_at, _)| *check_at).min()
     }
+}
 
-    pub(super) fn stale_sessions_deadline(&self) -> Option<Instant> {
-        self.stale_sessions.replaced.values().map(|(check_at, _)| *check_at).min()
-    }
+/// Whether another node holds no group, and a check that needs the databases fails there. Such
+/// a node cannot end its own sessions.
+fn is_cut_off(host: &Host, peer_health: &PeerHealth, now: Instant, node: VoterIx) -> bool {
+    let Some(lease) = host.lease() else { return false };
+    let serves = |place| lease.holder(now, place).is_some_and(|(holder, _)| holder == node);
+    let failing = |(name, check, _): (&str, &CheckHealth, Instant)| {
+        check.verdict == Some(false) && needs_databases(host.config(), name)
+    };
+    !FilePlace::all().zip(host.order()).any(|(place, _)| serves(place))
+        && peer_health.checks(now, node.index()).any(failing)
 }
 
 fn needs_databases(config: &Config, check: &str) -> bool {

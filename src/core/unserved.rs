@@ -5,19 +5,20 @@ use std::time::Duration;
 use crate::config::Safety;
 use crate::types::{FilePlace, Instant, Voters};
 
-use super::Node;
+use super::fencing;
 use super::group::Group;
 use super::message::Unserved;
+use super::snapshot::View;
 use super::status::Condition;
 
 /// An error is reported after this time. A normal change of the holder is faster.
 const MIN_UNSERVED_TIME: Duration = Duration::from_secs(1);
 
-impl Node {
+impl View<'_> {
     pub(super) fn unserved_conditions(&self, now: Instant) -> Vec<Condition> {
         let groups = FilePlace::all()
-            .zip(&self.order)
-            .filter_map(|(place, id)| Some((place, self.groups.get(id)?)));
+            .zip(self.host.order())
+            .filter_map(|(place, id)| Some((place, self.host.groups().get(id)?)));
         let unserved = groups.filter_map(|(place, group)| {
             let since = self.unserved_since(now, place, group)?;
             let why = self.why_unserved(now, place, group);
@@ -29,7 +30,7 @@ impl Node {
     /// Since when no host serves a group, as far as known here. `None` if an operator's decision is
     /// the reason, as that has its own condition.
     fn unserved_since(&self, now: Instant, place: FilePlace, group: &Group) -> Option<Instant> {
-        let lease = self.lease.as_ref().filter(|_| group.is_leased())?;
+        let lease = self.host.lease().filter(|_| group.is_leased())?;
         // If the silent voters are a majority, they may serve the group.
         let silent =
             lease.silent_voters(now).filter(|voter| !lease.peers()[voter.index()].is_stopped());
@@ -37,31 +38,34 @@ impl Node {
             return None;
         }
         let held = lease.held_until(now, place).is_some() || lease.holder(now, place).is_some();
-        let me = &self.config.nodes[self.me].name;
+        let me = self.host.name();
         if held
             || group.is_in_maintenance()
-            || self.forbidden(now, &group.config.name, me).is_some()
+            || self.operator.forbidden(now, &group.config.name, me).is_some()
         {
             return None;
         }
         let ended = lease.peers().iter().filter_map(|e| e.holds_until(place));
-        let last = self.last_holder(group).and_then(|name| self.node_ix(Some(name)));
+        let last = self
+            .holders
+            .last_holder(self.host, group)
+            .and_then(|name| self.host.node_ix(Some(name)));
         let heard = last.and_then(|voter| lease.peers().get(voter)?.last_heard());
-        let known = heard.into_iter().chain([group.since(), self.started]);
+        let known = heard.into_iter().chain([group.since(), self.host.started()]);
         let since = ended.filter(|at| *at <= now).chain(known).max()?;
         Some(since).filter(|since| now >= *since + MIN_UNSERVED_TIME)
     }
 
     fn why_unserved(&self, now: Instant, place: FilePlace, group: &Group) -> Unserved<'_> {
         if group.config.safety == Safety::LeaseFence
-            && let Some(lost) = self.blocking_node(now, place)
+            && let Some(lost) = fencing::blocking_node(self.host, now, place)
         {
-            let node = self.config.nodes.get(lost.index());
+            let node = self.host.config().nodes.get(lost.index());
             return Unserved::Blocked {
-                node: self.voter_name(lost),
+                node: self.host.voter_name(lost),
                 fencing: self.fencing.phase(lost),
                 has_device: node.is_some_and(|node| !node.fence.is_empty()),
-                reset: self.reset_by(lost),
+                reset: self.fencing.reset_by(self.host, lost),
             };
         }
         match self.lease_view().and_then(|view| view.no_majority(now).into_iter().next()) {

@@ -80,12 +80,12 @@ impl Tracer {
             return None;
         }
         self.entries.extend(std::mem::take(&mut self.heard).into_values());
-        node.gate_id.zip(Some(std::mem::take(&mut self.entries)))
+        node.gate_id().zip(Some(std::mem::take(&mut self.entries)))
     }
 
     fn lease(&mut self, now: Instant, node: &Node, group: GroupId, until: Instant) -> Option<()> {
-        let lease = node.lease.as_ref()?;
-        let place = node.place(group)?;
+        let lease = node.host().lease()?;
+        let place = node.host().place(group)?;
         let held = lease.held_until(now, place).and(lease.group_lease(place))?;
         let (list, epoch) = (held.active_list(), held.epoch());
         self.extend(now, (list.id(), None), until, || {
@@ -101,7 +101,7 @@ impl Tracer {
         (list, voter): (ListId, VoterIx),
         (gate, round): (GateId, u64),
     ) -> Option<()> {
-        let lease = node.lease.as_ref().filter(|lease| lease.gate() == Some(gate))?;
+        let lease = node.host().lease().filter(|lease| lease.gate() == Some(gate))?;
         // The number of a round is the time when it began.
         let asked = Instant::from_nanos(round);
         let until = asked + lease.terms().term;
@@ -113,7 +113,7 @@ impl Tracer {
             // A node without a majority asks again and again, and would fill the trace.
             let (list, _) = lease.vote_for(list).filter(|_| lease.reaches_majority(now))?;
             let (right, addresses) =
-                (Right::Vote { of: node.voter_name(voter) }, list.addresses().into());
+                (Right::Vote { of: node.host().voter_name(voter) }, list.addresses().into());
             Some(Period { right, addresses, from: now, until, is_over: false })
         })
     }

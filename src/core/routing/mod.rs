@@ -20,7 +20,7 @@ use crate::types::{Family, IfIndex};
 
 use super::event::Failure;
 
-pub(super) use node::NodeRouting;
+pub(super) use node::Routing;
 pub use reconciler::Reconciler;
 
 /// A route or a rule. Routes sort first, so that no rule refers to a table that is still empty.

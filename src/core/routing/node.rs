@@ -1,22 +1,21 @@
 //! Which routes and rules this node needs, and what it reports about them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 
 use crate::config;
 use crate::types::{GroupId, IfIndex, Instant};
 
-use super::super::Node;
 use super::super::event::{Action, Link};
 use super::super::group::Group;
+use super::super::host::Host;
 use super::super::message;
 use super::super::status::{Condition, RoutingState, RoutingStatus};
-use super::super::within;
+use super::super::{GroupRange, within};
 use super::{Entry, Report, Trouble, Wanted};
 
 /// The routes and rules that were requested, and their reported state.
 #[derive(Debug, Default)]
-pub(in super::super) struct NodeRouting {
+pub(crate) struct Routing {
     /// Groups whose addresses were added and not released since.
     on: BTreeSet<GroupId>,
     /// The last request; `None` before the first.
@@ -33,55 +32,53 @@ struct Planned {
     entry: Option<Entry>,
 }
 
-impl Node {
+impl Routing {
     /// Requests the needed routes and rules if they have changed.
-    pub(in super::super) fn update_routing(
-        &mut self,
-        touched: &RangeInclusive<GroupId>,
-        out: &mut Vec<Action>,
-    ) {
-        let concerned =
-            |(id, group): (&GroupId, &Group)| has_any(group) || self.routing.on.contains(id);
-        let first = self.routing.wanted.is_none();
-        if self.resyncing || !(first || self.groups.range(within(touched)).any(concerned)) {
+    pub(crate) fn update(&mut self, host: &Host, touched: &GroupRange, out: &mut Vec<Action>) {
+        let concerned = |(id, group): (&GroupId, &Group)| has_any(group) || self.on.contains(id);
+        let first = self.wanted.is_none();
+        if host.links.is_resyncing()
+            || !(first || host.groups().range(within(touched)).any(concerned))
+        {
             return;
         }
         let mut wanted = Wanted::new();
-        for (id, group) in &self.groups {
+        for (id, group) in host.groups() {
             let addresses = &group.addresses;
             if !addresses.wanted() || !has_any(group) {
-                self.routing.on.remove(id);
+                self.on.remove(id);
             } else if addresses.settled() {
-                self.routing.on.insert(*id);
+                self.on.insert(*id);
             } else if first {
                 // Wait until the addresses are settled: an earlier run may have left routes that
                 // are needed then.
                 return;
             }
-            if self.routing.on.contains(id) {
+            if self.on.contains(id) {
                 let routes = group.config.routes.iter().filter(|r| source_is_here(group, r));
-                let here = routes.filter_map(|route| self.route_entry(group, route));
+                let here = routes.filter_map(|route| route_entry(host, group, route));
                 let here = here.chain(group.config.rules.iter().map(Entry::of_rule));
                 wanted.extend(here.map(|entry| (entry, group.config.restore_limit)));
             }
         }
-        if self.routing.wanted.as_ref() != Some(&wanted) {
-            self.routing.wanted = Some(wanted.clone());
+        if self.wanted.as_ref() != Some(&wanted) {
+            self.wanted = Some(wanted.clone());
             out.push(Action::SetRoutes(wanted));
         }
     }
 
     /// Takes a report about the kernel's routes and rules.
-    pub(in super::super) fn on_routing_report(
+    pub(crate) fn on_report(
         &mut self,
+        host: &Host,
         now: Instant,
         report: Report,
         out: &mut Vec<Action>,
     ) {
-        let was = std::mem::take(&mut self.routing.report);
+        let was = std::mem::take(&mut self.report);
         for (entry, entry_state) in &report.entries {
             let before = was.state(entry).unwrap_or_default();
-            let (group, words) = self.owner(entry);
+            let (group, words) = owner(host, entry);
             let mut note = |fact| out.push(Action::group_note(now, group.as_deref(), fact));
             if entry_state.restored > before.restored {
                 note(message::Route::Restored(&words));
@@ -97,78 +94,30 @@ impl Node {
         }
         for (entry, why) in &report.stuck {
             if !was.stuck.iter().any(|(other, _)| other == entry) {
-                out.push(Action::note(now, message::Route::Stuck(&self.owner(entry).1, *why)));
+                out.push(Action::note(now, message::Route::Stuck(&owner(host, entry).1, *why)));
             }
         }
         if !report.removed_leftovers.is_empty() {
             let all: Vec<_> =
-                report.removed_leftovers.iter().map(|entry| self.owner(entry).1).collect();
+                report.removed_leftovers.iter().map(|entry| owner(host, entry).1).collect();
             out.push(Action::note(now, message::Route::Leftovers(&all)));
         }
         let bad = report.entries.iter().filter(|(_, entry_state)| entry_state.trouble.is_some());
         let bad = bad.map(|(entry, _)| entry).chain(report.stuck.iter().map(|(entry, _)| entry));
         let since = bad.map(|entry| {
-            let before = self.routing.since.get(entry).copied();
+            let before = self.since.get(entry).copied();
             (entry.clone(), before.unwrap_or(now))
         });
-        self.routing.since = since.collect();
-        self.routing.report = report;
-    }
-
-    /// The group of an entry and its name for people.
-    fn owner(&self, entry: &Entry) -> (Option<String>, String) {
-        let identity = entry.identity();
-        let of = |group: &Group| {
-            let mut all = self.planned(group).into_iter();
-            all.find(|p| p.entry.as_ref().is_some_and(|e| e.identity() == identity))
-        };
-        let found = self.groups.values().find_map(|g| Some((g.config.name.clone(), of(g)?)));
-        match found {
-            Some((name, planned)) => (Some(name), planned.words),
-            None => (None, entry.to_string()),
-        }
-    }
-
-    /// The outgoing interface of a route, if it has one.
-    fn link_of(&self, group: &Group, route: &config::Route) -> Option<&Link> {
-        match &route.interface {
-            _ if !route.kind.is_unicast() => None,
-            Some(name) => self.links.named(name),
-            None => self.interface(group).ok(),
-        }
-    }
-
-    fn route_entry(&self, group: &Group, route: &config::Route) -> Option<Entry> {
-        if !route.kind.is_unicast() {
-            return Some(Entry::of_route(route, IfIndex(0)));
-        }
-        let link = self.link_of(group, route).filter(|link| link.index != IfIndex(0))?;
-        Some(Entry::of_route(route, link.index))
-    }
-
-    fn planned(&self, group: &Group) -> Vec<Planned> {
-        let routes = group.config.routes.iter().map(|route| {
-            let name = self.link_of(group, route).map(|link| link.name.to_string());
-            Planned {
-                words: format!("route {route}"),
-                interface: name.or_else(|| route.interface.clone()),
-                entry: self.route_entry(group, route),
-            }
-        });
-        let rules = group.config.rules.iter().map(|rule| Planned {
-            words: rule.to_string(),
-            interface: rule.interface.clone(),
-            entry: Some(Entry::of_rule(rule)),
-        });
-        routes.chain(rules).collect()
+        self.since = since.collect();
+        self.report = report;
     }
 
     /// The state of a group's routes and rules.
-    pub(in super::super) fn routing_status(&self, group: &Group) -> Vec<RoutingStatus> {
+    pub(crate) fn status(&self, host: &Host, group: &Group) -> Vec<RoutingStatus> {
         let status = |planned: Planned| {
-            let wanted = self.routing.wanted.as_ref();
+            let wanted = self.wanted.as_ref();
             let entry = planned.entry.filter(|e| wanted.is_some_and(|w| w.contains_key(e)));
-            let entry_state = entry.as_ref().and_then(|entry| self.routing.report.state(entry));
+            let entry_state = entry.as_ref().and_then(|entry| self.report.state(entry));
             let state = match (entry_state, entry) {
                 (Some(entry_state), _) if entry_state.here => RoutingState::Present,
                 (Some(entry_state), _) if entry_state.trouble.is_some() => RoutingState::Failed,
@@ -182,37 +131,85 @@ impl Node {
                 restored: entry_state.map_or(0, |entry_state| entry_state.restored),
             }
         };
-        self.planned(group).into_iter().map(status).collect()
+        planned(host, group).into_iter().map(status).collect()
     }
 
     /// The problems with a group's routes and rules.
-    pub(in super::super) fn routing_conditions(&self, group: &Group) -> Vec<Condition> {
-        let since = |entry: &Entry| self.routing.since.get(entry).copied().unwrap_or(group.since());
-        let is_on = self.routing.on.contains(&group.id);
+    pub(crate) fn conditions(&self, host: &Host, group: &Group) -> Vec<Condition> {
+        let since = |entry: &Entry| self.since.get(entry).copied().unwrap_or(group.since());
+        let is_on = self.on.contains(&group.id);
         let bad = |planned: Planned| {
             let Some(entry) = planned.entry else {
                 let interface = &planned.interface.unwrap_or_default();
                 let fact = message::Route::NoInterface { route: &planned.words, interface };
                 return is_on.then(|| Condition::new(group.since(), fact));
             };
-            let entry_state = self.routing.report.state(&entry)?;
+            let entry_state = self.report.state(&entry)?;
             let fact = match entry_state.trouble? {
                 Trouble::Refused(why) => message::Route::Refused(&planned.words, why),
                 Trouble::Contended => message::Route::Contended(&planned.words),
             };
             Some(Condition::new(since(&entry), fact))
         };
-        self.planned(group).into_iter().filter_map(bad).collect()
+        planned(host, group).into_iter().filter_map(bad).collect()
     }
 
     /// Entries that could not be removed.
-    pub(in super::super) fn stuck_routing(&self) -> Vec<Condition> {
-        let stuck = self.routing.report.stuck.iter().map(|(entry, why)| {
-            let since = self.routing.since.get(entry).copied().unwrap_or(self.started);
-            Condition::new(since, message::Route::Stuck(&self.owner(entry).1, *why))
+    pub(crate) fn stuck_conditions(&self, host: &Host) -> Vec<Condition> {
+        let stuck = self.report.stuck.iter().map(|(entry, why)| {
+            let since = self.since.get(entry).copied().unwrap_or(host.started());
+            Condition::new(since, message::Route::Stuck(&owner(host, entry).1, *why))
         });
         stuck.collect()
     }
+}
+
+/// The group of an entry and its name for people.
+fn owner(host: &Host, entry: &Entry) -> (Option<String>, String) {
+    let identity = entry.identity();
+    let of = |group: &Group| {
+        let mut all = planned(host, group).into_iter();
+        all.find(|p| p.entry.as_ref().is_some_and(|e| e.identity() == identity))
+    };
+    let found = host.groups().values().find_map(|g| Some((g.config.name.clone(), of(g)?)));
+    match found {
+        Some((name, planned)) => (Some(name), planned.words),
+        None => (None, entry.to_string()),
+    }
+}
+
+/// The outgoing interface of a route, if it has one.
+fn link_of<'a>(host: &'a Host, group: &Group, route: &config::Route) -> Option<&'a Link> {
+    match &route.interface {
+        _ if !route.kind.is_unicast() => None,
+        Some(name) => host.links.named(name),
+        None => host.interface(group).ok(),
+    }
+}
+
+fn route_entry(host: &Host, group: &Group, route: &config::Route) -> Option<Entry> {
+    if !route.kind.is_unicast() {
+        return Some(Entry::of_route(route, IfIndex(0)));
+    }
+    let link = link_of(host, group, route).filter(|link| link.index != IfIndex(0))?;
+    Some(Entry::of_route(route, link.index))
+}
+
+fn planned(host: &Host, group: &Group) -> Vec<Planned> {
+    let routes = group.config.routes.iter().map(|route| {
+        let name = link_of(host, group, route).map(|link| link.name.to_string());
+        Planned {
+            words: format!("route {route}"),
+            interface: name.or_else(|| route.interface.clone()),
+            entry: route_entry(host, group, route),
+        }
+    });
+    let rules = group.config.rules.iter().map(|rule| Planned {
+        words: rule.to_string(),
+        interface: rule.interface.clone(),
+        entry: Some(Entry::of_rule(rule)),
+    });
+    routes.chain(rules).collect()
 }
 
 fn has_any(group: &Group) -> bool {
