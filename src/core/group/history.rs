@@ -50,7 +50,7 @@ impl FitnessHistory {
     /// Takes the current penalty.
     pub(super) fn update(&mut self, now: Instant, penalty: u8) {
         self.flap_damping.update(now, penalty, self.recovery_delay);
-        self.unfit_since = (penalty >= Rank::UNFIT).then(|| self.unfit_since.unwrap_or(now));
+        self.unfit_since = (penalty == Rank::UNFIT).then(|| self.unfit_since.unwrap_or(now));
     }
 
     /// Only the current penalty counts from now on.
