@@ -165,8 +165,8 @@ impl Config {
     }
 
     /// The position of a node of another configuration among the nodes of this one.
-    pub fn renumber(&self, old: &Self, node: usize) -> Option<usize> {
-        self.node_ix(&old.nodes.get(node)?.name)
+    pub fn renumber(&self, old: &Self, node: VoterIx) -> Option<VoterIx> {
+        self.node_ix(&old.nodes.get(node.index())?.name).map(VoterIx::from_index)
     }
 
     /// The position of `member` among the voters.

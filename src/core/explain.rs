@@ -19,7 +19,7 @@ use super::{affinity, loan, presence};
 
 /// The state of one node for one group.
 struct NodeState {
-    node: usize,
+    node: VoterIx,
     holds: bool,
     /// `None` if the node cannot take part, or its rank is unknown.
     rank: Option<Rank>,
@@ -37,19 +37,20 @@ impl View<'_> {
         now: Instant,
         group: &Group,
     ) -> (Vec<CandidateStatus>, String) {
-        let all: Vec<_> =
-            (0..self.host.config().nodes.len()).map(|n| self.state(now, group, n)).collect();
+        let all: Vec<_> = VoterIx::all()
+            .take(self.host.config().nodes.len())
+            .map(|n| self.state(now, group, n))
+            .collect();
         // A router without vipd may have a higher priority, but a Backup does not report that.
         let next = next(&all).filter(|_| other_routers(now, group).is_empty());
         let decider = self.host.lease().filter(|_| group.is_leased()).and_then(Lease::sole_decider);
-        let holder_decides =
-            all.iter().any(|s| s.holds && decider.is_some_and(|d| d.index() == s.node));
+        let holder_decides = all.iter().any(|s| s.holds && decider.is_some_and(|d| d == s.node));
         let told = all.iter().map(|state| {
             let failures = state.failures.as_ref();
             let proxy = self.proxy_state(now, group, state.node);
             CandidateStatus {
                 proxy: proxy.map(|state| state.word().to_owned()),
-                node: self.host.config().nodes[state.node].name.clone(),
+                node: self.host.config().nodes[state.node.index()].name.clone(),
                 me: state.node == self.host.me(),
                 holds: state.holds,
                 next: next == Some(state.node) && !holder_decides,
@@ -66,7 +67,7 @@ impl View<'_> {
     }
 
     /// The state of a group's proxy on a node, as far as known.
-    fn proxy_state(&self, now: Instant, group: &Group, node: usize) -> Option<ProxyState> {
+    fn proxy_state(&self, now: Instant, group: &Group, node: VoterIx) -> Option<ProxyState> {
         match &group.proxy {
             Some(proxy) if node == self.host.me() => Some(proxy.state.kind()),
             Some(_) => self.peer_health.proxy(now, node, &group.config.name),
@@ -86,7 +87,7 @@ impl View<'_> {
         }
         let lease = self.host.lease().filter(|_| group.is_leased());
         // Every host must get the same answer, so this node counts itself as the others count it.
-        let able = |node: usize| {
+        let able = |node: VoterIx| {
             let state = self.state(now, group, node);
             match (lease, state.rank) {
                 (_, Some(rank)) => Some(state.holds || !rank.is_unfit()),
@@ -94,7 +95,7 @@ impl View<'_> {
                 (None, None) if node == self.host.me() => Some(state.holds),
                 // A Backup in plain VRRP sends nothing, unless the nodes have a channel.
                 (None, None) if self.host.config().has_channel() => {
-                    let name = &self.host.config().nodes[node].name;
+                    let name = &self.host.config().nodes[node.index()].name;
                     let is_well = self.peer_health.trouble(now, node, &group.config.name).is_none()
                         && self.operator.forbidden(now, &group.config.name, name).is_none();
                     Some(is_well && self.operator.is_heard_lately(now, node))
@@ -102,7 +103,8 @@ impl View<'_> {
                 (None, None) => self.answers(node),
             }
         };
-        let able: Option<Vec<bool>> = (0..self.host.config().nodes.len()).map(able).collect();
+        let able: Option<Vec<bool>> =
+            VoterIx::all().take(self.host.config().nodes.len()).map(able).collect();
         let spare = able?.iter().filter(|able| **able).count().saturating_sub(1);
         // Borrowed votes are lost with the host that has them.
         let votes = lease.map(|lease| {
@@ -113,8 +115,8 @@ impl View<'_> {
     }
 
     /// Whether another node's host answers the probes of this one.
-    fn answers(&self, node: usize) -> Option<bool> {
-        let name = &self.host.config().nodes[node].name;
+    fn answers(&self, node: VoterIx) -> Option<bool> {
+        let name = &self.host.config().nodes[node.index()].name;
         let peer = self.host.peers.iter().find(|peer| peer.name == *name)?;
         peer.reachable.filter(|_| presence::is_probing(self.host)).map(|(answers, _)| answers)
     }
@@ -124,7 +126,7 @@ impl View<'_> {
         now: Instant,
         group: &Group,
         all: &[NodeState],
-        next: Option<usize>,
+        next: Option<VoterIx>,
     ) -> String {
         let routers = other_routers(now, group);
         if !routers.is_empty() {
@@ -137,7 +139,7 @@ impl View<'_> {
         let Some(holder) = all.iter().find(|s| s.holds) else {
             return "no holder is known".to_owned();
         };
-        let name = |node: usize| self.host.config().nodes[node].name.as_str();
+        let name = |node: VoterIx| self.host.config().nodes[node.index()].name.as_str();
         let gone = name(holder.node);
         if group.is_in_maintenance() {
             return format!(
@@ -160,7 +162,7 @@ impl View<'_> {
                 format!("if {gone} died now, {next} would take over when {gone}'s adverts stop")
             }
             Some(lease) => {
-                let is_left = |v: &VoterIx| v.index() != holder.node && lease.has_vote(*v);
+                let is_left = |v: &VoterIx| *v != holder.node && lease.has_vote(*v);
                 let left = lease.heard(now).iter().filter(is_left).count();
                 if left < lease.majority() {
                     return format!(
@@ -178,8 +180,8 @@ impl View<'_> {
         }
     }
 
-    fn state(&self, now: Instant, group: &Group, node: usize) -> NodeState {
-        let name = &self.host.config().nodes[node].name;
+    fn state(&self, now: Instant, group: &Group, node: VoterIx) -> NodeState {
+        let name = &self.host.config().nodes[node.index()].name;
         let mut state = NodeState {
             node,
             holds: false,
@@ -216,7 +218,7 @@ impl View<'_> {
     }
 
     /// Why a node cannot get the group, even if it is healthy.
-    fn cannot_win(&self, now: Instant, group: &Group, node: usize) -> Option<String> {
+    fn cannot_win(&self, now: Instant, group: &Group, node: VoterIx) -> Option<String> {
         let lease = self.host.lease().filter(|_| group.is_leased() && !group.is_active())?;
         let is_free = self.host.active_node(now, group).is_none();
         let own =
@@ -252,7 +254,7 @@ impl View<'_> {
         state.failures =
             failures.map(|(count, ago, last)| (count, now.before(ago), last.to_owned()));
         state.checks = self.peer_health.checks_on(now, node, group);
-        let phase = self.fencing.phase(VoterIx::from_index(node)).and_then(fenced);
+        let phase = self.fencing.phase(node).and_then(fenced);
         state.against.extend(phase.map(str::to_owned));
         match self.host.lease().filter(|_| group.is_leased()) {
             Some(lease) => self.voter(now, lease, group, state),
@@ -264,7 +266,7 @@ impl View<'_> {
     /// Another node's state for a leased group, from its reports.
     fn voter(&self, now: Instant, lease: &Lease, group: &Group, state: &mut NodeState) {
         let Some(place) = self.host.place(group.id) else { return };
-        let Ok(voter) = u8::try_from(state.node).map(VoterIx) else { return };
+        let voter = state.node;
         state.holds = lease.holder(now, place).is_some_and(|(by, _)| by == voter);
         let rank = lease.candidates(now, place).find(|(by, ..)| *by == voter);
         state.rank = rank.map(|(_, rank, _)| rank);
@@ -284,7 +286,7 @@ impl View<'_> {
 
     /// Another node's state for a plain VRRP group, from its adverts.
     fn rival(&self, now: Instant, group: &Group, state: &mut NodeState) {
-        let name = &self.host.config().nodes[state.node].name;
+        let name = &self.host.config().nodes[state.node.index()].name;
         state.holds = self.host.active_node(now, group).as_ref() == Some(name);
         let heard = group.elections.iter().filter_map(|e| e.heard);
         let own = heard
@@ -354,12 +356,12 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
 }
 
 /// The next holder: the candidate with the best rank, and of equals the first in the file.
-fn next(all: &[NodeState]) -> Option<usize> {
+fn next(all: &[NodeState]) -> Option<VoterIx> {
     let could = all.iter().filter(|s| !s.holds).filter_map(|s| Some((s.rank?, Reverse(s.node))));
     could.max().map(|(_, node)| node.0)
 }
 
-fn words(state: &NodeState, next: Option<usize>, holder_decides: bool) -> String {
+fn words(state: &NodeState, next: Option<VoterIx>, holder_decides: bool) -> String {
     let against = state.against.join("; ");
     let points = state.rank.and_then(Rank::points).unwrap_or(0);
     let unfit = state.rank.is_some_and(Rank::is_unfit);

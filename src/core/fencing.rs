@@ -83,7 +83,7 @@ impl Fencing {
         let action = host.config().fencing.action;
         match *event {
             FenceEvent::Order(node) => {
-                if !devices(host, node).is_empty() && node.index() != host.me() {
+                if !devices(host, node).is_empty() && node != host.me() {
                     self.orders.insert(node);
                 }
                 None
@@ -140,7 +140,7 @@ impl Fencing {
         for PastFencing { node: name, fenced, off, unfinished, tried } in past {
             let place = host.node_ix(Some(name));
             let place = place.filter(|place| *place != host.me());
-            let Some(node) = place.map(VoterIx::from_index) else { continue };
+            let Some(node) = place else { continue };
             // The level that was used is unknown. The devices of the highest level come first, as
             // they supply the others.
             let mut all: Vec<_> = DeviceIx::all().zip(devices(host, node)).collect();
@@ -158,8 +158,7 @@ impl Fencing {
 
     /// Applies the node numbers of a new configuration.
     pub(super) fn renumber(&mut self, host: &Host, was: &Config) {
-        let place =
-            |node: VoterIx| host.config().renumber(was, node.index()).map(VoterIx::from_index);
+        let place = |node| host.config().renumber(was, node);
         let Fencing { targets, runs, orders, silent_since, poll, .. } = self;
         silent_since.clear();
         *poll = PowerPoll::default();
@@ -185,7 +184,7 @@ impl Fencing {
             return;
         }
         let name = host.voter_name(node);
-        if node.index() == host.me() || is_heard(host, now, node) {
+        if node == host.me() || is_heard(host, now, node) {
             out.push(Action::note(now, message::Fencing::ConfirmationRefused.of(&name)));
             return;
         }
@@ -235,7 +234,7 @@ impl Fencing {
         self.poll_power(host, now, out);
         let nodes = Voters::first(host.config().nodes.len());
         self.targets.retain(|node, _| nodes.has(*node));
-        Some(nodes.iter().filter(|node| node.index() != host.me()).collect())
+        Some(nodes.iter().filter(|node| *node != host.me()).collect())
     }
 
     pub(super) fn update_deadlines(&mut self, host: &Host, now: Instant) {
@@ -292,7 +291,7 @@ impl Fencing {
             return now;
         };
         let turns = Turns {
-            first: host.me() < node.index(),
+            first: host.me() < node,
             serves: holds_strict_group(host, now),
             other_may_serve: lease.may_serve(now, node),
             fit: host.groups().values().filter(|g| g.is_leased()).any(Group::is_fit),
@@ -371,7 +370,7 @@ impl Fencing {
             able: target.is_some_and(Target::needs_permission) && !alone,
             keeps: target.is_some_and(Target::is_device_in_use),
             // The first node of the file is preferred.
-            rank: Rank::new(Priority(u8::MAX - u8::try_from(host.me()).unwrap_or(u8::MAX)), 0),
+            rank: Rank::new(Priority(u8::MAX - host.me().0), 0),
             ..Candidate::NONE
         };
         let decide = |lease: &mut Lease, out: &mut Vec<Action>| {
@@ -565,7 +564,7 @@ impl Fencing {
             // The borrower of a vote can be confirmed off, too.
             let borrows = || !loans_to(host, now, *node).is_empty();
             let matters = strict || !config.fence.is_empty() || borrows();
-            node.index() != host.me() && matters
+            *node != host.me() && matters
         });
         let idle = Target::default();
         nodes
@@ -716,7 +715,7 @@ pub(super) fn report(
 pub(super) fn blocking_node(host: &Host, now: Instant, place: FilePlace) -> Option<VoterIx> {
     let lease = host.lease().filter(|lease| lease.strict_groups().any(|p| p == place))?;
     let nodes = VoterIx::all().take(host.config().nodes.len());
-    let mut others = nodes.filter(|node| node.index() != host.me());
+    let mut others = nodes.filter(|node| *node != host.me());
     if lease.is_pair() {
         return others.find(|node| lease.is_gone(now, *node) && !lease.is_fenced(*node));
     }

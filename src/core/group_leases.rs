@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::config::{Config, Member};
+use crate::config::Config;
 use crate::types::{FilePlace, Instant, VoterIx, Voters};
 
 use super::affinity::Affinity;
@@ -143,7 +143,7 @@ impl GroupLeases {
 }
 
 fn lease_setup(host: &Host) -> Setup {
-    let me = host.config().voter_ix(Member::Node(host.me()));
+    let me = host.me();
     let gate = host.lease().and_then(Lease::gate);
     Setup { gate, group_ids: host.order().to_vec(), ..Setup::new(host.config(), me, host.run()) }
 }

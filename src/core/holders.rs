@@ -117,14 +117,14 @@ struct GroupHistory {
     /// Since when no node has held the group; `None` while a node holds it.
     unserved: Option<Instant>,
     /// The node that held it before that, by the report of another node.
-    held_before: Option<usize>,
+    held_before: Option<VoterIx>,
     /// The reason that the last holder sent when it gave up the group.
     given: Option<(Instant, VoterIx, Moved)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Holder {
-    Node(usize),
+    Node(VoterIx),
     Router(IpAddr),
 }
 
@@ -170,7 +170,7 @@ impl GroupHistory {
 /// The node or router that advertises from an address.
 fn holder_at(from: IpAddr, peers: &[Peer], config: &Config) -> Holder {
     let peer = peers.iter().find(|peer| peer.has_address(from));
-    let node = peer.and_then(|peer| config.node_ix(&peer.name));
+    let node = peer.and_then(|peer| config.node_ix(&peer.name)).map(VoterIx::from_index);
     node.map_or(Holder::Router(from), Holder::Node)
 }
 
@@ -183,7 +183,7 @@ fn is_advertising(
     config: &Config,
 ) -> bool {
     let Some((Holder::Node(ix), _)) = holder else { return false };
-    let name = config.nodes.get(ix).map(|node| &node.name);
+    let name = config.nodes.get(ix.index()).map(|node| &node.name);
     let mut adverts = peers.iter().filter(|p| Some(&p.name) == name).filter_map(|p| p.last_advert);
     adverts.any(|at| now <= at + patience)
 }
@@ -219,14 +219,14 @@ impl Holders {
     ) {
         let known = self.groups.entry(id).or_default();
         if let Some(node) = host.config().nodes.get(holder.index()) {
-            known.record_holder(now, Holder::Node(holder.index()), &node.name);
+            known.record_holder(now, Holder::Node(holder), &node.name);
         }
     }
 
     /// The last holder of a group, if that is another node.
     pub(super) fn last_holder<'a>(&self, host: &'a Host, group: &Group) -> Option<&'a str> {
         match self.groups.get(&group.id)?.holder?.0 {
-            Holder::Node(ix) if ix != host.me() => Some(&host.config().nodes.get(ix)?.name),
+            Holder::Node(ix) if ix != host.me() => Some(&host.config().nodes.get(ix.index())?.name),
             Holder::Node(_) | Holder::Router(_) => None,
         }
     }
@@ -366,10 +366,9 @@ impl Holders {
         }
         let before = before.filter(|holder| *holder != me && cause != Cause::Free);
         let heard = match before {
-            Some(Holder::Node(ix)) => u8::try_from(ix).ok().and_then(|ix| {
-                let lease = host.lease().filter(|_| group.is_leased())?;
-                lease.heard_at(VoterIx(ix))
-            }),
+            Some(Holder::Node(ix)) => {
+                host.lease().filter(|_| group.is_leased()).and_then(|lease| lease.heard_at(ix))
+            }
             Some(Holder::Router(_)) | None => None,
         };
         let advert = group.last_advert().filter(|_| before.is_some());
@@ -466,7 +465,6 @@ impl Holders {
                 Some((Holder::Node(ix), _)) => Some(ix),
                 Some((Holder::Router(_), _)) | None => known.held_before,
             };
-            let last = last.and_then(|ix| u8::try_from(ix).ok()).map(VoterIx);
             let (group, step) = (name_hash(&group.config.name), Step::Unserved { ago, last });
             let moved = Moved { group, cause: Cause::Free, detail: Text::new(""), step };
             (ago >= MIN_OUTAGE).then(|| Entry::general(Payload::Moved(moved)))
@@ -486,7 +484,7 @@ impl Holders {
         if known.unserved.is_none_or(|own| own <= since) {
             return;
         }
-        let last = last.map(VoterIx::index).filter(|last| *last < host.config().nodes.len());
+        let last = last.filter(|last| last.index() < host.config().nodes.len());
         (known.unserved, known.held_before) = (Some(since), last.or(known.held_before));
     }
 
@@ -571,7 +569,7 @@ impl Holders {
         let ended = unserved.unwrap_or(since);
         // The reason must come from the previous holder, and explain why its service ended.
         let is_said = |at: Instant, by: VoterIx| {
-            ended <= at + REASON_AGE && before.is_none_or(|before| before == by.index())
+            ended <= at + REASON_AGE && before.is_none_or(|before| before == by)
         };
         let given = given.filter(|(at, by, _)| is_said(*at, *by));
         if matches!(cause, Cause::LeaseLost | Cause::HostSilent) {
@@ -675,7 +673,7 @@ impl Holders {
             let since = now.before(taken.ago);
             // A reason from before this move does not explain the next one.
             known.given = known.given.filter(|(at, ..)| *at > since);
-            let holder = Holder::Node(from.index());
+            let holder = Holder::Node(from);
             if known.holder.is_none_or(|(known, _)| known != holder) {
                 known.previous = known.holder;
             }
@@ -702,7 +700,7 @@ impl Holders {
 
 fn holder_name(host: &Host, holder: Holder) -> String {
     match holder {
-        Holder::Node(ix) => host.config().nodes.get(ix).map(|n| n.name.clone()),
+        Holder::Node(ix) => host.config().nodes.get(ix.index()).map(|n| n.name.clone()),
         Holder::Router(ip) => Some(ip.to_string()),
     }
     .unwrap_or_default()
@@ -716,19 +714,19 @@ fn send_moved(host: &Host, moved: Moved, out: &mut Vec<Action>) {
 /// Whether vipd on a node was restarted after the node had lost a group at `since`.
 fn has_restarted(host: &Host, since: Instant, node: Option<&str>) -> bool {
     let ix = host.node_ix(node);
-    let peer = ix.zip(host.lease()).and_then(|(ix, lease)| lease.peers().get(ix));
+    let peer = ix.zip(host.lease()).and_then(|(ix, lease)| lease.peers().get(ix.index()));
     peer.and_then(super::lease::Peer::started).is_some_and(|at| at + REASON_AGE > since)
 }
 
 /// Whether vipd was being restarted on a node when it last held a group.
-fn announced_restart(host: &Host, node: usize) -> bool {
-    let peer = host.lease().and_then(|lease| lease.peers().get(node));
+fn announced_restart(host: &Host, node: VoterIx) -> bool {
+    let peer = host.lease().and_then(|lease| lease.peers().get(node.index()));
     peer.is_some_and(super::lease::Peer::announced_restart)
 }
 
 /// Whether a node is heard as a voter.
 fn is_reachable(host: &Host, now: Instant, node: Option<&str>) -> bool {
-    let voter = host.node_ix(node).and_then(|ix| u8::try_from(ix).ok()).map(VoterIx);
+    let voter = host.node_ix(node);
     let lease = host.lease();
     lease.zip(voter).is_some_and(|(lease, voter)| lease.is_alive(now, voter))
 }
@@ -740,7 +738,7 @@ fn silence_cause(
     node: Option<&str>,
     since: Instant,
 ) -> (Cause, String) {
-    let phase = host.node_ix(node).and_then(|ix| fencing.phase(VoterIx::from_index(ix)));
+    let phase = host.node_ix(node).and_then(|ix| fencing.phase(ix));
     if let Some(Phase::Down { proof, .. }) = phase {
         return (Cause::Fenced, proof.words().to_owned());
     }
@@ -761,11 +759,11 @@ fn add_to_history(host: &Host, now: Instant, id: GroupId, last: Move, out: &mut 
 }
 
 fn moved_message(host: &Host, now: Instant, group: u64, last: &Move) -> Option<Moved> {
-    let from = host.node_ix(last.from.as_deref()).and_then(|ix| u8::try_from(ix).ok());
+    let from = host.node_ix(last.from.as_deref());
     let taken = Taken {
         number: last.number,
         ago: now.since(last.since),
-        from: from.map(VoterIx),
+        from,
         gap: last.gap_ms.map(Duration::from_millis),
     };
     let detail = Text::<LONGEST_DETAIL>::new(&last.detail);

@@ -21,7 +21,7 @@ use super::{GroupRange, within};
 #[derive(Debug)]
 pub(crate) struct Host {
     config: Arc<Config>,
-    me: usize,
+    me: VoterIx,
     started: Instant,
     run: Incarnation,
     /// With the groups that left the configuration and still have addresses or a proxy.
@@ -37,7 +37,7 @@ pub(crate) struct Host {
 
 impl Host {
     /// A host without groups and without a lease.
-    pub(super) fn new(now: Instant, config: Arc<Config>, me: usize, run: Incarnation) -> Self {
+    pub(super) fn new(now: Instant, config: Arc<Config>, me: VoterIx, run: Incarnation) -> Self {
         Self {
             peers: presence::peers(&config, me),
             config,
@@ -79,7 +79,7 @@ impl Host {
     /// Puts another configuration in force, and returns the old one.
     pub(super) fn replace_config(&mut self, config: Arc<Config>) -> Arc<Config> {
         // The daemon refuses a file without this host, so it is found.
-        self.me = config.find(self.name()).map_or(0, |me| config.voter_ix(me).index());
+        self.me = config.find(self.name()).map_or(self.me, |me| config.voter_ix(me));
         self.peers =
             presence::merge(std::mem::take(&mut self.peers), presence::peers(&config, self.me));
         std::mem::replace(&mut self.config, config)
@@ -131,7 +131,7 @@ impl Host {
     }
 
     /// The position of this host among the voters, which begin with the nodes.
-    pub(super) fn me(&self) -> usize {
+    pub(super) fn me(&self) -> VoterIx {
         self.me
     }
 
@@ -262,7 +262,7 @@ impl Host {
 
     fn settings(&self, ix: usize, secrets: &Secrets) -> Settings {
         let config = self.config.groups[ix].clone();
-        let nodes = self.config.nodes.iter().enumerate().filter(|(n, _)| *n != self.me);
+        let nodes = self.config.nodes.iter().enumerate().filter(|(n, _)| *n != self.me.index());
         let families: Vec<_> = config.families().collect();
         let destinations = nodes
             .clone()
@@ -278,10 +278,10 @@ impl Host {
         Settings {
             checks: self.config.checks_of(&config.name).cloned().collect(),
             rivals: nodes.clone().filter_map(rival).flatten().collect(),
-            priority: config.priorities.get(self.me).copied().unwrap_or(Priority::DEFAULT),
+            priority: config.priorities.get(self.me.index()).copied().unwrap_or(Priority::DEFAULT),
             password: secrets.0.get(ix).copied().flatten(),
             destinations,
-            node_index: u32::try_from(self.me).unwrap_or(u32::MAX),
+            node_index: self.me.0.into(),
             config,
         }
     }
@@ -291,7 +291,7 @@ impl Host {
         if let Some(name) = &group.config.interface {
             self.links.named(name).ok_or_else(|| NotReady::NoInterface(name.clone()))
         } else {
-            let own = self.config.nodes[self.me].address;
+            let own = self.config.nodes[self.me.index()].address;
             self.links.carrying(own).ok_or(NotReady::NoAddress(own))
         }
     }
@@ -318,7 +318,7 @@ impl Host {
     pub(super) fn others(&self) -> impl Iterator<Item = VoterIx> + use<> {
         let (nodes, me) = (self.config.nodes.len(), self.me);
         let shared = self.config.has_channel();
-        VoterIx::all().take(nodes).filter(move |node| shared && node.index() != me)
+        VoterIx::all().take(nodes).filter(move |node| shared && *node != me)
     }
 
     /// Whether all leased groups are in maintenance. Then no node is fenced.
@@ -328,8 +328,8 @@ impl Host {
     }
 
     /// The position of a node in the configuration.
-    pub(super) fn node_ix(&self, name: Option<&str>) -> Option<usize> {
-        self.config.node_ix(name?)
+    pub(super) fn node_ix(&self, name: Option<&str>) -> Option<VoterIx> {
+        self.config.node_ix(name?).map(VoterIx::from_index)
     }
 
     pub(super) fn group_at(&self, place: FilePlace) -> Option<&Group> {
@@ -349,7 +349,7 @@ impl Host {
     /// The name of the Active node, if its last advert is recent enough.
     pub(super) fn active_node(&self, now: Instant, group: &Group) -> Option<String> {
         if matches!(group.role(), Role::Active | Role::Releasing) {
-            return Some(self.config.nodes[self.me].name.clone());
+            return Some(self.config.nodes[self.me.index()].name.clone());
         }
         if let Some(lease) = self.lease.as_ref().filter(|_| group.is_leased())
             && let Some(place) = self.place(group.id)
@@ -373,12 +373,12 @@ impl Host {
 
     /// Whether this host only votes.
     pub(super) fn is_witness(&self) -> bool {
-        self.me >= self.config.nodes.len()
+        self.me.index() >= self.config.nodes.len()
     }
 
     /// The name of this host in the configuration.
     pub(super) fn name(&self) -> &str {
-        self.config.voters().nth(self.me).map_or("", |voter| voter.name)
+        self.config.voters().nth(self.me.index()).map_or("", |voter| voter.name)
     }
 }
 

@@ -360,7 +360,7 @@ impl Kernel {
     /// The source address of a group's adverts: the node's own address if the interface has it.
     /// IPv6 multicast must come from a link-local one (RFC 9568 §5.1.2.1).
     fn source(&self, host: &Host, index: IfIndex, group: &Group, family: Family) -> Option<IpAddr> {
-        let own = host.config().nodes[host.me()].address_of(family).filter(|ip| {
+        let own = host.config().nodes[host.me().index()].address_of(family).filter(|ip| {
             match (ip, group.config.transport) {
                 (IpAddr::V4(_), _) | (IpAddr::V6(_), Transport::Unicast { .. }) => true,
                 (IpAddr::V6(ip), Transport::Multicast) => is_link_local(*ip),
@@ -506,7 +506,7 @@ fn owners(host: &Host, id: GroupId, slot: AddressIx, ip: IpAddr) -> Vec<(GroupId
 /// Whether adverts could be sent from an address: this node's own address on any interface, or
 /// an address on an interface with sockets of vipd. All others are ignored.
 fn may_be_a_source(host: &Host, address: &KernelAddress) -> bool {
-    let own = host.config().nodes[host.me()].address_of(Family::of(address.ip));
+    let own = host.config().nodes[host.me().index()].address_of(Family::of(address.ip));
     !address.ours && (own == Some(address.ip) || host.links.has_port(address.index))
 }
 

@@ -73,7 +73,7 @@ impl Node {
         out: &mut Vec<Action>,
     ) -> Self {
         let mut node = Self {
-            host: Host::new(now, config, me, start.run),
+            host: Host::new(now, config, VoterIx::from_index(me), start.run),
             gate: GateState::new(now, start.gate),
             receiver: Receiver::default(),
             lifecycle: Lifecycle::default(),
@@ -303,7 +303,7 @@ impl Node {
 
     /// The index of this node in the configuration.
     pub fn me(&self) -> usize {
-        self.host.me()
+        self.host.me().index()
     }
 
     /// The configuration of a group's proxy.
@@ -612,8 +612,7 @@ impl Node {
             self.holders.record_holder(&self.host, now, id, holder);
         }
         let is_proxy_down = holder.filter(|(_, rank)| rank.is_unfit()).is_some_and(|(node, _)| {
-            let is_down =
-                |g: &Group| self.peer_health.is_proxy_down(now, node.index(), &g.config.name);
+            let is_down = |g: &Group| self.peer_health.is_proxy_down(now, node, &g.config.name);
             self.host.groups().get(&id).is_some_and(is_down)
         });
         let holder = holder.map(|(_, rank)| rank);

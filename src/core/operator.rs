@@ -82,7 +82,7 @@ impl Operator {
         if !knows(host, &order.about) {
             return;
         }
-        let origin = VoterIx(u8::try_from(host.me()).unwrap_or(u8::MAX));
+        let origin = host.me();
         let Some(decision) = self.decisions.record(now, origin, order) else { return };
         for to in host.others() {
             out.push(send(to, &decision));
@@ -265,8 +265,8 @@ impl Operator {
         }
     }
 
-    pub(super) fn is_heard_lately(&self, now: Instant, node: usize) -> bool {
-        let heard = self.heard.get(node).copied().flatten();
+    pub(super) fn is_heard_lately(&self, now: Instant, node: VoterIx) -> bool {
+        let heard = self.heard.get(node.index()).copied().flatten();
         heard.is_some_and(|at| now <= at + UNHEARD)
     }
 

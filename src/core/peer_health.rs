@@ -80,23 +80,23 @@ impl PeerHealth {
     pub(super) fn failures(
         &self,
         now: Instant,
-        node: usize,
+        node: VoterIx,
         group: &str,
     ) -> Option<(u32, Duration, &str)> {
-        let (at, proxy) = self.nodes.get(node)?.proxies.get(&name_hash(group))?;
+        let (at, proxy) = self.nodes.get(node.index())?.proxies.get(&name_hash(group))?;
         let known = now <= *at + LIFETIME && proxy.count > 0;
         let ago = proxy.ago + now.since(*at);
         known.then(|| (proxy.count.into(), ago, proxy.words.as_str()))
     }
 
     /// The state of a group's proxy on a node.
-    pub(super) fn proxy(&self, now: Instant, node: usize, group: &str) -> Option<ProxyState> {
-        let (at, proxy) = self.nodes.get(node)?.proxies.get(&name_hash(group))?;
+    pub(super) fn proxy(&self, now: Instant, node: VoterIx, group: &str) -> Option<ProxyState> {
+        let (at, proxy) = self.nodes.get(node.index())?.proxies.get(&name_hash(group))?;
         (now <= *at + LIFETIME).then_some(proxy.state)
     }
 
     /// Whether a group's proxy does not run on a node.
-    pub(super) fn is_proxy_down(&self, now: Instant, node: usize, group: &str) -> bool {
+    pub(super) fn is_proxy_down(&self, now: Instant, node: VoterIx, group: &str) -> bool {
         let down = [ProxyState::Stopped, ProxyState::Failed, ProxyState::Stuck];
         self.proxy(now, node, group).is_some_and(|state| down.contains(&state))
     }
@@ -105,10 +105,11 @@ impl PeerHealth {
     pub(super) fn trouble(
         &self,
         now: Instant,
-        node: usize,
+        node: VoterIx,
         group: &str,
     ) -> Option<(&str, Instant)> {
-        let (at, check) = self.nodes.get(node)?.checks.get(&name_hash(&group_check(group)))?;
+        let (at, check) =
+            self.nodes.get(node.index())?.checks.get(&name_hash(&group_check(group)))?;
         let is_known = now <= *at + LIFETIME && check.verdict == Some(false);
         is_known.then(|| (check.words.as_str(), at.before(check.since)))
     }
@@ -117,9 +118,9 @@ impl PeerHealth {
     pub(super) fn checks(
         &self,
         now: Instant,
-        node: usize,
+        node: VoterIx,
     ) -> impl Iterator<Item = (&str, &CheckHealth, Instant)> {
-        let all = self.nodes.get(node).into_iter().flat_map(|node| &node.checks);
+        let all = self.nodes.get(node.index()).into_iter().flat_map(|node| &node.checks);
         all.filter(move |(_, (at, _))| now <= *at + LIFETIME).filter_map(
             move |(hash, (at, check))| {
                 Some((self.checks.get(hash)?.as_str(), check, at.before(check.since)))
@@ -234,7 +235,8 @@ impl PeerHealth {
         if !host.config().checks.iter().any(|check| check.restart_proxy) {
             return;
         }
-        let passing: BTreeSet<&str> = (0..self.nodes.len())
+        let passing: BTreeSet<&str> = VoterIx::all()
+            .take(self.nodes.len())
             .flat_map(|node| self.checks(now, node))
             .filter(|(_, check, _)| check.verdict == Some(true))
             .map(|(name, ..)| name)
@@ -245,7 +247,7 @@ impl PeerHealth {
     }
 
     /// The results of a group's checks on another node.
-    pub(super) fn checks_on(&self, now: Instant, node: usize, group: &Group) -> Vec<NodeCheck> {
+    pub(super) fn checks_on(&self, now: Instant, node: VoterIx, group: &Group) -> Vec<NodeCheck> {
         let about = |name: &str| group.health.checks().iter().any(|k| &*k.name == name);
         let status = |(name, check, since): (&str, &CheckHealth, Instant)| NodeCheck {
             name: name.to_owned(),
@@ -257,7 +259,7 @@ impl PeerHealth {
     }
 
     /// Why another node is not healthy, from its own reports: failing checks and proxy failures.
-    pub(super) fn node_problems(&self, now: Instant, node: usize, group: &Group) -> Vec<String> {
+    pub(super) fn node_problems(&self, now: Instant, node: VoterIx, group: &Group) -> Vec<String> {
         let counts = |name: &str| {
             group.health.checks().iter().any(|k| &*k.name == name && k.effect != Effect::Warn)
         };

@@ -193,7 +193,7 @@ pub(super) fn probe_peers(host: &mut Host, now: Instant, out: &mut Vec<Action>) 
 /// The addresses from which this node advertises and that the configuration does not name: those
 /// on other networks than its own address.
 pub(super) fn source_entries(host: &Host) -> impl Iterator<Item = Payload> {
-    let own = &host.config().nodes[host.me()];
+    let own = &host.config().nodes[host.me().index()];
     let is_named = |ip: &IpAddr| {
         own.address == *ip || own.address6.is_some_and(|own| own == *ip) || own.paths.contains(ip)
     };
@@ -279,11 +279,15 @@ pub(super) fn ask_silent_voters(host: &Host, now: Instant, out: &mut Vec<Action>
 }
 
 /// All other nodes, by their own addresses, and the routers of all groups.
-pub(super) fn peers(config: &Config, me: usize) -> Vec<Peer> {
-    let nodes = config.nodes.iter().enumerate().filter(|(ix, _)| *ix != me).flat_map(|(_, n)| {
-        let addresses = [Some(n.address), n.address6.map(IpAddr::V6)];
-        addresses.into_iter().flatten().map(|ip| (n.name.clone(), ip, PeerKind::Node, &*n.paths))
-    });
+pub(super) fn peers(config: &Config, me: VoterIx) -> Vec<Peer> {
+    let nodes =
+        config.nodes.iter().enumerate().filter(|(ix, _)| *ix != me.index()).flat_map(|(_, n)| {
+            let addresses = [Some(n.address), n.address6.map(IpAddr::V6)];
+            addresses
+                .into_iter()
+                .flatten()
+                .map(|ip| (n.name.clone(), ip, PeerKind::Node, &*n.paths))
+        });
     let routers = config.groups.iter().flat_map(|g| &g.routers);
     let routers = routers.map(|r| (r.name.clone(), r.address, PeerKind::Router, &[][..]));
     let mut peers: Vec<Peer> = Vec::new();

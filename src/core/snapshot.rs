@@ -102,10 +102,9 @@ impl View<'_> {
         let is_silent = |voter| self.host.lease().is_some_and(|l| !l.is_alive(now, voter));
         let broken = self.host.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
             let (node, name) = (self.host.voter_name(voter), &group.config.name);
-            let (why, since) = self.peer_health.trouble(now, voter.index(), name)?;
+            let (why, since) = self.peer_health.trouble(now, voter, name)?;
             let fact = Fitness::PeerUnfit { node: &node, why: &why };
-            let is_own =
-                self.operator.forbidden(now, name, &node).is_none() && !is_shared(voter.index());
+            let is_own = self.operator.forbidden(now, name, &node).is_none() && !is_shared(voter);
             is_own.then(|| Condition::new(since, fact))
         });
         broken.collect()
@@ -113,8 +112,7 @@ impl View<'_> {
 
     /// The conditions for refused nodes, if no group has a lease.
     pub(super) fn refused_nodes(&self, now: Instant) -> Vec<Condition> {
-        let silent =
-            self.host.others().filter(|voter| !self.operator.is_heard_lately(now, voter.index()));
+        let silent = self.host.others().filter(|voter| !self.operator.is_heard_lately(now, *voter));
         let refused = silent.filter_map(|voter| {
             let (why, since) = self.refused.get(now, voter)?;
             Some((self.host.voter_name(voter), why, since))

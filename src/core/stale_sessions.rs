@@ -28,7 +28,7 @@ impl StaleSessions {
     /// Applies the node numbers of a new configuration. The sessions of another node must not be
     /// ended.
     pub(super) fn renumber(&mut self, old: &Config, new: &Config) {
-        let place = |node: VoterIx| new.renumber(old, node.index()).map(VoterIx::from_index);
+        let place = |node| new.renumber(old, node);
         let (replaced, holders) = (std::mem::take(&mut self.replaced), &mut self.holders);
         let replaced = replaced.into_iter().filter_map(|(node, at)| Some((place(node)?, at)));
         self.replaced = replaced.collect();
@@ -98,7 +98,7 @@ fn is_cut_off(host: &Host, peer_health: &PeerHealth, now: Instant, node: VoterIx
         check.verdict == Some(false) && needs_databases(host.config(), name)
     };
     !FilePlace::all().zip(host.order()).any(|(place, _)| serves(place))
-        && peer_health.checks(now, node.index()).any(failing)
+        && peer_health.checks(now, node).any(failing)
 }
 
 fn needs_databases(config: &Config, check: &str) -> bool {

@@ -50,7 +50,7 @@ impl View<'_> {
             .holders
             .last_holder(self.host, group)
             .and_then(|name| self.host.node_ix(Some(name)));
-        let heard = last.and_then(|voter| lease.peers().get(voter)?.last_heard());
+        let heard = last.and_then(|voter| lease.peers().get(voter.index())?.last_heard());
         let known = heard.into_iter().chain([group.since(), self.host.started()]);
         let since = ended.filter(|at| *at <= now).chain(known).max()?;
         Some(since).filter(|since| now >= *since + MIN_UNSERVED_TIME)
