@@ -30,7 +30,7 @@ confdir = $(DESTDIR)/etc/vipd
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release demo stack acceptance test test-unit test-netns test-fuzz test-slow storm-lab model storm pictures bench fuzz lint install deb tar clean
+.PHONY: help deps root cargo build release demo lab stack acceptance test test-unit test-netns test-fuzz test-slow storm-lab model storm pictures bench fuzz lint install deb tar clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -39,7 +39,7 @@ deps: ## install the Debian packages for the tests; none of their daemons starts
 	@scripts/deps.sh
 
 root:
-	@scripts/root.sh $(or $(filter demo stack acceptance test bench test-slow test-netns storm-lab pictures,$(MAKECMDGOALS)),test)
+	@scripts/root.sh $(or $(filter demo lab stack acceptance test bench test-slow test-netns storm-lab pictures,$(MAKECMDGOALS)),test)
 
 cargo:
 	@command -v $(firstword $(CARGO)) >/dev/null || { \
@@ -55,6 +55,9 @@ release: cargo
 demo: root cargo deps ## show what a client notices when a load balancer fails (root)
 	@$(CARGO) build --locked --workspace --bin vipd --bin vipctl --bin demo
 	@target/debug/demo
+
+lab: root cargo deps build ## start three load balancers to play with: status on the screen, faults by command (root)
+	@target/debug/lab
 
 stack: root cargo deps build ## start ten hosts with PostgreSQL, Patroni, etcd, HAProxy and vipd (root)
 	@target/debug/stack up

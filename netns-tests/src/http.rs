@@ -3,8 +3,8 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, ppoll};
@@ -71,6 +71,11 @@ impl HttpProbe {
     /// The requests and answers so far.
     pub fn timeline(&self) -> Timeline {
         self.seen.timeline(self.from)
+    }
+
+    /// Removes the answers so far from the timeline, so that a probe can run for days.
+    pub fn take_answers(&self) -> Vec<Answer> {
+        std::mem::take(&mut self.seen.answers.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Waits for an answer, from any host, to a request that was sent after `from`.

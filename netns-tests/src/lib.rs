@@ -68,6 +68,7 @@ pub mod three_nodes;
 mod timeline;
 pub mod usage;
 mod watch;
+pub mod web_cluster;
 mod worker;
 
 pub use arp_probe::{ArpProbe, ArpRound};

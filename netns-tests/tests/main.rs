@@ -32,6 +32,7 @@ mod lab;
 mod lease;
 mod links;
 mod losses;
+mod make_lab;
 mod metrics;
 mod missing_resources;
 mod operation;

@@ -4,19 +4,16 @@
 #![allow(clippy::print_stdout, reason = "the output is for a person")]
 
 use std::io::Write as _;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
+use clap::Parser;
 use netns_tests::paint::{Paint, Tone, left, right};
-use netns_tests::peer::backend::Backend;
-use netns_tests::peer::haproxy;
 use netns_tests::service_monitor::ServiceMonitor;
-use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
-use netns_tests::{Error, Gap, HttpProbe, Random, Result, Stamp, pause, stats, wait_until};
+use netns_tests::three_nodes::VIP;
+use netns_tests::web_cluster::{PORT, Safety, WebCluster};
+use netns_tests::{Error, Gap, HttpProbe, Random, Result, Stamp, pause, stats};
 
-const PORT: u16 = 5000;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two requests of the client.
 const EVERY: Duration = Duration::from_millis(2);
@@ -28,14 +25,6 @@ struct Arguments {
     /// What prevents two hosts from serving at once
     #[arg(long, value_enum, default_value_t = Safety::Lease)]
     safety: Safety,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Safety {
-    /// The votes of a majority, and a gate in the kernel
-    Lease,
-    /// The timers of VRRP, as with keepalived
-    Vrrp,
 }
 
 fn main() -> ExitCode {
@@ -104,7 +93,7 @@ fn show(paint: Paint, safety: Safety) -> Result {
     let holder = demo.holder()?;
     let title = format!("$ vipctl status     (on {})", demo.name(holder));
     println!("\n{}", paint.tone(Tone::Strong, &title));
-    println!("{}", demo.cluster.ctl(holder, &["status"])?.trim_end());
+    println!("{}", demo.web.nodes.ctl(holder, &["status"])?.trim_end());
     println!(
         "\nA client asks http://{VIP}:{PORT}/ on a new connection every {} ms.\n",
         EVERY.as_millis()
@@ -187,74 +176,31 @@ struct Demo {
     // Fields are dropped in this order: the clients end before the hosts.
     probe: Option<HttpProbe>,
     monitor: ServiceMonitor,
-    _backends: Vec<Backend>,
-    config: String,
     random: Random,
-    cluster: ThreeNodes,
+    web: WebCluster,
 }
 
 impl Demo {
     fn set(safety: Safety) -> Result<Self> {
-        let kind = match safety {
-            Safety::Lease => Kind::Lease,
-            Safety::Vrrp => Kind::Vrrp,
-        };
-        let cluster = ThreeNodes::new("demo", kind)?;
-        let mut backends = Vec::new();
-        let mut servers = Vec::new();
-        for (name, address) in
-            [("web1", Ipv4Addr::new(192, 168, 34, 10)), ("web2", Ipv4Addr::new(192, 168, 34, 11))]
-        {
-            let host = cluster.lab.host(name, &[&format!("{address}/24")])?;
-            backends.push(Backend::start(&host, 8000)?);
-            servers.push((name, SocketAddr::from((address, 8000))));
-        }
-        let command =
-            haproxy::command(&haproxy::write_shared_config(cluster.lab.dir(), PORT, &servers)?);
-        let proxy = format!("\n[group.proxy]\ncommand = {command:?}\nrun = \"always\"\n");
-        Ok(Self {
-            probe: None,
-            monitor: cluster.monitor(Duration::from_millis(1))?,
-            _backends: backends,
-            config: cluster.config() + &proxy,
-            random: Random::new(Stamp::now().nanos()),
-            cluster,
-        })
+        let web = WebCluster::new("demo", safety)?;
+        let monitor = web.nodes.monitor(Duration::from_millis(1))?;
+        Ok(Self { probe: None, monitor, random: Random::new(Stamp::now().nanos()), web })
     }
 
     fn start_all(&mut self) -> Result {
         for n in 0..3 {
-            self.start(n)?;
+            self.web.start(n)?;
         }
         let begin = Stamp::now();
-        let probe = HttpProbe::start(&self.cluster.client, (VIP, PORT).into(), EVERY, SECOND)?;
+        let probe = HttpProbe::start(&self.web.nodes.client, (VIP, PORT).into(), EVERY, SECOND)?;
         probe.wait_answer(begin, 10 * SECOND)?;
         self.probe = Some(probe);
-        self.settle()
-    }
-
-    fn start(&mut self, n: usize) -> Result {
-        self.cluster.start_with(n, &self.config)
-    }
-
-    /// Waits until one host holds the address, the others are backups, and every proxy runs.
-    fn settle(&mut self) -> Result {
-        wait_until("one holder and two backups", 15 * SECOND, || {
-            let mut roles = Vec::new();
-            for n in 0..3 {
-                let vipd = self.cluster.vipd(n);
-                if vipd.proxy_runs(GROUP)? {
-                    roles.push(vipd.role(GROUP)?);
-                }
-            }
-            roles.sort();
-            Ok(roles == ["active", "backup", "backup"] && self.cluster.holders()?.len() == 1)
-        })?;
-        Ok(())
+        self.web.settle()
     }
 
     fn holder(&self) -> Result<usize> {
-        self.cluster
+        self.web
+            .nodes
             .holders()?
             .first()
             .copied()
@@ -262,7 +208,7 @@ impl Demo {
     }
 
     fn name(&self, n: usize) -> &str {
-        self.cluster.hosts[n].name()
+        self.web.nodes.hosts[n].name()
     }
 
     /// Applies the fault to the holder at a random moment of the advert interval, measures what the
@@ -277,31 +223,29 @@ impl Demo {
         let answer = self.probe()?.wait_answer(Stamp::now(), 10 * SECOND)?;
         let outage = self.probe()?.timeline().outage_after(at);
         self.repair(fault, before)?;
-        self.settle()?;
+        self.web.settle()?;
         let overlap = self.monitor.report(at).overlaps().iter().map(|both| both.lasted).sum();
         let before = self.name(before).to_owned();
-        Ok(Outcome { fault, before, after: self.name_of_address(&answer.host), outage, overlap })
+        Ok(Outcome { fault, before, after: self.web.name_of(&answer.host), outage, overlap })
     }
 
     fn apply_fault(&mut self, fault: Fault, n: usize) -> Result {
-        let host = &self.cluster.hosts[n];
+        let host = &self.web.nodes.hosts[n];
         match fault {
-            Fault::Stop => self.cluster.process(n).term(),
+            Fault::Stop => self.web.nodes.process(n).term(),
             Fault::PowerLoss => host.power_loss().map(drop),
             Fault::Cable => host.carrier_down().map(drop),
             Fault::Network => host.cut().map(drop),
             Fault::Proxy => {
-                for pid in netns_tests::tree(self.cluster.process(n).pid()).into_iter().skip(1) {
-                    netns_tests::run::output(&["kill", "-9", &pid.to_string()], "", SECOND)?;
-                }
+                self.web.kill_proxy(n);
                 Ok(())
             }
             Fault::Address => host.ip(&format!("addr del {VIP} dev eth0\n")),
             Fault::Kill => {
-                self.cluster.kill(n);
+                self.web.nodes.kill(n);
                 // systemd waits this long by default before it restarts a service.
                 pause(INTERVAL);
-                self.start(n)
+                self.web.start(n)
             }
         }
     }
@@ -309,28 +253,22 @@ impl Demo {
     fn repair(&mut self, fault: Fault, n: usize) -> Result {
         match fault {
             Fault::Stop => {
-                self.cluster.vipd(n).process.wait(10 * SECOND)?;
-                self.start(n)
+                self.web.nodes.vipd(n).process.wait(10 * SECOND)?;
+                self.web.start(n)
             }
             Fault::PowerLoss => {
-                self.cluster.hosts[n].power_on()?;
-                self.cluster.watch.follow(&self.cluster.hosts[n])?;
-                self.start(n)
+                self.web.nodes.hosts[n].power_on()?;
+                self.web.nodes.watch.follow(&self.web.nodes.hosts[n])?;
+                self.web.start(n)
             }
-            Fault::Cable => self.cluster.hosts[n].carrier_up().map(drop),
-            Fault::Network => self.cluster.hosts[n].heal().map(drop),
+            Fault::Cable => self.web.nodes.hosts[n].carrier_up().map(drop),
+            Fault::Network => self.web.nodes.hosts[n].heal().map(drop),
             Fault::Proxy | Fault::Address | Fault::Kill => Ok(()),
         }
     }
 
     fn probe(&self) -> Result<&HttpProbe> {
         self.probe.as_ref().ok_or_else(|| unexpected("no client"))
-    }
-
-    /// The name of the host with the address `host`.
-    fn name_of_address(&self, host: &str) -> String {
-        let has = |n: &usize| host == format!("192.168.34.13{}", n + 2);
-        (0..3).find(has).map_or(host, |n| self.name(n)).to_owned()
     }
 }
 
