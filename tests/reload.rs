@@ -5,20 +5,18 @@
 #![allow(clippy::wildcard_enum_match_arm, reason = "each test matches only what it needs")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::rfc9568::rig::{Effect, Rig, ms, parse};
+use crate::kit::rig::{ETH0, Effect, OWN, Rig, ms, parse};
+use crate::kit::{order, reload};
 use vipd::api::reloading::check_reload;
 use vipd::config::Config;
-use vipd::core::check::CheckResult;
-use vipd::core::decisions::{About, Decisions, Order};
-use vipd::core::event::{Event, Resume, Secrets};
+use vipd::core::decisions::{About, Decisions};
+use vipd::core::event::{Event, Resume};
 use vipd::core::lease::OpenGate;
 use vipd::core::status::{AddressState, AddressStatus, Role, Status};
 use vipd::io::clock;
 use vipd::types::{Instant, VoterIx};
-use vipd::wire::peer::decisions::Text;
 
 const FILE: &str = r#"
 [cluster]
@@ -274,11 +272,7 @@ fn run_checks(rig: &mut Rig, before: &Config, now: &Config) {
         .collect();
     for _ in 0..8 {
         for name in std::mem::take(&mut pending) {
-            let (name, began) = (name.as_str().into(), rig.now);
-            let found = "found".into();
-            let result =
-                CheckResult { name, began, passed: Some(true), verdict: Some(true), found };
-            rig.step(Event::CheckResult(result));
+            rig.check(&name, true);
         }
         rig.wait(ms(500));
         let requested = rig.take().into_iter().filter_map(|effect| match effect {
@@ -304,7 +298,7 @@ fn start_node(text: &str) -> Rig {
 
 /// Everything that a node knows, except for its past and all times.
 fn state_of(rig: &Rig) -> String {
-    let mut text = format!("{:?}", rig.node);
+    let mut text = format!("{:?}", rig.host.running());
     for field in HISTORY {
         let name = format!("{field}: ");
         let mut from = 0;
@@ -386,15 +380,7 @@ fn a_reload_gives_the_same_node_as_a_start_and_reports_the_key() {
             for effect in answer {
                 if let Effect::RunChecksNow(names) = effect {
                     for name in names {
-                        let (began, found) = (rig.now, "found".into());
-                        let result = CheckResult {
-                            name,
-                            began,
-                            passed: Some(true),
-                            verdict: Some(true),
-                            found,
-                        };
-                        rig.step(Event::CheckResult(result));
+                        rig.check(&name, true);
                     }
                 }
             }
@@ -460,10 +446,7 @@ fn every_key_of_the_reference_has_a_row() {
 fn a_host_is_fit_again_when_its_failing_check_is_removed() {
     let without = FILE.replace("[[check]]\nname = \"db\"\ntcp = \"127.0.0.1:5000\"\n", "");
     let mut rig = start_node(FILE);
-    let (began, found) = (rig.now, "refused".into());
-    let result =
-        CheckResult { name: "db".into(), began, passed: Some(false), verdict: Some(false), found };
-    rig.step(Event::CheckResult(result));
+    rig.check("db", false);
     assert!(rig.has_condition("unfit"));
     rig.reload(&without);
     rig.wait(Duration::from_secs(1));
@@ -480,15 +463,10 @@ fn a_group_restarted_by_a_reload_gets_the_results_of_its_checks() {
     assert_eq!(rig.role(), Role::Active);
 }
 
-/// An operator's decision about a group or the node.
-fn order(about: About) -> Order {
-    Order { about, on: true, left: None, at: 1, by: Text::new("alice"), why: Text::new("") }
-}
-
 #[test]
 fn a_host_in_standby_takes_no_address_when_a_reload_restarts_its_group() {
     let mut rig = start_node(FILE);
-    rig.step(Event::Decide(order(About::standby("hap1"))));
+    rig.step(Event::Decide(order(About::standby("hap1"), true)));
     rig.wait(ms(500));
     assert_ne!(rig.role(), Role::Active);
     let new = FILE.replace("vrid = 7", "vrid = 8");
@@ -504,14 +482,15 @@ fn a_holder_restarted_under_maintenance_takes_its_address_back() {
     let file = FILE.split("[[check]]").next().unwrap();
     let now = Instant::from_nanos(1_000_000_000);
     let mut decisions = Decisions::default();
-    let decision = decisions.record(now, VoterIx(0), &order(About::maintenance(None))).unwrap();
+    let decision =
+        decisions.record(now, VoterIx(0), &order(About::maintenance(None), true)).unwrap();
     let leftover = OpenGate { until: now, ..OpenGate::default() };
     let leftover = BTreeMap::from([("web".to_owned(), leftover)]);
     for (open, role) in [(leftover, Role::Active), (BTreeMap::new(), Role::Backup)] {
         let start = Resume { open, decisions: vec![decision.clone()], ..Resume::default() };
         let mut rig = Rig::after(&start, parse(file), None);
-        rig.address(crate::rfc9568::rig::ETH0, crate::rfc9568::rig::OWN, 24);
-        rig.link(crate::rfc9568::rig::ETH0, "eth0", true);
+        rig.address(ETH0, OWN, 24);
+        rig.link(ETH0, true);
         rig.wait(ms(5000));
         assert_eq!(rig.role(), role, "{start:?}");
     }
@@ -530,9 +509,9 @@ fn a_reload_of_many_addresses_is_quick() {
     let time_for = |count| {
         let mut rig = Rig::of(file(count, 1));
         let times = (0..3).map(|n| {
-            let new = Arc::new(file(count, 2 + n));
+            let new = reload(file(count, 2 + n));
             let began = clock::now();
-            rig.node.step(rig.now, Event::Reload(new, Secrets(vec![None])), &mut Vec::new());
+            rig.host.step(rig.now, new);
             clock::now().since(began)
         });
         times.min().unwrap()

@@ -2,22 +2,22 @@
 //! answers of the kernel and the proxy, operator commands and reloads.
 #![no_main]
 
+#[allow(dead_code, reason = "the fuzzer uses a part of the kit")]
+#[path = "../../tests/kit/host.rs"]
+mod host;
+
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use host::{ETH0, Host};
 use libfuzzer_sys::fuzz_target;
 use vipd::config::{self, Config};
-use vipd::core::Node;
-use vipd::core::event::{
-    Action, Event, Failure, KernelAddress, Link, ProxyEvent, Resume, Secrets, Task,
-};
-use vipd::core::lease::record::StoredRecord;
-use vipd::types::{GateId, IfIndex, Incarnation, Instant, Mac, VoterIx, GroupId};
+use vipd::core::event::{Action, Event, Failure, ProxyEvent, Secrets, Task};
+use vipd::core::lease::Setup;
+use vipd::types::{GroupId, Incarnation, Instant, VoterIx};
 use vipd::wire::peer::codec;
-use vipd::wire::peer::record::{Record, VoterId};
 
-const ETH0: IfIndex = IfIndex(2);
 /// A deadline that has passed must be gone after this many ticks.
 const TICKS: usize = 50;
 
@@ -51,10 +51,9 @@ fn files() -> &'static [Arc<Config>] {
 struct Fuzz<'a> {
     rest: &'a [u8],
     now: Instant,
-    node: Node,
+    host: Host,
     /// Tasks that the kernel has not answered yet.
     tasks: VecDeque<Task>,
-    out: Vec<Action>,
 }
 
 impl Fuzz<'_> {
@@ -65,18 +64,17 @@ impl Fuzz<'_> {
     }
 
     fn step(&mut self, event: Event<'_>) {
-        self.node.step(self.now, event, &mut self.out);
-        for action in self.out.drain(..) {
+        for action in self.host.step(self.now, event) {
             if let Action::Kernel(task) = action {
                 self.tasks.push_back(task);
             }
         }
-        let _ = self.node.head(self.now);
+        let _ = self.host.running().head(self.now);
     }
 
     fn tick(&mut self) {
         for _ in 0..TICKS {
-            if self.node.deadline().is_none_or(|at| at > self.now) {
+            if self.host.deadline().is_none_or(|at| at > self.now) {
                 return;
             }
             self.step(Event::Tick);
@@ -90,7 +88,7 @@ impl Fuzz<'_> {
         let voter = VoterIx(1 + detail % 2);
         match kind % 16 {
             0..=2 => {
-                let due = self.node.deadline().unwrap_or(self.now);
+                let due = self.host.deadline().unwrap_or(self.now);
                 self.now = self.now.max(due) + Duration::from_micros(u64::from(detail));
                 self.tick();
             }
@@ -123,7 +121,7 @@ impl Fuzz<'_> {
         let (bytes, rest) = self.rest.split_at(long.min(self.rest.len()));
         if let Ok(mut message) = codec::decode(bytes) {
             self.rest = rest;
-            let own = self.node.head(self.now);
+            let own = self.host.running().head(self.now);
             message.head.active = own.map_or(message.head.active, |own| own.active);
             message.head.clock = self.now;
             self.step(Event::Peer(from, message));
@@ -136,7 +134,7 @@ impl Fuzz<'_> {
             0 => self.step(Event::Stop),
             1 => self.step(Event::Restart),
             2 => self.step(Event::DuplicatePeer(VoterIx(1))),
-            3 => drop(self.node.status(self.now)),
+            3 => drop(self.host.running().status(self.now)),
             _ => {
                 let config = Arc::clone(&files()[usize::from(detail / 8) % files().len()]);
                 let secrets = Secrets(vec![None; config.groups.len()]);
@@ -146,38 +144,15 @@ impl Fuzz<'_> {
     }
 }
 
-/// The record of a cluster that has begun. The number of each disk is that of its voter.
-fn first_record(config: &Config) -> StoredRecord {
-    let voters = (1..).zip(config.voters());
-    let voters = voters.map(|(disk, voter)| VoterId { name: voter.id(), disk }).collect();
-    let record = Some(Record::first(voters, config.lease.into()));
-    StoredRecord { disk: 1, record, ..StoredRecord::default() }
-}
-
 fuzz_target!(|bytes: &[u8]| {
-    let (now, mut out) = (Instant::from_nanos(1_000_000_000), Vec::new());
-    let config = Arc::clone(&files()[0]);
-    let start = Resume {
-        gate: Some(GateId(7)),
-        record: first_record(&config),
-        votes: Some(Vec::new()),
-        run: Incarnation(1),
-        ..Resume::default()
-    };
-    let secrets = Secrets(vec![None; config.groups.len()]);
-    let node = Node::new(now, config, 0, &secrets, &start, &mut out);
-    let mut fuzz = Fuzz { rest: bytes, now, node, tasks: VecDeque::new(), out };
-    let address = KernelAddress {
-        index: ETH0,
-        ip: "10.0.0.1".parse().expect("an address"),
-        prefix: 24,
-        ours: false,
-    };
-    let link = Link { index: ETH0, name: "eth0".into(), mac: Mac([2; 6]), up: true, mtu: 1500 };
-    fuzz.step(Event::ResyncBegin);
-    fuzz.step(Event::Link(link));
-    fuzz.step(Event::Address(address));
-    fuzz.step(Event::ResyncEnd);
+    let (now, config) = (Instant::from_nanos(1_000_000_000), Arc::clone(&files()[0]));
+    let mut host = Host::new(0, config.nodes[0].address);
+    host.stored.record = Setup::new(&config, VoterIx(0), Incarnation(1)).begun().record;
+    let mut resume = host.resume(now, now, &config, Incarnation(1));
+    resume.votes = Some(Vec::new());
+    host.start(now, config, 0, &resume);
+    let mut fuzz = Fuzz { rest: bytes, now, host, tasks: VecDeque::new() };
+    fuzz.host.resync().into_iter().for_each(|event| fuzz.step(event));
     fuzz.step(Event::Gate(Ok(())));
     while fuzz.next_event().is_some() {}
 });

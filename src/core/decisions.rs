@@ -189,7 +189,7 @@ impl Decision {
 }
 
 /// Stands for a name on the wire; never zero.
-pub(super) fn name_hash(name: &str) -> u64 {
+pub fn name_hash(name: &str) -> u64 {
     first(&Sha256::digest(name.as_bytes())) | 1
 }
 

@@ -68,8 +68,6 @@ fn range_of<'a>(ids: impl Iterator<Item = &'a GroupId>) -> GroupRange {
     first..=last
 }
 
-#[cfg(test)]
-mod cluster_tests;
 pub mod connections;
 pub mod decisions;
 mod election;

@@ -7,7 +7,7 @@ use vipd::core::event::{Event, Failure, KernelAddress, Task};
 use vipd::core::status::Role;
 use vipd::types::Mac;
 
-use super::rig::*;
+use crate::kit::rig::*;
 
 const STRANGER: Mac = Mac([2, 0, 0, 0, 9, 9]);
 
@@ -19,7 +19,7 @@ fn ours() -> KernelAddress {
 /// The kernel reports its state, including a virtual address left by an earlier run.
 fn report_leftover_address(rig: &mut Rig) {
     rig.step(Event::ResyncBegin);
-    rig.link(ETH0, "eth0", true);
+    rig.link(ETH0, true);
     rig.address(ETH0, OWN, 24);
     rig.step(Event::Address(ours()));
     rig.step(Event::ResyncEnd);
@@ -38,7 +38,7 @@ fn rows_82_to_85_a_backup_has_none_of_the_addresses() {
         rig.receive(&Packet::v6(HIGHER6, 200));
         rig.wait(INTERVAL);
     }
-    assert_eq!((rig.addresses.len(), rig.effects()), (0, vec![]));
+    assert_eq!((rig.host.addresses.len(), rig.effects()), (0, vec![]));
 }
 
 /// That includes addresses left by an earlier run.
@@ -116,14 +116,14 @@ fn a_deleted_address_is_added_again_although_the_kernel_did_not_answer() {
             "{before}"
         );
         rig.wait_until_active();
-        assert!(rig.addresses.contains(&ip(VIP)));
+        assert!(rig.host.addresses.contains(&ip(VIP)));
     }
 }
 
 #[test]
 fn rows_86_to_90_an_active_router_has_all_the_addresses() {
     let rig = Rig::active(&both_families());
-    let all: Vec<_> = rig.addresses.iter().copied().collect();
+    let all: Vec<_> = rig.host.addresses.iter().copied().collect();
     assert_eq!(all, [ip(VIP), ip(VIP6), ip(VIP6_LOCAL)]);
 }
 
@@ -223,10 +223,10 @@ fn connections_to_a_removed_address_are_ended() {
     rig.receive(&Packet::v3(HIGHER, 200));
     assert_eq!((rig.role(), rig.disconnects), (Role::Backup, 0));
     rig.answer_delayed();
-    assert_eq!((rig.addresses.len(), rig.disconnects), (0, 1));
+    assert_eq!((rig.host.addresses.len(), rig.disconnects), (0, 1));
     let mut rig = Rig::active("");
     rig.step(Event::Stop);
-    assert_eq!((rig.addresses.len(), rig.disconnects), (0, 1));
+    assert_eq!((rig.host.addresses.len(), rig.disconnects), (0, 1));
 }
 
 /// At most 64 announcements are sent each millisecond, so that they never delay an advert.
@@ -369,7 +369,7 @@ fn addresses_stay_for_the_next_run_only_if_there_is_a_gate() {
     rig.step(Event::Gate(Ok(())));
     rig.step(Event::Restart);
     assert_eq!(rig.effects(), [Effect::Exit]);
-    assert_eq!(rig.addresses, [ip(VIP)].into(), "the gate closes by itself");
+    assert_eq!(rig.host.addresses, [ip(VIP)].into(), "the gate closes by itself");
 
     let mut rig = Rig::active("");
     rig.step(Event::Gate(Err("no BPF".into())));
@@ -378,7 +378,7 @@ fn addresses_stay_for_the_next_run_only_if_there_is_a_gate() {
     let [Effect::Del(_), Effect::Advert { priority: 0, .. }, Effect::Exit] = &effects[..] else {
         panic!("{effects:?}")
     };
-    assert!(rig.addresses.is_empty());
+    assert!(rig.host.addresses.is_empty());
 }
 
 #[test]
@@ -392,7 +392,7 @@ fn a_group_removed_during_its_restart_does_not_come_back() {
     rig.answer_delayed();
     rig.wait(ms(1000));
     let names: Vec<_> = rig.status().groups.into_iter().map(|g| g.name).collect();
-    assert_eq!((names, rig.addresses.contains(&ip(VIP))), (vec!["other".to_owned()], false));
+    assert_eq!((names, rig.host.addresses.contains(&ip(VIP))), (vec!["other".to_owned()], false));
 }
 
 #[test]

@@ -12,7 +12,6 @@
 mod addresses;
 mod ledger;
 mod reception;
-pub(crate) mod rig;
 mod self_fence;
 mod states;
 mod transmission;

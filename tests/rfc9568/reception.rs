@@ -4,7 +4,7 @@ use vipd::config::Config;
 use vipd::core::event::Event;
 use vipd::core::status::Role;
 
-use super::rig::*;
+use crate::kit::rig::*;
 
 /// A change that makes an advert invalid.
 type Break = fn(&mut Packet);
@@ -47,14 +47,14 @@ fn to_me(packet: Packet) -> Packet {
 #[track_caller]
 fn refused(rig: &mut Rig, packet: &Packet, counter: &str) {
     let family = vipd::types::Family::of(packet.src);
-    let (role, due, before) = (rig.role(), rig.node.deadline(), last_heard(rig));
+    let (role, due, before) = (rig.role(), rig.host.deadline(), last_heard(rig));
     rig.effects();
     rig.receive(packet);
     assert_eq!(rig.errors(family), [(counter.to_owned(), 1)], "{packet:?}");
     assert_eq!((rig.role(), rig.effects(), last_heard(rig)), (role, vec![], before));
     // The only new deadline may be the summary of dropped packets, one second later.
     let summary = rig.now + std::time::Duration::from_secs(1);
-    assert_eq!(rig.node.deadline(), due.map(|at| at.min(summary)), "{packet:?}");
+    assert_eq!(rig.host.deadline(), due.map(|at| at.min(summary)), "{packet:?}");
 }
 
 fn last_heard(rig: &Rig) -> Vec<Option<vipd::types::Instant>> {
@@ -417,7 +417,7 @@ fn row_50_no_bytes_make_the_core_panic() {
         let meta = packet.meta();
         rig.step(Event::Datagram { ifindex: ETH0, meta, bytes: &bytes });
     }
-    assert!(rig.node.deadline().is_some());
+    assert!(rig.host.deadline().is_some());
 }
 
 #[test]

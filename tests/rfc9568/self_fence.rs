@@ -6,7 +6,7 @@ use vipd::core::event::{Event, Failure, ProxyEvent, Task, Watchdog};
 use vipd::core::status::{Role, WatchdogStatus};
 use vipd::types::GroupId;
 
-use crate::rfc9568::rig::{Effect, HIGHER, OWN, Packet, Rig, VIP, file, group, ms, parse};
+use crate::kit::rig::{Effect, HIGHER, OWN, Packet, Rig, VIP, file, group, ms, parse};
 
 const SECOND: Duration = Duration::from_secs(1);
 const PROXY: &str = "proxy = { command = [\"/bin/proxy\"], run = \"active\" }\n";
@@ -93,7 +93,7 @@ fn other_groups_are_handed_over_before_the_reset() {
     rig.wait(SECOND);
     rig.step(armed(true));
     let other = other.parse().unwrap();
-    assert!(rig.addresses.contains(&other));
+    assert!(rig.host.addresses.contains(&other));
     rig.delay_answers = true;
     let mut all = Vec::new();
     while reset_reason(&all).is_none() {
@@ -108,7 +108,7 @@ fn other_groups_are_handed_over_before_the_reset() {
     }
     assert!(all.contains(&Effect::Del(other)), "the other group is released in the same step");
     rig.answer_delayed();
-    assert!(!rig.addresses.contains(&other));
+    assert!(!rig.host.addresses.contains(&other));
     let released = |d: &Effect| matches!(d, Effect::Advert { priority: 0, .. });
     assert!(rig.take().iter().any(released), "the other nodes get priority 0");
 }
@@ -138,7 +138,7 @@ fn a_host_does_not_reset_itself_if_no_other_node_serves() {
     rig.answer_delayed();
     let all = wait_while_refusing(&mut rig, 10 * SECOND, Some(200));
     assert_eq!(reset_reason(&all), None);
-    assert!(!rig.addresses.contains(&VIP.parse().unwrap()));
+    assert!(!rig.host.addresses.contains(&VIP.parse().unwrap()));
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn a_host_resets_itself_if_its_proxy_does_not_stop() {
 fn a_host_resets_itself_if_its_proxy_does_not_answer_on_stop() {
     let mut rig = with_proxy();
     rig.step(Event::Stop);
-    assert!(rig.addresses.is_empty());
+    assert!(rig.host.addresses.is_empty());
     rig.wait(35 * SECOND);
     assert_eq!(reset_reason(&rig.take()), None, "the limit is 36 s");
     rig.wait(2 * SECOND);

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use vipd::core::check::CheckResult;
 use vipd::core::event::{Action, Event};
 use vipd::core::status::{PeerKind, Role};
 use vipd::types::{GateId, Priority};
 
-use super::rig::*;
+use crate::kit::rig::*;
 
 const PREEMPT: &str = "preempt = true";
 
@@ -92,13 +91,13 @@ fn row_59_the_interval_is_learned_from_each_accepted_advert() {
 fn row_59_nothing_is_learned_from_a_rejected_advert() {
     let mut rig = Rig::new(PREEMPT);
     rig.receive(&Packet::v3(HIGHER, 200));
-    let due = rig.node.deadline();
+    let due = rig.host.deadline();
     rig.wait(ms(20));
     rig.receive(&Packet::v3(HIGHER, 200).with(|p| (p.word, p.sum) = (50, Sum::Wrong)));
     rig.receive(&Packet::v3(HIGHER, 200).with(|p| (p.word, p.hops) = (50, 254)));
     // This advert is valid, but the state machine discards it (row 69).
     rig.receive(&Packet::v3(HIGHER, 99).with(|p| p.word = 50));
-    assert_eq!((rig.learned_ms(V4), rig.node.deadline()), (100, due));
+    assert_eq!((rig.learned_ms(V4), rig.host.deadline()), (100, due));
 }
 
 /// An Active router does not use the interval that it learned as Backup.
@@ -117,10 +116,10 @@ fn row_60_an_active_router_uses_its_own_interval() {
 #[test]
 fn row_62_an_early_tick_does_nothing() {
     let mut rig = Rig::new("");
-    let due = rig.node.deadline().unwrap();
+    let due = rig.host.deadline().unwrap();
     rig.now = vipd::types::Instant::from_nanos(due.nanos() - 1);
     rig.step(Event::Tick);
-    assert_eq!((rig.role(), rig.node.deadline()), (Role::Backup, Some(due)));
+    assert_eq!((rig.role(), rig.host.deadline()), (Role::Backup, Some(due)));
     rig.now = due;
     rig.step(Event::Tick);
     assert_eq!(rig.role(), Role::Active);
@@ -244,10 +243,10 @@ fn row_68_an_unfit_node_does_not_restart_the_timer() {
 #[test]
 fn row_69_with_preemption_a_lower_priority_does_not_restart_the_timer() {
     let mut rig = Rig::new(PREEMPT);
-    let due = rig.node.deadline();
+    let due = rig.host.deadline();
     rig.wait(ms(300));
     rig.receive(&Packet::v3(HIGHER, 99));
-    assert_eq!((rig.role(), rig.node.deadline()), (Role::Backup, due));
+    assert_eq!((rig.role(), rig.host.deadline()), (Role::Backup, due));
     assert_eq!(rig.wait_until_active(), DOWN - ms(300));
 }
 
@@ -280,7 +279,7 @@ fn row_71_a_stopping_node_removes_the_address_before_it_sends_priority_0() {
     let [Effect::Advert { priority: 0, .. }, Effect::Exit] = &effects[..] else {
         panic!("{effects:?}")
     };
-    assert!(rig.addresses.is_empty());
+    assert!(rig.host.addresses.is_empty());
 }
 
 /// Priority 0 would make another node take over while this one still has the address.
@@ -332,7 +331,7 @@ fn row_74_a_higher_priority_takes_over_with_and_without_preempt() {
         let mut rig = Rig::active(lines);
         rig.receive(&Packet::v3(LOWER, 101).with(|p| p.word = 50));
         assert_eq!((rig.role(), rig.learned_ms(V4)), (Role::Backup, 500), "{lines}");
-        assert!(rig.addresses.is_empty());
+        assert!(rig.host.addresses.is_empty());
         rig.take();
         assert_eq!(rig.wait_until_active(), 5 * DOWN, "{lines}");
     }
@@ -345,15 +344,15 @@ fn row_74_clients_are_served_while_somebody_advertises_a_lower_priority() {
     for _ in 0..50 {
         rig.wait(INTERVAL * 9 / 10);
         rig.receive(&Packet::v3(LOWER, 10));
-        assert!(rig.gate > Some(rig.now), "{:?}", rig.gate);
+        assert!(rig.host.gates["web"].until > rig.now, "{:?}", rig.host.gates);
     }
 }
 
 /// The gate was missing at the start.
 #[test]
 fn clients_are_served_while_the_kernels_gate_is_put_in_place() {
-    let (mut rig, mut out) = (Rig::active(""), Vec::new());
-    rig.node.step(rig.now, Event::GateOpened(GateId(7)), &mut out);
+    let mut rig = Rig::active("");
+    let out = rig.host.step(rig.now, Event::GateOpened(GateId(7)));
     let guards = out.iter().position(|action| matches!(action, Action::GuardAddresses(_)));
     let opens = out.iter().position(|action| matches!(action, Action::Gate { until: Some(_), .. }));
     assert!(guards.is_some() && guards < opens, "{out:?}");
@@ -362,10 +361,10 @@ fn clients_are_served_while_the_kernels_gate_is_put_in_place() {
 #[test]
 fn row_74_a_bad_advert_does_not_take_over() {
     let mut rig = Rig::active("");
-    let due = rig.node.deadline();
+    let due = rig.host.deadline();
     rig.receive(&Packet::v3(HIGHER, 101).with(|p| p.sum = Sum::Wrong));
     rig.receive(&Packet::v3(HIGHER, 255).with(|p| p.hops = 1));
-    assert_eq!((rig.role(), rig.node.deadline(), rig.effects()), (Role::Active, due, vec![]));
+    assert_eq!((rig.role(), rig.host.deadline(), rig.effects()), (Role::Active, due, vec![]));
 }
 
 const SCORE: &str = "\n[[check]]\nname = \"db\"\nfile = \"/run/serves\"\neffect = \"score\"\n";
@@ -374,10 +373,7 @@ const SCORE: &str = "\n[[check]]\nname = \"db\"\nfile = \"/run/serves\"\neffect 
 /// advertises 150.
 fn healthier_than_hap2() -> Rig {
     let mut rig = Rig::new(&format!("priorities = {{ hap2 = 200 }}\n{SCORE}"));
-    let (began, found) = (rig.now, "found".into());
-    let result =
-        CheckResult { name: "db".into(), began, passed: Some(true), verdict: Some(true), found };
-    rig.step(Event::CheckResult(result));
+    rig.check("db", true);
     rig.wait_until_active();
     rig
 }
@@ -429,17 +425,9 @@ fn row_75_the_higher_address_wins_a_tie() {
 fn row_75_of_two_unfit_nodes_the_higher_address_stays() {
     for (peer, role) in [(LOWER, Role::Active), (HIGHER, Role::Backup)] {
         let mut rig = Rig::new("\n[[check]]\nname = \"db\"\nfile = \"/run/serves\"\n");
-        let began = rig.now;
-        let result = |passed| CheckResult {
-            name: "db".into(),
-            began,
-            passed: Some(passed),
-            verdict: Some(passed),
-            found: "found".into(),
-        };
-        rig.step(Event::CheckResult(result(true)));
+        rig.check("db", true);
         rig.wait_until_active();
-        rig.step(Event::CheckResult(result(false)));
+        rig.check("db", false);
         assert_eq!((rig.role(), rig.group().effective_priority), (Role::Active, Priority::LEAST));
         rig.receive(&Packet::v3(peer, 1));
         assert_eq!(rig.role(), role, "{peer}");
@@ -521,8 +509,8 @@ fn row_77_preemption_is_off_by_default() {
 #[test]
 fn row_77_the_owner_always_preempts() {
     let mut rig = owner("preempt = false");
-    rig.link(ETH0, "eth0", false);
-    rig.link(ETH0, "eth0", true);
+    rig.link(ETH0, false);
+    rig.link(ETH0, true);
     assert_eq!(rig.role(), Role::Active, "at once, even after a fault");
     // An owner that lost to another owner is Backup, but does not accept a lower priority.
     rig.receive(&Packet::v3(HIGHER, 255));
@@ -545,9 +533,9 @@ fn row_78_the_preempt_delay_starts_again_after_a_fault() {
     let mut rig = Rig::new("preempt = true\npreempt-delay = \"2s\"");
     rig.receive(&Packet::v3(LOWER, 90));
     rig.wait(ms(200));
-    rig.link(ETH0, "eth0", false);
+    rig.link(ETH0, false);
     rig.wait(Duration::from_mins(1));
-    rig.link(ETH0, "eth0", true);
+    rig.link(ETH0, true);
     let took = rig.wait_until_active_with(&[Packet::v3(LOWER, 90)], INTERVAL, ms(3000));
     assert!(took >= ms(2000), "{took:?}");
 }
@@ -569,10 +557,10 @@ fn row_78_the_status_names_the_real_reason_of_a_takeover() {
 fn row_78_the_start_delay_begins_with_carrier() {
     let mut rig = Rig::without_interfaces(parse(&file("start-delay = \"2s\"")), None);
     rig.address(ETH0, OWN, 24);
-    rig.link(ETH0, "eth0", false);
+    rig.link(ETH0, false);
     rig.wait(Duration::from_mins(1));
     assert!(rig.has_condition("no-carrier"));
-    rig.link(ETH0, "eth0", true);
+    rig.link(ETH0, true);
     rig.wait(ms(1999));
     assert_eq!(rig.role(), Role::Init);
     rig.wait(ms(1));
@@ -592,11 +580,11 @@ fn row_78_an_advert_during_the_start_delay_is_ignored() {
 #[test]
 fn row_78_the_addresses_are_removed_without_carrier_and_come_back_with_it() {
     let mut rig = Rig::active("");
-    rig.link(ETH0, "eth0", false);
+    rig.link(ETH0, false);
     assert_eq!((rig.role(), rig.effects()), (Role::Init, vec![Effect::Del(ip(VIP))]));
     rig.wait(Duration::from_mins(1));
     assert_eq!(rig.effects(), []);
-    rig.link(ETH0, "eth0", true);
+    rig.link(ETH0, true);
     assert_eq!(rig.wait_until_active(), DOWN);
 }
 

@@ -6,7 +6,7 @@ use vipd::config;
 use vipd::core::event::{Action, Event};
 use vipd::types::Priority;
 
-use super::rig::*;
+use crate::kit::rig::*;
 
 const V2: &str = "version = 2";
 
@@ -43,7 +43,7 @@ fn row_01_the_source_is_never_a_virtual_address() {
     let text = file("interface = \"eth0\"").replace(OWN, "203.0.113.9");
     let mut rig = Rig::without_interfaces(parse(&text), None);
     rig.address(ETH0, VIP, 24);
-    rig.link(ETH0, "eth0", true);
+    rig.link(ETH0, true);
     assert!(rig.has_condition("no-source"));
     assert!(!rig.take().iter().any(|d| matches!(d, Effect::Open(s) if s.v4.is_some())));
     rig.address(ETH0, "192.0.2.200", 24);
@@ -71,7 +71,7 @@ fn row_05_nothing_is_sent_over_ipv6_without_a_link_local_address() {
     let mut rig = Rig::without_interfaces(parse(&file(&only_ipv6())), None);
     rig.address(ETH0, OWN, 24);
     rig.address(ETH0, "2001:db8::11", 64);
-    rig.link(ETH0, "eth0", true);
+    rig.link(ETH0, true);
     rig.wait(ms(5000));
     assert!(rig.has_condition("no-source"));
     assert_eq!(rig.effects(), []);
@@ -156,7 +156,7 @@ fn row_17_no_more_than_255_are_advertised() {
     rig.wait_until_active();
     let packet = rig.packets(V4).swap_remove(0);
     assert_eq!((packet.bytes[3], packet.bytes.len()), (255, 8 + 4 * 255));
-    assert_eq!(rig.addresses.len(), 300);
+    assert_eq!(rig.host.addresses.len(), 300);
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn row_17_an_unadvertised_address_is_on_the_host_only() {
     rig.wait_until_active();
     let packet = rig.packets(V4).swap_remove(0);
     assert_eq!((packet.bytes[3], packet.bytes.len()), (1, 12));
-    assert!(rig.addresses.contains(&ip("192.0.2.101")));
+    assert!(rig.host.addresses.contains(&ip("192.0.2.101")));
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn row_30_a_better_router_in_one_family_takes_over_both() {
     let mut rig = Rig::active(&both_families());
     rig.receive(&Packet::v6(HIGHER6, 101));
     assert_eq!(rig.role(), vipd::core::status::Role::Backup);
-    assert!(rig.addresses.is_empty());
+    assert!(rig.host.addresses.is_empty());
 }
 
 // ---- the checksum of version 3 over IPv4 ----
@@ -365,9 +365,8 @@ fn the_adverts_of_all_groups_are_sent_together() {
     let mut rig = Rig::of(parse(&format!("{}{groups}", nodes(""))));
     rig.wait_until_active();
     rig.wait(10 * INTERVAL);
-    let at = rig.node.deadline().expect("the next adverts");
-    let mut actions = Vec::new();
-    rig.node.step(at, Event::Tick, &mut actions);
+    let at = rig.host.deadline().expect("the next adverts");
+    let actions = rig.host.step(at, Event::Tick);
     let is_advert = |action: &Action| matches!(action, Action::Advertise { .. });
     assert_eq!(actions.iter().filter(|a| is_advert(a)).count(), 20);
     let batches = actions.split(|action| !action.goes_with_adverts());

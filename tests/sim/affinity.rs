@@ -2,16 +2,13 @@
 //! passes.
 
 use std::fmt::Write as _;
-use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd::types::GroupId;
-
-use super::world::{Affinity, Cluster, Fault, World};
-use super::{seconds, seeds};
+use super::{Affinity, Cluster, seconds, seeds};
+use crate::kit::world::{Fault, World};
 
 /// The name of the check that only the second group has.
-pub(crate) const CHECK: &str = "storage";
+const CHECK: &str = "storage";
 /// The index of one address of each group.
 const ONE_OF_EACH: [usize; 2] = [0, 2];
 
@@ -32,13 +29,8 @@ pub(crate) fn second_group(affinity_mode: Affinity, preempt: bool) -> String {
     text
 }
 
-/// The group of an address.
-pub(crate) fn group_of(ip: IpAddr) -> GroupId {
-    GroupId(u16::from(ip == IpAddr::from([10, 0, 0, 102])))
-}
-
 fn world_with(seed: u64, affinity_mode: Affinity, preempt: bool) -> World {
-    World::new(seed, Cluster { affinity_mode: Some(affinity_mode), preempt, ..Cluster::three() })
+    Cluster { affinity_mode: Some(affinity_mode), preempt, ..Cluster::three() }.start(seed)
 }
 
 /// The holder of each group, once both groups are held and placed as the file demands.

@@ -24,14 +24,94 @@
 
 extern crate vipd_core as vipd;
 
+#[path = "../kit/mod.rs"]
+mod kit;
+
 mod affinity;
+mod cluster;
 mod lease;
 mod traces;
-mod world;
 
+use std::fmt::Write as _;
 use std::time::Duration;
 
-use world::{Cluster, Fault, World};
+use kit::host::ETH0;
+use kit::world::{Fault, World};
+
+/// The properties of a cluster.
+#[derive(Clone, Copy)]
+struct Cluster {
+    priorities: [u8; 3],
+    preempt: bool,
+    preempt_delay: Duration,
+    ipv6: bool,
+    proxy: bool,
+    extra_addresses: usize,
+    /// Adds a second group with its own check, connected with the first one.
+    affinity_mode: Option<Affinity>,
+}
+
+/// How two groups are placed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Affinity {
+    Together,
+    Apart,
+}
+
+impl Cluster {
+    /// hap1 to hap3, two addresses, an interval of 100 ms.
+    fn three() -> Self {
+        Self {
+            priorities: [120, 110, 100],
+            preempt: false,
+            preempt_delay: Duration::ZERO,
+            ipv6: false,
+            proxy: false,
+            extra_addresses: 0,
+            affinity_mode: None,
+        }
+    }
+
+    fn start(self, seed: u64) -> World {
+        World::new(seed, kit::parse(&self.toml()), |n, host| {
+            host.own.push((ETH0, format!("fe80::{}", n + 1).parse().unwrap()));
+        })
+    }
+
+    fn toml(&self) -> String {
+        let mut text = "[cluster]\nname = \"sim\"\n".to_owned();
+        for (ix, priority) in self.priorities.iter().enumerate() {
+            let n = ix + 1;
+            let _ = write!(
+                text,
+                "[[node]]\nname = \"hap{n}\"\naddress = \"10.0.0.{n}\"\npriority = {priority}\n"
+            );
+        }
+        let mut addresses = vec!["\"10.0.0.100/32\"".to_owned(), "\"10.0.0.101/32\"".to_owned()];
+        if self.ipv6 {
+            addresses.push("\"2001:db8::100/128\"".to_owned());
+        }
+        for n in 0..self.extra_addresses {
+            addresses.push(format!("\"10.1.{}.{}/32\"", n / 200, n % 200 + 1));
+        }
+        let _ = write!(
+            text,
+            "[[group]]\nname = \"g\"\nsafety = \"vrrp\"\nvrid = 7\naddresses = [{}]\npreempt = {}\n",
+            addresses.join(", "),
+            self.preempt
+        );
+        if !self.preempt_delay.is_zero() {
+            let _ = writeln!(text, "preempt-delay = \"{}s\"", self.preempt_delay.as_secs());
+        }
+        if self.proxy {
+            text += "[group.proxy]\ncommand = [\"/bin/proxy\"]\n";
+        }
+        if let Some(affinity_mode) = self.affinity_mode {
+            text += &affinity::second_group(affinity_mode, self.preempt);
+        }
+        text
+    }
+}
 
 /// The seeds of a test: `VIPD_SEEDS`, or few enough for every day.
 fn seeds() -> std::ops::Range<u64> {
@@ -48,7 +128,7 @@ fn seconds(n: u64) -> Duration {
 #[test]
 fn the_cluster_recovers_from_random_faults() {
     for seed in seeds() {
-        let mut world = World::new(seed, Cluster::three());
+        let mut world = Cluster::three().start(seed);
         world.run(seconds(5));
         for _ in 0..20 {
             let fault = world.draw_fault();
@@ -72,7 +152,7 @@ fn the_cluster_recovers_from_random_faults() {
 #[test]
 fn a_holder_without_power_is_replaced_within_the_down_interval() {
     for seed in seeds() {
-        let mut world = World::new(seed, Cluster::three());
+        let mut world = Cluster::three().start(seed);
         world.run(seconds(3));
         let holder = world.holder().expect("a holder after three seconds");
         world.run_random(seconds(1));
@@ -88,7 +168,7 @@ fn a_holder_without_power_is_replaced_within_the_down_interval() {
 #[test]
 fn a_graceful_stop_hands_over_at_once() {
     for seed in seeds() {
-        let mut world = World::new(seed, Cluster::three());
+        let mut world = Cluster::three().start(seed);
         world.run(seconds(3));
         let holder = world.holder().expect("a holder");
         world.run_random(seconds(1));
@@ -109,14 +189,14 @@ fn a_graceful_stop_hands_over_at_once() {
 #[test]
 fn clients_use_the_new_holder_after_a_split_network_is_repaired() {
     for seed in seeds() {
-        let mut world = World::new(seed, Cluster::three());
+        let mut world = Cluster::three().start(seed);
         world.run(seconds(3));
         let holder = world.holder().expect("a holder");
         world.inject(Fault::Isolate(holder));
         world.run_random(seconds(5));
         world.run(seconds(1));
         world.repair();
-        world.run_until(seconds(1), World::advert_delivered);
+        world.run_until(seconds(1), |w| w.advert_delivered);
         world.run(Duration::from_millis(50));
         world.assert_one_holder();
         world.assert_clients_follow();
@@ -132,14 +212,14 @@ fn the_preferred_host_takes_over_only_with_preempt_and_after_its_delay() {
         (true, 10, 13, "hap1"),
     ] {
         let cluster = Cluster { preempt, preempt_delay: seconds(delay), ..Cluster::three() };
-        let mut world = World::new(7, cluster);
+        let mut world = cluster.start(7);
         world.run(seconds(3));
         world.inject(Fault::PowerLoss(0));
         world.run(seconds(2));
         assert_eq!(world.holder(), Some(1));
         world.inject(Fault::PowerOn(0));
         world.run(seconds(wait));
-        let holder = world.holder().map(World::name);
+        let holder = world.holder().map(|host| world.name(host));
         assert_eq!(holder, Some(expect.to_owned()), "preempt {preempt}, delay {delay} s");
     }
 }
@@ -147,7 +227,7 @@ fn the_preferred_host_takes_over_only_with_preempt_and_after_its_delay() {
 #[test]
 fn equal_priorities_end_with_one_holder() {
     for seed in seeds() {
-        let mut world = World::new(seed, Cluster { priorities: [100; 3], ..Cluster::three() });
+        let mut world = Cluster { priorities: [100; 3], ..Cluster::three() }.start(seed);
         world.run(seconds(5));
         world.assert_one_holder();
         world.inject(Fault::Isolate(0));
@@ -162,7 +242,7 @@ fn equal_priorities_end_with_one_holder() {
 #[test]
 fn a_stalled_backup_does_not_take_over() {
     for seed in seeds() {
-        let mut world = World::new(seed, Cluster::three());
+        let mut world = Cluster::three().start(seed);
         world.run(seconds(3));
         let holder = world.holder().expect("a holder");
         let backup = (holder + 1) % 3;
@@ -176,23 +256,23 @@ fn a_stalled_backup_does_not_take_over() {
 #[test]
 fn a_deleted_address_is_restored_without_a_failover() {
     for seed in seeds() {
-        let mut world = World::new(seed, Cluster::three());
+        let mut world = Cluster::three().start(seed);
         world.run(seconds(3));
         let holder = world.holder().expect("a holder");
         let moves = world.moves();
         world.inject(Fault::Delete(holder, 1));
         let gone = world.now;
-        world.run_until(seconds(1), |w| w.has(holder, 1));
+        world.run_until(seconds(1), |w| w.holders_of(1).contains(&holder));
         assert!(world.now.since(gone) < Duration::from_millis(50), "seed {seed}");
         world.run(seconds(1));
         assert_eq!(world.moves(), moves, "seed {seed}: the role does not change");
-        assert!(world.has_note("address-restored"), "seed {seed}: a note gives the reason");
+        assert!(world.notes("address-restored") > 0, "seed {seed}: a note gives the reason");
     }
 }
 
 #[test]
 fn an_address_that_is_deleted_again_and_again_moves_to_another_host() {
-    let mut world = World::new(3, Cluster::three());
+    let mut world = Cluster::three().start(3);
     world.run(seconds(3));
     let holder = world.holder().expect("a holder");
     for _ in 0..30 {
@@ -203,7 +283,7 @@ fn an_address_that_is_deleted_again_and_again_moves_to_another_host() {
         world.run(Duration::from_millis(200));
     }
     world.run(seconds(1));
-    assert!(world.has_note("address-contended"));
+    assert!(world.notes("address-contended") > 0);
     assert_ne!(world.holder(), Some(holder), "another host, which keeps the address, takes over");
     world.assert_one_holder();
 }
@@ -211,13 +291,13 @@ fn an_address_that_is_deleted_again_and_again_moves_to_another_host() {
 #[test]
 fn a_host_whose_proxy_keeps_ending_gives_up_the_addresses() {
     for seed in 0..20 {
-        let mut world = World::new(seed, Cluster { proxy: true, ..Cluster::three() });
+        let mut world = Cluster { proxy: true, ..Cluster::three() }.start(seed);
         world.run(seconds(3));
         let holder = world.holder().expect("a holder");
         world.inject(Fault::BreakProxy(holder));
         world.run(seconds(10));
         assert_ne!(world.holder(), Some(holder), "seed {seed}");
-        assert!(world.has_note("proxy-died"), "seed {seed}");
+        assert!(world.notes("proxy-died") > 0, "seed {seed}");
         world.assert_one_holder();
     }
 }
@@ -226,7 +306,7 @@ fn a_host_whose_proxy_keeps_ending_gives_up_the_addresses() {
 #[test]
 fn a_fit_host_replaces_an_unfit_holder() {
     for seed in 0..20 {
-        let mut world = World::new(seed, Cluster { proxy: true, ..Cluster::three() });
+        let mut world = Cluster { proxy: true, ..Cluster::three() }.start(seed);
         world.run(seconds(3));
         world.inject(Fault::PowerLoss(1));
         world.inject(Fault::PowerLoss(2));
@@ -242,7 +322,7 @@ fn a_fit_host_replaces_an_unfit_holder() {
 /// A holder never gives up its addresses for reasons of health if no other host can take them.
 #[test]
 fn the_last_host_keeps_the_addresses_although_its_proxy_fails() {
-    let mut world = World::new(1, Cluster { proxy: true, ..Cluster::three() });
+    let mut world = Cluster { proxy: true, ..Cluster::three() }.start(1);
     world.run(seconds(3));
     for host in 0..3 {
         world.inject(Fault::BreakProxy(host));
@@ -257,7 +337,7 @@ fn the_last_host_keeps_the_addresses_although_its_proxy_fails() {
 #[test]
 fn both_address_families_move_together() {
     for seed in 0..50 {
-        let mut world = World::new(seed, Cluster { ipv6: true, ..Cluster::three() });
+        let mut world = Cluster { ipv6: true, ..Cluster::three() }.start(seed);
         world.run(seconds(3));
         world.assert_one_holder();
         let holder = world.holder().expect("a holder");
@@ -270,7 +350,7 @@ fn both_address_families_move_together() {
 
 #[test]
 fn thousands_of_addresses_delay_no_advert() {
-    let mut world = World::new(5, Cluster { extra_addresses: 3000, ..Cluster::three() });
+    let mut world = Cluster { extra_addresses: 3000, ..Cluster::three() }.start(5);
     world.run(seconds(10));
     world.assert_one_holder();
     let holder = world.holder().expect("a holder");
@@ -278,5 +358,5 @@ fn thousands_of_addresses_delay_no_advert() {
         world.longest_silence(holder) <= Duration::from_millis(101),
         "adverts kept their interval"
     );
-    assert_eq!(world.count(holder), 3002);
+    assert_eq!(world.hosts[holder].addresses.len(), 3002);
 }

@@ -1,7 +1,7 @@
 //! Groups with `sync` or `spread`.
 
 use vipd::config::Config;
-use vipd::core::decisions::{About, Order, Text};
+use vipd::core::decisions::About;
 use vipd::core::event::Event;
 use vipd::types::{Priority, VoterIx};
 
@@ -81,10 +81,7 @@ impl World {
     /// An operator runs `vipctl cleanup`. Otherwise a host on which the proxy ended often is
     /// avoided for minutes, and the groups share a better one.
     fn clean_up(&mut self) {
-        let about = About::cleanup(None, None);
-        let (by, why) = (Text::new("sim"), Text::new(""));
-        let order = Order { about, on: true, left: None, at: 0, by, why };
-        self.deliver(0, Event::Decide(order));
+        self.deliver(0, Event::Decide(crate::kit::order(About::cleanup(None, None), true)));
     }
 
     /// Checks that the groups are placed as the file demands, after everything was repaired and has
@@ -128,14 +125,14 @@ pub(crate) fn sync_move(world: &mut World) {
         let ix = VoterIx(u8::try_from(to).unwrap());
         world.deliver(holder, Event::Move(name.into(), ix));
         let there = |w: &World| w.holder() == Some(to) && w.are_together();
-        if !world.run_until(30 * MS, there) && !world.has_failed() {
+        if !world.run_until(30 * MS, there) {
             world.fail(format!("the groups were not moved together: {:?}", world.all_holders()));
         }
     } else {
         world.power_off(holder);
         let limit = takeover_limit(world);
         let there = |w: &World| w.holder() != Some(holder) && w.are_together();
-        if !world.run_until(limit, there) && !world.has_failed() {
+        if !world.run_until(limit, there) {
             world.fail(format!(
                 "the groups were not taken over together: {:?}",
                 world.all_holders()
@@ -144,8 +141,8 @@ pub(crate) fn sync_move(world: &mut World) {
     }
     world.run(1500 * MS);
     world.check_affinity();
-    if world.oracle.opened != opened + groups as u64 && !world.has_failed() {
-        world.fail("the groups moved more than once".to_owned());
+    if world.oracle.opened != opened + groups as u64 {
+        world.fail("the groups moved more than once");
     }
 }
 
@@ -153,7 +150,7 @@ pub(crate) fn sync_move(world: &mut World) {
 /// returns.
 pub(crate) fn spread_return(world: &mut World) {
     wait_for_holders(world);
-    if !world.run_until(3000 * MS, World::are_apart) && !world.has_failed() {
+    if !world.run_until(3000 * MS, World::are_apart) {
         world.fail(format!("the groups are not on separate hosts: {:?}", world.all_holders()));
     }
     // A preferred host without a group may take one from another host, a second after the last
@@ -168,8 +165,8 @@ pub(crate) fn spread_return(world: &mut World) {
         }
     }
     world.run(500 * MS);
-    if world.oracle.opened != opened && !world.has_failed() {
-        world.fail("a group moved although each has its own host".to_owned());
+    if world.oracle.opened != opened {
+        world.fail("a group moved although each has its own host");
     }
     world.power_off(holder);
     world.run(2000 * MS);
@@ -191,12 +188,12 @@ pub(crate) fn spread_failure(world: &mut World) {
     let spare = (0..3).find(|host| !holders.contains(host));
     world.set_check_fails(holders[failing], true);
     let there = |w: &World| w.holders(failing).first().copied() == spare;
-    if !world.run_until(checks::detection_time() + 50 * MS, there) && !world.has_failed() {
+    if !world.run_until(checks::detection_time() + 50 * MS, there) {
         world.fail(format!("the free host did not take the group: {:?}", world.all_holders()));
     }
     world.run(3000 * MS);
     world.check_affinity();
-    if world.oracle.opened != opened + 1 && !world.has_failed() {
-        world.fail("the group took a detour, or the other group moved as well".to_owned());
+    if world.oracle.opened != opened + 1 {
+        world.fail("the group took a detour, or the other group moved as well");
     }
 }

@@ -136,7 +136,7 @@ pub(crate) fn shared_failure(world: &mut World) {
     }
     world.run(2000 * MS);
     if world.holder() != Some(holder) || world.oracle.opened != opened {
-        world.fail("the group moved although all hosts failed".to_owned());
+        world.fail("the group moved although all hosts failed");
     }
 }
 
@@ -152,6 +152,6 @@ pub(crate) fn holder_failure(world: &mut World) {
     world.run(3000 * MS);
     let groups = world.shape.groups as u64;
     if world.oracle.opened != opened + groups {
-        world.fail("the group moved more than once".to_owned());
+        world.fail("the group moved more than once");
     }
 }

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipd::config::Config;
-use vipd::core::event::{Event, FenceEvent, ProxyEvent};
+use vipd::core::event::{Event, FenceEvent};
 use vipd::types::{GateId, GroupId, VoterIx};
 
-use super::host::{Arrival, Host};
+use super::host::{Arrival, Machine};
 use super::plan::{MS, Mutant, Real, US, nanos, successor};
 use super::world::{Net, World};
+use crate::kit::host::{Proxy, Stored, proxy_crash};
 
 /// The number of kinds of fault in [`World::fault`].
 pub(crate) const KINDS: usize = 21;
@@ -26,7 +27,7 @@ impl World {
             2 => self.hand_over_to_next_run(host),
             3 => {
                 self.note(host, || "gets the order to stop".to_owned());
-                self.schedule(host, 0, Arrival::Stop);
+                self.later(host, 0, Event::Stop);
                 let back = self.random.between(100, 800) * MS;
                 self.schedule(host, back, Arrival::Start);
             }
@@ -84,7 +85,7 @@ impl World {
 
     fn hand_over_to_next_run(&mut self, host: usize) {
         self.note(host, || "gets the order to restart".to_owned());
-        self.schedule(host, 0, Arrival::Leave);
+        self.later(host, 0, Event::Restart);
         let soon = self.random.between(1, 50) * MS;
         // Sometimes the next run starts late, or too late.
         let back = if self.random.chance(70) { soon } else { self.random.between(50, 1500) * MS };
@@ -223,19 +224,18 @@ impl World {
         let name = config.groups[group].name.clone();
         let to = VoterIx(u8::try_from(self.random.below(config.nodes.len())).unwrap());
         self.note(host, || format!("gets the order to move {name} to {}", to.0));
-        self.schedule(host, 0, Arrival::Move(name.into(), to));
+        self.later(host, 0, Event::Move(name.into(), to));
     }
 
     // ---- hosts ----
 
     fn break_proxy_or_kernel(&mut self, host: usize) {
         if self.shape.proxy && self.random.chance(50) {
-            let broken = !self.hosts[host].proxy_broken;
-            self.hosts[host].proxy_broken = broken;
+            let broken = self.hosts[host].proxy == Proxy::Runs;
+            self.hosts[host].proxy = if broken { Proxy::Crashes } else { Proxy::Runs };
             self.note(host, || format!("its proxy is broken: {broken}"));
             if broken {
-                let died = ProxyEvent::Stopped { how: "killed by signal 9".into() };
-                self.schedule(host, 0, Arrival::Proxy(GroupId(0), died));
+                self.later(host, 0, Event::Proxy(GroupId(0), proxy_crash()));
             }
         } else {
             let refuses_addresses = !self.hosts[host].refuses_addresses;
@@ -255,10 +255,11 @@ impl World {
             _ => GateId(of.gate.0 + 500_000),
         };
         let (name, voter, file, stored) = (of.name.clone(), of.voter, of.file, of.stored.clone());
-        let mut duplicate = Host::new(name, voter, gate.0, of.sessions.len());
+        let mut duplicate = Machine::new(self.hosts.len(), name, voter, of.sessions.len());
+        duplicate.gate = gate;
         duplicate.is_duplicate = true;
         duplicate.file = file;
-        duplicate.stored = super::host::Stored { votes: None, ..stored };
+        duplicate.stored = Stored { votes: None, ..stored };
         self.hosts.push(duplicate);
         self.oracle.add_host();
         self.note(host, || "has a duplicate".to_owned());
@@ -268,8 +269,8 @@ impl World {
     /// The gate is not reliable for a while.
     fn lose_gate(&mut self, host: usize) {
         let back = self.random.between(1, 500) * MS;
-        self.schedule(host, 0, Arrival::Gate(Err("the gate is not attached".into())));
-        self.schedule(host, back, Arrival::Gate(Ok(())));
+        self.later(host, 0, Event::Gate(Err("the gate is not attached".into())));
+        self.later(host, back, Event::Gate(Ok(())));
     }
 
     /// The time service corrects the clock, as fast as the kernel allows.
@@ -293,8 +294,8 @@ impl World {
             return;
         };
         self.note(host, || format!("somebody deletes {ip}"));
-        self.hosts[host].addresses.remove(&ip);
-        self.schedule(host, 100 * US, Arrival::AddressGone(super::host::kernel_address(ip)));
+        let report = self.hosts[host].delete_address(ip).unwrap();
+        self.later(host, 100 * US, report);
     }
 
     // ---- repair ----
@@ -317,7 +318,7 @@ impl World {
             self.hosts[host].freeze_in_step = None;
             self.hosts[host].refuses_addresses = false;
             self.hosts[host].disk_full = false;
-            self.hosts[host].proxy_broken = false;
+            self.hosts[host].proxy = Proxy::Runs;
             if self.hosts[host].is_frozen(self.now) {
                 self.hosts[host].frozen_until = self.now;
                 self.thaw(host);
@@ -328,7 +329,7 @@ impl World {
             self.start(host);
             if self.hosts[host].daemon.is_some() {
                 self.schedule(host, 0, Arrival::Reload(latest));
-                self.schedule(host, 0, Arrival::Gate(Ok(())));
+                self.later(host, 0, Event::Gate(Ok(())));
             }
             self.carrier(host, true);
             self.plan_wake(host);
@@ -466,7 +467,7 @@ impl World {
     pub(crate) fn expect_successor(&mut self, of: usize, limit: Real, what: &str) -> Real {
         let since = self.now;
         let other = |w: &World| w.holder().is_some_and(|h| h != of);
-        if !self.run_until(limit, other) && !self.has_failed() {
+        if !self.run_until(limit, other) {
             self.fail(format!("{what}: no other host holds the group within {} ms", limit / MS));
         }
         self.now - since

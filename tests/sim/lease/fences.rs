@@ -161,8 +161,8 @@ pub(crate) fn random_fencing_faults(world: &mut World, kinds: &mut [u64; super::
     }
     if world.repair_all_but_one() {
         let since = world.now;
-        if !world.recovers_within(40_000 * MS) && !world.has_failed() {
-            world.fail("I14: not every group is held while one host has failed".to_owned());
+        if !world.recovers_within(40_000 * MS) {
+            world.fail("I14: not every group is held while one host has failed");
         }
         world.oracle.slowest = world.oracle.slowest.max(world.now - since);
     }
@@ -202,7 +202,7 @@ pub(crate) fn fenced_holder(world: &mut World) {
         let took = world.expect_successor(holder, limit, "I19");
         world.oracle.slowest = world.oracle.slowest.max(took);
         if world.grid.count.off == off && !world.has_failed() && world.mutant == Mutant::None {
-            world.fail("F7: another host serves, but the holder was not powered off".to_owned());
+            world.fail("F7: another host serves, but the holder was not powered off");
         }
     }
     world.run(3_000 * MS);
@@ -222,14 +222,14 @@ pub(crate) fn two_nodes_split(world: &mut World) {
     for _ in 0..300 {
         world.run(10 * MS);
         if (0..2).all(|h| !world.hosts[h].powered) {
-            return world.fail("F8: both nodes are off".to_owned());
+            return world.fail("F8: both nodes are off");
         }
     }
-    if kind == 2 && world.holder() != Some(holder) && !world.has_failed() {
-        world.fail("F9: the holder was fenced".to_owned());
+    if kind == 2 && world.holder() != Some(holder) {
+        world.fail("F9: the holder was fenced");
     }
-    if !world.all_held() && !world.has_failed() {
-        world.fail("I19: neither node serves".to_owned());
+    if !world.all_held() {
+        world.fail("I19: neither node serves");
     }
     world.repair();
     world.check_recovery();
@@ -260,11 +260,11 @@ pub(crate) fn ordinary_events(world: &mut World) {
         }
     }
     world.run(3_000 * MS);
-    if world.grid.count.off != off && !world.has_failed() {
-        world.fail("F11: a healthy host was powered off".to_owned());
+    if world.grid.count.off != off {
+        world.fail("F11: a healthy host was powered off");
     }
-    if !world.all_held() && !world.has_failed() {
-        world.fail("I19: no host serves".to_owned());
+    if !world.all_held() {
+        world.fail("I19: no host serves");
     }
 }
 
@@ -298,16 +298,15 @@ pub(crate) fn dead_devices(world: &mut World) {
     let limit = super::scenes::takeover_limit(world);
     let other = |w: &World| w.holders(1).first().is_some_and(|h| *h != holder);
     if !world.run_until(limit, other) && !world.has_failed() {
-        return world.fail("I15: a group with a plain lease waits for a fence device".to_owned());
+        return world.fail("I15: a group with a plain lease waits for a fence device");
     }
     world.run(2_000 * MS);
     if !world.holders(0).is_empty() {
-        return world
-            .fail("F7: another host serves without a proof that the holder is off".to_owned());
+        return world.fail("F7: another host serves without a proof that the holder is off");
     }
     super::rules::check_status_names_the_command(world, holder);
     let to = (holder + 1) % 3;
     if world.confirm(to, holder) && !world.run_until(1_000 * MS, World::all_held) {
-        world.fail("I19: a confirmation by the operator does not release the group".to_owned());
+        world.fail("I19: a confirmation by the operator does not release the group");
     }
 }

@@ -1,24 +1,20 @@
-//! One host: its clock, its kernel with the gates, the state that outlives a daemon or the host,
-//! and the running daemon.
+//! One machine: the host of the kit, with clocks, sessions and further faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::ops::{Deref, DerefMut};
 
 use vipd::config::{Config, Member};
-use vipd::core::Node;
-use vipd::core::event::{
-    Action, Failure, FenceEvent, KernelAddress, Link, Power, ProxyEvent, Task,
-};
+use vipd::core::event::{Action, Event, Power, Task};
 use vipd::core::lease::record::StoredRecord;
-use vipd::core::lease::{AddressList, StoredVote};
-use vipd::types::{DeviceIx, GateId, GroupId, IfIndex, Instant, ListId, Mac, VoterIx};
+use vipd::types::{DeviceIx, Instant};
 use vipd::wire::peer::Message;
 use vipd::wire::peer::record::{Record, RecordMessage};
 use vipd::wire::vrrp::Meta;
 
-use super::plan::Real;
+use super::plan::{Real, own};
+use crate::kit::host::Host;
 
-pub(crate) const ETH0: IfIndex = IfIndex(2);
 const BILLION: i128 = 1_000_000_000;
 
 /// A clock that runs with a constant error since some moment.
@@ -72,6 +68,7 @@ impl Clock {
 /// An event that reaches a host.
 #[derive(Clone, Debug)]
 pub(crate) enum Arrival {
+    Event(Event<'static>),
     Peer {
         from: usize,
         incarnation: u32,
@@ -111,14 +108,8 @@ pub(crate) enum Arrival {
         meta: Meta,
         bytes: Vec<u8>,
     },
-    Address(KernelAddress),
-    AddressGone(KernelAddress),
     Link,
-    Done(Task, Result<(), Failure>),
-    Proxy(GroupId, ProxyEvent),
-    Gate(Result<(), Box<str>>),
     Reload(usize),
-    Move(Box<str>, VoterIx),
     /// Time to greet voters without a session.
     Greet,
     /// A fence agent has finished.
@@ -133,13 +124,10 @@ pub(crate) enum Arrival {
     CheckDue(u32),
     /// The run of the check that began then has finished.
     CheckDone(Instant),
-    Fence(FenceEvent),
-    Leave,
     /// The disk has saved the borrower of this host's vote, or failed to save it.
     Lent(Option<String>),
     /// An operator checks which hosts are off.
     OperatorChecks,
-    Stop,
     /// The kernel carries out a request, even if the daemon is gone.
     Effect(Task),
     /// The daemon starts.
@@ -173,23 +161,6 @@ impl Arrival {
     }
 }
 
-/// The state that a daemon leaves behind.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Stored {
-    /// The saved votes, which are lost with the host. `None` until the first one is saved.
-    pub(crate) votes: Option<BTreeMap<ListId, (AddressList, StoredVote)>>,
-    /// The voters of the file by which the votes number their holders.
-    pub(crate) numbers: Vec<String>,
-    /// This and the next one outlive the host.
-    pub(crate) record: StoredRecord,
-    /// The number of the last stored record.
-    pub(crate) record_number: u64,
-    /// The host that borrowed this one's vote when it was stopped.
-    pub(crate) lent: Option<String>,
-    /// The voters whose votes this host has borrowed. Lost with the host.
-    pub(crate) borrowed: Vec<String>,
-}
-
 /// A session with a voter: the host, the run of its daemon, and when it was last heard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Session {
@@ -198,17 +169,8 @@ pub(crate) struct Session {
     pub(crate) heard: Real,
 }
 
-/// An open gate.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Gate {
-    /// The deadline for the daemon, by the clock that it reads.
-    pub(crate) until: Instant,
-    /// The deadline of the kernel's gate, by the boot clock.
-    pub(crate) shuts: Instant,
-}
-
-/// A machine.
-pub(crate) struct Host {
+pub(crate) struct Machine {
+    host: Host,
     pub(crate) name: String,
     /// The number of its name among all voters. A duplicate has the number of the original.
     pub(crate) voter: usize,
@@ -217,9 +179,6 @@ pub(crate) struct Host {
     /// The boot clock, which the kernel reads and a time service may correct.
     pub(crate) boot: Clock,
     pub(crate) powered: bool,
-    pub(crate) carrier: bool,
-    pub(crate) incarnation: u32,
-    pub(crate) daemon: Option<Box<Node>>,
     pub(crate) file: usize,
     /// One for each voter.
     pub(crate) sessions: Vec<Option<Session>>,
@@ -236,20 +195,14 @@ pub(crate) struct Host {
     /// The machine stands still since then, including its clock.
     pub(crate) paused_since: Option<Real>,
     pub(crate) wake: Real,
-    pub(crate) gate: GateId,
-    pub(crate) gates: BTreeMap<String, Gate>,
     /// How long a frame that passed the gate may still be under way.
     pub(crate) frame_delay: Real,
-    pub(crate) guard: BTreeMap<IpAddr, String>,
-    pub(crate) addresses: BTreeSet<IpAddr>,
-    pub(crate) stored: Stored,
     /// The disk is full, so no new vote file can be created.
     pub(crate) disk_full: bool,
     /// This run has no vote file.
     pub(crate) has_no_vote_file: bool,
     /// The kernel refuses to add addresses.
     pub(crate) refuses_addresses: bool,
-    pub(crate) proxy_broken: bool,
     /// The record in force, and the one before.
     pub(crate) records: [Option<Record>; 2],
     /// The epoch of the last request for each group.
@@ -262,8 +215,6 @@ pub(crate) struct Host {
     pub(crate) just_opened: BTreeSet<String>,
     /// When the last daemon ended.
     pub(crate) ended: Option<Real>,
-    /// The check fails on this host.
-    pub(crate) check_fails: bool,
     /// The host does not reach its gateway.
     pub(crate) gateway_lost: bool,
     pub(crate) check: Option<super::checks::CheckState>,
@@ -273,18 +224,30 @@ pub(crate) struct Host {
     pub(crate) last_heard: BTreeMap<usize, Real>,
 }
 
-impl Host {
-    pub(crate) fn new(name: String, voter: usize, gate: u128, voters: usize) -> Self {
+impl Deref for Machine {
+    type Target = Host;
+
+    fn deref(&self) -> &Host {
+        &self.host
+    }
+}
+
+impl DerefMut for Machine {
+    fn deref_mut(&mut self) -> &mut Host {
+        &mut self.host
+    }
+}
+
+impl Machine {
+    pub(crate) fn new(number: usize, name: String, voter: usize, voters: usize) -> Self {
         Self {
+            host: Host::new(number, own(voter)),
             name,
             voter,
             is_duplicate: false,
             clock: Clock::new(0, 0, 0),
             boot: Clock::new(0, 0, 0),
             powered: false,
-            carrier: true,
-            incarnation: 0,
-            daemon: None,
             file: 0,
             sessions: vec![None; voters],
             nonces: vec![[0; 2]; voters],
@@ -295,23 +258,16 @@ impl Host {
             frozen_since: 0,
             paused_since: None,
             wake: Real::MAX,
-            gate: GateId(gate),
-            gates: BTreeMap::new(),
             frame_delay: 0,
-            guard: BTreeMap::new(),
-            addresses: BTreeSet::new(),
-            stored: Stored::default(),
             disk_full: false,
             has_no_vote_file: false,
             refuses_addresses: false,
-            proxy_broken: false,
             records: [None, None],
             epoch: BTreeMap::new(),
             gates_stuck: false,
             stuck_gates: BTreeSet::new(),
             just_opened: BTreeSet::new(),
             ended: None,
-            check_fails: false,
             gateway_lost: false,
             check: None,
             since: 0,
@@ -342,11 +298,6 @@ impl Host {
             && self.guard.get(&ip).is_none_or(|group| self.passes(now, group))
     }
 
-    /// The running daemon, unless it is a witness.
-    pub(crate) fn node(&self) -> Option<&Node> {
-        self.daemon.as_deref().filter(|node| !node.is_witness())
-    }
-
     pub(crate) fn is_frozen(&self, now: Real) -> bool {
         now < self.frozen_until
     }
@@ -356,16 +307,4 @@ impl Host {
         let witness = config.witnesses.iter().position(|w| w.name == self.name);
         node.map(Member::Node).or(witness.map(Member::Witness))
     }
-}
-
-pub(crate) fn mac(host: usize) -> Mac {
-    Mac([2, 0, 0, 0, 0, u8::try_from(host).unwrap()])
-}
-
-pub(crate) fn link(host: usize, up: bool) -> Link {
-    Link { index: ETH0, name: "eth0".into(), mac: mac(host), up, mtu: 1500 }
-}
-
-pub(crate) fn kernel_address(ip: IpAddr) -> KernelAddress {
-    KernelAddress { index: ETH0, ip, prefix: 32, ours: true }
 }

@@ -25,7 +25,7 @@ fn running(world: &World) -> Vec<usize> {
 }
 
 fn expect_holder(world: &mut World, limit: Real, when: &str) -> usize {
-    if !world.run_until(limit, |w| w.holder().is_some()) && !world.has_failed() {
+    if !world.run_until(limit, |w| w.holder().is_some()) {
         world.fail(format!("I21: nobody serves after {when}"));
     }
     world.holder().unwrap_or(0)

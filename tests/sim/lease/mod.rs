@@ -26,5 +26,5 @@ mod shell;
 mod storm;
 mod world;
 
-pub(crate) use plan::{Mutant, Random};
+pub(crate) use plan::Mutant;
 pub(crate) use scenes::{SAFE_SCENES, Scene, play};

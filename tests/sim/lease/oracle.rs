@@ -311,28 +311,7 @@ impl World {
                     self.hosts[host].epoch.insert(group, epoch);
                 }
             }
-            Payload::Release { .. }
-            | Payload::Grant { .. }
-            | Payload::Deny { .. }
-            | Payload::Report(_)
-            | Payload::Move { .. }
-            | Payload::Drill
-            | Payload::Lend
-            | Payload::Borrowed
-            | Payload::ConfigHash { .. }
-            | Payload::Decision(_)
-            | Payload::FencingNote { .. }
-            | Payload::ProxyHealth(_)
-            | Payload::CheckHealth(_)
-            | Payload::Moved(_)
-            | Payload::AdvertSource(_)
-            | Payload::FencingTurn { .. }
-            | Payload::DecisionsHash { .. }
-            | Payload::ListQuery
-            | Payload::Addresses(_)
-            | Payload::Unresolved(_)
-            | Payload::Stopped
-            | Payload::Fenced { .. } => {}
+            _ => {}
         }
     }
 

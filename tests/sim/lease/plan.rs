@@ -4,10 +4,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use vipd::config::{self, Config, Lease, Safety};
+
+use crate::kit::parse;
+pub(crate) use crate::kit::schedule::Random;
 
 /// Nanoseconds of real time in the simulation.
 pub(crate) type Real = u64;
@@ -19,44 +21,6 @@ pub(crate) const MAX_DRIFT: i64 = 1_000_000_000 / Lease::DRIFT as i64;
 
 pub(crate) fn nanos(duration: Duration) -> Real {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
-/// xorshift64*. The seed determines every number.
-#[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn new(seed: u64) -> Self {
-        // Neighbouring seeds must not begin with similar numbers.
-        let mut mixed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        Self((mixed ^ (mixed >> 31)) | 1)
-    }
-
-    /// A number less than `below`.
-    pub(crate) fn draw(&mut self, below: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 11) % below.max(1)
-    }
-
-    pub(crate) fn below(&mut self, below: usize) -> usize {
-        usize::try_from(self.draw(below as u64)).unwrap()
-    }
-
-    pub(crate) fn between(&mut self, from: u64, to: u64) -> u64 {
-        from + self.draw(to - from + 1)
-    }
-
-    pub(crate) fn chance(&mut self, percent: u64) -> bool {
-        self.draw(100) < percent
-    }
-
-    pub(crate) fn pick<T: Copy>(&mut self, of: &[T]) -> T {
-        of[self.below(of.len())]
-    }
 }
 
 /// A fault outside of the core, injected on purpose. The oracle must notice the consequences.
@@ -291,21 +255,11 @@ impl Shape {
     /// cannot have a lease with fewer than three voters. The safety is changed afterwards.
     pub(crate) fn config(&self) -> Config {
         thread_local! {
-            static READ: RefCell<BTreeMap<String, Arc<Config>>> = const { RefCell::new(BTreeMap::new()) };
+            static READ: RefCell<BTreeMap<String, Config>> = const { RefCell::new(BTreeMap::new()) };
         }
-        let text = self.toml();
-        let read = READ.with_borrow_mut(|read| {
-            if let Some(config) = read.get(&text) {
-                return Arc::clone(config);
-            }
-            let config = match config::parse(&text) {
-                Ok((config, _)) => Arc::new(config),
-                Err(wrong) => panic!("{}", config::render(&wrong, "sim.toml", &text, false)),
-            };
-            read.insert(text, Arc::clone(&config));
-            config
+        let mut config = READ.with_borrow_mut(|read| {
+            read.entry(self.toml()).or_insert_with_key(|text| parse(text)).clone()
         });
-        let mut config = Config::clone(&read);
         config.lease = Lease::of(Duration::from_millis(self.term));
         for (ix, group) in config.groups.iter_mut().enumerate() {
             group.safety = if ix < self.strict { Safety::LeaseFence } else { Safety::Lease };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use vipd::config::{Device, FenceAction, Fencing};
-use vipd::core::event::{FenceEvent, Power};
+use vipd::core::event::{Event, FenceEvent, Power};
 use vipd::core::fence::FenceReason;
 use vipd::types::{DeviceIx, VoterIx};
 
@@ -162,11 +162,7 @@ impl World {
             let is_off = !self.hosts[voter].powered && self.mutant != Mutant::NoPowerReport;
             let off = answers && (is_off || self.mutant == Mutant::FalseFenceReport);
             let took = self.random.between(1, 40) * MS;
-            return self.schedule(
-                host,
-                took,
-                Arrival::Fence(FenceEvent::PowerReported { run, off }),
-            );
+            return self.later(host, took, Event::Fence(FenceEvent::PowerReported { run, off }));
         }
         if power == Power::Off
             && check_gateway
@@ -174,7 +170,7 @@ impl World {
             && self.mutant != Mutant::IgnoreGateway
         {
             let text = "the gateway does not answer".into();
-            return self.schedule(host, 20 * MS, Arrival::Fence(FenceEvent::CutOff { run, text }));
+            return self.later(host, 20 * MS, Event::Fence(FenceEvent::CutOff { run, text }));
         }
         if power == Power::Off {
             self.check_fencing(host, voter);
@@ -256,7 +252,7 @@ impl World {
         if result.is_err() {
             self.grid.count.failed += 1;
         }
-        Arrival::Fence(FenceEvent::DeviceFinished { run, result })
+        Arrival::Event(Event::Fence(FenceEvent::DeviceFinished { run, result }))
     }
 
     /// The rules that fencing must never violate.
@@ -360,7 +356,7 @@ impl World {
             return false;
         }
         self.grid.count.confirmed += 1;
-        self.deliver(to, vipd::core::event::Event::Fence(FenceEvent::Confirm(ix)));
+        self.deliver(to, Event::Fence(FenceEvent::Confirm(ix)));
         true
     }
 
@@ -370,7 +366,7 @@ impl World {
         }
         if let Some(ix) = self.ix_of(to, self.hosts[host].voter) {
             self.grid.count.ordered += 1;
-            self.schedule(to, 0, Arrival::Fence(FenceEvent::Order(ix)));
+            self.later(to, 0, Event::Fence(FenceEvent::Order(ix)));
         }
     }
 

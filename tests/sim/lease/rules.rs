@@ -61,8 +61,8 @@ pub(crate) fn watchdog_reset(world: &mut World) {
     // takeover.
     let limit = nanos(config.reset_after().unwrap() + 6 * config.lease.renew) + 2_000 * MS;
     world.expect_successor(holder, limit, "I19");
-    if is_on && world.grid.resets == 0 && !world.has_failed() {
-        world.fail("F12: another host serves, but the lost holder was not reset".to_owned());
+    if is_on && world.grid.resets == 0 {
+        world.fail("F12: another host serves, but the lost holder was not reset");
     }
     world.run(1_000 * MS);
 }
@@ -75,11 +75,11 @@ pub(crate) fn no_gateway(world: &mut World) {
     for _ in 0..300 {
         world.run(10 * MS);
         if !world.hosts[1 - holder].powered {
-            return world.fail("F13: a disconnected host fenced the other one".to_owned());
+            return world.fail("F13: a disconnected host fenced the other one");
         }
     }
-    if world.holder() != Some(1 - holder) && !world.has_failed() {
-        world.fail("I19: the connected node does not serve".to_owned());
+    if world.holder() != Some(1 - holder) {
+        world.fail("I19: the connected node does not serve");
     }
 }
 
@@ -116,11 +116,11 @@ pub(crate) fn both_serve(world: &mut World) {
             *was_off |= !world.hosts[host].powered;
         }
         if was_off == [true; 2] {
-            return world.fail("F8: both nodes were switched off".to_owned());
+            return world.fail("F8: both nodes were switched off");
         }
     }
-    if !world.all_held() && !world.has_failed() {
-        world.fail("I19: the remaining node does not serve every group".to_owned());
+    if !world.all_held() {
+        world.fail("I19: the remaining node does not serve every group");
     }
 }
 
@@ -135,19 +135,17 @@ pub(crate) fn no_power(world: &mut World) {
     let served = world.run_until(limit, other);
     world.run(1_000 * MS);
     if world.grid.count.begun != begun && !world.has_failed() {
-        return world.fail("F14: a host without power was fenced".to_owned());
+        return world.fail("F14: a host without power was fenced");
     }
     if !served && !world.has_failed() {
-        return world.fail("I19: the report of the device does not count as a proof".to_owned());
+        return world.fail("I19: the report of the device does not count as a proof");
     }
     if world.shape.nodes == 2 {
         // The other node boots alone.
         world.power_off(1 - holder);
         world.run(100 * MS);
         world.power_on(1 - holder);
-        if !world.run_until(3_000 * MS, World::all_held) && !world.has_failed() {
-            world.fail("I19: a node that boots alone does not serve".to_owned());
-        }
+        world.expect(3_000 * MS, World::all_held, "I19: a node that boots alone does not serve");
     }
 }
 

@@ -266,9 +266,7 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
 /// group.
 pub(crate) fn wait_for_holders(world: &mut World) -> usize {
     let settled = 1500 * MS + 3 * world.vote();
-    if !world.run_until(settled, World::all_held) && !world.has_failed() {
-        world.fail("I14: not every group is held after the start".to_owned());
-    }
+    world.expect(settled, World::all_held, "I14: not every group is held after the start");
     // Long enough for every voter to vote for the holder.
     let moment = world.random.between(200, 500) * MS;
     world.run(moment);
@@ -353,7 +351,7 @@ fn restarted(world: &mut World) {
     world.schedule(holder, soon, Arrival::Start);
     let gone = world.run_until(1500 * MS, |w| w.holder() != Some(holder));
     if gone || world.oracle.opened != opened {
-        world.fail("the group moved while its holder was restarted".to_owned());
+        world.fail("the group moved while its holder was restarted");
     }
 }
 
@@ -362,13 +360,11 @@ fn moved(world: &mut World) {
     let to = (holder + 1) % world.hosts.len();
     let ix = VoterIx(u8::try_from(to).unwrap());
     world.deliver(holder, Event::Move("g0".into(), ix));
-    if !world.run_until(20 * MS, |w| w.holder() == Some(to)) {
-        world.fail("the group did not move".to_owned());
-    }
+    world.expect(20 * MS, |w| w.holder() == Some(to), "the group did not move");
     let opened = world.oracle.opened;
     world.run(800 * MS);
     if world.holder() != Some(to) || world.oracle.opened != opened {
-        world.fail("the group did not stay on its new host".to_owned());
+        world.fail("the group did not stay on its new host");
     }
 }
 
@@ -377,15 +373,17 @@ fn drilled(world: &mut World) {
     world.deliver(holder, Event::Drill("g0".into()));
     world.run(20 * MS);
     if world.holder().is_some() {
-        world.fail("the holder released its votes in a drill".to_owned());
+        world.fail("the holder released its votes in a drill");
     }
     let limit = world.vote() + 300 * MS;
-    if !world.run_until(limit, |w| w.holder().is_some_and(|now| now != holder)) {
-        world.fail("no other host took over in a drill".to_owned());
-    }
+    world.expect(
+        limit,
+        |w| w.holder().is_some_and(|now| now != holder),
+        "no other host took over in a drill",
+    );
     world.run(4000 * MS);
     if world.holder().is_none() {
-        world.fail("I14: no host holds the group after a drill".to_owned());
+        world.fail("I14: no host holds the group after a drill");
     }
 }
 
@@ -400,7 +398,7 @@ fn last_host(world: &mut World) {
         world.run(pause);
     }
     let serves_on = |world: &mut World, time: Real, when: &str| {
-        if world.run_until(time, |w| w.holder() != Some(holder)) && !world.has_failed() {
+        if world.run_until(time, |w| w.holder() != Some(holder)) {
             world.fail(format!("I19: the last host stops serving {when}"));
         }
     };
@@ -553,11 +551,11 @@ fn address_added(world: &mut World) {
             world.schedule(host, soon, Arrival::Start);
         }
         if world.run_until(400 * MS, |w| !old.iter().all(|ip| serves(w, ip))) {
-            return world.fail("another address was lost while one was added".to_owned());
+            return world.fail("another address was lost while one was added");
         }
     }
-    if !world.run_until(500 * MS, |w| serves(w, &new)) && !world.has_failed() {
-        world.fail("the added address is not served".to_owned());
+    if !world.run_until(500 * MS, |w| serves(w, &new)) {
+        world.fail("the added address is not served");
     }
 }
 
@@ -577,23 +575,20 @@ fn files_differ(world: &mut World) {
     }
     let serves = |w: &World, ip: &IpAddr| w.hosts[holder].serves(w.now, *ip);
     if world.run_until(3000 * MS, |w| !old.iter().all(|ip| serves(w, ip))) {
-        return world
-            .fail("an address that all files have was lost while the files differ".to_owned());
+        return world.fail("an address that all files have was lost while the files differ");
     }
     // From now on, only the common addresses are checked.
     world.write_file(config);
     world.power_off(holder);
     let limit = takeover_limit(world) + 100 * MS;
     let somebody = |w: &World| w.hosts.iter().any(|h| old.iter().all(|ip| h.serves(w.now, *ip)));
-    if !world.run_until(limit, somebody) && !world.has_failed() {
-        world.fail("no host takes over while the files differ".to_owned());
-    }
+    world.expect(limit, somebody, "no host takes over while the files differ");
 }
 
 /// Runs for `time`, and fails if `holder` stops serving.
 pub(crate) fn serves_on(world: &mut World, holder: usize, time: Real, when: &str) {
     let stops = world.run_until(time, |w| w.holder() != Some(holder));
-    if stops && !world.has_failed() {
+    if stops {
         world.fail(format!("I20: the holder stops serving while {when}"));
     }
 }
@@ -674,7 +669,7 @@ fn lease_changed(world: &mut World) {
         let times = world.files[file].config.lease.into();
         let mut records = world.hosts.iter().map(|host| host.records[0].as_ref());
         if !records.all(|record| record.is_some_and(|record| record.times == times)) {
-            world.fail("the new lease times are not in force".to_owned());
+            world.fail("the new lease times are not in force");
         }
     }
 }
@@ -701,7 +696,7 @@ fn lost_disks(world: &mut World) {
         }
         let is_served = world.run_until(20_000 * MS, |w| w.holder().is_some());
         if !is_served && !world.has_failed() {
-            return world.fail("I20: nobody serves after disks were lost".to_owned());
+            return world.fail("I20: nobody serves after disks were lost");
         }
     }
 }

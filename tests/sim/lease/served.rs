@@ -128,7 +128,7 @@ impl World {
 /// The preferred node comes back, but reaches too few voters to win.
 pub(crate) fn cannot_win(world: &mut World) {
     if !world.preferred_holds() {
-        return world.fail("the preferred node does not hold the group".to_owned());
+        return world.fail("the preferred node does not hold the group");
     }
     world.power_off(0);
     world.run(1000 * MS);
@@ -144,14 +144,14 @@ pub(crate) fn cannot_win(world: &mut World) {
     world.schedule(0, 0, Arrival::PowerOn);
     world.run(4000 * MS);
     if world.oracle.opened != opened {
-        world.fail("I19: the group was handed to a node that cannot win it".to_owned());
+        world.fail("I19: the group was handed to a node that cannot win it");
     }
 }
 
 /// The preferred node comes back and takes the group over without a gap.
 pub(crate) fn preferred_returns(world: &mut World) {
     if !world.preferred_holds() {
-        return world.fail("the preferred node does not hold the group".to_owned());
+        return world.fail("the preferred node does not hold the group");
     }
     if world.random.chance(50) {
         world.power_off(0);
@@ -162,7 +162,7 @@ pub(crate) fn preferred_returns(world: &mut World) {
     }
     world.run(690 * MS);
     if !world.run_until(3000 * MS, |w| w.holder().is_none()) {
-        return world.fail("the preferred node does not take over".to_owned());
+        return world.fail("the preferred node does not take over");
     }
     let since = world.now;
     if !world.run_until(20 * MS, |w| w.holder() == Some(0)) {

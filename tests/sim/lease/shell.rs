@@ -1,39 +1,29 @@
 //! Carries out the actions of a daemon in their order, and simulates the kernel.
 
-use std::collections::BTreeMap;
-
 use vipd::config::Lease;
-use vipd::core::event::{Action, Failure, ProxyEvent, ProxyOrder, Task};
+use vipd::core::event::{Action, Event, Failure, ProxyOrder, Task};
 use vipd::types::{Family, GateId, GroupId, Instant, Priority, VoterIx};
-use vipd::wire::peer::{Entry, Message, Payload};
+use vipd::wire::peer::{Message, Payload};
 use vipd::wire::vrrp::Meta;
 
-use super::host::{Arrival, Gate, kernel_address};
+use super::host::Arrival;
 use super::plan::{MS, Mutant, Real, US, own};
 use super::world::World;
-use crate::traces;
+use crate::kit::host::{Gate, Sent, is_answered};
+use crate::kit::trace;
 
 impl World {
     /// Carries out the actions of one step. With `late`, the daemon was frozen since its decision.
-    pub(crate) fn run_actions(&mut self, host: usize, actions: Vec<Action>, late: bool) {
-        let mut messages: BTreeMap<VoterIx, Vec<Entry>> = BTreeMap::new();
-        let mut acts = Vec::with_capacity(actions.len());
+    pub(crate) fn run_actions(&mut self, host: usize, mut actions: Vec<Action>, late: bool) {
+        let mut messages = self.hosts[host].messages(self.hosts[host].local(self.now), &actions);
         // The messages of the last step are sent before the daemon ends.
-        let mut exit = None;
-        for action in actions {
-            match action {
-                Action::Exit { .. } => exit = Some(action),
-                Action::Send { to, entry } => messages.entry(to).or_default().push(entry),
-                Action::Heartbeat { to } => drop(messages.entry(to).or_default()),
-                action => acts.push(action),
-            }
-        }
+        let exit = actions.extract_if(.., |action| matches!(action, Action::Exit { .. })).last();
         if self.mutant == Mutant::ReleaseBeforeClosing {
             self.send_all(host, std::mem::take(&mut messages));
         }
         let incarnation = self.hosts[host].incarnation;
         self.hosts[host].just_opened.clear();
-        for action in acts {
+        for action in actions {
             self.run_action(host, action, late);
         }
         if self.hosts[host].incarnation == incarnation {
@@ -44,13 +34,8 @@ impl World {
         }
     }
 
-    fn send_all(&mut self, host: usize, messages: BTreeMap<VoterIx, Vec<Entry>>) {
-        if messages.is_empty() {
-            return;
-        }
-        let now = self.hosts[host].local(self.now);
-        let Some(head) = self.hosts[host].daemon.as_ref().and_then(|d| d.head(now)) else { return };
-        for (to, mut entries) in messages {
+    fn send_all(&mut self, host: usize, messages: Vec<(VoterIx, Message)>) {
+        for (to, Message { head, mut entries }) in messages {
             if self.mutant == Mutant::HideStop {
                 entries.retain(|entry| entry.payload != Payload::Stopped);
             }
@@ -63,7 +48,7 @@ impl World {
                 }
             }
             let message = Message { head, entries };
-            traces::message(self.now, host, to, &message);
+            trace::message(self.now, host, to, &message);
             self.post(host, to, message);
         }
     }
@@ -72,7 +57,7 @@ impl World {
         // Only the messages and the disk of a witness matter to the cluster.
         if self.hosts[host].voter < self.shape.nodes || !matches!(action, Action::Note(_)) {
             let node = self.hosts[host].node();
-            traces::action(self.now, host, node, &action);
+            trace::action(self.now, host, node, &action);
         }
         match action {
             Action::Advertise { group, family, priority } => {
@@ -82,35 +67,25 @@ impl World {
             Action::Kernel(task) => self.kernel(host, task),
             Action::Proxy(group, order) => self.proxy(host, group, order),
             Action::Gate { group, until } => self.gate(host, group, until),
-            Action::GuardAddresses(all) => {
-                let Some(daemon) = &self.hosts[host].daemon else { return };
-                let name = |id| daemon.group_name(id).unwrap_or_default().to_owned();
-                let mut guard: BTreeMap<_, _> =
-                    all.into_iter().map(|(ip, id)| (ip, name(id))).collect();
+            Action::GuardAddresses(_) => {
+                let this = &mut self.hosts[host];
+                this.apply(action);
                 if self.mutant == Mutant::UncoveredAddress {
-                    for group in &daemon.config().groups {
-                        let all = group.addresses.iter().map(|a| (a.ip, group.name.clone()));
-                        guard.extend(all);
+                    for group in &this.running().config().clone().groups {
+                        this.guard
+                            .extend(group.addresses.iter().map(|a| (a.ip, group.name.clone())));
                     }
                 }
-                self.hosts[host].guard = guard;
                 self.check_covered(host);
                 self.check_all(host);
             }
-            Action::SaveVote { list, vote } => {
-                self.check_vote(host, &list, &vote);
-                if self.hosts[host].has_no_vote_file {
-                    return;
-                }
-                let daemon = self.hosts[host].daemon.as_ref();
-                let names = daemon.into_iter().flat_map(|daemon| daemon.config().voters());
-                let names: Vec<_> = names.map(|voter| voter.name.to_owned()).collect();
-                self.hosts[host].stored.numbers = names;
-                let votes = self.hosts[host].stored.votes.get_or_insert_default();
-                if self.mutant == Mutant::SaveFirstVoteOnly {
-                    votes.entry(list.id()).or_insert((list, vote));
-                } else {
-                    votes.insert(list.id(), (list, vote));
+            Action::SaveVote { ref list, ref vote } => {
+                self.check_vote(host, list, vote);
+                let this = &mut self.hosts[host];
+                let is_first = this.stored.votes.iter().all(|all| !all.contains_key(&list.id()));
+                if !this.has_no_vote_file && (is_first || self.mutant != Mutant::SaveFirstVoteOnly)
+                {
+                    this.apply(action);
                 }
             }
             Action::SaveRecord { number, state } => self.save_record(host, number, state),
@@ -127,12 +102,6 @@ impl World {
                 } else {
                     self.schedule(host, late, Arrival::Lent(to.filter(|_| stored)));
                 }
-            }
-            Action::SaveBorrowedVotes(voters) => {
-                let Some(daemon) = &self.hosts[host].daemon else { return };
-                let names: Vec<_> = daemon.config().voters().map(|v| v.name.to_owned()).collect();
-                let names = voters.iter().map(|v| names[v.index()].clone()).collect();
-                self.hosts[host].stored.borrowed = names;
             }
             Action::Note(note) => self.note(host, || {
                 let group = note.group.unwrap_or_default();
@@ -160,15 +129,7 @@ impl World {
                 self.schedule(host, boot, Arrival::PowerOn);
             }
             Action::RunChecksNow(_) => self.run_check_now(host),
-            Action::ResetHost { .. }
-            | Action::EndSessions { .. }
-            | Action::SaveDecisions(_)
-            | Action::SaveProxyFailures(_)
-            | Action::Reloaded(_)
-            | Action::SetRoutes(_)
-            | Action::Probe { .. }
-            | Action::Send { .. }
-            | Action::Heartbeat { .. } => {}
+            action => drop(self.hosts[host].apply(action)),
         }
     }
 
@@ -220,13 +181,8 @@ impl World {
         if !self.shape.adverts {
             return;
         }
-        let (mut packets, mut scratch) = (Vec::new(), Vec::new());
-        let Some(node) = self.hosts[host].node() else { return };
-        node.emit(id, family, prio, &mut scratch, |_, dst, bytes| {
-            packets.push((dst, bytes.to_vec()));
-        });
         let src = own(self.hosts[host].voter);
-        for (dst, bytes) in packets {
+        for Sent { dst, bytes, .. } in self.hosts[host].adverts(id, family, prio) {
             for to in 0..self.hosts.len() {
                 if to != host && self.hosts[to].node().is_some() {
                     let meta = Meta { src, dst, hops: 255 };
@@ -237,7 +193,7 @@ impl World {
     }
 
     fn kernel(&mut self, host: usize, task: Task) {
-        if matches!(task, Task::ClosePort(_) | Task::Disconnect { .. }) {
+        if !is_answered(&task) {
             return;
         }
         let effect = 10 * US + self.random.draw(500 * US);
@@ -261,7 +217,7 @@ impl World {
                 Ok(())
             }
         };
-        self.schedule(host, answer, Arrival::Done(task, result));
+        self.later(host, answer, Event::Done(task, result));
     }
 
     /// The kernel has carried out a request. Its event and its answer are independent.
@@ -270,35 +226,16 @@ impl World {
             return;
         }
         let echo: Real = 10 * US + self.random.draw(1000 * US);
-        match task {
-            Task::AddAddress { spec, .. } => {
-                self.hosts[host].addresses.insert(spec.ip);
-                self.schedule(host, echo, Arrival::Address(kernel_address(spec.ip)));
-                self.check_all(host);
-            }
-            Task::DelAddress { spec, .. } => {
-                if self.hosts[host].addresses.remove(&spec.ip) {
-                    self.schedule(host, echo, Arrival::AddressGone(kernel_address(spec.ip)));
-                }
-            }
-            Task::OpenPort(_) | Task::ClosePort(_) | Task::Disconnect { .. } => {}
+        if let Some(report) = self.hosts[host].run_task(task) {
+            self.later(host, echo, report);
+            self.check_all(host);
         }
     }
 
     fn proxy(&mut self, host: usize, group: GroupId, order: ProxyOrder) {
         let soon = 5 * MS + self.random.draw(10 * MS);
-        let stopped = || Arrival::Proxy(group, ProxyEvent::Stopped { how: "inactive".into() });
-        match order {
-            ProxyOrder::Start => {
-                self.schedule(host, soon, Arrival::Proxy(group, ProxyEvent::Running { pid: 1 }));
-                if self.hosts[host].proxy_broken {
-                    self.schedule(host, 2 * soon, stopped());
-                }
-            }
-            ProxyOrder::Watch | ProxyOrder::Stop | ProxyOrder::Kill => {
-                self.schedule(host, soon, stopped());
-            }
-            ProxyOrder::Unwatch => {}
+        for (n, state) in (1..).zip(self.hosts[host].order_proxy(order)) {
+            self.later(host, n * soon, Event::Proxy(group, state));
         }
     }
 }

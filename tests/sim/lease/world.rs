@@ -1,23 +1,22 @@
 //! The simulated world around the daemons: real time, network, kernels.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use vipd::config::{Config, Member};
-use vipd::core::Node;
-use vipd::core::event::{Action, Event, Resume, Secrets};
+use vipd::core::event::{Action, Event};
+use vipd::core::lease::AddressList;
 use vipd::core::lease::record::StoredRecord;
-use vipd::core::lease::{AddressList, OpenGate, without_holders};
-use vipd::types::{Incarnation, Instant, ListId, VoterIx};
+use vipd::types::{Incarnation, ListId, VoterIx};
 use vipd::wire::peer::Message;
 use vipd::wire::peer::record::RecordMessage;
 
-use super::host::{Arrival, Clock, Host, Stored, link};
+use super::host::{Arrival, Clock, Machine};
 use super::oracle::Oracle;
-use super::plan::{MAX_DRIFT, MS, Mutant, Random, Real, Shape, US, nanos, own};
+use super::plan::{MAX_DRIFT, MS, Mutant, Random, Real, Shape, US, nanos};
+use crate::kit::host::{ETH0, Stored, voter_names};
+use crate::kit::schedule::Queue;
 
 /// The highest number of hosts, including duplicates.
 const MAX_HOSTS: usize = 8;
@@ -29,34 +28,6 @@ pub(crate) struct File {
     voters: Vec<usize>,
     /// The name of each group, by its address list.
     groups: BTreeMap<ListId, String>,
-}
-
-struct Item {
-    at: Real,
-    sequence: u64,
-    host: usize,
-    incarnation: u32,
-    what: Arrival,
-}
-
-impl PartialEq for Item {
-    fn eq(&self, other: &Self) -> bool {
-        (self.at, self.sequence) == (other.at, other.sequence)
-    }
-}
-
-impl Eq for Item {}
-
-impl PartialOrd for Item {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Item {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.sequence).cmp(&(other.at, other.sequence))
-    }
 }
 
 /// The state of the network.
@@ -84,7 +55,7 @@ pub(crate) struct World {
     pub(crate) mutant: Mutant,
     pub(crate) random: Random,
     pub(crate) now: Real,
-    pub(crate) hosts: Vec<Host>,
+    pub(crate) hosts: Vec<Machine>,
     pub(crate) names: Vec<String>,
     pub(crate) files: Vec<File>,
     pub(crate) net: Net,
@@ -95,7 +66,7 @@ pub(crate) struct World {
     pub(crate) count: Count,
     /// Everything is repaired. Daemons that end are started again.
     pub(crate) is_repaired: bool,
-    pending: BinaryHeap<Reverse<Item>>,
+    pending: Queue<Real, (usize, u32, Arrival)>,
     pub(crate) sequence: u64,
     runs: u64,
     pub(crate) grid: super::power::Grid,
@@ -118,7 +89,7 @@ impl World {
             trace: traced.then(Vec::new),
             count: Count::default(),
             is_repaired: false,
-            pending: BinaryHeap::new(),
+            pending: Queue::new(),
             sequence: 0,
             runs: 0,
             grid: super::power::Grid::default(),
@@ -148,10 +119,7 @@ impl World {
         }
         world.write_file(config);
         for (voter, name) in world.names.clone().into_iter().enumerate() {
-            let gate = 1 + voter as u128;
-            let mut host = Host::new(name, voter, gate, world.names.len());
-            host.stored.record.disk = 1 + u64::try_from(voter).unwrap();
-            world.hosts.push(host);
+            world.hosts.push(Machine::new(voter, name, voter, world.names.len()));
             let boot = world.random.draw(30 * MS);
             world.schedule(voter, boot, Arrival::PowerOn);
         }
@@ -172,7 +140,8 @@ impl World {
     }
 
     /// Records a violation. Only the first one counts.
-    pub(crate) fn fail(&mut self, what: String) {
+    pub(crate) fn fail(&mut self, what: impl Into<String>) {
+        let what = what.into();
         if self.oracle.violation.is_none() {
             self.note(usize::MAX, || format!("VIOLATION: {what}"));
             self.oracle.violation = Some(what);
@@ -228,6 +197,13 @@ impl World {
         stop(self)
     }
 
+    /// Runs until `stop`. If that takes longer than `long`, `what` is a violation.
+    pub(crate) fn expect(&mut self, long: Real, stop: impl Fn(&Self) -> bool, what: &str) {
+        if !self.run_until(long, stop) {
+            self.fail(what);
+        }
+    }
+
     fn run_to(&mut self, end: Real, stop: impl Fn(&Self) -> bool) {
         let (mut turns, mut since) = (0, self.now);
         while !self.has_failed() && !stop(self) {
@@ -236,9 +212,9 @@ impl World {
                 (turns, since) = (0, self.now);
             }
             if turns > 50_000 {
-                return self.fail("the daemons never become idle".to_owned());
+                return self.fail("the daemons never become idle");
             }
-            let arrival = self.pending.peek().map_or(Real::MAX, |Reverse(item)| item.at);
+            let arrival = self.pending.next_time().unwrap_or(Real::MAX);
             let (host, wake) = self.next_wake();
             let next = arrival.min(wake);
             if next > end {
@@ -248,8 +224,7 @@ impl World {
             self.now = self.now.max(next);
             self.watch_service();
             if arrival <= wake {
-                let Reverse(item) = self.pending.pop().unwrap();
-                self.arrive(item);
+                self.arrive();
             } else {
                 self.wake(host);
             }
@@ -269,7 +244,7 @@ impl World {
             this.wake = Real::MAX;
             return;
         }
-        let deadline = this.daemon.as_ref().and_then(|d| d.deadline());
+        let deadline = this.deadline();
         let due = deadline.map_or(Real::MAX, |at| this.clock.real(at).saturating_add(late));
         this.wake = if this.is_frozen(self.now) { this.frozen_until } else { due };
     }
@@ -282,10 +257,10 @@ impl World {
             return self.plan_wake(host);
         }
         let local = self.hosts[host].local(self.now);
-        let due = self.hosts[host].daemon.as_ref().and_then(|d| d.deadline());
+        let due = self.hosts[host].deadline();
         if due.is_some_and(|at| at <= local) {
             self.step(host, Event::Tick);
-            let due = self.hosts[host].daemon.as_ref().and_then(|d| d.deadline());
+            let due = self.hosts[host].deadline();
             if due.is_some_and(|at| at < local) && self.hosts[host].pending_actions.is_empty() {
                 let name = self.hosts[host].name.clone();
                 self.fail(format!("{name} does not handle its deadline"));
@@ -311,9 +286,9 @@ impl World {
         }
     }
 
-    fn arrive(&mut self, item: Item) {
-        let Item { host, incarnation, what, .. } = item;
-        let this = &mut self.hosts[host];
+    fn arrive(&mut self) {
+        let (host, incarnation, what) = self.pending.pop();
+        let this = &self.hosts[host];
         if what.outlives_the_daemon() {
             return match what {
                 Arrival::Effect(task) => self.effect(host, &task),
@@ -343,10 +318,11 @@ impl World {
     }
 
     pub(crate) fn schedule(&mut self, host: usize, delay: Real, what: Arrival) {
-        self.sequence += 1;
-        let incarnation = self.hosts[host].incarnation;
-        let (at, sequence) = (self.now + delay, self.sequence);
-        self.pending.push(Reverse(Item { at, sequence, host, incarnation, what }));
+        self.pending.push(self.now + delay, (host, self.hosts[host].incarnation, what));
+    }
+
+    pub(crate) fn later(&mut self, host: usize, delay: Real, event: Event<'static>) {
+        self.schedule(host, delay, Arrival::Event(event));
     }
 
     // ---- events for a daemon ----
@@ -370,29 +346,22 @@ impl World {
             }
             Arrival::RecordStored(number, state) => {
                 if let Some(state) = &state {
-                    self.store_record(host, number, state);
+                    self.hosts[host].store_record(number, state);
                 }
                 self.step(host, Event::RecordSaved(number, state.is_some()));
             }
+            Arrival::Event(event) => self.step(host, event),
             Arrival::Greet => self.greet(host),
             Arrival::Hello { .. } | Arrival::Echo { .. } | Arrival::Confirm { .. } => {
                 self.handle_handshake(host, &what);
             }
             Arrival::Advert { meta, bytes } => {
-                let ifindex = super::host::ETH0;
-                self.step(host, Event::Datagram { ifindex, meta, bytes: &bytes });
+                self.step(host, Event::Datagram { ifindex: ETH0, meta, bytes: &bytes });
             }
-            Arrival::Address(a) => self.step(host, Event::Address(a)),
-            Arrival::AddressGone(a) => self.step(host, Event::AddressGone(a)),
             // The current state of the link: netlink never reports an older state after a newer
             // one.
-            Arrival::Link => self.step(host, Event::Link(link(host, self.hosts[host].carrier))),
-            Arrival::Done(task, result) => self.step(host, Event::Done(task, result)),
-            Arrival::Proxy(group, event) => self.step(host, Event::Proxy(group, event)),
-            Arrival::Gate(gate) => self.step(host, Event::Gate(gate)),
-            Arrival::Move(group, to) => self.step(host, Event::Move(group, to)),
+            Arrival::Link => self.step(host, self.hosts[host].link(ETH0)),
             Arrival::Reload(file) => self.reload(host, file),
-            Arrival::Leave => self.step(host, Event::Restart),
             Arrival::OperatorChecks => self.confirm_borrower(host),
             Arrival::Lent(to) => {
                 if to.is_some() {
@@ -400,8 +369,6 @@ impl World {
                 }
                 self.step(host, Event::LoanSaved(to.is_some()));
             }
-            Arrival::Stop => self.step(host, Event::Stop),
-            Arrival::Fence(event) => self.step(host, Event::Fence(event)),
             Arrival::CheckDue(run) => self.check_due(host, run),
             Arrival::CheckDone(began) => self.check_done(host, began),
             Arrival::Effect(_)
@@ -423,15 +390,12 @@ impl World {
         self.hosts[host].file = file;
         self.note(host, || format!("loads file {file}, {:?}", config.digest()));
         let old = self.hosts[host].daemon.as_ref().map(|daemon| Arc::clone(daemon.config()));
-        let names =
-            |config: &Config| config.voters().map(|v| v.name.to_owned()).collect::<Vec<_>>();
-        if old.is_some_and(|old| names(&old) != names(&config)) {
+        if old.is_some_and(|old| voter_names(&old) != voter_names(&config)) {
             // The daemon opens another channel.
             self.hosts[host].sessions.iter_mut().for_each(|session| *session = None);
             self.schedule(host, 0, Arrival::Greet);
         }
-        let secrets = Secrets(vec![None; config.groups.len()]);
-        self.step(host, Event::Reload(config, secrets));
+        self.step(host, crate::kit::reload(config));
     }
 
     fn receive_message(
@@ -444,10 +408,9 @@ impl World {
     ) {
         let (now, voter) = (self.now, self.hosts[from].voter);
         let this = &mut self.hosts[host];
+        let own = this.incarnation;
         let Some(session) = &mut this.sessions[voter] else { return };
-        if (session.host, session.incarnation, this.incarnation)
-            != (from, incarnation, to_incarnation)
-        {
+        if (session.host, session.incarnation, own) != (from, incarnation, to_incarnation) {
             return;
         }
         session.heard = now;
@@ -522,19 +485,10 @@ impl World {
         let late = self.random.draw(slowest * MS);
         if !fails && self.random.chance(50) {
             // The daemon may end before it knows.
-            self.store_record(host, number, &state);
+            self.hosts[host].store_record(number, &state);
         }
         let state = Some(state).filter(|_| !fails);
         self.schedule(host, late, Arrival::RecordStored(number, state));
-    }
-
-    /// The disk of a host has stored who votes.
-    pub(crate) fn store_record(&mut self, host: usize, number: u64, state: &StoredRecord) {
-        let stored = &mut self.hosts[host].stored;
-        if number >= stored.record_number {
-            stored.record_number = number;
-            stored.record = state.clone();
-        }
     }
 
     // ---- start and end of a daemon ----
@@ -548,15 +502,16 @@ impl World {
         {
             now = this.local(this.frozen_since);
         }
-        let Some(daemon) = &mut this.daemon else { return };
-        let mut out = Vec::new();
-        daemon.step(now, event, &mut out);
-        if this.records[0].as_ref() != daemon.record() {
-            this.records = [daemon.record().cloned(), this.records[0].take()];
+        if this.daemon.is_none() {
+            return;
+        }
+        let mut out = this.step(now, event);
+        if this.records[0].as_ref() != this.running().record() {
+            this.records = [this.running().record().cloned(), this.records[0].take()];
         }
         self.count.steps += 1;
         if out.len() > 2000 {
-            return self.fail("too many actions in one step".to_owned());
+            return self.fail("too many actions in one step");
         }
         if let Some((at, long)) = self.hosts[host].freeze_in_step
             && out.iter().any(|a| !matches!(a, Action::Note(_) | Action::Heartbeat { .. }))
@@ -612,15 +567,9 @@ impl World {
         this.paused_since = None;
         this.gates_stuck = false;
         this.stuck_gates.clear();
-        this.gates.clear();
-        this.guard.clear();
-        this.addresses.clear();
         this.refuses_addresses = false;
-        this.stored.votes = None;
-        this.stored.borrowed.clear();
+        this.lose_memory();
         self.random.draw(2);
-        let gate = this.gate.0 + 1000;
-        this.gate = vipd::types::GateId(gate);
         self.oracle.votes_lost(host);
         self.plan_wake(host);
     }
@@ -636,10 +585,9 @@ impl World {
     /// Ends the daemon. The kernel keeps its state.
     pub(crate) fn kill(&mut self, host: usize) {
         let this = &mut self.hosts[host];
-        this.incarnation += 1;
+        this.kill();
         this.ended = Some(self.now);
         this.last_heard.clear();
-        this.daemon = None;
         this.queue.clear();
         this.pending_actions.clear();
         this.freeze_in_step = None;
@@ -690,34 +638,22 @@ impl World {
         if stored.votes.is_none() && self.mutant == Mutant::VotesKnownTooEarly {
             self.hosts[host].stored.votes = Some(BTreeMap::new());
         }
-        self.hosts[host].stored.record_number = 0;
-        let names: Vec<_> = config.voters().map(|voter| voter.name.to_owned()).collect();
-        if stored.numbers != names {
-            let votes = stored.votes.take().map(|votes| votes.into_values().collect());
-            let votes = votes.and_then(without_holders);
-            stored.votes = votes.map(|v| v.into_iter().map(|v| (v.0.id(), v)).collect());
-        }
-        let mut out = Vec::new();
         let run = self.next_run();
-        let mut start = self.resume_state(host, now, &config, &stored, run);
-        start.gate = start.gate.filter(|_| matches!(member, Member::Node(_)));
-        // Gates of addresses that their group no longer has are closed first.
-        let has = |ip: &IpAddr, name: &str| {
-            let mut groups = config.groups.iter().filter(|g| g.name == name);
-            groups.any(|g| g.addresses.iter().any(|a| a.ip == *ip))
-        };
-        let guard = &mut self.hosts[host].guard;
-        guard.iter_mut().filter(|(ip, name)| !has(ip, name)).for_each(|(_, n)| n.clear());
-        let secrets = Secrets(vec![None; config.groups.len()]);
+        let this = &mut self.hosts[host];
+        this.has_gate = matches!(member, Member::Node(_));
+        let mut resume = this.resume(now, this.boot.local(self.now), &config, run);
+        resume.votes = stored.votes_for(&config);
+        resume.lent.take_if(|_| self.mutant == Mutant::ForgottenLoan);
+        // The next run must not continue a gate that should have been closed.
+        resume.open.retain(|group, _| !this.stuck_gates.contains(group));
         let me = config.voter_ix(member).index();
-        self.hosts[host].daemon =
-            Some(Box::new(Node::new(now, config, me, &secrets, &start, &mut out)));
+        let out = this.start(now, config, me, &resume);
         self.hosts[host].since = self.now;
         self.run_actions(host, out, false);
         if matches!(member, Member::Node(_)) {
-            self.resync(host);
+            self.hosts[host].resync().into_iter().for_each(|event| self.step(host, event));
             let soon = self.random.draw(5 * MS);
-            self.schedule(host, soon, Arrival::Gate(Ok(())));
+            self.later(host, soon, Event::Gate(Ok(())));
             if let Some(armed) = super::rules::armed(&self.shape) {
                 self.step(host, armed);
             }
@@ -736,61 +672,5 @@ impl World {
         self.runs += 1;
         let chance = Random::new(self.runs).draw(1 << 16);
         Incarnation((1 << 64) | u128::from(self.runs << 16 | chance))
-    }
-
-    fn resume_state(
-        &self,
-        host: usize,
-        now: Instant,
-        new: &Config,
-        stored: &Stored,
-        run: Incarnation,
-    ) -> Resume {
-        let this = &self.hosts[host];
-        let named = |ip| new.groups.iter().any(|g| g.addresses.iter().any(|a| a.ip == ip));
-        Resume {
-            orphans: this.addresses.iter().copied().filter(|ip| !named(*ip)).collect(),
-            gate: Some(this.gate),
-            // The next run must not continue a gate that should have been closed.
-            open: this
-                .gates
-                .iter()
-                .map(|(group, gate)| (group, now + gate.shuts.since(this.boot.local(self.now))))
-                .filter(|(group, until)| now < *until && !this.stuck_gates.contains(*group))
-                .map(|(group, until)| {
-                    let guarded = this.guard.iter().filter(|(_, by)| *by == group);
-                    let addresses = guarded.map(|(ip, _)| *ip).collect();
-                    (group.clone(), OpenGate { addresses, until })
-                })
-                .collect(),
-            votes: stored.votes.as_ref().map(|votes| votes.values().cloned().collect()),
-            record: stored.record.clone(),
-            lent: stored.lent.clone().filter(|_| self.mutant != Mutant::ForgottenLoan),
-            borrowed: stored.borrowed.clone(),
-            fenced: Vec::new(),
-            decisions: Vec::new(),
-            moves: Vec::new(),
-            failures: Vec::new(),
-            run,
-        }
-    }
-
-    fn resync(&mut self, host: usize) {
-        self.step(host, Event::ResyncBegin);
-        let up = self.hosts[host].carrier;
-        self.step(host, Event::Link(link(host, up)));
-        let fixed = own(self.hosts[host].voter);
-        let present: Vec<_> = self.hosts[host].addresses.iter().copied().collect();
-        for ip in std::iter::once(fixed).chain(present) {
-            let ours = ip != fixed;
-            let address = vipd::core::event::KernelAddress {
-                index: super::host::ETH0,
-                ip,
-                prefix: if ours { 32 } else { 24 },
-                ours,
-            };
-            self.step(host, Event::Address(address));
-        }
-        self.step(host, Event::ResyncEnd);
     }
 }

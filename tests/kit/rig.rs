@@ -1,24 +1,24 @@
 //! Runs one node with simulated time, network and kernel. The kernel answers at once, or only when
 //! the test says so.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd::config::{self, Config};
+use vipd::config::Config;
 use vipd::core::Node;
-use vipd::core::event::{
-    Action, Event, Failure, KernelAddress, Link, PortSpec, Resume, Secrets, Task,
-};
+use vipd::core::event::{Action, Event, Failure, KernelAddress, PortSpec, Resume, Task};
 use vipd::core::status::{GroupStatus, Role, Status};
-use vipd::types::{Family, GroupId, IfIndex, Instant, Mac, Priority};
+use vipd::types::{Family, IfIndex, Instant};
 use vipd::wire::vrrp::Meta;
 
-pub(crate) use vipd::types::Family::{V4, V6};
+pub(crate) use super::host::{ETH0, ETH1, Sent};
+use super::host::{Host, address_report};
+pub(crate) use super::parse;
 
-pub(crate) const ETH0: IfIndex = IfIndex(2);
-pub(crate) const ETH1: IfIndex = IfIndex(3);
+pub(crate) const V4: Family = Family::V4;
+pub(crate) const V6: Family = Family::V6;
 
 /// This node's address is between those of its peers, so that a tie can go either way.
 pub(crate) const LOWER: &str = "192.0.2.10";
@@ -87,13 +87,6 @@ pub(crate) fn only_ipv6() -> String {
     format!("addresses = [\"{VIP6}/64\"]\n")
 }
 
-pub(crate) fn parse(text: &str) -> Config {
-    match config::parse(text) {
-        Ok((config, _)) => config,
-        Err(mistakes) => panic!("{}", config::render(&mistakes, "test.toml", text, false)),
-    }
-}
-
 /// An action of the node, as the tests compare it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
@@ -110,19 +103,9 @@ pub(crate) enum Effect {
     Exit,
 }
 
-/// A sent packet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Sent {
-    pub(crate) port: IfIndex,
-    pub(crate) dst: IpAddr,
-    pub(crate) bytes: Vec<u8>,
-}
-
 pub(crate) struct Rig {
     pub(crate) now: Instant,
-    pub(crate) node: Node,
-    /// Virtual addresses that vipd added to the kernel.
-    pub(crate) addresses: BTreeSet<IpAddr>,
+    pub(crate) host: Host,
     /// Requests that the kernel has not answered, because `delay_answers` is set.
     pub(crate) delayed: Vec<Task>,
     pub(crate) delay_answers: bool,
@@ -130,8 +113,6 @@ pub(crate) struct Rig {
     pub(crate) disconnects: usize,
     effects: Vec<Effect>,
     todo: VecDeque<Task>,
-    /// The deadline of the kernel's gate.
-    pub(crate) gate: Option<Instant>,
 }
 
 impl Rig {
@@ -159,8 +140,8 @@ impl Rig {
             rig.address(ETH0, ip, 24);
         }
         rig.address(ETH1, OWN_ETH1, 24);
-        rig.link(ETH1, "eth1", true);
-        rig.link(ETH0, "eth0", true);
+        rig.link(ETH1, true);
+        rig.link(ETH0, true);
         rig
     }
 
@@ -172,29 +153,30 @@ impl Rig {
     /// A node that continues an earlier run.
     pub(crate) fn after(start: &Resume, config: Config, password: Option<[u8; 8]>) -> Self {
         let now = Instant::from_nanos(1_000_000_000_000);
-        let secrets = Secrets(vec![password; config.groups.len()]);
-        let mut out = Vec::new();
-        let node = Node::new(now, Arc::new(config), 0, &secrets, start, &mut out);
+        let mut host = Host { password, ..Host::new(0, ip(OWN)) };
+        let out = host.start(now, Arc::new(config), 0, start);
         let mut rig = Self {
             now,
-            node,
-            addresses: BTreeSet::new(),
+            host,
             delayed: Vec::new(),
             delay_answers: false,
             disconnects: 0,
             effects: Vec::new(),
             todo: VecDeque::new(),
-            gate: None,
         };
         rig.record(out);
         rig
     }
 
+    /// The bare node and its time, to measure single steps.
+    pub(crate) fn into_node(self) -> (Node, Instant) {
+        (*self.host.daemon.unwrap(), self.now)
+    }
+
     // ---- inputs ----
 
     pub(crate) fn step(&mut self, event: Event<'_>) {
-        let mut out = Vec::new();
-        self.node.step(self.now, event, &mut out);
+        let out = self.host.step(self.now, event);
         self.record(out);
         while let Some(task) = self.todo.pop_front() {
             self.answer(task, Ok(()));
@@ -203,25 +185,13 @@ impl Rig {
 
     /// The kernel answers a request. If it succeeded, the kernel also reports the changed address.
     pub(crate) fn answer(&mut self, task: Task, result: Result<(), Failure>) {
-        let mut echo = None;
+        let report = address_report(&task).filter(|_| result.is_ok());
         if result.is_ok() {
-            match &task {
-                Task::AddAddress { spec, .. } => {
-                    self.addresses.insert(spec.ip);
-                    echo = Some((true, spec.clone()));
-                }
-                Task::DelAddress { spec, .. } => {
-                    self.addresses.remove(&spec.ip);
-                    echo = Some((false, spec.clone()));
-                }
-                Task::OpenPort(_) | Task::ClosePort(_) | Task::Disconnect { .. } => {}
-            }
+            self.host.run_task(&task);
         }
         self.step(Event::Done(task, result));
-        if let Some((there, spec)) = echo {
-            let address =
-                KernelAddress { index: spec.index, ip: spec.ip, prefix: spec.prefix, ours: true };
-            self.step(if there { Event::Address(address) } else { Event::AddressGone(address) });
+        if let Some(report) = report {
+            self.step(report);
         }
     }
 
@@ -233,9 +203,13 @@ impl Rig {
         }
     }
 
-    pub(crate) fn link(&mut self, index: IfIndex, name: &str, up: bool) {
-        let mac = Mac([2, 0, 0, 0, 0, u8::try_from(index.0).unwrap()]);
-        self.step(Event::Link(Link { index, name: name.into(), mac, up, mtu: 1500 }));
+    pub(crate) fn link(&mut self, index: IfIndex, up: bool) {
+        self.host.carrier = up;
+        self.step(self.host.link(index));
+    }
+
+    pub(crate) fn check(&mut self, name: &str, passes: bool) {
+        self.step(super::check_result(name, self.now, passes));
     }
 
     pub(crate) fn address(&mut self, index: IfIndex, text: &str, prefix: u8) {
@@ -251,7 +225,7 @@ impl Rig {
     /// Lets time pass, with a tick at each deadline.
     pub(crate) fn wait(&mut self, duration: Duration) {
         let end = self.now + duration;
-        while let Some(at) = self.node.deadline().filter(|at| *at <= end) {
+        while let Some(at) = self.host.deadline().filter(|at| *at <= end) {
             self.now = at.max(self.now);
             self.step(Event::Tick);
         }
@@ -263,7 +237,7 @@ impl Rig {
     pub(crate) fn wait_until_active(&mut self) -> Duration {
         let start = self.now;
         while self.role() != Role::Active {
-            let at = self.node.deadline().expect("a node that is not Active has a deadline");
+            let at = self.host.deadline().expect("a node that is not Active has a deadline");
             assert!(at < start + Duration::from_mins(20), "never Active: {:?}", self.effects);
             self.now = at.max(self.now);
             self.step(Event::Tick);
@@ -291,7 +265,7 @@ impl Rig {
     }
 
     pub(crate) fn reload(&mut self, text: &str) {
-        self.step(Event::Reload(Arc::new(parse(text)), Secrets(vec![None])));
+        self.step(super::reload(parse(text)));
     }
 
     // ---- outputs ----
@@ -300,7 +274,8 @@ impl Rig {
         for action in out {
             let effect = match action {
                 Action::Advertise { group, family, priority } => {
-                    self.advert(group, family, priority)
+                    let packets = self.host.adverts(group, family, priority);
+                    Effect::Advert { family, priority: priority.0, packets }
                 }
                 Action::Announce { ip, .. } => Effect::Announce(ip),
                 Action::Probe { target, .. } => Effect::Probe(target),
@@ -309,26 +284,6 @@ impl Rig {
                 Action::ResetHost { why } => Effect::Reset(why),
                 Action::RunChecksNow(checks) => Effect::RunChecksNow(checks),
                 Action::Exit { .. } => Effect::Exit,
-                Action::Gate { until, .. } => {
-                    self.gate = until;
-                    continue;
-                }
-                // The RFC does not cover these actions.
-                Action::Proxy(..)
-                | Action::Kernel(Task::ClosePort(_))
-                | Action::Send { .. }
-                | Action::Heartbeat { .. }
-                | Action::GuardAddresses(_)
-                | Action::SetRoutes(_)
-                | Action::SaveVote { .. }
-                | Action::SaveRecord { .. }
-                | Action::SendRecord { .. }
-                | Action::SaveLoan(_)
-                | Action::SaveBorrowedVotes(_)
-                | Action::SaveDecisions(_)
-                | Action::EndSessions { .. }
-                | Action::SaveProxyFailures(_)
-                | Action::Fence { .. } => continue,
                 Action::Kernel(Task::Disconnect { .. }) => {
                     self.disconnects += 1;
                     continue;
@@ -347,17 +302,13 @@ impl Rig {
                     }
                     effect
                 }
+                action => {
+                    self.host.apply(action);
+                    continue;
+                }
             };
             self.effects.push(effect);
         }
-    }
-
-    fn advert(&self, group: GroupId, family: Family, priority: Priority) -> Effect {
-        let (mut packets, mut buf) = (Vec::new(), Vec::new());
-        self.node.emit(group, family, priority, &mut buf, |port, dst, bytes| {
-            packets.push(Sent { port, dst, bytes: bytes.to_vec() });
-        });
-        Effect::Advert { family, priority: priority.0, packets }
     }
 
     /// All effects since the last call.
@@ -368,17 +319,7 @@ impl Rig {
     /// All effects since the last call, except notes, probes and opened sockets.
     pub(crate) fn effects(&mut self) -> Vec<Effect> {
         let mut all = self.take();
-        all.retain(|d| match d {
-            Effect::Advert { .. }
-            | Effect::Add(_)
-            | Effect::Del(_)
-            | Effect::Announce(_)
-            | Effect::Reloaded(_)
-            | Effect::Reset(_)
-            | Effect::RunChecksNow(_)
-            | Effect::Exit => true,
-            Effect::Probe(_) | Effect::Open(_) | Effect::Note(..) => false,
-        });
+        all.retain(|e| !matches!(e, Effect::Probe(_) | Effect::Open(_) | Effect::Note(..)));
         all
     }
 
@@ -408,7 +349,7 @@ impl Rig {
     // ---- state ----
 
     pub(crate) fn status(&self) -> Status {
-        self.node.status(self.now)
+        self.host.running().status(self.now)
     }
 
     pub(crate) fn group(&self) -> GroupStatus {

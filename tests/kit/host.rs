@@ -1,0 +1,360 @@
+//! The fake host around a daemon: its kernel with the gates, its proxy and its disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use vipd::config::Config;
+use vipd::core::Node;
+use vipd::core::event::{
+    Action, Event, KernelAddress, Link, ProxyEvent, ProxyOrder, Resume, Secrets, Task,
+};
+use vipd::core::lease::record::StoredRecord;
+use vipd::core::lease::{AddressList, OpenGate, StoredVote, without_holders};
+use vipd::core::status::Note;
+use vipd::types::{
+    Family, GateId, GroupId, IfIndex, Incarnation, Instant, ListId, Mac, Priority, VoterIx,
+};
+use vipd::wire::peer::{Entry, Message};
+
+pub(crate) const ETH0: IfIndex = IfIndex(2);
+pub(crate) const ETH1: IfIndex = IfIndex(3);
+
+/// The state that a daemon leaves behind.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stored {
+    /// The saved votes, which are lost with the host. `None` until the first one is saved.
+    pub(crate) votes: Option<BTreeMap<ListId, (AddressList, StoredVote)>>,
+    /// The voters of the file by which the votes number their holders.
+    pub(crate) numbers: Vec<String>,
+    /// This and the next one outlive the host.
+    pub(crate) record: StoredRecord,
+    /// The number of the last stored record.
+    pub(crate) record_number: u64,
+    /// The host that borrowed this one's vote when it was stopped.
+    pub(crate) lent: Option<String>,
+    /// The voters whose votes this host has borrowed. Lost with the host.
+    pub(crate) borrowed: Vec<String>,
+}
+
+impl Stored {
+    /// The votes as a daemon with this file reads them.
+    pub(crate) fn votes_for(&self, config: &Config) -> Option<Vec<(AddressList, StoredVote)>> {
+        let votes = self.votes.as_ref()?.values().cloned().collect();
+        if self.numbers == voter_names(config) { Some(votes) } else { without_holders(votes) }
+    }
+}
+
+/// An open gate.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Gate {
+    /// The deadline for the daemon, by the clock that it reads.
+    pub(crate) until: Instant,
+    /// The deadline of the kernel's gate, by the boot clock.
+    pub(crate) shuts: Instant,
+}
+
+/// What the proxy does when it is started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Proxy {
+    Runs,
+    Crashes,
+    /// Its file has a mistake.
+    DoesNotStart,
+}
+
+/// A sent advert.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Sent {
+    pub(crate) port: IfIndex,
+    pub(crate) dst: IpAddr,
+    pub(crate) bytes: Vec<u8>,
+}
+
+pub(crate) struct Host {
+    /// `None` while vipd does not run.
+    pub(crate) daemon: Option<Box<Node>>,
+    /// The number of the daemon's run. Answers to an earlier run are dropped.
+    pub(crate) incarnation: u32,
+    pub(crate) carrier: bool,
+    pub(crate) mac: Mac,
+    /// The host's own addresses.
+    pub(crate) own: Vec<(IfIndex, IpAddr)>,
+    /// The virtual addresses in the kernel.
+    pub(crate) addresses: BTreeSet<IpAddr>,
+    /// Whether a starting daemon finds the kernel's gate.
+    pub(crate) has_gate: bool,
+    pub(crate) gate: GateId,
+    /// The gates that were opened, by group.
+    pub(crate) gates: BTreeMap<String, Gate>,
+    /// The group whose gate each address passes.
+    pub(crate) guard: BTreeMap<IpAddr, String>,
+    pub(crate) stored: Stored,
+    /// The content of all password files.
+    pub(crate) password: Option<[u8; 8]>,
+    pub(crate) check_fails: bool,
+    pub(crate) proxy: Proxy,
+    pub(crate) proxy_orders: Vec<ProxyOrder>,
+    pub(crate) notes: Vec<Note>,
+}
+
+impl Host {
+    /// A new host with one address on `eth0`. Its number makes its hardware unique.
+    pub(crate) fn new(number: usize, address: IpAddr) -> Self {
+        let record = StoredRecord { disk: 1 + number as u64, ..StoredRecord::default() };
+        Self {
+            daemon: None,
+            incarnation: 0,
+            carrier: true,
+            mac: Mac([2, 0, 0, 0, 0, u8::try_from(number).unwrap()]),
+            own: vec![(ETH0, address)],
+            addresses: BTreeSet::new(),
+            has_gate: true,
+            gate: GateId(1 + number as u128),
+            gates: BTreeMap::new(),
+            guard: BTreeMap::new(),
+            stored: Stored { record, ..Stored::default() },
+            password: None,
+            check_fails: false,
+            proxy: Proxy::Runs,
+            proxy_orders: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+
+    // ---- the daemon ----
+
+    /// The running daemon, unless it is a witness.
+    pub(crate) fn node(&self) -> Option<&Node> {
+        self.daemon.as_deref().filter(|node| !node.is_witness())
+    }
+
+    /// The daemon, which must be running.
+    pub(crate) fn running(&self) -> &Node {
+        self.daemon.as_ref().expect("the daemon runs")
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.daemon.as_ref()?.deadline()
+    }
+
+    /// What a daemon finds at its start, while the kernel's clock shows `boot`.
+    pub(crate) fn resume(
+        &self,
+        now: Instant,
+        boot: Instant,
+        config: &Config,
+        run: Incarnation,
+    ) -> Resume {
+        let named = |ip| config.groups.iter().any(|g| g.addresses.iter().any(|a| a.ip == ip));
+        let open = self.gates.iter().filter(|(_, gate)| boot < gate.shuts).map(|(group, gate)| {
+            let guarded = self.guard.iter().filter(|(_, by)| *by == group);
+            let addresses = guarded.map(|(ip, _)| *ip).collect();
+            (group.clone(), OpenGate { addresses, until: now + gate.shuts.since(boot) })
+        });
+        Resume {
+            orphans: self.addresses.iter().copied().filter(|ip| !named(*ip)).collect(),
+            gate: self.has_gate.then_some(self.gate),
+            open: open.collect(),
+            votes: self.stored.votes_for(config),
+            record: self.stored.record.clone(),
+            lent: self.stored.lent.clone(),
+            borrowed: self.stored.borrowed.clone(),
+            run,
+            ..Resume::default()
+        }
+    }
+
+    /// Starts the daemon as voter `me` of the file, and returns its first actions.
+    pub(crate) fn start(
+        &mut self,
+        now: Instant,
+        config: Arc<Config>,
+        me: usize,
+        resume: &Resume,
+    ) -> Vec<Action> {
+        // Gates of addresses that their group no longer has are closed first.
+        for (ip, name) in &mut self.guard {
+            let mut groups = config.groups.iter().filter(|g| g.name == *name);
+            if !groups.any(|g| g.addresses.iter().any(|a| a.ip == *ip)) {
+                name.clear();
+            }
+        }
+        self.stored.record_number = 0;
+        let (secrets, mut out) = (Secrets(vec![self.password; config.groups.len()]), Vec::new());
+        self.daemon = Some(Box::new(Node::new(now, config, me, &secrets, resume, &mut out)));
+        out
+    }
+
+    /// The actions of the daemon after an event. They are not carried out yet.
+    pub(crate) fn step(&mut self, now: Instant, event: Event<'_>) -> Vec<Action> {
+        let mut out = Vec::new();
+        if let Some(daemon) = &mut self.daemon {
+            daemon.step(now, event, &mut out);
+        }
+        out
+    }
+
+    /// Ends the daemon. The kernel keeps its state.
+    pub(crate) fn kill(&mut self) {
+        self.incarnation += 1;
+        self.daemon = None;
+    }
+
+    /// Loses everything that is not on the disk.
+    pub(crate) fn lose_memory(&mut self) {
+        self.addresses.clear();
+        self.gates.clear();
+        self.guard.clear();
+        self.gate.0 += 1000;
+        self.stored.votes = None;
+        self.stored.borrowed.clear();
+    }
+
+    // ---- gates, disk and proxy ----
+
+    /// Carries out an action for the gates, the disk or the log, and returns its answer.
+    pub(crate) fn apply(&mut self, action: Action) -> Option<Event<'static>> {
+        let daemon = self.daemon.as_ref()?;
+        let name = |group| daemon.group_name(group).unwrap_or_default().to_owned();
+        match action {
+            Action::GuardAddresses(all) => {
+                self.guard = all.into_iter().map(|(ip, group)| (ip, name(group))).collect();
+            }
+            Action::Gate { group, until: Some(until) } => {
+                self.gates.insert(name(group), Gate { until, shuts: until });
+            }
+            Action::Gate { group, until: None } => drop(self.gates.remove(&name(group))),
+            Action::SaveVote { list, vote } => {
+                self.stored.numbers = voter_names(daemon.config());
+                self.stored.votes.get_or_insert_default().insert(list.id(), (list, vote));
+            }
+            Action::SaveBorrowedVotes(voters) => {
+                let names = voter_names(daemon.config());
+                self.stored.borrowed = voters.iter().map(|v| names[v.index()].clone()).collect();
+            }
+            Action::SaveLoan(to) => {
+                self.stored.lent = to;
+                return self.stored.lent.is_some().then_some(Event::LoanSaved(true));
+            }
+            Action::SaveRecord { number, state } => {
+                self.store_record(number, &state);
+                return Some(Event::RecordSaved(number, true));
+            }
+            Action::Note(note) => self.notes.push(note),
+            _ => {}
+        }
+        None
+    }
+
+    /// The disk stores who votes, unless it has a newer state.
+    pub(crate) fn store_record(&mut self, number: u64, state: &StoredRecord) {
+        if number >= self.stored.record_number {
+            self.stored.record_number = number;
+            self.stored.record = state.clone();
+        }
+    }
+
+    /// The states that the proxy reports after an order.
+    pub(crate) fn order_proxy(&mut self, order: ProxyOrder) -> Vec<ProxyEvent> {
+        self.proxy_orders.push(order);
+        let running = ProxyEvent::Running { pid: 1 };
+        match (order, self.proxy) {
+            (ProxyOrder::Start, Proxy::Runs) => vec![running],
+            (ProxyOrder::Start, Proxy::Crashes) => vec![running, proxy_crash()],
+            (ProxyOrder::Start, _) => vec![ProxyEvent::Failed { why: "exit status 1".into() }],
+            (ProxyOrder::Unwatch, _) => Vec::new(),
+            _ => vec![ProxyEvent::Stopped { how: "inactive".into() }],
+        }
+    }
+
+    // ---- kernel and network ----
+
+    pub(crate) fn link(&self, index: IfIndex) -> Event<'static> {
+        let name = format!("eth{}", index.0 - ETH0.0).into();
+        Event::Link(Link { index, name, mac: self.mac, up: self.carrier, mtu: 1500 })
+    }
+
+    /// All links and addresses, as the kernel reports them to a new daemon.
+    pub(crate) fn resync(&self) -> Vec<Event<'static>> {
+        let links: BTreeSet<_> = self.own.iter().map(|(index, _)| *index).collect();
+        let own = self.own.iter().map(|&(index, ip)| KernelAddress {
+            index,
+            ip,
+            prefix: 24,
+            ours: false,
+        });
+        let addresses = own.chain(self.addresses.iter().copied().map(virtual_address));
+        let mut events = vec![Event::ResyncBegin];
+        events.extend(links.into_iter().map(|index| self.link(index)));
+        events.extend(addresses.map(Event::Address).chain([Event::ResyncEnd]));
+        events
+    }
+
+    /// The kernel carries out a request. Returns its report of the changed address.
+    pub(crate) fn run_task(&mut self, task: &Task) -> Option<Event<'static>> {
+        match task {
+            Task::AddAddress { spec, .. } => drop(self.addresses.insert(spec.ip)),
+            Task::DelAddress { spec, .. } => drop(self.addresses.take(&spec.ip)?),
+            _ => {}
+        }
+        address_report(task)
+    }
+
+    /// Another program deletes a virtual address.
+    pub(crate) fn delete_address(&mut self, ip: IpAddr) -> Option<Event<'static>> {
+        self.addresses.take(&ip).map(virtual_address).map(Event::AddressGone)
+    }
+
+    /// The packets of an [`Action::Advertise`].
+    pub(crate) fn adverts(&self, group: GroupId, family: Family, priority: Priority) -> Vec<Sent> {
+        let mut packets = Vec::new();
+        if let Some(node) = self.node() {
+            node.emit(group, family, priority, &mut Vec::new(), |port, dst, bytes| {
+                packets.push(Sent { port, dst, bytes: bytes.to_vec() });
+            });
+        }
+        packets
+    }
+
+    /// The messages of a step. All entries for a voter share one.
+    pub(crate) fn messages(&self, now: Instant, actions: &[Action]) -> Vec<(VoterIx, Message)> {
+        let mut all: BTreeMap<VoterIx, Vec<Entry>> = BTreeMap::new();
+        for action in actions {
+            match action {
+                Action::Send { to, entry } => all.entry(*to).or_default().push(*entry),
+                Action::Heartbeat { to } => drop(all.entry(*to).or_default()),
+                _ => {}
+            }
+        }
+        let head = self.daemon.as_ref().filter(|_| !all.is_empty()).and_then(|d| d.head(now));
+        let Some(head) = head else { return Vec::new() };
+        all.into_iter().map(|(to, entries)| (to, Message { head, entries })).collect()
+    }
+}
+
+/// Whether the daemon gets an [`Event::Done`] for a request.
+pub(crate) fn is_answered(task: &Task) -> bool {
+    !matches!(task, Task::ClosePort(_) | Task::Disconnect { .. })
+}
+
+/// What the kernel reports when a request has changed an address.
+pub(crate) fn address_report(task: &Task) -> Option<Event<'static>> {
+    let (Task::AddAddress { spec, .. } | Task::DelAddress { spec, .. }) = task else { return None };
+    let address =
+        KernelAddress { index: spec.index, ip: spec.ip, prefix: spec.length(), ours: true };
+    let is_new = matches!(task, Task::AddAddress { .. });
+    Some(if is_new { Event::Address(address) } else { Event::AddressGone(address) })
+}
+
+pub(crate) fn proxy_crash() -> ProxyEvent {
+    ProxyEvent::Stopped { how: "killed by signal 9".into() }
+}
+
+pub(crate) fn voter_names(config: &Config) -> Vec<String> {
+    config.voters().map(|voter| voter.name.to_owned()).collect()
+}
+
+fn virtual_address(ip: IpAddr) -> KernelAddress {
+    KernelAddress { index: ETH0, ip, prefix: if ip.is_ipv4() { 32 } else { 128 }, ours: true }
+}

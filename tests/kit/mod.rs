@@ -1,0 +1,53 @@
+//! The kit with which tests, benchmarks and the fuzzer drive the shipped `Node`.
+//!
+//! [`host::Host`] is the fake host: kernel, gate, proxy and disk. It knows what each action does,
+//! but not when. A driver adds the time:
+//!
+//! | driver | hosts | answers come | use it to test |
+//! |---|---|---|---|
+//! | [`rig::Rig`] | one | at once, or when the test says so | exactly what a node does after an event |
+//! | [`world::World`] | all of a file | after random delays | where an address moves, and what each host reports |
+//! | `tests/sim/lease` | up to eight | late or never, with wrong clocks | that two hosts never serve |
+
+#![allow(dead_code, reason = "each test program uses a part of the kit")]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
+#![allow(clippy::wildcard_enum_match_arm, reason = "most events and actions concern few places")]
+
+pub(crate) mod host;
+pub(crate) mod rig;
+pub(crate) mod schedule;
+pub(crate) mod trace;
+pub(crate) mod world;
+
+use std::sync::Arc;
+
+use vipd::config::{self, Config};
+use vipd::core::check::CheckResult;
+use vipd::core::decisions::{About, Order, Text};
+use vipd::core::event::{Event, Secrets};
+use vipd::types::Instant;
+
+/// Reads a file that must be valid.
+pub(crate) fn parse(text: &str) -> Config {
+    match config::parse(text) {
+        Ok((config, _)) => config,
+        Err(mistakes) => panic!("{}", config::render(&mistakes, "test.toml", text, false)),
+    }
+}
+
+pub(crate) fn reload(config: impl Into<Arc<Config>>) -> Event<'static> {
+    let config = config.into();
+    let secrets = Secrets(vec![None; config.groups.len()]);
+    Event::Reload(config, secrets)
+}
+
+/// A run of a check that also decides its verdict.
+pub(crate) fn check_result(name: &str, began: Instant, is_ok: bool) -> Event<'static> {
+    let (passed, found) = (Some(is_ok), if is_ok { "accepts" } else { "refused" }.into());
+    Event::CheckResult(CheckResult { name: name.into(), began, passed, verdict: passed, found })
+}
+
+/// An operator begins or ends a decision.
+pub(crate) fn order(about: About, on: bool) -> Order {
+    Order { about, on, left: None, at: 0, by: Text::new("sim"), why: Text::new("") }
+}

@@ -1,0 +1,577 @@
+//! The three hosts of a file on an unreliable network, with clients and faults.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use vipd::config::Config;
+use vipd::core::event::{Action, Event, Resume, Task};
+use vipd::core::refused::Mismatch;
+use vipd::core::status::{GroupStatus, Move, PastMove, Role, Status};
+use vipd::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
+use vipd::wire::vrrp::Meta;
+
+use super::host::{ETH0, Host, Proxy, Sent, is_answered, proxy_crash};
+use super::schedule::{Queue, Random};
+use super::{check_result, trace};
+
+/// A fault, or its repair.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Fault {
+    /// The host loses its power.
+    PowerLoss(usize),
+    PowerOn(usize),
+    /// The daemon gets SIGTERM.
+    Stop(usize),
+    /// The daemon is killed and started again. The kernel keeps the addresses.
+    Restart(usize),
+    /// The host neither sends nor receives.
+    Isolate(usize),
+    /// The host receives, but does not send.
+    Mute(usize),
+    /// The host sends, but does not receive.
+    Deaf(usize),
+    Heal,
+    Loss(u64),
+    /// The daemon does not run for this long. Everything that arrives is queued.
+    Stall(usize, Duration),
+    /// Somebody deletes an address.
+    Delete(usize, usize),
+    CarrierDown(usize),
+    CarrierUp(usize),
+    /// The proxy ends after each start.
+    BreakProxy(usize),
+    /// The checks fail on this host from their next run on.
+    CheckFails(usize),
+    /// They pass again.
+    CheckPasses(usize),
+}
+
+enum Arrival {
+    Event(Event<'static>),
+    /// An advert and its source.
+    Advert(IpAddr, Sent),
+    /// This host asks for the hardware address.
+    Probe(usize),
+    /// The checks run: at their interval (`true`), or because the core asked for it.
+    Check(bool),
+}
+
+/// The state of one run of a daemon.
+#[derive(Default)]
+struct Run {
+    stalled_until: Option<Instant>,
+    queue: Vec<Arrival>,
+    /// The last result of the checks that the core got.
+    reported: Option<bool>,
+    last_advert: Option<Instant>,
+    longest_silence: Duration,
+}
+
+pub(crate) struct World {
+    pub(crate) seed: u64,
+    pub(crate) random: Random,
+    pub(crate) now: Instant,
+    pub(crate) config: Arc<Config>,
+    pub(crate) hosts: [Host; 3],
+    runs: [Run; 3],
+    pending: Queue<Instant, (usize, u32, Arrival)>,
+    loss: u64,
+    /// `cut[a][b]`: datagrams from a to b are lost.
+    cut: [[bool; 3]; 3],
+    /// The additional delay of each datagram.
+    pub(crate) distance: Duration,
+    /// A host whose key differs from that of the others.
+    pub(crate) other_key: Option<usize>,
+    /// For the client next to each host: the host that it uses for the first address.
+    clients: [Option<usize>; 3],
+    /// Whether an advert was delivered since the network was repaired.
+    pub(crate) advert_delivered: bool,
+    pub(crate) held_twice: Duration,
+    pub(crate) held: Duration,
+}
+
+impl World {
+    /// Starts the three nodes of a file, after `prepare` has seen each host.
+    pub(crate) fn new(seed: u64, config: Config, prepare: impl Fn(u8, &mut Host)) -> Self {
+        let mut world = Self {
+            seed,
+            random: Random::new(seed),
+            now: Instant::from_nanos(1_000_000_000),
+            hosts: [0, 1, 2].map(|n| Host::new(n, config.nodes[n].address)),
+            config: Arc::new(config),
+            runs: Default::default(),
+            pending: Queue::new(),
+            loss: 0,
+            cut: [[false; 3]; 3],
+            distance: Duration::ZERO,
+            other_key: None,
+            clients: [None; 3],
+            advert_delivered: false,
+            held_twice: Duration::ZERO,
+            held: Duration::ZERO,
+        };
+        (0..).zip(&mut world.hosts).for_each(|(n, host)| prepare(n, host));
+        (0..3).for_each(|host| world.start(host));
+        world
+    }
+
+    // ---- state ----
+
+    pub(crate) fn name(&self, host: usize) -> String {
+        self.config.nodes[host].name.clone()
+    }
+
+    fn is_leased(&self) -> bool {
+        self.config.groups[0].safety.is_leased()
+    }
+
+    /// An IPv4 address of the groups, by its place in the file.
+    fn address(&self, place: usize) -> IpAddr {
+        let all = self.config.groups.iter().flat_map(|group| &group.addresses);
+        all.map(|address| address.ip).filter(IpAddr::is_ipv4).nth(place).unwrap()
+    }
+
+    /// The hosts that have this address and a link, and with a lease also an open gate.
+    pub(crate) fn holders_of(&self, address: usize) -> Vec<usize> {
+        let ip = self.address(address);
+        let serves = |host: &Host| {
+            let is_open = || host.gates.get(&host.guard[&ip]).is_some_and(|g| self.now < g.until);
+            host.carrier && host.addresses.contains(&ip) && (!self.is_leased() || is_open())
+        };
+        (0..3).filter(|host| serves(&self.hosts[*host])).collect()
+    }
+
+    /// The holder of the first address, if there is exactly one.
+    pub(crate) fn holder(&self) -> Option<usize> {
+        let [one] = *self.holders_of(0) else { return None };
+        Some(one)
+    }
+
+    /// How many notes of a kind all hosts have written.
+    pub(crate) fn notes(&self, kind: &str) -> usize {
+        self.hosts
+            .iter()
+            .flat_map(|host| &host.notes)
+            .filter(|note| note.kind.as_str() == kind)
+            .count()
+    }
+
+    pub(crate) fn moves(&self) -> usize {
+        self.notes("active")
+    }
+
+    /// The last move in the history of a host.
+    pub(crate) fn last_move(&self, host: usize) -> Option<Move> {
+        self.hosts[host].notes.iter().rev().find_map(|note| note.moved.as_deref().cloned())
+    }
+
+    pub(crate) fn longest_silence(&self, host: usize) -> Duration {
+        self.runs[host].longest_silence
+    }
+
+    pub(crate) fn status(&self, host: usize) -> Status {
+        self.hosts[host].running().status(self.now)
+    }
+
+    pub(crate) fn group(&self, host: usize) -> GroupStatus {
+        self.status(host).groups.swap_remove(0)
+    }
+
+    /// The text of a condition on a host.
+    pub(crate) fn condition(&self, host: usize, name: &str) -> Option<String> {
+        let mut status = self.status(host);
+        let of_group = status.groups.swap_remove(0).conditions;
+        let mut all = status.conditions.into_iter().chain(of_group);
+        all.find(|condition| condition.name.as_str() == name).map(|condition| condition.text)
+    }
+
+    pub(crate) fn assert_one_holder(&self) {
+        let (seed, holders) = (self.seed, self.holders_of(0));
+        assert_eq!(holders.len(), 1, "seed {seed}: holders {holders:?} at {:?}", self.now);
+        let mut wanted = [0; 3];
+        wanted[holders[0]] = self.config.groups.iter().map(|g| g.addresses.len()).sum();
+        let counts = self.hosts.each_ref().map(|host| host.addresses.len());
+        assert_eq!(counts, wanted, "seed {seed}: the holder alone has all addresses");
+    }
+
+    pub(crate) fn assert_clients_follow(&self) {
+        for host in (0..3).filter(|host| self.hosts[*host].daemon.is_some()) {
+            assert_eq!(self.clients[host], self.holder(), "seed {}: client {host}", self.seed);
+        }
+    }
+
+    // ---- time ----
+
+    pub(crate) fn run(&mut self, duration: Duration) {
+        self.run_to(self.now + duration, |_| false);
+    }
+
+    pub(crate) fn run_random(&mut self, longest: Duration) {
+        let duration = self.micros(0, u64::try_from(longest.as_micros()).unwrap());
+        self.run(duration);
+    }
+
+    pub(crate) fn run_until(&mut self, longest: Duration, stop: impl Fn(&Self) -> bool) {
+        self.run_to(self.now + longest, &stop);
+        assert!(stop(self), "seed {}: not within {longest:?}", self.seed);
+    }
+
+    fn micros(&mut self, least: u64, spread: u64) -> Duration {
+        Duration::from_micros(least + self.random.draw(spread))
+    }
+
+    fn run_to(&mut self, end: Instant, stop: impl Fn(&Self) -> bool) {
+        let (seed, mut turns, mut last) = (self.seed, 0, self.now);
+        while !stop(self) {
+            turns += 1;
+            if self.now > last + Duration::from_millis(1) {
+                (turns, last) = (0, self.now);
+            }
+            assert!(turns < 20_000, "seed {seed}: the daemons never become idle, at {last:?}");
+            let arrival = self.pending.next_time().map(|at| (at, None));
+            let timers = (0..3).filter_map(|h| Some((self.wakes_at(h)?.max(self.now), Some(h))));
+            let next = timers.chain(arrival).min().filter(|(at, _)| *at <= end);
+            let until = next.map_or(end, |(at, _)| at);
+            match self.holders_of(0).len() {
+                0 => {}
+                1 => self.held += until.since(self.now),
+                _ if self.is_leased() => panic!("seed {seed}: two hosts serve at {last:?}"),
+                _ => self.held_twice += until.since(self.now),
+            }
+            self.now = until;
+            match next {
+                Some((_, Some(host))) => self.wake(host),
+                Some((_, None)) => self.arrive(),
+                None => return,
+            }
+        }
+    }
+
+    fn wakes_at(&self, host: usize) -> Option<Instant> {
+        let (deadline, run) = (self.hosts[host].node()?.deadline(), &self.runs[host]);
+        if run.queue.is_empty() {
+            Some(deadline?).max(run.stalled_until)
+        } else {
+            run.stalled_until
+        }
+    }
+
+    /// Runs the daemon. It first handles queued events, then its timer.
+    fn wake(&mut self, host: usize) {
+        for what in std::mem::take(&mut self.runs[host].queue) {
+            self.handle(host, what);
+        }
+        // An action of a group or of the lease may make another one due at once.
+        let mut ticks = 0..self.config.groups.len() + usize::from(self.is_leased());
+        while self.hosts[host].deadline().is_some_and(|at| at <= self.now) {
+            assert!(ticks.next().is_some(), "seed {}: host {host} ignores its deadline", self.seed);
+            self.step(host, Event::Tick);
+        }
+    }
+
+    fn later(&mut self, host: usize, delay: Duration, what: Arrival) {
+        self.pending.push(self.now + delay, (host, self.hosts[host].incarnation, what));
+    }
+
+    fn arrive(&mut self) {
+        let (host, incarnation, what) = self.pending.pop();
+        if self.hosts[host].incarnation != incarnation {
+            return;
+        }
+        // The kernel answers a probe, even if the daemon does not run.
+        if Some(self.now) < self.runs[host].stalled_until && !matches!(what, Arrival::Probe(_)) {
+            self.runs[host].queue.push(what);
+        } else {
+            self.handle(host, what);
+        }
+    }
+
+    fn handle(&mut self, host: usize, what: Arrival) {
+        match what {
+            Arrival::Event(event) => self.step(host, event),
+            Arrival::Advert(src, Sent { port, dst, bytes }) => {
+                self.advert_delivered = true;
+                let meta = Meta { src, dst, hops: 255 };
+                self.step(host, Event::Datagram { ifindex: port, meta, bytes: &bytes });
+            }
+            Arrival::Probe(asker) => self.claim(host, asker, self.config.nodes[host].address),
+            Arrival::Check(in_turn) => {
+                let passes = !self.hosts[host].check_fails;
+                if in_turn {
+                    let pause = self.micros(90_000, 20_000);
+                    self.later(host, pause, what);
+                }
+                if !in_turn || self.runs[host].reported != Some(passes) {
+                    self.check(host, passes);
+                }
+            }
+        }
+    }
+
+    /// The checks of a host pass or fail from now on, and the daemon learns that at once.
+    pub(crate) fn check(&mut self, host: usize, passes: bool) {
+        (self.hosts[host].check_fails, self.runs[host].reported) = (!passes, Some(passes));
+        for check in &Arc::clone(&self.config).checks {
+            self.step(host, check_result(&check.name, self.now, passes));
+        }
+    }
+
+    // ---- actions of the core ----
+
+    pub(crate) fn step(&mut self, host: usize, event: Event<'_>) {
+        let actions = self.hosts[host].step(self.now, event);
+        assert!(actions.len() < 5000, "seed {}: {} actions in one step", self.seed, actions.len());
+        self.run_actions(host, actions);
+    }
+
+    fn run_actions(&mut self, host: usize, actions: Vec<Action>) {
+        let messages = self.hosts[host].messages(self.now, &actions);
+        for action in actions {
+            trace::action(self.now.nanos(), host, self.hosts[host].node(), &action);
+            self.run_action(host, action);
+        }
+        for (to, message) in messages {
+            self.send_sealed(host, to, Event::Peer(VoterIx::from_index(host), message));
+        }
+    }
+
+    fn run_action(&mut self, host: usize, action: Action) {
+        match action {
+            Action::Advertise { group, family, priority } => {
+                self.advertise(host, group, family, priority);
+            }
+            Action::Announce { ip, .. } => self.announce(host, ip),
+            Action::Probe { target, .. } => {
+                if let Some(peer) = others(host).find(|p| self.config.nodes[*p].address == target) {
+                    self.send(host, peer, Arrival::Probe(host));
+                }
+            }
+            Action::SendRecord { to, message } => {
+                self.send_sealed(host, to, Event::Record(VoterIx::from_index(host), message));
+            }
+            Action::Kernel(task) => self.kernel(host, task),
+            Action::RunChecksNow(_) => self.later(host, Duration::ZERO, Arrival::Check(false)),
+            Action::Proxy(group, order) => {
+                let delays = [20, 60].map(Duration::from_millis);
+                for (state, delay) in self.hosts[host].order_proxy(order).into_iter().zip(delays) {
+                    self.later(host, delay, Arrival::Event(Event::Proxy(group, state)));
+                }
+            }
+            Action::Exit { .. } => self.hosts[host].daemon = None,
+            action => {
+                if let Some(answer) = self.hosts[host].apply(action) {
+                    self.later(host, Duration::from_micros(100), Arrival::Event(answer));
+                }
+            }
+        }
+    }
+
+    fn kernel(&mut self, host: usize, task: Task) {
+        // The kernel's answer and its report are independent: either may come first.
+        let (answer, report) = (self.micros(10, 2000), self.micros(10, 4000));
+        if let Some(event) = self.hosts[host].run_task(&task) {
+            self.later(host, report, Arrival::Event(event));
+        }
+        if is_answered(&task) {
+            self.later(host, answer, Arrival::Event(Event::Done(task, Ok(()))));
+        }
+    }
+
+    fn advertise(&mut self, host: usize, group: GroupId, family: Family, priority: Priority) {
+        let packets = self.hosts[host].adverts(group, family, priority);
+        if !self.is_leased() {
+            assert!(!packets.is_empty(), "an advert without a packet");
+            self.check_advert(host, group, priority);
+        }
+        let run = &mut self.runs[host];
+        if let Some(last) = run.last_advert {
+            run.longest_silence = run.longest_silence.max(self.now.since(last));
+        }
+        run.last_advert = (priority != Priority::RELEASE).then_some(self.now);
+        for sent in packets {
+            let mut own = self.hosts[host].own.iter().filter(|(port, _)| *port == sent.port);
+            let (_, src) = *own.find(|(_, ip)| ip.is_ipv4() == sent.dst.is_ipv4()).unwrap();
+            others(host).for_each(|peer| self.send(host, peer, Arrival::Advert(src, sent.clone())));
+        }
+    }
+
+    /// A stopping host removes its addresses before it sends priority 0. Only a holder advertises.
+    fn check_advert(&self, host: usize, group: GroupId, priority: Priority) {
+        let (seed, addresses) = (self.seed, &self.config.groups[usize::from(group.0)].addresses);
+        if priority != Priority::RELEASE {
+            // A holder that loses sends its last advert as Backup.
+            let role = self.status(host).groups[usize::from(group.0)].role;
+            assert_ne!(role, Role::Init, "seed {seed}: host {host} advertises");
+        } else if addresses.iter().all(|a| a.ip.is_ipv4()) {
+            let has_any = addresses.iter().any(|a| self.hosts[host].addresses.contains(&a.ip));
+            assert!(!has_any, "seed {seed}: host {host} sent priority 0 too early");
+        }
+    }
+
+    // ---- the network ----
+
+    fn reaches(&self, from: usize, to: usize) -> bool {
+        !self.cut[from][to] && self.hosts[from].carrier && self.hosts[to].carrier
+    }
+
+    fn send(&mut self, from: usize, to: usize, what: Arrival) {
+        if !self.random.chance(self.loss) && self.reaches(from, to) {
+            let delay = self.distance + self.micros(50, 400);
+            self.later(to, delay, what);
+        }
+    }
+
+    /// Sends a message that only a voter with the same key accepts. Messages keep their order here;
+    /// the simulator of the lease reorders them.
+    fn send_sealed(&mut self, from: usize, to: VoterIx, mut event: Event<'static>) {
+        if self.other_key.is_some_and(|odd| odd == from || odd == to.index()) {
+            event = Event::PeerRefused(VoterIx::from_index(from), Mismatch::Key);
+        }
+        let to = to.index();
+        if to < self.hosts.len() && !self.random.chance(self.loss) && self.reaches(from, to) {
+            self.later(to, self.distance + Duration::from_micros(100), Arrival::Event(event));
+        }
+    }
+
+    /// Tells another host the hardware address of `ip`.
+    fn claim(&mut self, from: usize, to: usize, ip: IpAddr) {
+        let mac = self.hosts[from].mac;
+        self.send(from, to, Arrival::Event(Event::Neighbour { ifindex: ETH0, ip, mac }));
+    }
+
+    fn announce(&mut self, host: usize, ip: IpAddr) {
+        for near in 0..3 {
+            if ip == self.address(0) && self.reaches(host, near) {
+                self.clients[near] = Some(host);
+            }
+        }
+        others(host).for_each(|peer| self.claim(host, peer, ip));
+    }
+
+    // ---- faults ----
+
+    pub(crate) fn inject(&mut self, fault: Fault) {
+        match fault {
+            Fault::PowerLoss(host) => self.power_off(host),
+            Fault::PowerOn(host) => self.start(host),
+            Fault::Stop(host) => self.step(host, Event::Stop),
+            Fault::Restart(host) if self.hosts[host].daemon.is_some() => self.restart(host),
+            Fault::Restart(_) => {}
+            Fault::Isolate(host) => {
+                self.inject(Fault::Mute(host));
+                self.inject(Fault::Deaf(host));
+            }
+            Fault::Mute(host) => others(host).for_each(|other| self.cut[host][other] = true),
+            Fault::Deaf(host) => others(host).for_each(|other| self.cut[other][host] = true),
+            Fault::Heal => (self.cut, self.advert_delivered) = ([[false; 3]; 3], false),
+            Fault::Loss(percent) => self.loss = percent,
+            Fault::Stall(host, time) => self.runs[host].stalled_until = Some(self.now + time),
+            Fault::Delete(host, address) => {
+                let ip = self.address(address);
+                if let Some(report) = self.hosts[host].delete_address(ip) {
+                    let delay = self.micros(0, 500);
+                    self.later(host, delay, Arrival::Event(report));
+                }
+            }
+            Fault::CarrierDown(host) => self.carrier(host, false),
+            Fault::CarrierUp(host) => self.carrier(host, true),
+            Fault::CheckFails(host) => self.hosts[host].check_fails = true,
+            Fault::CheckPasses(host) => self.hosts[host].check_fails = false,
+            Fault::BreakProxy(host) => {
+                self.hosts[host].proxy = Proxy::Crashes;
+                let crash = Event::Proxy(GroupId(0), proxy_crash());
+                self.later(host, Duration::ZERO, Arrival::Event(crash));
+            }
+        }
+    }
+
+    pub(crate) fn draw_fault(&mut self) -> Fault {
+        let host = self.random.below(3);
+        match self.random.draw(14) {
+            0 => Fault::PowerLoss(host),
+            1 | 2 => Fault::PowerOn(host),
+            3 => Fault::Stop(host),
+            4 => Fault::Restart(host),
+            5 => Fault::Isolate(host),
+            6 => Fault::Mute(host),
+            7 => Fault::Heal,
+            8 => Fault::Loss(self.random.draw(60)),
+            9 => Fault::Stall(host, Duration::from_millis(self.random.draw(3000))),
+            10 | 11 => Fault::Delete(host, self.random.below(2)),
+            12 => Fault::CarrierDown(host),
+            _ => Fault::CarrierUp(host),
+        }
+    }
+
+    /// Repairs everything, and switches every host on.
+    pub(crate) fn repair(&mut self) {
+        self.loss = 0;
+        self.inject(Fault::Heal);
+        for host in 0..3 {
+            self.runs[host].stalled_until = self.runs[host].stalled_until.min(Some(self.now));
+            self.hosts[host].check_fails = false;
+            self.start(host);
+            self.carrier(host, true);
+        }
+    }
+
+    fn carrier(&mut self, host: usize, up: bool) {
+        if self.hosts[host].carrier != up && self.hosts[host].daemon.is_some() {
+            self.hosts[host].carrier = up;
+            let delay = self.micros(0, 500);
+            self.later(host, delay, Arrival::Event(self.hosts[host].link(ETH0)));
+        }
+    }
+
+    pub(crate) fn power_off(&mut self, host: usize) {
+        let this = &mut self.hosts[host];
+        this.kill();
+        this.lose_memory();
+        (this.carrier, this.check_fails, this.proxy) = (false, false, Proxy::Runs);
+        self.clients[host] = None;
+    }
+
+    /// Switches a host on and starts its daemon, unless that runs.
+    pub(crate) fn start(&mut self, host: usize) {
+        if self.hosts[host].daemon.is_none() {
+            self.hosts[host].carrier = true;
+            self.restart(host);
+        }
+    }
+
+    fn restart(&mut self, host: usize) {
+        let (now, config) = (self.now, Arc::clone(&self.config));
+        self.hosts[host].kill();
+        self.runs[host] = Run::default();
+        let mut resume = Resume::default();
+        if self.is_leased() {
+            let run = Incarnation(self.random.draw(u64::MAX).into());
+            resume = self.hosts[host].resume(now, now, &config, run);
+            let group = config.groups[0].name.clone();
+            let past = |last: Move| PastMove { group, ago: now.since(last.since), last };
+            resume.moves.extend(self.last_move(host).map(past));
+        }
+        let actions = self.hosts[host].start(now, config, host, &resume);
+        self.run_actions(host, actions);
+        self.hosts[host].resync().into_iter().for_each(|event| self.step(host, event));
+        if !self.config.checks.is_empty() {
+            let soon = self.micros(0, 100_000);
+            self.later(host, soon, Arrival::Check(true));
+        }
+        if self.is_leased() {
+            self.step(host, Event::Gate(resume.gate.map(drop).ok_or("no file system".into())));
+            for other in others(host) {
+                if self.hosts[other].daemon.is_some() {
+                    self.step(other, Event::PeerUp(VoterIx::from_index(host)));
+                    self.step(host, Event::PeerUp(VoterIx::from_index(other)));
+                }
+            }
+        }
+    }
+}
+
+/// The other two hosts.
+pub(crate) fn others(host: usize) -> impl Iterator<Item = usize> {
+    (0..3).filter(move |other| *other != host)
+}
