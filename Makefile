@@ -27,10 +27,11 @@ fishdir = $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
 docdir = $(DESTDIR)$(PREFIX)/share/doc/vipd
 unitdir = $(DESTDIR)/usr/lib/systemd/system
 confdir = $(DESTDIR)/etc/vipd
+guide = $(CURDIR)/target/doc/vipd_core/core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release demo lab stack acceptance test test-unit test-netns test-fuzz test-slow storm-lab model storm pictures bench fuzz lint install deb tar clean
+.PHONY: help deps root cargo build release demo lab stack acceptance test test-unit test-netns test-fuzz test-slow storm-lab model storm pictures bench fuzz rustdoc doc lint install deb tar clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -106,7 +107,14 @@ storm-lab: root cargo deps build ## random faults for real daemons, for SECONDS=
 fuzz: cargo ## fuzz every parser for FUZZ_TIME=60 seconds
 	@fuzz/run.sh $(FUZZ_TIME)
 
-lint: cargo ## check formatting, clippy and shellcheck; warnings are errors
+rustdoc: cargo
+	@RUSTDOCFLAGS="-D warnings" $(CARGO) doc --locked --workspace --no-deps --document-private-items
+
+doc: rustdoc ## document the code, and open the guide to the core
+	@echo "The guide begins at file://$(guide)"
+	@xdg-open "$(guide)" 2>/dev/null || true
+
+lint: rustdoc ## check formatting, clippy, rustdoc and shellcheck; warnings are errors
 	@$(CARGO) fmt --all --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
 	@if command -v shellcheck >/dev/null; then \

@@ -1,4 +1,4 @@
-//! The inner layers of vipd, which have no effects: see the table in `lib.rs`.
+//! The inner layers of vipd, which have no effects. Begin with the guide in [`core`].
 
 pub mod config;
 pub mod core;

@@ -1,12 +1,12 @@
 //! The daemon runs the [`core`](crate::core) in one thread, and everything slow in others.
 //!
-//! * The **core thread** ([`event_loop`]) is real-time and has its memory locked. It waits in one
+//! * The **core thread** (`event_loop`) is real-time and has its memory locked. It waits in one
 //!   place for sockets, kernel events, completions and one deadline. It does no file I/O, and calls
 //!   nothing that can block.
-//! * The **service runtime** ([`service`]) does everything else: API, proxies, signals, logs, the
+//! * The **service runtime** (`service`) does everything else: API, proxies, signals, logs, the
 //!   configuration file. Bounded queues connect the two; a full queue drops and counts.
 //!
-//! A [`witness`] runs the same core and the same [`voter`], without groups and without privileges.
+//! A `witness` runs the same core and the same `voter`, without groups and without privileges.
 //!
 //! `instance` keeps a second vipd from running for the same node, and records the addresses that a
 //! killed vipd may leave behind.

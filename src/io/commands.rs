@@ -1,7 +1,7 @@
 //! Runs hooks, check scripts and proxies as another user, so that they cannot read vipd's secrets.
 //!
 //! vipd has no right to change users. Therefore systemd starts this program a second time, as `vipd
-//! --commands` and as the other user, when vipd first connects to [`SOCKET`]. Each command has its
+//! --commands` and as the other user, when vipd first connects to `SOCKET`. Each command has its
 //! own connection: the request is a line of JSON, and the answer carries the command's pipes. If
 //! vipd dies, its commands get SIGTERM.
 

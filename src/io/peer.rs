@@ -1,7 +1,7 @@
 //! Non-blocking UDP sockets between voters, one for each path.
 //!
 //! A path is a pair of addresses; voters may have several, over independent networks. Every
-//! datagram is sent over all paths. If another program uses the port, a [raw socket](raw_udp)
+//! datagram is sent over all paths. If another program uses the port, a raw socket
 //! replaces the UDP socket until the port is free.
 
 use std::collections::BTreeSet;
