@@ -104,7 +104,10 @@ impl Lab {
         // All hosts share one command, so the hardware address selects the file of `stop-proxy`.
         let script = "test ! -e \"$0/$(cat /sys/class/net/eth0/address)\" && exec \"$@\"";
         let dir = web.nodes.lab.dir().to_string_lossy().into_owned();
-        web.proxy.splice(..0, ["/bin/sh", "-c", script, &dir].map(str::to_owned));
+        // vipd calls a proxy by the name of its program.
+        let shell = format!("{dir}/haproxy");
+        std::os::unix::fs::symlink("/bin/sh", &shell)?;
+        web.proxy.splice(..0, [shell.as_str(), "-c", script, &dir].map(str::to_owned));
         (0..3).try_for_each(|n| web.start(n))?;
         web.settle()?;
         let client = HttpProbe::start(&web.nodes.client, (VIP, PORT).into(), EVERY, SECOND / 2)?;
