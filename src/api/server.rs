@@ -73,7 +73,7 @@ impl Server {
             tracing::error!(
                 "{e}. vipctl cannot connect; clients notice nothing. Check the owner and the free \
                  space of that directory; vipd tries again"
-            )
+            );
         });
         let listener = listener.ok();
         Self { listener, path: path.to_owned(), access }

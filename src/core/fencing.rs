@@ -106,11 +106,11 @@ impl Fencing {
                     all_silent_nodes_are_off(host, now, nodes, out);
                 }
                 self.finish_run(run, |target, _, effects| {
-                    target.power_reported(now, off, action, effects)
+                    target.power_reported(now, off, action, effects);
                 })
             }
             FenceEvent::CutOff { run, ref text } => self.finish_run(run, |target, _, effects| {
-                target.host_cut_off(now, text, action, effects)
+                target.host_cut_off(now, text, action, effects);
             }),
         }
     }

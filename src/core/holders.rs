@@ -779,7 +779,7 @@ mod tests {
     #[test]
     fn the_holders_are_the_same_hosts_after_a_reload_with_another_order() {
         let (old, new) = (with_nodes(&["a", "b", "c"]), with_nodes(&["c", "a"]));
-        let seen = |node| Some((Holder::Node(node), Instant::BOOT));
+        let seen = |node| Some((Holder::Node(VoterIx(node)), Instant::BOOT));
         let mut known = GroupHistory { holder: seen(0), previous: seen(2), ..Default::default() };
         known.renumber(&old, &new);
         assert_eq!((known.holder, known.previous), (seen(1), seen(0)));

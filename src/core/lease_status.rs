@@ -30,7 +30,7 @@ pub struct LeaseView<'a> {
 impl View<'_> {
     pub(super) fn lease_view(&self) -> Option<LeaseView<'_>> {
         let lease = self.host.lease()?;
-        Some(LeaseView { config: self.host.config(), lease, refused: &self.refused })
+        Some(LeaseView { config: self.host.config(), lease, refused: self.refused })
     }
 
     /// The state of the voters, if any group is leased.

@@ -93,7 +93,7 @@ impl Loan {
                 }
                 lease.lend(to);
                 self.state = State::Saving(since, to);
-                let name = host.config().nodes.get(to.index()).map(|node| node.name.to_owned());
+                let name = host.config().nodes.get(to.index()).map(|node| node.name.clone());
                 out.push(Action::SaveLoan(name));
             }
             State::Announced(_, to, at) if now >= at => {

@@ -127,7 +127,7 @@ impl Node {
                 }
             }
             Event::Neighbour { ifindex, ip, mac } => {
-                receive::neighbour(host, &self.kernel, now, ifindex, ip, mac, out)
+                receive::neighbour(host, &self.kernel, now, ifindex, ip, mac, out);
             }
             Event::Link(link) => kernel::link(host, now, link),
             Event::LinkGone(index) => self.kernel.link_gone(host, now, index, out),
@@ -666,7 +666,7 @@ impl Node {
             }
             Event::PeerUp(from) => lease.session_started(now, from, out),
             Event::DuplicatePeer(from) => {
-                group_leases::on_duplicate_peer(&mut self.host, now, from, out)
+                group_leases::on_duplicate_peer(&mut self.host, now, from, out);
             }
             Event::PeerRefused(from, why) => self.refused.add(now, from, why),
             Event::Reload(config, secrets) => self.reload(now, config, &secrets, out),

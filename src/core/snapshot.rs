@@ -103,7 +103,7 @@ impl View<'_> {
         let broken = self.host.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
             let (node, name) = (self.host.voter_name(voter), &group.config.name);
             let (why, since) = self.peer_health.trouble(now, voter, name)?;
-            let fact = Fitness::PeerUnfit { node: &node, why: &why };
+            let fact = Fitness::PeerUnfit { node: &node, why };
             let is_own = self.operator.forbidden(now, name, &node).is_none() && !is_shared(voter);
             is_own.then(|| Condition::new(since, fact))
         });
@@ -144,7 +144,7 @@ impl View<'_> {
         // Problems that clients notice come first.
         let mut conditions = self.unserved_conditions(now);
         conditions.extend(self.lifecycle.condition(now));
-        let active = self.host.groups().values().filter(|g| g.is_active()).map(|g| g.since()).min();
+        let active = self.host.groups().values().filter(|g| g.is_active()).map(Group::since).min();
         for peer in self.host.peers.iter().filter(|_| active.is_some()) {
             if let Some((false, since)) = peer.reachable {
                 let fact = Neighbour::Unreachable { node: &peer.name, ip: peer.ip };

@@ -181,9 +181,9 @@ impl Shell {
         &mut self,
         at: Instant,
         group: Option<&str>,
-        ended: io::Result<u32>,
+        ended: &io::Result<u32>,
     ) {
-        let fact = match &ended {
+        let fact = match ended {
             Ok(0) => return,
             Ok(count) => message::Clients::Closed(*count),
             // A timeout can go away, so it is reported each time.

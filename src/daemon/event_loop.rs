@@ -394,7 +394,7 @@ impl Shell {
                     Err(why) => (Err(why), Vec::new()),
                 };
                 self.client_events.connections_reset(addresses, clients);
-                return self.report_closed(now, node.group_name(group), ended);
+                return self.report_closed(now, node.group_name(group), &ended);
             }
             Completion::Gate(status) => {
                 let ready = status.as_ref().map(|_| ()).map_err(Clone::clone);

@@ -57,8 +57,8 @@ impl FailureFile {
             .inspect_err(|error| {
                 tracing::warn!(
                     "cannot read {path}: {error}. Earlier failures of a proxy are forgotten. Check \
-                 the owner of the file, and the disk"
-                )
+                     the owner of the file, and the disk"
+                );
             })
             .unwrap_or_default();
         if damaged > 0 {
