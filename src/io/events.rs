@@ -9,8 +9,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::core::message::Name;
-use crate::core::status::{Note, Severity};
+use crate::core::status::{Name, Note, Severity};
 use crate::types::Instant;
 
 /// How many events are kept.

@@ -13,8 +13,7 @@ use jiff::Timestamp;
 use super::events::Record;
 use super::{durable, file};
 use crate::core::event::PastFencing;
-use crate::core::message::Name;
-use crate::core::status::PastMove;
+use crate::core::status::{Name, PastMove};
 
 /// How many fencing events are kept.
 pub const FENCING_EVENTS: usize = 256;

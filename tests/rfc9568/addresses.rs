@@ -13,7 +13,7 @@ const STRANGER: Mac = Mac([2, 0, 0, 0, 9, 9]);
 
 /// The virtual address as the kernel reports it, with vipd's mark.
 fn ours() -> KernelAddress {
-    KernelAddress { index: ETH0, ip: ip(VIP), prefix: 24, ours: true }
+    KernelAddress { index: ETH0, ip: ip(VIP), prefix: 32, ours: true }
 }
 
 /// The kernel reports its state, including a virtual address left by an earlier run.

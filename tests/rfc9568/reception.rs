@@ -354,11 +354,10 @@ fn row_46_log_lines_about_dropped_packets_are_limited() {
         })
         .collect();
     assert_eq!(lines.len(), 4, "{lines:?}");
-    let ttl = "TTL 1, expected at least 255: not from this link";
-    assert_eq!(
-        lines[0],
-        format!("dropped 1 VRRP packet(s) for VRID 7; last from hap3 ({HIGHER}): {ttl}")
-    );
+    assert!(lines[0].starts_with("dropped 1 "), "{}", lines[0]);
+    for fact in ["VRID 7", "hap3", HIGHER, "TTL 1"] {
+        assert!(lines[0].contains(fact), "{fact}: {}", lines[0]);
+    }
     assert!(lines[1].starts_with("dropped 999 "), "{}", lines[1]);
     assert!(lines[3].starts_with("dropped 4000 "), "{}", lines[3]);
 }

@@ -106,20 +106,7 @@ pub(crate) enum Advert {
 impl Advert {
     pub(crate) fn sent_by(self, from: &str) -> Words {
         match self {
-            Self::Rival(priority) => warn(
-                Name::Rival,
-                match priority {
-                    None => format!("{from} held the addresses at the same time as this host"),
-                    Some(Priority::RELEASE) => {
-                        format!("{from} gave up addresses that this host holds")
-                    }
-                    Some(priority) => {
-                        format!("{from} also claimed the addresses, with priority {priority}")
-                    }
-                },
-                "Clients may have reached it until this host announced them again",
-                "If this repeats, check that its firewall lets VRRP in",
-            ),
+            Self::Rival(priority) => rival(from, priority),
             Self::PrioritiesDiffer => warn(
                 Name::PrioritiesDiffer,
                 format!("{from} and this host have different priorities in their files"),
@@ -181,6 +168,21 @@ impl Advert {
             ),
         }
     }
+}
+
+fn rival(from: &str, priority: Option<Priority>) -> Words {
+    warn(
+        Name::Rival,
+        match priority {
+            None => format!("{from} held the addresses at the same time as this host"),
+            Some(Priority::RELEASE) => format!("{from} gave up addresses that this host holds"),
+            Some(priority) => {
+                format!("{from} also claimed the addresses, with priority {priority}")
+            }
+        },
+        "Clients may have reached it until this host announced them again",
+        "If this repeats, check that its firewall lets VRRP in",
+    )
 }
 
 /// VRRP packets that this host does not accept.
