@@ -57,7 +57,7 @@ fn standby_survives(label: &str, kind: Kind) -> Result {
     let holder = cluster.wait_holder(10 * SECOND)?;
     let others = [(holder + 1) % 3, (holder + 2) % 3];
     wait_until("peers are heard", EXCHANGE_TIME, || {
-        let json = cluster.ctl(holder, &["cleanup", "--json"])?;
+        let json = cluster.ctl(others[0], &["cleanup", "--json"])?;
         Ok(json.contains("\"unheard\":[]"))
     })?;
 

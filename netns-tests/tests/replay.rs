@@ -54,12 +54,12 @@ fn the_replay_of_a_trace_has_the_same_result() -> Result {
 
     // The trace of a daemon that did something else.
     let lines = std::fs::read_to_string(&trace).unwrap();
-    let other = lines.replacen("Advertise { group: 0", "Advertise { group: 1", 1);
+    let other = lines.replacen("Advertise { group: GroupId(0", "Advertise { group: GroupId(1", 1);
     assert_ne!(lines, other, "the trace has no advert");
     std::fs::write(&trace, other).unwrap();
     let (code, printed) = replay(&hosts[0], &trace)?;
     assert_eq!(code, Some(1), "{printed}");
-    assert!(printed.contains("- Advertise { group: 1"), "{printed}");
+    assert!(printed.contains("- Advertise { group: GroupId(1"), "{printed}");
     assert!(!lines.contains(KEY), "a trace holds no secrets");
     Ok(())
 }
