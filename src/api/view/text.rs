@@ -152,21 +152,32 @@ pub(super) fn indented(text: &str, tone: Tone, indent: usize, width: usize, colo
     out
 }
 
-/// Wraps at spaces. Longer words stay whole, so that they can be copied.
+/// Wraps at spaces. Longer words stay whole, so that they can be copied. So does a command in
+/// backticks, if it fits into a line.
 pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
+    let words: Vec<_> = text.split_whitespace().collect();
     let mut lines = vec![String::new()];
-    for word in text.split_whitespace() {
+    for (at, word) in words.iter().enumerate() {
         let line = lines.last_mut().expect("there is one from the start");
+        let needed = command_length(&words[at..]).filter(|command| *command <= width);
         if line.is_empty() {
             line.push_str(word);
-        } else if length(line) + 1 + length(word) <= width {
+        } else if length(line) + 1 + needed.unwrap_or_else(|| length(word)) <= width {
             line.push(' ');
             line.push_str(word);
         } else {
-            lines.push(word.to_owned());
+            lines.push((*word).to_owned());
         }
     }
     lines
+}
+
+/// The length of the command that the first word begins, if it has several words.
+fn command_length(words: &[&str]) -> Option<usize> {
+    let (first, rest) = words.split_first()?;
+    first.trim_start_matches('(').strip_prefix('`').filter(|after| !after.contains('`'))?;
+    let last = rest.iter().position(|word| word.contains('`'))?;
+    Some(length(first) + rest[..=last].iter().map(|word| 1 + length(word)).sum::<usize>())
 }
 
 /// Breaks the lines that are longer than `width` at a space. The rest of a line begins below its
@@ -221,6 +232,8 @@ mod tests {
         assert_eq!(wrap("a bb ccc", 4), ["a bb", "ccc"]);
         assert_eq!(wrap("see docs/operations.md#x", 5), ["see", "docs/operations.md#x"]);
         assert_eq!(wrap("", 5), [""]);
+        assert_eq!(wrap("run `ip link` now", 10), ["run", "`ip link`", "now"]);
+        assert_eq!(wrap("run `ip link` now", 8), ["run `ip", "link`", "now"]);
     }
 
     #[test]
