@@ -243,6 +243,26 @@ fn with_fencing_the_last_node_serves_when_the_devices_report_the_others_off() ->
 }
 
 #[test]
+fn with_fencing_the_holder_serves_on_after_a_crash_and_a_stop_of_the_others() -> Result {
+    let mut rig = FencedCluster::new("lastfence", 3, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    (0..3).try_for_each(|n| rig.start(n))?;
+    let (holder, monitor) = rig.wait_serving(SECOND)?;
+    let (others, from) = (rig.others(holder), Stamp::now());
+    let since = rig.vipd(holder).status()?["groups"][0]["since"].take();
+    rig.cluster.power_loss(others[0])?;
+    wait_until("one voter", LIMIT, || {
+        Ok(rig.vipd(holder).status()?["voting"]["decides-alone"] == rig.name(holder))
+    })?;
+    rig.cluster.process(others[1]).term()?;
+    wait_until("the stop", LIMIT, || Ok(!rig.cluster.is_running(others[1])))?;
+    assert_eq!(rig.number(&monitor.wait_single(SECOND, LIMIT)?), holder);
+    assert_eq!(rig.vipd(holder).status()?["groups"][0]["since"], since, "it lost its lease");
+    println!("longest gap {:.1?}", monitor.report(from).longest_outage());
+    assert!(rig.events(&[holder], "fence-started")?.is_empty());
+    Ok(())
+}
+
+#[test]
 fn a_wrong_confirmation_ends_with_the_first_contact_and_the_audit_finds_it() -> Result {
     let cluster = Cluster::start("wrong", 3, 0)?;
     let holder = cluster.holder()?;

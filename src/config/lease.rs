@@ -135,12 +135,6 @@ pub enum Member {
 }
 
 impl Config {
-    /// Whether silent hosts keep their votes. With `lease+fence` they do, because each change of the
-    /// voters would need a proof that they are off.
-    pub fn has_fixed_voters(&self) -> bool {
-        self.fixed_voters || self.groups.iter().any(|g| g.safety == super::Safety::LeaseFence)
-    }
-
     /// All voters: the nodes, then the witnesses, in the order of the file. The position is the
     /// [`VoterIx`].
     pub fn voters(&self) -> impl Iterator<Item = Voter<'_>> {

@@ -101,7 +101,7 @@ pub struct Config {
     pub port: u16,
     /// The terms of the majority lease.
     pub lease: Lease,
-    /// Whether the file says `voters = "fixed"`; see [`Config::has_fixed_voters`].
+    /// Whether silent hosts keep their votes.
     pub fixed_voters: bool,
     /// The hosts that run vipd, in the order of the file.
     pub nodes: Vec<Node>,

@@ -23,7 +23,6 @@ table! {
         lease: Field<Duration> = key("lease", time(100, 10_000)).default("220ms");
         /// "dynamic": a host that is silent for 10 s has no vote until it returns, so the holder
         /// serves on while the others fail one by one. "fixed": a majority of all hosts must run.
-        /// With `safety = "lease+fence"`, the voters are always fixed.
         voters: Field<String> =
             key("voters", Choice(&["dynamic", "fixed"])).default("dynamic").example("fixed");
     }

@@ -45,10 +45,9 @@ impl Lease {
         if was_running || self.peers.len() <= 2 {
             return;
         }
-        // Nodes without a vote may be a majority in their own record, and may have fenced this one.
-        // It must not fence them in return.
+        // Nodes without a vote may have gone on while this one was off. It must not fence them.
         let may_be_fenced = self.strict_groups().next().is_some()
-            && self.record().is_some_and(Record::follows_confirmation)
+            && self.is_settled()
             && self.other_nodes().iter().any(|node| !self.quorum.voters().has(node));
         self.listening =
             if may_be_fenced { Listening::WithoutLimit } else { Listening::Until(now + LISTENING) };

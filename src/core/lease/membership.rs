@@ -111,13 +111,17 @@ impl Lease {
             voter.renumber(&change.places);
         }
         self.void_requests();
-        self.doubt_all_nodes();
+        self.forget_proofs();
         for group_lease in self.group_leases.values_mut() {
             group_lease.renumber(&change.places);
         }
         self.peers = vec![Peer::default(); setup.names.len()];
         self.heard_since_start = Voters::NONE.with(self.me);
         self.update_quorum();
+        self.save_all_votes(out);
+    }
+
+    fn save_all_votes(&self, out: &mut Vec<Action>) {
         if self.votes_stored {
             out.extend(self.votes().map(|(list, vote)| Action::SaveVote { list, vote }));
         }
@@ -133,14 +137,19 @@ impl Lease {
         }
     }
 
-    /// The voters changed. An earlier majority need not share a voter with later ones, and a strict
-    /// vote does not end by itself. So every other node may hold one.
-    fn doubt_all_nodes(&mut self) {
+    /// Earlier proofs do not count any more, also if they are still under way.
+    fn forget_proofs(&mut self) {
         self.switch_count += 1;
         self.proofs = Proofs::default();
-        let (others, id) = (self.other_nodes(), self.run_id());
+        self.set_possible_holders(|known| known);
+    }
+
+    /// Changes the nodes that may hold a group by strict votes that this voter does not know.
+    fn set_possible_holders(&mut self, change: impl Fn(Voters) -> Voters) {
+        let id = self.run_id();
         for (_, voter) in self.voters_mut().filter(|(_, voter)| voter.is_strict()) {
-            *voter = std::mem::take(voter).strict(others, id);
+            let nodes = change(voter.possible_holders());
+            *voter = std::mem::take(voter).strict(nodes, id);
         }
     }
 
@@ -200,11 +209,11 @@ impl Lease {
         let others: Vec<_> = self.other_voters().filter(|v| !off.has(*v)).map(name).collect();
         let off: Vec<_> = off.iter().map(name).collect();
         let (times, begin_at) = (self.file_times, self.proposing.begin_at);
+        // Strict votes do not matter here: the voters of a new era demand a proof about every node.
+        let is_ready = now >= begin_at && self.earlier_votes_have_ended(now);
         let mut before = None;
         self.agree(now, out, |agreement, out| {
-            if now < begin_at {
-                agreement.set_ready(false);
-            }
+            agreement.set_ready(is_ready);
             before = agreement.begin_era(&others, &off, times, out);
             if before.is_some() {
                 agreement.report(None, out);
@@ -225,6 +234,18 @@ impl Lease {
         self.agree(now, out, |agreement, out| agreement.saved(number, is_saved, out));
     }
 
+    /// Whether the terms of all votes have ended that this voter granted under earlier records.
+    fn earlier_votes_have_ended(&self, now: Instant) -> bool {
+        now >= self.ready_at.max(self.quiet_until)
+            && !self.is_listening(now)
+            && self.is_vote_available(now)
+    }
+
+    /// Whether this voter may take part in the choice of the next record.
+    fn is_ready_for_change(&self, now: Instant) -> bool {
+        self.earlier_votes_have_ended(now) && !self.may_hold_by_earlier_record(now)
+    }
+
     /// Lets the agreement act, and carries out what it wants.
     pub(super) fn agree(
         &mut self,
@@ -232,8 +253,11 @@ impl Lease {
         out: &mut Vec<Action>,
         act: impl FnOnce(&mut Agreement, &mut Vec<Output>),
     ) {
-        let is_quiet = now < self.ready_at.max(self.quiet_until) || self.is_listening(now);
-        self.agreement.set_ready(!is_quiet && self.is_vote_available(now));
+        if self.agreement.has_no_vote() {
+            // The votes that this host has forgotten do not count.
+            self.set_possible_holders(|_| Voters::NONE);
+        }
+        self.agreement.set_ready(self.is_ready_for_change(now));
         let granted_votes = self.agreement.grants_votes();
         let mut outputs = Vec::new();
         act(&mut self.agreement, &mut outputs);
@@ -302,14 +326,23 @@ impl Lease {
         self.ready_at = votes.map(|grant| grant.until).fold(now + forgotten, Instant::max);
         self.void_requests();
         if !follows {
-            self.doubt_all_nodes();
             self.drop_borrowed_votes(out);
+        }
+        if record.number == 1 {
+            // A majority of an earlier era need not share a voter with those of this one.
+            let others = self.other_nodes();
+            self.forget_proofs();
+            self.set_possible_holders(|_| others);
+            self.save_all_votes(out);
         }
         if is_new_era {
             self.era_began(now, out);
         }
         (self.proposing.since, self.proposing.attempts) = (None, 0);
-        self.proposing.not_before = now;
+        // Before that, the other voters do not know whether strict votes were renewed.
+        let renewed = now + self.longest_vote() + self.heartbeat_interval();
+        self.proposing.not_before =
+            if self.strict_groups().next().is_some() { renewed } else { now };
         self.heartbeat_at = now;
         self.request_missing_votes(now, out);
     }
@@ -341,7 +374,9 @@ impl Lease {
         };
         let since = *self.proposing.since.get_or_insert(now);
         let turn = since.max(self.ready_at) + PATIENCE * self.voters_before(now);
-        if now >= turn.max(self.proposing.not_before).max(self.quiet_until) {
+        if now >= turn.max(self.proposing.not_before).max(self.quiet_until)
+            && !self.may_hold_by_earlier_record(now)
+        {
             self.proposing.not_before = now + PATIENCE * (1 << self.proposing.attempts);
             self.proposing.attempts = (self.proposing.attempts + 1).min(5);
             self.agree(now, out, |agreement, out| agreement.propose(record, out));

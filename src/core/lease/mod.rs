@@ -147,8 +147,8 @@ pub struct Lease {
     anti_affinity: NotCompared<BTreeMap<FilePlace, Vec<FilePlace>>>,
     /// For each group, the groups that it is kept together with.
     affinity: NotCompared<BTreeMap<FilePlace, Vec<FilePlace>>>,
-    /// Number of changes of the voters in this run. Part of [`run_id`](Self::run_id), so that an
-    /// earlier proof does not count after a change.
+    /// How often this run has forgotten its proofs. Part of [`run_id`](Self::run_id), so that an
+    /// earlier proof does not count after that.
     switch_count: u64,
 }
 

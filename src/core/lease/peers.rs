@@ -36,6 +36,8 @@ pub struct Peer {
     deaf_since: NotCompared<Option<Instant>>,
     /// Since when a majority of the voters has not heard it.
     missing_since: NotCompared<Option<Instant>>,
+    /// When it first reported the record that it has now, by its own clock.
+    record_since: NotCompared<Instant>,
     /// Whether its last request announced a restart of its daemon.
     announced_restart: NotCompared<bool>,
 }
@@ -99,8 +101,16 @@ impl Peer {
             self.active_since = NotCompared(Some(now));
             self.config_hashes.0.clear();
         }
+        if self.head.is_none_or(|was| was.active != head.active) {
+            self.record_since = NotCompared(head.clock);
+        }
         self.head = Some(head);
         true
+    }
+
+    /// Whether it has had this record for `time`. Its own clock counts, which may have stood still.
+    pub(super) fn has_had_record(&self, record: Digest, time: Duration) -> bool {
+        self.head.is_some_and(|h| h.active == record && h.clock >= self.record_since.0 + time)
     }
 
     /// Whether `head` repeats the last one, apart from the time, and the last one is no older than

@@ -79,8 +79,7 @@ impl Record {
         self.voters.contains(&voter) || self.next.contains(&voter)
     }
 
-    /// Whether this is the next record after `last`, and the same voters decide. Then every majority
-    /// shares a voter with those of `last`.
+    /// Whether this is the next record after `last`, and the same voters decide.
     pub(super) fn follows_with_same_voters(&self, last: &Self) -> bool {
         (self.era, self.number) == (last.era, last.number + 1)
             && (&self.voters, &self.next) == (&last.voters, &last.next)
@@ -289,6 +288,11 @@ impl Agreement {
         self.is_saved && self.record().is_some_and(|record| record.names(self.id()))
     }
 
+    /// Whether the record is on this host's disk, and gives it no vote.
+    pub fn has_no_vote(&self) -> bool {
+        self.is_saved && self.record().is_some_and(|record| !record.names(self.id()))
+    }
+
     /// Whether this host answers requests for votes. A host that the record does not name does so,
     /// too: its answers do not count, but it knows the holders and epochs when it gets a vote.
     pub fn grants_votes(&self) -> bool {
@@ -309,7 +313,9 @@ impl Agreement {
 
     /// Whether this voter or one that it heard has accepted a record that may not be chosen.
     pub fn is_undecided(&self) -> bool {
-        self.state.accepted.is_some() || self.told.values().any(|told| told.is_undecided)
+        // A late report about an earlier record says nothing about this one.
+        let is_current = |told: &Told| told.is_undecided && told.record == self.digest();
+        self.state.accepted.is_some() || self.told.values().any(is_current)
     }
 
     /// Whether a proposal of this voter is under way.

@@ -89,7 +89,7 @@ impl Setup {
             names: config.voters().map(|voter| voter.id()).collect(),
             terms: config.lease,
             digest: config.digest(),
-            fixed_voters: config.has_fixed_voters(),
+            fixed_voters: config.fixed_voters,
             gate: None,
             record: StoredRecord::default(),
             nodes: config.nodes.len(),

@@ -5,6 +5,9 @@
 //! host is fenced after the vote became unresolved, or its host has rebooted. These rules only
 //! refuse votes that a plain lease would grant, so all guarantees of the plain lease hold, too.
 //!
+//! A voter agrees to no change of the voters while one of its votes is unresolved. So the voters that
+//! know of a lost holder keep their votes until it is fenced.
+//!
 //! Two nodes without a witness are a special case. A node gets the other's vote from it, or by
 //! fencing it. The holder needs only its own vote to keep a group, as the other node cannot take
 //! over without that vote or a proof.
@@ -137,6 +140,21 @@ impl Lease {
         given.any(|(_, vote)| {
             vote.unfenced_grant().is_some_and(|grant| grant.to == voter)
                 || vote.unresolved(now).is_some_and(|unresolved| unresolved.nodes.has(voter))
+        })
+    }
+
+    /// Whether a node may hold a group by strict votes of an earlier record. The end of their term
+    /// proves nothing. But a node that has had the record in force for longer than a term, by its own
+    /// clock, has either renewed its lease under this record, or closed its gate.
+    pub(super) fn may_hold_by_earlier_record(&self, now: Instant) -> bool {
+        let is_current = |node: VoterIx| {
+            let peer = self.peers.get(node.index());
+            node == self.me
+                || peer.is_some_and(|peer| peer.has_had_record(self.digest, self.longest_vote()))
+        };
+        self.voters().filter(|(_, voter)| voter.is_strict()).any(|(_, voter)| {
+            voter.unresolved(now).is_some()
+                || voter.unfenced_grant().is_some_and(|grant| !is_current(grant.to))
         })
     }
 

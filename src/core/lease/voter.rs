@@ -104,6 +104,9 @@ impl Voter {
             let to = to.or((!self.strict).then_some(VoterIx::UNKNOWN))?;
             Some(Grant { to, ..grant })
         });
+        let possible_holders = self.possible_holders.iter();
+        self.possible_holders =
+            possible_holders.filter_map(|of| places.get(&of).copied()).collect();
         self.reserved = None;
         self.last_rounds.clear();
     }

@@ -29,14 +29,11 @@ impl Lease {
     /// The hosts of the file that should vote.
     pub(super) fn wanted_voters(&self, now: Instant, record: &Record) -> BTreeSet<VoterId> {
         let (all, voters) = (Voters::first(self.peers.len()), self.quorum.voters());
-        // After a change of the voters, strict votes need a new proof about each silent node.
-        let may_add = self.strict_groups().next().is_none()
-            || self.silent_voters(now).all(|host| voters.has(host));
         let is_wanted = |host: &VoterIx| {
             if voters.has(*host) {
                 !self.loses_vote(now, *host)
             } else {
-                may_add && self.could_vote(now, *host)
+                self.could_vote(now, *host)
             }
         };
         let mut wanted = all.iter().filter(is_wanted).fold(Voters::NONE, Voters::with);
@@ -70,8 +67,11 @@ impl Lease {
     }
 
     fn loses_vote(&self, now: Instant, voter: VoterIx) -> bool {
-        let since = self.peers[voter.index()].missing_since();
-        self.drops_voters() && since.is_some_and(|since| now >= since + DROP_AFTER)
+        let peer = &self.peers[voter.index()];
+        // Strict votes are not lent, so the next stop would end the majority.
+        let has_left = peer.is_stopped() && self.strict_groups().next().is_some();
+        let is_lost = peer.missing_since().is_some_and(|since| now >= since + DROP_AFTER);
+        self.drops_voters() && (has_left || is_lost)
     }
 
     /// Whether a host already answers requests, so that it can vote at once.

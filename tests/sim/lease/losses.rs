@@ -5,7 +5,8 @@ use vipd::types::VoterIx;
 
 use super::host::Arrival;
 use super::plan::{MS, Mutant, Random, Real, Shape};
-use super::scenes::{Scene, serves_on, wait_for_holders};
+use super::power::Mode;
+use super::scenes::{Scene, serves_on, wait_for_holders, wait_for_strict_voters};
 use super::world::World;
 
 /// After this time a silent host has no vote, also with slow disks.
@@ -17,7 +18,16 @@ pub(crate) fn shape(scene: Scene, random: &mut Random) -> Shape {
         return Shape { nodes: random.pick(&[3, 3, 5]), strict: 1, levels: vec![1], ..three };
     }
     let (nodes, witnesses) = random.pick(&[(3, 0), (3, 0), (2, 1), (3, 1), (5, 0), (4, 1)]);
-    Shape { nodes, witnesses, ..three }
+    let plain = Shape { nodes, witnesses, ..three };
+    let strict = Shape { strict: 1, levels: vec![1], ..plain.clone() };
+    match scene {
+        Scene::FencedOneByOne => strict,
+        Scene::FencedVotersChange => Shape { untrusted_clocks: true, ..strict },
+        Scene::FrozenHolderOutlasts => {
+            Shape { nodes: 5, witnesses: 0, untrusted_clocks: true, ..strict }
+        }
+        _ => plain,
+    }
 }
 
 fn running(world: &World) -> Vec<usize> {
@@ -84,7 +94,10 @@ pub(crate) fn one_by_one(world: &mut World) {
             }
             holder = expect_holder(world, 2000 * MS, "the loss of the holder");
         }
-        serves_on(world, holder, DROPPED, "other hosts are lost one by one");
+        // With strict votes, a stopped host loses its vote at once.
+        let pause = if is_stop && world.shape.strict > 0 { 0 } else { DROPPED };
+        serves_on(world, holder, pause, "other hosts are lost one by one");
+        wait_for_strict_voters(world, holder);
     }
     all_return(world, holder);
 }
@@ -154,13 +167,35 @@ pub(crate) fn faults_while_voters_change(world: &mut World) {
     let silence = world.random.between(10_200, 11_500) * MS;
     world.run(silence);
     for _ in 0..world.random.between(3, 14) {
-        world.fault();
+        if world.shape.strict > 0 && world.random.chance(60) {
+            world.fencing_fault();
+        } else {
+            world.fault();
+        }
         let pause = world.random.draw(300 * MS);
         world.run(pause);
     }
     // An operator does not remove the host that has the only vote.
     let first = vipd::config::Config::clone(&world.files[0].config);
     world.write_file(first);
+    world.repair();
+    world.check_recovery();
+}
+
+/// The holder's clock stands still, so its gate stays open, and no fence device works. The other
+/// hosts lose their disks one by one. New voters would know nothing of the holder.
+pub(crate) fn frozen_holder_outlasts(world: &mut World) {
+    let holder = wait_for_holders(world);
+    world.grid.outlets.iter_mut().flatten().for_each(|outlet| outlet.mode = Mode::Hangs);
+    world.pause(holder);
+    for host in (0..world.hosts.len()).filter(|host| *host != holder) {
+        world.power_off(host);
+        world.lose_disk(host);
+        world.power_on(host);
+        world.run(6000 * MS);
+    }
+    world.resume(holder);
+    world.run(300 * MS);
     world.repair();
     world.check_recovery();
 }

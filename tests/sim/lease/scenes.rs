@@ -107,10 +107,18 @@ pub(crate) enum Scene {
     MajorityOff,
     /// Random faults while a host loses its vote and gets it back.
     VotersChange,
+    /// As `OneByOne`, with `lease+fence`.
+    FencedOneByOne,
+    /// As `VotersChange`, with `lease+fence` and clocks that may stand still.
+    FencedVotersChange,
+    /// As `HostReplaced`, with `lease+fence`.
+    FencedHostReplaced,
+    /// The holder stands still and cannot be fenced, while the other voters are replaced.
+    FrozenHolderOutlasts,
 }
 
 /// The scenes that must pass. The others violate an assumption of the lease.
-pub(crate) const SAFE_SCENES: [Scene; 41] = [
+pub(crate) const SAFE_SCENES: [Scene; 45] = [
     Scene::RandomFaults,
     Scene::PowerLoss,
     Scene::Unreachable,
@@ -152,6 +160,10 @@ pub(crate) const SAFE_SCENES: [Scene; 41] = [
     Scene::Confirmed,
     Scene::MajorityOff,
     Scene::VotersChange,
+    Scene::FencedOneByOne,
+    Scene::FencedVotersChange,
+    Scene::FencedHostReplaced,
+    Scene::FrozenHolderOutlasts,
 ];
 
 /// The result of a schedule.
@@ -192,8 +204,15 @@ fn shape(scene: Scene, seed: u64) -> Shape {
         | Scene::SpreadFailure => affinity::shape(scene, &mut random),
         Scene::CannotWin => Shape { nodes: random.pick(&[4, 5]), preempt: true, ..Shape::three() },
         Scene::PreferredReturns => Shape { preempt: true, ..Shape::three() },
-        Scene::OneByOne | Scene::Confirmed | Scene::MajorityOff | Scene::VotersChange => {
-            losses::shape(scene, &mut random)
+        Scene::OneByOne
+        | Scene::Confirmed
+        | Scene::MajorityOff
+        | Scene::VotersChange
+        | Scene::FencedOneByOne
+        | Scene::FencedVotersChange
+        | Scene::FrozenHolderOutlasts => losses::shape(scene, &mut random),
+        Scene::FencedHostReplaced => {
+            Shape { nodes: 4, strict: 1, levels: vec![1], ..Shape::three() }
         }
         Scene::HostReplaced => Shape { nodes: 4, ..Shape::three() },
         _ => Shape { adverts: random.chance(50), ..Shape::three() },
@@ -236,7 +255,7 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
         Scene::AddressAdded => address_added(&mut world),
         Scene::FilesDiffer => files_differ(&mut world),
         Scene::LeaseChanged => lease_changed(&mut world),
-        Scene::HostReplaced => host_replaced(&mut world),
+        Scene::HostReplaced | Scene::FencedHostReplaced => host_replaced(&mut world),
         Scene::LostDisks => lost_disks(&mut world),
         Scene::PausedMachine => paused_machine(&mut world),
         Scene::LostVotes => lost_votes(&mut world),
@@ -252,10 +271,13 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
         Scene::WrongConfirmation => rules::wrong_confirmation(&mut world),
         Scene::SharedFailure | Scene::SyncSharedFailure => checks::shared_failure(&mut world),
         Scene::HolderFailure => checks::holder_failure(&mut world),
-        Scene::OneByOne => losses::one_by_one(&mut world),
+        Scene::OneByOne | Scene::FencedOneByOne => losses::one_by_one(&mut world),
         Scene::Confirmed => losses::confirmed(&mut world),
         Scene::MajorityOff => losses::majority_off(&mut world),
-        Scene::VotersChange => losses::faults_while_voters_change(&mut world),
+        Scene::VotersChange | Scene::FencedVotersChange => {
+            losses::faults_while_voters_change(&mut world);
+        }
+        Scene::FrozenHolderOutlasts => losses::frozen_holder_outlasts(&mut world),
         Scene::CannotWin => served::cannot_win(&mut world),
         Scene::PreferredReturns => served::preferred_returns(&mut world),
     }
@@ -593,6 +615,20 @@ pub(crate) fn serves_on(world: &mut World, holder: usize, time: Real, when: &str
     }
 }
 
+/// With strict votes, a change of the voters takes longer. Runs until the record stays the same.
+pub(crate) fn wait_for_strict_voters(world: &mut World, holder: usize) {
+    if world.shape.strict == 0 {
+        return;
+    }
+    for _ in 0..8 {
+        let record = world.hosts[holder].records[0].clone();
+        serves_on(world, holder, 3000 * MS, "the voters change");
+        if world.hosts[holder].records[0] == record {
+            break;
+        }
+    }
+}
+
 fn without(config: &Config, node: usize) -> Config {
     let mut config = config.clone();
     config.nodes.remove(node);
@@ -608,7 +644,8 @@ fn install(world: &mut World, holder: usize, hosts: &[usize], file: usize) {
     let first = world.random.below(hosts.len());
     hosts.rotate_left(first);
     for host in hosts {
-        if world.random.chance(70) {
+        // A restart with other hosts in the file loses strict votes.
+        if world.shape.strict > 0 || world.random.chance(70) {
             world.schedule(host, 0, Arrival::Reload(file));
         } else {
             world.hosts[host].file = file;
@@ -632,6 +669,7 @@ fn host_replaced(world: &mut World) {
     install(world, holder, &[0, 1, 2], file);
     world.power_off(spare);
     serves_on(world, holder, 3000 * MS, "a host leaves");
+    wait_for_strict_voters(world, holder);
     let dead = (holder + 1 + world.random.below(2)) % 3;
     world.power_off(dead);
     let pause = world.random.draw(12_000 * MS);
@@ -650,6 +688,7 @@ fn host_replaced(world: &mut World) {
         install(world, holder, &left, file);
     }
     serves_on(world, holder, 4000 * MS, "the dead host is replaced");
+    wait_for_strict_voters(world, holder);
     let other = left.into_iter().find(|host| *host != holder).unwrap_or(spare);
     world.power_off(other);
     serves_on(world, holder, 2000 * MS, "the new host votes in place of another one");

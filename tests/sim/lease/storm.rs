@@ -226,6 +226,26 @@ fn losses_of_votes_are_safe_during_random_faults() {
 }
 
 #[test]
+fn losses_one_by_one_with_fencing_leave_the_last_node_serving() {
+    check_scene(Scene::FencedOneByOne, 160);
+}
+
+#[test]
+fn losses_of_votes_with_fencing_are_safe_during_random_faults() {
+    check_scene(Scene::FencedVotersChange, 400);
+}
+
+#[test]
+fn a_dead_host_is_replaced_without_a_gap_with_fencing() {
+    check_scene(Scene::FencedHostReplaced, 100);
+}
+
+#[test]
+fn voters_do_not_change_while_a_frozen_holder_may_serve() {
+    check_scene(Scene::FrozenHolderOutlasts, 16);
+}
+
+#[test]
 fn a_host_started_a_second_time_elsewhere_is_safe() {
     check_scene(Scene::StartedElsewhere, 500);
 }
