@@ -86,6 +86,27 @@ fn a_host_that_was_away_takes_the_file_unless_its_own_was_edited() -> Result {
     wait_until("the end of the condition", FOLLOW, || is_over(&mut cluster)).map(drop)
 }
 
+#[test]
+fn the_last_host_applies_a_file_while_both_others_are_dead() -> Result {
+    let mut cluster = started("lastfile")?;
+    let holder = cluster.wait_holder(10 * SECOND)?;
+    cluster.power_loss((holder + 1) % 3)?;
+    wait_until("one voter", FOLLOW, || {
+        Ok(cluster.vipd(holder).status()?["voting"]["decides-alone"].is_string())
+    })?;
+    cluster.power_loss((holder + 2) % 3)?;
+    wait_until("the silence of both", FOLLOW, || {
+        let status = cluster.vipd(holder).status()?;
+        Ok((0..3).all(|n| status["voting"]["voters"][n]["alive"] == (n == holder)))
+    })?;
+    let new = file(&cluster, 200);
+    let written = cluster.hosts[holder].write("new.toml", &new)?;
+    cluster.ctl(holder, &["apply", "--yes", &written.to_string_lossy()])?;
+    assert_eq!(stored(&cluster, holder), new);
+    assert_eq!(cluster.wait_holder(SECOND)?, holder);
+    Ok(())
+}
+
 /// vipd stored that an operator applies a file, and was killed before any host had it.
 #[test]
 fn an_apply_that_was_interrupted_at_its_start_is_completed_by_the_next_run() -> Result {

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{self, Config, Safety};
+use crate::core::status::{Majority, VotingStatus};
 
 /// How many earlier files a host recognises. A host that missed more of them keeps its file, and
 /// reports that.
@@ -215,8 +216,8 @@ pub struct Plan<'a> {
     pub new: &'a Config,
     /// All hosts of both files.
     pub hosts: &'a [Answer],
-    /// The hosts that vote for this one now, also if they do not say which file they have.
-    pub alive: &'a [&'a str],
+    /// The voters as this host sees them, if the file in force has a lease.
+    pub voting: Option<&'a VotingStatus>,
     /// Whether to replace files that were edited.
     pub overwrite: bool,
 }
@@ -261,40 +262,56 @@ impl Plan<'_> {
         FileOfHost { name: name.clone(), state, details, text: None }
     }
 
-    /// Refuses a file with which nobody could serve. The hosts that vote now choose those that vote
-    /// next, so most of both must run.
+    /// Refuses a file with which nobody could serve.
     fn check_majority(&self) -> Result<(), String> {
         if !self.new.needs_lease() {
             return Ok(());
         }
-        let old = Some(self.old).filter(|old| old.needs_lease());
-        for config in old.into_iter().chain([self.new]) {
-            let silent: Vec<_> =
-                config.voters().map(|voter| voter.name).filter(|name| !self.runs(name)).collect();
-            if config.voters().count() - silent.len() < config.majority() {
-                return Err(format!(
-                    "nobody could serve with this file, because vipd does not answer on {}. Start \
-                     it there. If most hosts are gone for good, remove all of those in one step: \
-                     `vipctl node remove {}`",
-                    silent.join(", "),
-                    silent.join(" ")
-                ));
-            }
-        }
-        let Some(old) = old else { return Ok(()) };
-        let stay = old.voters().filter(|was| self.new.voters().any(|is| is.name == was.name));
-        let (stay, all) = (stay.count(), old.voters().count());
-        if stay < old.majority() {
+        let is_heard = |name: &str| {
+            let mut voters = self.voting.iter().flat_map(|voting| &voting.voters);
+            voters.any(|voter| voter.name == name && voter.alive)
+                || self.hosts.iter().any(|(host, file)| host == name && file.is_ok())
+        };
+        let silent = |config: &Config| {
+            // Without a lease, this host cannot know whether a witness runs.
+            let hosts = config.voters().filter(|host| !host.witness || self.voting.is_some());
+            let silent = hosts.map(|host| host.name).filter(|name| !is_heard(name));
+            silent.collect::<Vec<_>>().join(" ")
+        };
+        let Some(voting) = self.voting else {
+            let silent = silent(self.new);
+            return if silent.is_empty() {
+                Ok(())
+            } else {
+                Err(format!(
+                    "nobody could serve with this file: a lease begins only when every host has been \
+                     heard, and vipd does not answer on {silent}. Start it there"
+                ))
+            };
+        };
+        if voting.settled && voting.needs_confirmation {
+            let silent = silent(self.old);
             return Err(format!(
-                "{all} hosts vote, and only {stay} of them are in this file: replace less than half \
-                 of them at a time"
+                "nobody could serve with this file, because vipd does not answer on {silent}. Start \
+                 it there. If you have verified that it is off, run `vipctl fence confirm {silent}`"
             ));
         }
-        Ok(())
+        voting.majorities.iter().try_for_each(|majority| self.check_leaving_voters(majority))
     }
 
-    fn runs(&self, name: &str) -> bool {
-        self.alive.contains(&name) || self.hosts.iter().any(|(n, file)| n == name && file.is_ok())
+    /// The voters choose the next ones, so a majority of them must stay in the file.
+    fn check_leaving_voters(&self, Majority { present, needed }: &Majority) -> Result<(), String> {
+        let stays = |name: &&String| self.new.voters().any(|voter| voter.name == **name);
+        let (staying, leaving): (Vec<_>, Vec<_>) = present.iter().partition(stays);
+        if leaving.is_empty() || staying.len() >= *needed {
+            return Ok(());
+        }
+        let leaving = leaving.into_iter().cloned().collect::<Vec<_>>().join(", ");
+        Err(format!(
+            "nobody could serve with this file, because the majority needs the vote of {leaving}. \
+             Remove one host at a time. If another host has just failed or returned, try again in \
+             15 s. If {leaving} alone decides, first move its groups with `vipctl move`"
+        ))
     }
 
     /// What clients notice.
@@ -399,8 +416,28 @@ mod tests {
         assert_eq!(judge(Some(bob.version()), Some(31), &alice), Verdict::Keep);
     }
 
-    /// What `new` costs while `silent` hosts do not answer.
+    fn voting(present: &[&str], needed: usize) -> VotingStatus {
+        let present: Vec<_> = present.iter().map(|name| (*name).to_owned()).collect();
+        VotingStatus {
+            settled: true,
+            needs_confirmation: present.len() < needed,
+            majorities: vec![Majority { present, needed }],
+            ..VotingStatus::default()
+        }
+    }
+
+    /// What `new` costs while `silent` hosts do not answer, and all three have a vote.
     fn plan(new: &str, silent: &[&str], problem: Option<&str>) -> Result<ApplyReport, String> {
+        let present = ["hap1", "hap2", "hap3"].into_iter().filter(|name| !silent.contains(name));
+        plan_with(Some(&voting(&present.collect::<Vec<_>>(), 2)), new, silent, problem)
+    }
+
+    fn plan_with(
+        voting: Option<&VotingStatus>,
+        new: &str,
+        silent: &[&str],
+        problem: Option<&str>,
+    ) -> Result<ApplyReport, String> {
         let parse = |text: &str| config::parse(text).unwrap().0;
         let (old, new_config) = (parse(FILE), parse(new));
         let host = |name: &str| {
@@ -418,9 +455,8 @@ mod tests {
         names.dedup();
         let hosts: Vec<_> = names.into_iter().map(host).collect();
         let offered = applied(1, new_config.file_hash(), &[old.file_hash()]);
-        let plan =
-            Plan { old: &old, new: &new_config, hosts: &hosts, alive: &[], overwrite: false };
-        plan.report(&offered)
+        Plan { old: &old, new: &new_config, hosts: &hosts, voting, overwrite: false }
+            .report(&offered)
     }
 
     #[test]
@@ -444,7 +480,7 @@ mod tests {
         let other = FILE.replace("hap3", "hap4");
         assert!(plan(&other, &["hap3"], None).is_ok(), "a dead host is replaced");
         let why = plan(&other.replace("hap2", "hap5"), &[], None).unwrap_err();
-        assert!(why.starts_with("3 hosts vote, and only 1 of them"), "{why}");
+        assert!(why.contains("hap2, hap3"), "{why}");
         let report = plan(&preempt, &["hap3"], None).unwrap();
         let states: Vec<_> = report.hosts.iter().map(|host| host.state).collect();
         assert_eq!(states, [FileState::Takes, FileState::Takes, FileState::NoAnswer]);
@@ -452,6 +488,19 @@ mod tests {
         assert!(why.starts_with("nobody could serve"), "{why}");
         let why = plan(&preempt, &[], Some("no interface eth7")).unwrap_err();
         assert!(why.contains("hap2: no interface eth7"), "{why}");
+    }
+
+    #[test]
+    fn the_hosts_that_vote_now_decide_whether_a_file_can_be_applied() {
+        let alone = voting(&["hap1"], 1);
+        let replaced = FILE.replace("hap3", "hap4");
+        assert!(plan_with(Some(&alone), &replaced, &["hap2", "hap3"], None).is_ok());
+        // hap2 runs, but has lost its disk.
+        let without_hap2 = voting(&["hap1", "hap3"], 2);
+        assert!(plan_with(Some(&without_hap2), &replaced, &[], None).is_err());
+        // The first lease needs every host.
+        assert!(plan_with(None, FILE, &[], None).is_ok());
+        assert!(plan_with(None, FILE, &["hap3"], None).is_err());
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::lease::{Lease, Peer};
 use super::message::{self, Name, NoMajority, Silent, Unheard, Voter};
 use super::refused::{self, Mismatch, RefusedVoters};
 use super::snapshot::View;
-use super::status::{Condition, LeaseStatus, VoteStatus, VoterStatus, VotingStatus};
+use super::status::{Condition, LeaseStatus, Majority, VoteStatus, VoterStatus, VotingStatus};
 
 /// How long a voter must have missed this one before it is reported.
 const MIN_DEAF_TIME: Duration = Duration::from_secs(1);
@@ -154,6 +154,13 @@ impl<'a> LeaseView<'a> {
         VotingStatus {
             voters: self.voters(now),
             majority: lease.majority(),
+            majorities: lease
+                .majorities(now)
+                .map(|(present, needed)| Majority {
+                    present: present.iter().map(|host| self.name(host)).collect(),
+                    needed,
+                })
+                .collect(),
             without_vote: without_vote.map(|host| self.name(host)).collect(),
             decides_alone: lease.sole_decider().map(|host| self.name(host)),
             needs_confirmation: lease.needs_confirmation(now),

@@ -323,6 +323,9 @@ pub struct VotingStatus {
     pub voters: Vec<VoterStatus>,
     /// The number of votes needed.
     pub majority: usize,
+    /// The majority that a decision needs, or two of them while the voters change.
+    #[serde(default)]
+    pub majorities: Vec<Majority>,
     /// The hosts that have no vote at the moment.
     #[serde(default)]
     pub without_vote: Vec<String>,
@@ -346,6 +349,15 @@ pub struct VotingStatus {
     pub renew_us: u64,
     /// How long a vote is valid, in microseconds.
     pub vote_us: u64,
+}
+
+/// The votes of one set of voters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Majority {
+    /// The voters whose votes this node can get now.
+    pub present: Vec<String>,
+    /// How many votes it needs.
+    pub needed: usize,
 }
 
 /// A voter, as seen by this node.

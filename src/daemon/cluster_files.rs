@@ -28,7 +28,7 @@ use crate::api::{ApplyRequest, ReloadError};
 use crate::config::edit::Edit;
 use crate::config::{self, Config};
 use crate::core::message::{self, Name, Words};
-use crate::core::status::{Condition, Note, Status};
+use crate::core::status::{Condition, Note};
 use crate::io::transfer::Connection;
 use crate::io::{clock, config_file, durable, file};
 use crate::wire::peer::{Keyring, TransferKey};
@@ -507,7 +507,7 @@ impl Service {
             old: &in_force.config,
             new: &new,
             hosts: &hosts,
-            alive: &alive(&status),
+            voting: status.voting.as_ref(),
             overwrite: asked.overwrite,
         };
         let mut report = plan.report(&file).map_err(ReloadError::Refused)?;
@@ -646,10 +646,4 @@ impl Service {
         let all = join_all(others.map(ask)).await;
         all.into_iter().flatten().max_by_key(Applied::version)
     }
-}
-
-/// The voters that this host hears.
-fn alive(status: &Status) -> Vec<&str> {
-    let voters = status.voting.iter().flat_map(|voting| &voting.voters);
-    voters.filter(|voter| voter.alive).map(|voter| voter.name.as_str()).collect()
 }

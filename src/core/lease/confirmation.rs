@@ -98,13 +98,25 @@ impl Lease {
         if self.is_pair() || borrows_enough || self.silent_voters(now).next().is_none() {
             return false;
         }
-        let Some(record) = self.record() else { return true };
-        // The name of a voter that has lost its disk is still in the record.
+        !self.quorum.has(self.present_voters(now)) || self.listening == Listening::WithoutLimit
+    }
+
+    /// The voters that are heard. One that has lost its disk is none, although the record has its name.
+    fn present_voters(&self, now: Instant) -> Voters {
+        let Some(record) = self.record() else { return Voters::NONE };
         let has_disk = |host: &VoterIx| {
             self.agreement.id_of(self.names[host.index()]).is_none_or(|id| record.names(id))
         };
-        let present = self.heard(now).iter().filter(has_disk).fold(Voters::NONE, Voters::with);
-        !self.quorum.has(present) || self.listening == Listening::WithoutLimit
+        self.heard(now).iter().filter(has_disk).collect()
+    }
+
+    /// For the voters, and during a change also for the next ones: whose votes this host can get now,
+    /// and how many it needs.
+    pub fn majorities(&self, now: Instant) -> impl Iterator<Item = (Voters, usize)> + use<> {
+        let (votes, is_settled) =
+            (self.present_voters(now).union(self.borrowed()), self.is_settled());
+        let sets = self.quorum.sets().filter(move |_| is_settled);
+        sets.map(move |(voters, needed)| (voters.intersection(votes), needed))
     }
 
     /// A silent host is off. That counts for the time `valid`, or until the host is heard.

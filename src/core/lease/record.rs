@@ -133,6 +133,11 @@ impl Quorum {
         voters.union(next)
     }
 
+    /// Each set of voters, and how many of their votes are needed.
+    pub fn sets(&self) -> impl Iterator<Item = (Voters, usize)> + use<> {
+        self.0.into_iter().filter(|(_, needed)| *needed > 0)
+    }
+
     /// Whether both of two voters must agree.
     pub fn is_pair(&self) -> bool {
         self.0 == [(Voters::first(2), 2), (Voters::NONE, 0)]
