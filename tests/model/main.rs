@@ -6,7 +6,7 @@
 //! * `strict`: votes that need a proof, with gates that no deadline closes.
 //! * `leases`: complete leases through restarts and reloads, searched up to a limit.
 //! * `records`: how the voters choose the next record.
-//! * `changes`: votes during several changes of the voters.
+//! * `changes`: votes during several changes of the voters, and confirmations that hosts are off.
 //! * `mutants`: breaks each rule in turn. The test fails if a search does not find the damage.
 //!
 //! `VIPD_MODEL=long` (`make model`) searches further. `VIPD_BLESS=1` writes docs/safety-mutants.md.
@@ -169,9 +169,13 @@ fn voters_never_choose_two_records() {
 #[test]
 fn changes_of_the_voters_never_open_two_gates() {
     let records = u64::try_from(limit(3, 6)).unwrap();
-    let found = search(changes::Scene { records, mutant: None }, 20_000_000, None);
-    print(changes::Scene::NAME, &found);
-    assert_safe(changes::Scene::NAME, &found);
+    let after_confirmations = u64::try_from(limit(1, 3)).unwrap();
+    for scene in [changes::any_changes(records), changes::confirmations(2, after_confirmations)] {
+        let name = scene.name;
+        let found = search(scene, 20_000_000, None);
+        print(name, &found);
+        assert_safe(name, &found);
+    }
 }
 
 /// The models notice unsafe behaviour: where an assumption of the lease does not hold, the search
@@ -246,7 +250,7 @@ fn search_mutant(row: &Row) -> (&'static str, SearchResult) {
             (scene.name, search(scene.clone(), 1_000_000, Some(row.property)))
         }
         AnyScene::Changes(scene) => {
-            (changes::Scene::NAME, search(scene.clone(), 4_000_000, Some(row.property)))
+            (scene.name, search(scene.clone(), 4_000_000, Some(row.property)))
         }
         AnyScene::Records(scene) => {
             (scene.name, search(scene.clone(), 4_000_000, Some(row.property)))

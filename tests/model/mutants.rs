@@ -32,6 +32,9 @@ pub(crate) enum Mutant {
     HideAccepted,
     ChangeInOneStep,
     ChangeAgainAtOnce,
+    ConfirmAtOnce,
+    VoteAfterBoot,
+    IgnoreOtherEras,
     FalseFenceReport,
     VoteExpires,
     ProofForNode,
@@ -90,6 +93,7 @@ pub(crate) fn rows() -> Vec<Row> {
     rows.extend(lease_rows());
     rows.extend(record_rows());
     rows.extend(change_rows());
+    rows.extend(confirmation_rows());
     rows
 }
 
@@ -289,8 +293,27 @@ fn change_rows() -> [Row; 3] {
         (Mutant::ChangeAgainAtOnce, "a voter agrees to the next change while its old vote lasts"),
         (Mutant::IgnoreRecord, "a voter answers requests that were made under another record"),
     ]
-    .map(|(mutant, behaviour)| {
-        let scene = AnyScene::Changes(changes::Scene { records: 3, mutant: Some(mutant) });
-        Row { mutant, behaviour, flaw: "H9", property: votes::ONE_GATE, scene }
-    })
+    .map(|(mutant, behaviour)| change_row(mutant, "H9", behaviour, changes::any_changes(3)))
+}
+
+fn confirmation_rows() -> [Row; 3] {
+    [
+        (Mutant::ConfirmAtOnce, "an era begins while votes of the hosts that are off still last"),
+        (
+            Mutant::VoteAfterBoot,
+            "a host that was confirmed off votes before it has heard the others",
+        ),
+        (Mutant::IgnoreOtherEras, "a host that returns votes while a gate of another era is open"),
+    ]
+    .map(|(mutant, behaviour)| change_row(mutant, "O3", behaviour, changes::confirmations(2, 1)))
+}
+
+fn change_row(
+    mutant: Mutant,
+    flaw: &'static str,
+    behaviour: &'static str,
+    scene: changes::Scene,
+) -> Row {
+    let scene = AnyScene::Changes(changes::Scene { mutant: Some(mutant), ..scene });
+    Row { mutant, behaviour, flaw, property: votes::ONE_GATE, scene }
 }
