@@ -518,7 +518,7 @@ async fn keygen_adds_a_key_and_keeps_owner_mode_and_old_keys() {
 
 #[tokio::test]
 async fn decisions_of_an_operator_are_sent_and_reported() {
-    let daemon = Daemon::start("will");
+    let daemon = Daemon::start("decisions");
     let ban = ["ban", "web", "hap2", "--for", "2h", "--reason", "a disk"];
     let (code, out, _) = run(&daemon, &ban).await;
     assert_eq!(code, 0, "{out}");

@@ -75,7 +75,7 @@ fn lose_power(cluster: &mut ThreeNodes, database: &Host) -> Result<(usize, Vec<P
 
 #[test]
 fn without_a_sessions_section_the_locks_of_a_dead_load_balancer_stay() -> Result {
-    let (mut cluster, database, _server) = scene("ghosts", None)?;
+    let (mut cluster, database, _server) = scene("stale", None)?;
     let _clients = lose_power(&mut cluster, &database)?;
     pause(5 * SECOND);
     assert_eq!(locks(&database)?, ["1", "2", "3"]);

@@ -203,7 +203,7 @@ impl Client {
     /// See [`ClientError`]; an impossible decision is an `Answer`.
     pub async fn decide(&self, asked: &DecisionRequest) -> Result<DecisionReport, ClientError> {
         let DecisionRequest { topic, on, node, group, for_ms, why, by, force } = asked;
-        let mut path = format!("/v1/will?topic={}&on={on}&force={force}", topic.name());
+        let mut path = format!("/v1/decisions?topic={}&on={on}&force={force}", topic.name());
         for (key, value) in [("node", node), ("group", group), ("why", why), ("by", by)] {
             path.extend(value.iter().map(|value| format!("&{key}={}", percent(value))));
         }

@@ -191,7 +191,10 @@ pub(super) fn verdict_reason(
         }
         Verdict::Yield { to, why: YieldReason::Better(theirs) } => {
             let own = group.map_or(Rank::NONE, Group::rank);
-            let how = why::advantage(*theirs, own.with_conflicts(lease.own_conflicts(now, place)));
+            let how = why::deciding_difference(
+                *theirs,
+                own.with_conflicts(lease.own_conflicts(now, place)),
+            );
             let problems = group.map(why::problems).unwrap_or_default();
             Reason::Outranked { by: host.voter_name(*to), how, problems }
         }

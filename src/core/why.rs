@@ -30,13 +30,13 @@ pub(crate) fn takeover_reason(
     let holder = out.name(heard.from);
     match ranks.filter(|(own, theirs)| alive && own > theirs) {
         _ if heard.priority == Priority::RELEASE => Reason::GivenUp { by: holder },
-        Some((own, theirs)) => Reason::Preempted { holder, how: advantage(own, theirs) },
+        Some((own, theirs)) => Reason::Preempted { holder, how: deciding_difference(own, theirs) },
         None => Reason::Silent { holder, span: Some(now.since(heard.at)) },
     }
 }
 
-/// How the first rank is better than the second.
-pub(crate) fn advantage(first: Rank, second: Rank) -> Better {
+/// The difference that makes the first rank better than the second.
+pub(crate) fn deciding_difference(first: Rank, second: Rank) -> Better {
     if second.is_unfit() {
         Better::Fit
     } else if second.penalty() > first.penalty() {

@@ -134,7 +134,7 @@ impl Step {
             Self::PowerLoss | Self::NetworkCut | Self::DatabasesCut | Self::Shutdown => {
                 stack.fault(holder, Fault::Heal)
             }
-            // Whoever noticed the fault may have ended the process.
+            // vipd or systemd may have killed the hanging process already.
             Self::ProxyHangs => {
                 let _ = stack.run(holder, "systemctl kill -s CONT haproxy");
                 start_proxy(stack, holder)

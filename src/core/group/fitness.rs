@@ -177,11 +177,14 @@ impl Group {
         }
     }
 
-    /// Whether an unfit holder must give up by itself. A failing check may fail on all hosts, and
-    /// then nothing should move.
+    /// Whether an unfit holder must give up by itself. It must if its address or its proxy failed.
+    /// If a check fails, it waits for a better node instead, because the check may fail on all
+    /// hosts. It cannot wait for a router of another vendor, which may never preempt.
     fn must_yield_when_unfit(&self) -> bool {
-        let local = self.health.failing().next().is_none() && !self.destinations.is_empty();
-        local || !self.config.routers.is_empty()
+        let has_failing_check = self.health.failing().next().is_some();
+        let has_other_candidates = !self.destinations.is_empty();
+        let has_foreign_routers = !self.config.routers.is_empty();
+        (has_other_candidates && !has_failing_check) || has_foreign_routers
     }
 
     /// When an unfit holder gives up next to look for a better host.

@@ -35,10 +35,10 @@ pub(super) const MOVE_DELAY: Duration = Duration::from_millis(5);
 const BETTER_CANDIDATE_WAIT: Duration = Duration::from_millis(20);
 
 /// This node's state for a group, as the lease needs it.
-#[allow(clippy::struct_excessive_bools, reason = "each is said of a group by itself")]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent of each other")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Candidate {
-    /// Whether this node could hold the group and does not.
+    /// Whether this node is a backup that is ready to take the group.
     pub able: bool,
     /// Whether this node holds the group and wants to keep it.
     pub keeps: bool,

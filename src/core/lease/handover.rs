@@ -84,9 +84,9 @@ impl Lease {
         all.map(|(voter, rank, _)| (rank, Reverse(voter))).max().map(|(_, voter)| voter.0)
     }
 
-    /// The better node that has the other addresses of the group, if this one has only some. One of
-    /// the two must give up its part, or neither would get all.
-    pub(super) fn holder_of_the_rest(
+    /// If the group's addresses are split between this node and a better one, returns that node.
+    /// This node must then yield its part, or neither would ever hold the whole group.
+    pub(super) fn better_partial_holder(
         &self,
         now: Instant,
         group: LeaseKey,
@@ -95,8 +95,8 @@ impl Lease {
         let (other, rank) = self.holder(now, group)?;
         let wants_all = self.peers[other.index()].report_list(group) == Some(group_lease.list.id());
         let better = (rank, Reverse(other)) > (group_lease.candidate.rank, Reverse(self.me));
-        let gives = wants_all && better && self.can_take(now, group, other);
-        gives.then_some((other, YieldReason::Split))
+        let must_yield = wants_all && better && self.can_take(now, group, other);
+        must_yield.then_some((other, YieldReason::Split))
     }
 
     /// The best node that wants the group from this one. `None` while a still better node may want
@@ -109,7 +109,7 @@ impl Lease {
         let candidate = self.group_leases.get(&group)?.candidate;
         // A node may report that it wants the group from an earlier holder. Check that it would
         // also replace this one.
-        let could = |voter: VoterIx, rank: Rank| {
+        let may_take_over = |voter: VoterIx, rank: Rank| {
             // A node that has just started does not vote yet. A move for its priority alone can
             // wait.
             let votes = self.peers[voter.index()].head().is_some_and(|head| head.votes);
@@ -120,7 +120,8 @@ impl Lease {
             };
             better && self.can_take(now, group, voter)
         };
-        let all = self.candidates(now, group).filter(|(voter, rank, _)| could(*voter, *rank));
+        let all =
+            self.candidates(now, group).filter(|(voter, rank, _)| may_take_over(*voter, *rank));
         let all: Vec<_> = all.map(|(voter, rank, wants)| ((rank, Reverse(voter)), wants)).collect();
         let best = all.iter().map(|(who, _)| *who).max();
         let wanting = all.iter().filter(|(_, wants)| *wants).map(|(who, _)| *who).max();

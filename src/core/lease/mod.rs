@@ -639,7 +639,7 @@ impl Lease {
             if let Some((_, to)) = group_lease.move_at.take_if(|(at, _)| now >= *at) {
                 group_lease.successor = Some((to, YieldReason::Ordered));
             }
-            let next = group_lease.successor.or_else(|| self.holder_of_the_rest(now, group));
+            let next = group_lease.successor.or_else(|| self.better_partial_holder(now, group));
             if let Some((to, why)) = next.or_else(|| self.better_candidate(now, group)) {
                 self.group_leases.get_mut(&group)?.successor = Some((to, why));
                 return Some(Verdict::Yield { to, why });
