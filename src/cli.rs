@@ -260,9 +260,9 @@ pub enum Command {
     Doctor(DoctorArgs),
     /// Explain why each host holds a group or does not, or explain a condition
     ///
-    /// For a group: the priority of each host, the points that failed checks cost it, what else
-    /// keeps it from serving, and what would happen if the holder failed now. POINTS count before
-    /// PRIO.
+    /// For a group: the priority of each host, its penalty for failing checks, what else keeps it
+    /// from serving, and what would happen if the holder failed now. The lowest PENALTY wins, then
+    /// the highest PRIO.
     ///
     /// For a word that `vipctl status` or `vipctl events` shows, such as `voter-silent` or `not ready
     /// yet`: what it means and what to do. This works without vipd.

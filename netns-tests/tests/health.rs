@@ -76,7 +76,7 @@ fn only_the_holder_fails(label: &str, kind: Kind, effect: &str) -> Result {
     let printed = scene.cluster.ctl(holder, &["explain", GROUP])?;
     println!("{printed}");
     let score = effect.contains("score");
-    let how = if score { "health score -5" } else { "cannot serve well" };
+    let how = if score { "(penalty 5)" } else { "cannot serve well" };
     assert!(printed.contains(how) && printed.contains("database fails"), "{printed}");
     let printed = scene.cluster.ctl(next, &["explain", GROUP])?;
     println!("{printed}");

@@ -87,8 +87,8 @@ pub struct Candidate {
     pub next: bool,
     /// The effective priority: 1 if it cannot serve, null if it does not take part.
     pub priority: Option<u8>,
-    /// How many points failed checks cost it.
-    pub points: Option<u8>,
+    /// Its penalty for failing checks.
+    pub penalty: Option<u8>,
     /// Why it holds the group or does not hold it.
     pub reason: String,
 }
@@ -102,7 +102,7 @@ impl Explanation {
             holds: candidate.holds,
             next: candidate.next,
             priority: candidate.priority.map(|priority| priority.0),
-            points: candidate.points,
+            penalty: candidate.penalty,
             reason: candidate.words.clone(),
         });
         Self {

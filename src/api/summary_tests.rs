@@ -10,7 +10,7 @@ fn status(effect: &str, passes: [bool; 2]) -> Status {
     let candidate = |name: &str, passes: bool| {
         json!({
             "node": name, "me": name == "hap1", "holds": name == "hap1", "next": name != "hap1",
-            "priority": 100, "points": 0, "words": "", "proxy": "running",
+            "priority": 100, "penalty": 0, "words": "", "proxy": "running",
             "checks": [{ "name": "web", "verdict": passes, "since": 0, "found": "status 503" }],
         })
     };

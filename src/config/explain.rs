@@ -187,9 +187,9 @@ fn check(check: &Check) -> String {
             let held = groups.as_deref().unwrap_or("a group");
             format!("the node must not hold {held} if another one can")
         }
-        (Effect::Score(weight), None) => format!("the node's priority counts {weight} less"),
+        (Effect::Score(weight), None) => format!("the node gets a penalty of {weight}"),
         (Effect::Score(weight), Some(groups)) => {
-            format!("the node's priority in {groups} counts {weight} less")
+            format!("the node gets a penalty of {weight} in {groups}")
         }
         (Effect::Warn, _) => "vipd only warns".to_owned(),
     };

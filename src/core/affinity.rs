@@ -222,7 +222,7 @@ fn describe_penalty(group: &Group, penalty: u8) -> String {
     } else if penalty >= Rank::LAST_RESORT {
         format!("{name}, which has only just recovered here")
     } else {
-        format!("{name}, whose failing checks cost {penalty} points here")
+        format!("{name}, which has a penalty of {penalty} for failing checks here")
     }
 }
 

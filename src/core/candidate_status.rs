@@ -19,8 +19,8 @@ pub struct CandidateStatus {
     /// The effective priority; `None` if the node cannot take the group, or its priority is
     /// unknown.
     pub priority: Option<Priority>,
-    /// The points that failing checks cost; `None` also if the node is unfit.
-    pub points: Option<u8>,
+    /// The penalty for failing checks; `None` also if the node is unfit.
+    pub penalty: Option<u8>,
     /// The state of its proxy, such as `running` or `stopped`; `None` if unknown.
     #[serde(default)]
     pub proxy: Option<String>,

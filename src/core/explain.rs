@@ -55,7 +55,7 @@ impl View<'_> {
                 holds: state.holds,
                 next: next == Some(state.node) && !holder_decides,
                 priority: state.rank.map(Rank::effective),
-                points: state.rank.and_then(Rank::points),
+                penalty: state.rank.and_then(Rank::check_penalty),
                 failures: failures.map_or(0, |(count, ..)| *count),
                 failed_at: failures.map(|(_, at, _)| *at),
                 last_failure: failures.map(|(.., last)| last.clone()),
@@ -363,7 +363,7 @@ fn next(all: &[NodeState]) -> Option<VoterIx> {
 
 fn words(state: &NodeState, next: Option<VoterIx>, holder_decides: bool) -> String {
     let against = state.against.join("; ");
-    let points = state.rank.and_then(Rank::points).unwrap_or(0);
+    let penalty = state.rank.and_then(Rank::check_penalty).unwrap_or(0);
     let unfit = state.rank.is_some_and(Rank::is_unfit);
     let mut text = match (state.holds, state.rank) {
         (true, _) if unfit => {
@@ -383,8 +383,8 @@ fn words(state: &NodeState, next: Option<VoterIx>, holder_decides: bool) -> Stri
         (false, Some(_)) => "eligible, but not the best candidate".to_owned(),
         (false, None) => "cannot take over".to_owned(),
     };
-    if points > 0 {
-        text = format!("{text} (health score -{points})");
+    if penalty > 0 {
+        text = format!("{text} (penalty {penalty})");
     }
     if against.is_empty() { text } else { format!("{text}: {against}") }
 }

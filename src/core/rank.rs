@@ -13,7 +13,7 @@ use crate::types::Priority;
 /// The rank of a host for one group. A greater rank is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Rank {
-    /// Points lost through failing checks; [`Rank::UNFIT`] if the host cannot serve.
+    /// The penalty for failing checks; [`Rank::UNFIT`] if the host cannot serve.
     penalty: u8,
     /// How many groups the host holds that should be kept apart from this one.
     conflicts: u8,
@@ -70,18 +70,18 @@ impl Rank {
         self.penalty == Self::UNFIT
     }
 
-    /// The points that failing checks cost; `None` if the host is unfit or a last resort.
-    pub fn points(self) -> Option<u8> {
+    /// The penalty for failing checks; `None` if the host is unfit or a last resort.
+    pub fn check_penalty(self) -> Option<u8> {
         Some(self.penalty).filter(|penalty| *penalty < Self::LAST_RESORT)
     }
 
-    /// Points lost through failing checks, or [`Rank::UNFIT`].
+    /// The penalty for failing checks, or [`Rank::UNFIT`].
     pub fn penalty(self) -> u8 {
         self.penalty
     }
 
-    /// Whether `holder` should give the group to this host because its health is worse by more than
-    /// `stickiness` points.
+    /// Whether `holder` should give the group to this host because its penalty is higher by more
+    /// than `stickiness`.
     pub fn is_healthier(self, holder: Self, stickiness: u8) -> bool {
         !self.is_unfit()
             && (holder.is_unfit() || holder.penalty > self.penalty.saturating_add(stickiness))

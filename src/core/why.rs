@@ -112,7 +112,7 @@ impl Better {
     fn advantage_of_other(self) -> String {
         match self {
             Self::Fit => "can serve, and this host cannot".to_owned(),
-            Self::Health(Some(points)) => format!("is healthier by {points} points"),
+            Self::Health(Some(by)) => format!("is healthier: its penalty is lower by {by}"),
             Self::Health(None) => "is healthier".to_owned(),
             Self::Apart => "holds no group that must be kept apart from this one".to_owned(),
             Self::Priority(theirs, own) => format!("has the higher priority ({theirs} > {own})"),
@@ -124,7 +124,9 @@ impl Better {
     fn advantage_of_this(self) -> String {
         match self {
             Self::Fit => ", which cannot serve".to_owned(),
-            Self::Health(Some(points)) => format!(", whose health is {points} points worse"),
+            Self::Health(Some(by)) => {
+                format!(", whose penalty for failing checks is higher by {by}")
+            }
             Self::Health(None) => ", which is less healthy".to_owned(),
             Self::Apart => ", which holds a group that must be kept apart from this one".to_owned(),
             Self::Priority(own, theirs) => format!(" ({own} > {theirs})"),

@@ -23,7 +23,8 @@ use super::messages::Input;
 use super::requests;
 
 /// By how many percent of its interval a run may be early or late, so that the checks of all hosts
-/// do not reach their target together.
+/// do not reach their target together. Rounding to a slot adds up to 5 percent, so a pause differs
+/// from the interval by less than an eighth.
 const JITTER: u32 = 7;
 
 /// The step from one draw to the next. Multiples of the golden ratio are spread evenly, however

@@ -14,7 +14,7 @@ pub(super) struct Check {
     /// The name of the script, process or interface in keepalived's files.
     keepalived_name: String,
     pub(super) tracker: Tracker,
-    /// The points that a failure costs. `None`: a host on which the check fails must not serve.
+    /// The penalty for a failure. `None`: a host on which the check fails must not serve.
     pub(super) weight: Option<u32>,
     pub(super) groups: BTreeSet<String>,
 }
@@ -159,9 +159,9 @@ fn moves_address(
     }
     if all_weights > gap && !is_nopreempt {
         let text = format!(
-            "{}: with keepalived, the address moved only after several checks had failed. vipd \
-             moves it to a healthier host after the first failure. `stickiness` in the group sets \
-             how many points the holder may be worse",
+            "{}: with keepalived, the address moved only after several checks had failed. \
+                     vipd moves it to a healthier host after the first failure. `stickiness` in \
+                     the group sets by how much the holder's penalty may be higher",
             group.name
         );
         notes.changed(at, text);

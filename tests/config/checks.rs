@@ -167,7 +167,7 @@ fn the_explanation_of_a_check_names_its_effect() {
         [
             "check w: 127.0.0.1:5000 answers as PostgreSQL does, every 1s; after 2 failures in a row, 1.8s if it hangs, the node must not hold writes if another one can",
             "check haproxy-pg: HAProxy has 1 server or more up in pg, every 1s; after one failure, \
-             1.3s if it hangs, the node's priority counts 10 less",
+             1.3s if it hangs, the node gets a penalty of 10",
         ]
     );
 }

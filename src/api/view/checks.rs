@@ -54,7 +54,7 @@ fn result(check: &CheckStatus) -> Cell {
 fn effect(check: &CheckStatus) -> String {
     match (check.effect.as_str(), check.weight) {
         ("disqualify", _) => "unfit".to_owned(),
-        (_, Some(weight)) => format!("{weight} points"),
+        (_, Some(weight)) => format!("penalty {weight}"),
         (word, None) => word.to_owned(),
     }
 }

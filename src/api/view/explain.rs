@@ -20,7 +20,7 @@ fn cluster(status: &Status, group: &str, view: &View) -> Option<String> {
     let line = |text: &str, tone| indented(text, tone, 0, view.width, view.color);
     let mut out = line(&format!("{}: {}", group.name, holder(group, status)), Tone::Head);
     out.push('\n');
-    out.push_str(&table(&["NODE", "PRIO", "POINTS", "STATE"], &rows, view.width, view.color));
+    out.push_str(&table(&["NODE", "PRIO", "PENALTY", "STATE"], &rows, view.width, view.color));
     out.push('\n');
     out.push_str(&line(&group.outlook, Tone::Plain));
     let checks = checks(&[group], view, &clocks);
@@ -56,7 +56,7 @@ fn row(candidate: &CandidateStatus) -> Row {
     let cells = vec![
         first,
         number(candidate.priority.map(|p| p.to_string())),
-        number(candidate.points.map(|p| format!("-{p}")).filter(|p| p != "-0")),
+        number(candidate.penalty.filter(|p| *p > 0).map(|p| p.to_string())),
         cell(state(candidate), tone),
     ];
     Row { cells, prose: Some(("WHY", candidate.words.clone())), below: Vec::new() }

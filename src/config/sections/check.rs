@@ -103,10 +103,11 @@ table! {
         run: List<String> =
             key("run", list(&Text(&WORD), 1, 64)).probe().example(r#"["/etc/vipd/healthy"]"#);
         /// The effect of a failure. "disqualify": this node must not hold the addresses if another
-        /// one can. "score": its priority counts `weight` less. "warn": vipd only warns.
+        /// one can. "score": this node gets a penalty of `weight`. The node with the lowest
+        /// penalty is preferred, whatever its priority. "warn": vipd only warns.
         effect: Field<String> = key("effect", Choice(&["disqualify", "score", "warn"]))
             .default("disqualify").example("score");
-        /// For effect "score": how much less the node's priority counts while the check fails.
+        /// For effect "score": the penalty of the node while the check fails.
         weight: Field<u8> = key("weight", int(1, 253)).default("10").example("20");
         /// Whether a failure means that the proxy has failed. Then vipd kills the proxy and starts
         /// it in place, and the check counts against the node only after `migration-threshold`
@@ -119,7 +120,7 @@ table! {
         interval: Field<Duration> = key("interval", time(100, HOUR)).default("1s").example("2s");
         /// The same after a failed run, until `fall` failures in a row make the check fail, or
         /// until a run succeeds. A service that hangs is detected after `interval` +
-        /// `fast-interval` x (`fall` - 1) + `timeout` x `fall`, plus or minus a tenth of the
+        /// `fast-interval` x (`fall` - 1) + `timeout` x `fall`, plus or minus an eighth of the
         /// pauses.
         fast_interval: Field<Duration> = key("fast-interval", time(10, HOUR))
             .otherwise("a fifth of `interval`").example("200ms");
@@ -291,7 +292,7 @@ impl Check {
 pub enum Effect {
     /// This host must not hold the group if another one can.
     Disqualify,
-    /// This host's priority counts that much less.
+    /// This host gets that penalty. Hosts are ranked by penalty first, then by priority.
     Score(u8),
     /// vipd only warns.
     Warn,
@@ -485,7 +486,7 @@ impl ServerRole {
 }
 
 impl Config {
-    /// Whether a failed check can cost a group points: one of its own, or of a group with the same
+    /// Whether a failed check can cause a penalty: a check of the group, or of one with the same
     /// `sync`.
     pub fn has_scores(&self, group: &str) -> bool {
         let scores = |name| self.checks_of(name).any(|c| matches!(c.effect, Effect::Score(_)));

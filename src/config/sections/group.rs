@@ -79,8 +79,8 @@ table! {
         /// Groups with the same `spread` are on different nodes while enough nodes are healthy.
         /// With `preempt`, a node that comes back takes one of them again.
         spread: Field<String> = key("spread", Text(&NAME)).example("frontends");
-        /// The addresses move to a healthier node only if its score is better by more than this
-        /// number of points.
+        /// The addresses move to a healthier node only if its penalty for failing checks is lower
+        /// by more than this number.
         stickiness: Field<u8> = key("stickiness", int(0, 253)).default("0").example("10");
         /// How long a node waits after its checks pass again before it takes the addresses from a
         /// live holder. The time doubles after each relapse, up to 32 times. So the addresses do
@@ -322,7 +322,7 @@ pub struct Group {
     pub sync: Option<String>,
     /// Groups with the same `spread` are held by different hosts, if there are enough.
     pub spread: Option<String>,
-    /// The addresses move to a healthier node only if its score is better by more than this.
+    /// The addresses move to a healthier node only if its penalty is lower by more than this.
     pub stickiness: u8,
     /// How long a node waits after its checks pass again before it takes the addresses from a live
     /// holder; `None` for twice the time that its slowest check needs to detect a failure.
