@@ -53,7 +53,7 @@ async fn an_unresponsive_core_is_reported_as_unavailable() {
     let (code, body) = get(&daemon, "/v1/health").await;
     assert_eq!((code, &body["error"]), (503, &"unavailable".into()));
     let error = client(&daemon).status().await.unwrap_err();
-    assert_eq!(error.to_string(), "the core thread did not answer within 1s");
+    assert!(error.to_string().starts_with("vipd's core thread did not answer within 1s. Try"));
     assert!(!error.is_refusal());
 }
 

@@ -240,7 +240,8 @@ async fn a_hanging_core_is_reported_as_unreachable() {
     let daemon = Daemon::start("hung");
     *daemon.fake.status.lock().unwrap() = Err(Unavailable::Late(Duration::from_secs(1)));
     let (code, _, err) = run(&daemon, &["status"]).await;
-    assert_eq!((code, err.as_str()), (3, "vipctl: the core thread did not answer within 1s\n"));
+    assert_eq!(code, 3);
+    assert!(err.starts_with("vipctl: vipd's core thread did not answer within 1s. Try"), "{err}");
 }
 
 #[tokio::test]
@@ -416,7 +417,8 @@ async fn a_full_disk_is_an_error() {
     let (code, _, err) =
         parse_output(&timeout(LIMIT, child.wait_with_output()).await.unwrap().unwrap());
     assert_eq!(code, 1);
-    assert!(err.starts_with("vipctl: cannot write: "), "{err}");
+    assert!(err.starts_with("vipctl: cannot write the output: "), "{err}");
+    assert!(err.ends_with("Make room on that file system\n"), "{err}");
 }
 
 #[tokio::test]
@@ -463,7 +465,7 @@ async fn keygen_prints_a_key_or_writes_a_protected_file() {
 
     let (code, out, err) = run(&daemon, &["keygen", path]).await;
     assert_eq!((code, out.as_str()), (1, ""));
-    assert!(err.contains("is there already; --add puts"), "{err}");
+    assert!(err.contains("is there already. To add a new key"), "{err}");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), text);
     let (code, _, err) = run(&daemon, &["keygen", "/nonexistent/secret"]).await;
     assert_eq!(code, 1);

@@ -50,7 +50,7 @@ fn the_replay_of_a_trace_has_the_same_result() -> Result {
     let (code, printed) = replay(&hosts[0], &trace)?;
     println!("{printed}");
     assert_eq!(code, Some(0), "{printed}");
-    assert!(printed.contains("this version does the same"), "{printed}");
+    assert!(printed.contains("acts exactly as the recorded one did"), "{printed}");
 
     // The trace of a daemon that did something else.
     let lines = std::fs::read_to_string(&trace).unwrap();

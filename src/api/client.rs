@@ -56,7 +56,10 @@ pub enum ClientError {
         hint: String,
     },
     /// Another error while connecting.
-    #[error("cannot connect to {}: {source}", path.display())]
+    #[error(
+        "cannot connect to vipd at {}: {source}\nCheck that this path is vipd's socket, and see \
+         `systemctl status vipd`", path.display()
+    )]
     Connect {
         /// The socket.
         path: PathBuf,
@@ -71,7 +74,10 @@ pub enum ClientError {
     )]
     TimedOut(Duration),
     /// The connection broke.
-    #[error("vipd closed the connection during the request: {0}")]
+    #[error(
+        "vipd closed the connection during the request: {0}\nIt may have stopped or restarted. \
+         Check with `vipctl status` whether the command took effect"
+    )]
     Broken(#[from] hyper::Error),
     /// vipd refused the request.
     #[error("{}", .body.detail)]

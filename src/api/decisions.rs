@@ -89,7 +89,7 @@ pub fn decision_order(
     let left = asked.for_ms.filter(|_| asked.on).map(Duration::from_millis);
     match left {
         Some(left) if left.is_zero() || left > LONGEST => {
-            return Err("the time must be between a millisecond and 366 days".to_owned());
+            return Err("the time of --for must be between a millisecond and 366 days".to_owned());
         }
         None if asked.on && about.topic == Topic::Ban => {
             return Err(
@@ -134,10 +134,13 @@ fn about(status: &Status, asked: &DecisionRequest) -> Result<About, String> {
         (Topic::Ban, Some(group)) => Ok(About::ban(group, node)),
         (Topic::Maintenance, group) if asked.node.is_none() => Ok(About::maintenance(group)),
         (Topic::Cleanup, group) => Ok(About::cleanup(asked.node.as_deref(), group)),
-        (Topic::Standby | Topic::Ban | Topic::Maintenance, _) => Err(format!(
-            "{} does not concern this combination of node and group",
-            asked.topic.name()
-        )),
+        (Topic::Standby, Some(_)) => {
+            Err("a standby is for a whole node: leave the group out, or use a ban".to_owned())
+        }
+        (Topic::Ban, None) => Err("a ban is for one group: name it, or use a standby".to_owned()),
+        (Topic::Maintenance, _) => {
+            Err("maintenance is for all nodes at once: leave the node out".to_owned())
+        }
     }
 }
 

@@ -101,9 +101,9 @@ fn impossible_decisions_are_refused_with_the_reason() {
         (true, standby(Some("hap9")), "the file has hap1, hap2, hap3"),
         (false, standby(Some("hap2")), "Run the command on hap2"),
         (true, ban.clone(), "a ban must end by itself"),
-        (true, DecisionRequest { group: None, ..ban.clone() }, "ban does not concern"),
+        (true, DecisionRequest { group: None, ..ban.clone() }, "a ban is for one group"),
         (true, DecisionRequest { group: Some("mail".to_owned()), ..ban }, "no group \"mail\""),
-        (true, asked(Topic::Maintenance, Some("hap2"), None), "maintenance does not concern"),
+        (true, asked(Topic::Maintenance, Some("hap2"), None), "leave the node out"),
         (true, long, "at most 64 bytes"),
         (true, never, "366 days"),
     ];

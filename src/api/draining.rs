@@ -35,7 +35,11 @@ pub async fn drain(
     loop {
         let (left, rest) = (latest.left(), until.since(clock::now()));
         if latest.node != first.node {
-            return Ok(Err(format!("{group} moved to {} while vipctl waited", latest.node)));
+            return Ok(Err(format!(
+                "{group} moved to {} while vipctl waited, so vipctl did not move it. Check \
+                 `vipctl status`, and repeat the command if you still need it",
+                latest.node
+            )));
         }
         if left == 0 || rest.is_zero() {
             report(&view::drained(left));

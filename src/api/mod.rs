@@ -149,10 +149,13 @@ pub struct HookReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     /// It did not answer in time.
-    #[error("the core thread did not answer within {0:?}")]
+    #[error(
+        "vipd's core thread did not answer within {0:?}. Try again; if this lasts, see \
+         `journalctl -u vipd`"
+    )]
     Late(Duration),
     /// It is releasing its addresses and answers no further request.
-    #[error("vipd is stopping")]
+    #[error("vipd is stopping. Try again when it runs, or use another host")]
     Stopping,
 }
 

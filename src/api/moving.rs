@@ -27,6 +27,10 @@ fn find_group<'a>(status: &'a Status, group: &str) -> Result<&'a GroupStatus, St
     })
 }
 
+fn no_holder(group: &str) -> String {
+    format!("no node holds {group}, so it cannot move. `vipctl explain {group}` says why")
+}
+
 /// Returns the holder of a group that can move to `node`. That is `node` if the group is there
 /// already.
 ///
@@ -46,7 +50,7 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
     };
     let target = voting.voters.iter().find(|v| v.name == node && !v.witness);
     let target = target.ok_or_else(|| format!("no node {node:?}; the file has {}", nodes()))?;
-    let holder = lease.holder.clone().ok_or_else(|| format!("no node holds {group}"))?;
+    let holder = lease.holder.clone().ok_or_else(|| no_holder(group))?;
     if holder == node {
         return Ok(holder);
     }
@@ -57,7 +61,10 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
         ));
     }
     if !target.alive {
-        return Err(format!("this node receives nothing from {node}, so it cannot take {group}"));
+        return Err(format!(
+            "this node receives nothing from {node}, so {node} cannot take {group}. Check that \
+             vipd runs there"
+        ));
     }
     let priority = |name: &str| {
         lease.votes.iter().find(|v| v.voter == name).and_then(|v| v.priority).map(|p| p.0)
@@ -65,10 +72,13 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
     let (current, new) = (priority(&holder), priority(node));
     match new {
         None => Err(format!("{node} cannot hold {group} now. `vipctl status` on {node} says why")),
-        Some(1) => Err(format!("{node} is unfit, so {group} would not stay there")),
+        Some(1) => Err(format!(
+            "{node} is unfit (a check, its proxy or an address fails), so {group} would not stay \
+             there. `vipctl explain {group}` says what to repair"
+        )),
         Some(p) if lease.preempt && current.is_some_and(|higher| higher > p) => Err(format!(
             "{holder} has a higher priority than {node} and preempt = true: it would take {group} \
-             back at once"
+             back at once. To keep it off {holder}, run `vipctl ban {group} {holder} --for 1h`"
         )),
         Some(_) => Ok(holder),
     }
@@ -95,7 +105,7 @@ pub fn check_drill(status: &Status, group: &str) -> Result<String, String> {
              there instead"
         ));
     };
-    let holder = lease.holder.clone().ok_or_else(|| format!("no node holds {group}"))?;
+    let holder = lease.holder.clone().ok_or_else(|| no_holder(group))?;
     if found.safety == "lease+fence" {
         return Err(format!(
             "{group} moves only after {holder} has lost its power. To test that, run `vipctl fence \
@@ -108,8 +118,11 @@ pub fn check_drill(status: &Status, group: &str) -> Result<String, String> {
              as clients see it"
         ));
     }
-    if status.maintenance(group).is_some() {
-        return Err(format!("{group} is in maintenance, so no node would take over"));
+    if let Some(decision) = status.maintenance(group) {
+        return Err(format!(
+            "{group} is in maintenance, so no node would take over. Run the drill after `{}`",
+            decision.ends_with
+        ));
     }
     if found.may_fail == Some(0) {
         return Err(format!(

@@ -89,8 +89,11 @@ fn main() -> ExitCode {
         }
         Err(failure) => failure,
     };
-    let is_off = matches!(failure, Failure::Client(ClientError::NoSocket(_)));
-    let hint = if is_off { first_step() } else { "" };
+    let hint = match &failure {
+        Failure::Client(ClientError::NoSocket(_)) => first_step(),
+        Failure::Output(e) | Failure::Secret(SecretError::Io { source: e, .. }) => next_step(e),
+        Failure::Client(_) | Failure::Secret(_) | Failure::Usage(_) | Failure::Other(_) => "",
+    };
     print_error(&args.common, &format!("{failure}{hint}"));
     failure.exit_status().into()
 }
@@ -98,7 +101,7 @@ fn main() -> ExitCode {
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    #[error("cannot write: {0}")]
+    #[error("cannot write the output: {0}")]
     Output(io::Error),
     #[error(transparent)]
     Client(#[from] ClientError),
@@ -131,6 +134,26 @@ fn first_step() -> &'static str {
     } else {
         "\nThis host has no configuration yet. `vipctl init` writes it"
     }
+}
+
+/// What to do about an error of the operating system, as a line that follows the message.
+#[allow(clippy::wildcard_enum_match_arm, reason = "all other kinds get the same advice")]
+fn next_step(error: &io::Error) -> &'static str {
+    use io::ErrorKind as Kind;
+    match error.kind() {
+        Kind::PermissionDenied => "\nCheck the permissions, or use sudo",
+        Kind::NotFound | Kind::NotADirectory | Kind::IsADirectory => "\nCheck the path",
+        Kind::AlreadyExists => "\nMove the existing file away, or use another path",
+        Kind::StorageFull | Kind::QuotaExceeded => "\nMake room on that file system",
+        Kind::ReadOnlyFilesystem => "\nMount that file system for writing, or use another path",
+        Kind::InvalidData => "\nUse UTF-8 text",
+        _ => "\nTry again. If this repeats, check `dmesg` and the limits in `ulimit -a`",
+    }
+}
+
+/// Says what vipctl could not do, why, and what to do next.
+fn cannot(what: &str, error: &io::Error) -> Failure {
+    Failure::Other(format!("cannot {what}: {error}{}", next_step(error)))
 }
 
 fn run(args: &Vipctl) -> Result<u8, Failure> {
@@ -185,7 +208,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| Failure::Other(format!("cannot start: {e}")))
+        .map_err(|e| cannot("start", &e))
 }
 
 async fn status(common: &Common, args: &StatusArgs) -> Result<u8, Failure> {
@@ -321,7 +344,11 @@ fn show(page: &Page, common: &Common) -> Result<(), Failure> {
     if page.missed > 0 {
         print_error(
             common,
-            &format!("{} events were lost, because there were too many", page.missed),
+            &format!(
+                "{} events are not shown, because there were too many. See `journalctl -u vipd` \
+                 for them",
+                page.missed
+            ),
         );
     }
     let zone = jiff::tz::TimeZone::system();
@@ -440,7 +467,7 @@ fn confirmed(question: &str) -> Result<bool, Failure> {
     let mut answer = String::new();
     io::stdin()
         .read_line(&mut answer)
-        .map_err(|e| Failure::Other(format!("cannot read the answer: {e}")))?;
+        .map_err(|e| cannot("read your answer, so nothing was done", &e))?;
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
@@ -500,14 +527,19 @@ fn file(path: &Path) -> Result<(String, String), Failure> {
         Ok(text) => Ok((name, text)),
         Err(e) => {
             let hint = if path == Path::new(CONFIG_FILE) { first_step() } else { "" };
+            let hint = if hint.is_empty() { next_step(&e) } else { hint };
             Err(Failure::Other(format!("cannot read {name}: {e}{hint}")))
         }
     }
 }
 
 fn take_rights() -> Result<Rights, Failure> {
-    rights::become_daemon()
-        .map_err(|e| Failure::Other(format!("cannot run the checks as user {DAEMON}: {e}")))
+    rights::become_daemon().map_err(|e| {
+        Failure::Other(format!(
+            "cannot run the checks as user {DAEMON}: {e}\nCheck `id {DAEMON}`, and that this \
+             shell has CAP_SETUID and CAP_SETGID"
+        ))
+    })
 }
 
 async fn examine(common: &Common, args: &DoctorArgs) -> Result<u8, Failure> {
@@ -564,8 +596,12 @@ fn keygen(args: &KeygenArgs) -> Result<u8, Failure> {
 /// Makes vipd's user the owner of a secret file. Warns if that user does not exist.
 fn give_to_daemon(file: &Path) -> Result<(), Failure> {
     let name = file.display();
-    let result = rights::give_to_daemon(file)
-        .map_err(|e| Failure::Other(format!("cannot make {DAEMON} the owner of {name}: {e}")))?;
+    let result = rights::give_to_daemon(file).map_err(|e| {
+        Failure::Other(format!(
+            "cannot make {DAEMON} the owner of {name}: {e}\nvipd cannot read the file until you \
+             run `chown {DAEMON} {name}`"
+        ))
+    })?;
     if result == Rights::NoSuchUser {
         let warning = format!(
             "warning: vipd cannot read {name}, because this host has no user {DAEMON}. Run \
@@ -578,7 +614,7 @@ fn give_to_daemon(file: &Path) -> Result<(), Failure> {
 }
 
 fn cannot_write(path: &Path, why: &io::Error) -> Failure {
-    Failure::Other(format!("cannot write {}: {why}", path.display()))
+    cannot(&format!("write {}", path.display()), why)
 }
 
 fn man(dir: Option<&Path>) -> Result<u8, Failure> {
@@ -667,7 +703,7 @@ fn replay(file: &Path) -> Result<u8, Failure> {
         print("\nthe trace is incomplete: nothing after the gap was compared".to_owned())?;
     }
     if replayed.differences.is_empty() {
-        print("this version does the same".to_owned())?;
+        print("this version of vipd acts exactly as the recorded one did".to_owned())?;
         return Ok(exit::OK);
     }
     Ok(exit::FAILED)

@@ -476,11 +476,11 @@ impl Addresses {
     }
 
     /// The first problem that prevents serving.
-    pub(crate) fn trouble(&self) -> Option<(IpAddr, Trouble)> {
+    pub(crate) fn trouble(&self) -> Option<(&AddressSpec, Trouble)> {
         if self.counts.trouble == 0 {
             return None;
         }
-        self.slots.iter().find_map(|s| s.trouble.map(|t| (s.spec.ip, t)))
+        self.slots.iter().find_map(|s| s.trouble.map(|t| (&s.spec, t)))
     }
 
     /// Restarts the announcements of all present addresses, for example after a conflict.

@@ -206,7 +206,7 @@ impl View<'_> {
             outlook,
             routing: self.routing.status(self.host, group),
             conditions: {
-                let mut all = group_conditions(now, group);
+                let mut all = group_conditions(now, group, &self.host.links);
                 all.extend(self.peer_conditions(now, group));
                 all.extend(self.conflict(now, group));
                 all.extend(self.routing.conditions(self.host, group));
@@ -328,11 +328,12 @@ fn check_status(check: &CheckState) -> CheckStatus {
 }
 
 /// All conditions of a group.
-fn group_conditions(now: Instant, group: &Group) -> Vec<Condition> {
+fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition> {
     let mut all = Vec::new();
     all.extend(group.not_ready().map(|why| Condition::new(group.since(), why)));
-    if let Some((ip, trouble)) = group.addresses.trouble() {
-        all.push(Condition::new(group.since(), message::Address::Trouble(ip, trouble)));
+    if let Some((spec, trouble)) = group.addresses.trouble() {
+        let fact = message::Address::Trouble(spec.ip, links.get(spec.index), trouble);
+        all.push(Condition::new(group.since(), fact));
     }
     if let Some(at) = group.history.flap_damping().recovers_at().filter(|_| !group.is_active()) {
         let (relapses, preempt) = (group.history.flap_damping().relapses(), group.config.preempt);

@@ -204,7 +204,8 @@ pub(crate) fn proxy_down(proxy: &ProxySupervisor) -> Option<String> {
 
 /// Why this host is unfit.
 pub(crate) fn unfit_reason(group: &Group) -> String {
-    if let Some((ip, trouble)) = group.addresses.trouble() {
+    if let Some((spec, trouble)) = group.addresses.trouble() {
+        let ip = spec.ip;
         return match trouble {
             Trouble::NotAdded(why) => format!("{ip} could not be added: {why}"),
             Trouble::NotRemoved(why) => format!("{ip} could not be removed: {why}"),

@@ -49,9 +49,9 @@ impl Shell {
         let names: Vec<_> = voters.iter().filter_map(|v| names.get(v.index()).copied()).collect();
         if let Err(error) = self.loans.write(&names) {
             tracing::error!(
-                "cannot store the votes that other hosts lent to this one: {error}. After a \
-                 restart of vipd this host could not serve alone. Start vipd on the other hosts \
-                 first"
+                "cannot store the votes that stopped hosts gave to this one: {error}. Clients \
+                 notice nothing now, but after a restart of vipd this host could not serve alone. \
+                 Make room in /run, and start vipd on the other hosts before you restart it here"
             );
         }
     }

@@ -158,7 +158,9 @@ impl Service {
         let said = decided.all.iter().find(|d| d.about == about && d.at == version);
         if said.is_none() {
             return Err(ReloadError::Refused(
-                "there are too many decisions: end one of them first".to_owned(),
+                "too many standbys, bans and maintenances are in force: end one first. `vipctl \
+                 status` lists them"
+                    .to_owned(),
             ));
         }
         // The operator has seen what is missing.

@@ -71,7 +71,11 @@ impl Fencing {
         let agents = Agents::new(runtime_dir);
         let left = agents.reap();
         if left > 0 {
-            tracing::info!(left, "processes of fence agents that an earlier run left were killed");
+            tracing::info!(
+                left,
+                "killed fence agents that were still running from before this start of vipd. \
+                 Nothing needs to be done"
+            );
         }
         let (mut file, history) = History::open_fencing(state_dir);
         Self {
@@ -193,7 +197,7 @@ impl Service {
                 }
                 Err((why, _)) => why.to_string(),
             };
-            tracing::info!(node = victim, "{text} ({:.1} s)", took.as_secs_f64());
+            tracing::info!(node = victim, "fence agent {text} ({:.1} s)", took.as_secs_f64());
             requests::send(&this.inbox, Input::Fence(FenceEvent::DeviceFinished { run, result }))
                 .await;
         });

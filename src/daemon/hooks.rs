@@ -153,8 +153,9 @@ impl Hooks {
         let mut busy = self.0.busy.subscribe();
         if tokio::time::timeout(LAST_CALLS, busy.wait_for(|busy| *busy == 0)).await.is_err() {
             tracing::warn!(
-                "vipd is stopping, and kills the hooks that still run after {LAST_CALLS:?}. Their \
-                 work may be incomplete. Check it, and make them faster"
+                "vipd is stopping, and kills the hooks that still run after {LAST_CALLS:?}. The \
+                 addresses are not affected, but the work of the hooks may be incomplete. Check \
+                 it, and make them faster"
             );
         }
     }
@@ -191,19 +192,27 @@ impl Hooks {
             let known = || all.hooks.iter().map(|h| h.name.as_str()).collect::<Vec<_>>().join(", ");
             let hook = all.hooks.iter().find(|h| h.name == name);
             let hook = hook.ok_or_else(|| match known().as_str() {
-                "" => "the file has no hooks".to_owned(),
+                "" => "the file has no hooks: add a [[hook]], and run `vipctl reload`".to_owned(),
                 known => format!("there is no hook {name}; there is: {known}"),
             })?;
             let group = group.map(str::to_owned).or_else(|| hook.groups.first().cloned());
             let group = group.or_else(|| all.states.first().map(str::to_owned)).unwrap_or_default();
             let priority = all.states.priority(&group);
-            let priority = priority.ok_or_else(|| format!("there is no group {group}"))?;
+            let priority = priority.ok_or_else(|| {
+                format!("there is no group {group}; `vipctl status` lists the groups")
+            })?;
             (hook.clone(), HookEvent::sample(clock::now(), &group, priority, state))
         };
         // The API answers within this time.
         let limit = hook.timeout.min(LONGEST_WAIT);
         let last = self.0.call(&hook, &event, Timestamp::now(), limit).await;
-        let last = last.ok_or("the style of this hook has no name for this event")?;
+        let last = last.ok_or_else(|| {
+            format!(
+                "hook {name} was not called, because its `style` has no event for the state {}. \
+                 Choose another state with --state",
+                state.word()
+            )
+        })?;
         Ok(HookReport { name: hook.name, target: hook.what.target(), call: last })
     }
 }
@@ -233,8 +242,8 @@ impl Shared {
                 }
             }
             Err(error) => tracing::error!(
-                "a hook script could not be checked: {error}. It may fail at the next event. Test \
-                 it with `vipctl hook NAME`"
+                "a hook script could not be checked: {error}. The addresses are not affected, but \
+                 the hook may fail at the next event. Test it with `vipctl hook NAME`"
             ),
         }
     }

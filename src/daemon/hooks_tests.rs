@@ -147,7 +147,7 @@ async fn a_failure_is_reported_until_a_call_succeeds() {
     let why = rig.hooks.test("h1", None, State::Active).await.unwrap_err();
     assert_eq!(why, "there is no hook h1; there is: h0");
     let why = rig.hooks.test("h0", Some("c"), State::Active).await.unwrap_err();
-    assert_eq!(why, "there is no group c");
+    assert_eq!(why, "there is no group c; `vipctl status` lists the groups");
 }
 
 #[tokio::test]

@@ -83,8 +83,8 @@ impl Instance {
             }
             Err(error) => {
                 tracing::warn!(
-                    "cannot lock {}: {error}. vipd goes on, but a second vipd could use the same \
-                     files. Check the owner and the free space of that directory",
+                    "cannot lock {}: {error}. Clients notice nothing, but a second vipd could use \
+                     the same files. Check the owner and the free space of that directory",
                     dir.display()
                 );
                 None

@@ -173,7 +173,11 @@ impl Service {
             ReloadError::Refused(shown)
         })?;
         let host = in_force.addresses(&self.node).into_iter().next().ok_or_else(|| {
-            ReloadError::Refused("the cluster has no `secret`: create one first".to_owned())
+            ReloadError::Refused(
+                "the cluster has no `secret`, which a new host needs to join. Create one with \
+                 `vipctl keygen FILE`, copy it to all hosts, and set `secret` under [cluster]"
+                    .to_owned(),
+            )
         })?;
         let secret = random::bits().map_err(|e| ReloadError::Refused(e.to_string()))?;
         let token = Token { name, host, secret: format!("{secret:032x}") };
@@ -190,8 +194,9 @@ impl Service {
     ) -> io::Result<()> {
         tracing::warn!(
             host = token.edit.name(),
-            "a new host fetches the configuration and keys with a valid token. If no operator has \
-             added it, remove it and change the key"
+            "a new host fetches the configuration and keys with a valid token. If an operator ran \
+             `vipctl node add`, nothing needs to be done. Otherwise run `vipctl node remove` for \
+             it, and change the key with `vipctl keygen`"
         );
         let file = token.edit.apply(self.files.in_force().text()).map_err(io::Error::other)?;
         let known = files::hash(&file).ok_or(io::ErrorKind::InvalidData)?;

@@ -115,8 +115,9 @@ impl MembershipFile {
                 if before.as_ref() == Some(&to) { Ok(()) } else { saving.within(LOAN).await };
             if let Err(why) = &saved {
                 tracing::error!(
-                    "this host cannot lend its vote to {to}, which may stop serving until another \
-                     host is back: {}: {why}. Repair the disk, and start vipd again",
+                    "vipd is stopping and cannot give its vote to {to}, because it cannot write \
+                     to {}: {why}. {to} may stop serving until another host is back. Repair the \
+                     disk, and start vipd again",
                     this.file.dir().display()
                 );
                 this.change(|latest| latest.lent = before);

@@ -106,19 +106,24 @@ enum StartError {
     #[error(transparent)]
     Instance(#[from] InstanceError),
     #[error(
-        "kernel sockets: {0}; vipd needs CAP_NET_ADMIN and CAP_NET_RAW: start its unit, or run it as root"
+        "cannot open kernel sockets: {0}; vipd needs CAP_NET_ADMIN and CAP_NET_RAW: use \
+         `systemctl start vipd`, or run it as root"
     )]
     Capabilities(std::io::Error),
     #[error("{}: {source}; give --state-dir a directory that vipd may write to", path.display())]
     State { path: PathBuf, source: std::io::Error },
     #[error(
-        "{}: {source}; the votes of an earlier run are there and can be neither replaced nor removed: \
-         if this run voted, two hosts could serve at once", path.display()
+        "cannot replace or remove the stored votes in {}: {source}. With outdated votes two hosts \
+         could serve at once, so this host neither votes nor serves. Let vipd write to that \
+         directory, then run `systemctl restart vipd`", path.display()
     )]
     Votes { path: PathBuf, source: std::io::Error },
-    #[error("--record {}: {why}", path.display())]
+    #[error("--record {}: {why}. Correct that, or start vipd without --record", path.display())]
     Trace { path: PathBuf, why: String },
-    #[error("{what}: {source}")]
+    #[error(
+        "{what}: {source}. This host neither votes nor serves. Check `dmesg`, and the limits in \
+         `systemctl show vipd`"
+    )]
     Io { what: &'static str, source: std::io::Error },
 }
 
@@ -139,7 +144,10 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
     {
         return fail(
             exit::FAILED,
-            &format!("cannot check with the rights of the service: {error}"),
+            &format!(
+                "cannot check with the rights of the service: {error}. Run the check as root with \
+                 CAP_SETUID and CAP_SETGID"
+            ),
         );
     }
     if args.store {
@@ -148,7 +156,15 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
     }
     let started = match startup::begin() {
         Ok(started) => started,
-        Err(error) => return fail(exit::FAILED, &format!("the service runtime: {error}")),
+        Err(error) => {
+            return fail(
+                exit::FAILED,
+                &format!(
+                    "cannot start: {error}. Check the limits for open files and threads in \
+                     `systemctl show vipd`"
+                ),
+            );
+        }
     };
     if args.commands {
         return run_commands(started);
@@ -211,7 +227,13 @@ fn run_commands((runtime, mut signals): Started) -> ExitCode {
     });
     match served {
         Ok(()) => ExitCode::from(exit::OK),
-        Err(error) => fail(exit::FAILED, &format!("standard input is no socket: {error}")),
+        Err(error) => fail(
+            exit::FAILED,
+            &format!(
+                "standard input is no socket: {error}. Only vipd-commands.service may run `vipd \
+                 --commands`"
+            ),
+        ),
     }
 }
 
@@ -237,7 +259,13 @@ fn restart() -> ExitCode {
     let mut words = std::env::args_os();
     let mut program = std::process::Command::new("/proc/self/exe");
     program.arg0(words.next().unwrap_or_default()).args(words);
-    fail(exit::FAILED, &format!("cannot restart: {}", program.exec()))
+    fail(
+        exit::FAILED,
+        &format!(
+            "cannot restart: {}. This witness does not vote until vipd is started again",
+            program.exec()
+        ),
+    )
 }
 
 /// Reads the configuration with `load`, and tries again while `is_temporary` says that the error
@@ -276,7 +304,7 @@ fn run_logged(args: &cli::Vipd, run: impl FnOnce() -> Result<bool, StartError>) 
     let code = match run() {
         Ok(clean) => ExitCode::from(if clean { exit::OK } else { exit::FAILED }),
         Err(error) => {
-            tracing::error!("{error}");
+            tracing::error!("cannot start: {error}");
             startup::slow_down();
             ExitCode::from(exit::FAILED)
         }

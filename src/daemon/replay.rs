@@ -56,7 +56,7 @@ pub enum ReplayError {
     #[error("{0}")]
     Read(#[from] io::Error),
     /// A line is malformed.
-    #[error("line {line}: {why}")]
+    #[error("line {line}: {why}. Use an unchanged file of `vipd --record`")]
     Line {
         /// Its number.
         line: u64,
@@ -64,7 +64,7 @@ pub enum ReplayError {
         why: String,
     },
     /// The file is empty.
-    #[error("the trace is empty")]
+    #[error("the trace is empty. Record one with `vipd --record FILE`")]
     Empty,
 }
 

@@ -83,8 +83,10 @@ pub(super) async fn reload(
     notify::reloading();
     let result = work.await;
     match &result {
-        Ok(report) if report.changes.is_empty() => tracing::info!("reloaded: nothing changed"),
-        Ok(report) => tracing::info!(changes = report.changes.join("; "), "reloaded"),
+        Ok(report) if report.changes.is_empty() => {
+            tracing::info!("configuration reloaded: nothing changed");
+        }
+        Ok(report) => tracing::info!(changes = report.changes.join("; "), "configuration reloaded"),
         Err(error) => tracing::error!(
             "reload refused, so the previous configuration stays in force. Correct this, and run \
              `vipctl reload`: {error}"

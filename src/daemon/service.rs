@@ -80,9 +80,12 @@ pub(super) enum LoadError {
     Invalid(String),
     #[error("{}: {source}", path.display())]
     NotANode { path: PathBuf, source: HostError },
-    #[error("secret {}: {why}", path.display())]
+    #[error("secret {}: {why}; `vipctl doctor` says how to repair it", path.display())]
     Secret { path: PathBuf, why: String },
-    #[error("password-file {} of group {group:?}: {why}", path.display())]
+    #[error(
+        "password-file {} of group {group:?}: {why}; `vipctl doctor` says how to repair it",
+        path.display()
+    )]
     Password { path: PathBuf, group: String, why: String },
 }
 
@@ -453,7 +456,10 @@ impl Service {
     }
 
     pub(super) fn stop(&self, signal: &str) {
-        tracing::info!(signal, "stopping: giving up every address");
+        tracing::info!(
+            signal,
+            "vipd is stopping and gives up its addresses. Another host takes over if it can"
+        );
         notify::stopping("giving up every address");
         if self.inbox.try_send(Input::Stop).is_err() {
             tracing::error!("{CANNOT_STOP}");
@@ -465,7 +471,10 @@ impl Service {
     async fn stop_before_host(self: Arc<Self>) {
         let Some(shutdown) = HostShutdown::announced().await else { return };
         *self.host_shutdown.lock().unwrap_or_else(PoisonError::into_inner) = Some(shutdown);
-        tracing::info!("this host is shutting down: giving up every address first");
+        tracing::info!(
+            "this host is shutting down, so vipd gives up its addresses before the proxy stops. \
+             Another host takes over if it can"
+        );
         if self.inbox.try_send(Input::Stop).is_err() {
             tracing::error!("{CANNOT_STOP}");
         }
@@ -475,16 +484,21 @@ impl Service {
     fn leave(&self, why: &str) {
         if let Some(trouble) = self.start_problem() {
             tracing::warn!(
-                "the next run could not continue, so this one gives up every address: {trouble}. \
-                 Another host takes over if it can. Run `vipctl check` before you start vipd"
+                "vipd gives up its addresses instead of keeping them during the restart, because \
+                 it could not continue afterwards: {trouble}. Another host takes over if it can. \
+                 Run `vipctl check` before you start vipd"
             );
             return self.stop(why);
         }
-        tracing::info!(why, "stopping: leaving every address to the next run");
+        tracing::info!(
+            why,
+            "vipd ends for a restart. It keeps its addresses in place where it can, so that \
+             clients are still served"
+        );
         if self.inbox.try_send(Input::Restart).is_err() {
             tracing::error!("{CANNOT_STOP}");
         }
-        notify::stopping("leaving every address to the next run");
+        notify::stopping("restarting");
     }
 
     /// Why the next run would not start, or not keep the watchdog alive that this run leaves armed.
@@ -724,7 +738,10 @@ impl Backend for ApiBackend {
     ) -> Result<Connections, ReloadError> {
         let status = self.0.ask(Input::Status).await?;
         self.0.clients.count(&status, &group, before).ok_or_else(|| {
-            ReloadError::Refused(format!("this node has no list of connections to {group:?}"))
+            ReloadError::Refused(format!(
+                "this node cannot count the connections to {group:?}: it knows no such group, or \
+                 no holder that reports them. Check `vipctl status`, or move without --drain"
+            ))
         })
     }
 
@@ -754,8 +771,11 @@ impl Backend for ApiBackend {
         group: Option<String>,
         state: String,
     ) -> Result<HookReport, ReloadError> {
-        let state = State::of(&state)
-            .ok_or_else(|| ReloadError::Refused(format!("a group has no state {state:?}")))?;
+        let state = State::of(&state).ok_or_else(|| {
+            ReloadError::Refused(format!(
+                "a group has no state {state:?}; use active, backup, fault or stop"
+            ))
+        })?;
         let report = self.0.hooks.test(&name, group.as_deref(), state).await;
         report.map_err(ReloadError::Refused)
     }

@@ -69,8 +69,8 @@ mod tests {
         let mut all = vec![(server(1), Ok(36)), (server(2), Ok(0))];
         let good = report(Instant::BOOT, "hap1", &all);
         assert_eq!((good.kind.as_str(), good.severity), ("sessions-ended", Severity::Info));
-        let text =
-            "the sessions that hap1 left were ended: 36 on 192.0.2.1:5432, 0 on 192.0.2.2:5432";
+        let text = "the database sessions that hap1 left were ended: 36 on 192.0.2.1:5432, 0 on \
+                     192.0.2.2:5432";
         assert_eq!(good.text, text);
         all[1].1 = Err("refused".to_owned());
         let bad = report(Instant::BOOT, "hap1", &all);

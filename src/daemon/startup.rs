@@ -148,7 +148,10 @@ pub(super) async fn read<T, E: std::fmt::Display>(
         };
         let (why, is_temporary) = (error.to_string(), is_temporary(&error));
         if is_temporary && why != attempts.why {
-            tell(&format!("{why}; trying again"));
+            tell(&format!(
+                "{why}; trying again. vipd does not start until this is repaired: run `vipctl \
+                 doctor`"
+            ));
             notify::status(&format!("waiting: {why}"));
         }
         if let Some(code) = attempts.failed(&why, is_temporary) {

@@ -41,7 +41,10 @@ fn find_tracker(node: &Node, track: &Track, notes: &mut Notes) -> Option<Tracker
     });
     let why = match &tracker {
         None if node.host.refused_scripts.contains(&track.name) => return None,
-        None => "there is no such script, so keepalived checks nothing",
+        None => {
+            "there is no such script, so keepalived checks nothing. Add a [[check]] if you need \
+             one"
+        }
         Some(tracker) if tracker.reverse || track.reverse => {
             "vipd has no `reverse`. Write a script that fails when this host must not serve"
         }
@@ -86,7 +89,11 @@ fn add_check(
     let same = |check: &&mut Check| check.keepalived_name == track.name && check.weight == weight;
     if let Some(known) = all.iter_mut().find(same) {
         if known.tracker.probe != tracker.probe {
-            let text = format!("{}: differs between the hosts. The first one was used", track.name);
+            let text = format!(
+                "{}: differs between the hosts. The first one was used: check that it suits all \
+                 hosts",
+                track.name
+            );
             notes.changed(&tracker.at, text);
         }
         known.groups.insert(group.name.clone());
@@ -159,9 +166,9 @@ fn moves_address(
     }
     if all_weights > gap && !is_nopreempt {
         let text = format!(
-            "{}: with keepalived, the address moved only after several checks had failed. \
-                     vipd moves it to a healthier host after the first failure. `stickiness` in \
-                     the group sets by how much the holder's penalty may be higher",
+            "{}: with keepalived, the address moved only after several checks had failed. vipd \
+             moves it to a healthier host after the first failure. `stickiness` in the group sets \
+             by how much the holder's penalty may be higher",
             group.name
         );
         notes.changed(at, text);

@@ -193,7 +193,13 @@ fn other_setting(statement: &Statement, key: &str, notes: &mut Notes) {
             format!("{key}: vipd sends no mail. Use a [[hook]] or Prometheus for notifications"),
         );
     } else {
-        notes.not_converted(&statement.at, format!("{key}: vipd does not support this"));
+        notes.not_converted(
+            &statement.at,
+            format!(
+                "{key}: vipd does not support this, so it was left out. Check whether you depend \
+                 on it"
+            ),
+        );
     }
 }
 
@@ -212,7 +218,11 @@ fn parse_value<T: std::str::FromStr>(setting: &Statement, notes: &mut Notes) -> 
     } else {
         notes.not_converted(
             &setting.at,
-            format!("{} {}: this value is not valid", setting.key(), setting.values()),
+            format!(
+                "{} {}: this value is not valid, so it was left out. Correct it, and import again",
+                setting.key(),
+                setting.values()
+            ),
         );
     }
     value
@@ -231,7 +241,8 @@ impl Host {
                     &setting.at,
                     format!(
                         "{}: vipd uses only the standard group. A keepalived with another group \
-                         does not receive its adverts, and both would serve the address",
+                         does not receive its adverts, and both would serve the address. Remove \
+                         this setting on all hosts before you convert the first one",
                         setting.words.join(" ")
                     ),
                 ),
@@ -280,8 +291,14 @@ impl Host {
             }
         }
         let Some(script) = script else {
-            return notes
-                .not_converted(&block.at, format!("{}: there is no `script`", block.values()));
+            return notes.not_converted(
+                &block.at,
+                format!(
+                    "{}: there is no `script`, so no check was written. Add a [[check]] if you \
+                     need one",
+                    block.values()
+                ),
+            );
         };
         if probe::has_secret(&script) {
             let text = format!(
@@ -311,8 +328,14 @@ impl Host {
             }
         }
         let Some(process) = process else {
-            return notes
-                .not_converted(&block.at, format!("{}: there is no `process`", block.values()));
+            return notes.not_converted(
+                &block.at,
+                format!(
+                    "{}: there is no `process`, so no check was written. Add a [[check]] if you \
+                     need one",
+                    block.values()
+                ),
+            );
         };
         tracker.probe = Probe::process(&process);
         self.trackers.insert(block.word(1).to_owned(), tracker);
@@ -349,7 +372,11 @@ impl Host {
                 let Some(member) = self.instances.iter_mut().find(|i| i.name == *name) else {
                     notes.mistake(
                         &Place::default(),
-                        format!("vrrp_sync_group {}: there is no vrrp_instance {name}", sync.name),
+                        format!(
+                            "vrrp_sync_group {}: there is no vrrp_instance {name}, so that member \
+                             was left out",
+                            sync.name
+                        ),
                     );
                     continue;
                 };
@@ -361,15 +388,20 @@ impl Host {
 
     fn read_instance(&mut self, block: &Statement, notes: &mut Notes) {
         let Some(mut new) = Instance::new(block, self.version) else {
-            let text =
-                format!("{}: there is no virtual_router_id from 1 to 255", block.words.join(" "));
+            let text = format!(
+                "{}: there is no virtual_router_id from 1 to 255. Add one, and import again",
+                block.words.join(" ")
+            );
             return notes.not_converted(&block.at, text);
         };
         for setting in &block.block {
             new.read_setting(setting, notes);
         }
         if new.addresses.is_empty() {
-            let text = format!("{}: there is no address, so vipd has nothing to hold", new.name);
+            let text = format!(
+                "{}: there is no address, so vipd has nothing to hold, and no group was written",
+                new.name
+            );
             return notes.not_converted(&new.at, text);
         }
         new.refresh = new.refresh.or(self.refresh);
@@ -532,7 +564,13 @@ impl Instance {
             "state" => {
                 notes.converted(setting);
                 if !["MASTER", "BACKUP"].contains(&setting.word(1)) {
-                    notes.mistake(&setting.at, format!("state {} means BACKUP", setting.word(1)));
+                    notes.mistake(
+                        &setting.at,
+                        format!(
+                            "state {} means BACKUP to keepalived. vipd needs no initial state",
+                            setting.word(1)
+                        ),
+                    );
                 }
             }
             "interface" => {
@@ -647,7 +685,10 @@ impl Instance {
                 Some(address) => self.addresses.push(address),
                 None => notes.not_converted(
                     &line.at,
-                    format!("{}: this is not a valid address", line.words.join(" ")),
+                    format!(
+                        "{}: this is not a valid address. Correct it, and import again",
+                        line.words.join(" ")
+                    ),
                 ),
             }
         }

@@ -110,7 +110,10 @@ pub(super) fn merge(
     }
     let added = hosts.iter().zip(members).filter(|(n, m)| m.is_none() && !n.keeps_keepalived);
     for (node, _) in added {
-        let text = format!("{}: {} can now hold it as well", common.name, node.name);
+        let text = format!(
+            "{}: {} can now hold it as well, because all hosts have the same configuration",
+            common.name, node.name
+        );
         notes.changed(&common.at, text);
         common.interface = None;
     }
@@ -315,7 +318,10 @@ fn unknown_peers(
             }
         }
         if member.peers.contains(&node.address) {
-            let text = format!("{}: {} lists itself as a peer", member.name, node.name);
+            let text = format!(
+                "{}: {} lists itself as a peer. vipd sends only to the other hosts",
+                member.name, node.name
+            );
             notes.mistake(&member.at, text);
         }
         let is_other = |ip: &&IpAddr| {

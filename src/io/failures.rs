@@ -56,15 +56,15 @@ impl FailureFile {
         let (lines, damaged) = read
             .inspect_err(|error| {
                 tracing::warn!(
-                    "cannot read {path}: {error}. Earlier failures of a proxy are forgotten. Check \
-                     the owner of the file, and the disk"
+                    "cannot read {path}: {error}. Clients notice nothing, but vipd forgets \
+                     earlier failures of a proxy. Check the owner of the file, and the disk"
                 );
             })
             .unwrap_or_default();
         if damaged > 0 {
             tracing::warn!(
-                "{path}: skipped damaged lines, so failures of a proxy are forgotten. If this \
-                 repeats, check the disk"
+                "{path}: skipped damaged lines, so failures of a proxy are forgotten. Clients \
+                 notice nothing. If this repeats, check the disk"
             );
         }
         lines.into_iter().map(|line| line.failures(now)).collect()

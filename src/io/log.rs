@@ -59,7 +59,7 @@ pub enum LogError {
         source: tracing_subscriber::filter::ParseError,
     },
     /// The writer's thread could not be started.
-    #[error("log thread: {0}")]
+    #[error("cannot start the thread for the log: {0}. Check TasksMax in `systemctl show vipd`")]
     Thread(io::Error),
     /// Logging is already set up.
     #[error("{0}")]

@@ -122,7 +122,11 @@ impl MembershipRecord {
         let emptied = fs::File::create(format!("/proc/self/fd/{}", old.as_raw_fd()));
         if let Err(error) = emptied.and_then(|old| old.sync_all()) {
             let path = self.path.display();
-            tracing::warn!("cannot empty an old version of {path}: {error}. Never put it back");
+            tracing::warn!(
+                "cannot empty an outdated copy of {path}, which somebody moved or hard-linked: \
+                 {error}. Clients notice nothing, but if it is put back, two hosts may serve at \
+                 once. Delete that copy"
+            );
         }
     }
 

@@ -39,13 +39,16 @@ pub enum SecretError {
         source: KeyError,
     },
     /// The file already exists and was not changed.
-    #[error("{} is there already; --add puts a new key on top of those in it", path.display())]
+    #[error("{} is there already. To add a new key to it, use --add", path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
     /// The kernel returned no random bytes.
-    #[error("getrandom: {0}")]
+    #[error(
+        "the kernel gave no random bytes for a key: {0}. Check that no seccomp filter blocks \
+         getrandom"
+    )]
     Random(io::Error),
 }
 

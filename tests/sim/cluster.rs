@@ -79,7 +79,7 @@ fn every_host_says_whose_vote_is_lent_and_accepts_the_confirmation() {
     for host in [first, second] {
         let text = cluster.condition(host, "vote-lent").unwrap();
         assert!(text.contains(&format!("vipctl fence confirm {lost}")), "{text}");
-        let reason = format!("{lender} lent its vote to {lost}");
+        let reason = format!("{lender} gave its vote to {lost}");
         assert!(cluster.condition(host, "nobody-serves").unwrap().contains(&reason));
         assert_eq!(cluster.condition(host, "peer-unfit"), None, "they refer to each other");
         for candidate in cluster.group(host).candidates {

@@ -35,7 +35,9 @@ pub(super) async fn audit(common: &Common, args: &AuditArgs) -> Result<u8, Failu
     let (mut lines, mut missing) = (Vec::new(), Vec::new());
     for (source, trace) in traces {
         match trace.map(|trace| lease_trace::parse(&trace).collect::<Vec<_>>()) {
-            Ok(more) if more.is_empty() => missing.push(format!("{source}: not a lease trace")),
+            Ok(more) if more.is_empty() => missing.push(format!(
+                "{source}: not a lease trace. Create one with `vipctl audit --export >FILE`"
+            )),
             Ok(more) => lines.extend(more),
             Err(why) => missing.push(format!("{source}: {why}")),
         }

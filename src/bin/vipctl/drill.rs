@@ -69,12 +69,22 @@ pub(super) async fn drill(common: &Common, args: &DrillArgs) -> Result<u8, Failu
 /// The address and port that clients connect to.
 fn address(status: &Status, args: &DrillArgs) -> Result<SocketAddr, Failure> {
     let group = status.groups.iter().find(|group| group.name == args.group);
-    let group = group.ok_or_else(|| Failure::Other(format!("there is no group {}", args.group)))?;
+    let group = group.ok_or_else(|| {
+        Failure::Other(format!(
+            "there is no group {}; `vipctl status` lists the groups",
+            args.group
+        ))
+    })?;
     let ip = |text: &str| text.split('/').next()?.parse::<IpAddr>().ok();
     let mut all = group.addresses.iter().filter_map(|address| ip(&address.address));
     // A link-local address would need an interface.
     let ip = all.find(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
-    let ip = ip.ok_or_else(|| Failure::Other(format!("{} has no address", args.group)))?;
+    let ip = ip.ok_or_else(|| {
+        Failure::Other(format!(
+            "{} has no address that a drill can test: it needs one that is not link-local",
+            args.group
+        ))
+    })?;
     // A refused connection is an answer, too.
     let port = args.port.or_else(|| client_port(&args.group)).unwrap_or(80);
     Ok(SocketAddr::new(ip, port))

@@ -30,7 +30,10 @@ pub(super) async fn config(common: &Common, host: Option<&str>) -> Result<u8, Fa
         Failure::Usage(format!("there is no host {name}; the file has {}", names.join(", ")))
     })?;
     let text = found.text.as_ref().ok_or_else(|| {
-        Failure::Other(format!("{name} does not answer: {}", found.details.join("; ")))
+        Failure::Other(format!(
+            "{name} does not answer: {}. Run `vipctl doctor`, or read the file on {name}",
+            found.details.join("; ")
+        ))
     })?;
     print(text.as_bytes()).map(|()| exit::OK)
 }

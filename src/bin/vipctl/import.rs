@@ -25,7 +25,9 @@ pub(super) fn import(common: &Common, args: &ImportArgs) -> Result<u8, Failure> 
         args.files.iter().map(|file| source(file, args)).collect::<Result<Vec<_>, _>>()?;
     let unknown = args.keep.iter().chain(args.address.iter().map(|(host, _)| host));
     if let Some(host) = unknown.into_iter().find(|host| !sources.iter().any(|s| s.host == **host)) {
-        return Err(Failure::Usage(format!("{host} has no file among the arguments")));
+        return Err(Failure::Usage(format!(
+            "{host} has no file among the arguments. Add {host}=FILE, or correct the name"
+        )));
     }
     let dir = std::path::absolute(&args.dir).map_err(|e| Failure::Other(e.to_string()))?;
     let dir_text = dir.display().to_string();
@@ -44,7 +46,11 @@ pub(super) fn import(common: &Common, args: &ImportArgs) -> Result<u8, Failure> 
         Ok(made) => made,
         Err(ImportError::NoGroups(findings)) => {
             print(findings_text(&findings).as_bytes())?;
-            return Err(Failure::Other("no file has a vrrp_instance with an address".to_owned()));
+            return Err(Failure::Other(
+                "no file has a vrrp_instance with an address, so there is nothing to convert. \
+                 Name the keepalived.conf of each host"
+                    .to_owned(),
+            ));
         }
         Err(why) => return Err(Failure::Usage(why.to_string())),
     };

@@ -14,7 +14,7 @@ use vipd::config;
 use vipd::daemon::doctor;
 use vipd::io::{adverts, secret};
 
-use super::{Failure, cannot_write, give_to_daemon, print, runtime, stdout_color};
+use super::{Failure, cannot, cannot_write, give_to_daemon, print, runtime, stdout_color};
 
 /// How long to listen for existing virtual routers.
 const LISTEN: Duration = Duration::from_millis(1200);
@@ -105,14 +105,13 @@ fn ask(question: &str) -> Result<String, Failure> {
     io::stdout().flush().map_err(Failure::Output)?;
     let mut answer = String::new();
     let read = io::stdin().read_line(&mut answer);
-    read.map_err(|e| Failure::Other(format!("cannot read the answer: {e}")))?;
+    read.map_err(|e| cannot("read your answer, so nothing was written", &e))?;
     Ok(answer.trim().to_owned())
 }
 
 /// Finds this host's address in the network of the virtual address.
 pub(super) fn own(address: IpAddr) -> Result<Own, Failure> {
-    let all =
-        getifaddrs().map_err(|e| Failure::Other(format!("cannot read the addresses: {e}")))?;
+    let all = getifaddrs().map_err(|e| cannot("list the addresses of this host", &e.into()))?;
     let own = all.filter_map(|a| {
         let ip_of = |address: nix::sys::socket::SockaddrStorage| {
             let four = address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
@@ -130,8 +129,8 @@ pub(super) fn own(address: IpAddr) -> Result<Own, Failure> {
     near.ok_or_else(|| {
         Failure::Other(if same.is_empty() {
             format!(
-                "no interface of this host is in the network of {address}. vipd needs an address \
-                 of this host there"
+                "no interface of this host is in the network of {address}. Choose an address in a \
+                 network that `ip address` shows, or give this host an address there"
             )
         } else {
             format!(
@@ -146,7 +145,12 @@ pub(super) fn own(address: IpAddr) -> Result<Own, Failure> {
 fn other_host(host: &str, me: &str, own: &Own) -> Result<(String, IpAddr), Failure> {
     if let Some((name, address)) = host.split_once('=') {
         let address = address.parse();
-        let address = address.map_err(|_| Failure::Usage(format!("{host}: not an IP address")))?;
+        let address = address.map_err(|_| {
+            Failure::Usage(format!(
+                "{host}: not an IP address after the `=`. Write NAME=ADDRESS, such as \
+                 hap2=192.0.2.12"
+            ))
+        })?;
         return Ok((name.to_owned(), address));
     }
     if host == me {

@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 
 use super::decisions::operator;
 use super::files::apply_text;
-use super::{Failure, cannot_write, file, give_to_daemon, json, print, print_text};
+use super::{Failure, cannot, cannot_write, file, give_to_daemon, json, print, print_text};
 
 pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, Failure> {
     let edit = match command.clone() {
@@ -61,7 +61,7 @@ fn ask_token() -> Result<Token, Failure> {
     }
     let mut answer = String::new();
     let read = io::stdin().read_line(&mut answer);
-    read.map_err(|e| Failure::Other(format!("cannot read the token: {e}")))?;
+    read.map_err(|e| cannot("read the token", &e))?;
     answer.trim().parse().map_err(Failure::Usage)
 }
 
@@ -124,7 +124,11 @@ pub(super) async fn join(common: &Common) -> Result<u8, Failure> {
 /// Refuses a file with another address of this host, before anything is stored.
 fn check_address(file: &str, name: &str) -> Result<(), Failure> {
     let parsed = config::parse(file).map_err(|_| {
-        Failure::Other("the configuration is for another version of vipd: install that".to_owned())
+        Failure::Other(
+            "this version of vipd cannot read the cluster's configuration. Install the version \
+             that `vipd --version` shows on the other hosts, and join with a new token"
+                .to_owned(),
+        )
     })?;
     let own = parsed.0.nodes.iter().find(|node| node.name == name).map(|node| node.address);
     // A host can only bind to an address that it has.
@@ -151,7 +155,11 @@ fn store(welcome: &Welcome, secrets: &[Zeroizing<Vec<u8>>]) -> Result<(), Failur
     let file = Path::new(CONFIG_FILE);
     store_config(file, &welcome.file).map_err(|e| cannot_write(file, &e))?;
     for path in missing {
-        let text = format!("warning: copy {} from another host\n", path.display());
+        let text = format!(
+            "warning: the configuration needs {}, which was not transferred. Copy it from another \
+             host\n",
+            path.display()
+        );
         // A closed stderr is no reason to stop here.
         let _ = io::stderr().write_all(text.as_bytes());
     }

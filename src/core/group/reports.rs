@@ -44,17 +44,18 @@ impl Group {
         result: Result<(), Failure>,
         out: &mut Out<'_>,
     ) {
-        let was = self.addresses.trouble();
+        let had_trouble = self.addresses.trouble().is_some();
         self.addresses.done(now, slot, op, spec, result);
         if op == Op::Add {
             self.gap.address_added(now, spec.ip);
         }
-        if let (Err(why), None) = (result, was) {
+        if let (Err(why), false) = (result, had_trouble) {
             let trouble = match op {
                 Op::Add => Trouble::NotAdded(why),
                 Op::Del => Trouble::NotRemoved(why),
             };
-            self.note(now, message::Address::Trouble(spec.ip, trouble), out);
+            let link = out.links.get(spec.index);
+            self.note(now, message::Address::Trouble(spec.ip, link, trouble), out);
         }
     }
 
@@ -75,7 +76,7 @@ impl Group {
             AddressChange::Arrived => self.note(now, message::Address::Arrived(ip), out),
             AddressChange::Deleted => self.note(now, message::Address::Restored(ip), out),
             AddressChange::Contended => {
-                self.note(now, message::Address::Trouble(ip, Trouble::Contended), out);
+                self.note(now, message::Address::Trouble(ip, None, Trouble::Contended), out);
             }
         }
     }

@@ -32,7 +32,8 @@ impl From<Host<'_>> for Words {
             Host::KernelBusy => error(
                 Name::KernelBusy,
                 "the kernel does not answer, because something holds its network lock",
-                "This host cannot add or remove addresses",
+                "This host cannot add or remove addresses, so it can neither take over nor hand \
+                 over",
                 "Find the program with `ps -eo pid,wchan:20,cmd | grep rtnl`, and read `dmesg`",
             ),
             Host::JournalHung => warn(
@@ -44,7 +45,7 @@ impl From<Host<'_>> for Words {
             Host::Netlink(why) => warn(
                 Name::Netlink,
                 format!("vipd cannot watch the interfaces properly: {why}"),
-                "It may notice a lost link or address late",
+                "It may notice a lost link or address late, which delays a takeover",
                 "If this repeats, run `systemctl restart vipd`",
             ),
             Host::NoRealtime(why) => warn(
@@ -106,13 +107,15 @@ impl From<Port<'_>> for Words {
             Port::Http(why) => warn(
                 Name::HttpUnavailable,
                 format!("vipd cannot listen on {why}"),
-                "Metrics, health endpoints and the status page are not available",
+                "Metrics, health endpoints and the status page are not available; the virtual \
+                 addresses are not affected",
                 FREE_IT,
             ),
             Port::Files(address, why) => warn(
                 Name::FilesPortClosed,
                 format!("vipd cannot listen on TCP {address}: {why}"),
-                "`vipctl apply` on another host does not reach this one",
+                "Clients notice nothing, but `vipctl apply` on another host does not reach this \
+                 one",
                 FREE_IT,
             ),
             Port::Voters { addresses, why, still_hears } => {
@@ -132,9 +135,20 @@ impl From<Port<'_>> for Words {
                 };
                 let name = Name::VotersPortClosed;
                 if still_hears {
-                    warn(name, what, "vipd hears the other voters in another way", step)
+                    warn(
+                        name,
+                        what,
+                        "Clients notice nothing, because vipd still receives the other voters' \
+                         messages",
+                        step,
+                    )
                 } else {
-                    error(name, what, "vipd does not hear the other voters there", step)
+                    error(
+                        name,
+                        what,
+                        "vipd receives no votes on that port, so this host may be unable to serve",
+                        step,
+                    )
                 }
             }
         }
@@ -155,7 +169,8 @@ pub enum Disk<'a> {
 
 impl From<Disk<'_>> for Words {
     fn from(fact: Disk<'_>) -> Self {
-        const REPAIR: &str = "Repair the disk of vipd's state directory, or make room on it";
+        const REPAIR: &str =
+            "Repair the disk of vipd's state directory (/var/lib/vipd), or make room on it";
         const FORGETS: &str = "Clients notice nothing, but a restart of vipd forgets them";
         match fact {
             Disk::Hung(dir) => warn(
@@ -167,8 +182,8 @@ impl From<Disk<'_>> for Words {
             Disk::Failing(dir, why) => warn(
                 Name::DiskFailing,
                 format!("vipd cannot write to {} ({why})", dir.display()),
-                "This host can serve, but the voters may be unable to change after the loss of a \
-                 host",
+                "Clients notice nothing now, but after the loss of a host the others may be \
+                 unable to go on without its vote",
                 "Repair the disk, or make room on it",
             ),
             Disk::Membership(why) => warn(
@@ -183,7 +198,7 @@ impl From<Disk<'_>> for Words {
                 format!("votes cannot be stored ({why})"),
                 "Clients notice nothing, but after a crash of vipd this host does not vote for \
                  the length of a lease",
-                "Make room on that file system",
+                "Make room in vipd's runtime directory, by default /run/vipd",
             ),
             Disk::Events(why) => warn(
                 Name::EventsNotKept,
@@ -207,7 +222,7 @@ impl From<Disk<'_>> for Words {
                 Name::DecisionsUnreadable,
                 format!("not all decisions of operators could be read at the start ({why})"),
                 "This host may serve although it should not",
-                "Repeat a standby, ban or maintenance that is missing",
+                "Check `vipctl status`, and repeat a standby, ban or maintenance that is missing",
             ),
         }
     }
@@ -277,7 +292,7 @@ impl From<File<'_>> for Words {
             File::RefusedByWitness(why) => error(
                 Name::FileRefused,
                 format!("this witness cannot use the file of a cluster: {why}"),
-                "That cluster has one voter less",
+                "That cluster has one voter less, so it survives fewer failures",
                 "Correct the file; the witness reads it again by itself",
             ),
         }
@@ -425,7 +440,7 @@ impl From<Clients<'_>> for Words {
                 if ended.iter().all(|(_, done)| done.is_ok()) {
                     return info(
                         Name::SessionsEnded,
-                        format!("the sessions that {node} left were ended: {each}"),
+                        format!("the database sessions that {node} left were ended: {each}"),
                     );
                 }
                 warn(
@@ -435,7 +450,8 @@ impl From<Clients<'_>> for Words {
                          {each}"
                     ),
                     "Their locks can block clients",
-                    "End them on the server; `vipctl doctor` tests the access",
+                    "End them on the server with `pg_terminate_backend`; `vipctl doctor` tests \
+                     the access",
                 )
             }
         }

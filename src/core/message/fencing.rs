@@ -9,8 +9,9 @@ use crate::core::status::{Condition, WatchdogStatus};
 use crate::core::why::format_duration;
 use crate::types::Instant;
 
-const MAY_TAKE_OVER: &str = "Other hosts may take over from it";
-const BLOCKED: &str = "With `lease+fence`, no host takes over from it until it is off";
+const MAY_TAKE_OVER: &str =
+    "If it served, another host can now take over, and its clients must reconnect";
+const BLOCKED: &str = "With `lease+fence`, no host takes over its clients until it is off";
 const FIND_CAUSE: &str = "When it is back, run `journalctl -b -1 -e` there to see why it failed";
 
 /// What this host learns about the power of another node.
@@ -31,8 +32,8 @@ impl Fencing<'_> {
             Self::Unfinished => warn(
                 Name::FenceUnfinished,
                 format!(
-                    "an earlier run of vipd ended while it was cutting the power of {node}, which \
-                     may be off or on"
+                    "before this start, vipd ended while it was cutting the power of {node}, \
+                     which may be off or on"
                 ),
                 BLOCKED,
                 confirm_off(node),
@@ -46,14 +47,14 @@ impl Fencing<'_> {
             Self::ConfirmationRefused => warn(
                 Name::FenceRefused,
                 format!("an operator confirmed that {node} is off, but {node} still answers"),
-                "vipd ignores the confirmation",
+                "vipd ignores the confirmation, so no address moves",
                 "Check that the right host was switched off",
             ),
             Self::FoundOff => warn(
                 Name::FenceFoundOff,
                 format!("{node} has no power according to its fence device"),
                 MAY_TAKE_OVER,
-                "Find out why, and switch it on again",
+                "Check its power supply and the log of that device, then switch it on",
             ),
             Self::Stopped => info(
                 Name::PeerStopped,
@@ -96,7 +97,8 @@ pub(crate) fn fence_effect(node: &str, effect: &FenceEffect) -> Option<Words> {
             error(Name::FenceFailed, what, BLOCKED, confirm_off(node))
         }
         FenceEffect::Cancelled(_) => {
-            info(Name::FenceDropped, format!("{node} no longer needs to be fenced"))
+            let what = format!("{node} no longer needs to be fenced, so vipd stops trying");
+info(Name::FenceDropped, what)
         }
         FenceEffect::Limited(why) => limited(node, *why),
         FenceEffect::Returned => info(Name::FenceReturned, format!("{node} is back")),
@@ -197,7 +199,7 @@ impl From<Watchdog<'_>> for Words {
             error(
                 Name::SelfFencing,
                 format!("{why}; {how}"),
-                "Then another host can serve safely",
+                "Its clients lose their connections, and another host can then take over safely",
                 "If this host stays up, switch it off",
             )
         };
@@ -215,7 +217,11 @@ impl From<Watchdog<'_>> for Words {
             Watchdog::NoWayOut(armed) => warn(
                 Name::WatchdogNowayout,
                 format!("{} cannot be disarmed (nowayout)", armed.device),
-                format!("It resets this host {} after vipd is stopped", timeout(armed)),
+                format!(
+                    "It resets this host {} after vipd is stopped, which breaks all its \
+                     connections",
+                    timeout(armed)
+                ),
                 "Load its driver without `nowayout=1`",
             ),
             Watchdog::CausedBoot(armed) => warn(

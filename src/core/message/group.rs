@@ -121,17 +121,18 @@ impl From<Lifecycle<'_>> for Words {
             ),
             Lifecycle::Restart => info(
                 Name::Leaving,
-                "vipd restarts, and leaves the addresses and the proxy in place for its next run",
+                "vipd restarts, and leaves the addresses and the proxy in place, so that clients \
+                 are still served",
             ),
             Lifecycle::RestartWithCommand => info(
                 Name::Leaving,
-                "vipd releases everything for its restart, because a proxy is a command that ends \
-                 with vipd",
+                "vipd gives up its addresses for the restart, because its proxy is a `command`, \
+                 which ends with vipd. Another host takes over if it can",
             ),
             Lifecycle::RestartWithoutGate { why } => warn(
                 Name::Leaving,
                 format!(
-                    "vipd releases everything for its restart, because its packet filter is \
+                    "vipd gives up its addresses for the restart, because its packet filter is \
                      missing: {why}"
                 ),
                 OTHER_TAKES_OVER,
@@ -140,7 +141,7 @@ impl From<Lifecycle<'_>> for Words {
             Lifecycle::StopTimedOut => error(
                 Name::StopTimedOut,
                 "vipd stops although it could not give up all addresses and proxies in time",
-                "An address may be on two hosts",
+                "An address may be on two hosts, so clients may reach the wrong one",
                 "Run `vipd --cleanup`, and check `ip address`",
             ),
         }

@@ -197,12 +197,13 @@ impl Proxy<'_> {
                 Name::ProxyStuck,
                 format!("{proxy} cannot be stopped: {why}"),
                 OTHER_TAKES_OVER,
-                "Look at it with `ps`: in state D it waits for storage, and may need a reboot",
+                "Find it with `ps -eo pid,stat,cmd`: in state D it waits for storage, and the \
+                 host may need a reboot",
             ),
             ProxyState::Unknown(why) => warn(
                 Name::ProxyUnknown,
                 format!("the state of {proxy} is unknown: {why}"),
-                "vipd would not notice if it ended",
+                "If it ended, vipd would not notice, and clients would get no answer",
                 "Check the name of the unit in the file, and `systemctl status dbus`",
             ),
             ProxyState::Notice(ProxyNotice::OwnUser) => warn(

@@ -123,7 +123,8 @@ impl Action {
 
 const HARMLESS: &str = "This does not affect clients";
 const OTHER_TAKES_OVER: &str = "Another host takes over if it can";
-const APPLY_FILE: &str = "Run `vipctl apply FILE` with the right file";
+const APPLY_FILE: &str =
+    "Compare the files with `vipctl config`, and run `vipctl apply FILE` with the right one";
 
 fn confirm_off(node: &str) -> String {
     format!("If you have verified that {node} is powered off, run `vipctl fence confirm {node}`")

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::{APPLY_FILE, HARMLESS, Name, OTHER_TAKES_OVER, Words, error, info, warn};
 use crate::core::addresses::Trouble;
 use crate::core::anomalies::DropReason;
-use crate::core::event::Failure;
+use crate::core::event::{Failure, Link};
 use crate::core::links::NotReady;
 use crate::types::{Centis, Mac, Priority, VrId};
 use crate::wire::vrrp::ParseError;
@@ -34,7 +34,9 @@ pub(super) fn repair_interface(why: &NotReady) -> &'static str {
         NotReady::NoAddress(_) => "Give the host that address, or correct `address` in the file",
         NotReady::NoInterface(_) => "Compare `interface` in the file with `ip link`",
         NotReady::NoCarrier(_) => "Check the cable, the switch port and `ip link`",
-        NotReady::NoSource(..) => "Give it one; IPv6 needs a link-local address",
+        NotReady::NoSource(..) => {
+            "Give the interface an address of its own; IPv6 needs a link-local address"
+        }
         NotReady::Opening(_) => "If this lasts, run `vipctl doctor`",
         NotReady::Failed(..) => USE_THE_UNIT,
     }
@@ -132,7 +134,7 @@ impl Advert {
             Self::SecondOwner => error(
                 Name::TwoOwners,
                 format!("{from} also claims to own the addresses (priority 255)"),
-                "Both may serve them",
+                "Both may serve them, so clients reach either one",
                 "Give one of the two a priority of 254 or less",
             ),
             Self::EqualPriority => warn(
@@ -247,34 +249,55 @@ fn name_and_step(why: DropReason) -> (Name, &'static str) {
 }
 
 /// The virtual addresses on this host.
-pub(crate) enum Address {
-    Trouble(IpAddr, Trouble),
+pub(crate) enum Address<'a> {
+    /// With the interface of the address, if it is known.
+    Trouble(IpAddr, Option<&'a Link>, Trouble),
     NotReleased,
     Arrived(IpAddr),
     Restored(IpAddr),
     AddedByOther(IpAddr),
     OnLoopback(IpAddr),
-    Leftover { count: usize },
+    Leftover {
+        count: usize,
+    },
 }
 
-impl From<Address> for Words {
-    fn from(fact: Address) -> Self {
+fn interface_name(link: Option<&Link>) -> &str {
+    link.map_or("its interface", |link| &link.name)
+}
+
+/// What to do if the kernel refuses to add an address.
+fn repair_address(ip: IpAddr, link: Option<&Link>, why: Failure) -> String {
+    const EPERM: Failure = Failure::Errno(1);
+    const EACCES: Failure = Failure::Errno(13);
+    match (why, link) {
+        (EPERM, _) => USE_THE_UNIT.to_owned(),
+        // With slashes, the name of the interface may contain a dot.
+        (EACCES, Some(Link { name, .. })) if ip.is_ipv6() => {
+            format!("Enable IPv6 there: `sysctl -w net/ipv6/conf/{name}/disable_ipv6=0`")
+        }
+        _ => "Look for the cause with `ip address` and `dmesg`; vipd tries again by itself".into(),
+    }
+}
+
+impl From<Address<'_>> for Words {
+    fn from(fact: Address<'_>) -> Self {
         const EXEMPT: &str =
             "Usually it is the network manager: `vipctl doctor` checks its settings";
         match fact {
-            Address::Trouble(ip, Trouble::NotAdded(why)) => error(
+            Address::Trouble(ip, link, Trouble::NotAdded(why)) => error(
                 Name::AddressFailed,
-                format!("{ip} could not be added to the interface: {why}"),
-                OTHER_TAKES_OVER,
-                "Check that vipd was started by systemd, and for IPv6 that the interface allows it",
+                format!("{ip} could not be added to {}: {why}", interface_name(link)),
+                CANNOT_SERVE,
+                repair_address(ip, link, why),
             ),
-            Address::Trouble(ip, Trouble::NotRemoved(why)) => error(
+            Address::Trouble(ip, link, Trouble::NotRemoved(why)) => error(
                 Name::AddressStuck,
-                format!("{ip} could not be removed from the interface: {why}"),
-                "It may be on two hosts",
+                format!("{ip} could not be removed from {}: {why}", interface_name(link)),
+                "It may be on two hosts, so clients may reach the wrong one",
                 "Remove it with `ip address del`",
             ),
-            Address::Trouble(ip, Trouble::Contended) => error(
+            Address::Trouble(ip, _, Trouble::Contended) => error(
                 Name::AddressContended,
                 format!("another program keeps deleting {ip}"),
                 OTHER_TAKES_OVER,
@@ -283,7 +306,7 @@ impl From<Address> for Words {
             Address::NotReleased => error(
                 Name::AddressStuck,
                 "this host gave the group up, but the kernel has not removed all addresses yet",
-                "They may be on two hosts",
+                "They may be on two hosts, so clients may reach the wrong one",
                 "Remove them with `ip address del`",
             ),
             Address::Arrived(ip) => {
@@ -347,7 +370,7 @@ impl From<Route<'_>> for Words {
                 if why == EEXIST {
                     "Remove the one that another program has added, or use another `metric`"
                 } else {
-                    "Check its gateway and its interface in the file"
+                    "Compare its gateway and its interface in the configuration with `ip route`"
                 },
             ),
             Route::NoInterface { route, interface } => error(
@@ -377,9 +400,12 @@ impl From<Route<'_>> for Words {
             ),
             Route::Leftovers(all) => warn(
                 Name::Leftover,
-                format!("removed what an earlier run of vipd left over: {}", all.join("; ")),
+                format!(
+                    "vipd removed routes or rules that it had left behind before this start: {}",
+                    all.join("; ")
+                ),
                 HARMLESS,
-                "Run `journalctl -u vipd` to see why that run did not clean up",
+                "Run `journalctl -u vipd` to see why vipd ended without cleaning up",
             ),
         }
     }

@@ -162,7 +162,10 @@ impl From<Voter<'_>> for Words {
                 Name::ClockDiffers,
                 format!("the clock of {node} differs from this host's by {ppm} parts per million"),
                 "With a wrong clock, two hosts may serve at the same time",
-                format!("If all hosts name {node}, check its clock source"),
+                format!(
+                    "If all hosts report {node}, check its clock source (`dmesg | grep \
+                     clocksource`); else check this host's"
+                ),
             ),
             Voter::FileDiffers { nodes, same_terms } => {
                 let nodes: Vec<_> =
@@ -341,18 +344,18 @@ impl From<Majority<'_>> for Words {
             Majority::ReloadWaits => warn(
                 Name::ReloadWaits,
                 "the file of this host has other voters or lease times than most hosts",
-                "The previous ones stay in force",
-                "Install the file on all hosts, and reload",
+                "Clients are served, and the previous settings stay in force",
+                "Copy the file to all hosts, and run `vipctl reload` there",
             ),
             Majority::VoteLent { by, to } => {
                 let (host, there) = by.map_or(("this host", "here"), |by| (by, "there"));
                 error(
                     Name::VoteLent,
                     format!(
-                        "{host} lent its vote to {to} when vipd was stopped {there}, and has not \
+                        "{host} gave its vote to {to} when vipd was stopped {there}, and has not \
                          heard {to} since"
                     ),
-                    format!("{to} may still serve, so no other host gets that vote"),
+                    format!("{to} may still serve, so no other host may take over"),
                     format!("Start vipd on {to}. {}", confirm_off(to)),
                 )
             }

@@ -123,7 +123,7 @@ pub(super) fn evaluate(
             // These texts also say what to do.
             let refused = status.conditions.iter().filter(|c| c.name == Name::VoterRefused);
             let refused = refused.map(|condition| Diagnosis::bad("peer", condition.text.clone()));
-            results.extend(refused.map(|found| found.fix("then run this again")));
+            results.extend(refused.map(|found| found.fix("do that, then run this again")));
             let voters = status.voting.iter().flat_map(|v| &v.voters);
             let accepted = voters.filter(|voter| !voter.me && !voter.refused);
             results.extend(accepted.map(|voter| peer(config, voter)));
@@ -281,9 +281,12 @@ fn peer(config: &Config, voter: &VoterStatus) -> Diagnosis {
         ));
     }
     if voter.same_configuration == Some(false) {
-        let text = format!("{name} has another configuration");
-        return Diagnosis::bad("file", text)
-            .fix("give both hosts the same file, and `vipctl reload`");
+        let text =
+            format!("{name} has another configuration, so the hosts may treat a group differently");
+        return Diagnosis::bad("file", text).fix(
+            "compare the files with `vipctl config`, then run `vipctl apply FILE` with the right \
+             one",
+        );
     }
     Diagnosis::good("peer", format!("{name} and this host hear each other"))
 }

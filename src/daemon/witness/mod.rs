@@ -45,11 +45,13 @@ pub(super) enum Refusal {
     #[error(transparent)]
     Load(#[from] LoadError),
     #[error(
-        "{}: no group is held by lease, so there is nothing to vote on", path.display()
+        "{}: no group is held by lease, so there is nothing to vote on. Set `safety = \"lease\"` \
+         for a group, or remove this file from the witness", path.display()
     )]
     Idle { path: PathBuf },
     #[error(
-        "{} and {} are both of cluster {cluster:?}: a witness has one vote in it",
+        "{} and {} are both of cluster {cluster:?}: a witness has one vote in it. Remove one of \
+         the two files",
         first.display(), second.display()
     )]
     SameCluster { first: PathBuf, second: PathBuf, cluster: String },

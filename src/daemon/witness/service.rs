@@ -108,7 +108,7 @@ impl Service {
         let inboxes: Vec<_> = self.clusters.iter().map(|cluster| cluster.inbox.clone()).collect();
         if requests::ping(&inboxes).await.is_some() {
             let names: Vec<_> = self.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
-            tracing::info!(clusters = names.join(", "), "voting");
+            tracing::info!(clusters = names.join(", "), "this witness has started to vote");
             notify::ready("voting");
         }
         tokio::spawn(requests::notify_watchdog(inboxes));
@@ -146,7 +146,10 @@ impl Service {
                 break;
             }
         }
-        tracing::info!("a configuration file was repaired: restarting to vote in its cluster");
+        tracing::info!(
+            "a configuration file was repaired, so this witness restarts by itself to vote in \
+             that cluster"
+        );
     }
 
     /// Handles signals until one tells the witness to stop.
@@ -156,7 +159,7 @@ impl Service {
             let service = Arc::clone(self);
             drop(tokio::spawn(async move { service.reload(false).await }));
         }
-        tracing::info!("stopping");
+        tracing::info!("this witness is stopping, so its clusters have one voter less");
         notify::stopping("stopping");
     }
 

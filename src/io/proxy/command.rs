@@ -363,7 +363,11 @@ async fn log_output(group: GroupId, stream: &'static str, fd: OwnedFd) -> String
             }
             () = second.wait(), if left < MAX_LINES => {
                 if dropped > 0 {
-                    tracing::info!(target: "proxy", %group, stream, dropped, "lines not logged");
+                    tracing::info!(
+                        target: "proxy", %group, stream, dropped,
+                        "the proxy printed more than {MAX_LINES} lines in a second, so the rest is \
+                         not logged. The proxy is not affected"
+                    );
                 }
                 (left, dropped, second) = (MAX_LINES, 0, Deadline::after(Duration::from_secs(1)));
             }
