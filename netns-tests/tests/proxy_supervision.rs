@@ -107,7 +107,7 @@ impl Scene {
 
     /// What host number `n` knows of host number `of`.
     fn health(&mut self, n: usize, of: usize) -> Result<Value> {
-        Ok(self.cluster.vipd(n).status()?["groups"][0]["standings"][of].clone())
+        Ok(self.cluster.vipd(n).status()?["groups"][0]["candidates"][of].clone())
     }
 
     /// The same as text, as in `vipctl explain`.

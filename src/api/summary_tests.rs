@@ -23,7 +23,7 @@ fn status(effect: &str, passes: [bool; 2]) -> Status {
         "name": "lb", "role": "active", "since": 0, "why": "", "vrid": 85, "version": 3,
         "interface": null, "priority": 150, "effective-priority": 150, "active": "hap1",
         "addresses": [], "elections": [], "proxy": null, "conditions": [], "checks": [check],
-        "standings": [candidate("hap1", passes[0]), candidate("hap2", passes[1])],
+        "candidates": [candidate("hap1", passes[0]), candidate("hap2", passes[1])],
     });
     serde_json::from_value(json!({
         "cluster": "lb", "node": "hap1", "now": 0, "started": 0, "peers": [], "conditions": [],

@@ -244,7 +244,7 @@ pub struct GroupStatus {
     #[serde(default)]
     pub recovering: Option<(Instant, u32)>,
     /// How each node ranks as a candidate for the group.
-    #[serde(default, rename = "standings")]
+    #[serde(default)]
     pub candidates: Vec<CandidateStatus>,
     /// What would happen if the holder failed now, as text.
     #[serde(default)]
