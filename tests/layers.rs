@@ -60,7 +60,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "core::decisions",
         ],
     ),
-    ("gate", &["types", "io::clock"]),
+    ("gate", &["types", "io::clock", "io::netlink::attributes", "io::netlink::socket"]),
     ("cli", &["types", "config"]),
     (
         "api",

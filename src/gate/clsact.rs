@@ -14,7 +14,8 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::PREFIX;
 use super::bpf::{Direction, Program};
-use super::netlink::{Bytes, NetlinkSocket, attribute, u32_value};
+use crate::io::netlink::attributes::{Bytes, attribute, u32_value};
+use crate::io::netlink::socket::NetlinkSocket;
 use crate::types::IfIndex;
 
 // linux/rtnetlink.h, linux/pkt_cls.h, linux/pkt_sched.h

@@ -18,7 +18,8 @@ use netlink_packet_core::NLM_F_CREATE;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::error::GateError;
-use super::netlink::{Bytes, NetlinkSocket, attribute, attributes};
+use crate::io::netlink::attributes::{Bytes, attribute, attributes};
+use crate::io::netlink::socket::NetlinkSocket;
 
 // linux/netfilter/nfnetlink.h, linux/netfilter/nf_tables.h
 const BATCH_BEGIN: u16 = 16;
@@ -249,7 +250,7 @@ impl Deny {
     fn request(&mut self, all: &[Request]) -> io::Result<()> {
         let [high, low] = SUBSYSTEM.to_be_bytes();
         let delimiter = [0, 0, high, low];
-        self.netlink.batch((BATCH_BEGIN, &delimiter), all, (BATCH_END, &delimiter))
+        self.netlink.transaction((BATCH_BEGIN, &delimiter), all, (BATCH_END, &delimiter))
     }
 }
 

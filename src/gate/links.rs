@@ -4,7 +4,8 @@ use std::io;
 
 use netlink_sys::protocols::NETLINK_ROUTE;
 
-use super::netlink::{NetlinkSocket, attribute, attributes, u32_value};
+use crate::io::netlink::attributes::{attribute, attributes, u32_value};
+use crate::io::netlink::socket::NetlinkSocket;
 use crate::types::IfIndex;
 
 // linux/rtnetlink.h, linux/if_link.h
@@ -65,8 +66,8 @@ pub fn list_links() -> io::Result<Vec<GateLink>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::netlink::Bytes;
     use super::*;
+    use crate::io::netlink::attributes::Bytes;
 
     fn message(family: u8, port_of: Option<&str>) -> Vec<u8> {
         let mut bytes = vec![0; HEADER];

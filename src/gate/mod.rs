@@ -26,7 +26,6 @@ mod clsact;
 mod deny;
 mod error;
 mod links;
-mod netlink;
 mod object;
 mod pins;
 mod removal;

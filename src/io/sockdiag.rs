@@ -8,12 +8,12 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr as Endpoint};
 use std::time::Duration;
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST};
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_SOCK_DIAG};
-use nix::sys::socket::{setsockopt, sockopt};
-use nix::sys::time::TimeVal;
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
+use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 
 use super::clock;
+use super::netlink::attributes::Bytes;
+use super::netlink::socket::{End, Limit, NetlinkSocket, Request};
 use crate::types::Instant;
 use crate::wire::peer::connections::Connection;
 
@@ -23,10 +23,6 @@ const MAX_FILTERED: usize = 8;
 /// Netlink message types.
 const BY_FAMILY: u16 = 20;
 const DESTROY: u16 = 21;
-const ERROR: u16 = 2;
-const DONE: u16 = 3;
-const HEADER: usize = 16;
-const DATAGRAM: usize = 64 * 1024;
 /// The size of `struct inet_diag_sockid`, which ends a `struct inet_diag_req_v2`.
 const ID: usize = 48;
 /// Its offset in `struct inet_diag_msg`.
@@ -115,20 +111,14 @@ fn close_all(addresses: &[IpAddr], limit: Duration) -> io::Result<Ended> {
 }
 
 struct SockDiag {
-    socket: Socket,
-    sequence: u32,
-    buffer: Vec<u8>,
+    socket: NetlinkSocket,
+    /// How long to wait for each datagram.
+    wait: Duration,
 }
 
 impl SockDiag {
-    fn open(limit: Duration) -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
-        socket.bind(&SocketAddr::new(0, 0))?;
-        socket.connect(&SocketAddr::new(0, 0))?;
-        let seconds = limit.as_secs().try_into().unwrap_or(1);
-        let limit = TimeVal::new(seconds, limit.subsec_micros().into());
-        setsockopt(&socket, sockopt::ReceiveTimeout, &limit)?;
-        Ok(Self { socket, sequence: 0, buffer: Vec::with_capacity(DATAGRAM) })
+    fn open(wait: Duration) -> io::Result<Self> {
+        Ok(Self { socket: NetlinkSocket::open(NETLINK_SOCK_DIAG)?, wait })
     }
 
     fn sockets(
@@ -153,7 +143,7 @@ impl SockDiag {
                 }
                 let mut request = request_head(family, states, &[0; ID]);
                 request.extend(condition.map(bytecode).unwrap_or_default());
-                self.exchange(BY_FAMILY, NLM_F_DUMP, &request, until, &mut |message| {
+                self.exchange((BY_FAMILY, NLM_F_DUMP, &request), until, |_, message| {
                     found.extend(
                         SocketId::read(message)
                             .filter(|socket| wanted.contains(&socket.local().ip())),
@@ -167,73 +157,23 @@ impl SockDiag {
     fn destroy(&mut self, socket: &SocketId) -> io::Result<()> {
         let request = request_head(socket.family.into(), STATES, &socket.id);
         let never = Instant::from_nanos(u64::MAX);
-        self.exchange(DESTROY, NLM_F_ACK, &request, never, &mut |_| {})
+        self.exchange((DESTROY, NLM_F_ACK, &request), never, |_, _| {})
     }
 
-    /// Sends a request and passes the payload of each answer to `each`.
+    /// Sends a request and passes its answers to `each`, as many as arrive until `end`.
     fn exchange(
         &mut self,
-        kind: u16,
-        flags: u16,
-        payload: &[u8],
-        until: Instant,
-        each: &mut dyn FnMut(&[u8]),
+        request: Request<'_>,
+        end: Instant,
+        each: impl FnMut(u16, &[u8]),
     ) -> io::Result<()> {
-        self.sequence = self.sequence.wrapping_add(1);
-        let length = u32::try_from(HEADER + payload.len()).unwrap_or(u32::MAX);
-        let mut request = Vec::with_capacity(HEADER + payload.len());
-        request.extend(length.to_ne_bytes());
-        request.extend(kind.to_ne_bytes());
-        request.extend((flags | NLM_F_REQUEST).to_ne_bytes());
-        request.extend(self.sequence.to_ne_bytes());
-        request.extend(0_u32.to_ne_bytes());
-        request.extend(payload);
-        self.socket.send(&request, 0)?;
-        loop {
-            self.buffer.clear();
-            self.socket.recv(&mut self.buffer, 0)?;
-            let mut rest = self.buffer.as_slice();
-            while let Some(message) = Message::first(rest) {
-                rest = rest.get(message.length.next_multiple_of(4)..).unwrap_or_default();
-                if message.sequence != self.sequence {
-                    continue;
-                }
-                match message.kind {
-                    DONE => return Ok(()),
-                    ERROR => return result_of(message.payload),
-                    _ => each(message.payload),
-                }
-            }
-            if clock::now() >= until {
-                // Later answers to this request are skipped by their sequence number.
-                return Ok(());
-            }
+        match self.socket.exchange(request, Limit::PerDatagram { wait: self.wait, end }, each) {
+            Ok(End::Done(_) | End::Answer(0)) => Ok(()),
+            Ok(End::Answer(errno)) => Err(io::Error::from_raw_os_error(errno)),
+            Err(e) if e.kind() == io::ErrorKind::TimedOut => Ok(()),
+            Err(e) => Err(e),
         }
     }
-}
-
-/// One netlink message of a datagram.
-struct Message<'a> {
-    length: usize,
-    kind: u16,
-    sequence: u32,
-    payload: &'a [u8],
-}
-
-impl<'a> Message<'a> {
-    fn first(bytes: &'a [u8]) -> Option<Self> {
-        let (head, _) = bytes.split_first_chunk::<HEADER>()?;
-        let [l0, l1, l2, l3, k0, k1, _, _, s0, s1, s2, s3, ..] = *head;
-        let length = usize::try_from(u32::from_ne_bytes([l0, l1, l2, l3])).ok()?;
-        let payload = bytes.get(HEADER..length)?;
-        let sequence = u32::from_ne_bytes([s0, s1, s2, s3]);
-        Some(Self { length, kind: u16::from_ne_bytes([k0, k1]), sequence, payload })
-    }
-}
-
-fn result_of(payload: &[u8]) -> io::Result<()> {
-    let code = payload.first_chunk().map_or(0, |bytes| i32::from_ne_bytes(*bytes));
-    if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code.saturating_neg())) }
 }
 
 /// `struct inet_diag_req_v2`.
@@ -255,8 +195,6 @@ fn bytecode(ip: IpAddr) -> Vec<u8> {
     };
     let length = u16::try_from(4 + 8 + address.len()).unwrap_or(u16::MAX);
     let mut bytes = Vec::new();
-    bytes.extend((4 + length).to_ne_bytes());
-    bytes.extend(BYTECODE.to_ne_bytes());
     // A jump to the end of the program accepts a socket; a jump beyond it rejects it.
     bytes.extend([SOURCE_IS, u8::try_from(length).unwrap_or(u8::MAX)]);
     bytes.extend((length + 4).to_ne_bytes());
@@ -265,7 +203,7 @@ fn bytecode(ip: IpAddr) -> Vec<u8> {
     // Any port.
     bytes.extend((-1_i32).to_ne_bytes());
     bytes.extend(address);
-    bytes
+    Bytes::default().with(BYTECODE, &bytes).0
 }
 
 impl SocketId {

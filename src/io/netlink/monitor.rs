@@ -4,16 +4,17 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::thread;
 
-use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST};
+use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::AddressMessage;
 use netlink_packet_route::link::LinkMessage;
-use netlink_sys::{Socket, SocketAddr};
+use netlink_sys::SocketAddr;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::parse::{Body, Message, messages};
-use super::{DATAGRAM, append, connect, receive};
+use super::payload;
+use super::socket::{End, NetlinkSocket};
 use crate::core::event::Event;
 use crate::io::realtime::{self, Refused};
 use crate::io::wake::Sender;
@@ -35,12 +36,10 @@ const BUDGET: usize = 64;
 /// disappeared.
 #[derive(Debug)]
 pub struct Monitor {
-    socket: Socket,
+    socket: NetlinkSocket,
     /// This socket's port number. A change carries the port and the sequence number of the request
     /// that caused it.
     port: u32,
-    buffer: Vec<u8>,
-    sequence: u32,
     phase: Phase,
 }
 
@@ -71,12 +70,10 @@ impl Monitor {
     /// # Errors
     /// See [`open`](Self::open).
     pub fn with_buffer(bytes: usize) -> io::Result<Self> {
-        let socket = connect(GROUPS, bytes)?;
-        socket.set_non_blocking(true)?;
+        let socket = NetlinkSocket::subscribe(GROUPS, bytes)?;
         let mut own = SocketAddr::new(0, 0);
-        socket.get_address(&mut own)?;
-        let buffer = Vec::with_capacity(DATAGRAM);
-        Ok(Self { socket, port: own.port_number(), buffer, sequence: 0, phase: Phase::Due })
+        socket.inner().get_address(&mut own)?;
+        Ok(Self { socket, port: own.port_number(), phase: Phase::Due })
     }
 
     /// Passes received events to `sink`, and starts a resync if necessary.
@@ -86,14 +83,13 @@ impl Monitor {
     /// # Errors
     /// The socket failed; lost messages are not an error.
     pub fn drain(&mut self, sink: &mut dyn FnMut(Event<'static>)) -> io::Result<()> {
-        let mut buffer = std::mem::take(&mut self.buffer);
         let outcome = (0..BUDGET).try_for_each(|_| {
             if self.phase == Phase::Due {
                 sink(Event::ResyncBegin);
                 self.dump(Phase::Links { stale: false })?;
             }
-            match receive(&self.socket, &mut buffer) {
-                Ok(()) => messages(&buffer).try_for_each(|message| self.handle(message, sink)),
+            match self.socket.receive().map(|datagram| messages(datagram).collect::<Vec<_>>()) {
+                Ok(all) => all.into_iter().try_for_each(|message| self.handle(message, sink)),
                 Err(e) if e.raw_os_error() == Some(libc::ENOBUFS) => {
                     self.request_resync();
                     Ok(())
@@ -101,7 +97,6 @@ impl Monitor {
                 Err(e) => Err(e),
             }
         });
-        self.buffer = buffer;
         match outcome {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(()),
             other => other,
@@ -109,7 +104,7 @@ impl Monitor {
     }
 
     fn handle(&mut self, message: Message, sink: &mut dyn FnMut(Event<'static>)) -> io::Result<()> {
-        let is_answer = message.port == self.port && message.sequence == self.sequence;
+        let is_answer = message.port == self.port && message.sequence == self.socket.sequence();
         if is_answer && message.flags & NLM_F_DUMP_INTR != 0 {
             self.request_resync();
         }
@@ -121,13 +116,13 @@ impl Monitor {
                 }
                 sink(event);
             }
-            Body::Done if is_answer => return self.advance(sink),
-            Body::Answer(errno) if is_answer && errno != 0 => {
+            Body::End(End::Done(_)) if is_answer => return self.advance(sink),
+            Body::End(End::Answer(errno)) if is_answer && errno != 0 => {
                 self.phase = Phase::Due;
                 return Err(io::Error::from_raw_os_error(errno));
             }
             Body::Overrun => self.request_resync(),
-            Body::Done | Body::Answer(_) | Body::Entry(_) | Body::Other => {}
+            Body::End(_) | Body::Entry(_) | Body::Other => {}
         }
         Ok(())
     }
@@ -168,10 +163,7 @@ impl Monitor {
                 RouteNetlinkMessage::GetLink(LinkMessage::default())
             }
         };
-        self.sequence = self.sequence.wrapping_add(1).max(1);
-        let mut out = Vec::new();
-        append(&mut out, self.sequence, NLM_F_REQUEST | NLM_F_DUMP, request);
-        self.socket.send(&out, 0)?;
+        self.socket.send([(request.message_type(), NLM_F_DUMP, &payload(&request)[..])])?;
         self.phase = phase;
         Ok(())
     }

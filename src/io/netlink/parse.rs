@@ -3,22 +3,19 @@
 //! It reads only the necessary attributes, one by one. If a newer kernel changes an attribute, only
 //! that one is lost, while `netlink_packet_route::LinkMessage` would refuse the whole message.
 
-use std::net::IpAddr;
-
-use netlink_packet_core::{NetlinkBuffer, NlaBuffer, NlasIterator, Parseable};
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressHeader};
+use netlink_packet_route::address::{AddressFlags, AddressHeader};
 use netlink_packet_route::link::{LinkFlags, LinkHeader};
 
 use super::PROTO;
+use super::attributes::{attributes, ip_value, u32_value};
 use super::routing::{self, RTM_NEWROUTE, RTM_NEWRULE};
+use super::socket::{End, raw_messages};
 use crate::core::event::{Event, KernelAddress, Link};
 use crate::core::routing::Entry;
 use crate::types::{IfIndex, Mac};
 
 /// From `linux/netlink.h` and `linux/rtnetlink.h`; the crates do not export them with this type.
-const NLMSG_ERROR: u16 = 2;
-const NLMSG_DONE: u16 = 3;
 const NLMSG_OVERRUN: u16 = 4;
 pub(super) const RTM_NEWLINK: u16 = 16;
 pub(super) const RTM_DELLINK: u16 = 17;
@@ -30,6 +27,11 @@ const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MTU: u16 = 4;
 const IFLA_OPERSTATE: u16 = 16;
+/// `linux/if_addr.h`.
+const IFA_ADDRESS: u16 = 1;
+const IFA_LOCAL: u16 = 2;
+const IFA_FLAGS: u16 = 8;
+const IFA_PROTO: u16 = 11;
 /// From `linux/if.h`: "unknown", which many drivers report, and "up".
 const OPERATIONAL: [u8; 2] = [0, 6];
 
@@ -50,10 +52,8 @@ pub(super) enum Body {
     Event(Event<'static>),
     /// A route or rule of vipd.
     Entry(Entry),
-    /// The end of a dump.
-    Done,
-    /// The answer to a request: 0 or an error number.
-    Answer(i32),
+    /// The answer to a request, or the end of a dump.
+    End(End),
     /// Messages were lost.
     Overrun,
     Other,
@@ -61,7 +61,7 @@ pub(super) enum Body {
 
 /// The messages in a datagram, up to the first with an invalid length.
 pub(super) fn messages(datagram: &[u8]) -> impl Iterator<Item = Message> {
-    buffers(datagram).map(|buffer| Message {
+    raw_messages(datagram).map(|buffer| Message {
         sequence: buffer.sequence_number(),
         port: buffer.port_number(),
         flags: buffer.flags(),
@@ -69,21 +69,9 @@ pub(super) fn messages(datagram: &[u8]) -> impl Iterator<Item = Message> {
     })
 }
 
-/// The same, without parsing their content.
-pub(super) fn buffers(mut datagram: &[u8]) -> impl Iterator<Item = NetlinkBuffer<&[u8]>> {
-    std::iter::from_fn(move || {
-        let buffer = NetlinkBuffer::new_checked(datagram).ok()?;
-        let length = usize::try_from(buffer.length()).ok()?;
-        datagram = datagram.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some(buffer)
-    })
-}
-
-fn body(kind: u16, payload: &[u8]) -> Body {
+pub(super) fn body(kind: u16, payload: &[u8]) -> Body {
     let event = match kind {
-        NLMSG_DONE => return Body::Done,
         NLMSG_OVERRUN => return Body::Overrun,
-        NLMSG_ERROR => return payload.first_chunk().map_or(Body::Other, |c| answer(*c)),
         RTM_NEWROUTE => return routing::route(payload).map_or(Body::Other, Body::Entry),
         RTM_NEWRULE => return routing::rule(payload).map_or(Body::Other, Body::Entry),
         RTM_NEWLINK => link(payload).map(Event::Link),
@@ -93,13 +81,9 @@ fn body(kind: u16, payload: &[u8]) -> Body {
             if usable { Event::Address(address) } else { Event::AddressGone(address) }
         }),
         RTM_DELADDR => address(payload).map(|(address, _)| Event::AddressGone(address)),
-        _ => None,
+        _ => return End::of(kind, payload).map_or(Body::Other, Body::End),
     };
     event.map_or(Body::Other, Body::Event)
-}
-
-fn answer(code: [u8; 4]) -> Body {
-    Body::Answer(i32::from_ne_bytes(code).saturating_neg())
 }
 
 /// `None` if the message is not about the interface itself: bridges use the same kind of message
@@ -110,11 +94,10 @@ fn link(payload: &[u8]) -> Option<Link> {
         return None;
     }
     let (mut name, mut mtu, mut mac, mut operational) = (None, None, Mac::default(), true);
-    for attribute in attributes(payload.get(16..)?) {
-        let value = attribute.value();
-        match attribute.kind() {
+    for (kind, value) in attributes(payload.get(16..)?) {
+        match kind {
             IFLA_IFNAME => name = string(value),
-            IFLA_MTU => mtu = value.first_chunk().map(|b| u32::from_ne_bytes(*b)),
+            IFLA_MTU => mtu = u32_value(value),
             IFLA_ADDRESS => mac = value.try_into().map_or(Mac::default(), Mac),
             IFLA_OPERSTATE => operational = OPERATIONAL.iter().any(|state| value == [*state]),
             _ => {}
@@ -134,26 +117,22 @@ fn address(payload: &[u8]) -> Option<(KernelAddress, bool)> {
     let header = AddressHeader::parse(payload).ok()?;
     let (mut local, mut peer, mut ours) = (None, None, false);
     let mut flags = AddressFlags::from_bits_retain(header.flags.bits().into());
-    for attribute in attributes(payload.get(8..)?) {
-        match AddressAttribute::parse(&attribute) {
-            // On a point-to-point link, the `Address` attribute is the peer's.
-            Ok(AddressAttribute::Local(ip)) => local = Some(ip),
-            Ok(AddressAttribute::Address(ip)) => peer = Some(ip),
-            Ok(AddressAttribute::Flags(all)) => flags = all,
-            Ok(AddressAttribute::Protocol(protocol)) => ours = u8::from(protocol) == PROTO,
-            Ok(_) | Err(_) => {}
+    for (kind, value) in attributes(payload.get(8..)?) {
+        match kind {
+            // On a point-to-point link, `IFA_ADDRESS` is the peer's address.
+            IFA_LOCAL => local = ip_value(value),
+            IFA_ADDRESS => peer = ip_value(value),
+            IFA_FLAGS => flags = u32_value(value).map_or(flags, AddressFlags::from_bits_retain),
+            IFA_PROTO => ours = value == [PROTO],
+            _ => {}
         }
     }
-    let ip: IpAddr = local.or(peer)?;
+    let ip = local.or(peer)?;
     let tentative =
         flags.contains(AddressFlags::Tentative) && !flags.contains(AddressFlags::Optimistic);
     let usable = !tentative && !flags.contains(AddressFlags::Dadfailed);
     let index = IfIndex(header.index);
     Some((KernelAddress { index, ip, prefix: header.prefix_len, ours }, usable))
-}
-
-pub(super) fn attributes(payload: &[u8]) -> impl Iterator<Item = NlaBuffer<&[u8]>> {
-    NlasIterator::new(payload).map_while(Result::ok)
 }
 
 pub(super) fn string(value: &[u8]) -> Option<Box<str>> {
@@ -163,6 +142,8 @@ pub(super) fn string(value: &[u8]) -> Option<Box<str>> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use proptest::prelude::*;
 
     use super::*;

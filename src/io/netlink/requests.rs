@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use netlink_packet_core::{
-    DefaultNla, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST,
+    DefaultNla, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE,
 };
 use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeader, AddressMessage, AddressProtocol, AddressScope,
@@ -14,12 +14,12 @@ use netlink_packet_route::address::{
 };
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use netlink_sys::Socket;
-use nix::sys::socket::{setsockopt, sockopt};
-use nix::sys::time::TimeVal;
+use netlink_sys::protocols::NETLINK_ROUTE;
 
-use super::parse::{Body, messages};
-use super::{DATAGRAM, PROTO, append, connect, receive};
+use super::attributes::Bytes;
+use super::parse::{Body, body};
+use super::socket::{End, Limit, NetlinkSocket, set_receive_buffer};
+use super::{PROTO, payload};
 use crate::config::Net;
 use crate::core::event::{AddressSpec, Event, Failure, KernelAddress};
 use crate::io::clock;
@@ -55,9 +55,7 @@ impl Change<'_> {
 /// A socket for requests. Each call waits for the kernel's network lock.
 #[derive(Debug)]
 pub struct Requests {
-    pub(super) socket: Socket,
-    buffer: Vec<u8>,
-    sequence: u32,
+    pub(super) socket: NetlinkSocket,
 }
 
 impl Requests {
@@ -66,10 +64,9 @@ impl Requests {
     /// # Errors
     /// No netlink sockets are allowed or available.
     pub fn open() -> io::Result<Self> {
-        let socket = connect(0, RECEIVE_BUFFER)?;
-        // Answers need not contain the request.
-        socket.set_cap_ack(true)?;
-        Ok(Self { socket, buffer: Vec::with_capacity(DATAGRAM), sequence: 0 })
+        let socket = NetlinkSocket::open(NETLINK_ROUTE)?;
+        set_receive_buffer(&socket, RECEIVE_BUFFER)?;
+        Ok(Self { socket })
     }
 
     /// Makes the first [`BATCH`] of `changes` in order, even if some of them fail. Returns the
@@ -196,25 +193,21 @@ impl Requests {
         if requests.is_empty() {
             return results;
         }
-        let first = self.sequence.wrapping_add(1);
-        let mut out = Vec::new();
-        for (flags, message) in requests {
-            self.sequence = self.sequence.wrapping_add(1);
-            append(&mut out, self.sequence, NLM_F_REQUEST | NLM_F_ACK | flags, message);
-        }
+        let encode = |(flags, message): Request| {
+            (message.message_type(), NLM_F_ACK | flags, payload(&message))
+        };
+        let requests: Vec<_> = requests.into_iter().map(encode).collect();
+        let requests = requests.iter().map(|(kind, flags, bytes)| (*kind, *flags, &bytes[..]));
         let mut unanswered = results.len();
-        let mut outcome = self.socket.send(&out, 0).map(drop);
-        while outcome.is_ok() && unanswered > 0 {
-            outcome = self.receive_answers(deadline, |sequence, body| {
-                let Body::Answer(errno) = body else { return };
-                // Late answers to an earlier batch are outside of this range.
-                let nth = usize::try_from(sequence.wrapping_sub(first)).unwrap_or(usize::MAX);
-                if let Some(result) = results.get_mut(nth) {
-                    *result = if errno == 0 { Ok(()) } else { Err(Failure::Errno(errno)) };
-                    unanswered = unanswered.saturating_sub(1);
-                }
-            });
-        }
+        let outcome = self.socket.send(requests).and_then(|()| {
+            self.socket.answers(Limit::Until(deadline), |nth, kind, payload| {
+                let End::Answer(errno) = End::of(kind, payload)? else { return None };
+                *results.get_mut(nth)? =
+                    if errno == 0 { Ok(()) } else { Err(Failure::Errno(errno)) };
+                unanswered -= 1;
+                (unanswered == 0).then_some(())
+            })
+        });
         if let Err(e) = outcome
             && let Some(errno) = e.raw_os_error()
             && e.kind() != io::ErrorKind::WouldBlock
@@ -237,7 +230,7 @@ impl Requests {
     fn list_until(&mut self, deadline: Instant) -> io::Result<Vec<KernelAddress>> {
         let all = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         let mut found = Vec::new();
-        self.dump(all, deadline, |body| {
+        self.dump(&all, deadline, |body| {
             if let Body::Event(Event::Address(address) | Event::AddressGone(address)) = body {
                 found.push(address);
             }
@@ -248,45 +241,16 @@ impl Requests {
     /// Requests a dump and passes its content to `each`. Returns the kernel's error number, or 0.
     pub(super) fn dump(
         &mut self,
-        what: RouteNetlinkMessage,
+        what: &RouteNetlinkMessage,
         deadline: Instant,
         mut each: impl FnMut(Body),
     ) -> io::Result<i32> {
-        self.sequence = self.sequence.wrapping_add(1);
-        let own_sequence = self.sequence;
-        let mut out = Vec::new();
-        append(&mut out, own_sequence, NLM_F_REQUEST | NLM_F_DUMP, what);
-        self.socket.send(&out, 0)?;
-        let mut ended = None;
-        loop {
-            // Skip late answers to earlier requests.
-            self.receive_answers(deadline, |sequence, body| match body {
-                _ if sequence != own_sequence => {}
-                Body::Done => ended = Some(0),
-                Body::Answer(errno) => ended = Some(errno),
-                Body::Event(_) | Body::Entry(_) | Body::Overrun | Body::Other => each(body),
-            })?;
-            if let Some(errno) = ended {
-                return Ok(errno);
-            }
-        }
-    }
-
-    /// Receives one datagram and passes its messages to `each`. Returns `WouldBlock` after
-    /// `deadline`.
-    fn receive_answers(
-        &mut self,
-        deadline: Instant,
-        mut each: impl FnMut(u32, Body),
-    ) -> io::Result<()> {
-        // A timeout of 0 would mean "forever".
-        let left = deadline.since(clock::now()).max(Duration::from_millis(1));
-        let seconds = left.as_secs().try_into().unwrap_or(libc::time_t::MAX);
-        let limit = TimeVal::new(seconds, left.subsec_micros().into());
-        setsockopt(&self.socket, sockopt::ReceiveTimeout, &limit)?;
-        receive(&self.socket, &mut self.buffer)?;
-        messages(&self.buffer).for_each(|message| each(message.sequence, message.body));
-        Ok(())
+        let request = (what.message_type(), NLM_F_DUMP, &payload(what)[..]);
+        let each = |kind, payload: &[u8]| each(body(kind, payload));
+        Ok(match self.socket.exchange(request, Limit::Until(deadline), each)? {
+            End::Answer(errno) => errno,
+            End::Done(_) => 0,
+        })
     }
 }
 
@@ -325,10 +289,7 @@ fn has_promote_secondaries(index: IfIndex) -> bool {
 /// Changes `promote_secondaries` of an interface. It uses netlink because `/proc/sys` is read-only
 /// for the packaged service.
 fn promote(index: IfIndex, value: u32) -> Request {
-    let attribute = |kind: u16, value: &[u8]| {
-        let length = u16::try_from(value.len() + 4).unwrap_or(u16::MAX);
-        [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat()
-    };
+    let attribute = |kind, value: &[u8]| Bytes::default().with(kind, value).0;
     let setting = attribute(PROMOTE_SECONDARIES, &value.to_ne_bytes());
     let inet = attribute(AF_INET, &attribute(IFLA_INET_CONF, &setting));
     let mut message = LinkMessage::default();

@@ -2,7 +2,6 @@
 //! changed.
 
 use std::io;
-use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
@@ -12,11 +11,12 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use netlink_sys::Socket;
 
-use super::parse::{Body, RTM_DELADDR, RTM_DELLINK, RTM_NEWLINK, attributes, buffers, string};
+use super::PROTO;
+use super::attributes::{attributes, ip_value, u32_value};
+use super::parse::{Body, RTM_DELADDR, RTM_DELLINK, RTM_NEWLINK, string};
 use super::requests::Requests;
-use super::{DATAGRAM, PROTO, connect, receive};
+use super::socket::{NetlinkSocket, raw_messages};
 use crate::config::{Net, RouteKind};
 use crate::core::event::Failure;
 use crate::core::routing::{Change, Entry, Present, Route, Rule};
@@ -55,10 +55,7 @@ const RECEIVE_BUFFER: usize = 1 << 20;
 
 /// Reports that routes or rules of vipd may have changed.
 #[derive(Debug)]
-pub struct Changes {
-    socket: Socket,
-    buffer: Vec<u8>,
-}
+pub struct Changes(NetlinkSocket);
 
 impl Changes {
     /// Opens the socket.
@@ -66,9 +63,7 @@ impl Changes {
     /// # Errors
     /// No netlink sockets are allowed or available.
     pub fn open() -> io::Result<Self> {
-        let socket = connect(GROUPS, RECEIVE_BUFFER)?;
-        socket.set_non_blocking(true)?;
-        Ok(Self { socket, buffer: Vec::with_capacity(DATAGRAM) })
+        NetlinkSocket::subscribe(GROUPS, RECEIVE_BUFFER).map(Self)
     }
 
     /// Reads all waiting messages. Returns whether there is a reason to list the routes and rules
@@ -76,8 +71,8 @@ impl Changes {
     pub fn drain(&mut self) -> Reason {
         let mut reason = Reason::None;
         loop {
-            match receive(&self.socket, &mut self.buffer) {
-                Ok(()) => reason = reason.max(reason_in(&self.buffer)),
+            match self.0.receive() {
+                Ok(datagram) => reason = reason.max(reason_in(datagram)),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return reason,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 // Messages were lost or cannot be read, so anything may have changed.
@@ -89,7 +84,7 @@ impl Changes {
 
 impl AsFd for Changes {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.socket.as_fd()
+        self.0.as_fd()
     }
 }
 
@@ -107,7 +102,7 @@ pub enum Reason {
 
 /// The reason in a datagram.
 fn reason_in(datagram: &[u8]) -> Reason {
-    let all = buffers(datagram).map(|buffer| {
+    let all = raw_messages(datagram).map(|buffer| {
         let payload = buffer.payload();
         match buffer.message_type() {
             RTM_NEWLINK | RTM_DELLINK | RTM_DELADDR => Reason::Lost,
@@ -131,7 +126,7 @@ impl Routing {
     pub fn open() -> io::Result<Self> {
         let requests = Requests::open()?;
         // Kernels before 4.20 do not filter; then the parser skips what is not vipd's.
-        let _ = requests.socket.set_netlink_get_strict_chk(true);
+        let _ = requests.socket.inner().set_netlink_get_strict_chk(true);
         Ok(Self(requests))
     }
 
@@ -146,17 +141,17 @@ impl Routing {
             let mut route = RouteMessage::default();
             route.header.address_family = family;
             route.header.protocol = RouteProtocol::Other(PROTO);
-            self.dump(RouteNetlinkMessage::GetRoute(route), deadline, &mut seen)?;
+            self.dump(&RouteNetlinkMessage::GetRoute(route), deadline, &mut seen)?;
             let mut rule = RuleMessage::default();
             rule.header.family = family;
-            self.dump(RouteNetlinkMessage::GetRule(rule), deadline, &mut seen)?;
+            self.dump(&RouteNetlinkMessage::GetRule(rule), deadline, &mut seen)?;
         }
         Ok(seen)
     }
 
     fn dump(
         &mut self,
-        what: RouteNetlinkMessage,
+        what: &RouteNetlinkMessage,
         deadline: Instant,
         seen: &mut Present,
     ) -> io::Result<()> {
@@ -305,15 +300,14 @@ pub(super) fn route(payload: &[u8]) -> Option<Entry> {
     let mut to = Net::all(head.family).ip;
     let (mut table, mut metric, mut index) = (u32::from(head.table), 0, None);
     let (mut via, mut source) = (None, None);
-    for attribute in attributes(rest) {
-        let value = attribute.value();
-        match attribute.kind() {
-            RTA_DST => to = ip(value)?,
-            RTA_OIF => index = Some(IfIndex(number(value)?)),
-            RTA_GATEWAY => via = Some(ip(value)?),
-            RTA_PRIORITY => metric = number(value)?,
-            RTA_PREFSRC => source = Some(ip(value)?),
-            RTA_TABLE => table = number(value)?,
+    for (kind, value) in attributes(rest) {
+        match kind {
+            RTA_DST => to = ip_value(value)?,
+            RTA_OIF => index = Some(IfIndex(u32_value(value)?)),
+            RTA_GATEWAY => via = Some(ip_value(value)?),
+            RTA_PRIORITY => metric = u32_value(value)?,
+            RTA_PREFSRC => source = Some(ip_value(value)?),
+            RTA_TABLE => table = u32_value(value)?,
             RTA_MULTIPATH => return None,
             _ => {}
         }
@@ -332,15 +326,14 @@ pub(super) fn rule(payload: &[u8]) -> Option<Entry> {
     }
     let (mut from, mut to, mut interface, mut fwmark) = (None, None, None, None);
     let (mut table, mut priority) = (u32::from(head.table), 0);
-    for attribute in attributes(rest) {
-        let value = attribute.value();
-        match attribute.kind() {
-            FRA_DST => to = Some(Net { ip: ip(value)?, prefix: head.to }),
-            FRA_SRC => from = Some(Net { ip: ip(value)?, prefix: head.from }),
+    for (kind, value) in attributes(rest) {
+        match kind {
+            FRA_DST => to = Some(Net { ip: ip_value(value)?, prefix: head.to }),
+            FRA_SRC => from = Some(Net { ip: ip_value(value)?, prefix: head.from }),
             FRA_IIFNAME => interface = string(value),
-            FRA_PRIORITY => priority = number(value)?,
-            FRA_FWMARK => fwmark = Some(number(value)?).filter(|mark| *mark != 0),
-            FRA_TABLE => table = number(value)?,
+            FRA_PRIORITY => priority = u32_value(value)?,
+            FRA_FWMARK => fwmark = Some(u32_value(value)?).filter(|mark| *mark != 0),
+            FRA_TABLE => table = u32_value(value)?,
             _ => {}
         }
     }
@@ -349,16 +342,7 @@ pub(super) fn rule(payload: &[u8]) -> Option<Entry> {
 
 fn has_mark(payload: &[u8]) -> bool {
     let mut all = attributes(payload.get(12..).unwrap_or_default());
-    all.any(|a| a.kind() == FRA_PROTOCOL && a.value() == [PROTO])
-}
-
-fn number(value: &[u8]) -> Option<u32> {
-    value.first_chunk().map(|bytes| u32::from_ne_bytes(*bytes))
-}
-
-fn ip(value: &[u8]) -> Option<IpAddr> {
-    let four = <[u8; 4]>::try_from(value).map(IpAddr::from);
-    four.or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from)).ok()
+    all.any(|(kind, value)| kind == FRA_PROTOCOL && value == [PROTO])
 }
 
 #[cfg(test)]
