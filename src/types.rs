@@ -100,6 +100,12 @@ impl VrId {
     }
 }
 
+impl Default for VrId {
+    fn default() -> Self {
+        Self(NonZeroU8::MIN)
+    }
+}
+
 impl fmt::Display for VrId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
@@ -124,6 +130,12 @@ impl Priority {
     pub const OWNER: Self = Self(255);
 }
 
+impl Default for Priority {
+    fn default() -> Self {
+        Self::DEFAULT
+    }
+}
+
 impl fmt::Display for Priority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
@@ -132,13 +144,24 @@ impl fmt::Display for Priority {
 
 /// The version of the protocol.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    serde::Serialize,
+    serde::Deserialize,
 )]
 #[serde(into = "u8", try_from = "u8")]
 pub enum Version {
     /// RFC 3768, IPv4 only, whole seconds.
     V2,
     /// RFC 9568, centiseconds.
+    #[default]
     V3,
 }
 

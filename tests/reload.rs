@@ -14,7 +14,7 @@ use vipd::config::Config;
 use vipd::core::decisions::{About, Decisions};
 use vipd::core::event::{Event, Resume};
 use vipd::core::lease::OpenGate;
-use vipd::core::status::{AddressState, AddressStatus, Role, Status};
+use vipd::core::status::{AddressStatus, Role, Status};
 use vipd::io::clock;
 use vipd::types::{Instant, VoterIx};
 
@@ -539,12 +539,8 @@ fn a_reload_that_would_let_two_hosts_serve_needs_confirmation() {
     let mut leased = status(&edit_text(FILE, LEASE));
     let refusal = check_reload(&leased, &parse(FILE)).unwrap_err();
     assert!(refusal.contains("hap2, hap3") && refusal.contains("--yes"), "{refusal}");
-    leased.groups[0].addresses = vec![AddressStatus {
-        address: "192.0.2.100/24".into(),
-        interface: None,
-        state: AddressState::Absent,
-        restored: 0,
-    }];
+    leased.groups[0].addresses =
+        vec![AddressStatus { address: "192.0.2.100/24".into(), ..AddressStatus::default() }];
     let renamed = FILE.replace("name = \"web\"", "name = \"other\"");
     assert!(check_reload(&leased, &parse(&renamed)).is_err(), "the same address elsewhere");
     assert_eq!(check_reload(&leased, &parse(&edit_text(FILE, LEASE))), Ok(()));

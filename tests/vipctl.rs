@@ -617,15 +617,7 @@ async fn a_report_contains_every_reachable_host() {
     let daemon = Daemon::start("report");
     let mut status = crate::fake::status();
     status.conditions[0].text = "no answer from postgres://app:s3cret@db/app".into();
-    status.peers = vec![PeerStatus {
-        name: "hap2".into(),
-        address: "192.0.2.2".parse().unwrap(),
-        further_addresses: Vec::new(),
-        kind: PeerKind::Node,
-        reachable: None,
-        since: None,
-        last_advert: None,
-    }];
+    status.peers = vec![PeerStatus::new("hap2", [192, 0, 2, 2].into(), PeerKind::Node)];
     *daemon.fake.status.lock().unwrap() = Ok(status);
     let file = daemon.dir.join("report.tar.gz");
     let run = async |ssh: &str| {

@@ -89,26 +89,21 @@ fn status_with_all_values() -> vipd::core::status::Status {
     let lease = LeaseStatus {
         holder: Some("hap1".into()),
         until: Some(status.now + Duration::from_mins(10)),
-        left_us: None,
         epoch: 7,
-        preempt: false,
-        gap_us: None,
-        granted_by: vec![],
-        votes: vec![],
+        ..LeaseStatus::default()
     };
     let check = CheckStatus {
         name: "web".into(),
         what: "tcp 127.0.0.1:80".into(),
         effect: "disqualify".into(),
-        weight: None,
         verdict: Some(true),
         since: status.now,
         found: "good".into(),
-        last: None,
         took_us: Some(1200),
         passed: Some(true),
         runs: 12,
         failures: 2,
+        ..CheckStatus::default()
     };
     let group = &mut status.groups[0];
     (group.lease, group.checks, group.may_fail) = (Some(lease), vec![check], Some(1));

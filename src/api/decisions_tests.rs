@@ -2,44 +2,19 @@
 
 use super::*;
 use crate::core::status::{DecisionStatus, LeaseStatus, PeerStatus, VoteStatus};
-use crate::types::{Instant, Priority, Version, VrId};
+use crate::types::Priority;
 
 fn status() -> Status {
-    let peer = |name: &str, reachable| PeerStatus {
-        name: name.to_owned(),
-        address: "192.168.34.133".parse().unwrap(),
-        further_addresses: Vec::new(),
-        kind: PeerKind::Node,
+    let peer = |name, reachable| PeerStatus {
         reachable,
-        since: None,
-        last_advert: None,
+        ..PeerStatus::new(name, [192, 168, 34, 133].into(), PeerKind::Node)
     };
     let group = |name: &str| GroupStatus {
         name: name.to_owned(),
         role: Role::Active,
-        since: Instant::BOOT,
-        why: String::new(),
-        vrid: VrId::new(85).unwrap(),
-        version: Version::V3,
-        interface: None,
-        priority: Priority(100),
-        effective_priority: Priority(100),
         active: Some("hap1".to_owned()),
-        served_since: None,
-        moved: None,
-        may_fail: None,
-        routers: Vec::new(),
-        addresses: Vec::new(),
-        elections: Vec::new(),
-        proxy: None,
         safety: "vrrp".to_owned(),
-        lease: None,
-        checks: Vec::new(),
-        recovering: None,
-        candidates: Vec::new(),
-        outlook: String::new(),
-        routing: Vec::new(),
-        conditions: Vec::new(),
+        ..GroupStatus::default()
     };
     Status {
         node: "hap1".to_owned(),
@@ -64,11 +39,7 @@ fn in_force(about: &About) -> DecisionStatus {
         topic: about.topic,
         node: about.node.clone(),
         group: about.group.clone(),
-        by: String::new(),
-        why: String::new(),
-        at_ms: 0,
-        until: None,
-        ends_with: String::new(),
+        ..DecisionStatus::default()
     }
 }
 
@@ -143,20 +114,15 @@ fn a_standby_that_leaves_only_unhealthy_hosts_needs_force() {
         let vote = VoteStatus {
             voter: "hap2".to_owned(),
             known: true,
-            to: None,
-            left_us: None,
             priority: Some(priority),
+            ..VoteStatus::default()
         };
         for group in &mut status.groups {
             group.lease = Some(LeaseStatus {
                 holder: Some("hap1".to_owned()),
-                until: None,
-                left_us: None,
                 epoch: 1,
-                preempt: false,
-                gap_us: None,
-                granted_by: Vec::new(),
                 votes: vec![vote.clone()],
+                ..LeaseStatus::default()
             });
         }
         ordered(&status, true, &standby).is_ok()

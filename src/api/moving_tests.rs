@@ -1,32 +1,33 @@
 //! Which groups can move to which node.
 
 use super::*;
-use crate::core::status::{LeaseStatus, VoteStatus, VoterStatus, VotingStatus};
+use crate::core::status::{GroupStatus, LeaseStatus, Role, VoteStatus, VoterStatus, VotingStatus};
 use crate::types::Priority;
 
 fn status(preempt: bool, priorities: [Option<u8>; 3]) -> Status {
-    let text = r#"{"cluster":"lb","node":"hap1","now":0,"started":0,"peers":[],"conditions":[],
-        "dropped":[],"groups":[{"name":"postgres","role":"active","since":0,"why":"","vrid":85,
-        "version":3,"interface":null,"priority":150,"effective-priority":150,"active":null,
-        "addresses":[],"elections":[],"proxy":null,"conditions":[]}]}"#;
-    let mut status: Status = serde_json::from_str(text).unwrap();
+    let group = GroupStatus {
+        name: "postgres".into(),
+        role: Role::Active,
+        priority: Priority(150),
+        effective_priority: Priority(150),
+        ..GroupStatus::default()
+    };
+    let mut status = Status { node: "hap1".into(), groups: vec![group], ..Status::default() };
     let names = ["hap1", "hap2", "hap3"];
     let vote = |(name, priority): (&&str, &Option<u8>)| VoteStatus {
         voter: (*name).to_owned(),
         known: true,
         to: Some("hap1".to_owned()),
-        left_us: Some(1),
         priority: priority.map(Priority),
+        ..VoteStatus::default()
     };
     status.groups[0].lease = Some(LeaseStatus {
         holder: Some("hap1".to_owned()),
-        until: None,
         left_us: Some(1),
         epoch: 1,
         preempt,
-        gap_us: None,
-        granted_by: Vec::new(),
         votes: names.iter().zip(&priorities).map(vote).collect(),
+        ..LeaseStatus::default()
     });
     let voter = |name: &str, witness, alive| VoterStatus {
         name: name.to_owned(),

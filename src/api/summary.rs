@@ -24,6 +24,7 @@ const STARTUP: Duration = Duration::from_secs(5);
 
 /// Who serves each group, how each host is, and what is wrong: `vipctl status --json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub struct Summary {
     /// The version of this format: 1.
@@ -56,9 +57,11 @@ pub struct Summary {
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
+#[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
     /// Every address is served, and nothing needs attention.
+    #[cfg_attr(test, default)]
     Ok,
     /// Every address is served, but something needs attention.
     Warning,
@@ -68,6 +71,7 @@ pub enum State {
 
 /// A group of addresses that move together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub struct Group {
     /// Its name.
@@ -107,6 +111,7 @@ pub struct Group {
 
 /// A host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub struct Host {
     /// Its name.
@@ -135,6 +140,7 @@ pub struct Host {
 
 /// The state of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub enum HostState {
     /// It serves at least one group.
@@ -164,6 +170,7 @@ pub enum HostState {
     /// It is a witness: it votes and never serves.
     Votes,
     /// Nothing is known: with plain VRRP, a backup sends nothing.
+    #[cfg_attr(test, default)]
     Unknown,
 }
 
@@ -176,6 +183,7 @@ impl HostState {
 
 /// Something that is wrong or good to know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub struct Problem {
     /// The name of the condition. `vipctl explain NAME` says what it means and what to do.
@@ -198,11 +206,13 @@ pub struct Problem {
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
+#[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
     /// Background.
     Debug,
     /// For information.
+    #[cfg_attr(test, default)]
     Info,
     /// Act today.
     Warn,

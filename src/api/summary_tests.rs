@@ -1,35 +1,42 @@
 //! What a status amounts to for an operator.
 
-use serde_json::json;
-
 use super::*;
 use crate::api::condition;
+use crate::core::status::{CheckStatus, NodeCheck};
 
 /// Hap1 serves, and a check has these results on the two hosts.
 fn status(effect: &str, passes: [bool; 2]) -> Status {
-    let candidate = |name: &str, passes: bool| {
-        json!({
-            "node": name, "me": name == "hap1", "holds": name == "hap1", "next": name != "hap1",
-            "priority": 100, "penalty": 0, "words": "", "proxy": "running",
-            "checks": [{ "name": "web", "verdict": passes, "since": 0, "found": "status 503" }],
-        })
+    let candidate = |name: &str, passes: bool| CandidateStatus {
+        node: name.into(),
+        me: name == "hap1",
+        holds: name == "hap1",
+        next: name != "hap1",
+        priority: Some(Priority(100)),
+        penalty: Some(0),
+        proxy: Some("running".into()),
+        checks: vec![NodeCheck {
+            name: "web".into(),
+            verdict: Some(passes),
+            found: "status 503".into(),
+            ..NodeCheck::default()
+        }],
+        ..CandidateStatus::default()
     };
-    let check = json!({
-        "name": "web", "what": "", "effect": effect, "weight": null, "verdict": passes[0],
-        "since": 0, "found": "", "last": null, "took-us": null, "passed": null, "runs": 1,
-        "failures": 0,
-    });
-    let group = json!({
-        "name": "lb", "role": "active", "since": 0, "why": "", "vrid": 85, "version": 3,
-        "interface": null, "priority": 150, "effective-priority": 150, "active": "hap1",
-        "addresses": [], "elections": [], "proxy": null, "conditions": [], "checks": [check],
-        "candidates": [candidate("hap1", passes[0]), candidate("hap2", passes[1])],
-    });
-    serde_json::from_value(json!({
-        "cluster": "lb", "node": "hap1", "now": 0, "started": 0, "peers": [], "conditions": [],
-        "dropped": [], "groups": [group],
-    }))
-    .unwrap()
+    let check = CheckStatus {
+        name: "web".into(),
+        effect: effect.into(),
+        verdict: Some(passes[0]),
+        ..CheckStatus::default()
+    };
+    let group = GroupStatus {
+        name: "lb".into(),
+        role: Role::Active,
+        active: Some("hap1".into()),
+        checks: vec![check],
+        candidates: vec![candidate("hap1", passes[0]), candidate("hap2", passes[1])],
+        ..GroupStatus::default()
+    };
+    Status { cluster: "lb".into(), node: "hap1".into(), groups: vec![group], ..Status::default() }
 }
 
 fn summary(status: &Status) -> Summary {
@@ -55,12 +62,10 @@ fn a_decision_is_shown_with_its_author_its_reason_and_its_end() {
     let decide = |topic, node: Option<&str>, ends_with: &str| DecisionStatus {
         topic,
         node: node.map(str::to_owned),
-        group: None,
         by: "anna on hap2".to_owned(),
         why: "new disk".to_owned(),
-        at_ms: 0,
-        until: None,
         ends_with: ends_with.to_owned(),
+        ..DecisionStatus::default()
     };
     status.decisions = vec![decide(Topic::Standby, Some("hap2"), "vipctl resume hap2")];
     let shown = summary(&status);

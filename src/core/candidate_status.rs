@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{Instant, Priority};
 
 /// How a node ranks as a candidate for a group, as seen by this node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CandidateStatus {
     /// The name of the node.
@@ -41,7 +41,7 @@ pub struct CandidateStatus {
 }
 
 /// The result of a check on a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct NodeCheck {
     /// The name of the check.

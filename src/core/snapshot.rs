@@ -126,15 +126,8 @@ impl View<'_> {
             self.host.peers.iter().map(|p| peer_status(p, is_probing)).collect();
         for seen in self.host.groups().values().filter_map(|g| g.anomalies.foreign.recent(now)) {
             if !peers.iter().any(|p| p.address == seen.from) {
-                peers.push(PeerStatus {
-                    name: seen.from.to_string(),
-                    address: seen.from,
-                    further_addresses: Vec::new(),
-                    kind: PeerKind::Router,
-                    reachable: None,
-                    since: None,
-                    last_advert: Some(seen.last),
-                });
+                let router = PeerStatus::new(&seen.from.to_string(), seen.from, PeerKind::Router);
+                peers.push(PeerStatus { last_advert: Some(seen.last), ..router });
             }
         }
         peers

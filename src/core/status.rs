@@ -1,4 +1,7 @@
 //! The data behind `vipctl status` and `vipctl events`. It is also the JSON of the API.
+//!
+//! The code that reports a part of the status names every field, so that the compiler finds a
+//! missing one. The witness and the tests start from the defaults.
 
 use std::net::IpAddr;
 
@@ -83,7 +86,7 @@ pub struct ConnectionsStatus {
 }
 
 /// A decision of an operator that is in force.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct DecisionStatus {
     /// `standby`, `ban` or `maintenance`.
@@ -176,6 +179,21 @@ pub struct PeerStatus {
     pub last_advert: Option<Instant>,
 }
 
+impl PeerStatus {
+    /// A peer that was neither probed nor heard.
+    pub fn new(name: &str, address: IpAddr, kind: PeerKind) -> Self {
+        Self {
+            name: name.to_owned(),
+            address,
+            further_addresses: Vec::new(),
+            kind,
+            reachable: None,
+            since: None,
+            last_advert: None,
+        }
+    }
+}
+
 /// The kind of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -187,7 +205,7 @@ pub enum PeerKind {
 }
 
 /// One group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct GroupStatus {
     /// Its name.
@@ -230,7 +248,7 @@ pub struct GroupStatus {
     pub elections: Vec<ElectionStatus>,
     /// The proxy.
     pub proxy: Option<ProxyStatus>,
-    /// The protection against two holders: `vrrp` or `lease`.
+    /// The protection against two holders: `vrrp`, `lease` or `lease+fence`.
     #[serde(default)]
     pub safety: String,
     /// The lease; `None` if the group is not held by lease.
@@ -285,7 +303,7 @@ pub enum RoutingState {
 }
 
 /// A check of a group on this node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CheckStatus {
     /// Its name.
@@ -401,7 +419,7 @@ pub struct VoterStatus {
 }
 
 /// The lease of a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct LeaseStatus {
     /// The holder, as far as this node knows.
@@ -424,7 +442,7 @@ pub struct LeaseStatus {
 }
 
 /// The vote of one voter.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct VoteStatus {
     /// The voter.
@@ -477,10 +495,11 @@ pub struct WatchdogStatus {
 }
 
 /// The role of a node in a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// Not participating: starting, stopped, or a fault given in `why`.
+    #[default]
     Init,
     /// Ready to take over.
     Backup,
@@ -493,7 +512,7 @@ pub enum Role {
 }
 
 /// One virtual address.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct AddressStatus {
     /// `192.168.34.85/24`.
@@ -507,10 +526,11 @@ pub struct AddressStatus {
 }
 
 /// Whether this host has an address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AddressState {
     /// Not on this host.
+    #[default]
     Absent,
     /// Being added.
     Adding,
@@ -549,7 +569,7 @@ pub struct Heard {
 }
 
 /// The proxy of a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ProxyStatus {
     /// The unit, such as `haproxy.service`, or the path of the program.

@@ -6,7 +6,7 @@ use crate::types::{FilePlace, Instant, Priority};
 
 use super::host::Host;
 use super::lease_status::LeaseView;
-use super::status::{AddressState, AddressStatus, GroupStatus, LeaseStatus, Role, Status};
+use super::status::{AddressStatus, GroupStatus, LeaseStatus, Role, Status};
 
 pub(super) fn witness_status(host: &Host, now: Instant, view: LeaseView<'_>) -> Status {
     let leased = FilePlace::all().zip(&host.config().groups).filter(|(_, g)| g.safety.is_leased());
@@ -15,29 +15,19 @@ pub(super) fn witness_status(host: &Host, now: Instant, view: LeaseView<'_>) -> 
         node: host.name().to_owned(),
         now,
         started: host.started(),
-        peers: Vec::new(),
         groups: leased
             .map(|(place, g)| voted_group(host, g, view.group(now, place, None)))
             .collect(),
         conditions: view.conditions(now, host.started()),
         voting: Some(view.voting(now)),
-        fencing: Vec::new(),
-        decisions: Vec::new(),
-        gate: None,
-        watchdog: None,
-        dropped: Vec::new(),
-        hooks: Vec::new(),
-        connections: Vec::new(),
-        further: Vec::new(),
+        ..Status::default()
     }
 }
 
 fn voted_group(host: &Host, group: &config::Group, lease: Option<LeaseStatus>) -> GroupStatus {
     let address = |a: &config::Address| AddressStatus {
         address: format!("{}/{}", a.ip, a.prefix),
-        interface: None,
-        state: AddressState::Absent,
-        restored: 0,
+        ..AddressStatus::default()
     };
     GroupStatus {
         name: group.name.clone(),
@@ -46,24 +36,12 @@ fn voted_group(host: &Host, group: &config::Group, lease: Option<LeaseStatus>) -
         why: "a witness only votes".to_owned(),
         vrid: group.vrid,
         version: group.version,
-        interface: None,
         priority: Priority::LEAST,
         effective_priority: Priority::LEAST,
         active: lease.as_ref().and_then(|l| l.holder.clone()),
-        served_since: None,
-        moved: None,
-        may_fail: None,
-        routers: Vec::new(),
         addresses: group.addresses.iter().map(address).collect(),
-        elections: Vec::new(),
-        proxy: None,
         safety: group.safety.name().to_owned(),
         lease,
-        checks: Vec::new(),
-        recovering: None,
-        candidates: Vec::new(),
-        outlook: String::new(),
-        routing: Vec::new(),
-        conditions: Vec::new(),
+        ..GroupStatus::default()
     }
 }

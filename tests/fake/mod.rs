@@ -19,7 +19,7 @@ use vipd::core::status::{
     AddressState, AddressStatus, Condition, GroupStatus, HookCall, Note, Role, Severity, Status,
 };
 use vipd::io::events::{EventLog, EventQuery, Record};
-use vipd::types::{Instant, Priority, Version, VrId};
+use vipd::types::{Instant, Priority, VrId};
 
 pub(crate) struct Fake {
     pub(crate) events: EventLog,
@@ -192,46 +192,28 @@ pub(crate) fn status() -> Status {
     let now = Instant::from_nanos(1_000_000_000_000);
     let group = |name: &str, role| GroupStatus {
         safety: "vrrp".to_owned(),
-        lease: None,
         name: name.into(),
         role,
         since: now,
         why: "first to speak".into(),
         vrid: VrId::new(85).unwrap(),
-        version: Version::V3,
         interface: Some("eth0".into()),
         priority: Priority(120),
         effective_priority: Priority(120),
         active: Some("hap1".into()),
         served_since: Some(now),
-        moved: None,
-        may_fail: None,
-        routers: Vec::new(),
         addresses: vec![AddressStatus {
             address: "192.168.34.85/24".into(),
             interface: Some("eth0".into()),
             state: AddressState::Present,
-            restored: 0,
+            ..AddressStatus::default()
         }],
-        elections: vec![],
-        proxy: None,
-        checks: vec![],
-        recovering: None,
-        candidates: Vec::new(),
-        outlook: String::new(),
-        routing: Vec::new(),
-        conditions: vec![],
+        ..GroupStatus::default()
     };
     Status {
-        connections: vec![],
-        voting: None,
-        gate: None,
-        watchdog: None,
         cluster: "lb".into(),
         node: "hap1".into(),
         now,
-        started: Instant::BOOT,
-        peers: vec![],
         groups: vec![group("postgres", Role::Active), group("web", Role::Active)],
         conditions: vec![Condition {
             name: "never-heard-peer".into(),
@@ -240,10 +222,6 @@ pub(crate) fn status() -> Status {
             since: now,
             about: None,
         }],
-        dropped: vec![],
-        hooks: vec![],
-        further: vec![],
-        fencing: vec![],
-        decisions: vec![],
+        ..Status::default()
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn decisions(all: &[DecisionStatus], view: &View, clocks: &Clocks) ->
 }
 
 fn row(decision: &DecisionStatus, clocks: &Clocks) -> Row {
-    let DecisionStatus { topic, node, group, by, why, at_ms, until, ends_with } = decision;
+    let DecisionStatus { topic, node, group, by, why, at_ms, until, ends_with, .. } = decision;
     let about = About { topic: *topic, node: node.clone(), group: group.clone() };
     let mut what = cell(about.describe(true), Tone::Warn);
     if !why.is_empty() {
@@ -75,15 +75,19 @@ mod tests {
         let wall: jiff::Zoned = "2026-11-24T10:10:00+01:00[Europe/Berlin]".parse().unwrap();
         let clocks = Clocks { boot: Instant::from_nanos(1_000_000_000_000), wall: wall.clone() };
         let view = View { width: 120, height: None, color: false, now: wall, all: false };
+        let by_anna = DecisionStatus {
+            by: "anna on hap2".to_owned(),
+            at_ms: 1_795_500_000_000,
+            ..DecisionStatus::default()
+        };
         let of = |about: About, why: &str, left: Option<Duration>| DecisionStatus {
             topic: about.topic,
             node: about.node.clone(),
             group: about.group.clone(),
-            by: "anna on hap2".to_owned(),
             why: why.to_owned(),
-            at_ms: 1_795_500_000_000,
             until: left.map(|left| clocks.boot + left),
             ends_with: about.end_command(),
+            ..by_anna.clone()
         };
         let all = [
             of(About::standby("hap1"), "new disk", None),

@@ -21,12 +21,11 @@ fn host(name: &str, state: HostState) -> Host {
         state,
         heard: is_silent.then(|| at(424)),
         serves: of(state == HostState::Serves),
-        next_for: Vec::new(),
         proxy: (!is_silent).then(|| "running".into()),
-        proxy_failures: 0,
         checks_passing: if is_silent { 0 } else { 2 },
         checks: if is_silent { 0 } else { 2 },
         same_file: (!is_silent).then_some(true),
+        ..Host::default()
     }
 }
 
@@ -44,38 +43,24 @@ fn healthy() -> Summary {
         node: "hap2".into(),
         state: State::Ok,
         groups: vec![Group {
-            decides_alone: None,
             name: "postgres".into(),
             addresses: vec!["192.168.34.85".into()],
             state: State::Ok,
             holder: Some("hap1".into()),
             proxy: Some("running".into()),
-            failing_check: None,
             since: Some(at(3600)),
-            reason: None,
             next: Some("hap2".into()),
             may_fail: Some(1),
-            routers: Vec::new(),
-            maintenance: false,
             epoch: Some(4),
+            ..Group::default()
         }],
         hosts,
-        problems: Vec::new(),
-        further: Vec::new(),
-        detail: None,
+        ..Summary::default()
     }
 }
 
 fn problem(name: &str, severity: Level, text: &str) -> Problem {
-    Problem {
-        name: name.into(),
-        severity,
-        groups: Vec::new(),
-        host: None,
-        text: text.into(),
-        since: at(424),
-        explains: Vec::new(),
-    }
+    Problem { name: name.into(), severity, text: text.into(), since: at(424), ..Problem::default() }
 }
 
 /// Joins the lines.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::core::status::*;
-use crate::types::{Family, Instant, Priority, Version, VrId};
+use crate::types::{Family, Instant, Priority, VrId};
 
 const NOW: u64 = 1_000_000;
 
@@ -11,27 +11,27 @@ fn at(seconds_ago: u64) -> Instant {
 }
 
 fn address(text: &str, state: AddressState) -> AddressStatus {
-    AddressStatus { address: text.into(), interface: Some("eth0".into()), state, restored: 0 }
+    AddressStatus {
+        address: text.into(),
+        interface: Some("eth0".into()),
+        state,
+        ..AddressStatus::default()
+    }
 }
 
 fn group(name: &str, role: Role) -> GroupStatus {
     let state = if role == Role::Active { AddressState::Present } else { AddressState::Absent };
     GroupStatus {
         safety: "vrrp".to_owned(),
-        lease: None,
         name: name.into(),
         role,
         since: at(200),
         why: "no advert from hap2 for 361 ms".into(),
         vrid: VrId::new(85).unwrap(),
-        version: Version::V3,
         interface: Some("eth0".into()),
         priority: Priority(120),
         effective_priority: Priority(120),
         served_since: Some(at(200)),
-        moved: None,
-        may_fail: None,
-        routers: Vec::new(),
         active: Some(if role == Role::Active { "hap1" } else { "hap2" }.into()),
         addresses: vec![address("192.168.34.85/24", state)],
         elections: vec![ElectionStatus {
@@ -49,49 +49,32 @@ fn group(name: &str, role: Role) -> GroupStatus {
             state: "running".into(),
             since: at(86_400),
             pid: Some(812),
-            failures: 0,
             migration_threshold: 3,
-            last_failure: None,
+            ..ProxyStatus::default()
         }),
-        checks: vec![],
-        recovering: None,
-        candidates: Vec::new(),
-        outlook: String::new(),
-        routing: Vec::new(),
-        conditions: vec![],
+        ..GroupStatus::default()
     }
 }
 
 fn peer(name: &str, last: u8, reachable: Option<bool>) -> PeerStatus {
     PeerStatus {
-        name: name.into(),
-        address: [192, 168, 34, last].into(),
-        further_addresses: Vec::new(),
-        kind: PeerKind::Node,
         reachable,
         since: reachable.map(|_| at(130)),
         last_advert: reachable.filter(|r| *r).map(|_| at(200)),
+        ..PeerStatus::new(name, [192, 168, 34, last].into(), PeerKind::Node)
     }
 }
 
 fn node(groups: Vec<GroupStatus>) -> Status {
     Status {
-        voting: None,
-        fencing: Vec::new(),
-        decisions: Vec::new(),
-        gate: None,
-        watchdog: None,
         cluster: "lb".into(),
         node: "hap1".into(),
         now: at(0),
         started: at(273_600),
         peers: vec![peer("hap2", 133, Some(false)), peer("hap3", 134, Some(true))],
         groups,
-        conditions: vec![],
         dropped: vec![("bad-checksum".into(), 0)],
-        hooks: vec![],
-        connections: vec![],
-        further: vec![],
+        ..Status::default()
     }
 }
 
@@ -238,19 +221,17 @@ fn leased(holder: Option<&str>, alive: bool) -> Status {
     group.safety = "lease".to_owned();
     group.why = if alive { "3 of 3 voters agree" } else { "listening" }.to_owned();
     group.active = holder.map(str::to_owned);
+    let eligible = VoteStatus { priority: Some(Priority(120)), ..VoteStatus::default() };
     let vote = |voter: &str, known, to: Option<&str>| VoteStatus {
         voter: voter.into(),
         known,
         to: to.map(str::to_owned),
         left_us: to.map(|_| 217_160),
-        priority: Some(Priority(120)),
+        ..eligible.clone()
     };
     group.lease = Some(LeaseStatus {
         holder: holder.map(str::to_owned),
-        until: None,
         left_us: holder.map(|_| 172_000),
-        preempt: false,
-        gap_us: None,
         epoch: 4,
         granted_by: holder.map(|_| vec!["hap1".into(), "hap3".into()]).unwrap_or_default(),
         votes: vec![
@@ -258,6 +239,7 @@ fn leased(holder: Option<&str>, alive: bool) -> Status {
             vote("hap2", false, None),
             vote("hap3", alive, holder.filter(|_| alive)),
         ],
+        ..LeaseStatus::default()
     });
     let voter = |name: &str, me, alive| VoterStatus {
         name: name.into(),

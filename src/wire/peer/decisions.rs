@@ -27,11 +27,22 @@ const HAS_END: u8 = 2;
 
 /// The kind of a decision.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Hash,
+    PartialOrd,
+    Ord,
+    serde::Serialize,
+    serde::Deserialize,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Topic {
     /// A node holds no group and takes none over.
+    #[default]
     Standby,
     /// A node neither holds nor takes over one group.
     Ban,
