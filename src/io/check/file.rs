@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::super::http::reason;
 use super::cached_file::{CachedFile, exists};
-use super::{Limit, ProbeError, ProbeResult};
+use super::{Kind, Limit, ProbeError, ProbeResult};
 
 const MAX_SIZE: u64 = 4096;
 
@@ -18,8 +18,10 @@ impl File {
     pub(super) fn new(path: PathBuf, value: Option<String>) -> Self {
         Self { value, file: CachedFile::new(path) }
     }
+}
 
-    pub(super) async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+impl Kind for File {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let path = self.file.path();
         let shown = path.display().to_string();
         if self.value.is_none()

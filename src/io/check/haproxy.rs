@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 use super::super::http::reason;
-use super::{Limit, ProbeError, ProbeResult};
+use super::{Kind, Limit, ProbeError, ProbeResult};
 use crate::wire::haproxy::{Server, State, servers};
 
 /// The longest answer in bytes, enough for ten thousand servers.
@@ -21,7 +21,18 @@ pub(super) struct Haproxy {
 }
 
 impl Haproxy {
-    pub(super) async fn probe(&self, limit: &mut Limit) -> ProbeResult {
+    async fn ask(&self, question: &str) -> io::Result<String> {
+        let mut stream = UnixStream::connect(&self.socket).await?;
+        stream.write_all(question.as_bytes()).await?;
+        let mut bytes = Vec::with_capacity(FIRST_SIZE);
+        (&mut stream).take(MAX_ANSWER).read_to_end(&mut bytes).await?;
+        let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        Ok(String::from_utf8(bytes).unwrap_or_else(|e| lossy(e.as_bytes())))
+    }
+}
+
+impl Kind for Haproxy {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let name = self.backend.as_ref().map_or("-1", |(name, _)| name.as_str());
         // 4 means servers; -1 means all backends.
         let question = format!("show stat {name} 4 -1\n");
@@ -38,15 +49,6 @@ impl Haproxy {
             _ => ProbeError::of(&e, format!("{path}: {}", reason(&e))),
         })?;
         judge(&servers(&answer).map_err(|e| e.to_string())?, self.backend.as_ref())
-    }
-
-    async fn ask(&self, question: &str) -> io::Result<String> {
-        let mut stream = UnixStream::connect(&self.socket).await?;
-        stream.write_all(question.as_bytes()).await?;
-        let mut bytes = Vec::with_capacity(FIRST_SIZE);
-        (&mut stream).take(MAX_ANSWER).read_to_end(&mut bytes).await?;
-        let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Ok(String::from_utf8(bytes).unwrap_or_else(|e| lossy(e.as_bytes())))
     }
 }
 

@@ -9,7 +9,7 @@ use hyper::header::{CONNECTION, HOST, USER_AGENT};
 use hyper::{Method, Request, Response, StatusCode};
 
 use super::super::http::{Url, ask};
-use super::Limit;
+use super::{Kind, Limit, ProbeResult};
 use crate::config;
 
 /// How much of a body is searched, in bytes.
@@ -31,35 +31,6 @@ impl Http {
     pub(super) fn patroni(urls: Vec<String>) -> Self {
         let what = config::Http { urls, status: vec![200], body: None };
         Self { is_patroni: true, ..Self::new(what) }
-    }
-
-    /// Asks all servers at the same time; the first good answer decides.
-    pub(super) async fn probe(&self, limit: &mut Limit) -> Result<String, String> {
-        let mut bad: Vec<Option<String>> = vec![None; self.urls.len()];
-        let first = async {
-            let each = self.urls.iter().enumerate();
-            let mut requests: FuturesUnordered<_> =
-                each.map(async |(i, url)| (i, self.ask_one(url).await)).collect();
-            while let Some((i, answer)) = requests.next().await {
-                match (answer, bad.get_mut(i)) {
-                    (Ok(good), _) => return Some(good),
-                    (Err(why), Some(slot)) => *slot = Some(why),
-                    (Err(_), None) => {}
-                }
-            }
-            None
-        };
-        let late = match limit.run(first, "no answer").await {
-            Ok(Some(good)) => return Ok(good),
-            Ok(None) => String::new(),
-            Err(late) => late,
-        };
-        let hosts = self.urls.iter().map(|p| p.as_ref().map_or("", Url::authority));
-        let each = hosts.zip(bad).map(|(host, why)| match why {
-            Some(why) if why.contains(host) => why,
-            why => format!("{host}: {}", why.as_deref().unwrap_or(&late)),
-        });
-        Err(each.collect::<Vec<_>>().join("; "))
     }
 
     async fn ask_one(&self, url: &Result<Url, String>) -> Result<String, String> {
@@ -90,6 +61,37 @@ impl Http {
             }
             (true, ..) => Ok(format!("{who} answered {status}")),
         }
+    }
+}
+
+impl Kind for Http {
+    /// Asks all servers at the same time; the first good answer decides.
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        let mut bad: Vec<Option<String>> = vec![None; self.urls.len()];
+        let first = async {
+            let each = self.urls.iter().enumerate();
+            let mut requests: FuturesUnordered<_> =
+                each.map(async |(i, url)| (i, self.ask_one(url).await)).collect();
+            while let Some((i, answer)) = requests.next().await {
+                match (answer, bad.get_mut(i)) {
+                    (Ok(good), _) => return Some(good),
+                    (Err(why), Some(slot)) => *slot = Some(why),
+                    (Err(_), None) => {}
+                }
+            }
+            None
+        };
+        let late = match limit.run(first, "no answer").await {
+            Ok(Some(good)) => return Ok(good),
+            Ok(None) => String::new(),
+            Err(late) => late,
+        };
+        let hosts = self.urls.iter().map(|p| p.as_ref().map_or("", Url::authority));
+        let each = hosts.zip(bad).map(|(host, why)| match why {
+            Some(why) if why.contains(host) => why,
+            why => format!("{host}: {}", why.as_deref().unwrap_or(&late)),
+        });
+        Err(each.collect::<Vec<_>>().join("; ").into())
     }
 }
 

@@ -10,7 +10,7 @@ use nix::sys::socket::{
 use tokio::net::UdpSocket;
 
 use super::super::http::reason;
-use super::{ProbeError, ProbeResult};
+use super::{Kind, Limit, ProbeError, ProbeResult};
 
 /// `RTMGRP_LINK` (`linux/rtnetlink.h`).
 const LINKS: u32 = 1;
@@ -25,8 +25,10 @@ impl Interface {
     pub(super) fn new(name: String) -> Self {
         Self { name, changes: None }
     }
+}
 
-    pub(super) fn probe(&mut self) -> ProbeResult {
+impl Kind for Interface {
+    async fn probe(&mut self, _: &mut Limit) -> ProbeResult {
         match &self.changes {
             Some(changes) => drain(changes),
             None => self.changes = listen().ok(),
@@ -46,7 +48,7 @@ impl Interface {
     }
 
     /// Waits until any link changes.
-    pub(super) async fn changed(&mut self) {
+    async fn changed(&mut self) {
         let Some(changes) = &self.changes else { return std::future::pending().await };
         match changes.readable().await {
             Ok(()) => drain(changes),

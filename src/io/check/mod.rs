@@ -15,12 +15,14 @@ mod postgresql;
 mod process;
 mod run;
 mod tcp;
+mod unit;
 
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep};
 
@@ -72,7 +74,7 @@ impl From<String> for ProbeError {
 type ProbeResult = Result<String, ProbeError>;
 
 /// Runs the same probe repeatedly.
-pub struct Prober(Kind);
+pub struct Prober(Box<dyn DynKind>);
 
 impl std::fmt::Debug for Prober {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -80,19 +82,32 @@ impl std::fmt::Debug for Prober {
     }
 }
 
-/// The target, with state that is kept between probes.
-enum Kind {
-    Tcp(std::net::SocketAddr),
-    Http(http::Http),
-    Haproxy(haproxy::Haproxy),
-    Postgresql(postgresql::Server),
-    Unit(Box<UnitProbe>),
-    Process(process::Process),
-    File(file::File),
-    Interface(interface::Interface),
-    Neighbour(neighbour::Neighbour),
-    Ping(ping::Ping),
-    Run(run::Run),
+/// A kind of check: its target, and the state that it keeps between probes. Both methods may be
+/// cancelled and called again.
+trait Kind: Send {
+    /// Probes once, within `limit`.
+    fn probe(&mut self, limit: &mut Limit) -> impl Future<Output = ProbeResult> + Send;
+
+    /// Waits until the target may have changed. Most kinds cannot know that, and wait forever.
+    fn changed(&mut self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+}
+
+/// [`Kind`] with boxed futures, which `dyn` needs.
+trait DynKind: Send {
+    fn boxed_probe<'a>(&'a mut self, limit: &'a mut Limit) -> BoxFuture<'a, ProbeResult>;
+    fn boxed_changed(&mut self) -> BoxFuture<'_, ()>;
+}
+
+impl<K: Kind> DynKind for K {
+    fn boxed_probe<'a>(&'a mut self, limit: &'a mut Limit) -> BoxFuture<'a, ProbeResult> {
+        Box::pin(self.probe(limit))
+    }
+
+    fn boxed_changed(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.changed())
+    }
 }
 
 impl Prober {
@@ -104,20 +119,18 @@ impl Prober {
     /// Creates a prober that uses systemd on `bus`.
     pub fn with_bus(what: &Probe, bus: Bus) -> Self {
         Self(match what.clone() {
-            Probe::Tcp(address) => Kind::Tcp(address),
-            Probe::Http(http) => Kind::Http(http::Http::new(http)),
-            Probe::Patroni(urls) => Kind::Http(http::Http::patroni(urls)),
-            Probe::Haproxy { socket, backend } => {
-                Kind::Haproxy(haproxy::Haproxy { socket, backend })
-            }
-            Probe::Postgresql(what) => Kind::Postgresql(postgresql::Server::new(what)),
-            Probe::Unit(name) => Kind::Unit(Box::new(UnitProbe::new(bus, name))),
-            Probe::Process(path) => Kind::Process(process::Process::new(path)),
-            Probe::File { path, value } => Kind::File(file::File::new(path, value)),
-            Probe::Interface(name) => Kind::Interface(interface::Interface::new(name)),
-            Probe::Neighbour(ip) => Kind::Neighbour(neighbour::Neighbour::new(ip)),
-            Probe::Ping(ip) => Kind::Ping(ping::Ping::new(ip)),
-            Probe::Run { argv, user } => Kind::Run(run::Run { argv, user, unkillable: None }),
+            Probe::Tcp(address) => Box::new(tcp::Tcp(address)),
+            Probe::Http(http) => Box::new(http::Http::new(http)),
+            Probe::Patroni(urls) => Box::new(http::Http::patroni(urls)),
+            Probe::Haproxy { socket, backend } => Box::new(haproxy::Haproxy { socket, backend }),
+            Probe::Postgresql(what) => Box::new(postgresql::Server::new(what)),
+            Probe::Unit(name) => Box::new(UnitProbe::new(bus, name)),
+            Probe::Process(path) => Box::new(process::Process::new(path)),
+            Probe::File { path, value } => Box::new(file::File::new(path, value)),
+            Probe::Interface(name) => Box::new(interface::Interface::new(name)),
+            Probe::Neighbour(ip) => Box::new(neighbour::Neighbour::new(ip)),
+            Probe::Ping(ip) => Box::new(ping::Ping::new(ip)),
+            Probe::Run { argv, user } => Box::new(run::Run { argv, user, unkillable: None }),
         })
     }
 
@@ -127,31 +140,10 @@ impl Prober {
     /// # Errors
     /// In words, without secrets: what is wrong with the target, or why that is unknown.
     pub async fn probe(&mut self, limit: Duration) -> Result<String, ProbeError> {
-        match self.probe_target(limit).await {
+        match self.0.boxed_probe(&mut Limit::after(limit)).await {
             Ok(found) => Ok(without_secrets(&found)),
             Err(ProbeError::Failed(found)) => Err(ProbeError::Failed(without_secrets(&found))),
             Err(ProbeError::Unknown(found)) => Err(ProbeError::Unknown(without_secrets(&found))),
-        }
-    }
-
-    async fn probe_target(&mut self, limit: Duration) -> ProbeResult {
-        let mut limit = Limit::after(limit);
-        let limit = &mut limit;
-        match &mut self.0 {
-            Kind::Tcp(address) => Ok(tcp::probe(*address, limit).await?),
-            Kind::Http(http) => Ok(http.probe(limit).await?),
-            Kind::Haproxy(haproxy) => haproxy.probe(limit).await,
-            Kind::Postgresql(what) => what.probe(limit).await,
-            Kind::Unit(unit) => {
-                let asked = limit.run(unit.probe(), "systemd does not answer").await;
-                Ok(asked.and_then(|answer| answer).map_err(ProbeError::Unknown)??)
-            }
-            Kind::Process(process) => process.probe(limit).await,
-            Kind::File(file) => file.probe(limit).await,
-            Kind::Interface(interface) => interface.probe(),
-            Kind::Neighbour(neighbour) => neighbour.probe(limit).await,
-            Kind::Ping(ping) => ping.probe(limit).await,
-            Kind::Run(run) => run.probe(limit.time).await,
         }
     }
 
@@ -161,19 +153,7 @@ impl Prober {
     /// May be cancelled and called again. Call it only between probes, because a probe discards
     /// pending changes.
     pub async fn changed(&mut self) {
-        match &mut self.0 {
-            Kind::Unit(unit) => unit.changed().await,
-            Kind::Process(process) => process.changed().await,
-            Kind::Interface(interface) => interface.changed().await,
-            Kind::Tcp(_)
-            | Kind::Http(_)
-            | Kind::Haproxy(_)
-            | Kind::Postgresql(_)
-            | Kind::File(_)
-            | Kind::Neighbour(_)
-            | Kind::Ping(_)
-            | Kind::Run(_) => std::future::pending().await,
-        }
+        self.0.boxed_changed().await;
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 
 use super::super::http::reason;
 use super::super::port::bind_packet;
-use super::{BlockingTask, Limit, ProbeError, ProbeResult};
+use super::{BlockingTask, Kind, Limit, ProbeError, ProbeResult};
 use crate::types::Mac;
 use crate::wire::announce;
 
@@ -56,7 +56,20 @@ impl Neighbour {
         Self { ip, search: BlockingTask::IDLE, link: None }
     }
 
-    pub(super) async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+    async fn find(&mut self, limit: &mut Limit) -> Result<Link, ProbeError> {
+        let ip = self.ip;
+        let search = self.search.run(move || find(ip));
+        let found = limit.run(search, "the interfaces cannot be read").await??;
+        let found = found.map_err(|e| ProbeError::of(&e, reason(&e)))?;
+        let interface = found.ok_or_else(|| format!("{ip} is in no network of this host"))?;
+        let socket = open(&interface, ip)
+            .map_err(|e| ProbeError::of(&e, format!("{}: {}", interface.name, reason(&e))))?;
+        Ok(Link { interface, socket: Some(socket) })
+    }
+}
+
+impl Kind for Neighbour {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let kept = self.link.take();
         let was_kept = kept.is_some();
         let mut link = match kept {
@@ -75,17 +88,6 @@ impl Neighbour {
         // Kept only after a success; after a failure, the interface may have changed.
         self.link = Some(link);
         Ok(words)
-    }
-
-    async fn find(&mut self, limit: &mut Limit) -> Result<Link, ProbeError> {
-        let ip = self.ip;
-        let search = self.search.run(move || find(ip));
-        let found = limit.run(search, "the interfaces cannot be read").await??;
-        let found = found.map_err(|e| ProbeError::of(&e, reason(&e)))?;
-        let interface = found.ok_or_else(|| format!("{ip} is in no network of this host"))?;
-        let socket = open(&interface, ip)
-            .map_err(|e| ProbeError::of(&e, format!("{}: {}", interface.name, reason(&e))))?;
-        Ok(Link { interface, socket: Some(socket) })
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::net::UdpSocket;
 
 use super::super::http::reason;
 use super::super::random;
-use super::{Limit, ProbeError, ProbeResult};
+use super::{Kind, Limit, ProbeError, ProbeResult};
 use crate::types::Family;
 use crate::wire::icmp::{Mark, is_reply, request};
 
@@ -23,8 +23,10 @@ impl Ping {
     pub(super) fn new(ip: IpAddr) -> Self {
         Self { ip, kept: None }
     }
+}
 
-    pub(super) async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+impl Kind for Ping {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let ip = self.ip;
         let kept = self.kept.take();
         let echoed = limit.run(echo(ip, kept), &format!("{ip} does not answer ping")).await?;

@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 use super::super::fence::secrets;
 use super::super::http::reason;
 use super::super::sessions::Failed;
-use super::{BlockingTask, Limit, ProbeError, ProbeResult, tcp};
+use super::{BlockingTask, Kind, Limit, ProbeError, ProbeResult, tcp};
 use crate::config::{Postgresql, ServerRole};
 use crate::wire::postgresql::{Message, Refusal, TERMINATE, message, startup};
 
@@ -32,17 +32,6 @@ impl Server {
         Self { what, password: BlockingTask::IDLE }
     }
 
-    pub(super) async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
-        let Some(wanted) = self.what.role else { return Ok(start_up(&self.what, limit).await?) };
-        let address = self.what.address;
-        let login = self.login(limit).await.map_err(ProbeError::Unknown)?;
-        let stream = tcp::connect(address, limit).await?;
-        let role = limit.run(Box::pin(ask_role(&login, stream)), LATE).await;
-        let role = role.and_then(|role| role).map_err(|why| format!("{address}: {why}"))?;
-        let found = format!("{address} is a {}", role.name());
-        if role == wanted { Ok(found) } else { Err(ProbeError::Failed(found)) }
-    }
-
     async fn login(&mut self, limit: &mut Limit) -> Result<tokio_postgres::Config, String> {
         let mut login = tokio_postgres::Config::new();
         login.user(&self.what.user).dbname(&self.what.database);
@@ -53,6 +42,19 @@ impl Server {
             login.password(read?.as_bytes());
         }
         Ok(login)
+    }
+}
+
+impl Kind for Server {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        let Some(wanted) = self.what.role else { return Ok(start_up(&self.what, limit).await?) };
+        let address = self.what.address;
+        let login = self.login(limit).await.map_err(ProbeError::Unknown)?;
+        let stream = tcp::connect(address, limit).await?;
+        let role = limit.run(Box::pin(ask_role(&login, stream)), LATE).await;
+        let role = role.and_then(|role| role).map_err(|why| format!("{address}: {why}"))?;
+        let found = format!("{address} is a {}", role.name());
+        if role == wanted { Ok(found) } else { Err(ProbeError::Failed(found)) }
     }
 }
 

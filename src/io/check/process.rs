@@ -10,7 +10,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use super::super::http::reason;
 use super::super::proxy::pidfd::{self, Pidfd};
 use super::cached_file::CachedFile;
-use super::{Limit, ProbeError, ProbeResult};
+use super::{Kind, Limit, ProbeError, ProbeResult};
 
 const MAX_SIZE: u64 = 4096;
 
@@ -24,8 +24,10 @@ impl Process {
     pub(super) fn new(path: PathBuf) -> Self {
         Self { file: CachedFile::new(path), running: None }
     }
+}
 
-    pub(super) async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+impl Kind for Process {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let shown = self.file.path().display().to_string();
         let reading = self.file.get(read);
         let read = limit.run(reading, &format!("{shown} cannot be read")).await;
@@ -63,7 +65,7 @@ impl Process {
     }
 
     /// Waits until the process of the last probe ends.
-    pub(super) async fn changed(&mut self) {
+    async fn changed(&mut self) {
         match &self.running {
             Some((_, fd)) if fd.readable().await.is_ok() => self.running = None,
             _ => std::future::pending().await,

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::super::hook::{self, Outcome, Script};
 use super::super::proxy::spawn::Child;
-use super::{ProbeError, ProbeResult};
+use super::{Kind, Limit, ProbeError, ProbeResult};
 
 pub(super) struct Run {
     pub(super) argv: Vec<String>,
@@ -15,8 +15,8 @@ pub(super) struct Run {
     pub(super) unkillable: Option<Child>,
 }
 
-impl Run {
-    pub(super) async fn probe(&mut self, limit: Duration) -> ProbeResult {
+impl Kind for Run {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         if let Some(child) = &mut self.unkillable {
             let gone = timeout(Duration::ZERO, child.ended()).await.is_ok();
             if !gone {
@@ -27,7 +27,7 @@ impl Run {
         let script =
             Script { argv: self.argv.clone(), user: self.user.clone(), ..Script::default() };
         let (Outcome { result, output, called }, unkillable) =
-            hook::run_until_killed(script, limit).await;
+            hook::run_until_killed(script, limit.time).await;
         self.unkillable = unkillable;
         let last = output.lines().last().unwrap_or_default();
         let last: String = last.chars().take(200).collect();

@@ -7,12 +7,16 @@ use tokio::net::TcpStream;
 
 use super::super::dial::{dial, reset_on_close};
 use super::super::http::refused;
-use super::Limit;
+use super::{Kind, Limit, ProbeResult};
 
-pub(super) async fn probe(address: SocketAddr, limit: &mut Limit) -> Result<String, String> {
-    let stream = connect(address, limit).await?;
-    reset_on_close(&stream);
-    Ok(format!("{address} accepts connections"))
+pub(super) struct Tcp(pub(super) SocketAddr);
+
+impl Kind for Tcp {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        let stream = connect(self.0, limit).await?;
+        reset_on_close(&stream);
+        Ok(format!("{} accepts connections", self.0))
+    }
 }
 
 pub(super) async fn connect(address: SocketAddr, limit: &mut Limit) -> Result<TcpStream, String> {

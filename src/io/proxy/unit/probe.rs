@@ -22,7 +22,7 @@ impl UnitProbe {
     ///
     /// # Errors
     /// systemd cannot be reached.
-    pub(in crate::io) async fn probe(&mut self) -> Result<Result<String, String>, String> {
+    pub(in crate::io) async fn is_active(&mut self) -> Result<Result<String, String>, String> {
         let session = match &mut self.session {
             Some(session) => {
                 // The state is read after these signals, so they can be discarded.
@@ -53,7 +53,7 @@ impl UnitProbe {
     }
 
     /// Waits until the unit may have changed; forever without a connection.
-    pub(in crate::io) async fn changed(&mut self) {
+    pub(in crate::io) async fn wait_for_change(&mut self) {
         match &mut self.session {
             Some(session) => {
                 if !session.next_signal().await {
