@@ -40,6 +40,9 @@ fn every_bad_file_gets_the_expected_diagnostics() {
         .collect();
     files.sort();
     assert!(files.len() >= 30, "{} files", files.len());
+    // The expected texts do not change with each new kind of check.
+    let kinds: Vec<_> = config::check_kinds().map(|(kind, _)| format!("`{kind}`")).collect();
+    let kinds = kinds.join(", ");
     let mut wrong = 0;
     for file in files {
         let name = file.file_name().unwrap().to_str().unwrap();
@@ -49,7 +52,7 @@ fn every_bad_file_gets_the_expected_diagnostics() {
             Err(errors) => (errors, None),
         };
         assert!(!diagnostics.is_empty(), "{name} is clean");
-        let mut answer = render(&diagnostics, name, &text, false);
+        let mut answer = render(&diagnostics, name, &text, false).replace(&kinds, "<all kinds>");
         let _ = writeln!(answer, "{}", if config.is_some() { "accepted" } else { "refused" });
         wrong += usize::from(!is_file(file.with_extension("txt"), &answer));
     }
@@ -94,7 +97,8 @@ fn the_example_files_are_valid_without_warnings() {
     }
 }
 
-/// `conf/vipd.toml` has every key, at least in a comment, and every default in it is right.
+/// `conf/vipd.toml` has every key, at least in a comment, and every default in it is right. It
+/// may leave out a kind of check with its options.
 #[test]
 fn the_full_example_has_every_key_and_default() {
     let text = read("conf/vipd.toml");
@@ -114,6 +118,10 @@ fn the_full_example_has_every_key_and_default() {
         };
         let group_table = key == "announce" || key == "proxy";
         let lines: Vec<_> = text.lines().filter(is_key).collect();
+        let is_of = |kind| key == kind || row[3].starts_with(&format!("For `{kind}`"));
+        if lines.is_empty() && config::check_kinds().any(|(kind, _)| is_of(kind)) {
+            continue;
+        }
         assert!(group_table || !lines.is_empty(), "`{key}` is not in conf/vipd.toml");
         if let Some(default) = row[2].strip_prefix('`').and_then(|d| d.strip_suffix('`')) {
             let line = format!("{key} = {default}");
