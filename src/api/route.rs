@@ -164,8 +164,7 @@ async fn reload<B: Backend>(
     Extension(caller): Extension<Caller>,
     query: Result<Query<ReloadQuery>, QueryRejection>,
 ) -> Result<Json<ReloadReport>, Problem> {
-    let Query(ReloadQuery { force }) =
-        query.map_err(|e| Problem::new(StatusCode::BAD_REQUEST, e.body_text()))?;
+    let Query(ReloadQuery { force }) = query?;
     tracing::info!(uid = caller.uid, pid = caller.pid, force, "reload requested over the socket");
     // In its own task, so that the reload is completed even if the client disconnects.
     let reload = tokio::spawn(async move { shared.backend.reload(force).await });
@@ -184,8 +183,7 @@ async fn hand_over<B: Backend>(
     Extension(caller): Extension<Caller>,
     query: Result<Query<MoveQuery>, QueryRejection>,
 ) -> Result<Json<MoveReport>, Problem> {
-    let Query(MoveQuery { group, node }) =
-        query.map_err(|e| Problem::new(StatusCode::BAD_REQUEST, e.body_text()))?;
+    let Query(MoveQuery { group, node }) = query?;
     tracing::info!(
         uid = caller.uid,
         pid = caller.pid,
@@ -207,8 +205,7 @@ async fn drill<B: Backend>(
     Extension(caller): Extension<Caller>,
     query: Result<Query<DrillQuery>, QueryRejection>,
 ) -> Result<Json<String>, Problem> {
-    let Query(DrillQuery { group }) =
-        query.map_err(|e| Problem::new(StatusCode::BAD_REQUEST, e.body_text()))?;
+    let Query(DrillQuery { group }) = query?;
     tracing::warn!(uid = caller.uid, pid = caller.pid, group, "drill requested over the socket");
     Ok(Json(shared.backend.drill(group).await?))
 }
@@ -218,8 +215,7 @@ async fn decide<B: Backend>(
     Extension(caller): Extension<Caller>,
     query: Result<Query<DecisionRequest>, QueryRejection>,
 ) -> Result<Json<DecisionReport>, Problem> {
-    let Query(mut wanted) =
-        query.map_err(|e| Problem::new(StatusCode::BAD_REQUEST, e.body_text()))?;
+    let Query(mut wanted) = query?;
     tracing::info!(
         uid = caller.uid,
         pid = caller.pid,
@@ -241,8 +237,7 @@ async fn connections<B: Backend>(
     State(shared): State<Shared<B>>,
     query: Result<Query<ConnectionsQuery>, QueryRejection>,
 ) -> Result<Json<Connections>, Problem> {
-    let Query(ConnectionsQuery { group, before }) =
-        query.map_err(|e| Problem::new(StatusCode::BAD_REQUEST, e.body_text()))?;
+    let Query(ConnectionsQuery { group, before }) = query?;
     Ok(Json(shared.backend.connections(group, before).await?))
 }
 
@@ -258,8 +253,7 @@ async fn fence<B: Backend>(
     Extension(caller): Extension<Caller>,
     query: Result<Query<FenceQuery>, QueryRejection>,
 ) -> Result<Json<()>, Problem> {
-    let Query(FenceQuery { node, order }) =
-        query.map_err(|e| Problem::new(StatusCode::BAD_REQUEST, e.body_text()))?;
+    let Query(FenceQuery { node, order }) = query?;
     tracing::warn!(
         uid = caller.uid,
         pid = caller.pid,
@@ -287,8 +281,7 @@ async fn hook<B: Backend>(
     Extension(caller): Extension<Caller>,
     query: Result<Query<HookQuery>, QueryRejection>,
 ) -> Result<Json<HookReport>, Problem> {
-    let Query(HookQuery { name, group, state }) =
-        query.map_err(|e| Problem::new(StatusCode::BAD_REQUEST, e.body_text()))?;
+    let Query(HookQuery { name, group, state }) = query?;
     tracing::info!(
         uid = caller.uid,
         pid = caller.pid,
@@ -312,8 +305,7 @@ async fn invite<B: Backend>(
     Extension(caller): Extension<Caller>,
     query: Result<Query<InviteQuery>, QueryRejection>,
 ) -> Result<Json<Invitation>, Problem> {
-    let Query(InviteQuery { name, address, replaces, by }) =
-        query.map_err(|e| Problem::new(StatusCode::BAD_REQUEST, e.body_text()))?;
+    let Query(InviteQuery { name, address, replaces, by }) = query?;
     tracing::warn!(
         uid = caller.uid,
         pid = caller.pid,
@@ -339,8 +331,7 @@ async fn apply<B: Backend>(
     query: Result<Query<ApplyRequest>, QueryRejection>,
     file: String,
 ) -> Result<Json<ApplyReport>, Problem> {
-    let Query(mut asked) =
-        query.map_err(|e| Problem::new(StatusCode::BAD_REQUEST, e.body_text()))?;
+    let Query(mut asked) = query?;
     tracing::info!(uid = caller.uid, pid = caller.pid, ?asked, "file applied over the socket");
     asked.by = Some(caller.name(asked.by.take()).await);
     // In its own task, so that every host gets the file even if the client disconnects.
@@ -362,7 +353,7 @@ async fn events<B: Backend>(
     State(mut shared): State<Shared<B>>,
     query: Result<Query<EventsQuery>, QueryRejection>,
 ) -> Result<Response, Problem> {
-    let Query(query) = query.map_err(|e| Problem::new(StatusCode::BAD_REQUEST, e.body_text()))?;
+    let Query(query) = query?;
     let limit = query.limit.unwrap_or(CAPACITY).min(CAPACITY);
     let want = EventQuery { after: query.after, limit, group: query.group.as_deref() };
     if let Some(seconds) = query.wait.filter(|_| limit > 0) {
@@ -391,6 +382,12 @@ pub(super) struct Problem {
 impl Problem {
     fn new(code: StatusCode, detail: impl Into<String>) -> Self {
         Self { code, detail: detail.into() }
+    }
+}
+
+impl From<QueryRejection> for Problem {
+    fn from(e: QueryRejection) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, e.body_text())
     }
 }
 
