@@ -117,7 +117,7 @@ fn refuse(caller: Caller, request: &Request, detail: &str) -> Response {
         uid = caller.uid,
         pid = caller.pid,
         path = request.uri().path(),
-        "command refused"
+        "a command over the socket was refused and changed nothing: {detail}"
     );
     Problem::new(StatusCode::FORBIDDEN, detail).into_response()
 }
@@ -332,7 +332,13 @@ async fn apply<B: Backend>(
     file: String,
 ) -> Result<Json<ApplyReport>, Problem> {
     let Query(mut asked) = query?;
-    tracing::info!(uid = caller.uid, pid = caller.pid, ?asked, "file applied over the socket");
+    let what = if asked.dry_run {
+        "dry run of a new configuration requested over the socket; it changes nothing"
+    } else {
+        "new configuration for all hosts requested over the socket. Run `vipctl config` to see \
+         which hosts have it"
+    };
+    tracing::info!(uid = caller.uid, pid = caller.pid, ?asked, "{what}");
     asked.by = Some(caller.name(asked.by.take()).await);
     // In its own task, so that every host gets the file even if the client disconnects.
     let apply = tokio::spawn(async move { shared.backend.apply(asked, file).await });
