@@ -5,6 +5,12 @@
 //!   `stickiness`, or cannot serve at all. This node first runs its own checks again.
 //! * **Preference**: this node is as healthy as the holder, and has fewer anti-affinity conflicts or
 //!   a higher priority. Only with `preempt`, and after `preempt-delay`.
+//!
+//! Both compare two ranks. Without a lease, a holder does not know the ranks of the others, so an
+//! unfit one may also give up by itself: see `Group::yield_if_unfit`.
+//!
+//! `config/rules/ineffective.rs` repeats the threshold for health, to warn of weights that can
+//! never reach it. Change both together.
 
 use std::time::Duration;
 

@@ -76,7 +76,8 @@ fn idle_proxy(file: &FileKeys, check: &CheckKeys, found: &mut Vec<Diagnostic>) {
     }
 }
 
-/// Finds weights that, all together, do not exceed the stickiness.
+/// Finds weights that, all together, do not exceed the stickiness. This repeats the threshold of
+/// `TakeoverPolicy::advantage` in `core/takeover.rs`, because `config` may not use `core`.
 fn scores(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
     let scores = |c: &&CheckKeys| c.effect.is("score");
     let scoring: Vec<_> =
