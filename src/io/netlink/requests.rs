@@ -230,12 +230,13 @@ impl Requests {
     fn list_until(&mut self, deadline: Instant) -> io::Result<Vec<KernelAddress>> {
         let all = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         let mut found = Vec::new();
-        self.dump(&all, deadline, |body| {
+        let errno = self.dump(&all, deadline, |body| {
             if let Body::Event(Event::Address(address) | Event::AddressGone(address)) = body {
                 found.push(address);
             }
         })?;
-        Ok(found)
+        // An incomplete list must not pass for the proof that an address is gone.
+        if errno > 0 { Err(io::Error::from_raw_os_error(errno)) } else { Ok(found) }
     }
 
     /// Requests a dump and passes its content to `each`. Returns the kernel's error number, or 0.
@@ -247,10 +248,9 @@ impl Requests {
     ) -> io::Result<i32> {
         let request = (what.message_type(), NLM_F_DUMP, &payload(what)[..]);
         let each = |kind, payload: &[u8]| each(body(kind, payload));
-        Ok(match self.socket.exchange(request, Limit::Until(deadline), each)? {
-            End::Answer(errno) => errno,
-            End::Done(_) => 0,
-        })
+        let (End::Answer(errno) | End::Done(errno)) =
+            self.socket.exchange(request, Limit::Until(deadline), each)?;
+        Ok(errno)
     }
 }
 

@@ -162,7 +162,7 @@ impl Routing {
         };
         match self.0.dump(what, deadline, &mut keep)? {
             // A kernel without IPv6 or without policy rules has none.
-            0 | libc::EOPNOTSUPP | libc::EAFNOSUPPORT => Ok(()),
+            0 | libc::EOPNOTSUPP | libc::EAFNOSUPPORT | libc::ENOENT => Ok(()),
             errno => Err(io::Error::from_raw_os_error(errno)),
         }
     }
