@@ -159,13 +159,22 @@ struct ReloadQuery {
     force: bool,
 }
 
+/// Logs who asked for a change.
+fn log_request(caller: &Caller, what: &str) {
+    let (Caller { uid, pid, .. }, what) = (caller, what.escape_debug());
+    tracing::info!(uid, pid, "an operator asked vipd to {what}; the result goes to that operator");
+}
+
 async fn reload<B: Backend>(
     State(shared): State<Shared<B>>,
     Extension(caller): Extension<Caller>,
     query: Result<Query<ReloadQuery>, QueryRejection>,
 ) -> Result<Json<ReloadReport>, Problem> {
     let Query(ReloadQuery { force }) = query?;
-    tracing::info!(uid = caller.uid, pid = caller.pid, force, "reload requested over the socket");
+    log_request(
+        &caller,
+        if force { "reload its file, also if clients notice it" } else { "reload its file" },
+    );
     // In its own task, so that the reload is completed even if the client disconnects.
     let reload = tokio::spawn(async move { shared.backend.reload(force).await });
     Ok(Json(reload.await.unwrap_or(Err(Unavailable::Stopping.into()))?))
@@ -184,13 +193,7 @@ async fn hand_over<B: Backend>(
     query: Result<Query<MoveQuery>, QueryRejection>,
 ) -> Result<Json<MoveReport>, Problem> {
     let Query(MoveQuery { group, node }) = query?;
-    tracing::info!(
-        uid = caller.uid,
-        pid = caller.pid,
-        group,
-        node,
-        "move requested over the socket"
-    );
+    log_request(&caller, &format!("move group {group} to {node}"));
     Ok(Json(shared.backend.hand_over(group, node).await?))
 }
 
@@ -206,7 +209,7 @@ async fn drill<B: Backend>(
     query: Result<Query<DrillQuery>, QueryRejection>,
 ) -> Result<Json<String>, Problem> {
     let Query(DrillQuery { group }) = query?;
-    tracing::warn!(uid = caller.uid, pid = caller.pid, group, "drill requested over the socket");
+    log_request(&caller, &format!("rehearse a failover of group {group}"));
     Ok(Json(shared.backend.drill(group).await?))
 }
 
@@ -216,12 +219,7 @@ async fn decide<B: Backend>(
     query: Result<Query<DecisionRequest>, QueryRejection>,
 ) -> Result<Json<DecisionReport>, Problem> {
     let Query(mut wanted) = query?;
-    tracing::info!(
-        uid = caller.uid,
-        pid = caller.pid,
-        ?wanted,
-        "decision requested over the socket"
-    );
+    log_request(&caller, "change standby, maintenance or a ban, or to forget failures");
     wanted.by = Some(caller.name(wanted.by.take()).await);
     Ok(Json(shared.backend.decide(wanted).await?))
 }
@@ -254,13 +252,11 @@ async fn fence<B: Backend>(
     query: Result<Query<FenceQuery>, QueryRejection>,
 ) -> Result<Json<()>, Problem> {
     let Query(FenceQuery { node, order }) = query?;
-    tracing::warn!(
-        uid = caller.uid,
-        pid = caller.pid,
-        node,
-        ?order,
-        "fencing requested over the socket"
-    );
+    let what = match order {
+        FenceOrder::Off => format!("cut the power of {node}"),
+        FenceOrder::Confirm => format!("treat {node} as powered off"),
+    };
+    log_request(&caller, &what);
     Ok(Json(shared.backend.fence(node, order).await?))
 }
 
@@ -282,12 +278,7 @@ async fn hook<B: Backend>(
     query: Result<Query<HookQuery>, QueryRejection>,
 ) -> Result<Json<HookReport>, Problem> {
     let Query(HookQuery { name, group, state }) = query?;
-    tracing::info!(
-        uid = caller.uid,
-        pid = caller.pid,
-        name,
-        "test of a hook requested over the socket"
-    );
+    log_request(&caller, &format!("test the hook {name}"));
     Ok(Json(shared.backend.hook(name, group, state).await?))
 }
 
@@ -306,12 +297,7 @@ async fn invite<B: Backend>(
     query: Result<Query<InviteQuery>, QueryRejection>,
 ) -> Result<Json<Invitation>, Problem> {
     let Query(InviteQuery { name, address, replaces, by }) = query?;
-    tracing::warn!(
-        uid = caller.uid,
-        pid = caller.pid,
-        name,
-        "token for a new host requested over the socket"
-    );
+    log_request(&caller, &format!("make a token with which {name} can join the cluster"));
     let edit = match replaces {
         Some(old) => Edit::Replace { old, name, address },
         None => Edit::Add { name, address },
@@ -332,13 +318,8 @@ async fn apply<B: Backend>(
     file: String,
 ) -> Result<Json<ApplyReport>, Problem> {
     let Query(mut asked) = query?;
-    let what = if asked.dry_run {
-        "dry run of a new configuration requested over the socket; it changes nothing"
-    } else {
-        "new configuration for all hosts requested over the socket. Run `vipctl config` to see \
-         which hosts have it"
-    };
-    tracing::info!(uid = caller.uid, pid = caller.pid, ?asked, "{what}");
+    let what = if asked.dry_run { "check a file on all hosts" } else { "load a file on all hosts" };
+    log_request(&caller, what);
     asked.by = Some(caller.name(asked.by.take()).await);
     // In its own task, so that every host gets the file even if the client disconnects.
     let apply = tokio::spawn(async move { shared.backend.apply(asked, file).await });
