@@ -1,11 +1,16 @@
 //! Ends sessions on a PostgreSQL server, through the server itself.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::time::Duration;
 
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, NoTls};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use super::fence::secrets;
 use super::tls;
@@ -13,6 +18,9 @@ use crate::config::{Sessions, Tls};
 
 /// The most sessions that one call ends.
 const MAX_SESSIONS: i64 = 10_000;
+
+/// Asks the server for TLS: the length of the message, and the code 1234.5679.
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// The missing roles. Without the right to see other users' sessions, there would seem to be none.
 const MISSING_ROLES: &str = "SELECT role \
@@ -35,6 +43,12 @@ pub struct Failed {
 
 fn permanent(why: String) -> Failed {
     Failed { why, is_final: true }
+}
+
+impl From<io::Error> for Failed {
+    fn from(error: io::Error) -> Self {
+        Self { why: error.to_string(), is_final: false }
+    }
 }
 
 impl From<tokio_postgres::Error> for Failed {
@@ -84,35 +98,20 @@ pub async fn try_out(server: SocketAddr, with: &Sessions) -> Result<(), Failed> 
 /// Connects as the configured user and checks its roles.
 async fn connect(server: SocketAddr, with: &Sessions) -> Result<Client, Failed> {
     let mut config = Config::new();
+    // The stream is already encrypted if that is wanted.
     config
-        .host(server.ip().to_string())
-        .port(server.port())
         .user(&with.user)
         .dbname(&with.database)
-        .application_name("vipd");
+        .application_name("vipd")
+        .ssl_mode(SslMode::Disable);
     if let Some(path) = &with.password_file {
         config.password(secrets::read_file(path).map_err(permanent)?.as_bytes());
     }
-    // The task ends when the client is dropped.
+    let stream = TcpStream::connect(server).await?;
+    stream.set_nodelay(true)?;
     let client = match &with.tls {
-        Tls::Off => {
-            let (client, connection) = config.ssl_mode(SslMode::Disable).connect(NoTls).await?;
-            tokio::spawn(connection);
-            client
-        }
-        Tls::Verify { ca } => {
-            let ca = ca.clone();
-            let trusted = tokio::task::spawn_blocking(move || {
-                ca.map_or_else(tls::native, |ca| tls::only(&ca))
-            });
-            let trusted =
-                trusted.await.map_err(|e| permanent(e.to_string()))?.map_err(permanent)?;
-            let tls = MakeRustlsConnect::new((*trusted).clone());
-            // `Require` sends nothing to a server without TLS, not even the user's name.
-            let (client, connection) = config.ssl_mode(SslMode::Require).connect(tls).await?;
-            tokio::spawn(connection);
-            client
-        }
+        Tls::Off => log_in(&config, stream).await?,
+        Tls::Verify { ca } => log_in(&config, encrypt(stream, ca.clone()).await?).await?,
     };
     let missing = client.query(MISSING_ROLES, &[]).await?;
     let missing: Vec<&str> = missing.iter().map(|row| row.get(0)).collect();
@@ -121,4 +120,29 @@ async fn connect(server: SocketAddr, with: &Sessions) -> Result<Client, Failed> 
     } else {
         Err(permanent(format!("{} is no member of {}", with.user, missing.join(" and "))))
     }
+}
+
+async fn log_in(
+    config: &Config,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<Client, Failed> {
+    let (client, connection) = config.connect_raw(stream, NoTls).await?;
+    // The task ends when the client is dropped.
+    tokio::spawn(connection);
+    Ok(client)
+}
+
+/// Begins TLS. A server without it, or with an unknown certificate, does not even learn the user's name.
+async fn encrypt(
+    mut stream: TcpStream,
+    ca: Option<PathBuf>,
+) -> Result<TlsStream<TcpStream>, Failed> {
+    let trusted = tokio::task::spawn_blocking(|| ca.map_or_else(tls::native, |ca| tls::only(&ca)));
+    let trusted = trusted.await.map_err(|e| permanent(e.to_string()))?.map_err(permanent)?;
+    stream.write_all(&SSL_REQUEST).await?;
+    if stream.read_u8().await? != b'S' {
+        return Err(io::Error::other("the server does not support TLS").into());
+    }
+    let name = stream.peer_addr()?.ip().into();
+    Ok(TlsConnector::from(trusted).connect(name, stream).await?)
 }
