@@ -61,6 +61,7 @@ impl Loan {
         out: &mut Vec<Action>,
     ) -> bool {
         let Some(lease) = host.lease_mut() else { return false };
+        lease.prepare_stop();
         let since = match self.state {
             State::NotNeeded => now,
             State::AwaitVotes(since, _)

@@ -48,6 +48,7 @@ impl Lease {
         // Nodes without a vote may have gone on while this one was off. It must not fence them.
         let may_be_fenced = self.strict_groups().next().is_some()
             && self.is_settled()
+            && !self.votes_stored
             && self.other_nodes().iter().any(|node| !self.quorum.voters().has(node));
         self.listening =
             if may_be_fenced { Listening::WithoutLimit } else { Listening::Until(now + LISTENING) };
@@ -77,7 +78,9 @@ impl Lease {
                 .then_some(head.votes)
         };
         let off = self.confirmed_off(now);
-        if self.other_voters().any(|host| votes(host) == Some(true)) {
+        // A host without a vote may have just taken the record from this one.
+        let knows = |host| self.has_vote(host) || self.listening != Listening::WithoutLimit;
+        if self.other_voters().any(|host| votes(host) == Some(true) && knows(host)) {
             self.listening = Listening::No;
         } else if self.other_voters().all(|host| votes(host).is_some() || off.has(host)) {
             self.listening = Listening::No;

@@ -87,6 +87,7 @@ pub use setup::{LeaseKey, OpenGate, Setup, StoredVote, without_holders};
 pub use voter::{Grant, RESERVATION, VoteRequest, Voter};
 
 /// The lease state of one voter, for all groups.
+#[allow(clippy::struct_excessive_bools, reason = "facts that are independent of each other")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
     me: VoterIx,
@@ -116,6 +117,7 @@ pub struct Lease {
     proposing: membership::Proposing,
     /// Whether silent hosts keep their votes.
     fixed_voters: bool,
+    is_stopping: bool,
     confirmations: confirmation::Confirmations,
     listening: confirmation::Listening,
     /// After how long this host's watchdog resets it; `None` while it is not armed.
@@ -178,6 +180,7 @@ impl Lease {
             ready_at: now,
             proposing: membership::Proposing::default(),
             fixed_voters: setup.fixed_voters,
+            is_stopping: false,
             confirmations: confirmation::Confirmations::default(),
             listening: confirmation::Listening::No,
             watchdog: None,

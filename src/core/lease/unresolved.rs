@@ -291,19 +291,21 @@ impl Lease {
         if self.strict_groups().next().is_none() {
             return;
         }
-        // A stopped node that starts votes only after it has heard this host. But other hosts that
+        // A stopped voter that starts votes only after it has heard this host. But other hosts that
         // are a majority without it could make it the holder unnoticed.
         let lost = self.silent_voters(now).filter(|host| !self.peers[host.index()].is_stopped());
         let is_cut_off = self.quorum.has(lost.fold(Voters::NONE, Voters::with));
         for node in self.other_nodes().iter() {
             let (is_gone, limit) = (self.is_gone(now, node), self.silence_limit());
+            // A node without a vote need not hear this host before it serves again.
+            let is_voter = self.quorum.sets().all(|(voters, _)| voters.has(node));
             let (peer, name) = (&mut self.peers[node.index()], self.names[node.index()]);
             if is_cut_off {
                 peer.forget_stop_before(now);
             } else if !is_gone {
                 // For a moment, the others report that they hear the run that has ended.
                 peer.forget_stop_before(now.before(3 * limit));
-            } else if peer.is_stopped() {
+            } else if peer.is_stopped() && is_voter {
                 self.agree(now, out, |agreement, out| {
                     agreement.send(None, Step::Stopped(name), out);
                 });

@@ -68,10 +68,19 @@ impl Lease {
 
     fn loses_vote(&self, now: Instant, voter: VoterIx) -> bool {
         let peer = &self.peers[voter.index()];
-        // Strict votes are not lent, so the next stop would end the majority.
-        let has_left = peer.is_stopped() && self.strict_groups().next().is_some();
-        let is_lost = peer.missing_since().is_some_and(|since| now >= since + DROP_AFTER);
-        self.drops_voters() && (has_left || is_lost)
+        self.drops_voters()
+            && if peer.is_stopped() && self.strict_groups().next().is_some() {
+                // Only the stop of a voter stays a proof, see `report_stopped_nodes`. But strict votes
+                // are not lent, so it loses its vote before this host's stop would end the majority.
+                self.is_stopping && !self.quorum.has(self.heard(now).without(self.me))
+            } else {
+                peer.missing_since().is_some_and(|since| now >= since + DROP_AFTER)
+            }
+    }
+
+    /// This daemon has released its groups, and is about to stop.
+    pub fn prepare_stop(&mut self) {
+        self.is_stopping = true;
     }
 
     /// Whether a host already answers requests, so that it can vote at once.

@@ -22,6 +22,9 @@ pub(crate) fn shape(scene: Scene, random: &mut Random) -> Shape {
     let strict = Shape { strict: 1, levels: vec![1], ..plain.clone() };
     match scene {
         Scene::FencedOneByOne => strict,
+        Scene::CrashBesideStopped | Scene::ReturnWithoutHolder => {
+            Shape { nodes: 3, witnesses: 0, ..strict }
+        }
         Scene::FencedVotersChange => Shape { untrusted_clocks: true, ..strict },
         Scene::FrozenHolderOutlasts => {
             Shape { nodes: 5, witnesses: 0, untrusted_clocks: true, ..strict }
@@ -73,7 +76,7 @@ fn confirm_silent(world: &mut World) {
 
 /// The table of losses: somebody serves, unless the holder crashes while only two nodes are left.
 pub(crate) fn one_by_one(world: &mut World) {
-    let mut holder = wait_for_holders(world);
+    let (mut holder, mut has_stopped) = (wait_for_holders(world), false);
     while running(world).len() > 1 && !world.has_failed() {
         let left = running(world);
         let nodes = left.iter().filter(|host| **host < world.shape.nodes).count();
@@ -81,7 +84,13 @@ pub(crate) fn one_by_one(world: &mut World) {
         if lost == holder && nodes == 1 {
             continue;
         }
-        let is_stop = lost < world.shape.nodes && world.random.chance(30);
+        // With strict votes, a stopped host keeps its vote until the next one stops.
+        let must_stop = world.shape.strict > 0 && has_stopped;
+        if must_stop && lost >= world.shape.nodes {
+            break;
+        }
+        let is_stop = lost < world.shape.nodes && (world.random.chance(30) || must_stop);
+        has_stopped |= is_stop;
         if is_stop {
             world.deliver(lost, Event::Stop);
         } else {
@@ -94,9 +103,7 @@ pub(crate) fn one_by_one(world: &mut World) {
             }
             holder = expect_holder(world, 2000 * MS, "the loss of the holder");
         }
-        // With strict votes, a stopped host loses its vote at once.
-        let pause = if is_stop && world.shape.strict > 0 { 0 } else { DROPPED };
-        serves_on(world, holder, pause, "other hosts are lost one by one");
+        serves_on(world, holder, DROPPED, "other hosts are lost one by one");
         wait_for_strict_voters(world, holder);
     }
     all_return(world, holder);
@@ -198,4 +205,34 @@ pub(crate) fn frozen_holder_outlasts(world: &mut World) {
     world.run(300 * MS);
     world.repair();
     world.check_recovery();
+}
+
+/// vipd is stopped on one node for a long time. Then the holder crashes, and boots again.
+pub(crate) fn crash_beside_a_stopped_node(world: &mut World) {
+    let holder = wait_for_holders(world);
+    world.deliver((holder + 1) % 3, Event::Stop);
+    serves_on(world, holder, DROPPED, "a node is stopped");
+    world.power_off(holder);
+    world.schedule(holder, 3000 * MS, Arrival::PowerOn);
+    world.run(12_000 * MS);
+    expect_holder(world, 1000 * MS, "the holder has booted");
+    if world.grid.count.off > 0 {
+        world.fail("F11: the stopped node was fenced");
+    }
+}
+
+/// Two nodes lose their power one after the other, and the third one goes on. The two boot, and
+/// reach each other and the fence devices, but not the holder.
+pub(crate) fn return_without_the_holder(world: &mut World) {
+    let first = wait_for_holders(world);
+    let (left, dropped) = ((first + 1) % 3, (first + 2) % 3);
+    world.power_off(dropped);
+    serves_on(world, first, DROPPED, "a node is off");
+    wait_for_strict_voters(world, first);
+    world.power_off(first);
+    expect_holder(world, 20_000 * MS, "the devices could report that the others are off");
+    world.isolate(left);
+    world.power_on(first);
+    world.power_on(dropped);
+    serves_on(world, left, 15_000 * MS, "the others boot and do not hear it");
 }

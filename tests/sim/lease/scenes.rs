@@ -115,10 +115,14 @@ pub(crate) enum Scene {
     FencedHostReplaced,
     /// The holder stands still and cannot be fenced, while the other voters are replaced.
     FrozenHolderOutlasts,
+    /// The holder crashes while vipd is stopped on another node, with `lease+fence`.
+    CrashBesideStopped,
+    /// Nodes that the devices reported off return, and do not hear the holder.
+    ReturnWithoutHolder,
 }
 
 /// The scenes that must pass. The others violate an assumption of the lease.
-pub(crate) const SAFE_SCENES: [Scene; 45] = [
+pub(crate) const SAFE_SCENES: [Scene; 47] = [
     Scene::RandomFaults,
     Scene::PowerLoss,
     Scene::Unreachable,
@@ -164,6 +168,8 @@ pub(crate) const SAFE_SCENES: [Scene; 45] = [
     Scene::FencedVotersChange,
     Scene::FencedHostReplaced,
     Scene::FrozenHolderOutlasts,
+    Scene::CrashBesideStopped,
+    Scene::ReturnWithoutHolder,
 ];
 
 /// The result of a schedule.
@@ -210,7 +216,9 @@ fn shape(scene: Scene, seed: u64) -> Shape {
         | Scene::VotersChange
         | Scene::FencedOneByOne
         | Scene::FencedVotersChange
-        | Scene::FrozenHolderOutlasts => losses::shape(scene, &mut random),
+        | Scene::FrozenHolderOutlasts
+        | Scene::CrashBesideStopped
+        | Scene::ReturnWithoutHolder => losses::shape(scene, &mut random),
         Scene::FencedHostReplaced => {
             Shape { nodes: 4, strict: 1, levels: vec![1], ..Shape::three() }
         }
@@ -278,6 +286,8 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
             losses::faults_while_voters_change(&mut world);
         }
         Scene::FrozenHolderOutlasts => losses::frozen_holder_outlasts(&mut world),
+        Scene::CrashBesideStopped => losses::crash_beside_a_stopped_node(&mut world),
+        Scene::ReturnWithoutHolder => losses::return_without_the_holder(&mut world),
         Scene::CannotWin => served::cannot_win(&mut world),
         Scene::PreferredReturns => served::preferred_returns(&mut world),
     }

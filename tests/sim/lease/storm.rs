@@ -246,6 +246,16 @@ fn voters_do_not_change_while_a_frozen_holder_may_serve() {
 }
 
 #[test]
+fn a_stopped_node_is_not_fenced_after_a_crash_of_the_holder() {
+    check_scene(Scene::CrashBesideStopped, 40);
+}
+
+#[test]
+fn nodes_that_were_off_do_not_fence_the_node_that_went_on() {
+    check_scene(Scene::ReturnWithoutHolder, 40);
+}
+
+#[test]
 fn a_host_started_a_second_time_elsewhere_is_safe() {
     check_scene(Scene::StartedElsewhere, 500);
 }
