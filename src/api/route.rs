@@ -22,6 +22,7 @@ use super::{
     ReloadReport, Unavailable,
 };
 use crate::config::edit::Edit;
+use crate::core::decisions::Topic;
 use crate::io::events::{CAPACITY, EventQuery};
 use crate::types::Instant;
 
@@ -219,7 +220,16 @@ async fn decide<B: Backend>(
     query: Result<Query<DecisionRequest>, QueryRejection>,
 ) -> Result<Json<DecisionReport>, Problem> {
     let Query(mut wanted) = query?;
-    log_request(&caller, "change standby, maintenance or a ban, or to forget failures");
+    let what = match (wanted.topic, wanted.on) {
+        (Topic::Standby, true) => "put a host into standby",
+        (Topic::Standby, false) => "end the standby of a host",
+        (Topic::Ban, true) => "ban a group from a host",
+        (Topic::Ban, false) => "end a ban",
+        (Topic::Maintenance, true) => "begin maintenance",
+        (Topic::Maintenance, false) => "end maintenance",
+        (Topic::Cleanup, _) => "forget failures",
+    };
+    log_request(&caller, what);
     wanted.by = Some(caller.name(wanted.by.take()).await);
     Ok(Json(shared.backend.decide(wanted).await?))
 }

@@ -110,7 +110,10 @@ enum StartError {
          `systemctl start vipd`, or run it as root"
     )]
     Capabilities(std::io::Error),
-    #[error("{}: {source}; give --state-dir a directory that vipd may write to", path.display())]
+    #[error(
+        "vipd cannot start, because it cannot use {}: {source}. Let vipd write to that directory, or \
+         name another one with --state-dir", path.display()
+    )]
     State { path: PathBuf, source: std::io::Error },
     #[error(
         "cannot replace or remove the stored votes in {}: {source}. With outdated votes two hosts \
@@ -118,11 +121,11 @@ enum StartError {
          directory, then run `systemctl restart vipd`", path.display()
     )]
     Votes { path: PathBuf, source: std::io::Error },
-    #[error("--record {}: {why}. Correct that, or start vipd without --record", path.display())]
+    #[error("vipd cannot record to {}: {why}. Start vipd without --record", path.display())]
     Trace { path: PathBuf, why: String },
     #[error(
-        "{what}: {source}. This host neither votes nor serves. Check `dmesg`, and the limits in \
-         `systemctl show vipd`"
+        "vipd cannot start, because the system refused it a resource ({what}): {source}. This host \
+         neither votes nor serves. Check `dmesg`, and the limits in `systemctl show vipd`"
     )]
     Io { what: &'static str, source: std::io::Error },
 }
@@ -474,7 +477,10 @@ fn recorder(options: &Options, loaded: &Loaded) -> Result<Option<recorder::Recor
     let Some(path) = &options.record else { return Ok(None) };
     let fail = |why: String| StartError::Trace { path: path.clone(), why };
     if loaded.config.groups.iter().any(|g| g.password_file.is_some()) {
-        return Err(fail("a group has a password-file, and a trace holds no secrets".to_owned()));
+        return Err(fail(
+            "a replay would need the password of a group, and a trace contains no secrets"
+                .to_owned(),
+        ));
     }
     let mut recorder = recorder::Recorder::create(path).map_err(|e| fail(e.to_string()))?;
     recorder.text.clone_from(&loaded.text);

@@ -176,7 +176,7 @@ impl From<Disk<'_>> for Words {
             Disk::Hung(dir) => warn(
                 Name::DiskFailing,
                 format!("the disk of {} does not answer", dir.display()),
-                "Clients notice nothing, but vipd could not start again on this host",
+                "Clients notice nothing, but the next start of vipd on this host would fail",
                 "Do not restart vipd until the disk works",
             ),
             Disk::Failing(dir, why) => warn(
@@ -275,7 +275,7 @@ impl From<File<'_>> for Words {
             ),
             File::Unusable(why) => warn(
                 Name::CannotRestart,
-                format!("vipd runs, but could not start again: {why}"),
+                format!("vipd runs, but its next start would fail: {why}"),
                 "After the next restart or upgrade this host would not serve",
                 "Repair that now: `vipctl check` says how",
             ),

@@ -32,7 +32,13 @@ impl From<Check<'_>> for Words {
             Check::Changed { check, found, verdict, effect } => match verdict {
                 Some(true) => info(Name::CheckPassed, format!("check {check} passes: {found}")),
                 Some(false) => fails(Name::CheckFailed, check, found, effect),
-                None => info(Name::CheckUnknown, format!("check {check} gives no result: {found}")),
+                None => info(
+                    Name::CheckUnknown,
+                    format!(
+                        "check {check} could not run: {found}. This host keeps what it serves. If \
+                         this lasts, run `vipctl doctor`"
+                    ),
+                ),
             },
             Check::Failing { check, found, effect } => {
                 fails(Name::CheckFailing, check, found, effect)
