@@ -84,7 +84,7 @@ fn a_former_holder_removes_an_address_that_came_back_before_the_kernel_answered(
 #[test]
 fn an_address_that_is_still_there_is_not_restored() {
     let mut rig = Rig::active("");
-    rig.address(ETH0, VIP, 32);
+    rig.address(ETH0, VIP, 24);
     rig.step(Event::AddressGone(ours()));
     assert!(rig.effects().is_empty());
     rig.receive(&Packet::v3(HIGHER, 200));
