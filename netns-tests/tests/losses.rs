@@ -263,6 +263,21 @@ fn with_fencing_the_holder_serves_on_after_a_crash_and_a_stop_of_the_others() ->
 }
 
 #[test]
+fn with_fencing_the_holder_serves_on_after_both_others_were_stopped() -> Result {
+    let mut rig = FencedCluster::new("stopfence", 3, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    (0..3).try_for_each(|n| rig.start(n))?;
+    let (holder, monitor) = rig.wait_serving(SECOND)?;
+    let since = rig.vipd(holder).status()?["groups"][0]["since"].take();
+    for other in rig.others(holder) {
+        rig.cluster.process(other).term()?;
+        wait_until("the stop", LIMIT, || Ok(!rig.cluster.is_running(other)))?;
+        assert_eq!(rig.number(&monitor.wait_single(SECOND, LIMIT)?), holder);
+    }
+    assert_eq!(rig.vipd(holder).status()?["groups"][0]["since"], since, "it lost its lease");
+    Ok(())
+}
+
+#[test]
 fn a_wrong_confirmation_ends_with_the_first_contact_and_the_audit_finds_it() -> Result {
     let cluster = Cluster::start("wrong", 3, 0)?;
     let holder = cluster.holder()?;

@@ -46,7 +46,7 @@ impl Lease {
             return;
         }
         // Nodes without a vote may have gone on while this one was off. It must not fence them.
-        let may_be_fenced = self.strict_groups().next().is_some()
+        let may_be_fenced = self.has_strict_groups()
             && self.is_settled()
             && !self.votes_stored
             && self.other_nodes().iter().any(|node| !self.quorum.voters().has(node));

@@ -69,7 +69,7 @@ impl Lease {
     /// The votes that this node counts in addition to its own. None if a group has strict votes:
     /// there, a stop in order is a proof instead.
     pub fn borrowed(&self) -> Voters {
-        if self.strict_groups().next().is_some() { Voters::NONE } else { self.lending.borrowed }
+        if self.has_strict_groups() { Voters::NONE } else { self.lending.borrowed }
     }
 
     /// Since when the voters whose votes are borrowed are silent.
@@ -152,9 +152,8 @@ impl Lease {
             self.is_alive(now, *voter) && peer.has_digest(self.digest)
         };
         let left = self.other_voters().filter(votes).fold(Voters::NONE, Voters::with);
-        let can_lend = self.agreement.is_voter()
-            && self.is_voting(now)
-            && self.strict_groups().next().is_none();
+        let can_lend =
+            self.agreement.is_voter() && self.is_voting(now) && !self.has_strict_groups();
         if !can_lend || left == Voters::NONE || self.quorum.has(left) {
             return Borrower::Nobody;
         }

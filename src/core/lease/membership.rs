@@ -341,8 +341,7 @@ impl Lease {
         (self.proposing.since, self.proposing.attempts) = (None, 0);
         // Before that, the other voters do not know whether strict votes were renewed.
         let renewed = now + self.longest_vote() + self.heartbeat_interval();
-        self.proposing.not_before =
-            if self.strict_groups().next().is_some() { renewed } else { now };
+        self.proposing.not_before = if self.has_strict_groups() { renewed } else { now };
         self.heartbeat_at = now;
         self.request_missing_votes(now, out);
     }
@@ -385,6 +384,10 @@ impl Lease {
 
     /// How many reachable voters propose before this one.
     fn voters_before(&self, now: Instant) -> u32 {
+        if self.is_stopping && self.has_strict_groups() {
+            // Only this host knows that its stop needs a change, and it has little time.
+            return 0;
+        }
         let name = |voter: VoterIx| self.names.get(voter.index()).copied();
         let voters = self.heard(now).intersection(self.quorum.voters());
         let before = voters.iter().filter(|voter| name(*voter) < name(self.me));
@@ -408,8 +411,15 @@ impl Lease {
 
     /// Whether the voters are changing, or will change in a moment.
     pub fn is_changing_voters(&self, now: Instant) -> bool {
+        let others_can_decide = |hosts: Voters| self.quorum.has(hosts.without(self.me));
+        // A slow disk may still be storing the record, and a strict vote cannot be lent meanwhile.
+        let others_are_late = self.has_strict_groups()
+            && others_can_decide(self.heard(now))
+            && !others_can_decide(self.voting_hosts(now));
         self.quorum.has(self.heard(now))
-            && (self.agreement.is_changing() || self.wanted_record(now).is_some())
+            && (self.agreement.is_changing()
+                || self.wanted_record(now).is_some()
+                || others_are_late)
     }
 
     /// A hash of the voters and lease times of the file.

@@ -78,6 +78,10 @@ impl Lease {
         strict.filter_map(|(key, _)| key.place())
     }
 
+    pub(super) fn has_strict_groups(&self) -> bool {
+        self.strict_groups().next().is_some()
+    }
+
     /// The positions of the groups with simple votes.
     pub(super) fn simple_groups(&self) -> impl Iterator<Item = LeaseKey> {
         let simple = self.group_leases.iter().filter(|(_, lease)| !lease.list.is_strict());
@@ -160,6 +164,10 @@ impl Lease {
 
     /// How many voters grant votes now. A voter that has just booted grants none at first.
     pub fn available_votes(&self, now: Instant) -> usize {
+        self.voting_hosts(now).count()
+    }
+
+    pub(super) fn voting_hosts(&self, now: Instant) -> Voters {
         let votes = |voter: &VoterIx| {
             // A voter that does not hear this node cannot answer its requests.
             let head = self.peers[voter.index()].head().filter(|head| head.heard.has(self.me));
@@ -167,7 +175,7 @@ impl Lease {
         };
         let others = self.other_voters().filter(votes).fold(self.borrowed(), Voters::with);
         let own = if self.head(now).votes { others.with(self.me) } else { others };
-        own.intersection(self.quorum.voters()).count()
+        own.intersection(self.quorum.voters())
     }
 
     /// Whether another voter hears enough voters to get a lease, according to its last report.
@@ -264,7 +272,7 @@ impl Lease {
     /// its next run sends new ones. This proves as much as powering it off.
     pub(super) fn handle_stop(&mut self, now: Instant, node: VoterIx, out: &mut Vec<Action>) {
         let ids = self.unresolved_ids(now, node);
-        if self.is_pair() && self.strict_groups().next().is_some() {
+        if self.is_pair() && self.has_strict_groups() {
             self.proofs.stopped = self.proofs.stopped.with(node);
             // The next run of this daemon must know it, too.
             self.store_borrowed_vote(node, out);
@@ -288,7 +296,7 @@ impl Lease {
     /// A voter that has just booted takes every node for a possible holder. It learns here which of
     /// them were stopped in order, so that they are not fenced.
     pub(super) fn report_stopped_nodes(&mut self, now: Instant, out: &mut Vec<Action>) {
-        if self.strict_groups().next().is_none() {
+        if !self.has_strict_groups() {
             return;
         }
         // A stopped voter that starts votes only after it has heard this host. But other hosts that

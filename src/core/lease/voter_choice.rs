@@ -69,7 +69,7 @@ impl Lease {
     fn loses_vote(&self, now: Instant, voter: VoterIx) -> bool {
         let peer = &self.peers[voter.index()];
         self.drops_voters()
-            && if peer.is_stopped() && self.strict_groups().next().is_some() {
+            && if peer.is_stopped() && self.has_strict_groups() {
                 // Only the stop of a voter stays a proof, see `report_stopped_nodes`. But strict votes
                 // are not lent, so it loses its vote before this host's stop would end the majority.
                 self.is_stopping && !self.quorum.has(self.heard(now).without(self.me))
