@@ -29,6 +29,8 @@ const LONGEST_FAULT: Duration = Duration::from_millis(1500);
 const RECOVERY: Duration = Duration::from_mins(1);
 /// How often the storm checks whether a change of the voters is complete.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// Then the operator reloads again: vipd refuses a file without a voter that it needs just now.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Three nodes, and one host that can be added.
 const HOSTS: usize = 4;
 
@@ -219,6 +221,9 @@ impl Storm {
             }
             if fault.changes_voters() {
                 if !self.voters_have_changed() {
+                    if now > since + RETRY_AFTER && self.reloads.is_empty() {
+                        self.roll_out();
+                    }
                     let (at, undo) = (Stamp::now() + CHECK_EVERY, Undo::WaitForVoters);
                     self.pending.push(Pending { at, undo, ..pending });
                     continue;

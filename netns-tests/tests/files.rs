@@ -107,6 +107,19 @@ fn the_last_host_applies_a_file_while_both_others_are_dead() -> Result {
     Ok(())
 }
 
+#[test]
+fn a_reload_that_removes_a_needed_voter_is_refused() -> Result {
+    let mut cluster = started("needed")?;
+    let holder = cluster.wait_holder(10 * SECOND)?;
+    let (dead, needed) = ((holder + 1) % 3, (holder + 2) % 3);
+    cluster.power_loss(dead)?;
+    wait_condition(cluster.vipd(holder), "voter-silent", 5 * SECOND)?;
+    let name = format!("\"{}\"", cluster.hosts[needed].name());
+    cluster.hosts[holder].write("vipd/vipd.toml", &cluster.config().replace(&name, "\"hap9\""))?;
+    assert!(!cluster.vipd(holder).ctl(&["reload"])?.status.success());
+    wait_condition(cluster.vipd(holder), "reload-refused", SECOND).map(drop)
+}
+
 /// vipd stored that an operator applies a file, and was killed before any host had it.
 #[test]
 fn an_apply_that_was_interrupted_at_its_start_is_completed_by_the_next_run() -> Result {

@@ -7,7 +7,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{self, Config, Safety};
-use crate::core::status::{Majority, VotingStatus};
+use crate::core::status::VotingStatus;
+
+use super::reloading::check_leaving_voters;
 
 /// How many earlier files a host recognises. A host that missed more of them keeps its file, and
 /// reports that.
@@ -296,22 +298,7 @@ impl Plan<'_> {
                  it there. If you have verified that it is off, run `vipctl fence confirm {silent}`"
             ));
         }
-        voting.majorities.iter().try_for_each(|majority| self.check_leaving_voters(majority))
-    }
-
-    /// The voters choose the next ones, so a majority of them must stay in the file.
-    fn check_leaving_voters(&self, Majority { present, needed }: &Majority) -> Result<(), String> {
-        let stays = |name: &&String| self.new.voters().any(|voter| voter.name == **name);
-        let (staying, leaving): (Vec<_>, Vec<_>) = present.iter().partition(stays);
-        if leaving.is_empty() || staying.len() >= *needed {
-            return Ok(());
-        }
-        let leaving = leaving.into_iter().cloned().collect::<Vec<_>>().join(", ");
-        Err(format!(
-            "nobody could serve with this file, because the majority needs the vote of {leaving}. \
-             Remove one host at a time. If another host has just failed or returned, try again in \
-             15 s. If {leaving} alone decides, first move its groups with `vipctl move`"
-        ))
+        check_leaving_voters(voting, self.new)
     }
 
     /// What clients notice.
@@ -369,6 +356,7 @@ pub fn replaced(known: impl IntoIterator<Item = u64>, last: Option<&Applied>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::status::Majority;
 
     const FILE: &str = "cluster = { name = \"lb\", secret = \"/etc/vipd/secret\" }
         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"
