@@ -299,6 +299,21 @@ fn a_wrong_confirmation_ends_with_the_first_contact_and_the_audit_finds_it() -> 
 }
 
 #[test]
+fn a_reinstalled_host_that_cannot_be_added_is_reported() -> Result {
+    let mut cluster = Cluster::start("notadded", 3, 0)?;
+    let holder = cluster.holder()?;
+    let (new, dead) = ((holder + 1) % 3, (holder + 2) % 3);
+    cluster.crash(dead)?;
+    cluster.crash(new)?;
+    std::fs::remove_dir_all(cluster.hosts[new].dir().join("state")).expect("its state");
+    cluster.hosts[new].power_on()?;
+    cluster.daemons[new] = Some(Vipd::start_with(&cluster.hosts[new], &cluster.config, &[])?);
+    wait_condition(cluster.vipd(holder), "voter-not-added", LIMIT)?;
+    wait_condition(cluster.vipd(new), "voter-not-added", LIMIT)?;
+    cluster.start_all()
+}
+
+#[test]
 fn a_deleted_record_is_written_again() -> Result {
     let cluster = Cluster::start("norecord", 3, 0)?;
     let record = cluster.hosts[0].dir().join("state/record");

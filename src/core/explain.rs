@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use crate::config::Safety;
-use crate::types::{Instant, VoterIx};
+use crate::types::{Instant, VoterIx, Voters};
 use crate::wire::peer::health::ProxyState;
 
 use super::fence::Phase;
@@ -163,7 +163,8 @@ impl View<'_> {
             }
             Some(lease) => {
                 let is_left = |v: &VoterIx| *v != holder.node && lease.has_vote(*v);
-                let left = lease.heard(now).iter().filter(is_left).count();
+                let heard = lease.voters_without_disk(now).fold(lease.heard(now), Voters::without);
+                let left = heard.iter().filter(is_left).count();
                 if left < lease.majority() {
                     return format!(
                         "if {gone} died now, no host could take over: only {left} of the {} \

@@ -15,6 +15,8 @@ use super::status::{Condition, LeaseStatus, Majority, VoteStatus, VoterStatus, V
 
 /// How long a voter must have missed this one before it is reported.
 const MIN_DEAF_TIME: Duration = Duration::from_secs(1);
+/// A voter that has lost its disk is normally added again within this time.
+const USUAL_ADMISSION: Duration = Duration::from_secs(5);
 
 /// The voters of a cluster, as seen by one of them (a node or a witness).
 #[derive(Clone, Copy, Debug)]
@@ -409,6 +411,12 @@ impl<'a> LeaseView<'a> {
         found.extend(self.silent_voters(now, started));
         found.extend(self.deaf(now));
         found.extend(self.unusual_voters(now, started));
+        for voter in lease.voters_without_disk(now) {
+            let since = lease.peers()[voter.index()].started().unwrap_or(started);
+            if now >= since + USUAL_ADMISSION {
+                found.push(Condition::new(since, Voter::NotAdded(&self.name(voter))));
+            }
+        }
         if lease.waits_for_files(now) {
             found.push(Condition::new(lease.file_since(), message::Majority::ReloadWaits));
         }

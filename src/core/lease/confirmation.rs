@@ -113,6 +113,12 @@ impl Lease {
         self.heard(now).iter().filter(has_disk).collect()
     }
 
+    /// The voters that run but have lost their disks. They vote again when the others have added them.
+    pub fn voters_without_disk(&self, now: Instant) -> impl Iterator<Item = VoterIx> + use<> {
+        let present = self.present_voters(now);
+        self.heard(now).intersection(self.quorum.voters()).iter().filter(move |v| !present.has(*v))
+    }
+
     /// For the voters, and during a change also for the next ones: whose votes this host can get now,
     /// and how many it needs.
     pub fn majorities(&self, now: Instant) -> impl Iterator<Item = (Voters, usize)> + use<> {

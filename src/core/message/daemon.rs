@@ -184,7 +184,8 @@ impl From<Disk<'_>> for Words {
                 format!("vipd cannot write to {} ({why})", dir.display()),
                 "Clients notice nothing now, but after the loss of a host the others may be \
                  unable to go on without its vote",
-                "Repair the disk, or make room on it",
+                "Make room on the disk, and check that the user vipd owns the directory. If the \
+                 directory was replaced, run `systemctl restart vipd`",
             ),
             Disk::Membership(why) => warn(
                 Name::AgreementNotKept,

@@ -128,6 +128,7 @@ names! {
     VoteLent = "vote-lent",
     VoterSilent = "voter-silent",
     NotHeard = "not-heard",
+    VoterNotAdded = "voter-not-added",
     VoterFar = "voter-far",
     ConfigurationDiffers = "configuration-differs",
     VoterRefused = "voter-refused",

@@ -110,6 +110,7 @@ pub(crate) enum Voter<'a> {
         term: Duration,
     },
     Twin(&'a str),
+    NotAdded(&'a str),
     ClockDiffers {
         node: &'a str,
         ppm: i64,
@@ -157,6 +158,13 @@ impl From<Voter<'_>> for Words {
                 format!("two machines use the name {node}, or an old snapshot of it is running"),
                 "Neither can serve while both run",
                 "Stop one of them, or rename it",
+            ),
+            Voter::NotAdded(node) => warn(
+                Name::VoterNotAdded,
+                format!("{node} lost its state directory, and the others have not added it again"),
+                "It has no vote, so one host fewer may fail",
+                "Run `vipctl status` on the other hosts: most of them must run and be able to \
+                 write to /var/lib/vipd",
             ),
             Voter::ClockDiffers { node, ppm } => warn(
                 Name::ClockDiffers,
