@@ -115,7 +115,10 @@ impl Lease {
         for group_lease in self.group_leases.values_mut() {
             group_lease.renumber(&change.places);
         }
-        self.peers = vec![Peer::default(); setup.names.len()];
+        let before = std::mem::replace(&mut self.peers, vec![Peer::default(); setup.names.len()]);
+        for (was, is) in &change.places {
+            self.peers[is.index()] = before[was.index()].renumbered();
+        }
         self.heard_since_start = Voters::NONE.with(self.me);
         self.update_quorum();
         self.save_all_votes(out);

@@ -134,6 +134,12 @@ impl Peer {
         };
     }
 
+    /// What stays known when the voters get new numbers, which voids its reports.
+    pub(super) fn renumbered(&self) -> Self {
+        let stopped = NotCompared(self.stopped.0.filter(|_| self.is_stopped()));
+        Self { last_heard: self.last_heard.clone(), stopped, ..Self::default() }
+    }
+
     pub(super) fn set_announced_restart(&mut self, restart: bool) {
         self.announced_restart = NotCompared(restart);
     }
