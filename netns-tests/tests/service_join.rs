@@ -60,7 +60,7 @@ fn a_new_host_joins_with_a_token_that_works_once() -> Result {
     assert!(one.sh(refused).contains("only root"));
     assert_eq!(one.sh("stat -c '%a %U' /run/vipd-store.sock"), "600 vipd");
 
-    let printed = one.sh("vipctl node add hap3 192.168.34.134");
+    let printed = one.sh("vipctl node add hap3 192.168.34.134 --set 'priority = 77'");
     let token = printed.lines().find(|line| line.contains('@')).expect("a token").trim();
     new.write("/root/token", token.as_bytes(), 0o600).unwrap_or_else(|e| panic!("{e}"));
     let joined = new.sh("vipctl join </root/token 2>&1");
@@ -69,7 +69,7 @@ fn a_new_host_joins_with_a_token_that_works_once() -> Result {
     let modes = "stat -c '%a %U' /etc/vipd/vipd.toml /etc/vipd/secret";
     assert_eq!(new.sh(modes), "644 root\n600 vipd");
     let files: Vec<_> = machines.iter().map(|host| host.sh("cat /etc/vipd/vipd.toml")).collect();
-    assert!(files[0].starts_with("# The load balancers") && files[0].contains("hap3"));
+    assert!(files[0].starts_with("# The load balancers") && files[0].contains("priority = 77"));
     assert!(files.iter().all(|file| *file == files[0]), "{files:?}");
 
     new.sh("systemctl stop vipd; rm -r /etc/vipd");

@@ -268,14 +268,17 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; an impossible change is an `Answer`.
     pub async fn invite(&self, edit: &Edit, by: Option<&str>) -> Result<Invitation, ClientError> {
-        let (address, old) = match edit {
-            Edit::Add { address, .. } => (address.to_string(), None),
-            Edit::Replace { old, address, .. } => (address.to_string(), Some(old.as_str())),
-            Edit::Remove { .. } => (String::new(), None),
+        let (address, old, keys) = match edit {
+            Edit::Add { address, keys, .. } => (address.to_string(), None, keys.as_str()),
+            Edit::Replace { old, address, keys, .. } => {
+                (address.to_string(), Some(old.as_str()), keys.as_str())
+            }
+            Edit::Remove { .. } => (String::new(), None, ""),
         };
+        let keys = Some(keys).filter(|keys| !keys.is_empty());
         let mut path =
             format!("/v1/invite?name={}&address={}", percent(edit.name()), percent(&address));
-        for (key, value) in [("replaces", old), ("by", by)] {
+        for (key, value) in [("replaces", old), ("keys", keys), ("by", by)] {
             path.extend(value.map(|value| format!("&{key}={}", percent(value))));
         }
         self.ask(Method::POST, &path, LIMIT).await

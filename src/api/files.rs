@@ -151,6 +151,9 @@ pub struct Invitation {
     pub name: String,
     /// What `vipctl join` asks for.
     pub token: String,
+    /// What clients notice when it joins; empty if they notice nothing.
+    #[serde(default)]
+    pub costs: Vec<String>,
 }
 
 /// What a new file changes, and what became of it on each host.
@@ -304,27 +307,7 @@ impl Plan<'_> {
     /// What clients notice.
     fn costs(&self) -> Vec<String> {
         let Self { old, new, .. } = self;
-        let mut costs = Vec::new();
-        let addresses = |config: &Config| -> BTreeSet<_> {
-            let all = config.groups.iter().flat_map(|group| &group.addresses);
-            all.filter(|address| !address.derived).map(|address| address.ip).collect()
-        };
-        for ip in addresses(old).difference(&addresses(new)) {
-            costs.push(format!("{ip} is removed: its clients get no answer any more"));
-        }
-        for was in &old.groups {
-            let Some(is) = new.groups.iter().find(|is| is.name == was.name) else { continue };
-            if was.safety.is_leased() && is.safety == Safety::Vrrp {
-                costs.push(format!(
-                    "{} changes from a lease to plain VRRP: until all hosts have the file, two of \
-                     them may serve it",
-                    is.name
-                ));
-            } else if was.needs_restart(is) {
-                let name = &is.name;
-                costs.push(format!("{name} restarts: no answer for less than a second"));
-            }
-        }
+        let mut costs = costs(old, new);
         let silent = self.hosts.iter().filter(|(_, file)| file.is_err());
         let silent: Vec<_> = silent.map(|(name, _)| name.as_str()).collect();
         // Without a lease, they may serve beside the others.
@@ -337,6 +320,33 @@ impl Plan<'_> {
         }
         costs
     }
+}
+
+/// What clients notice when the hosts load another file.
+pub fn costs(old: &Config, new: &Config) -> Vec<String> {
+    let mut costs = Vec::new();
+    let addresses = |config: &Config| -> BTreeSet<_> {
+        let all = config.groups.iter().flat_map(|group| &group.addresses);
+        all.filter(|address| !address.derived).map(|address| address.ip).collect()
+    };
+    for ip in addresses(old).difference(&addresses(new)) {
+        costs.push(format!("{ip} is removed: its clients get no answer any more"));
+    }
+    for was in &old.groups {
+        let Some(is) = new.groups.iter().find(|is| is.name == was.name) else { continue };
+        if was.safety.is_leased() && is.safety == Safety::Vrrp {
+            costs.push(format!(
+                "{} changes from a lease to plain VRRP: until all hosts have the file, two of \
+                     them may serve it",
+                is.name
+            ));
+        }
+        if was.needs_restart(is) {
+            let name = &is.name;
+            costs.push(format!("{name} restarts: its connections are cut, and clients get no answer for about a second"));
+        }
+    }
+    costs
 }
 
 /// The files that a new one replaces: `known` ones and those of the last applied file.
@@ -459,7 +469,7 @@ mod tests {
         assert_eq!(costs("hap3", "hap4"), [""; 0]);
         let third = "[[node]]\nname = \"hap3\"\naddress = \"192.168.34.134\"\n";
         let costs = plan(&FILE.replace(third, ""), &["hap3"], None).unwrap().costs;
-        assert!(costs[1].starts_with("hap3 does not answer"), "{costs:?}");
+        assert!(costs[2].starts_with("hap3 does not answer"), "{costs:?}");
     }
 
     #[test]

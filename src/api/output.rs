@@ -362,7 +362,7 @@ pub struct Invite {
 impl Invite {
     /// A token that was made at `time`.
     pub fn new(invitation: Invitation, time: Timestamp) -> Self {
-        let Invitation { name, token } = invitation;
+        let Invitation { name, token, .. } = invitation;
         Self { format: FORMAT, time, name, token }
     }
 }

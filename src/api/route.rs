@@ -298,6 +298,8 @@ struct InviteQuery {
     name: String,
     address: IpAddr,
     replaces: Option<String>,
+    #[serde(default)]
+    keys: String,
     by: Option<String>,
 }
 
@@ -306,11 +308,11 @@ async fn invite<B: Backend>(
     Extension(caller): Extension<Caller>,
     query: Result<Query<InviteQuery>, QueryRejection>,
 ) -> Result<Json<Invitation>, Problem> {
-    let Query(InviteQuery { name, address, replaces, by }) = query?;
+    let Query(InviteQuery { name, address, replaces, keys, by }) = query?;
     log_request(&caller, &format!("make a token with which {name} can join the cluster"));
     let edit = match replaces {
-        Some(old) => Edit::Replace { old, name, address },
-        None => Edit::Add { name, address },
+        Some(old) => Edit::Replace { old, name, address, keys },
+        None => Edit::Add { name, address, keys },
     };
     let by = caller.name(by).await;
     Ok(Json(shared.backend.invite(edit, Some(by))?))

@@ -38,6 +38,9 @@ pub enum NodeCommand {
         name: String,
         /// Its own address, in the network of the other hosts
         address: IpAddr,
+        /// A further key of the host, as in the file: 'fence = { agent = "...", ip = "..." }'
+        #[arg(long, value_name = "KEY=VALUE")]
+        set: Vec<String>,
     },
     /// Make a token with which a new machine takes the place of a host
     ///
@@ -51,6 +54,9 @@ pub enum NodeCommand {
         name: String,
         /// Its own address
         address: IpAddr,
+        /// A further key of the host, as in the file: 'fence = { agent = "...", ip = "..." }'
+        #[arg(long, value_name = "KEY=VALUE")]
+        set: Vec<String>,
     },
     /// Remove hosts, which may be off
     ///

@@ -13,6 +13,8 @@ pub enum Edit {
         name: String,
         /// Its address.
         address: IpAddr,
+        /// Its further keys, as TOML.
+        keys: String,
     },
     /// Removes a node.
     Remove {
@@ -27,6 +29,8 @@ pub enum Edit {
         name: String,
         /// The address of the new one.
         address: IpAddr,
+        /// Further keys of the new one, as TOML.
+        keys: String,
     },
 }
 
@@ -49,7 +53,7 @@ impl Edit {
         let mut file: DocumentMut =
             text.parse().map_err(|e| format!("the file is not TOML: {e}"))?;
         match self {
-            Self::Add { name, address } => {
+            Self::Add { name, address, keys } => {
                 if place(&mut file, name).is_some() {
                     return Err(format!(
                         "the file already has {name}. For another machine with this name, use \
@@ -57,6 +61,7 @@ impl Edit {
                     ));
                 }
                 add(&mut file, name, *address);
+                set_keys(&mut file, name, keys)?;
             }
             Self::Remove { name } => {
                 let ix = place(&mut file, name).ok_or_else(|| unknown(&mut file, name))?;
@@ -67,7 +72,7 @@ impl Edit {
                 }
                 rename_priorities(&mut file, name, None);
             }
-            Self::Replace { old, name, address } => {
+            Self::Replace { old, name, address, keys } => {
                 let ix = place(&mut file, old).ok_or_else(|| unknown(&mut file, old))?;
                 if old != name && place(&mut file, name).is_some() {
                     return Err(format!("the file already has {name}"));
@@ -79,6 +84,7 @@ impl Edit {
                         node.remove(key);
                     }
                 }
+                set_keys(&mut file, name, keys)?;
                 rename_priorities(&mut file, old, Some(name));
             }
         }
@@ -127,6 +133,20 @@ fn add(file: &mut DocumentMut, name: &str, address: IpAddr) {
     if let Item::ArrayOfTables(all) = all {
         all.push(node);
     }
+}
+
+fn set_keys(file: &mut DocumentMut, name: &str, keys: &str) -> Result<(), String> {
+    let keys: DocumentMut = keys
+        .parse()
+        .map_err(|e| format!("--set needs a line of TOML, such as 'priority = 90':\n{e}"))?;
+    let Some(ix) = place(file, name) else { return Ok(()) };
+    for node in nodes(file).into_iter().skip(ix).take(1) {
+        for (key, item) in keys.iter() {
+            // As a value, it also fits into a node that is an inline table.
+            node.insert(key, item.clone().into_value().map_or(Item::None, Item::Value));
+        }
+    }
+    Ok(())
 }
 
 /// Sets a value, and keeps the comment behind it.
@@ -185,13 +205,25 @@ priorities = { hap1 = 100, hap2 = 90 }
         "192.168.34.139".parse().unwrap()
     }
 
+    fn addition(name: &str, keys: &str) -> Edit {
+        Edit::Add { name: name.into(), address: address(), keys: keys.into() }
+    }
+
+    #[test]
+    fn a_node_is_added_with_its_fence_device() {
+        let fence = "fence = { agent = \"fence_ipmilan\", ip = \"10.0.0.13\" }\n";
+        let new = edit(&addition("hap3", fence)).unwrap();
+        assert!(new.contains(&format!("address = \"192.168.34.139\"\n{fence}")), "{new}");
+        assert!(edit(&addition("hap3", "fence")).is_err());
+    }
+
     #[test]
     fn a_node_is_added_and_nothing_else_changes() {
-        let new = edit(&Edit::Add { name: "hap3".into(), address: address() }).unwrap();
+        let new = edit(&addition("hap3", "")).unwrap();
         let added = "\n[[node]]\nname = \"hap3\"\naddress = \"192.168.34.139\"\n";
         assert!(new.contains(added), "{new}");
         assert_eq!(new.replace(added, ""), FILE);
-        let why = edit(&Edit::Add { name: "hap2".into(), address: address() }).unwrap_err();
+        let why = edit(&addition("hap2", "")).unwrap_err();
         assert!(why.contains("node replace"), "{why}");
     }
 
@@ -210,6 +242,7 @@ priorities = { hap1 = 100, hap2 = 90 }
             old: "hap2".into(),
             name: name.into(),
             address: address(),
+            keys: String::new(),
         };
         let new = edit(&replace("hap4")).unwrap();
         assert!(
@@ -224,7 +257,7 @@ priorities = { hap1 = 100, hap2 = 90 }
     #[test]
     fn nodes_may_be_inline_tables() {
         let file = "node = [{ name = \"a\", address = \"10.0.0.1\" }]\n";
-        let new = Edit::Add { name: "b".into(), address: address() }.apply(file).unwrap();
+        let new = addition("b", "").apply(file).unwrap();
         let added = r#", { name = "b", address = "192.168.34.139" }]"#;
         assert_eq!(new, file.replace(']', added));
         let both = Edit::Remove { name: "a".into() }.apply(&new).unwrap();

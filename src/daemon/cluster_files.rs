@@ -84,6 +84,10 @@ impl InForce {
         Self { config: Arc::clone(config), text: text.to_owned(), keys }
     }
 
+    pub(super) fn config(&self) -> &Config {
+        &self.config
+    }
+
     /// The text of the file.
     pub(super) fn text(&self) -> &str {
         &self.text

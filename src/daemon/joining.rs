@@ -168,9 +168,10 @@ impl Service {
     pub(super) fn invite(&self, edit: Edit, by: Option<String>) -> Result<Invitation, ReloadError> {
         let (name, in_force) = (edit.name().to_owned(), self.files.in_force());
         let file = edit.apply(in_force.text()).map_err(ReloadError::Refused)?;
-        config::parse(&file).map_err(|mistakes| {
+        let (new, _) = config::parse(&file).map_err(|mistakes| {
             let shown = config::render(&mistakes, "the file with the new host", &file, false);
-            ReloadError::Refused(shown)
+            let step = "To give the new host further keys, add --set 'KEY = VALUE' to the command";
+            ReloadError::Refused(format!("{}\n{step}", shown.trim_end()))
         })?;
         let host = in_force.addresses(&self.node).into_iter().next().ok_or_else(|| {
             ReloadError::Refused(
@@ -182,7 +183,8 @@ impl Service {
         let secret = random::bits().map_err(|e| ReloadError::Refused(e.to_string()))?;
         let token = Token { name, host, secret: format!("{secret:032x}") };
         self.tokens.add(clock::now(), &token, edit, by).map_err(ReloadError::Refused)?;
-        Ok(Invitation { name: token.name.clone(), token: token.to_string() })
+        let costs = files::costs(in_force.config(), &new);
+        Ok(Invitation { name: token.name.clone(), token: token.to_string(), costs })
     }
 
     /// Gives a new host the configuration and the keys. When vipd runs there, all hosts load the
@@ -306,7 +308,11 @@ mod tests {
 
     fn valid(now: Instant) -> Tokens {
         let tokens = Tokens::default();
-        let edit = Edit::Add { name: "hap4".into(), address: "192.168.34.135".parse().unwrap() };
+        let edit = Edit::Add {
+            name: "hap4".into(),
+            address: "192.168.34.135".parse().unwrap(),
+            keys: String::new(),
+        };
         tokens.add(now, &TOKEN.parse().unwrap(), edit, None).unwrap();
         tokens
     }

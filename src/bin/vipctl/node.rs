@@ -27,8 +27,12 @@ use super::{Failure, cannot, cannot_write, file, give_to_daemon, json, print, pr
 
 pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, Failure> {
     let edit = match command.clone() {
-        NodeCommand::Add { name, address } => Edit::Add { name, address },
-        NodeCommand::Replace { old, name, address } => Edit::Replace { old, name, address },
+        NodeCommand::Add { name, address, set } => {
+            Edit::Add { name, address, keys: set.join("\n") }
+        }
+        NodeCommand::Replace { old, name, address, set } => {
+            Edit::Replace { old, name, address, keys: set.join("\n") }
+        }
         NodeCommand::Remove { names, yes } => {
             let path = PathBuf::from(CONFIG_FILE);
             let mut text = file(&path)?.1;
@@ -43,10 +47,12 @@ pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, F
     let text = if common.json {
         json(&Invite::new(invitation, Timestamp::now()))
     } else {
+        let costs = invitation.costs.iter().map(|cost| format!("\nWhen it joins, {cost}.\n"));
+        let costs = costs.collect::<Vec<_>>().concat();
         format!(
             "On {}, install the package vipd. Then run `vipctl join` there as root, within 10 \
              minutes. It asks for this token:\n\n  {}\n\nIt fetches the configuration and the \
-             keys, starts vipd, and adds the host to the cluster. The token works once.\n",
+             keys, starts vipd, and adds the host to the cluster. The token works once.\n{costs}",
             invitation.name, invitation.token
         )
     };
