@@ -192,6 +192,9 @@ impl Fencing {
         grants.extend(loans_to(host, now, node));
         self.targets.entry(node).or_default().confirm(now);
         out.push(Action::note(now, message::Fencing::Confirmed.of(&name)));
+        let entry = Entry::general(Payload::ConfirmedOff { node });
+        let others = host.others().filter(|to| *to != node && host.lease().is_some());
+        out.extend(others.map(|to| Action::Send { to, entry }));
         host.with_lease(out, |lease, out| {
             lease.record_fenced(now, node, &grants, out);
             lease.confirm_off(now, node, OPERATOR_CONFIRMATION);
@@ -524,6 +527,9 @@ impl Fencing {
         for entry in &message.entries {
             if let Payload::FencingTurn { length } = entry.payload {
                 self.peer_turn = length;
+            }
+            if let Payload::ConfirmedOff { node } = entry.payload {
+                self.targets.entry(node).and_modify(Target::leave_off);
             }
             if let Payload::Fenced { node, id } = entry.payload
                 && host.lease().is_some_and(|lease| !lease.has_proof(node, id))

@@ -235,6 +235,7 @@ impl Scene {
             | Payload::FencingNote { .. }
             | Payload::AdvertSource(_)
             | Payload::FencingTurn { .. }
+            | Payload::ConfirmedOff { .. }
             | Payload::DecisionsHash { .. }
             | Payload::ProxyHealth(_)
             | Payload::CheckHealth(_)

@@ -581,7 +581,10 @@ impl Target {
         self.to_switch_on
             .extend(first.iter().filter(|device| used.iter().any(|(u, _)| u == *device)));
         self.to_switch_on.extend(others.filter(|device| !first.contains(device)));
-        self.unreliable = used.iter().filter(|(_, ok)| !ok).map(|(device, _)| *device).collect();
+        // If no device worked, its answer is all that is known.
+        let any_worked = used.iter().any(|(_, ok)| *ok);
+        let failed = used.iter().filter(|(_, ok)| any_worked && !ok);
+        self.unreliable = failed.map(|(device, _)| *device).collect();
         if !self.switching_on {
             self.switch_on_next(out);
         }
@@ -609,6 +612,12 @@ impl Target {
         self.used = used.into_iter().rev().map(|device| (device, false)).collect();
         self.switch_on_pending = !to_switch_on.is_empty();
         self.to_switch_on = to_switch_on;
+    }
+
+    /// An operator has confirmed on another host that the node is off, and may be working on it. So
+    /// the attempts to switch it off are no reason to switch it on.
+    pub fn leave_off(&mut self) {
+        self.used.clear();
     }
 
     /// An operator confirms that the node is off.

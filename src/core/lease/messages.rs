@@ -167,6 +167,7 @@ impl Lease {
             | Payload::Borrowed
             | Payload::AdvertSource(_)
             | Payload::FencingTurn { .. }
+            | Payload::ConfirmedOff { .. }
             | Payload::DecisionsHash { .. } => {}
         }
     }

@@ -73,6 +73,7 @@ impl Lease {
             | Payload::Borrowed
             | Payload::AdvertSource(_)
             | Payload::FencingTurn { .. }
+            | Payload::ConfirmedOff { .. }
             | Payload::DecisionsHash { .. } => false,
             Payload::Report(report) => {
                 let known = self.peers.get(from.index());

@@ -30,6 +30,7 @@
 //! 20 last request   like 1
 //! 23 fencing turn   length 4
 //! 24 advert source  4 or 6, and its bytes
+//! 25 confirmed off  voter 1
 //! 14 stopped, 19 drill, 21 lend, 22 borrowed   nothing
 //! ```
 //!
@@ -87,6 +88,7 @@ const LEND: u8 = 21;
 const BORROWED: u8 = 22;
 const FENCING_TURN: u8 = 23;
 const ADVERT_SOURCE: u8 = 24;
+const CONFIRMED_OFF: u8 = 25;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -250,6 +252,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
             out.extend([FENCING_NOTE, node.0]);
             decisions::put_text(&text, out);
         }
+        Payload::ConfirmedOff { node } => out.extend([CONFIRMED_OFF, node.0]),
         Payload::FencingTurn { length } => {
             out.push(FENCING_TURN);
             out.extend(micros(length));
@@ -540,6 +543,7 @@ impl Input<'_> {
                 let (node, length) = (self.voter()?, self.u8()?);
                 Payload::FencingNote { node, text: decisions::text(self, length)? }
             }
+            CONFIRMED_OFF => Payload::ConfirmedOff { node: self.voter()? },
             FENCING_TURN => Payload::FencingTurn { length: self.time()? },
             ADVERT_SOURCE => Payload::AdvertSource(self.ip()?),
             DECISIONS_HASH => Payload::DecisionsHash { hash: self.u64()? },
@@ -744,6 +748,7 @@ mod tests {
             decision().prop_map(Payload::Decision),
             any::<u64>().prop_map(|hash| Payload::DecisionsHash { hash }),
             time().prop_map(|length| Payload::FencingTurn { length }),
+            voter().prop_map(|node| Payload::ConfirmedOff { node }),
             any::<IpAddr>().prop_map(Payload::AdvertSource),
             failed().prop_map(Payload::ProxyHealth),
             looked().prop_map(Payload::CheckHealth),

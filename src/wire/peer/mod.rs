@@ -169,6 +169,11 @@ pub enum Payload {
         /// The length, to the microsecond.
         length: Duration,
     },
+    /// An operator confirmed that a node is off, so no host may switch it on.
+    ConfirmedOff {
+        /// The node.
+        node: VoterIx,
+    },
     /// An address from which the sender advertises, and that is not in the configuration: a group
     /// can be on another network than the node's own address. About no group.
     AdvertSource(IpAddr),

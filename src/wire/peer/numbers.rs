@@ -24,6 +24,7 @@ impl Message {
             match &mut entry.payload {
                 Payload::Release { successor: Some(voter), .. }
                 | Payload::Fenced { node: voter, .. }
+                | Payload::ConfirmedOff { node: voter }
                 | Payload::FencingNote { node: voter, .. }
                 | Payload::Move { to: voter }
                 | Payload::Deny {
