@@ -367,7 +367,9 @@ impl Agreement {
         if self.is_changing() {
             return None;
         }
-        let record = self.first_record(others, off, times).filter(|_| self.is_ready);
+        // An earlier record that is still on the disk would be in force again after a restart.
+        let may_begin = self.is_ready && self.is_saved;
+        let record = self.first_record(others, off, times).filter(|_| may_begin);
         let mut founding = record.as_ref().map_or(Digest(0), Record::digest);
         if self.founding != Digest(0) && self.founding != founding {
             // First the others must forget for which record this host was ready.
