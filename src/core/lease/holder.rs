@@ -98,7 +98,7 @@ impl Holder {
     }
 
     /// A vote for `round` arrived. The gate opens with a `quorum`; the voters in `implied_votes` count
-    /// without a request. Returns until when the gate may be open, if that changed.
+    /// without a request. Returns until when the gate may be open, if the kernel must be told.
     pub fn count_vote(
         &mut self,
         now: Instant,
@@ -116,11 +116,13 @@ impl Holder {
         let until = round.sent + round.term;
         // Older rounds would end earlier. This round stays, to show who voted.
         self.rounds.drain(..ix);
-        if until <= now || until <= self.until {
+        if until <= now || until == self.until {
             return None;
         }
-        self.until = until;
-        Some(until)
+        // An earlier term may last longer. It is set again, because the kernel gets only a share of
+        // the remaining time, and would close the gate before this term takes over.
+        self.until = self.until.max(until);
+        Some(self.until)
     }
 
     /// Closes the gate and voids every round up to the returned one, in one step, so that no late

@@ -710,11 +710,11 @@ fn lease_changed(world: &mut World) {
     let hosts: Vec<_> = (0..world.hosts.len()).collect();
     for _ in 0..2 {
         let mut config = Config::clone(&world.files[world.latest()].config);
-        let term = world.random.pick(&[100, 160, 300, 500]);
+        let term = world.random.pick(&[100, 160, 300, 500, 3000]);
         config.lease = Lease::of(std::time::Duration::from_millis(term));
         let file = world.write_file(config);
         install(world, holder, &hosts, file);
-        serves_on(world, holder, 3000 * MS, "the new lease times come into force");
+        serves_on(world, holder, 10_000 * MS, "the new lease times come into force");
         let times = world.files[file].config.lease.into();
         let mut records = world.hosts.iter().map(|host| host.records[0].as_ref());
         if !records.all(|record| record.is_some_and(|record| record.times == times)) {
