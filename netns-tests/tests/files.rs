@@ -120,6 +120,20 @@ fn a_reload_that_removes_a_needed_voter_is_refused() -> Result {
     wait_condition(cluster.vipd(holder), "reload-refused", SECOND).map(drop)
 }
 
+#[test]
+fn a_host_that_restarts_after_the_cluster_was_renamed_is_accepted() -> Result {
+    let mut cluster = started("renamed")?;
+    let new = cluster.config().replacen("name = \"lb\"", "name = \"shop\"", 1);
+    apply(&mut cluster, &new, &[])?;
+    cluster.kill(2);
+    cluster.start_with(2, &new)?;
+    wait_until("the votes of all hosts", FOLLOW, || {
+        let status = cluster.vipd(2).status().unwrap_or_default();
+        Ok(status["cluster"] == "shop" && status["groups"][0]["may-fail"] == 1)
+    })
+    .map(drop)
+}
+
 /// vipd stored that an operator applies a file, and was killed before any host had it.
 #[test]
 fn an_apply_that_was_interrupted_at_its_start_is_completed_by_the_next_run() -> Result {

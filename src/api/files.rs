@@ -310,6 +310,13 @@ impl Plan<'_> {
         let mut costs = costs(old, new);
         let silent = self.hosts.iter().filter(|(_, file)| file.is_err());
         let silent: Vec<_> = silent.map(|(name, _)| name.as_str()).collect();
+        if (&old.cluster, old.port) != (&new.cluster, new.port) && !silent.is_empty() {
+            costs.push(format!(
+                "{} does not answer, and cannot fetch a file with another cluster name or port \
+                 later: copy the file there",
+                silent.join(", ")
+            ));
+        }
         // Without a lease, they may serve beside the others.
         if !new.needs_lease() && old.voters().any(|voter| silent.contains(&voter.name)) {
             costs.push(format!(

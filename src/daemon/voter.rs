@@ -57,8 +57,10 @@ impl Voter {
             c.voters().map(|v| (v.name.to_owned(), v.addresses().collect())).collect()
         };
         let old = self.config.replace(Arc::clone(config));
-        let is_same =
-            old.is_some_and(|old| old.port == config.port && voters(&old) == voters(config));
+        let is_same = old.is_some_and(|old| {
+            (&old.cluster, old.port) == (&config.cluster, config.port)
+                && voters(&old) == voters(config)
+        });
         if is_same && self.channel.is_some() && config.has_channel() {
             return;
         }
