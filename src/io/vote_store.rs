@@ -7,7 +7,8 @@
 //!
 //! Each run writes its own file. If it cannot, it invalidates the previous one: otherwise a later
 //! run would read outdated votes and could vote twice. The file has spare room for new lists; when
-//! that is used up, the file is invalidated too.
+//! that is used up, the file is invalidated too. A file contains its own inode number, and is
+//! invalidated when the next one replaces it, so a copy or a link that is put back counts as lost.
 
 #![allow(unsafe_code, reason = "a shared mapping")]
 
@@ -16,7 +17,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroUsize;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::ptr::NonNull;
 
@@ -27,9 +28,10 @@ use super::file;
 use crate::core::lease::{AddressList, Grant, StoredVote, without_holders};
 use crate::types::{GateId, Instant, ListId, VoterIx, Voters};
 
-const MAGIC: &[u8; 8] = b"vipd-v4\n";
-/// Magic, boot, voters.
-const HEAD: usize = 8 + 16 + 8;
+const MAGIC: &[u8; 8] = b"vipd-v5\n";
+/// Magic, boot, voters, inode.
+const HEAD: usize = INODE + 8;
+const INODE: usize = 8 + 16 + 8;
 /// A record without its addresses: number of addresses, whether grants need proof, list; whether
 /// there is a grant, holder, gate, round, until; epoch and its gate; doubted voters; checksum.
 const RECORD: usize = 2 + 1 + 8 + 1 + 1 + 16 + 8 + 8 + 8 + 16 + 4 + 8;
@@ -104,6 +106,7 @@ impl VoteStore {
         let known = read_file(path, origin);
         let mut image = Vec::from(if known.is_some() { *MAGIC } else { [0; MAGIC.len()] });
         image.extend(origin.bytes());
+        image.resize(HEAD, 0);
         let mut offsets = BTreeMap::new();
         for (list, vote) in known.into_iter().flatten() {
             offsets.insert(list.id(), image.len());
@@ -125,7 +128,13 @@ impl VoteStore {
     /// # Errors
     /// The file cannot be renamed: the previous one stays in place.
     pub fn publish(&self) -> io::Result<()> {
-        fs::rename(&self.paths.0, &self.paths.1)
+        let mut options = File::options();
+        let previous = options.write(true).custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW);
+        let previous = previous.open(&self.paths.1);
+        fs::rename(&self.paths.0, &self.paths.1)?;
+        // This matters only if a backup has a hard link to it.
+        let _ = previous.and_then(|file| file.write_all_at(&[0; MAGIC.len()], 0));
+        Ok(())
     }
 
     /// Makes the file valid. Call it before sending votes that were written; the first time is
@@ -197,6 +206,7 @@ fn map(path: &Path, image: &[u8]) -> io::Result<NonNull<u8>> {
     // Writing the content finds a full disk now; a later store to a sparse file would kill the
     // process.
     io::Write::write_all(&mut file, image)?;
+    file.write_all_at(&file.metadata()?.ino().to_be_bytes(), INODE as u64)?;
     let size = NonZeroUsize::new(image.len()).ok_or(io::ErrorKind::InvalidInput)?;
     let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
     // SAFETY: a new shared mapping of a regular file of this size. Nobody truncates the file: a
@@ -244,13 +254,15 @@ fn checksum(bytes: &[u8]) -> [u8; 8] {
 }
 
 fn read_file(path: &Path, origin: Origin) -> Option<Votes> {
-    file::read(path, MAX_FILE).ok().and_then(|bytes| read(&bytes, origin))
+    let (bytes, inode) = (file::read(path, MAX_FILE).ok()?, fs::metadata(path).ok()?.ino());
+    let is_original = *bytes.get(INODE..HEAD)? == inode.to_be_bytes();
+    read(&bytes, origin).filter(|_| is_original)
 }
 
 /// Reads the records of a file; `None` if it is of another boot or damaged.
 fn read(bytes: &[u8], origin: Origin) -> Option<Votes> {
     let (head, mut rest) = bytes.split_at_checked(HEAD)?;
-    let (magic, of) = head.split_at(MAGIC.len());
+    let (magic, of) = head[..INODE].split_at(MAGIC.len());
     let (boot, names) = of.split_at(16);
     if magic != MAGIC || boot != origin.boot.to_be_bytes() {
         return None;
@@ -354,6 +366,26 @@ mod tests {
         store.validate();
         assert!(run(&path, 1).1.is_some());
         assert_eq!(run(&path, 2).1, None, "another boot");
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn a_copy_or_a_link_that_is_put_back_counts_as_lost() {
+        let dir = dir("copy");
+        let (path, backup) = (dir.join("votes"), dir.join("backup"));
+        for is_link in [false, true] {
+            let (mut store, _) = run(&path, 1);
+            assert!(store.write(&list(7), &vote(7)));
+            store.validate();
+            if is_link {
+                fs::hard_link(&path, &backup).unwrap();
+            } else {
+                fs::copy(&path, &backup).unwrap();
+            }
+            assert!(run(&path, 1).1.is_some());
+            fs::rename(&backup, &path).unwrap();
+            assert_eq!(run(&path, 1).1, None, "link: {is_link}");
+        }
         fs::remove_dir_all(&dir).unwrap();
     }
 
