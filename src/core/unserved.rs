@@ -31,10 +31,15 @@ impl View<'_> {
     /// the reason, as that has its own condition.
     fn unserved_since(&self, now: Instant, place: FilePlace, group: &Group) -> Option<Instant> {
         let lease = self.host.lease().filter(|_| group.is_leased())?;
-        // If the silent voters are a majority, they may serve the group.
+        // The silent voters may serve the group, if they and those that vote for one are a majority.
         let silent =
             lease.silent_voters(now).filter(|voter| !lease.peers()[voter.index()].is_stopped());
-        if lease.is_majority(silent.fold(Voters::NONE, Voters::with)) {
+        let silent: Voters = silent.collect();
+        let votes_for_silent = lease.heard(now).iter().filter(|voter| {
+            let report = lease.peers()[voter.index()].report_on(now, place, lease.silence_limit());
+            report.and_then(|report| report.vote).is_some_and(|(to, _)| silent.has(to))
+        });
+        if lease.is_majority(votes_for_silent.fold(silent, Voters::with)) {
             return None;
         }
         let held = lease.held_until(now, place).is_some() || lease.holder(now, place).is_some();
