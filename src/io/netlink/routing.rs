@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::route::{
     RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
@@ -107,6 +107,8 @@ fn reason_in(datagram: &[u8]) -> Reason {
         match buffer.message_type() {
             RTM_NEWLINK | RTM_DELLINK | RTM_DELADDR => Reason::Lost,
             RTM_NEWROUTE | RTM_DELROUTE if payload.get(5) == Some(&PROTO) => Reason::Ours,
+            // The kernel does not report the route that this one has replaced.
+            RTM_NEWROUTE if buffer.flags() & NLM_F_REPLACE != 0 => Reason::Ours,
             RTM_NEWRULE | RTM_DELRULE if has_mark(payload) => Reason::Ours,
             _ => Reason::None,
         }
