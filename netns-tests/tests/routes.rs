@@ -216,6 +216,14 @@ fn routes_and_rules_that_are_deleted_by_hand_are_restored() -> Result {
         wait_event(&vipd1, "route-restored", words, 2 * SECOND)?;
         wait_present(hap1, true, SECOND)?;
     }
+    // The kernel reports no deletion of a route that is replaced.
+    hap1.ip("route replace default via 192.168.34.2 table 100\n")?;
+    wait_until("the news of the replaced route", 2 * SECOND, || {
+        Ok(conditions(&vipd1)?.iter().any(|name| name == "route-refused"))
+    })?;
+    hap1.ip("route del default via 192.168.34.2 table 100\n")?;
+    wait_present(hap1, true, 10 * SECOND)?;
+    wait_event(&vipd1, "route-arrived", "192.168.34.1", 2 * SECOND)?;
     // The kernel deletes the routes of a deleted address. Those are not reported.
     let before = events(&vipd1)?.iter().filter(|e| e.kind.starts_with("route-")).count();
     for vip in ["192.168.34.85/32", "fd00:34::85/64"] {
