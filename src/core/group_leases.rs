@@ -124,6 +124,13 @@ impl GroupLeases {
                 });
             }
             (None, true) => {
+                // Without a lease, hosts come and go and the record stays behind. If too few of its
+                // voters are left, this host begins as a new voter, as after the loss of its disk.
+                let hosts = Voters::first(setup.names.len());
+                if self.record.record.as_ref().is_some_and(|r| !r.quorum(&setup.names).has(hosts)) {
+                    let disk = self.record.disk ^ now.nanos();
+                    self.record = StoredRecord { disk, ..StoredRecord::default() };
+                }
                 let start = Resume { gate: gate.id(), ..Resume::default() };
                 self.start(host, affinity, now, &start, out);
             }
