@@ -57,7 +57,7 @@ mod unresolved;
 mod voter;
 mod voter_choice;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::config;
@@ -355,9 +355,13 @@ impl Lease {
         if self.is_settled() { self.quorum.majority() } else { self.peers.len() / 2 + 1 }
     }
 
-    /// The number of hosts that vote.
+    /// The number of hosts that vote; during a change, the old and the new ones.
     pub fn voter_count(&self) -> usize {
-        self.agreement.record().map_or(self.peers.len(), |record| record.voters.len())
+        let count = |record: &Record| {
+            let names = record.voters.union(&record.next).map(|voter| voter.name);
+            names.collect::<BTreeSet<_>>().len()
+        };
+        self.agreement.record().map_or(self.peers.len(), count)
     }
 
     /// Whether this node reaches a majority of the voters, including itself and borrowed votes.
