@@ -22,7 +22,7 @@ pub(crate) fn shape(scene: Scene, random: &mut Random) -> Shape {
     let strict = Shape { strict: 1, levels: vec![1], ..plain.clone() };
     match scene {
         Scene::FencedOneByOne => strict,
-        Scene::CrashBesideStopped | Scene::ReturnWithoutHolder => {
+        Scene::CrashBesideStopped | Scene::ReturnWithoutHolder | Scene::FencedStops => {
             Shape { nodes: 3, witnesses: 0, ..strict }
         }
         Scene::FencedVotersChange => Shape { untrusted_clocks: true, ..strict },
@@ -235,4 +235,20 @@ pub(crate) fn return_without_the_holder(world: &mut World) {
     world.power_on(first);
     world.power_on(dropped);
     serves_on(world, left, 15_000 * MS, "the others boot and do not hear it");
+}
+
+/// vipd is stopped on two of three nodes, on the second one as soon as the first one has ended.
+pub(crate) fn two_stops(world: &mut World) {
+    let mut holder = wait_for_holders(world);
+    world.run(2000 * MS);
+    for _ in 0..2 {
+        let host =
+            if world.random.chance(60) { holder } else { world.random.pick(&running(world)) };
+        world.deliver(host, Event::Stop);
+        world.run_until(7000 * MS, |w| w.hosts[host].daemon.is_none());
+        holder = expect_holder(world, 100 * MS, "a stop");
+        let pause = world.random.draw(500 * MS);
+        serves_on(world, holder, pause, "the others are stopped");
+    }
+    serves_on(world, holder, 3000 * MS, "the others are stopped");
 }

@@ -119,10 +119,12 @@ pub(crate) enum Scene {
     CrashBesideStopped,
     /// Nodes that the devices reported off return, and do not hear the holder.
     ReturnWithoutHolder,
+    /// Two of three nodes are stopped in quick succession, with `lease+fence`.
+    FencedStops,
 }
 
 /// The scenes that must pass. The others violate an assumption of the lease.
-pub(crate) const SAFE_SCENES: [Scene; 47] = [
+pub(crate) const SAFE_SCENES: [Scene; 48] = [
     Scene::RandomFaults,
     Scene::PowerLoss,
     Scene::Unreachable,
@@ -170,6 +172,7 @@ pub(crate) const SAFE_SCENES: [Scene; 47] = [
     Scene::FrozenHolderOutlasts,
     Scene::CrashBesideStopped,
     Scene::ReturnWithoutHolder,
+    Scene::FencedStops,
 ];
 
 /// The result of a schedule.
@@ -218,6 +221,7 @@ fn shape(scene: Scene, seed: u64) -> Shape {
         | Scene::FencedVotersChange
         | Scene::FrozenHolderOutlasts
         | Scene::CrashBesideStopped
+        | Scene::FencedStops
         | Scene::ReturnWithoutHolder => losses::shape(scene, &mut random),
         Scene::FencedHostReplaced => {
             Shape { nodes: 4, strict: 1, levels: vec![1], ..Shape::three() }
@@ -288,6 +292,7 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
         Scene::FrozenHolderOutlasts => losses::frozen_holder_outlasts(&mut world),
         Scene::CrashBesideStopped => losses::crash_beside_a_stopped_node(&mut world),
         Scene::ReturnWithoutHolder => losses::return_without_the_holder(&mut world),
+        Scene::FencedStops => losses::two_stops(&mut world),
         Scene::CannotWin => served::cannot_win(&mut world),
         Scene::PreferredReturns => served::preferred_returns(&mut world),
     }

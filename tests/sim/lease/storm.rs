@@ -256,6 +256,11 @@ fn nodes_that_were_off_do_not_fence_the_node_that_went_on() {
 }
 
 #[test]
+fn the_last_node_serves_after_two_quick_stops_with_fencing() {
+    check_scene(Scene::FencedStops, 300);
+}
+
+#[test]
 fn a_host_started_a_second_time_elsewhere_is_safe() {
     check_scene(Scene::StartedElsewhere, 500);
 }
