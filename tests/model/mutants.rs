@@ -293,7 +293,7 @@ fn change_rows() -> [Row; 3] {
         (Mutant::ChangeAgainAtOnce, "a voter agrees to the next change while its old vote lasts"),
         (Mutant::IgnoreRecord, "a voter answers requests that were made under another record"),
     ]
-    .map(|(mutant, behaviour)| change_row(mutant, "H9", behaviour, changes::any_changes(3)))
+    .map(|(mutant, behaviour)| change_row(mutant, "H9", behaviour, &changes::any_changes(3)))
 }
 
 fn confirmation_rows() -> [Row; 3] {
@@ -305,15 +305,15 @@ fn confirmation_rows() -> [Row; 3] {
         ),
         (Mutant::IgnoreOtherEras, "a host that returns votes while a gate of another era is open"),
     ]
-    .map(|(mutant, behaviour)| change_row(mutant, "O3", behaviour, changes::confirmations(2, 1)))
+    .map(|(mutant, behaviour)| change_row(mutant, "O3", behaviour, &changes::confirmations(2, 1)))
 }
 
 fn change_row(
     mutant: Mutant,
     flaw: &'static str,
     behaviour: &'static str,
-    scene: changes::Scene,
+    scene: &changes::Scene,
 ) -> Row {
-    let scene = AnyScene::Changes(changes::Scene { mutant: Some(mutant), ..scene });
+    let scene = AnyScene::Changes(changes::Scene { mutant: Some(mutant), ..*scene });
     Row { mutant, behaviour, flaw, property: votes::ONE_GATE, scene }
 }
