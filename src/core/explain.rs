@@ -244,7 +244,7 @@ impl View<'_> {
         }
         let lent = loan::lost_loans(self.host, now).into_iter().next();
         Some(match lent {
-            Some((by, to)) => format!("{by} lent its vote to {to}, which may still serve"),
+            Some((by, to)) => format!("{by} gave its vote to {to}, which may still serve"),
             None => format!("only {votes} voters can vote now, and {majority} are needed"),
         })
     }
