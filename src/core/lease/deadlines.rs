@@ -1,8 +1,12 @@
 //! When the lease must act even if no message arrives.
 
+use std::time::Duration;
+
 use crate::types::Instant;
 
-use super::{GroupLease, Lease, LeaseKey};
+use super::{GroupLease, Holder, Lease, LeaseKey};
+
+const URGENT_RENEWAL: Duration = Duration::from_millis(20);
 
 impl Lease {
     /// When a request sent at `at` is renewed. All groups renew at the same moments, to share
@@ -10,6 +14,15 @@ impl Lease {
     pub(super) fn renewal(&self, at: Instant) -> Instant {
         let renew = u64::try_from(self.terms.renew.as_nanos()).unwrap_or(u64::MAX).max(1);
         Instant::from_nanos((at.nanos() / renew + 1).saturating_mul(renew))
+    }
+
+    /// When a holder requests its votes again. Under a new record with a longer lease, its gate may
+    /// close before the next renewal, and voters that adopt the record a moment later refuse at first.
+    pub(super) fn next_request(&self, now: Instant, holder: &Holder) -> Instant {
+        let Some(at) = holder.requested_at() else { return now };
+        let (due, renew) = (self.renewal(at), self.terms.renew);
+        let is_urgent = at < self.digest_since.0 + renew && holder.until() < due + renew;
+        if is_urgent { due.min(at + URGENT_RENEWAL) } else { due }
     }
 
     /// When [`Lease::tick`] is due.
@@ -42,7 +55,7 @@ impl Lease {
             return Some(group_lease.holder.until());
         }
         if group_lease.holder.is_open() {
-            let renew = group_lease.holder.requested_at().map_or(now, |at| self.renewal(at));
+            let renew = self.next_request(now, &group_lease.holder);
             let ordered = group_lease.move_at.map(|(at, _)| at);
             let defers = group_lease.waits_until().filter(|at| *at > now);
             return ordered

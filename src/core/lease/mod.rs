@@ -651,13 +651,7 @@ impl Lease {
                 self.group_leases.get_mut(&group)?.successor = Some((to, why));
                 return Some(Verdict::Yield { to, why });
             }
-            if self
-                .group_leases
-                .get(&group)?
-                .holder
-                .requested_at()
-                .is_none_or(|at| now >= self.renewal(at))
-            {
+            if now >= self.next_request(now, &self.group_leases.get(&group)?.holder) {
                 self.request_votes(now, group, out);
                 self.request_all(now, group, out);
             }
