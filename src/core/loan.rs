@@ -16,6 +16,8 @@ use super::status::Condition;
 const MAX_WAIT: Duration = Duration::from_secs(3);
 /// For how much of that time it waits for a change of the voters, which would end the loan.
 const MAX_WAIT_FOR_VOTERS: Duration = Duration::from_secs(2);
+/// The same with strict votes, which are not lent: only that change keeps the majority.
+const MAX_WAIT_FOR_STRICT_VOTERS: Duration = Duration::from_secs(5);
 /// How soon the borrower is told again if it does not answer.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -69,6 +71,11 @@ impl Loan {
             | State::Saving(since, _)
             | State::Announced(since, ..) => since,
         };
+        if lease.has_strict_groups() {
+            let end = since + MAX_WAIT_FOR_STRICT_VOTERS;
+            self.state = State::AwaitVotes(since, end);
+            return now < end && lease.is_changing_voters(now);
+        }
         if now >= since + MAX_WAIT {
             return false;
         }
@@ -85,7 +92,7 @@ impl Loan {
                     Borrower::Nobody => return false,
                 };
                 if let Some(at) = lease.others_vote_until(now, to) {
-                    self.state = State::AwaitVotes(since, at);
+                    self.state = State::AwaitVotes(since, at.min(since + MAX_WAIT));
                     return true;
                 }
                 if borrower == Borrower::NotHeard(to) {
@@ -112,9 +119,8 @@ impl Loan {
     pub(super) fn deadline(&self) -> Option<Instant> {
         match self.state {
             State::NotNeeded => None,
-            State::AwaitVotes(since, at) | State::Announced(since, _, at) => {
-                Some(at.min(since + MAX_WAIT))
-            }
+            State::AwaitVotes(_, at) => Some(at),
+            State::Announced(since, _, at) => Some(at.min(since + MAX_WAIT)),
             State::AwaitBorrower(since, _) | State::Saving(since, _) => Some(since + MAX_WAIT),
         }
     }

@@ -78,7 +78,8 @@ impl Lease {
         strict.filter_map(|(key, _)| key.place())
     }
 
-    pub(super) fn has_strict_groups(&self) -> bool {
+    /// Whether any group has strict votes.
+    pub fn has_strict_groups(&self) -> bool {
         self.strict_groups().next().is_some()
     }
 
