@@ -231,6 +231,8 @@ pub struct Agreement {
     chosen: Option<Record>,
     /// Whether this voter may take part in the next choice.
     is_ready: bool,
+    /// Whether it has only just started, and grants no votes yet.
+    is_quiet: bool,
     highest: u64,
     proposal: Option<Proposal>,
     founding: Digest,
@@ -252,6 +254,7 @@ impl Agreement {
             save_number: number,
             chosen: None,
             is_ready: false,
+            is_quiet: false,
             proposal: None,
             founding: Digest(0),
             told: BTreeMap::new(),
@@ -334,6 +337,12 @@ impl Agreement {
         self.is_ready = is_ready;
     }
 
+    /// Sets whether this voter grants no votes yet. Until it does, the next record must not come into
+    /// force by a majority that needs it.
+    pub fn set_quiet(&mut self, is_quiet: bool) {
+        self.is_quiet = is_quiet;
+    }
+
     /// A session with a new run of a host began.
     pub fn forget(&mut self, name: NameId) {
         self.told.remove(&name);
@@ -342,7 +351,7 @@ impl Agreement {
     /// Tells a host, or all, the state of this one.
     pub fn report(&self, to: Option<NameId>, out: &mut Vec<Output>) {
         let (record, is_undecided) = (self.latest().cloned(), self.state.accepted.is_some());
-        let upcoming = record.as_ref().filter(|_| self.upcoming.is_some());
+        let upcoming = record.as_ref().filter(|_| self.upcoming.is_some() && !self.is_quiet);
         let founding = upcoming.map_or(self.founding, Record::digest);
         self.send(to, Step::State { record, founding, is_undecided }, out);
     }
@@ -591,7 +600,7 @@ impl Agreement {
         let has_stored = |told: &Told| told.record == digest || told.founding == digest;
         let others = self.told.iter().filter(|(_, told)| has_stored(told));
         let others = others.map(|(name, told)| VoterId { name: *name, disk: told.disk });
-        let stored = others.chain([self.id()]).collect();
+        let stored = others.chain(Some(self.id()).filter(|_| !self.is_quiet)).collect();
         // The voters of an earlier era decide nothing any more.
         let begins_era = self.record().is_none_or(|record| record.era != next.era);
         let is_in_force = self.told.values().any(|told| told.record == digest);
