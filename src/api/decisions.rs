@@ -66,7 +66,7 @@ pub fn decision_order(
     let is_about_other_node = about.node.as_ref().is_some_and(|node| *node != status.node);
     if is_about_other_node && !shared {
         return Err(format!(
-            "the file has no `secret`, so the nodes cannot tell each other. Run the command on {}",
+            "the file has no `secret`, so this node cannot tell the others. Run the command on {}",
             about.node.unwrap_or_default()
         ));
     }

@@ -76,7 +76,7 @@ impl Shell {
                 let Some(proxy) = node.proxy(group).cloned() else { return };
                 let order = Output::Proxy(group, Box::new(proxy), order);
                 if self.outbox.try_send(order).is_err() {
-                    let why = "the service runtime does not keep up".into();
+                    let why = "vipd is overloaded; check the host's load".into();
                     let failed = Event::Proxy(group, ProxyEvent::Failed { why });
                     node.step(now, failed, &mut scratch.actions);
                 }
@@ -158,7 +158,7 @@ impl Shell {
             .try_send(Output::Fence { run, victim, device, power, check_gateway })
             .is_err()
         {
-            let result = Err(("the service runtime does not keep up".into(), true));
+            let result = Err(("vipd is overloaded; check the host's load".into(), true));
             let failed = Event::Fence(FenceEvent::DeviceFinished { run, result });
             node.step(now, failed, &mut scratch.actions);
         }
@@ -206,7 +206,7 @@ impl Shell {
         let Some(deadlines) = &mut self.deadlines else { return };
         let slots = deadlines.assign(addresses, |id| node.group_name(id));
         if self.worker.guard(slots).is_err() {
-            let why = "the kernel worker does not keep up".into();
+            let why = "vipd is too overloaded to update the kernel's gate".into();
             node.step(now, Event::Gate(Err(why)), &mut scratch.actions);
         }
     }

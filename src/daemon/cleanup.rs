@@ -44,7 +44,7 @@ pub(super) fn leftover_addresses(
 
 fn addresses() -> Result<Vec<KernelAddress>, String> {
     let listed = Requests::open().and_then(|mut kernel| kernel.list(LIMIT));
-    listed.map_err(|e| format!("list the addresses of this host: {e}"))
+    listed.map_err(|e| format!("listing the addresses of this host failed: {e}"))
 }
 
 /// Whether the kernel marks the addresses that vipd has added: Linux 5.18 and later.
@@ -78,13 +78,13 @@ fn remove_addresses(stored: &BTreeSet<IpAddr>) -> Result<Vec<String>, String> {
     // Without nftables there are none.
     let gated = gated.unwrap_or_default();
     leftover.retain(|a| a.ours || stored.contains(&a.ip) || gated.contains_key(&a.ip));
-    let mut kernel = Requests::open().map_err(|e| format!("remove addresses: {e}"))?;
+    let mut kernel = Requests::open().map_err(|e| format!("no access to the kernel: {e}"))?;
     let specs: Vec<AddressSpec> = leftover.iter().map(KernelAddress::spec).collect();
     let mut removed = BTreeSet::new();
     for batch in specs.chunks(BATCH) {
         let changes: Vec<_> = batch.iter().map(Change::Delete).collect();
         for (spec, result) in batch.iter().zip(kernel.apply(&changes, LIMIT)) {
-            result.map_err(|e| format!("remove the address {}: {e}", spec.ip))?;
+            result.map_err(|e| format!("removing {} failed: {e}. Remove it by hand", spec.ip))?;
             removed.insert(spec.ip);
         }
     }
@@ -92,13 +92,13 @@ fn remove_addresses(stored: &BTreeSet<IpAddr>) -> Result<Vec<String>, String> {
 }
 
 fn remove_routes() -> Result<Vec<String>, String> {
-    let fail = |e: std::io::Error| format!("list routes and rules: {e}");
+    let fail = |e: std::io::Error| format!("listing routes and rules failed: {e}");
     let mut kernel = Routing::open().map_err(fail)?;
     let leftover: Vec<_> = kernel.list(LIMIT).map_err(fail)?.into_iter().collect();
     let changes: Vec<_> = leftover.iter().cloned().map(routing::Change::Delete).collect();
     let mut removed = Vec::new();
     for (entry, result) in leftover.iter().zip(kernel.apply(&changes, LIMIT)) {
-        result.map_err(|e| format!("remove {entry}: {e}"))?;
+        result.map_err(|e| format!("removing the {entry} failed: {e}. Remove it by hand"))?;
         removed.push(format!("the {entry}"));
     }
     Ok(removed)

@@ -343,7 +343,7 @@ impl Service {
                 return Ok((FileState::Takes, Vec::new()));
             }
             Verdict::Keep => {
-                return Err("another operator has just applied another file".to_owned());
+                return Err("another file was just applied: see `vipctl config`".to_owned());
             }
             Verdict::Edited if !overwrite => return Ok((FileState::Edited, Vec::new())),
             Verdict::Edited | Verdict::Take => {}

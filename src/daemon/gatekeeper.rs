@@ -261,7 +261,7 @@ impl Gatekeeper for KernelGate {
             return Ok(self.verified.insert(status).clone());
         }
         self.gate.ensure_pinned().map_err(|e| format!("the kernel's gate: {e}"))?;
-        let links = gate::list_links().map_err(|e| format!("interfaces: {e}"))?;
+        let links = gate::list_links().map_err(|e| format!("cannot list the interfaces: {e}"))?;
         let coverage = self.gate.cover(&links);
         let mut mode = "none";
         for (index, cover) in &coverage.links {

@@ -371,7 +371,7 @@ async fn token(file: Option<&Path>) -> Result<Option<Zeroizing<String>>, String>
         let bytes = bytes.map_err(|why| format!("token-file {}: {why}", path.display()))?;
         let text = std::str::from_utf8(&bytes).unwrap_or_default().trim().to_owned();
         if text.is_empty() {
-            return Err(format!("token-file {} has no token", path.display()));
+            return Err(format!("token-file {} has no token: write one into it", path.display()));
         }
         Ok(Some(Zeroizing::new(text)))
     });

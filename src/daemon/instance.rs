@@ -62,7 +62,7 @@ pub enum InstanceError {
         cluster: String,
     },
     /// A file or socket could not be made.
-    #[error("{}: {source}", path.display())]
+    #[error("cannot check whether another vipd runs here ({}): {source}", path.display())]
     Io {
         /// Its path.
         path: PathBuf,

@@ -73,7 +73,7 @@ const SECRET_FILE: u64 = 64 * 1024;
 pub(super) enum LoadError {
     /// A file cannot be read. This may be temporary: the file is being replaced, or gets its
     /// rights.
-    #[error("{}: {source}", path.display())]
+    #[error("cannot use {}: {source}", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
     /// The configuration has mistakes; the text shows them.
     #[error("the file has mistakes, which `vipctl check` shows\n\n{0}")]

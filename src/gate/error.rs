@@ -65,7 +65,7 @@ pub enum GateError {
         now: Instant,
     },
     /// The built-in object file is damaged.
-    #[error("the built-in programs cannot be read: {0}")]
+    #[error("the gate's programs, which are built into vipd, are damaged: {0}; reinstall vipd")]
     Object(String),
     /// This process has another boot clock than the kernel.
     #[error(

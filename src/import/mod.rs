@@ -56,7 +56,7 @@ pub enum ImportError {
     #[error("the files do not contain the address of a host")]
     UnknownAddresses(Vec<(String, Option<IpAddr>)>),
     /// All hosts keep keepalived.
-    #[error("all hosts are listed with --keep, so no host is left for vipd")]
+    #[error("all hosts are listed with --keep, so no host is left for vipd: leave one out")]
     NoNodes,
     /// No file contains a virtual router.
     #[error("no file has a vrrp_instance with an address")]

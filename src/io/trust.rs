@@ -30,7 +30,7 @@ pub enum Distrust {
 #[derive(Debug, thiserror::Error)]
 pub enum Flaw {
     /// Another user owns it.
-    #[error("belongs to user {0}, who could change it")]
+    #[error("belongs to user {0}, who could change it: run `chown root` for it")]
     Owner(u32),
     /// Every user may write to it.
     #[error("everybody may write to it (mode {0:04o}): run `chmod go-w`")]
@@ -39,13 +39,13 @@ pub enum Flaw {
     #[error("group {0} may write to it (mode {1:04o}): run `chmod go-w`")]
     Group(u32, u32),
     /// It is not a file.
-    #[error("is not a file")]
+    #[error("is not a file: name the program itself")]
     NotAFile,
     /// Its mode does not allow executing it.
     #[error("may not be executed: run `chmod +x`")]
     NotExecutable,
     /// It has too many symbolic links, probably in a circle.
-    #[error("too many links")]
+    #[error("too many symbolic links: check whether they form a loop")]
     TooManyLinks,
     /// It cannot be read.
     #[error("{0}")]

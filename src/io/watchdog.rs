@@ -74,7 +74,7 @@ pub enum Why {
     #[error("{0}")]
     Unsuitable(&'static str),
     /// It does not support the timeout.
-    #[error("its timeout cannot be {} s: its driver has {granted} s", asked.as_secs())]
+    #[error("its driver sets {granted} s instead of {} s: change `timeout`", asked.as_secs())]
     Timeout {
         /// The requested timeout.
         asked: Duration,

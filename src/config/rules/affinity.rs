@@ -28,7 +28,7 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
             let d = spread
                 .error("a group cannot have both `sync` and `spread`")
                 .label("`sync` already decides where the group is")
-                .related(sync.at.clone(), "those")
+                .related(sync.at.clone(), "`sync` is set here")
                 .help("remove one of them");
             found.push(d);
         }

@@ -484,7 +484,8 @@ impl From<Power<'_>> for Words {
                 Name::RebootRefused,
                 format!("vipd is not allowed to reboot this host ({why})"),
                 "The watchdog will reset it some seconds later",
-                "Install the watchdog drop-in of vipd.service, which has the necessary right",
+                "Install the drop-in vipd-watchdog.conf, which has the necessary right: see \
+                 docs/fencing.md",
             ),
             Power::WasReset { when, why } => warn(
                 Name::SelfFenced,

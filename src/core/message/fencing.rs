@@ -239,7 +239,9 @@ impl From<Watchdog<'_>> for Words {
             ),
             Watchdog::Disarmed => info(
                 Name::WatchdogDisarmed,
-                "the watchdog is disarmed: it does not reset this host if vipd hangs",
+                "the watchdog is disarmed, because `[watchdog]` was changed or removed in the \
+                 file: it does not reset this host if vipd hangs. If you meant that, nothing needs \
+                 to be done",
             ),
             Watchdog::Reboots(why) => reset(why, "this host is rebooted at once"),
             Watchdog::ResetsWithin(why, left) => reset(

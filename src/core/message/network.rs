@@ -295,7 +295,7 @@ impl From<Address<'_>> for Words {
                 Name::AddressStuck,
                 format!("{ip} could not be removed from {}: {why}", interface_name(link)),
                 "It may be on two hosts, so clients may reach the wrong one",
-                "Remove it with `ip address del`",
+                "Remove it with `ip address del ADDRESS dev INTERFACE`",
             ),
             Address::Trouble(ip, _, Trouble::Contended) => error(
                 Name::AddressContended,
@@ -307,7 +307,7 @@ impl From<Address<'_>> for Words {
                 Name::AddressStuck,
                 "this host gave the group up, but the kernel has not removed all addresses yet",
                 "They may be on two hosts, so clients may reach the wrong one",
-                "Remove them with `ip address del`",
+                "Remove each with `ip address del ADDRESS dev INTERFACE`",
             ),
             Address::Arrived(ip) => {
                 info(Name::AddressArrived, format!("{ip} is back on the interface"))

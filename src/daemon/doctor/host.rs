@@ -165,7 +165,7 @@ fn arp(
     );
     Some(
         Diagnosis::bad("sysctl", text)
-            .fix(format!("`sysctl -w {}=1`, and in /etc/sysctl.d", setting(worst))),
+            .fix(format!("`sysctl -w {}=1`; set it in /etc/sysctl.d, too", setting(worst))),
     )
 }
 

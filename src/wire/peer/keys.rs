@@ -65,7 +65,7 @@ pub enum KeyError {
         line: usize,
     },
     /// A key that is in the file already, or has the same identifier.
-    #[error("line {line}: the key is the one of line {first}")]
+    #[error("line {line}: the same key is in line {first}; remove one of them")]
     Twice {
         /// The line.
         line: usize,
