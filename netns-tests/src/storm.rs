@@ -19,10 +19,9 @@ use crate::{Disk, Error, Proc, Random, Result};
 use fault::{COMMON, Fault, LEASES, OF_VIPD, Part, WHOLE_HOST};
 pub use log::StormLog;
 
-/// The longest pauses between two faults. Of eight pauses, three are short, three are longer, and
-/// two are long.
-const PAUSES: [Duration; 3] =
-    [Duration::from_millis(50), Duration::from_millis(600), Duration::from_secs(4)];
+/// The longest pauses between two faults of a burst. Of eight pauses, three are of each kind, and two
+/// end the burst.
+const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(600)];
 /// The longest time that a fault lasts, and that a new file takes to reach a host.
 const LONGEST_FAULT: Duration = Duration::from_millis(1500);
 /// Time limit for a stop of a daemon, and for a change of the voters.
@@ -124,8 +123,8 @@ impl Storm {
         })
     }
 
-    /// Causes faults for `during`, then undoes them all.
-    pub fn run(&mut self, during: Duration) -> Result {
+    /// Causes bursts of faults for `during`, at most `calm` apart. Then undoes them all.
+    pub fn run(&mut self, during: Duration, calm: Duration) -> Result {
         self.disks.iter().try_for_each(|disks| disks.state.back_up())?;
         let begin = Stamp::now();
         let end = begin + during;
@@ -134,7 +133,7 @@ impl Storm {
             self.undo_due()?;
             self.reload_due()?;
             if (next..end).contains(&Stamp::now()) {
-                let longest = PAUSES[self.random.below(8) / 3];
+                let longest = PAUSES.get(self.random.below(8) / 3).copied().unwrap_or(calm);
                 next = Stamp::now() + self.random.time_below(longest);
                 self.start_fault()?;
             }

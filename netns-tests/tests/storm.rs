@@ -1,7 +1,8 @@
 //! Hosts with random faults and changes: two of them never serve at once, and service comes back.
 //!
 //! `VIPD_STORM_SEED` repeats the faults at nearly the same times, and `VIPD_STORM_SECONDS` makes it
-//! longer. keepalived gets the faults that apply to it, for comparison.
+//! longer. `VIPD_STORM_CALM` is the longest pause between two bursts of faults, in seconds.
+//! keepalived gets the faults that apply to it, for comparison.
 
 #![allow(
     clippy::disallowed_methods,
@@ -54,7 +55,7 @@ fn run_storm(label: &str, kind: Kind, seed: u64, during: Duration) -> Result<Sto
     let monitor = storm.cluster.monitor(EVERY)?;
     monitor.wait_single(SECOND / 2, 20 * SECOND)?;
     let from = Stamp::now();
-    let ended = storm.run(during);
+    let ended = storm.run(during, Duration::from_secs(number("VIPD_STORM_CALM").unwrap_or(4)));
     let (cluster, log) = (&mut storm.cluster, storm.log.clone());
     for overlap in monitor.report(from).overlaps().iter().take(3) {
         println!("{label}, seed {seed}: {overlap:?}");
@@ -114,6 +115,9 @@ fn print_details(StormResult { report, log }: &StormResult) {
     println!("faults: {:?}", log.faults);
     let healthy = log.healthy_times(GRACE).into_iter().map(|(from, to)| to.since(from));
     println!("a majority worked for {:.0?}", healthy.sum::<Duration>());
+    let possible = log.healthy_times(Duration::ZERO).into_iter().map(|(from, to)| to.since(from));
+    let share = possible.sum::<Duration>().div_duration_f64(log.lasted.1.since(log.lasted.0));
+    println!("two hosts or more had a fault for {:.1} % of the time", 100.0 * (1.0 - share));
 }
 
 const HEAD: [&str; 2] = [
