@@ -129,6 +129,10 @@ impl World {
         let until = self.hosts[host].clock.real(grant.until);
         let new = GivenVote { list: list.clone(), gate: grant.gate, until };
         self.oracle.given[host].insert(list.id(), new);
+        if until <= self.now {
+            // A reload stores all votes again, also those that have ended.
+            return;
+        }
         // A host that was powered off no longer counts.
         let exists = |gate| self.hosts.iter().any(|h| h.powered && h.gate == gate);
         let shares = |given: &&GivenVote| given.list.addresses().iter().any(|ip| list.has(*ip));
