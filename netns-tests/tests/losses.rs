@@ -314,6 +314,20 @@ fn a_reinstalled_host_that_cannot_be_added_is_reported() -> Result {
 }
 
 #[test]
+fn a_standby_that_does_not_hear_the_holder_learns_it_from_the_third_host() -> Result {
+    let cluster = Cluster::start("unheard", 3, 0)?;
+    let holder = cluster.holder()?;
+    let standby = cluster.other(holder);
+    cluster.hosts[standby].cut_between(&cluster.hosts[holder])?;
+    wait_condition(cluster.vipd(standby), "voter-silent", LIMIT)?;
+    assert_eq!(cluster.holder()?, holder);
+    let status = cluster.vipd(standby).status()?;
+    assert_eq!(status["groups"][0]["active"], cluster.hosts[holder].name(), "{status}");
+    assert!(!status["conditions"].to_string().contains("nobody-serves"), "{status}");
+    Ok(())
+}
+
+#[test]
 fn a_deleted_record_is_written_again() -> Result {
     let cluster = Cluster::start("norecord", 3, 0)?;
     let record = cluster.hosts[0].dir().join("state/record");

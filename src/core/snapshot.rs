@@ -163,7 +163,7 @@ impl View<'_> {
 
     fn group_status(&self, now: Instant, group: &Group) -> GroupStatus {
         let (candidates, outlook) = self.explain_candidates(now, group);
-        let active = self.host.active_node(now, group);
+        let active = self.host.active_node(now, group).or_else(|| self.unheard_holder(now, group));
         let (served_since, moved) = self.holders.served(self.host, group.id, active.as_deref());
         GroupStatus {
             name: group.config.name.clone(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::Safety;
-use crate::types::{FilePlace, Instant, Voters};
+use crate::types::{FilePlace, Instant, VoterIx, Voters};
 
 use super::fencing;
 use super::group::Group;
@@ -31,18 +31,15 @@ impl View<'_> {
     /// the reason, as that has its own condition.
     fn unserved_since(&self, now: Instant, place: FilePlace, group: &Group) -> Option<Instant> {
         let lease = self.host.lease().filter(|_| group.is_leased())?;
-        // The silent voters may serve the group, if they and those that vote for one are a majority.
+        // If the silent voters are a majority, they may serve the group.
         let silent =
             lease.silent_voters(now).filter(|voter| !lease.peers()[voter.index()].is_stopped());
-        let silent: Voters = silent.collect();
-        let votes_for_silent = lease.heard(now).iter().filter(|voter| {
-            let report = lease.peers()[voter.index()].report_on(now, place, lease.silence_limit());
-            report.and_then(|report| report.vote).is_some_and(|(to, _)| silent.has(to))
-        });
-        if lease.is_majority(votes_for_silent.fold(silent, Voters::with)) {
+        if lease.is_majority(silent.fold(Voters::NONE, Voters::with)) {
             return None;
         }
-        let held = lease.held_until(now, place).is_some() || lease.holder(now, place).is_some();
+        let held = lease.held_until(now, place).is_some()
+            || lease.holder(now, place).is_some()
+            || self.unheard_holder(now, group).is_some();
         let me = self.host.name();
         if held
             || group.is_in_maintenance()
@@ -59,6 +56,26 @@ impl View<'_> {
         let known = heard.into_iter().chain([group.since(), self.host.started()]);
         let since = ended.filter(|at| *at <= now).chain(known).max()?;
         Some(since).filter(|since| now >= *since + MIN_UNSERVED_TIME)
+    }
+
+    /// A node that this one does not hear, although the voters that it hears give it a majority.
+    pub(super) fn unheard_holder(&self, now: Instant, group: &Group) -> Option<String> {
+        let (lease, place) = (self.host.lease()?, self.host.place(group.id)?);
+        let votes_for = |node: VoterIx| {
+            let voters = lease.heard(now).iter().filter(|voter| {
+                let report =
+                    lease.peers()[voter.index()].report_on(now, place, lease.silence_limit());
+                report.and_then(|report| report.vote).is_some_and(|(to, _)| to == node)
+            });
+            voters.collect::<Voters>()
+        };
+        let holder = lease.silent_voters(now).find(|node| {
+            let votes = votes_for(*node);
+            votes != Voters::NONE
+                && !lease.is_gone(now, *node)
+                && lease.is_majority(votes.with(*node))
+        });
+        holder.map(|node| self.host.voter_name(node))
     }
 
     fn why_unserved(&self, now: Instant, place: FilePlace, group: &Group) -> Unserved<'_> {
