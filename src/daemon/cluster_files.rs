@@ -352,13 +352,17 @@ impl Service {
         if !here.problems.is_empty() {
             return Err(here.problems.join("; "));
         }
+        let (config, _) = config::parse(&file.text).map_err(|_| "the file has mistakes")?;
+        let is_removed = config.validate_for(&self.node).is_err();
+        if is_removed && file.is_recent_join(Timestamp::now()) {
+            return Ok((FileState::Leaves, Vec::new()));
+        }
         let is_loaded = files::hash(&here.text) == Some(file.hash);
         if on_disk != Some(&file.text) {
             let stored = config_file::store(&self.options.config, file.text.clone()).await;
             stored.map_err(|e| format!("cannot store {}: {e}", self.options.config.display()))?;
         }
-        let (config, _) = config::parse(&file.text).map_err(|_| "the file has mistakes")?;
-        if config.validate_for(&self.node).is_err() {
+        if is_removed {
             store(&self.files.last, file).await;
             self.stop("an applied file without this host");
             // The connection ends with this run, which tells the other host that it has stopped.
@@ -456,11 +460,13 @@ impl Service {
             };
             let report = self.apply_alone(&asked, text, &[known]).await;
             attempts += 1;
-            let is_done = report.as_ref().is_ok_and(|report| !report.has_failed());
+            // Meanwhile, the file of another join may replace this one.
+            tokio::time::sleep(PAUSE).await;
+            let has_host = self.files.in_force().config.validate_for(edit.name()).is_ok();
+            let is_done = has_host && report.as_ref().is_ok_and(|report| !report.has_failed());
             if is_done || attempts == ATTEMPTS {
                 return report;
             }
-            tokio::time::sleep(PAUSE).await;
         }
     }
 
@@ -505,6 +511,7 @@ impl Service {
             by: format!("{} on {}", asked.by.as_deref().unwrap_or("root"), self.node),
             at,
             text,
+            is_join: !known.is_empty(),
         };
         let status = self.ask(Input::Status).await?;
         let plan = Plan {
@@ -625,6 +632,7 @@ impl Service {
             by: "the majority of the hosts".to_owned(),
             at: wrong.at,
             text: in_force.text().to_owned(),
+            is_join: false,
         };
         let names = mistaken.nodes.iter().map(|node| node.name.as_str());
         let take = |name: &str| FileOfHost {
