@@ -16,8 +16,8 @@ TESTS ?=
 # Duration and seed of `make storm-lab`; without a seed, the faults are new each time.
 SECONDS ?= 600
 SEED ?=
-# The longest pause between two bursts of faults in `make storm-lab`, in seconds.
-CALM ?= 4
+# How many hosts may have faults at a time in `make storm-lab`.
+HOSTS ?= 4
 # Number of schedules for `make storm`.
 STORM ?= 1000000
 
@@ -103,7 +103,7 @@ bench: root cargo deps release ## compare outages, CPU and memory of vipd and ke
 	@target/release/bench $(BENCH)
 
 storm-lab: root cargo deps build ## random faults for real daemons, for SECONDS=600; SEED=... repeats them (root)
-	@VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_CALM=$(CALM) \
+	@VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_HOSTS=$(HOSTS) \
 	    $(CARGO) test --locked --package netns-tests --test netns storm::random_faults -- --nocapture
 
 fuzz: cargo ## fuzz every parser for FUZZ_TIME=60 seconds

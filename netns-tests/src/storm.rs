@@ -19,9 +19,12 @@ use crate::{Disk, Error, Proc, Random, Result};
 use fault::{COMMON, Fault, LEASES, OF_VIPD, Part, WHOLE_HOST};
 pub use log::StormLog;
 
-/// The longest pauses between two faults of a burst. Of eight pauses, three are of each kind, and two
-/// end the burst.
-const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(600)];
+/// The longest pauses between two faults. Of eight pauses, three are short, three are longer, and
+/// two are long.
+const PAUSES: [Duration; 3] =
+    [Duration::from_millis(50), Duration::from_millis(600), Duration::from_secs(4)];
+/// How long a host may take to get over a fault.
+pub const GRACE: Duration = Duration::from_secs(1);
 /// The longest time that a fault lasts, and that a new file takes to reach a host.
 const LONGEST_FAULT: Duration = Duration::from_millis(1500);
 /// Time limit for a stop of a daemon, and for a change of the voters.
@@ -123,8 +126,8 @@ impl Storm {
         })
     }
 
-    /// Causes bursts of faults for `during`, at most `calm` apart. Then undoes them all.
-    pub fn run(&mut self, during: Duration, calm: Duration) -> Result {
+    /// Causes faults for `during`, on at most `hosts` hosts at a time. Then undoes them all.
+    pub fn run(&mut self, during: Duration, hosts: usize) -> Result {
         self.disks.iter().try_for_each(|disks| disks.state.back_up())?;
         let begin = Stamp::now();
         let end = begin + during;
@@ -133,9 +136,9 @@ impl Storm {
             self.undo_due()?;
             self.reload_due()?;
             if (next..end).contains(&Stamp::now()) {
-                let longest = PAUSES.get(self.random.below(8) / 3).copied().unwrap_or(calm);
+                let longest = PAUSES[self.random.below(8) / 3];
                 next = Stamp::now() + self.random.time_below(longest);
-                self.start_fault()?;
+                self.start_fault(hosts)?;
             }
             let oldest = self.pending.iter().map(|p| p.since).min().unwrap_or(end);
             if Stamp::now() > oldest + RECOVERY {
@@ -160,7 +163,14 @@ impl Storm {
         lasting.any(|p| p.fault.parts().iter().any(|part| parts.contains(part)))
     }
 
-    fn start_fault(&mut self) -> Result {
+    /// The hosts that have a fault, or have not yet got over one.
+    fn faulty_hosts(&self) -> BTreeSet<usize> {
+        let lasting = self.pending.iter().filter(|p| !p.fault.is_harmless()).map(|p| p.host);
+        let recent = self.log.faulty_hosts.iter().filter(|(.., to)| Stamp::now() < *to + GRACE);
+        lasting.chain(recent.map(|(host, ..)| *host)).collect()
+    }
+
+    fn start_fault(&mut self, hosts: usize) -> Result {
         let all = [COMMON.as_slice(), &OF_VIPD].concat();
         let fault = all[self.random.below(all.len())];
         let nodes = &self.file.nodes;
@@ -172,7 +182,9 @@ impl Storm {
             (Fault::AddHost, None) | (Fault::RemoveHost, Some(_)) => return Ok(()),
             _ => nodes[place],
         };
+        let others = self.faulty_hosts().into_iter().filter(|host| *host != n).count();
         if self.has_fault(n, fault.parts())
+            || (others >= hosts && !fault.is_harmless())
             || (fault.changes_voters() && self.pending.iter().any(|p| p.fault.changes_voters()))
             || (self.kind == Kind::Keepalived && OF_VIPD.contains(&fault))
             || (fault == Fault::Restart && !self.cluster.process(n).handles(Signal::SIGQUIT))

@@ -1,7 +1,7 @@
 //! Hosts with random faults and changes: two of them never serve at once, and service comes back.
 //!
 //! `VIPD_STORM_SEED` repeats the faults at nearly the same times, and `VIPD_STORM_SECONDS` makes it
-//! longer. `VIPD_STORM_CALM` is the longest pause between two bursts of faults, in seconds.
+//! longer. `VIPD_STORM_HOSTS=1` leaves out the faults that could end the majority.
 //! keepalived gets the faults that apply to it, for comparison.
 
 #![allow(
@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use netns_tests::service_monitor::{Outage, Overlap, Report};
-use netns_tests::storm::{Storm, StormLog};
+use netns_tests::storm::{GRACE, Storm, StormLog};
 use netns_tests::three_nodes::{Daemon, Kind, ThreeNodes};
 use netns_tests::{Result, ServiceMonitor, Stamp, pause};
 
@@ -29,9 +29,6 @@ const COMPARED: Duration = Duration::from_mins(1);
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
-
-/// How long a cluster may take to get over a fault before service is expected of a majority.
-const GRACE: Duration = Duration::from_secs(1);
 
 /// The effect on clients, and the log of the faults.
 struct StormResult {
@@ -55,7 +52,8 @@ fn run_storm(label: &str, kind: Kind, seed: u64, during: Duration) -> Result<Sto
     let monitor = storm.cluster.monitor(EVERY)?;
     monitor.wait_single(SECOND / 2, 20 * SECOND)?;
     let from = Stamp::now();
-    let ended = storm.run(during, Duration::from_secs(number("VIPD_STORM_CALM").unwrap_or(4)));
+    let hosts = number("VIPD_STORM_HOSTS").and_then(|hosts| usize::try_from(hosts).ok());
+    let ended = storm.run(during, hosts.unwrap_or(usize::MAX));
     let (cluster, log) = (&mut storm.cluster, storm.log.clone());
     for overlap in monitor.report(from).overlaps().iter().take(3) {
         println!("{label}, seed {seed}: {overlap:?}");
