@@ -7,8 +7,8 @@
 //!
 //! Each run writes its own file. If it cannot, it invalidates the previous one: otherwise a later
 //! run would read outdated votes and could vote twice. The file has spare room for new lists; when
-//! that is used up, the file is invalidated too. A file contains its own inode number, and is
-//! invalidated when the next one replaces it, so a copy or a link that is put back counts as lost.
+//! that is used up, the file is invalidated too. A file contains its own [`stamp`], and is
+//! invalidated when the next one replaces it, so old votes that are put back count as lost.
 
 #![allow(unsafe_code, reason = "a shared mapping")]
 
@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::ptr::NonNull;
 
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use sha2::{Digest as _, Sha256};
 
 use super::file;
@@ -29,9 +30,9 @@ use crate::core::lease::{AddressList, Grant, StoredVote, without_holders};
 use crate::types::{GateId, Instant, ListId, VoterIx, Voters};
 
 const MAGIC: &[u8; 8] = b"vipd-v5\n";
-/// Magic, boot, voters, inode.
-const HEAD: usize = INODE + 8;
-const INODE: usize = 8 + 16 + 8;
+/// Magic, boot, voters, stamp.
+const HEAD: usize = STAMP + 8;
+const STAMP: usize = 8 + 16 + 8;
 /// A record without its addresses: number of addresses, whether grants need proof, list; whether
 /// there is a grant, holder, gate, round, until; epoch and its gate; doubted voters; checksum.
 const RECORD: usize = 2 + 1 + 8 + 1 + 1 + 16 + 8 + 8 + 8 + 16 + 4 + 8;
@@ -90,7 +91,7 @@ impl VoteStore {
     pub fn resume(path: &Path, origin: Origin) -> io::Result<(io::Result<Self>, Option<Votes>)> {
         let votes = read_file(path, origin);
         let new = Self::open(path, origin);
-        let new = new.and_then(|store| store.publish().map(|()| store));
+        let new = new.and_then(|mut store| store.publish().map(|()| store));
         if new.is_err() {
             discard(path)?;
         }
@@ -119,7 +120,10 @@ impl VoteStore {
         let memory = map(&new, &image).inspect_err(|_| drop(fs::remove_file(&new)))?;
         let size = NonZeroUsize::new(image.len()).unwrap_or(NonZeroUsize::MIN);
         let paths = (new, path.to_owned());
-        Ok(Self { memory, size, paths, offsets, end, written: false, full: false })
+        let mut store = Self { memory, size, paths, offsets, end, written: false, full: false };
+        // The first store to each page changes the stamp of the file.
+        store.set(0, &image);
+        Ok(store)
     }
 
     /// Replaces the previous file by this one. First [`write`](Self::write) all votes that were
@@ -127,11 +131,13 @@ impl VoteStore {
     ///
     /// # Errors
     /// The file cannot be renamed: the previous one stays in place.
-    pub fn publish(&self) -> io::Result<()> {
+    pub fn publish(&mut self) -> io::Result<()> {
         let mut options = File::options();
         let previous = options.write(true).custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW);
         let previous = previous.open(&self.paths.1);
         fs::rename(&self.paths.0, &self.paths.1)?;
+        // Without a stamp, the next run takes the votes for lost.
+        self.set(STAMP, &stamp(&self.paths.1).unwrap_or_default());
         // This matters only if a backup has a hard link to it.
         let _ = previous.and_then(|file| file.write_all_at(&[0; MAGIC.len()], 0));
         Ok(())
@@ -141,14 +147,18 @@ impl VoteStore {
     /// after the silence.
     pub fn validate(&mut self) {
         if std::mem::take(&mut self.written) && !self.full {
-            self.set_magic(MAGIC);
+            self.set(0, MAGIC);
         }
     }
 
-    fn set_magic(&mut self, magic: &[u8; 8]) {
-        // SAFETY: the mapping begins with the magic, and only this value writes to it.
-        unsafe {
-            std::ptr::copy_nonoverlapping(magic.as_ptr(), self.memory.as_ptr(), MAGIC.len());
+    /// Stores bytes at this offset, if they fit.
+    fn set(&mut self, offset: usize, bytes: &[u8]) {
+        if offset + bytes.len() <= self.size.get() {
+            // SAFETY: the bytes fit into the mapping, and only this value writes to it.
+            unsafe {
+                let to = self.memory.as_ptr().add(offset);
+                std::ptr::copy_nonoverlapping(bytes.as_ptr(), to, bytes.len());
+            }
         }
     }
 
@@ -159,7 +169,7 @@ impl VoteStore {
         let offset = known.unwrap_or(self.end);
         if offset + bytes.len() > self.size.get() {
             self.full = true;
-            self.set_magic(&[0; MAGIC.len()]);
+            self.set(0, &[0; MAGIC.len()]);
             return false;
         }
         if known.is_none() {
@@ -168,12 +178,7 @@ impl VoteStore {
         }
         // A list's addresses never change, so an existing record keeps them.
         let length = if known.is_some() { RECORD } else { bytes.len() };
-        // SAFETY: the check above shows that the whole record fits into the mapping, and only this
-        // value writes to it.
-        unsafe {
-            let to = self.memory.as_ptr().add(offset);
-            std::ptr::copy_nonoverlapping(bytes.as_ptr(), to, length);
-        }
+        self.set(offset, &bytes[..length]);
         self.written = true;
         true
     }
@@ -206,7 +211,6 @@ fn map(path: &Path, image: &[u8]) -> io::Result<NonNull<u8>> {
     // Writing the content finds a full disk now; a later store to a sparse file would kill the
     // process.
     io::Write::write_all(&mut file, image)?;
-    file.write_all_at(&file.metadata()?.ino().to_be_bytes(), INODE as u64)?;
     let size = NonZeroUsize::new(image.len()).ok_or(io::ErrorKind::InvalidInput)?;
     let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
     // SAFETY: a new shared mapping of a regular file of this size. Nobody truncates the file: a
@@ -253,16 +257,29 @@ fn checksum(bytes: &[u8]) -> [u8; 8] {
     checksum
 }
 
+/// Distinguishes the file from its copies, and from itself after another program has written to it.
+///
+/// That changes its `ctime`, which no program can set. Stores to a mapping leave it as it is, but only
+/// in a file system in memory, such as `/run`.
+fn stamp(path: &Path) -> io::Result<[u8; 8]> {
+    let meta = fs::metadata(path)?;
+    if statfs(path)?.filesystem_type() != TMPFS_MAGIC {
+        return Ok(meta.ino().to_be_bytes());
+    }
+    let changed = [meta.ctime(), meta.ctime_nsec()].map(i64::to_be_bytes);
+    Ok(checksum(&[meta.ino().to_be_bytes(), changed[0], changed[1]].concat()))
+}
+
 fn read_file(path: &Path, origin: Origin) -> Option<Votes> {
-    let (bytes, inode) = (file::read(path, MAX_FILE).ok()?, fs::metadata(path).ok()?.ino());
-    let is_original = *bytes.get(INODE..HEAD)? == inode.to_be_bytes();
+    let bytes = file::read(path, MAX_FILE).ok()?;
+    let is_original = *bytes.get(STAMP..HEAD)? == stamp(path).ok()?;
     read(&bytes, origin).filter(|_| is_original)
 }
 
 /// Reads the records of a file; `None` if it is of another boot or damaged.
 fn read(bytes: &[u8], origin: Origin) -> Option<Votes> {
     let (head, mut rest) = bytes.split_at_checked(HEAD)?;
-    let (magic, of) = head[..INODE].split_at(MAGIC.len());
+    let (magic, of) = head[..STAMP].split_at(MAGIC.len());
     let (boot, names) = of.split_at(16);
     if magic != MAGIC || boot != origin.boot.to_be_bytes() {
         return None;
@@ -331,7 +348,8 @@ mod tests {
     }
 
     fn dir(name: &str) -> PathBuf {
-        let dir = std::env::temp_dir().join(format!("vipd-votes-{name}-{}", std::process::id()));
+        // In memory, like `/run`.
+        let dir = Path::new("/dev/shm").join(format!("vipd-votes-{name}-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         dir
     }
@@ -357,9 +375,8 @@ mod tests {
         assert_eq!(run(&path, 1).1, Some(all.clone()));
         assert_eq!(run(&path, 1).1, Some(all), "the next run reads them as well");
 
-        let mut bytes = fs::read(&path).unwrap();
-        bytes[HEAD + 20] ^= 1;
-        fs::write(&path, &bytes).unwrap();
+        let (mut store, _) = run(&path, 1);
+        store.set(HEAD + 20, &[0x55]);
         let (mut store, before) = run(&path, 1);
         assert_eq!(before, None, "one broken record");
         assert!(store.write(&list(7), &vote(7)));
@@ -382,9 +399,31 @@ mod tests {
             } else {
                 fs::copy(&path, &backup).unwrap();
             }
-            assert!(run(&path, 1).1.is_some());
+            assert!(run(&path, 1).1.is_some() || is_link, "a link may change the stamp");
             fs::rename(&backup, &path).unwrap();
             assert_eq!(run(&path, 1).1, None, "link: {is_link}");
+        }
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn old_votes_that_are_written_into_the_file_count_as_lost() {
+        let dir = dir("in-place");
+        let path = dir.join("votes");
+        let lists = || (0..500_u32).map(|n| AddressList::new(false, [n.to_be_bytes().into()]));
+        for is_restored in [false, true] {
+            let (mut store, _) = run(&path, 1);
+            assert!(store.write(&list(7), &vote(7)));
+            store.validate();
+            let old = fs::read(&path).unwrap();
+            // The times of files can be as coarse as a tick of the kernel.
+            let _ = nix::poll::poll(&mut [], 20_u8);
+            assert!(lists().all(|list| store.write(&list, &vote(8))), "on many pages");
+            drop(store);
+            if is_restored {
+                fs::write(&path, old).unwrap();
+            }
+            assert_eq!(run(&path, 1).1.is_none(), is_restored);
         }
         fs::remove_dir_all(&dir).unwrap();
     }
