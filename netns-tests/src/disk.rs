@@ -43,6 +43,17 @@ impl Disk {
         Ok(())
     }
 
+    /// Makes it read-only, or writable again. No program may have a file open for writing.
+    pub fn set_read_only(&self, is_read_only: bool) -> Result {
+        let mut flags = MsFlags::MS_REMOUNT;
+        flags.set(MsFlags::MS_RDONLY, is_read_only);
+        let remount = |flags| mount(None::<&str>, &self.0, None::<&str>, flags, None::<&str>);
+        // Only the file system is read-only. A daemon would keep its copy of a read-only mount.
+        remount(flags)
+            .and_then(|()| remount(MsFlags::MS_REMOUNT | MsFlags::MS_BIND))
+            .map_err(Error::errno("mount a tmpfs again"))
+    }
+
     /// Undoes [`Disk::fill`].
     pub fn free(&self) -> Result {
         fs::remove_file(self.0.join("filler")).map_err(Error::io("remove a file"))

@@ -8,8 +8,8 @@ use std::time::Duration;
 use netns_tests::cluster::{audit, printed, wait_condition};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::three_nodes::{ECHO, GROUP, KEY, VIP, VRID};
-use netns_tests::{Host, Lab, Result, ServiceMonitor, Stamp, wait_until};
+use netns_tests::three_nodes::{ECHO, GROUP, KEY, Kind, ThreeNodes, VIP, VRID};
+use netns_tests::{Disk, Host, Lab, Result, ServiceMonitor, Stamp, wait_until};
 use serde_json::{Value, json};
 
 use crate::common::{MS, SECOND};
@@ -296,6 +296,56 @@ fn a_wrong_confirmation_ends_with_the_first_contact_and_the_audit_finds_it() -> 
     println!("{:#}", report["violations"]);
     assert_eq!(report["violations"][0]["name"], "two-gates", "{report:#}");
     Ok(())
+}
+
+/// Its old record gives this host the only vote.
+#[test]
+fn a_confirmed_host_that_could_not_store_the_new_record_does_not_use_the_old_one() -> Result {
+    let mut cluster = ThreeNodes::new("oldera", Kind::Lease)?;
+    let disks = cluster.hosts.iter().map(Disk::state).collect::<Result<Vec<_>>>()?;
+    cluster.start_all(&cluster.config())?;
+    let old = cluster.wait_holder(LIMIT)?;
+    let (new, dead) = ((old + 1) % 3, (old + 2) % 3);
+    let names = [old, new, dead].map(|n| cluster.hosts[n].name().to_owned());
+    let monitor = cluster.monitor(5 * MS)?;
+    let wait_decider = |cluster: &mut ThreeNodes, on: usize, name: &str| {
+        let status = |cluster: &mut ThreeNodes| cluster.vipd(on).status().unwrap_or_default();
+        wait_until(name, LIMIT, || Ok(status(cluster)["voting"]["decides-alone"] == name))
+    };
+    cluster.power_loss(dead)?;
+    wait_decider(&mut cluster, old, &names[0])?;
+    monitor.wait_single(SECOND, LIMIT)?;
+    cluster.power_loss(old)?;
+    wait_until("the confirmation", LIMIT, || {
+        let words = ["fence", "confirm", "--yes", &names[0], &names[2]];
+        Ok(cluster.vipd(new).ctl(&words)?.status.success())
+    })?;
+    assert_eq!(monitor.wait_single(SECOND, LIMIT)?, names[1]);
+
+    let from = Stamp::now();
+    disks[old].set_read_only(true)?;
+    cluster.hosts[old].power_on()?;
+    cluster.start(old)?;
+    wait_decider(&mut cluster, old, &names[1])?;
+    wait_condition(cluster.vipd(old), "agreement-not-kept", LIMIT)?;
+    cluster.hosts[old].cut_between(&cluster.hosts[new])?;
+    cluster.kill(old);
+    cluster.start(old)?;
+    wait_condition(cluster.vipd(old), "unsettled", LIMIT)?;
+    assert_eq!(monitor.report(from).overlaps(), []);
+
+    cluster.hosts[old].heal()?;
+    cluster.power_on(dead)?;
+    wait_condition(cluster.vipd(new), "voter-not-voting", LIMIT)?;
+    disks[old].set_read_only(false)?;
+    wait_until("three voters", LIMIT, || {
+        Ok(cluster.vipd(new).status()?["groups"][0]["may-fail"] == 1)
+    })?;
+    cluster.kill(old);
+    cluster.hosts[old].cut()?;
+    cluster.start(old)?;
+    // It has its record again.
+    wait_condition(cluster.vipd(old), "no-majority", LIMIT).map(drop)
 }
 
 #[test]

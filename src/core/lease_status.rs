@@ -403,6 +403,28 @@ impl<'a> LeaseView<'a> {
         found
     }
 
+    /// Voters that run, and whose votes are missing for longer than after a start.
+    fn missing_votes(&self, now: Instant, started: Instant) -> Vec<Condition> {
+        let (lease, mut found) = (self.lease, Vec::new());
+        let without_disk: Voters = lease.voters_without_disk(now).collect();
+        for voter in lease.heard(now).iter().filter(|voter| lease.has_vote(*voter)) {
+            let (name, peer) = (self.name(voter), &lease.peers()[voter.index()]);
+            let since = peer.started().unwrap_or(started);
+            let is_quiet = peer.head().is_some_and(|h| h.active == lease.digest() && !h.votes);
+            if without_disk.has(voter) {
+                if now >= since + USUAL_ADMISSION {
+                    found.push(Condition::new(since, message::Majority::NotAdded(&name)));
+                }
+            } else if is_quiet {
+                let since = since.max(lease.digest_since());
+                if now >= since + USUAL_ADMISSION + lease.terms().quiet {
+                    found.push(Condition::new(since, message::Majority::NotVoting(&name)));
+                }
+            }
+        }
+        found
+    }
+
     /// Problems that keep this host or another one from voting or from holding a group. This host
     /// has been running since `started`.
     pub fn conditions(&self, now: Instant, started: Instant) -> Vec<Condition> {
@@ -411,12 +433,7 @@ impl<'a> LeaseView<'a> {
         found.extend(self.silent_voters(now, started));
         found.extend(self.deaf(now));
         found.extend(self.unusual_voters(now, started));
-        for voter in lease.voters_without_disk(now) {
-            let since = lease.peers()[voter.index()].started().unwrap_or(started);
-            if now >= since + USUAL_ADMISSION {
-                found.push(Condition::new(since, Voter::NotAdded(&self.name(voter))));
-            }
-        }
+        found.extend(self.missing_votes(now, started));
         if lease.waits_for_files(now) {
             found.push(Condition::new(lease.file_since(), message::Majority::ReloadWaits));
         }

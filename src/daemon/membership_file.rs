@@ -1,7 +1,7 @@
 //! Stores who votes, and to which node this node's vote is lent. Also tests the disk, so that a
 //! full or hung one is known before vipd needs it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -33,17 +33,19 @@ pub(super) struct MembershipFile {
 }
 
 impl MembershipFile {
-    /// Opens the file in the state directory `dir`; returns its content as well.
-    pub(super) fn open(dir: &Path) -> Result<(Arc<Self>, Membership), StartError> {
+    /// Opens the file in the state directory `dir`; returns its content as well. `outdated` is a path
+    /// in memory: see [`MembershipRecord::store_next`].
+    pub(super) fn open(
+        dir: &Path,
+        outdated: PathBuf,
+    ) -> Result<(Arc<Self>, Membership), StartError> {
         let file = MembershipRecord::open(dir)
             .map_err(|source| StartError::State { path: dir.to_owned(), source })?;
-        let membership = file.read().map_err(io_error("random bits"))?;
-        let (target, mut lent) = (file.clone(), membership.lent.clone());
+        let membership = if outdated.exists() { Membership::new_voter() } else { file.read() };
+        let membership = membership.map_err(io_error("random bits"))?;
+        let (target, mut stored) = (file.clone(), membership.clone());
         let store = Store::latest("which hosts vote", move |new: &Membership| {
-            if new.lent == lent {
-                return target.store(new);
-            }
-            target.store_with_reserve(new).map(|()| lent.clone_from(&new.lent))
+            target.store_next(&stored, new, &outdated).map(|()| stored.clone_from(new))
         });
         let target = file.clone();
         let reserve =

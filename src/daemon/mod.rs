@@ -351,7 +351,8 @@ fn start(
     let inside = runtime.enter();
     let names = [(loaded.config.cluster.as_str(), node.as_str())];
     let instance = instance::Instance::claim(&options.runtime_dir, &names)?;
-    let (membership_file, membership) = MembershipFile::open(&options.state_dir)?;
+    let (membership_file, membership) =
+        MembershipFile::open(&options.state_dir, options.runtime_dir.join("record-outdated"))?;
     let written = instance.store_addresses(&loaded.config);
     let orphans =
         cleanup::leftover_addresses((&loaded.config.cluster, &node), &options.gate_dir, &written);

@@ -37,6 +37,21 @@ pub struct Membership {
     pub lent: Option<String>,
 }
 
+impl Membership {
+    /// The state of a host that has lost its disk.
+    ///
+    /// # Errors
+    /// The kernel gives no random number.
+    pub fn new_voter() -> io::Result<Self> {
+        let disk = u64::try_from(random::bits()? >> 64).unwrap_or_default();
+        Ok(Self { record: StoredRecord { disk, ..StoredRecord::default() }, lent: None })
+    }
+
+    fn era(&self) -> Option<u64> {
+        self.record.record.as_ref().map(|record| record.era)
+    }
+}
+
 /// The content of the file.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Content<'a> {
@@ -68,8 +83,7 @@ impl MembershipRecord {
             self.open_current();
             return Ok(stored);
         }
-        let disk = u64::try_from(random::bits()? >> 64).unwrap_or_default();
-        Ok(Membership { record: StoredRecord { disk, ..StoredRecord::default() }, lent: None })
+        Membership::new_voter()
     }
 
     /// The first version of vipd kept its state in the file `confirmed`. If that is there, it has run
@@ -144,12 +158,35 @@ impl MembershipRecord {
         Ok(())
     }
 
-    /// Like [`store`](Self::store). If the disk is full, this uses the
-    /// [reserve](Self::keep_reserve).
+    /// Replaces `stored` by `new`. A loan or a new era may use the [reserve](Self::keep_reserve).
+    ///
+    /// With the record of an earlier era, the next run could serve beside the hosts that went on
+    /// without this one. So if that record cannot be replaced, it is removed. A read-only disk refuses
+    /// that, too: while the file `outdated` exists, a run must begin as a new voter.
     ///
     /// # Errors
-    /// The disk failed. The file has its old or its new content.
-    pub fn store_with_reserve(&self, membership: &Membership) -> io::Result<()> {
+    /// The disk failed.
+    pub fn store_next(
+        &self,
+        stored: &Membership,
+        new: &Membership,
+        outdated: &Path,
+    ) -> io::Result<()> {
+        let ends_era = stored.era().is_some() && stored.era() != new.era();
+        let is_urgent = ends_era || stored.lent != new.lent;
+        let result = if is_urgent { self.store_with_reserve(new) } else { self.store(new) };
+        // Nothing else is left to try if these fail.
+        if result.is_ok() {
+            let _ = file::remove(outdated);
+        } else if ends_era {
+            let _ = fs::File::create(outdated);
+            let _ = file::remove(&self.path).and_then(|()| durable::sync_directory(&self.path));
+        }
+        result
+    }
+
+    /// Like [`store`](Self::store). If the disk is full, this uses the reserve.
+    fn store_with_reserve(&self, membership: &Membership) -> io::Result<()> {
         self.store(membership).or_else(|error| {
             let text = |identity: &str| self.text(identity, membership);
             durable::replace_with_reserve(&self.path, &self.reserve(), text).map_err(|_| error)?;

@@ -129,6 +129,7 @@ names! {
     VoterSilent = "voter-silent",
     NotHeard = "not-heard",
     VoterNotAdded = "voter-not-added",
+    VoterNotVoting = "voter-not-voting",
     VoterFar = "voter-far",
     ConfigurationDiffers = "configuration-differs",
     VoterRefused = "voter-refused",

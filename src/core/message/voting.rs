@@ -110,7 +110,6 @@ pub(crate) enum Voter<'a> {
         term: Duration,
     },
     Twin(&'a str),
-    NotAdded(&'a str),
     ClockDiffers {
         node: &'a str,
         ppm: i64,
@@ -158,13 +157,6 @@ impl From<Voter<'_>> for Words {
                 format!("two machines use the name {node}, or an old snapshot of it is running"),
                 "Neither can serve while both run",
                 "Stop one of them, or rename it",
-            ),
-            Voter::NotAdded(node) => warn(
-                Name::VoterNotAdded,
-                format!("{node} lost its state directory, and the others have not added it again"),
-                "It has no vote, so one host fewer may fail",
-                "Run `vipctl status` on the other hosts: most of them must run and be able to \
-                 write to /var/lib/vipd",
             ),
             Voter::ClockDiffers { node, ppm } => warn(
                 Name::ClockDiffers,
@@ -335,6 +327,8 @@ impl From<NoMajority<'_>> for Words {
 /// The votes that count differ from those of the file.
 pub(crate) enum Majority<'a> {
     ReloadWaits,
+    NotAdded(&'a str),
+    NotVoting(&'a str),
     /// `by` is `None` for this host.
     VoteLent {
         by: Option<&'a str>,
@@ -354,6 +348,19 @@ impl From<Majority<'_>> for Words {
                 "the file of this host has other voters or lease times than most hosts",
                 "Clients are served, and the previous settings stay in force",
                 "Copy the file to all hosts, and run `vipctl reload` there",
+            ),
+            Majority::NotAdded(node) => warn(
+                Name::VoterNotAdded,
+                format!("{node} lost its state directory, and the others have not added it again"),
+                "It has no vote, so one host fewer may fail",
+                "Run `vipctl status` on the other hosts: most of them must run and be able to \
+                 write to /var/lib/vipd",
+            ),
+            Majority::NotVoting(node) => warn(
+                Name::VoterNotVoting,
+                format!("vipd runs on {node}, but does not vote"),
+                "One host fewer may fail",
+                format!("Run `vipctl status` on {node}: it probably cannot write to /var/lib/vipd"),
             ),
             Majority::VoteLent { by, to } => {
                 let (host, there) = by.map_or(("this host", "here"), |by| (by, "there"));

@@ -49,7 +49,8 @@ impl Cluster {
         let Loaded { path, config, me, keys, .. } = loaded;
         let name = config.cluster.clone();
         let file = FileOnDisk::new(&path, Version::new(&config, Some(&keys)));
-        let (membership, stored) = MembershipFile::open(&options.state_dir.join(&name))?;
+        let outdated = options.runtime_dir.join(format!("record-outdated-{name}"));
+        let (membership, stored) = MembershipFile::open(&options.state_dir.join(&name), outdated)?;
         // The end of a vote is counted from the boot.
         let boot = clock::boot_number().map_err(io_error("the boot id"))?;
         let path = options.runtime_dir.join(format!("votes-{name}"));
