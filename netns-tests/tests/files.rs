@@ -134,6 +134,33 @@ fn a_host_that_restarts_after_the_cluster_was_renamed_is_accepted() -> Result {
     .map(drop)
 }
 
+/// Each operator is told whether the hosts have that file.
+#[test]
+fn of_two_files_that_are_applied_at_once_one_is_refused() -> Result {
+    let mut cluster = started("atonce")?;
+    // The hosts wait for its answer, so each command takes seconds.
+    cluster.process(2).freeze()?;
+    let files = [file(&cluster, 7), file(&cluster, 8)];
+    let apply = |n: usize| {
+        let host = cluster.hosts[n].clone();
+        let path = host.write("new.toml", &files[n]);
+        move || {
+            let words = ["apply", "--yes", &path?.to_string_lossy()].map(str::to_owned);
+            let words = words.each_ref().map(String::as_str);
+            netns_tests::peer::vipd::ctl(&host, &host.dir().join("run/vipd"), &words)
+        }
+    };
+    let [first, second] = thread::scope(|scope| {
+        [0, 1].map(|n| scope.spawn(apply(n))).map(|asked| asked.join().expect("no panic"))
+    });
+    let is_applied = [first?, second?].map(|output| output.status.success());
+    assert_ne!(is_applied[0], is_applied[1]);
+    let applied = &files[usize::from(is_applied[1])];
+    assert_eq!([&stored(&cluster, 0), &stored(&cluster, 1)], [applied; 2]);
+    cluster.kill(2);
+    self::apply(&mut cluster, &files[0], &[]).map(drop)
+}
+
 /// vipd stored that an operator applies a file, and was killed before any host had it.
 #[test]
 fn an_apply_that_was_interrupted_at_its_start_is_completed_by_the_next_run() -> Result {

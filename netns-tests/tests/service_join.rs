@@ -2,8 +2,10 @@
 //!
 //! Needs root, `debootstrap` and `systemd-nspawn`, and `vipd` built in the profile of the test.
 
+use std::thread;
+
 use netns_tests::nspawn::{self, SERVICE};
-use netns_tests::{Lab, Result};
+use netns_tests::{Host, Lab, Result};
 
 const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 /// The file of the first two hosts.
@@ -34,24 +36,71 @@ fn machine(name: &str, namespace: &str) -> nspawn::Host {
     host
 }
 
-#[test]
-fn a_new_host_joins_with_a_token_that_works_once() -> Result {
-    let lab = Lab::new("join")?;
-    let mut machines = Vec::new();
-    let mut hosts = Vec::new();
-    for n in 1..=3 {
+/// Waits until all hosts of the file have the same one.
+const SAME_FILE: &str = "for i in $(seq 50); do vipctl config && exit; sleep 0.2; done; exit 1";
+
+/// Boots `count` machines. vipd runs on the first two.
+fn machines(lab: &Lab, count: u8) -> Result<(Vec<nspawn::Host>, Vec<Host>)> {
+    let (mut machines, mut hosts) = (Vec::new(), Vec::new());
+    for n in 1..=count {
         let host = lab.host(&format!("hap{n}"), &[&format!("192.168.34.{}/24", 131 + n)])?;
         machines.push(machine(host.name(), host.namespace()));
         hosts.push(host);
     }
-    let [one, two, new] = &*machines else { panic!("three hosts") };
-    for old in [one, two] {
+    for old in &machines[..2] {
         old.write("/etc/vipd/vipd.toml", FILE.as_bytes(), 0o644)
             .and_then(|()| old.write("/etc/vipd/secret", KEY.as_bytes(), 0o640))
             .unwrap_or_else(|e| panic!("{e}"));
         old.sh("chown root:vipd /etc/vipd/secret; systemctl start vipd");
     }
-    one.sh("for i in $(seq 50); do vipctl config && exit; sleep 0.2; done; exit 1");
+    machines[0].sh(SAME_FILE);
+    Ok((machines, hosts))
+}
+
+/// Runs `vipctl node add` on `member`, and stores the token on the `new` host.
+fn invite(member: &nspawn::Host, new: &nspawn::Host, arguments: &str) {
+    let printed = member.sh(&format!("vipctl node add {arguments}"));
+    let token = printed.lines().find(|line| line.contains('@')).expect("a token").trim();
+    new.write("/root/token", token.as_bytes(), 0o600).unwrap_or_else(|e| panic!("{e}"));
+}
+
+/// In the second round, the hosts have seen each of the files before.
+#[test]
+fn two_hosts_join_at_once_through_different_members() -> Result {
+    let lab = Lab::new("joins")?;
+    let (machines, _hosts) = machines(&lab, 4)?;
+    let [one, two, three, four] = &*machines else { panic!("four hosts") };
+    for _ in 0..2 {
+        invite(one, three, "hap3 192.168.34.134");
+        invite(two, four, "hap4 192.168.34.135");
+        thread::scope(|scope| {
+            for new in [three, four] {
+                scope.spawn(|| new.sh("vipctl join </root/token 2>&1"));
+            }
+        });
+        for host in &machines {
+            assert_eq!(host.sh("vipctl config >/dev/null && grep -c hap /etc/vipd/vipd.toml"), "4");
+        }
+        one.sh("for i in $(seq 50); do vipctl status && exit; sleep 0.2; done; exit 1");
+        one.sh("vipctl node remove --yes hap4");
+        two.sh(
+            "for i in $(seq 50); do vipctl node remove --yes hap3 && exit; sleep 0.2; done; exit 1",
+        );
+        for removed in [three, four] {
+            let refused = "systemctl stop vipd; ! systemctl start vipd && \
+                           systemctl show --value -p ExecMainStatus vipd";
+            assert_eq!(removed.sh(refused), "78", "it does not try again");
+            removed.sh("rm /etc/vipd/vipd.toml");
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_new_host_joins_with_a_token_that_works_once() -> Result {
+    let lab = Lab::new("join")?;
+    let (machines, _hosts) = machines(&lab, 3)?;
+    let [one, _, new] = &*machines else { panic!("three hosts") };
 
     // Only root can have a token, and only vipd can have its file replaced.
     let refused = "usermod -aG vipd-monitor,vipd-operator nobody; \
@@ -60,12 +109,10 @@ fn a_new_host_joins_with_a_token_that_works_once() -> Result {
     assert!(one.sh(refused).contains("only root"));
     assert_eq!(one.sh("stat -c '%a %U' /run/vipd-store.sock"), "600 vipd");
 
-    let printed = one.sh("vipctl node add hap3 192.168.34.134 --set 'priority = 77'");
-    let token = printed.lines().find(|line| line.contains('@')).expect("a token").trim();
-    new.write("/root/token", token.as_bytes(), 0o600).unwrap_or_else(|e| panic!("{e}"));
+    invite(one, new, "hap3 192.168.34.134 --set 'priority = 77'");
     let joined = new.sh("vipctl join </root/token 2>&1");
     assert_eq!(joined.matches("loaded").count(), 3, "{joined}");
-    new.sh("for i in $(seq 50); do vipctl config && exit; sleep 0.2; done; exit 1");
+    new.sh(SAME_FILE);
     let modes = "stat -c '%a %U' /etc/vipd/vipd.toml /etc/vipd/secret";
     assert_eq!(new.sh(modes), "644 root\n600 vipd");
     let files: Vec<_> = machines.iter().map(|host| host.sh("cat /etc/vipd/vipd.toml")).collect();

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{self, Config, Safety};
@@ -31,19 +31,10 @@ pub struct Applied {
     pub at: Timestamp,
     /// The file.
     pub text: String,
-    /// Whether `vipctl join` made it.
-    #[serde(default)]
-    pub is_join: bool,
 }
 
 impl Applied {
-    /// Whether a host has just joined with this file. Another host that it lacks may be joining at the
-    /// same time, so that one must wait for the next file instead of stopping.
-    pub fn is_recent_join(&self, now: Timestamp) -> bool {
-        self.is_join && now.duration_since(self.at).abs() < SignedDuration::from_secs(20)
-    }
-
-    /// Orders applied files. Two operators may apply files with the same number at the same time;
+    /// Orders applied files. Hosts that cannot reach each other may apply files with the same number;
     /// then every host ends with the same one of them.
     pub fn version(&self) -> Version {
         (self.number, self.hash)
@@ -398,7 +389,6 @@ mod tests {
             by: "root on hap1".to_owned(),
             at: Timestamp::UNIX_EPOCH,
             text: FILE.to_owned(),
-            is_join: false,
         }
     }
 
@@ -429,15 +419,6 @@ mod tests {
         let (alice, bob) = (applied(3, 30, &[20]), applied(3, 31, &[20]));
         assert_eq!(judge(Some(alice.version()), Some(30), &bob), Verdict::Take);
         assert_eq!(judge(Some(bob.version()), Some(31), &alice), Verdict::Keep);
-    }
-
-    #[test]
-    fn only_the_file_of_a_recent_join_lets_a_missing_host_wait() {
-        let (file, now) = (applied(3, 31, &[20]), Timestamp::UNIX_EPOCH);
-        assert!(!file.is_recent_join(now));
-        let file = Applied { is_join: true, ..file };
-        assert!(file.is_recent_join(now));
-        assert!(!file.is_recent_join(now + SignedDuration::from_mins(1)));
     }
 
     fn voting(present: &[&str], needed: usize) -> VotingStatus {

@@ -25,7 +25,6 @@ use crate::api::files::{
 };
 use crate::api::summary::Now;
 use crate::api::{ApplyRequest, ReloadError};
-use crate::config::edit::Edit;
 use crate::config::{self, Config};
 use crate::core::message::{self, Name, Words};
 use crate::core::status::{Condition, Note};
@@ -33,6 +32,7 @@ use crate::io::transfer::Connection;
 use crate::io::{clock, config_file, durable, file};
 use crate::wire::peer::{Keyring, TransferKey};
 
+use super::change_lock::{ChangeLock, Permit};
 use super::doctor;
 use super::event_loop::Input;
 use super::joining::{self, Valid};
@@ -47,9 +47,7 @@ const DISK: Duration = Duration::from_secs(5);
 /// How often to ask the hosts that may have a newer file, and how soon after the start.
 const INTERVAL: Duration = Duration::from_secs(10);
 const FIRST: Duration = Duration::from_secs(1);
-/// How often to try to add a host while other files are applied.
-const ATTEMPTS: usize = 5;
-/// The pause before another attempt to listen, accept or apply.
+/// The pause before another attempt to listen or accept.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long after its start an interrupted `vipctl apply` is completed. Later, the hosts may have
 /// changed too much.
@@ -61,13 +59,15 @@ const REQUESTS: usize = 8;
 /// What one daemon asks another.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum Request {
+pub(super) enum Request {
     /// Which file it has, and whether it could use the new one.
     Look { new: Option<String> },
     /// To store and load a file.
     Take { file: Applied, overwrite: bool },
     /// The last applied file, if it is newer than this one.
     Newer { than: Option<Version> },
+    /// For the [lock](super::change_lock).
+    Lock,
 }
 
 /// The configuration in force.
@@ -93,6 +93,10 @@ impl InForce {
         &self.text
     }
 
+    pub(super) fn keys(&self) -> &[TransferKey] {
+        &self.keys
+    }
+
     /// Where the daemon `node` listens.
     pub(super) fn addresses(&self, node: &str) -> Vec<SocketAddr> {
         let own = self.config.voters().filter(|v| v.name == node && !self.keys.is_empty());
@@ -107,7 +111,8 @@ pub(super) struct ClusterFiles {
     /// The file that an operator applies here, until the hosts have it.
     begun: PathBuf,
     requests: Semaphore,
-    /// One operator at a time.
+    pub(super) lock: ChangeLock,
+    /// Held while this host sends a file to the others.
     applying: Mutex<()>,
     /// One file at a time.
     taking: Mutex<()>,
@@ -121,6 +126,7 @@ impl ClusterFiles {
             last: state_dir.join("applied"),
             begun: state_dir.join("applying"),
             requests: Semaphore::new(REQUESTS),
+            lock: ChangeLock::default(),
             applying: Mutex::default(),
             taking: Mutex::default(),
             problems: std::sync::Mutex::default(),
@@ -187,6 +193,21 @@ pub(super) async fn read<T: Send + 'static>(
     timeout(DISK, tokio::task::spawn_blocking(work)).await.ok()?.ok()?.ok()
 }
 
+/// Connects to a host at the first of its addresses that answers.
+pub(super) async fn connect(
+    addresses: &[SocketAddr],
+    keys: &[TransferKey],
+) -> io::Result<Connection> {
+    let mut failed = io::Error::other("the file has no address of it");
+    for address in addresses {
+        match Connection::open(*address, keys).await {
+            Ok(connection) => return Ok(connection),
+            Err(error) => failed = error,
+        }
+    }
+    Err(failed)
+}
+
 /// Sends a request to a host, and returns its answer.
 async fn ask<T: DeserializeOwned>(
     addresses: &[SocketAddr],
@@ -194,18 +215,10 @@ async fn ask<T: DeserializeOwned>(
     request: &Request,
 ) -> Result<T, String> {
     let exchange = async {
-        let mut failed = io::Error::other("the file has no address of it");
-        for address in addresses {
-            match Connection::open(*address, keys).await {
-                Ok(mut connection) => {
-                    connection.send(&serde_json::to_vec(request)?).await?;
-                    let answer = connection.receive(MESSAGE).await?;
-                    return Ok(serde_json::from_slice::<Result<T, String>>(&answer)?);
-                }
-                Err(error) => failed = error,
-            }
-        }
-        io::Result::Err(failed)
+        let mut connection = connect(addresses, keys).await?;
+        connection.send(&serde_json::to_vec(request)?).await?;
+        let answer = connection.receive(MESSAGE).await?;
+        io::Result::Ok(serde_json::from_slice::<Result<T, String>>(&answer)?)
     };
     let answer = timeout(EXCHANGE, exchange).await;
     answer.map_err(|_| "no answer in time".to_owned())?.map_err(|e| e.to_string())?
@@ -291,6 +304,7 @@ impl Service {
                 };
                 serde_json::to_vec(&Ok::<_, String>(last.filter(is_newer)))
             }
+            Ok(Request::Lock) => return self.files.lock.lend(connection).await,
             Err(_) => serde_json::to_vec(&Err::<(), _>("it has another version of vipd")),
         };
         connection.send(&answer?).await
@@ -354,9 +368,6 @@ impl Service {
         }
         let (config, _) = config::parse(&file.text).map_err(|_| "the file has mistakes")?;
         let is_removed = config.validate_for(&self.node).is_err();
-        if is_removed && file.is_recent_join(Timestamp::now()) {
-            return Ok((FileState::Leaves, Vec::new()));
-        }
         let is_loaded = files::hash(&here.text) == Some(file.hash);
         if on_disk != Some(&file.text) {
             let stored = config_file::store(&self.options.config, file.text.clone()).await;
@@ -364,6 +375,9 @@ impl Service {
         }
         if is_removed {
             store(&self.files.last, file).await;
+            let (path, name) = (self.options.removal_path(), self.options.node.clone());
+            // Without it, the next start only reports that the file lacks this host.
+            let _ = read(move || durable::replace(&path, 0o600, name.as_bytes())).await;
             self.stop("an applied file without this host");
             // The connection ends with this run, which tells the other host that it has stopped.
             std::future::pending::<()>().await;
@@ -429,49 +443,29 @@ impl Service {
         asked: &ApplyRequest,
         text: String,
     ) -> Result<ApplyReport, ReloadError> {
-        let _one = self.files.applying.try_lock().map_err(|_| {
-            let why = "another operator is applying a file on this host: try again in a moment";
+        if asked.dry_run {
+            return self.apply_locked(asked, text, &[]).await;
+        }
+        let permit = self.try_lock_changes(self.files.in_force().config()).await;
+        let _permit = permit.ok_or_else(|| {
+            let why = "somebody else is applying a file, or a host is joining. Nothing was \
+                       changed. Try again in a moment, and look at `vipctl config` first";
             ReloadError::Refused(why.to_owned())
         })?;
-        self.apply_alone(asked, text, &[]).await
+        self.apply_locked(asked, text, &[]).await
     }
 
-    /// Changes the file of all hosts for a new host, which already has the file `known`. Several
-    /// hosts may join at once, also through different members. So this waits for the others, and
-    /// begins again if another file came first.
-    pub(super) async fn change(
-        self: &Arc<Self>,
-        edit: &Edit,
-        by: Option<String>,
-        known: u64,
-    ) -> Result<ApplyReport, ReloadError> {
-        let _one = self.files.applying.lock().await;
-        let asked = ApplyRequest { by, ..ApplyRequest::default() };
-        let mut attempts = 0;
-        loop {
-            if let Some(newest) = self.newest().await {
-                self.take(&newest, false).await;
-            }
-            let old = self.files.in_force().text().to_owned();
-            let text = match edit.apply(&old) {
-                // The attempt before has changed it.
-                Err(_) if attempts > 0 => old,
-                text => text.map_err(ReloadError::Refused)?,
-            };
-            let report = self.apply_alone(&asked, text, &[known]).await;
-            attempts += 1;
-            // Meanwhile, the file of another join may replace this one.
-            tokio::time::sleep(PAUSE).await;
-            let has_host = self.files.in_force().config.validate_for(edit.name()).is_ok();
-            let is_done = has_host && report.as_ref().is_ok_and(|report| !report.has_failed());
-            if is_done || attempts == ATTEMPTS {
-                return report;
-            }
+    /// Waits until no other change is under way, and takes the newest file of the other hosts.
+    pub(super) async fn begin_change(self: &Arc<Self>) -> Permit {
+        let permit = self.lock_changes().await;
+        if let Some(newest) = self.newest().await {
+            self.take(&newest, false).await;
         }
+        permit
     }
 
-    /// Lets all hosts load a file. It also replaces the files `known`.
-    async fn apply_alone(
+    /// Lets all hosts load a file. It also replaces the files `known`. The caller has the lock.
+    pub(super) async fn apply_locked(
         self: &Arc<Self>,
         asked: &ApplyRequest,
         text: String,
@@ -511,7 +505,6 @@ impl Service {
             by: format!("{} on {}", asked.by.as_deref().unwrap_or("root"), self.node),
             at,
             text,
-            is_join: !known.is_empty(),
         };
         let status = self.ask(Input::Status).await?;
         let plan = Plan {
@@ -523,6 +516,7 @@ impl Service {
         };
         let mut report = plan.report(&file).map_err(ReloadError::Refused)?;
         if !asked.dry_run {
+            let _sending = self.files.applying.lock().await;
             self.files.begin(&file).await;
             self.send(&new, &file, asked.overwrite, &mut report.hosts).await;
             self.files.end().await;
@@ -580,9 +574,14 @@ impl Service {
         let begun = if idle.is_ok() { self.files.interrupted().await } else { None };
         let resuming = idle.ok().filter(|_| begun.is_some());
         let newest = self.newest().await.into_iter().chain(begun).max_by_key(Applied::version)?;
-        if self.was_removed_by_mistake(&newest).await {
-            self.restore(&newest).await;
-            return None;
+        let parsed = config::parse(&newest.text).ok().map(|(config, _)| config);
+        if let Some(without) = parsed.filter(|config| config.validate_for(&self.node).is_err()) {
+            // This host may be joining, and then the next file has it.
+            self.try_lock_changes(&without).await?;
+            if self.was_removed_by_mistake(&newest).await {
+                self.restore(&newest).await;
+                return None;
+            }
         }
         let taken = self.take(&newest, false).await;
         let why = match taken.state {
@@ -604,14 +603,10 @@ impl Service {
         Some(why.into())
     }
 
-    /// Whether a file removes this host although it has run all the time, together with a majority.
+    /// Whether this host, which `file` removes, has run all the time, together with a majority.
     /// Then an operator has taken these hosts for dead, on a host that was cut off.
     async fn was_removed_by_mistake(&self, file: &Applied) -> bool {
         let in_force = self.files.in_force();
-        let is_member = |(config, _): (Config, _)| config.validate_for(&self.node).is_ok();
-        if config::parse(&file.text).map_or(true, is_member) {
-            return false;
-        }
         let Ok(status) = self.ask(Input::Status).await else { return false };
         let started = Now { boot: clock::now(), wall: Timestamp::now() }.at(status.started);
         let voters = status.voting.iter().flat_map(|voting| &voting.voters);
@@ -632,7 +627,6 @@ impl Service {
             by: "the majority of the hosts".to_owned(),
             at: wrong.at,
             text: in_force.text().to_owned(),
-            is_join: false,
         };
         let names = mistaken.nodes.iter().map(|node| node.name.as_str());
         let take = |name: &str| FileOfHost {

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use crate::api::files;
-use crate::api::{ApplyReport, Invitation, ReloadError};
+use crate::api::{ApplyReport, ApplyRequest, Invitation, ReloadError};
 use crate::config;
 use crate::config::edit::Edit;
 use crate::io::transfer::Connection;
@@ -34,7 +34,7 @@ const VALID: Duration = Duration::from_mins(10);
 const TOKENS: usize = 16;
 /// The time for the new host to store the files and to start vipd.
 const START: Duration = Duration::from_secs(90);
-/// The time for the cluster to load the file with the new host.
+/// The time for other changes to end, and for the cluster to load the file with the new host.
 const APPLY: Duration = Duration::from_mins(1);
 /// The longest file with a key or password, and the longest message to a new host.
 const SECRET: u64 = 64 << 10;
@@ -200,7 +200,9 @@ impl Service {
              `vipctl node add`, nothing needs to be done. Otherwise run `vipctl node remove` for \
              it, and change the key with `vipctl keygen`"
         );
-        let file = token.edit.apply(self.files.in_force().text()).map_err(io::Error::other)?;
+        let _permit = timeout(APPLY, self.begin_change()).await?;
+        let edited = || token.edit.apply(self.files.in_force().text());
+        let file = edited().map_err(io::Error::other)?;
         let known = files::hash(&file).ok_or(io::ErrorKind::InvalidData)?;
         let (welcome, secrets) =
             read(move || welcome(file)).await.ok_or(io::ErrorKind::InvalidData)?;
@@ -212,8 +214,12 @@ impl Service {
             connection.receive(0).await
         };
         timeout(START, start).await??;
-        let answer = self.change(&token.edit, token.by.clone(), known).await;
-        let answer = answer.map_err(|error| error.to_string());
+        let asked = ApplyRequest { by: token.by.clone(), ..ApplyRequest::default() };
+        let apply = async {
+            // Somebody may have reloaded another file meanwhile.
+            self.apply_locked(&asked, edited()?, &[known]).await.map_err(|error| error.to_string())
+        };
+        let answer = apply.await;
         timeout(START, connection.send(&serde_json::to_vec(&answer)?)).await?
     }
 }

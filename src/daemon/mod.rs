@@ -12,6 +12,7 @@
 //! killed vipd may leave behind.
 
 mod actions;
+mod change_lock;
 mod checks;
 mod cleanup;
 mod clocks;
@@ -95,6 +96,11 @@ impl Options {
     /// The file that keeps this node's votes for the next run of this boot.
     fn vote_path(&self) -> PathBuf {
         self.runtime_dir.join("votes")
+    }
+
+    /// The file with the name of this node, once an applied file has removed it.
+    fn removal_path(&self) -> PathBuf {
+        self.state_dir.join("removed")
     }
 }
 

@@ -80,6 +80,12 @@ pub(super) enum LoadError {
     Invalid(String),
     #[error("{}: {source}", path.display())]
     NotANode { path: PathBuf, source: HostError },
+    #[error(
+        "{0} was removed from its cluster, so vipd does not start. Clients are served by the other \
+         hosts. Uninstall vipd with `apt purge vipd`, or let this host join again with `vipctl node \
+         add` on another one"
+    )]
+    Removed(String),
     #[error("secret {}: {why}; `vipctl doctor` says how to repair it", path.display())]
     Secret { path: PathBuf, why: String },
     #[error(
@@ -96,7 +102,9 @@ impl LoadError {
         match self {
             Self::Unreadable { .. } => true,
             Self::NotANode { .. } => !is_named,
-            Self::Invalid(_) | Self::Secret { .. } | Self::Password { .. } => false,
+            Self::Invalid(_) | Self::Removed(_) | Self::Secret { .. } | Self::Password { .. } => {
+                false
+            }
         }
     }
 }
@@ -119,9 +127,12 @@ pub(super) fn read(path: &Path) -> Result<(Config, String, String), LoadError> {
 pub(super) fn load(options: &Options) -> Result<Loaded, LoadError> {
     let path = &options.config;
     let (config, text, warnings) = read(path)?;
-    let me = config
-        .validate_for(&options.node)
-        .map_err(|source| LoadError::NotANode { path: path.clone(), source })?;
+    let me = config.validate_for(&options.node).map_err(|source| {
+        match file::read_text(&options.removal_path(), file::STATE) {
+            Ok(name) if name == options.node => LoadError::Removed(name),
+            Ok(_) | Err(_) => LoadError::NotANode { path: path.clone(), source },
+        }
+    })?;
     let secrets = secrets(&config)?;
     let keys = keys(&config)?;
     Ok(Loaded { config: Arc::new(config), me, secrets, keys, text, warnings })

@@ -63,12 +63,21 @@ pub(super) async fn apply_text(
         }
     };
     if !args.yes {
-        show(client.apply(&asked, text).await?, view::planned)?;
+        let plan = client.apply(&asked, text).await?;
+        let shown = plan.changes.clone();
+        show(plan, view::planned)?;
         if args.dry_run {
             return Ok(exit::OK);
         }
         if !confirmed("\nLet all hosts load this file?")? {
             return Err(Failure::Other("cancelled: nothing was changed".to_owned()));
+        }
+        if client.apply(&asked, text).await?.changes != shown {
+            return Err(Failure::Other(
+                "somebody else has changed the configuration meanwhile, and this file would undo \
+                 that. Nothing was changed. Run the command again"
+                    .to_owned(),
+            ));
         }
     }
     asked.dry_run = false;
