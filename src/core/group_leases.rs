@@ -126,8 +126,7 @@ impl GroupLeases {
             (None, true) => {
                 // Without a lease, hosts come and go and the record stays behind. If too few of its
                 // voters are left, this host begins as a new voter, as after the loss of its disk.
-                let hosts = Voters::first(setup.names.len());
-                if self.record.record.as_ref().is_some_and(|r| !r.quorum(&setup.names).has(hosts)) {
+                if self.record.record.as_ref().is_some_and(|r| !r.has_quorum_among(&setup.names)) {
                     let disk = self.record.disk ^ now.nanos();
                     self.record = StoredRecord { disk, ..StoredRecord::default() };
                 }

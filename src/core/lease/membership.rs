@@ -178,7 +178,7 @@ impl Lease {
 
     /// Whether the voters of the record that are in this file can be a majority.
     pub fn knows_majority(&self) -> bool {
-        !self.is_settled() || self.quorum.has(Voters::first(self.peers.len()))
+        self.record().is_none_or(|record| record.has_quorum_among(&self.names))
     }
 
     /// Handles a message about the record.

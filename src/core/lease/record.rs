@@ -74,6 +74,11 @@ impl Record {
         majority(&self.voters) && (self.next.is_empty() || majority(&self.next))
     }
 
+    /// Whether the hosts with these names can be a majority.
+    pub fn has_quorum_among(&self, names: &[NameId]) -> bool {
+        self.quorum(names).has(Voters::first(names.len()))
+    }
+
     /// Whether this voter votes.
     pub fn names(&self, voter: VoterId) -> bool {
         self.voters.contains(&voter) || self.next.contains(&voter)
