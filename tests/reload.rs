@@ -14,6 +14,7 @@ use vipd::config::Config;
 use vipd::core::decisions::{About, Decisions};
 use vipd::core::event::{Event, Resume};
 use vipd::core::lease::OpenGate;
+use vipd::core::message::Name;
 use vipd::core::status::{AddressStatus, Role, Status};
 use vipd::io::clock;
 use vipd::types::{Instant, VoterIx};
@@ -385,7 +386,9 @@ fn a_reload_gives_the_same_node_as_a_start_and_reports_the_key() {
                 }
             }
             run_checks(&mut rig, &parse(from), &parse(to));
-            let waits = rig.status().voting.is_some_and(|v| v.waits_for.is_some());
+            let status = rig.status();
+            let waits = status.voting.is_some_and(|v| v.waits_for.is_some())
+                || status.conditions.iter().any(|c| c.name == Name::SafetyWaits);
             // A group with another name is a new group with a new number.
             if waits || *key == "group.name" {
                 continue;
@@ -532,6 +535,25 @@ fn a_reload_with_new_voters_needs_no_confirmation() {
     let leased = edit_text(FILE, LEASE);
     let replaced = leased.replace("hap3", "hap4");
     assert_eq!(check_reload(&status(&leased), &parse(&replaced)), Ok(()));
+}
+
+#[test]
+fn only_a_silent_node_makes_a_change_to_plain_vrrp_dangerous() {
+    let replaced = parse(&FILE.replace("hap3", "hap4"));
+    // hap2 is heard, hap3 is stopped, hap3 is in the new file, the reload is accepted
+    for (is_heard, is_stopped, stays, expected) in [
+        (true, true, true, true),
+        (true, false, false, true),
+        (true, false, true, false),
+        (false, true, false, false),
+    ] {
+        let mut leased = status(&edit_text(FILE, LEASE));
+        let voters = &mut leased.voting.as_mut().unwrap().voters;
+        (voters[1].alive, voters[2].stopped) = (is_heard, is_stopped);
+        leased.voting.as_mut().unwrap().needs_confirmation = !is_heard;
+        let new = if stays { &parse(FILE) } else { &replaced };
+        assert_eq!(check_reload(&leased, new).is_ok(), expected, "{is_heard} {is_stopped} {stays}");
+    }
 }
 
 #[test]

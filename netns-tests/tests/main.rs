@@ -45,6 +45,7 @@ mod replay;
 mod resources;
 mod restored_address;
 mod routes;
+mod safety_change;
 mod scale;
 mod service;
 mod service_fence;

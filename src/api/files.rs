@@ -289,8 +289,8 @@ impl Plan<'_> {
                 Ok(())
             } else {
                 Err(format!(
-                    "nobody could serve with this file: a lease begins only when every host has been \
-                     heard, and vipd does not answer on {silent}. Start it there"
+                    "the lease of this file could not begin: that needs every host once, \
+                     and vipd does not answer on {silent}. Start it there"
                 ))
             };
         };
@@ -343,14 +343,16 @@ pub fn costs(old: &Config, new: &Config) -> Vec<String> {
         let Some(is) = new.groups.iter().find(|is| is.name == was.name) else { continue };
         if was.safety.is_leased() && is.safety == Safety::Vrrp {
             costs.push(format!(
-                "{} changes from a lease to plain VRRP: until all hosts have the file, two of \
-                     them may serve it",
+                "{} changes from a lease to plain VRRP: from then on, two hosts serve it while the \
+                 network between them is cut",
                 is.name
             ));
         }
         if was.needs_restart(is) {
-            let name = &is.name;
-            costs.push(format!("{name} restarts: its connections are cut, and clients get no answer for about a second"));
+            costs.push(format!(
+                "{} restarts: its connections are cut, and clients get no answer for about a second",
+                is.name
+            ));
         }
     }
     costs
@@ -476,7 +478,7 @@ mod tests {
         assert_eq!(costs("hap3", "hap4"), [""; 0]);
         let third = "[[node]]\nname = \"hap3\"\naddress = \"192.168.34.134\"\n";
         let costs = plan(&FILE.replace(third, ""), &["hap3"], None).unwrap().costs;
-        assert!(costs[2].starts_with("hap3 does not answer"), "{costs:?}");
+        assert!(costs[1].starts_with("hap3 does not answer"), "{costs:?}");
     }
 
     #[test]

@@ -3,21 +3,18 @@
 use std::net::IpAddr;
 
 use crate::config::Config;
-use crate::core::status::{GroupStatus, Majority, Status, VotingStatus};
+use crate::core::status::{GroupStatus, Majority, Status, VoterStatus, VotingStatus};
 
-/// Refuses a new file that gives up the lease or a vote that is needed, unless the operator insists.
+/// Refuses a new file that gives up a vote that is needed, or a lease that a silent node may hold,
+/// unless the operator insists.
 ///
-/// A node without a lease takes the addresses as soon as it misses the holder's adverts. Nodes that
-/// still have the old file serve by lease and advertise rarely, so two nodes could serve at once.
+/// A node without a lease takes the addresses as soon as it misses the holder's adverts. It waits
+/// with that until the nodes that it hears have the same file, but not for the others.
 ///
 /// # Errors
 /// What the danger is, and what to do.
 pub fn check_reload(status: &Status, new: &Config) -> Result<(), String> {
-    if let Some(voting) = status.voting.as_ref().filter(|_| new.needs_lease()) {
-        check_leaving_voters(voting, new)?;
-    }
-    let voters = status.voting.iter().flat_map(|voting| &voting.voters);
-    let others: Vec<_> = voters.filter(|v| !v.witness && !v.me).map(|v| v.name.as_str()).collect();
+    let Some(voting) = &status.voting else { return Ok(()) };
     let loses_lease = |group: &&GroupStatus| {
         group.lease.is_some()
             && new.groups.iter().filter(|g| !g.safety.is_leased()).any(|g| {
@@ -26,15 +23,21 @@ pub fn check_reload(status: &Status, new: &Config) -> Result<(), String> {
     };
     let groups: Vec<_> =
         status.groups.iter().filter(loses_lease).map(|g| g.name.as_str()).collect();
-    if others.is_empty() || groups.is_empty() {
-        return Ok(());
+    let stays = |name: &str| new.nodes.iter().any(|node| node.name == name);
+    // A node that leaves cannot serve while the others have a majority.
+    let may_serve = |v: &&VoterStatus| {
+        !v.witness && !v.alive && !v.stopped && (stays(&v.name) || voting.needs_confirmation)
+    };
+    let silent: Vec<_> = voting.voters.iter().filter(may_serve).map(|v| v.name.as_str()).collect();
+    if !silent.is_empty() && !groups.is_empty() {
+        let (groups, silent) = (groups.join(", "), silent.join(", "));
+        return Err(format!(
+            "the new file has safety = \"vrrp\" for {groups}, and vipd does not answer on \
+             {silent}. If it still runs there, two hosts can serve these addresses at the same \
+             time. Make sure that it is stopped, then run `vipctl reload --yes` here"
+        ));
     }
-    let (groups, others) = (groups.join(", "), others.join(", "));
-    Err(format!(
-        "the new file has safety = \"vrrp\" for {groups}. Until all hosts have the new file, two \
-         of them can serve these addresses at the same time. Stop vipd on {others}, run `vipctl \
-         reload --yes` here, then start vipd on the others with the new file"
-    ))
+    if new.needs_lease() || !groups.is_empty() { check_leaving_voters(voting, new) } else { Ok(()) }
 }
 
 /// A host exchanges votes only with the hosts of its file, and the voters choose the next ones. So a

@@ -23,9 +23,6 @@ pub use crate::wire::peer::decisions::{LONGEST_REASON, Text, Topic};
 /// The highest number of known decisions, including ended ones.
 pub const MAX_DECISIONS: usize = 256;
 
-/// The author of decisions that a node makes by itself.
-pub const VIPD: &str = "vipd";
-
 /// How long a cleanup stays known: the longest time for which a proxy failure counts.
 const CLEANUP_LIFETIME: Duration = Duration::from_hours(24);
 

@@ -20,6 +20,7 @@ use super::lease::record::StoredRecord;
 use super::lease::{AddressList, OpenGate, StoredVote};
 use super::refused::Mismatch;
 use super::routing::{Report, Wanted};
+use super::safety_change::Leased;
 use super::status::{Note, PastMove, WatchdogStatus};
 
 /// An input of the core.
@@ -137,6 +138,12 @@ pub struct Resume {
     /// The voters whose votes an earlier run of this boot had borrowed.
     #[serde(default)]
     pub borrowed: Vec<String>,
+    /// The groups that had a lease in the last run.
+    #[serde(default)]
+    pub leased: Leased,
+    /// The groups that had plain VRRP in an earlier run of this boot.
+    #[serde(default)]
+    pub plain: Vec<String>,
     /// What this node did to the power of others.
     #[serde(default)]
     pub fenced: Vec<PastFencing>,
@@ -381,6 +388,14 @@ pub enum Action {
     /// Save whose votes this node has borrowed so that it survives this process, before it tells
     /// anybody. Done before the next action.
     SaveBorrowedVotes(Voters),
+    /// Save the safety that the groups have on this node.
+    SaveSafety {
+        /// The groups with a lease. This must survive a reboot.
+        leased: Leased,
+        /// The groups with plain VRRP. This must survive the process, and is done before the next
+        /// action.
+        plain: Vec<String>,
+    },
     /// Send a message about the record to another voter.
     SendRecord {
         /// The receiver.

@@ -58,7 +58,8 @@ impl GroupLeases {
         for (place, group) in
             FilePlace::all().zip(&host.config().groups).filter(|(_, g)| g.safety.is_leased())
         {
-            let open = start.open.get(&group.name).filter(|_| start.can_resume(group));
+            let had_lease = start.can_resume(group) && !start.plain.contains(&group.name);
+            let open = start.open.get(&group.name).filter(|_| had_lease);
             if let Some(open) = open {
                 lease.resume(now, place, open);
             }

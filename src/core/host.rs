@@ -66,12 +66,18 @@ impl Host {
             let settings = self.settings(ix, secrets);
             let before = start.open.get(&settings.config.name);
             let open = before.map(|open| open.until).filter(|until| *until > now);
-            let can_resume = start.can_resume(&settings.config);
+            let was_plain = start.plain.contains(&settings.config.name);
+            let can_resume = was_plain || start.can_resume(&settings.config);
             let id = self.add_group(now, settings, open.filter(|_| can_resume), out);
             if open.is_some() && !can_resume {
                 out.push(Action::Gate { group: id, until: None });
             }
-            self.groups.entry(id).and_modify(|group| group.set_held_before(before.is_some()));
+            self.groups.entry(id).and_modify(|group| {
+                group.set_held_before(before.is_some());
+                if was_plain {
+                    group.await_lease(group.config.interval);
+                }
+            });
             self.order.push(id);
         }
     }

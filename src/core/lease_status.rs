@@ -54,6 +54,10 @@ impl View<'_> {
             return found;
         };
         found.extend(lease_view.conditions(now, self.host.started()));
+        if !self.host.groups().values().any(Group::is_leased) {
+            // Until the lease begins, the groups are served without a majority.
+            found.retain(|c| ![Name::Unsettled, Name::NoMajority].contains(&c.name));
+        }
         // Silent voters are asked for their hardware address all the time. An answer proves that the
         // host is on only if it is recent, and came after vipd there had fallen silent.
         let limit = lease_view.lease.silence_limit();

@@ -37,6 +37,7 @@
 //! | `group` | one group: its role, elections (RFC 9568), addresses, checks and proxy |
 //! | [`lease`] | votes, terms, and who votes |
 //! | `group_leases` | when the lease must next act for each group |
+//! | [`safety_change`] | a file that waits until the other nodes give up a lease, too |
 //! | `gate_state` | whether the kernel's gate works |
 //! | `kernel` | which group each address belongs to, and the requests to the kernel |
 //! | [`routing`] | the routes and rules that belong to the addresses |
@@ -100,6 +101,7 @@ mod reason;
 mod receive;
 pub mod refused;
 pub mod routing;
+pub mod safety_change;
 mod self_fence;
 mod snapshot;
 mod stale_sessions;

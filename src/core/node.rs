@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::config::{self, Config, Proxy, Transport};
+use crate::config::{self, Change, Config, Proxy, Transport};
 use crate::types::{Family, FilePlace, GateId, GroupId, IfIndex, Instant, Mac, Priority, VoterIx};
 use crate::wire::peer::record::Record;
 use crate::wire::peer::{Entry, Head, Message};
@@ -29,6 +29,7 @@ use super::peer_health::PeerHealth;
 use super::receive::{self, Receiver};
 use super::refused::RefusedVoters;
 use super::routing::Routing;
+use super::safety_change::{self, SafetyChange};
 use super::self_fence::SelfFence;
 use super::snapshot::View;
 use super::stale_sessions::StaleSessions;
@@ -57,6 +58,7 @@ pub struct Node {
     routing: Routing,
     kernel: Kernel,
     leases: GroupLeases,
+    safety: SafetyChange,
     affinity: Affinity,
     stale_sessions: StaleSessions,
 }
@@ -72,6 +74,8 @@ impl Node {
         start: &Resume,
         out: &mut Vec<Action>,
     ) -> Self {
+        let saved = (start.leased.clone(), start.plain.clone());
+        let (safety, config) = SafetyChange::start(now, (config, me), secrets, saved);
         let mut node = Self {
             host: Host::new(now, config, VoterIx::from_index(me), start.run),
             gate: GateState::new(now, start.gate),
@@ -87,6 +91,7 @@ impl Node {
             routing: Routing::default(),
             kernel: Kernel::new(start.orphans.clone()),
             leases: GroupLeases::new(start.record.clone()),
+            safety,
             affinity: Affinity::default(),
             stale_sessions: StaleSessions::default(),
         };
@@ -102,6 +107,7 @@ impl Node {
         node.operator.restore(host, now, &start.decisions);
         node.peer_health.restore_proxy_failures(host, now, &start.failures);
         node.holders.restore(host, now, &start.moves);
+        node.safety.save(host, out);
         node
     }
 
@@ -183,6 +189,7 @@ impl Node {
             refused: &self.refused,
             holders: &self.holders,
             routing: &self.routing,
+            safety: &self.safety,
         };
         view.status(now)
     }
@@ -372,6 +379,11 @@ impl Node {
         }
     }
 
+    /// Whether vipd is stopping or the host is about to be reset. No file is loaded then.
+    fn is_ending(&self) -> bool {
+        self.lifecycle.is_ending() || self.self_fence.is_reset_decided()
+    }
+
     /// Puts another configuration in force.
     fn reload(
         &mut self,
@@ -380,15 +392,30 @@ impl Node {
         secrets: &Secrets,
         out: &mut Vec<Action>,
     ) {
-        if self.lifecycle.is_ending() || self.self_fence.is_reset_decided() {
+        if self.is_ending() {
             return out.push(Action::Reloaded(Vec::new()));
         }
+        let mut changes = config::changes(self.host.config(), &config);
+        let config = self.safety.reload(&self.host, now, config, secrets);
+        self.use_config(now, config, secrets, &mut changes, out);
+        out.push(Action::Reloaded(changes.iter().map(ToString::to_string).collect()));
+    }
+
+    /// Adapts all components to `config`. Adds new passwords to `changes`.
+    fn use_config(
+        &mut self,
+        now: Instant,
+        config: Arc<Config>,
+        secrets: &Secrets,
+        changes: &mut Vec<Change>,
+        out: &mut Vec<Action>,
+    ) {
         let host = &mut self.host;
-        let mut changes = config::changes(host.config(), &config);
         self.kernel.prepare_reload(host);
         let old = host.replace_config(config);
         if !host.is_witness() {
-            host.reload_groups(now, secrets, &mut changes, out);
+            host.reload_groups(now, secrets, changes, out);
+            self.safety.save(host, out);
             self.affinity.load(host);
         }
         self.fencing.renumber(host, &old);
@@ -399,7 +426,6 @@ impl Node {
         self.peer_health.reload(host, now);
         self.refused = RefusedVoters::default();
         self.holders.renumber(host, &old);
-        out.push(Action::Reloaded(changes.iter().map(ToString::to_string).collect()));
     }
 
     fn on_done(
@@ -513,6 +539,11 @@ impl Node {
         self.operator.receive(&mut self.host, now, from, message, out);
         self.peer_health.receive(&mut self.host, now, from, message);
         self.holders.receive(&self.host, &self.fencing, now, from, message, out);
+        let file = self.safety.receive(&self.host, from, &message.head, out);
+        if let Some((config, secrets)) = file.filter(|_| !self.is_ending()) {
+            self.use_config(now, config, &secrets, &mut Vec::new(), out);
+            return EVERY_GROUP;
+        }
         for entry in &message.entries {
             if let Some(place) = self.host.lease().and_then(|lease| lease.place(entry.list)) {
                 self.leases.update_deadline(&self.host, now, place);
@@ -548,9 +579,18 @@ impl Node {
             return;
         }
         for place in 0..self.host.order().len() {
-            let id = self.host.order()[place];
-            if touched.contains(&id) && self.host.groups().get(&id).is_some_and(Group::is_leased) {
-                self.update_lease(now, FilePlace::from_index(place), id, out);
+            let (id, place) = (self.host.order()[place], FilePlace::from_index(place));
+            let Some(group) = self.host.groups().get(&id).filter(|_| touched.contains(&id)) else {
+                continue;
+            };
+            if group.is_leased() {
+                self.update_lease(now, place, id, out);
+            } else if group.awaits_lease() {
+                if safety_change::await_lease(&mut self.host, &self.gate, now, (place, id), out) {
+                    self.safety.save(&self.host, out);
+                    self.update_lease(now, place, id, out);
+                }
+                self.leases.update_deadline(&self.host, now, place);
             }
         }
     }

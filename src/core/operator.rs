@@ -1,9 +1,8 @@
 //! What operators have decided: replicated to the other nodes, saved, and applied to the groups.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::decisions::{About, ActiveDecision, Decision, Decisions, Order, Text, Topic, VIPD};
+use super::decisions::{About, ActiveDecision, Decision, Decisions, Order, Topic};
 use super::event::{Action, AllDecisions};
 use super::host::Host;
 use super::message;
@@ -32,9 +31,6 @@ pub(super) struct Operator {
     next_hash_at: Instant,
     /// When each node was last heard, in the order of the file.
     heard: Vec<Option<Instant>>,
-    /// The nodes that have the same file as this one. Tracked while this node has banned itself
-    /// from a group.
-    same_file: BTreeSet<VoterIx>,
 }
 
 impl Operator {
@@ -63,7 +59,6 @@ impl Operator {
         }
         self.decisions = decisions;
         self.heard.clear();
-        self.same_file.clear();
         self.changed = true;
         // If the file had no channel until now, the heartbeat is not overdue.
         self.next_hash_at = self.next_hash_at.max(now);
@@ -116,39 +111,6 @@ impl Operator {
                 && hash != self.decisions.hash()
             {
                 self.send_all(host, now, from, out);
-            }
-        }
-        self.end_own_bans(host, now, from, message.head.file, out);
-    }
-
-    /// Ends the bans that this node has set on itself. It did so because others, with another file,
-    /// may hold the group by lease. Once all nodes have the same file, the bans are no longer
-    /// needed.
-    fn end_own_bans(
-        &mut self,
-        host: &mut Host,
-        now: Instant,
-        from: VoterIx,
-        file: u64,
-        out: &mut Vec<Action>,
-    ) {
-        let me = host.name();
-        let is_own =
-            |found: &ActiveDecision| found.by == VIPD && found.about.node.as_deref() == Some(me);
-        let bans = self.decisions.in_force(now).filter(is_own);
-        let bans: Vec<_> = bans.map(|found| (found.about.clone(), found.at)).collect();
-        if bans.is_empty() {
-            return;
-        }
-        if file == host.config().file_hash() {
-            self.same_file.insert(from);
-        } else {
-            self.same_file.remove(&from);
-        }
-        if host.others().all(|node| self.same_file.contains(&node)) {
-            let (by, why) = (Text::new(VIPD), Text::new("all nodes have the same file"));
-            for (about, at) in bans {
-                self.record(host, now, &Order { about, on: false, left: None, at, by, why }, out);
             }
         }
     }

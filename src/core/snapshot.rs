@@ -27,6 +27,7 @@ use super::proxy::{ProxySupervisor, State};
 use super::receive::Receiver;
 use super::refused::RefusedVoters;
 use super::routing::Routing;
+use super::safety_change::SafetyChange;
 use super::self_fence::SelfFence;
 use super::status::{
     AddressState, AddressStatus, CheckStatus, Condition, ElectionStatus, GroupStatus, Heard,
@@ -52,6 +53,7 @@ pub(super) struct View<'a> {
     pub(super) refused: &'a RefusedVoters,
     pub(super) holders: &'a Holders,
     pub(super) routing: &'a Routing,
+    pub(super) safety: &'a SafetyChange,
 }
 
 impl View<'_> {
@@ -153,6 +155,7 @@ impl View<'_> {
             conditions.push(Condition::new(since, Neighbour::NoneHeard));
         }
         conditions.extend(self.loan.conditions(self.host, now));
+        conditions.extend(self.safety.conditions(self.host));
         conditions.extend(self.voting_conditions(now));
         conditions.extend(self.fencing.conditions(self.host, now));
         conditions.extend(self.self_fence.conditions());

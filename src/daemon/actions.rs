@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use crate::core::event::{Action, Event, Failure, FenceEvent, Power, ProxyEvent, Task};
 use crate::core::message;
+use crate::core::safety_change::Leased;
 use crate::core::status::Note;
 use crate::types::{self, DeviceIx, GroupId, IfIndex, Instant, Mac, VoterIx};
 use crate::wire::announce;
@@ -56,6 +57,18 @@ impl Shell {
         }
     }
 
+    fn store_safety(&self, leased: Leased, plain: &[String]) {
+        let plain: Vec<_> = plain.iter().map(String::as_str).collect();
+        if let Err(error) = self.plain_groups.write(&plain) {
+            tracing::error!(
+                "cannot store which groups use plain VRRP: {error}. Clients notice nothing now, \
+                 but after a restart of vipd this host could serve without a lease. Let vipd \
+                 write to /run/vipd, then stop and start it"
+            );
+        }
+        self.send(Output::SaveLeased(leased));
+    }
+
     fn apply(&mut self, now: Instant, action: Action, node: &mut Node, scratch: &mut Scratch) {
         match action {
             Action::Advertise { group, family, priority } => {
@@ -102,6 +115,7 @@ impl Shell {
             }
             Action::SaveLoan(to) => self.send(Output::SaveLoan(to)),
             Action::SaveBorrowedVotes(voters) => self.store_loans(voters, node),
+            Action::SaveSafety { leased, plain } => self.store_safety(leased, &plain),
             Action::SaveProxyFailures(all) => self.send(Output::SaveProxyFailures(all)),
             Action::SaveDecisions(all) => self.send(Output::SaveDecisions(all)),
             Action::Note(written) => self.send_note(written),

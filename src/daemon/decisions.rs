@@ -9,19 +9,18 @@ use jiff::Timestamp;
 use crate::api::ReloadError;
 use crate::api::decisions::{DecisionReport, DecisionRequest, decision_order};
 use crate::config::Config;
-use crate::core::decisions::{About, Decision, Decisions, Order, Text, VIPD};
-use crate::core::event::AllDecisions;
+use crate::core::decisions::Decision;
+use crate::core::event::{AllDecisions, Resume};
 use crate::core::message;
 use crate::core::status::Condition;
 use crate::io::decisions::DecisionFile;
-use crate::io::leased::Leased;
 use crate::io::{clock, lock, wake};
-use crate::types::{Instant, VoterIx};
+use crate::types::Instant;
 
 use super::event_loop::Input;
+use super::requests;
 use super::service::Service;
 use super::store::{Saving, Store};
-use super::{Loaded, requests};
 
 /// How long the API waits for the disk.
 const DISK: Duration = Duration::from_secs(2);
@@ -31,7 +30,6 @@ const AGAIN: Duration = Duration::from_secs(10);
 pub(super) struct DecisionStore {
     /// The decisions, with the time from which their remaining time counts.
     decisions: Arc<Store<(u64, Vec<Decision>)>>,
-    leased: Arc<Store<Leased>>,
     latest: Mutex<AllDecisions>,
     /// Why the file could not be read at the start, and when that was; `None` once what is missing
     /// is known again.
@@ -46,64 +44,18 @@ pub(super) fn utc() -> u64 {
 }
 
 impl DecisionStore {
-    /// Opens the store in `dir`; returns the stored decisions as well.
-    pub(super) fn open(dir: &Path, loaded: &Loaded) -> (Arc<Self>, Vec<Decision>) {
+    /// Opens the store in `dir`, and adds what it has to `resume`.
+    pub(super) fn open(dir: &Path, config: &Config, resume: &mut Resume) -> Arc<Self> {
         let file = DecisionFile::new(dir);
-        let (mut stored, unreadable) = file.read(utc());
+        let unreadable;
+        (resume.decisions, unreadable) = file.read(utc());
         let write = move |(at, all): &(u64, Vec<Decision>)| file.write(*at, all);
-        let target = dir.to_owned();
-        let store = Arc::new(Self {
+        Arc::new(Self {
             decisions: Store::latest("the decisions of operators", write),
-            leased: Store::latest("which groups have a lease", move |all: &Leased| {
-                all.write(&target)
-            }),
             latest: Mutex::default(),
             unreadable: Mutex::new(unreadable.map(|why| (why, clock::now()))),
-            has_others: loaded.config.nodes.len() > 1,
-        });
-        store.ban_from_former_leases(&Leased::read(dir), loaded, &mut stored);
-        (store, stored)
-    }
-
-    /// If a group was held by lease in the last run and is not now, other nodes may still hold it
-    /// by lease. So this node bans itself from the group until they have this configuration.
-    /// Without a channel it could not learn that they have it, so it takes part as any router does.
-    fn ban_from_former_leases(&self, leased: &Leased, loaded: &Loaded, stored: &mut Vec<Decision>) {
-        let (config, now) = (&loaded.config, clock::now());
-        let me = VoterIx(u8::try_from(loaded.me).unwrap_or(u8::MAX));
-        let mut known = Decisions::default();
-        for decision in stored.iter() {
-            known.merge(now, decision);
-        }
-        let before = stored.len();
-        let order = |about, on, why| {
-            let (at, by, why) = (utc(), Text::new(VIPD), Text::new(why));
-            Order { about, on, left: None, at, by, why }
-        };
-        for group in leased.given_up(config) {
-            let about = About::ban(group, &config.nodes[loaded.me].name);
-            if config.has_channel() && known.about(now, &about).is_none() {
-                let why = "other hosts may hold it by lease until they have this configuration";
-                stored.extend(known.record(now, me, &order(about, true, why)));
-            }
-        }
-        for group in config.groups.iter().filter(|_| !config.has_channel()) {
-            let about = About::ban(&group.name, &config.nodes[loaded.me].name);
-            if known.about(now, &about).is_some_and(|said| said.by == VIPD) {
-                let why = "this configuration has no key, so hosts cannot compare what they have";
-                stored.extend(known.record(now, me, &order(about, false, why)));
-            }
-        }
-        // If this cannot be stored, the next start has to find it out again.
-        if stored.len() == before || self.decisions.save((utc(), stored.clone())).wait().is_ok() {
-            self.store_leased(config);
-        }
-    }
-
-    /// Stores which groups are held by lease. Waits for the disk.
-    pub(super) fn store_leased(&self, config: &Config) {
-        // The store tries again.
-        let _ = self.leased.save(Leased::of(config)).wait();
+            has_others: config.nodes.len() > 1,
+        })
     }
 
     /// Stores these decisions, or later ones that have arrived before them.

@@ -18,7 +18,7 @@ use crate::core::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task
 use crate::core::message;
 use crate::core::status::{GateStatus, Note};
 use crate::io::clock::{self, Timer};
-use crate::io::loans::Loans;
+use crate::io::name_list::NameList;
 use crate::io::netlink::{self, Monitor};
 use crate::io::packet::Announcer;
 use crate::io::port::{Buffers, Filters, Port, Received, Source};
@@ -108,7 +108,9 @@ pub(super) struct Shell {
     pub(super) client_events: ClientEvents,
     pub(super) voter: Voter,
     /// The votes that other nodes have lent to this one.
-    pub(super) loans: Loans,
+    pub(super) loans: NameList,
+    /// The groups with plain VRRP.
+    pub(super) plain_groups: NameList,
 }
 
 pub(super) struct Start {
@@ -121,7 +123,9 @@ pub(super) struct Start {
     /// Why the gate could not be opened.
     pub(super) no_gate: Option<Box<str>>,
     pub(super) vote_store: Option<VoteStore>,
-    pub(super) loans: Loans,
+    pub(super) loans: NameList,
+    /// The groups with plain VRRP.
+    pub(super) plain_groups: NameList,
     pub(super) keys: Option<Keyring>,
     /// The file with the routes and rules that an earlier run may have left.
     pub(super) leftovers: PathBuf,
@@ -185,6 +189,7 @@ impl Shell {
             client_events,
             voter,
             loans: start.loans.clone(),
+            plain_groups: start.plain_groups.clone(),
         };
         Token::Timer.watch(&shell.epoll, shell.timer.as_fd())?;
         Token::Kernel.watch(&shell.epoll, shell.kernel.as_fd())?;
@@ -496,6 +501,7 @@ impl Shell {
         }
         self.deadlines = Some(deadlines);
         self.loans.set_boot(id.0);
+        self.plain_groups.set_boot(id.0);
         self.step(now, Event::GateOpened(id), node, scratch);
         // The service runtime may be gone.
         let _ = taken.send(());

@@ -1,15 +1,17 @@
-//! The stored history of this node: its events, and the failures of its proxies.
+//! The stored history of this node: its events, the failures of its proxies, and which groups had a
+//! lease.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::core::event::{ProxyFailures, Resume};
 use crate::core::message;
+use crate::core::safety_change::Leased;
 use crate::core::status::Condition;
-use crate::io::clock;
 use crate::io::events::Record;
 use crate::io::failures::{FailureFile, Moment};
 use crate::io::history::{self, History};
+use crate::io::{clock, durable};
 
 use super::decisions::utc;
 use super::store::Store;
@@ -20,6 +22,7 @@ const WAITING: usize = 1024;
 pub(super) struct HistoryFiles {
     pub(super) events: Arc<Store<Record>>,
     failures: Arc<Store<(Moment, Vec<ProxyFailures>)>>,
+    leased: Arc<Store<Leased>>,
     /// Identifies the boot of the host.
     boot: String,
 }
@@ -38,7 +41,16 @@ impl HistoryFiles {
         let (file, boot) = (FailureFile::new(dir), clock::boot_id().unwrap_or_default());
         resume.failures = file.read(&now(&boot));
         let write = move |(at, all): &(Moment, Vec<ProxyFailures>)| file.write(at, all);
-        (Self { events, failures: Store::latest("the failures of proxies", write), boot }, past)
+        let failures = Store::latest("the failures of proxies", write);
+        let path = dir.join("leased");
+        resume.leased = durable::read_json(&path).unwrap_or_default();
+        let write = move |groups: &Leased| durable::replace_json(&path, [groups]);
+        let leased = Store::latest("which groups have a lease", write);
+        (Self { events, failures, leased, boot }, past)
+    }
+
+    pub(super) fn save_leased(&self, groups: Leased) {
+        self.leased.save(groups);
     }
 
     pub(super) fn save_failures(&self, all: Vec<ProxyFailures>) {

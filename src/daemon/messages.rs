@@ -12,6 +12,7 @@ use crate::core::event::{
     AllDecisions, FenceEvent, Power, ProxyEvent, ProxyFailures, ProxyOrder, Secrets,
 };
 use crate::core::lease::record::StoredRecord;
+use crate::core::safety_change::Leased;
 use crate::core::status::{Note, Status};
 use crate::io::vote_store::VoteStore;
 use crate::types::{GroupId, Instant, VoterIx};
@@ -97,6 +98,8 @@ pub(super) enum Output {
     SaveRecord(u64, Box<StoredRecord>),
     /// Record to which node this node's vote is lent, if to any.
     SaveLoan(Option<String>),
+    /// Store which groups have a lease.
+    SaveLeased(Leased),
     /// What operators have decided has changed. If this is lost, the next change includes it.
     SaveDecisions(AllDecisions),
     /// The failures of proxies have changed. If this is lost, the next change includes it.

@@ -61,6 +61,7 @@ use crate::cli::{self, exit};
 use crate::config::Config;
 use crate::core::event::{Resume, Secrets};
 use crate::io::membership::Membership;
+use crate::io::name_list::NameList;
 use crate::io::vote_store;
 use crate::io::{self, random};
 use crate::types::{GateId, Incarnation};
@@ -363,8 +364,7 @@ fn start(
     let orphans =
         cleanup::leftover_addresses((&loaded.config.cluster, &node), &options.gate_dir, &written);
     let (mut start, vote_file) = resume_state(options, loaded, orphans, &membership)?;
-    let store;
-    (store, start.resume.decisions) = DecisionStore::open(&options.state_dir, loaded);
+    let store = DecisionStore::open(&options.state_dir, &loaded.config, &mut start.resume);
     let history = history_files::HistoryFiles::open(&options.state_dir, &mut start.resume);
     start.recorder = recorder(options, loaded)?;
     let server = Server::bind(&options.socket, Access::of_this_host());
@@ -423,7 +423,8 @@ fn resume_state(
     let (vote_file, vote_store, votes) = votes(options, found.as_ref().map(|f| f.id), &config)?;
     let (id, open) = found.as_ref().map(|f| (f.id, f.open.clone())).unzip();
     let boot = id.unwrap_or_default().0;
-    let loans = io::loans::Loans::new(options.runtime_dir.join("borrowed"), boot);
+    let list = |name| NameList::new(options.runtime_dir.join(name), boot);
+    let (loans, plain_groups) = (list("borrowed"), list("plain"));
     let run = random::bits().map_err(io_error("random bits"))?;
     let (keeper, deadlines) = found.map(|f| (f.keeper, f.deadlines)).unzip();
     let start = event_loop::Start {
@@ -437,17 +438,17 @@ fn resume_state(
             record: membership.record.clone(),
             lent: membership.lent.clone(),
             borrowed: loans.read(),
+            plain: plain_groups.read(),
             fenced: io::history::past_fencings(&options.state_dir),
             run: Incarnation(run),
-            decisions: Vec::new(),
-            failures: Vec::new(),
-            moves: Vec::new(),
+            ..Resume::default()
         },
         keeper: keeper.map(|k| Box::new(k) as Box<dyn io::worker::Gatekeeper>),
         deadlines,
         no_gate,
         vote_store,
         loans,
+        plain_groups,
         keys: loaded.keys.clone(),
         leftovers: options.runtime_dir.join("routing"),
         recorder: None,

@@ -414,6 +414,7 @@ impl Service {
                     self.fence(run, victim, device, (power, check_gateway));
                 }
                 Output::SaveDecisions(all) => drop(self.decisions.save(all)),
+                Output::SaveLeased(groups) => self.history.save_leased(groups),
                 Output::SaveProxyFailures(all) => self.history.save_failures(all),
                 Output::RunChecksNow(checks) => self.checks.run_now(&checks),
                 Output::EndSessions { node, from, on } => {
@@ -591,8 +592,7 @@ impl Service {
         let Loaded { config, secrets, keys, text, warnings, .. } = loaded;
         status.map_or(Ok(()), |now| check_reload(now, &config)).map_err(ReloadError::Refused)?;
         self.instance.store_addresses(&config);
-        self.decisions.store_leased(&config);
-        let vote_file = self.vote_file.get().filter(|_| config.needs_lease());
+        let vote_file = self.vote_file.get().filter(|_| config.has_channel());
         let vote_store = vote_file.and_then(|file| file.renew(&config));
         Ok((Box::new(NewConfig { config, secrets, keys, vote_store, text }), warnings))
     }
@@ -655,7 +655,7 @@ impl Service {
             let file =
                 self.vote_file.get_or_init(|| VoteFile::new(self.options.vote_path(), gate.0));
             let config = self.config();
-            if config.needs_lease()
+            if config.has_channel()
                 && let Some(votes) = file.renew(&config)
             {
                 requests::send(&self.inbox, Input::VoteStore(votes)).await;

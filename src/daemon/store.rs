@@ -8,7 +8,6 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::io::{clock, lock};
@@ -159,11 +158,6 @@ impl Saving {
     /// Waits at most `limit` for the result.
     pub(super) async fn within(self, limit: Duration) -> Result<(), String> {
         tokio::time::timeout(limit, self.result()).await.map_err(|_| NO_ANSWER)?
-    }
-
-    /// Waits for the result outside of a task: at the start, or in a thread for blocking work.
-    pub(super) fn wait(self) -> Result<(), String> {
-        Handle::current().block_on(self.result())
     }
 }
 

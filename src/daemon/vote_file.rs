@@ -55,7 +55,7 @@ impl VoteFile {
     ) -> io::Result<(Self, Option<VoteStore>, Option<Votes>)> {
         let file = Self::new(path, boot);
         file.state().voters = config.voters_hash();
-        if !config.needs_lease() {
+        if !config.has_channel() {
             // After a reload there may be votes.
             vote_store::discard(&file.path)?;
             return Ok((file, None, None));

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use serde::Serialize;
@@ -71,13 +71,29 @@ pub fn replace_with(
     mode: u32,
     content: impl FnOnce(&str) -> Vec<u8>,
 ) -> io::Result<()> {
+    let (file, new) = successor(path, mode)?;
+    let bytes = content(&identity(&file.metadata()?));
+    fill(file, &bytes, &new, path)
+}
+
+/// Like [`replace_with`], for a private file that is not needed after a reboot. This does not wait for
+/// a disk.
+///
+/// # Errors
+/// The file cannot be written; the old content is still there.
+pub fn replace_unsynced(path: &Path, content: impl FnOnce(&str) -> Vec<u8>) -> io::Result<()> {
+    let (mut file, new) = successor(path, 0o600)?;
+    file.write_all(&content(&identity(&file.metadata()?)))?;
+    fs::rename(new, path)
+}
+
+/// Creates the empty file that is to replace `path`.
+fn successor(path: &Path, mode: u32) -> io::Result<(fs::File, PathBuf)> {
     let new = path.with_extension("new");
     // A file that is left from an interrupted run has an identity that was used before.
     file::remove(&new)?;
     let mut options = fs::OpenOptions::new();
-    let file = file::open_or_create(&new, options.truncate(true).write(true).mode(mode))?;
-    let bytes = content(&identity(&file.metadata()?));
-    fill(file, &bytes, &new, path)
+    Ok((file::open_or_create(&new, options.truncate(true).write(true).mode(mode))?, new))
 }
 
 /// Writes `bytes` into the file `new` at `from`, then moves it to `to`.

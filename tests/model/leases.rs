@@ -342,6 +342,7 @@ impl Scene {
                 | Action::SaveDecisions(_)
                 | Action::SaveLoan(_)
                 | Action::SaveBorrowedVotes(_)
+                | Action::SaveSafety { .. }
                 | Action::SaveProxyFailures(_)
                 | Action::Heartbeat { .. }
                 | Action::Advertise { .. }
@@ -414,6 +415,7 @@ impl Scene {
                     gap: None,
                     able: host.is_candidate && !keeps && file.wanted() == *name,
                     keeps,
+                    plain: None,
                     frozen: false,
                     rank: Rank::new(Priority::DEFAULT, 0),
                     takeover: TakeoverPolicy::default(),

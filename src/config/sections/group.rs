@@ -353,7 +353,6 @@ impl Group {
             || self.version != new.version
             || self.interface != new.interface
             || self.transport != new.transport
-            || self.safety != new.safety
             || !self.families().eq(new.families())
             || self.proxy != new.proxy
     }

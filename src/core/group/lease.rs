@@ -1,10 +1,11 @@
 //! Groups that are held by lease, and the kernel's gate for all groups.
 
-use crate::types::{Instant, Priority};
+use crate::config::Safety;
+use crate::types::{Centis, Instant, Priority};
 
 use super::super::Out;
 use super::super::event::Action;
-use super::super::lease::Candidate;
+use super::super::lease::{Candidate, PlainRole};
 use super::super::reason::Reason;
 use super::{AfterRelease, Group, State};
 
@@ -18,16 +19,57 @@ impl Group {
         self.config.safety.is_leased()
     }
 
+    /// Whether the file demands a lease, and VRRP still elects the holder.
+    pub(crate) fn awaits_lease(&self) -> bool {
+        self.awaited.is_some()
+    }
+
+    /// Whether VRRP elects the holder, also after a restart of the group that is under way.
+    pub(crate) fn stays_plain(&self) -> bool {
+        !self.replacement.as_ref().map_or(&self.config, |next| &next.config).safety.is_leased()
+    }
+
+    /// If the settings demand a lease, goes on with plain VRRP and this interval until it begins.
+    pub(crate) fn await_lease(&mut self, interval: Centis) {
+        if self.is_leased() {
+            self.awaited = Some((self.config.safety, self.config.interval));
+            (self.config.safety, self.config.interval) = (Safety::Vrrp, interval);
+        }
+    }
+
+    /// The awaited lease has begun. Unless this host has won it, it must not serve any more.
+    pub(crate) fn begin_lease(&mut self, now: Instant, is_won: bool, out: &mut Out<'_>) {
+        let Some(awaited) = self.awaited.take() else { return };
+        (self.config.safety, self.config.interval) = awaited;
+        if !is_won {
+            out.push(Action::Gate { group: self.id, until: None });
+            self.lose_lease(now, Reason::Reconfigured, out);
+        }
+        self.configure_elections(now, out);
+    }
+
+    /// The role that VRRP gives this host while the group awaits its lease.
+    fn plain_role(&self) -> Option<PlainRole> {
+        let holder = PlainRole::Holder(GATE_INTERVALS * self.config.interval.duration());
+        self.awaited.and(match self.state() {
+            State::Active => Some(holder),
+            State::Init { .. } => self.resumed_until.map(|_| holder),
+            State::Backup | State::Releasing { .. } => Some(PlainRole::Backup),
+        })
+    }
+
     /// The group's state for the lease. `gate`: whether the kernel's gate works.
     pub(crate) fn candidate(&self, gate: bool) -> Candidate {
         let is_resuming = self.resumed_until.is_some() && !self.stopping;
+        let wants = if self.awaits_lease() {
+            self.is_active()
+        } else {
+            self.state() == State::Backup && self.may_take()
+        };
         Candidate {
-            able: self.state() == State::Backup
-                && self.ready.is_ok()
-                && gate
-                && !self.stopping
-                && self.may_take(),
-            keeps: self.is_active() || is_resuming,
+            able: wants && self.ready.is_ok() && gate && !self.stopping,
+            keeps: (self.is_active() || is_resuming) && !self.awaits_lease(),
+            plain: self.plain_role(),
             frozen: !gate,
             rank: self.rank(),
             takeover: self.takeover_policy(),

@@ -31,8 +31,8 @@ mod state;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{self, Run, Transport};
-use crate::types::{Family, GroupId, IfIndex, Instant, Priority};
+use crate::config::{self, Run, Safety, Transport};
+use crate::types::{Centis, Family, GroupId, IfIndex, Instant, Priority};
 use crate::wire::vrrp::Expect;
 
 use super::addresses::Addresses;
@@ -68,10 +68,11 @@ const STAGGER: Duration = Duration::from_millis(5);
 pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) config: config::Group,
+    /// The safety and the interval of the file, while `config` has those of plain VRRP because the
+    /// lease has not begun.
+    awaited: Option<(Safety, Centis)>,
     pub(crate) priority: Priority,
-    /// The other nodes by the source address of their adverts, with their configured priorities if
-    /// checks cost points. In that case an advert's priority is the configured one minus the
-    /// penalty.
+    /// See [`Settings::rivals`].
     rivals: Vec<(IpAddr, Option<Priority>)>,
     /// Nodes that stay Active although this node considers itself better.
     disputes: Disputes,
@@ -132,6 +133,7 @@ impl Group {
         Self {
             id,
             config,
+            awaited: None,
             priority,
             rivals,
             disputes: Disputes::default(),

@@ -13,7 +13,7 @@ use super::super::election::Election;
 use super::super::event::{Action, AddressSpec, ProxyOrder};
 use super::super::message;
 use super::super::reason::Reason;
-use super::{Group, STAGGER};
+use super::{Group, STAGGER, State};
 
 /// Adverts must fit into one Ethernet frame, as they are never fragmented.
 const MTU: u32 = 1500;
@@ -48,36 +48,54 @@ impl Group {
         let needs_restart =
             self.config.needs_restart(&settings.config) || self.password != settings.password;
         if needs_restart || self.stopping {
-            self.replacement = Some(Box::new(settings));
+            (self.replacement, self.awaited) = (Some(Box::new(settings)), None);
             self.stop(now, Reason::Reconfigured, out);
             self.close_gate_for_lease(out);
             return;
         }
         let Settings { config, checks, priority, rivals, password: _, destinations, node_index } =
             settings;
+        let was = std::mem::replace(&mut self.config, config);
+        self.awaited = None;
+        if !was.safety.is_leased() {
+            self.await_lease(was.interval);
+        }
         let advertises_anew =
-            self.config != config || self.priority != priority || self.destinations != destinations;
+            self.config != was || self.priority != priority || self.destinations != destinations;
         self.health.configure(now, &checks);
-        self.history.set_recovery_delay(recovery_delay(&config, &checks));
+        self.history.set_recovery_delay(recovery_delay(&self.config, &checks));
         self.stagger = STAGGER * node_index;
-        self.config = config;
         self.priority = priority;
         self.rivals = rivals;
         self.destinations = destinations;
         self.disputes = super::Disputes::default();
         self.anomalies.priorities = Anomaly::default();
-        for election in &mut self.elections {
-            let (addresses, template) = template(&self.config, self.password, election.family);
-            election.configure(self.config.interval, self.config.checksum, addresses, template);
+        if advertises_anew {
+            self.configure_elections(now, out);
         }
-        if self.is_active() && advertises_anew {
-            self.elections.iter_mut().for_each(|election| election.start_advert_timer(now));
-            self.send_all(self.effective_priority(), out);
+        if was.safety.is_leased() && !self.is_leased() && self.state() == State::Backup {
+            // With a lease, these timers meant nothing.
+            for election in &mut self.elections {
+                election.start_down_timer(now, election.learned);
+            }
         }
         if !changes.is_empty() {
             self.note(now, message::Group::Reconfigured { changes }, out);
         }
         self.settle(now, out);
+    }
+
+    /// Gives the elections the settings of the group. A holder advertises them at once.
+    pub(super) fn configure_elections(&mut self, now: Instant, out: &mut Out<'_>) {
+        for election in &mut self.elections {
+            let (addresses, template) = template(&self.config, self.password, election.family);
+            election.configure(self.config.interval, self.config.checksum, addresses, template);
+        }
+        if self.is_active() {
+            self.elections.iter_mut().for_each(|election| election.start_advert_timer(now));
+            self.extend_gate(now, out);
+            self.send_all(self.effective_priority(), out);
+        }
     }
 
     /// Requests a run of the checks without a result. A check that ran before the group existed

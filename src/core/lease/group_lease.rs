@@ -42,6 +42,8 @@ pub struct Candidate {
     pub able: bool,
     /// Whether this node holds the group and wants to keep it.
     pub keeps: bool,
+    /// The role of this node while VRRP still elects the holder, because the lease has not begun.
+    pub plain: Option<PlainRole>,
     /// Whether the gate is unreliable. Then the lease is not renewed, so that it ends, and its
     /// votes are not released, as the gate may still be open.
     pub frozen: bool,
@@ -62,6 +64,7 @@ impl Candidate {
     pub const NONE: Self = Self {
         able: false,
         keeps: false,
+        plain: None,
         frozen: false,
         rank: Rank::NONE,
         takeover: TakeoverPolicy { stickiness: 0, preempt_after: None },
@@ -69,6 +72,15 @@ impl Candidate {
         gap: None,
         stuck: false,
     };
+}
+
+/// The role of a node in a group that changes from plain VRRP to a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum PlainRole {
+    /// It serves without votes. Each advert opens its gate for this time.
+    Holder(Duration),
+    /// Another router serves.
+    Backup,
 }
 
 /// What the group must do now.
@@ -225,7 +237,18 @@ impl GroupLease {
 
     /// Opens the kernel's gate of the group until a time, or closes it.
     pub(super) fn set_gate(&self, until: Option<Instant>, out: &mut Vec<Action>) {
-        out.extend(self.group_id.map(|group| Action::Gate { group, until }));
+        // A request that fails does not end what the node serves without votes.
+        if until.is_some() || self.plain_term().is_none() {
+            out.extend(self.group_id.map(|group| Action::Gate { group, until }));
+        }
+    }
+
+    /// For how long this node may serve, if it is the holder by plain VRRP.
+    pub(super) fn plain_term(&self) -> Option<Duration> {
+        match self.candidate.plain? {
+            PlainRole::Holder(term) => Some(term),
+            PlainRole::Backup => None,
+        }
     }
 
     /// The voters have new numbers. What is about a removed voter is forgotten.

@@ -72,7 +72,7 @@ use super::rank::Rank;
 use unresolved::Proofs;
 
 use group_lease::Growth;
-pub use group_lease::{Candidate, GroupLease, LossReason, Verdict, YieldReason};
+pub use group_lease::{Candidate, GroupLease, LossReason, PlainRole, Verdict, YieldReason};
 pub use holder::Holder;
 pub use lending::Borrower;
 use lending::Lending;
@@ -520,7 +520,13 @@ impl Lease {
     ) {
         let peer = &self.peers[request.from.index()];
         let refused = if peer.has_digest(self.digest) {
-            self.refusal(now, list).or((!peer.hears(self.me)).then_some(Denial::OneWay))
+            // While VRRP elects the holder, only that one may get the lease.
+            let is_early = |group| {
+                self.group_leases.get(&group).is_some_and(|lease| lease.candidate.plain.is_some())
+                    && peer.holds_until(group).is_none()
+            };
+            let early = self.keys(list).any(is_early).then_some(Denial::Unsettled);
+            self.refusal(now, list).or(early).or((!peer.hears(self.me)).then_some(Denial::OneWay))
         } else {
             Some(Denial::Config)
         };

@@ -97,14 +97,12 @@ impl Lease {
         let group_lease = self.group_leases.get_mut(&group)?;
         let unresolved = unresolved.or(loan.filter(|_| !group_lease.list.is_strict()));
         let wants = group_lease.wants(now, holder);
+        let holds = group_lease.holder.held_until(now).map(|until| until.since(now));
         Some(Report {
             priority: Some(group_lease.candidate.rank.effective())
                 .filter(|_| group_lease.candidate.able || group_lease.candidate.keeps),
             wants,
-            holds: group_lease
-                .holder
-                .held_until(now)
-                .map_or(Duration::ZERO, |until| until.since(now)),
+            holds: holds.or(group_lease.plain_term()).unwrap_or_default(),
             epoch: group_lease.voter.epoch().0,
             vote: vote.filter(|g| now < g.until).map(|g| (g.to, g.until.since(now))),
             gap: group_lease.candidate.gap,

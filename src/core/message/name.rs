@@ -138,6 +138,7 @@ names! {
     VotesNotKept = "votes-not-kept",
     AgreementNotKept = "agreement-not-kept",
     ReloadWaits = "reload-waits",
+    SafetyWaits = "safety-waits",
     Unsettled = "unsettled",
     GateMissing = "gate-missing",
     GateReady = "gate-ready",

@@ -1,0 +1,216 @@
+//! A group changes between plain VRRP, a lease, and a lease with fencing, as when a third host comes
+//! or goes. Clients notice nothing.
+
+#![allow(clippy::print_stdout, reason = "prints the figures")]
+
+use std::fs;
+use std::time::Duration;
+
+use netns_tests::cluster::{conditions, wait_condition};
+use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
+use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
+use netns_tests::{Result, ServiceMonitor, Stamp, wait_until};
+use nix::sys::signal::Signal;
+
+use crate::common::{MS, SECOND};
+
+const LIMIT: Duration = Duration::from_secs(20);
+
+/// How the hosts get a new file.
+#[derive(Clone, Copy, Debug)]
+enum By {
+    Apply,
+    Reload,
+    Restart,
+}
+
+/// Two hosts that serve by plain VRRP, a third one, and a client.
+struct Rig {
+    monitor: ServiceMonitor,
+    cluster: ThreeNodes,
+    holder: usize,
+    began: Stamp,
+    /// The files with two hosts and with three.
+    two: String,
+    three: String,
+}
+
+impl Rig {
+    fn start(label: &str, edit: impl Fn(String) -> String) -> Result<Self> {
+        let mut cluster = ThreeNodes::new(label, Kind::Lease)?;
+        let file = |nodes| edit(cluster.config_of(nodes).replace("safety = \"lease\"\n", ""));
+        let (two, three) = (file(&[0, 1]), file(&[0, 1, 2]));
+        (0..2).try_for_each(|n| cluster.start_with(n, &two))?;
+        let monitor = cluster.monitor(2 * MS)?;
+        monitor.wait_single(SECOND, LIMIT)?;
+        let holder = cluster.wait_holder(LIMIT)?;
+        Ok(Self { monitor, cluster, holder, began: Stamp::now(), two, three })
+    }
+
+    /// Gives the first two hosts a file, beginning with host number `first`.
+    fn load(&mut self, by: By, first: usize, file: &str) -> Result {
+        if let By::Apply = by {
+            let path = self.cluster.hosts[first].write("new.toml", file)?;
+            return self.cluster.ctl(first, &["apply", "--yes", &path.to_string_lossy()]).map(drop);
+        }
+        for n in [first, 1 - first] {
+            if let By::Restart = by {
+                self.cluster.process(n).signal(Signal::SIGQUIT)?;
+                wait_until("the end of vipd", LIMIT, || Ok(!self.cluster.is_running(n)))?;
+                self.cluster.start_with(n, file)?;
+            } else {
+                self.cluster.hosts[n].write("vipd/vipd.toml", file)?;
+                self.cluster.ctl(n, &["reload"])?;
+            }
+            if n == first {
+                wait_condition(self.cluster.vipd(n), "safety-waits", LIMIT)?;
+                self.assert_undisturbed(&format!("{by:?} of host {n}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_third(&mut self, by: By, first: usize) -> Result {
+        let three = self.three.clone();
+        self.cluster.start_with(2, &three)?;
+        wait_condition(self.cluster.vipd(2), "voter-silent", LIMIT)?;
+        self.load(by, first, &three)?;
+        wait_safety(&mut self.cluster, &[0, 1, 2], "lease")?;
+        self.assert_undisturbed(&format!("three hosts by {by:?}"))
+    }
+
+    fn remove_third(&mut self, by: By, first: usize) -> Result {
+        if !matches!(by, By::Apply) {
+            self.cluster.process(2).term()?;
+            wait_until("the stop", LIMIT, || Ok(!self.cluster.is_running(2)))?;
+        }
+        self.load(by, first, &self.two.clone())?;
+        wait_safety(&mut self.cluster, &[0, 1], "vrrp")?;
+        self.assert_undisturbed(&format!("two hosts by {by:?}"))
+    }
+
+    fn assert_undisturbed(&self, what: &str) -> Result {
+        assert_undisturbed(what, &self.monitor, self.cluster.hosts[self.holder].name(), self.began)
+    }
+}
+
+fn wait_safety(cluster: &mut ThreeNodes, hosts: &[usize], safety: &str) -> Result {
+    for n in hosts {
+        let vipd = cluster.vipd(*n);
+        wait_until(&format!("{safety} on host {n}"), LIMIT, || {
+            let waits = conditions(vipd)?.iter().any(|name| name == "safety-waits");
+            Ok(!waits && vipd.status()?["groups"][0]["safety"] == safety)
+        })?;
+    }
+    Ok(())
+}
+
+/// Watches for longer than a gate stays open. `holder` has answered every request since `from`.
+fn assert_undisturbed(what: &str, monitor: &ServiceMonitor, holder: &str, from: Stamp) -> Result {
+    let now = Stamp::now();
+    wait_until("more requests", LIMIT, || Ok(monitor.report(now).asked() > 750))?;
+    let report = monitor.report(from);
+    let lost = report.lost_before(Stamp::now().before(100 * MS));
+    println!("{what}: {lost} of {} lost", report.asked());
+    assert_eq!(report.hosts(), [holder.to_owned()].into(), "{what}");
+    assert_eq!(lost, 0, "{what}: {:?}", report.outages(Duration::ZERO));
+    Ok(())
+}
+
+/// The second time, the hosts have the record of the first lease.
+fn two_hosts_become_three_and_two_again(rig: &mut Rig, by: By) -> Result {
+    for first in [rig.holder, 1 - rig.holder] {
+        rig.add_third(by, first)?;
+        rig.remove_third(by, first)?;
+    }
+    rig.cluster.power_loss(rig.holder)?;
+    rig.cluster.wait_holder_but(Some(rig.holder), LIMIT).map(drop)
+}
+
+#[test]
+fn a_third_host_comes_and_goes_by_apply() -> Result {
+    two_hosts_become_three_and_two_again(&mut Rig::start("byapply", |file| file)?, By::Apply)
+}
+
+#[test]
+fn a_third_host_comes_and_goes_by_reloads() -> Result {
+    two_hosts_become_three_and_two_again(&mut Rig::start("byreload", |file| file)?, By::Reload)
+}
+
+#[test]
+fn a_third_host_comes_and_goes_by_restarts() -> Result {
+    // Long enough for a start on a busy machine.
+    let slow = |file: String| file + "interval = \"400ms\"\n";
+    two_hosts_become_three_and_two_again(&mut Rig::start("byrestart", slow)?, By::Restart)
+}
+
+/// VRRP had opened the gate for three seconds.
+#[test]
+fn once_the_lease_has_begun_two_hosts_never_serve() -> Result {
+    let mut rig = Rig::start("begun", |file| file + "interval = \"1s\"\n")?;
+    let (three, other) = (rig.three.clone(), 1 - rig.holder);
+    rig.cluster.start_with(2, &three)?;
+    wait_condition(rig.cluster.vipd(2), "voter-silent", LIMIT)?;
+    rig.load(By::Apply, other, &three)?;
+    wait_safety(&mut rig.cluster, &[0, 1, 2], "lease")?;
+    for n in [other, 2] {
+        rig.cluster.hosts[rig.holder].cut_between(&rig.cluster.hosts[n])?;
+    }
+    // The next run must not go back to VRRP.
+    rig.cluster.kill(rig.holder);
+    rig.cluster.start_with(rig.holder, &three)?;
+    wait_condition(rig.cluster.vipd(rig.holder), "no-majority", LIMIT)?;
+    let next = rig.monitor.wait_single(4 * SECOND, LIMIT)?;
+    assert_ne!(next, rig.cluster.hosts[rig.holder].name());
+    assert_eq!(rig.monitor.report(rig.began).overlaps(), []);
+    Ok(())
+}
+
+#[test]
+fn a_host_that_is_cut_off_keeps_the_lease_until_an_operator_insists() -> Result {
+    let mut cluster = ThreeNodes::started("keeps", Kind::Lease)?;
+    let holder = cluster.wait_holder(LIMIT)?;
+    let (cut, monitor) = ((holder + 1) % 3, cluster.monitor(2 * MS)?);
+    monitor.wait_single(SECOND, LIMIT)?;
+    let from = Stamp::now();
+    for other in [holder, 3 - holder - cut] {
+        cluster.hosts[cut].cut_between(&cluster.hosts[other])?;
+    }
+    wait_condition(cluster.vipd(cut), "no-majority", LIMIT)?;
+    let plain = cluster.config().replace("safety = \"lease\"", "safety = \"vrrp\"");
+    cluster.hosts[cut].write("vipd/vipd.toml", &plain)?;
+    assert!(!cluster.vipd(cut).ctl(&["reload"])?.status.success());
+    for _ in 0..2 {
+        cluster.kill(cut);
+        cluster.start_with(cut, &plain)?;
+        wait_condition(cluster.vipd(cut), "safety-waits", LIMIT)?;
+        assert_undisturbed("a restart", &monitor, cluster.hosts[holder].name(), from)?;
+    }
+    cluster.ctl(cut, &["reload", "--yes"])?;
+    cluster.vipd(cut).wait_role(GROUP, "active", LIMIT).map(drop)
+}
+
+#[test]
+fn fencing_is_switched_off_and_on() -> Result {
+    let mut rig = FencedCluster::new("onoff", 3, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    (0..3).try_for_each(|n| rig.start(n))?;
+    let (holder, _) = rig.wait_serving(SECOND)?;
+    let (monitor, name) = (rig.cluster.monitor(2 * MS)?, rig.name(holder).to_owned());
+    monitor.wait_single(SECOND / 2, LIMIT)?;
+    let from = Stamp::now();
+    let strict = fs::read_to_string(rig.cluster.hosts[0].dir().join("vipd/vipd.toml"));
+    let strict = strict.expect("the file in force");
+    for safety in ["lease", "lease+fence"] {
+        let file = strict.replace("\"lease+fence\"", &format!("\"{safety}\""));
+        for n in [0, 1, 2] {
+            rig.cluster.hosts[n].write("vipd/vipd.toml", &file)?;
+            rig.cluster.ctl(n, &["reload"])?;
+            assert_undisturbed(&format!("{safety} on host {n}"), &monitor, &name, from)?;
+        }
+    }
+    assert!(rig.events(&[0, 1, 2], "fence-started")?.is_empty());
+    rig.cluster.hosts[holder].cut()?;
+    rig.cluster.wait_holder_but(Some(holder), LIMIT)?;
+    assert_eq!(rig.power_changes(holder).first(), Some(&false), "it was fenced first");
+    Ok(())
+}
