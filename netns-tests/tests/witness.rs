@@ -192,6 +192,34 @@ fn a_witness_uses_a_file_that_is_repaired_and_reloaded() -> Result {
     Ok(())
 }
 
+/// The witness's own file does not have the new node.
+#[test]
+fn a_node_that_replaced_a_dead_one_takes_over_with_the_vote_of_the_witness() -> Result {
+    let mut site = site("witness5")?;
+    let mut witness = Witness::start(&site.tie, &[&site.config])?;
+    let name = holder(&site.watch, 0, &site.hosts)?.name().to_owned();
+    let old = usize::from(site.hosts[1].name() == name);
+    let (dead, ip) = (site.hosts[1 - old].clone(), format!("192.168.34.{}", 133 - old));
+    dead.power_loss()?;
+    let file = site.config.replace(dead.name(), "new").replace(&ip, "192.168.34.139");
+    let new = site.lab.host("new", &["192.168.34.139/24"])?;
+    site.watch.follow(&new)?;
+    let vipd = Vipd::start(&new, &file)?;
+    let path = site.hosts[old].write("new.toml", &file)?;
+    let applied = site.vipds[old].ctl(&["apply", "--yes", &path.to_string_lossy()])?;
+    assert!(applied.status.success(), "{applied:?}");
+    wait_until("a spare host", 20 * SECOND, || Ok(vipd.status()?["groups"][0]["may-fail"] == 1))?;
+
+    // Its next run has no node left to ask, and knows the new one all the same.
+    witness.process.kill()?;
+    let at = site.hosts[old].power_loss()?;
+    site.vipds.clear();
+    witness = Witness::start(&site.tie, &[&site.config])?;
+    assert_eq!(site.watch.wait_event(vip(0), true, at, 20 * SECOND)?.host, "new");
+    drop(witness);
+    Ok(())
+}
+
 #[test]
 fn one_witness_votes_in_two_clusters() -> Result {
     let site = site("witness2")?;

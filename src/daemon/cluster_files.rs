@@ -397,7 +397,7 @@ impl Service {
     fn hosts(&self, config: &Config) -> Vec<(String, Vec<SocketAddr>)> {
         let mut all: Vec<(String, Vec<SocketAddr>)> = Vec::new();
         for config in [config, &*self.files.in_force().config] {
-            // A witness may not write its file.
+            // A witness fetches the file by itself.
             for voter in config.voters().filter(|voter| !voter.witness) {
                 let addresses =
                     voter.addresses().map(|ip: IpAddr| SocketAddr::new(ip, config.port));
@@ -642,14 +642,19 @@ impl Service {
 
     /// The newest applied file of the other hosts, if this one does not have it.
     async fn newest(&self) -> Option<Applied> {
-        let in_force = self.files.in_force();
-        let request = Request::Newer { than: self.files.last().await.map(|last| last.version()) };
-        let others = self.hosts(&in_force.config).into_iter();
-        let others = others.filter(|(name, _)| *name != self.node);
-        let ask = async |(_, addresses): (String, Vec<SocketAddr>)| {
-            ask::<Option<Applied>>(&addresses, &in_force.keys, &request).await.ok().flatten()
-        };
-        let all = join_all(others.map(ask)).await;
-        all.into_iter().flatten().max_by_key(Applied::version)
+        let last = self.files.last().await.map(|last| last.version());
+        newest(&self.files.in_force(), last, &self.node).await
     }
+}
+
+/// The newest applied file that a node other than `me` uses, if it is newer than that version.
+pub(super) async fn newest(in_force: &InForce, than: Option<Version>, me: &str) -> Option<Applied> {
+    let request = Request::Newer { than };
+    let others = in_force.config.nodes.iter().filter(|node| node.name != me);
+    let others = others.map(|node| in_force.addresses(&node.name));
+    let ask = async |addresses: Vec<SocketAddr>| {
+        ask::<Option<Applied>>(&addresses, &in_force.keys, &request).await.ok().flatten()
+    };
+    let all = join_all(others.map(ask)).await;
+    all.into_iter().flatten().max_by_key(Applied::version)
 }

@@ -126,7 +126,10 @@ impl Witness {
         argv.extend([host.name().to_owned(), "--runtime-dir".into(), text(&runtime)]);
         argv.extend(["--state-dir".to_owned(), text(&state)]);
         for (n, config) in configs.iter().enumerate() {
-            let file = host.write(&format!("witness/{n}.toml"), config)?;
+            let (name, dir) = (format!("witness/{n}.toml"), host.dir());
+            // A restart does not change the time of the file.
+            let is_there = std::fs::read_to_string(dir.join(&name)).is_ok_and(|old| old == *config);
+            let file = if is_there { dir.join(&name) } else { host.write(&name, config)? };
             argv.extend(["--config".to_owned(), text(&file)]);
         }
         let argv: Vec<_> = argv.iter().map(String::as_str).collect();

@@ -4,13 +4,14 @@ use std::io;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollTimeout};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::api::{ReloadError, Unavailable};
-use crate::config::Member;
+use crate::config::{Config, Member};
 use crate::core::Node;
 use crate::core::event::{Action, Event, Resume, Secrets};
 use crate::core::status::Status;
@@ -21,14 +22,18 @@ use crate::daemon::messages::{Input, NewConfig, Output};
 use crate::daemon::token::Token;
 use crate::daemon::vote_file::VoteFile;
 use crate::daemon::voter::Voter;
-use crate::daemon::{StartError, io_error, requests};
+use crate::daemon::{StartError, cluster_files, io_error, requests};
 use crate::io::clock::{self, Timer};
 use crate::io::events::EventLog;
 use crate::io::port::Buffers;
 use crate::io::{random, wake};
 use crate::types::{Incarnation, Instant};
 
+use super::applied::AppliedFile;
 use super::{Loaded, Options, Refusal};
+
+/// How often a witness asks for an applied file while a node has another one.
+const FOLLOW: Duration = Duration::from_secs(2);
 
 /// A cluster, as the service runtime sees it.
 pub(super) struct Cluster {
@@ -38,6 +43,9 @@ pub(super) struct Cluster {
     outbox: Mutex<mpsc::Receiver<Output>>,
     membership: Arc<MembershipFile>,
     vote_file: VoteFile,
+    applied: AppliedFile,
+    /// The witness's own file, and the configuration in force.
+    files: Mutex<(Loaded, Arc<Config>)>,
 }
 
 impl Cluster {
@@ -46,9 +54,12 @@ impl Cluster {
         options: &Options,
         loaded: Loaded,
     ) -> Result<(Self, JoinHandle<()>), StartError> {
-        let Loaded { path, config, me, keys, .. } = loaded;
-        let name = config.cluster.clone();
-        let file = FileOnDisk::new(&path, Version::new(&config, Some(&keys)));
+        let name = loaded.config.cluster.clone();
+        let file = FileOnDisk::new(&loaded.path, Version::new(&loaded.config, Some(&loaded.keys)));
+        let applied = AppliedFile::new(&options.state_dir.join(&name));
+        let Loaded { config, me, keys, .. } =
+            applied.read(&loaded).unwrap_or_else(|| loaded.clone());
+        let files = Mutex::new((loaded, Arc::clone(&config)));
         let outdated = options.runtime_dir.join(format!("record-outdated-{name}"));
         let (membership, stored) = MembershipFile::open(&options.state_dir.join(&name), outdated)?;
         // The end of a vote is counted from the boot.
@@ -64,7 +75,8 @@ impl Cluster {
         let voter = Voter::new(Some(keys), run, vote_store, notes.clone());
         let core = CoreThread { node, actions, voter, notes };
         let (inbox, thread) = core.spawn().map_err(io_error("the core thread"))?;
-        Ok((Self { name, file, inbox, outbox: Mutex::new(outbox), membership, vote_file }, thread))
+        let outbox = Mutex::new(outbox);
+        Ok((Self { name, file, inbox, outbox, membership, vote_file, applied, files }, thread))
     }
 
     /// Carries out the orders of the core thread and watches the files, until that thread ends.
@@ -83,23 +95,56 @@ impl Cluster {
         tokio::select! {
             () = orders => {}
             () = self.file.watch() => {}
+            () = self.follow_nodes() => {}
             () = self.membership.watch_disk() => {}
             () = self.vote_file.retry(&self.inbox) => {}
         }
     }
 
-    /// Puts a new file in force; returns what changed.
+    /// Takes the files that operators apply on the nodes. It never ends.
+    async fn follow_nodes(&self) {
+        loop {
+            tokio::time::sleep(FOLLOW).await;
+            let Ok(status) = requests::ask(&self.inbox, Input::Status).await else { continue };
+            let mut voters = status.voting.iter().flat_map(|voting| &voting.voters);
+            if !voters.any(|voter| voter.alive && voter.same_configuration == Some(false)) {
+                continue;
+            }
+            let mut files = self.files.lock().await;
+            let (own, in_force) = &mut *files;
+            if let Some(new) = self.applied.fetch(own, in_force).await
+                && let Ok(changes) = self.switch(new, in_force).await
+            {
+                tracing::info!(changes = changes.join("; "), "this witness took an applied file");
+            }
+        }
+    }
+
+    /// Puts the witness's own file in force, unless an applied one is later. Returns what changed.
     pub(super) async fn reload(&self, loaded: Loaded) -> Result<Vec<String>, ReloadError> {
-        let Loaded { path, config, keys, .. } = loaded;
-        if config.cluster != self.name {
-            let (was, is) = (self.name.clone(), config.cluster.clone());
+        if loaded.config.cluster != self.name {
+            let (path, was, is) = (loaded.path, self.name.clone(), loaded.config.cluster.clone());
             return Err(ReloadError::Refused(Refusal::Renamed { path, was, is }.to_string()));
         }
-        let version = Version::new(&config, Some(&keys));
+        let mut files = self.files.lock().await;
+        let (own, in_force) = &mut *files;
+        let (applied, file) = (self.applied.clone(), loaded.clone());
+        let later = cluster_files::read(move || Ok(applied.read(&file))).await.flatten();
+        let changes = self.switch(later.unwrap_or_else(|| loaded.clone()), in_force).await?;
+        self.file.set_loaded(Version::new(&loaded.config, Some(&loaded.keys)));
+        *own = loaded;
+        Ok(changes)
+    }
+
+    async fn switch(
+        &self,
+        Loaded { config, keys, .. }: Loaded,
+        in_force: &mut Arc<Config>,
+    ) -> Result<Vec<String>, ReloadError> {
         let (vote_store, secrets) = (self.vote_file.renew(&config), Secrets::default());
+        *in_force = Arc::clone(&config);
         let new = NewConfig { config, secrets, keys: Some(keys), vote_store, text: String::new() };
         let changes = requests::ask(&self.inbox, |to| Input::Reload(Box::new(new), to)).await?;
-        self.file.set_loaded(version);
         Ok(changes.iter().map(|change| format!("cluster {}: {change}", self.name)).collect())
     }
 

@@ -1,8 +1,9 @@
 //! `vipd --witness`: votes in one or more clusters, and never holds an address.
 //!
 //! For each file, a [`cluster`] runs a node without groups in a thread of its own. The [`service`]
-//! runtime does the rest. A witness needs no capability: it only uses UDP sockets and files.
+//! runtime does the rest. A witness needs no capability: it only uses sockets and files.
 
+mod applied;
 mod cluster;
 mod service;
 
@@ -75,6 +76,7 @@ impl Refusal {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Loaded {
     path: PathBuf,
     config: Arc<Config>,
