@@ -12,7 +12,7 @@ use crate::kit::{order, reload};
 use vipd::api::reloading::check_reload;
 use vipd::config::Config;
 use vipd::core::decisions::{About, Decisions};
-use vipd::core::event::{Event, Resume};
+use vipd::core::event::{Event, FenceEvent, Resume};
 use vipd::core::lease::OpenGate;
 use vipd::core::message::Name;
 use vipd::core::status::{AddressStatus, Role, Status};
@@ -528,6 +528,19 @@ fn a_reload_of_many_addresses_is_quick() {
 
 fn status(text: &str) -> Status {
     Rig::of(parse(text)).status()
+}
+
+#[test]
+fn a_confirmed_node_leaves_no_deadline_behind_when_it_is_removed() {
+    let leased = edit_text(FILE, LEASE);
+    let mut rig = start_node(&leased);
+    rig.step(Event::Fence(FenceEvent::Confirm(VoterIx(2))));
+    rig.reload(&leased.replace("hap3", "hap4"));
+    for _ in 0..1000 {
+        rig.now = rig.host.deadline().unwrap().max(rig.now);
+        rig.step(Event::Tick);
+    }
+    assert!(rig.host.deadline() > Some(rig.now));
 }
 
 #[test]

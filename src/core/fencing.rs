@@ -231,6 +231,7 @@ impl Fencing {
         out: &mut Vec<Action>,
     ) -> Option<Voters> {
         if self.targets.is_empty() && !host.config().can_fence() {
+            (self.due, self.fence_lease_due) = (None, None);
             return None;
         }
         self.update_reachability(host, now);

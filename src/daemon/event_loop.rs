@@ -265,7 +265,9 @@ impl Shell {
     fn turn(&mut self, node: &mut Node, scratch: &mut Scratch) {
         let peer_tick = self.voter.deadline();
         let keepalive = self.keepalive.deadline();
-        self.arm(node.deadline().into_iter().chain(peer_tick).chain(keepalive).min());
+        // A deadline that a tick has not ended is a defect. It must not keep this thread busy.
+        let due = node.deadline().map(|at| if at < self.now { self.now + PROMPT / 2 } else { at });
+        self.arm(due.into_iter().chain(peer_tick).chain(keepalive).min());
         self.pause_in_flood();
         let mut patience = EpollTimeout::NONE;
         for _ in 0..ROUNDS {
