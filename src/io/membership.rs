@@ -11,7 +11,7 @@
 use std::fs;
 use std::io;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -126,15 +126,19 @@ impl MembershipRecord {
     /// Opens the valid file, and returns the one that was valid before.
     fn open_current(&self) -> Option<fs::File> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut current, fs::File::open(&self.path).ok())
+        // With the right to write, which a hard link of a backup may lose later.
+        let _ = fs::set_permissions(&self.path, fs::Permissions::from_mode(0o600));
+        let file = fs::File::options().write(true).open(&self.path);
+        std::mem::replace(&mut current, file.or_else(|_| fs::File::open(&self.path)).ok())
     }
 
     /// Empties the file that was just replaced, if it still has a name somewhere.
     fn empty_replaced(&self) {
         let has_name = |old: &fs::File| old.metadata().is_ok_and(|meta| meta.nlink() > 0);
         let Some(old) = self.open_current().filter(has_name) else { return };
-        let emptied = fs::File::create(format!("/proc/self/fd/{}", old.as_raw_fd()));
-        if let Err(error) = emptied.and_then(|old| old.sync_all()) {
+        // It is not open for writing if the disk was read-only at the start.
+        let reopen = |_| fs::File::create(format!("/proc/self/fd/{}", old.as_raw_fd())).map(drop);
+        if let Err(error) = old.set_len(0).or_else(reopen).and_then(|()| old.sync_all()) {
             let path = self.path.display();
             tracing::warn!(
                 "cannot empty an outdated copy of {path}, which somebody moved or hard-linked: \
