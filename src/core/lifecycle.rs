@@ -17,6 +17,8 @@ use super::status::Condition;
 
 /// How long a stop may take in addition to the stop timeouts of the proxies.
 const STOP_LIMIT: Duration = Duration::from_secs(6);
+/// How long a restart may take with plain VRRP: as long as with the default lease.
+const PLAIN_RESTART: Duration = Duration::from_millis(600);
 
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
@@ -124,6 +126,7 @@ impl Lifecycle {
         }
         // The next run needs time to start.
         self.phase = Phase::Restarting { since: now };
+        host.each_group(out, |group, out| group.prepare_restart(now, PLAIN_RESTART, out));
         host.with_lease(out, |lease, out| lease.renew_for_restart(now, out));
     }
 

@@ -230,6 +230,7 @@ impl Scene {
             | Payload::Drill
             | Payload::Lend
             | Payload::Borrowed
+            | Payload::Restarting
             | Payload::ConfigHash { .. }
             | Payload::Decision(_)
             | Payload::FencingNote { .. }

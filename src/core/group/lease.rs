@@ -1,7 +1,9 @@
 //! Groups that are held by lease, and the kernel's gate for all groups.
 
+use std::time::Duration;
+
 use crate::config::Safety;
-use crate::types::{Centis, Instant, Priority};
+use crate::types::{Centis, Instant, Priority, Version};
 
 use super::super::Out;
 use super::super::event::Action;
@@ -115,6 +117,21 @@ impl Group {
         self.resumed_until = None;
         self.become_active(now, Reason::Resumed, out);
         self.addresses.announce_again(now);
+    }
+
+    /// Lets the other routers wait at least `time` for the next advert, so that a restart of vipd
+    /// moves nothing. They learn the interval from each advert (RFC 9568 §6.4.2); version 2 does not.
+    pub(crate) fn prepare_restart(&mut self, now: Instant, time: Duration, out: &mut Out<'_>) {
+        let centis = time.as_millis().div_ceil(10 * u128::from(GATE_INTERVALS));
+        let interval = u16::try_from(centis).ok().and_then(Centis::new);
+        let is_plain_holder = self.is_active() && !self.is_leased();
+        let longer = interval.filter(|interval| *interval > self.config.interval);
+        if let Some(interval) =
+            longer.filter(|_| is_plain_holder && self.config.version == Version::V3)
+        {
+            self.config.interval = interval;
+            self.configure_elections(now, out);
+        }
     }
 
     /// Whether the group will be held by lease after a restart with new settings.

@@ -6,7 +6,7 @@ use crate::wire::peer::{Denial, Entry, Payload};
 
 use super::super::event::Action;
 use super::peers::NotCompared;
-use super::{GroupLease, Lease, LeaseKey, VoteRequest};
+use super::{Grant, GroupLease, Lease, LeaseKey, VoteRequest};
 
 impl Lease {
     pub(super) fn request_votes(&mut self, now: Instant, group: LeaseKey, out: &mut Vec<Action>) {
@@ -35,7 +35,9 @@ impl Lease {
             group_lease.replaced = NotCompared(Some(other));
         }
         group_lease.request_sent(now);
-        let restart = restart || group_lease.holder.requests_longer_than(self.terms.term);
+        let stays_long = self.normal_terms_from.is_none_or(|at| now < at);
+        let restart =
+            restart || stays_long && group_lease.holder.requests_longer_than(self.terms.term);
         let term = if restart { self.terms.restart } else { self.terms.term };
         let round = group_lease.holder.begin_round(now, term);
         let requested = group_lease.raised_epoch.map_or(group_lease.epoch, |(_, epoch)| epoch);
@@ -77,8 +79,31 @@ impl Lease {
         }
     }
 
-    /// Renews every held lease for as long as a restart of this daemon may take.
+    /// Renews every held lease for as long as a restart of this daemon may take. Other holders do the
+    /// same if they need this vote.
     pub fn renew_for_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
+        self.normal_terms_from = None;
+        self.request_long_terms(now, out);
+        if self.needed_grants(now).next().is_some() {
+            let entry = Entry::general(Payload::Restarting);
+            out.extend(self.other_voters().map(|to| Action::Send { to, entry }));
+        }
+    }
+
+    /// A voter that the majority needs is about to restart.
+    pub(super) fn renew_for_other_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
+        self.normal_terms_from = Some(now + self.terms.renew);
+        self.request_long_terms(now, out);
+    }
+
+    /// The votes that this voter has granted to other nodes, if they have no majority without it.
+    fn needed_grants(&self, now: Instant) -> impl Iterator<Item = Grant> {
+        let is_needed = !self.quorum.has(self.voting_hosts(now).without(self.me));
+        let grants = self.voters().filter_map(move |(_, voter)| voter.grant(now));
+        grants.filter(move |grant| is_needed && grant.to != self.me)
+    }
+
+    fn request_long_terms(&mut self, now: Instant, out: &mut Vec<Action>) {
         let held: Vec<_> = self
             .group_leases
             .iter()
@@ -90,10 +115,12 @@ impl Lease {
         }
     }
 
-    /// Whether every held lease was renewed for a restart since `since`.
+    /// Whether every lease that depends on this daemon was renewed for a restart since `since`.
     pub fn is_renewed(&self, since: Instant) -> bool {
         let mut held = self.group_leases.values().filter(|lease| lease.is_held(since));
-        held.all(|lease| lease.holder.until() >= since + self.terms.restart)
+        let until = since + self.terms.restart;
+        held.all(|lease| lease.holder.until() >= until)
+            && self.needed_grants(since).all(|grant| grant.until >= until)
     }
 
     /// Sends the addresses of a list to a voter that does not know it, and repeats the request.

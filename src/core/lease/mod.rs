@@ -118,6 +118,8 @@ pub struct Lease {
     /// Whether silent hosts keep their votes.
     fixed_voters: bool,
     is_stopping: bool,
+    /// After longer terms for the restart of another voter: from then on, they are normal again.
+    normal_terms_from: Option<Instant>,
     confirmations: confirmation::Confirmations,
     listening: confirmation::Listening,
     /// After how long this host's watchdog resets it; `None` while it is not armed.
@@ -181,6 +183,7 @@ impl Lease {
             proposing: membership::Proposing::default(),
             fixed_voters: setup.fixed_voters,
             is_stopping: false,
+            normal_terms_from: None,
             confirmations: confirmation::Confirmations::default(),
             listening: confirmation::Listening::No,
             watchdog: None,

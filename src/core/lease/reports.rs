@@ -71,6 +71,7 @@ impl Lease {
             | Payload::Unresolved(_)
             | Payload::Moved(_)
             | Payload::Borrowed
+            | Payload::Restarting
             | Payload::AdvertSource(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }

@@ -31,7 +31,7 @@
 //! 23 fencing turn   length 4
 //! 24 advert source  4 or 6, and its bytes
 //! 25 confirmed off  voter 1
-//! 14 stopped, 19 drill, 21 lend, 22 borrowed   nothing
+//! 14 stopped, 19 drill, 21 lend, 22 borrowed, 26 restarting   nothing
 //! ```
 //!
 //! A request id is gate 16, round 8. If it is the same as in the entry before, it is left out and bit
@@ -89,6 +89,7 @@ const BORROWED: u8 = 22;
 const FENCING_TURN: u8 = 23;
 const ADVERT_SOURCE: u8 = 24;
 const CONFIRMED_OFF: u8 = 25;
+const RESTARTING: u8 = 26;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -239,6 +240,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
         Payload::Drill => out.push(DRILL),
         Payload::Lend => out.push(LEND),
         Payload::Borrowed => out.push(BORROWED),
+        Payload::Restarting => out.push(RESTARTING),
         Payload::ConfigHash { name, value } => {
             out.push(CONFIG_HASH);
             out.extend(name.to_be_bytes());
@@ -537,6 +539,7 @@ impl Input<'_> {
             DRILL => Payload::Drill,
             LEND => Payload::Lend,
             BORROWED => Payload::Borrowed,
+            RESTARTING => Payload::Restarting,
             CONFIG_HASH => Payload::ConfigHash { name: self.u32()?, value: self.u64()? },
             DECISION => Payload::Decision(decisions::take(self)?),
             FENCING_NOTE => {
@@ -741,6 +744,7 @@ mod tests {
             Just(Payload::Stopped),
             Just(Payload::Lend),
             Just(Payload::Borrowed),
+            Just(Payload::Restarting),
             Just(Payload::Drill),
             (voter(), any::<u128>())
                 .prop_map(|(node, id)| Payload::Fenced { node, id: GateId(id) }),

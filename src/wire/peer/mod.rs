@@ -202,6 +202,9 @@ pub enum Payload {
     Lend,
     /// The sender has the receiver's vote.
     Borrowed,
+    /// The sender is about to restart, and the majority needs its vote. Holders renew their leases for
+    /// as long as that may take.
+    Restarting,
 }
 
 /// Some of the addresses of a list. A voter that has received all of them knows the list, because

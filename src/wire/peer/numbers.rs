@@ -63,6 +63,7 @@ impl Message {
                 | Payload::Addresses(_)
                 | Payload::Lend
                 | Payload::Borrowed
+                | Payload::Restarting
                 | Payload::AdvertSource(_)
                 | Payload::FencingTurn { .. } => {}
             }

@@ -375,6 +375,9 @@ fn restarted(world: &mut World) {
     // A slow disk may still be storing the first record.
     world.run_until(2000 * MS, |w| w.hosts[holder].stored.record.record.is_some());
     let opened = world.oracle.opened;
+    if (world.shape.nodes, world.shape.witnesses) == (3, 0) && world.random.chance(30) {
+        return restarted_beside_a_dead_host(world, holder);
+    }
     let soon = if world.random.chance(50) {
         // The daemon asks for more time before it ends. The next run may take almost as long to
         // start.
@@ -390,6 +393,21 @@ fn restarted(world: &mut World) {
     if gone || world.oracle.opened != opened {
         world.fail("the group moved while its holder was restarted");
     }
+}
+
+/// The holder needs the vote of the host that restarts. Afterwards a failover is as fast as before.
+fn restarted_beside_a_dead_host(world: &mut World, holder: usize) {
+    let (other, dead) = ((holder + 1) % 3, (holder + 2) % 3);
+    world.power_off(dead);
+    serves_on(world, holder, 1000 * MS, "a host fails");
+    world.deliver(other, Event::Restart);
+    let soon = world.random.between(60, 450) * MS;
+    world.schedule(other, soon, Arrival::Start);
+    world.schedule(dead, 1500 * MS, Arrival::PowerOn);
+    serves_on(world, holder, 3000 * MS, "the only other voter restarts");
+    world.power_off(holder);
+    let limit = world.vote() + 100 * MS;
+    world.expect(limit, |w| w.holder().is_some(), "the lease is still longer after the restart");
 }
 
 fn moved(world: &mut World) {
