@@ -51,7 +51,7 @@ pub enum Entry {
         /// When it arrived.
         at: Instant,
     },
-    /// It started without its earlier votes, so it has forgotten the epochs.
+    /// Its lease began without the earlier votes, so it has forgotten the epochs.
     VotesLost(Instant),
 }
 

@@ -29,6 +29,8 @@ pub struct Tracer {
     released: BTreeMap<ListId, u64>,
     /// The last message of each other node.
     heard: BTreeMap<VoterIx, Entry>,
+    /// Whether the node had no lease before the reload that it handles now.
+    had_no_lease: bool,
     sweep_at: Instant,
     entries: Vec<Entry>,
 }
@@ -39,6 +41,7 @@ impl Tracer {
         if matches!(event, Event::Reload(..)) {
             // The voters may get other numbers.
             self.end(now, |(_, voter), _| voter.is_some());
+            self.had_no_lease = node.host().lease().is_none();
         }
         let Event::Peer(from, message) = event else { return };
         if let Some(gate) = message.head.gate {
@@ -58,6 +61,9 @@ impl Tracer {
         node: &Node,
         actions: &[Action],
     ) -> Option<(GateId, Vec<Entry>)> {
+        if std::mem::take(&mut self.had_no_lease) && node.host().lease().is_some() {
+            self.entries.push(Entry::VotesLost(now));
+        }
         for action in actions {
             if let Action::Gate { group, until: Some(until) } = action {
                 self.lease(now, node, *group, *until);
