@@ -567,6 +567,12 @@ fn only_a_silent_node_makes_a_change_to_plain_vrrp_dangerous() {
         let new = if stays { &parse(FILE) } else { &replaced };
         assert_eq!(check_reload(&leased, new).is_ok(), expected, "{is_heard} {is_stopped} {stays}");
     }
+    let mut leased = status(&edit_text(FILE, LEASE));
+    leased.voting.iter_mut().flat_map(|voting| &mut voting.voters).for_each(|v| v.alive = true);
+    let mut new = parse(FILE);
+    assert_eq!(check_reload(&leased, &new), Ok(()));
+    new.secret = None;
+    assert!(check_reload(&leased, &new).is_err(), "it could not hear the others any more");
 }
 
 #[test]

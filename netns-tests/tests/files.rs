@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use netns_tests::cluster::{conditions, printed, wait_condition};
-use netns_tests::three_nodes::{Kind, ThreeNodes};
+use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
 use netns_tests::{Result, pause, wait_until};
 
 use crate::common::{MS, SECOND};
@@ -219,6 +219,26 @@ fn after_a_killed_vipd_was_applying_a_file_all_hosts_have_the_same() -> Result {
     Ok(())
 }
 
+/// The hosts have seen its file before, and the last applied one removes this host.
+#[test]
+fn a_removed_host_can_be_installed_and_added_again_by_hand() -> Result {
+    let mut cluster = started("again")?;
+    let (three, two) = (cluster.config(), cluster.config_of(&[0, 1]));
+    apply(&mut cluster, &two.replace("\"lease\"", "\"vrrp\""), &[])?;
+    wait_until("the stop", FOLLOW, || Ok(!cluster.is_running(2)))?;
+    fs::remove_dir_all(cluster.hosts[2].dir().join("state")).expect("its state");
+    cluster.start(2)?;
+    wait_condition(cluster.vipd(2), "file-not-taken", FOLLOW)?;
+    for n in [0, 1] {
+        cluster.hosts[n].write("vipd/vipd.toml", &three)?;
+        cluster.ctl(n, &["reload"])?;
+    }
+    wait_until("three voters", FOLLOW, || {
+        Ok(cluster.vipd(2).status()?["groups"][0]["may-fail"] == 1)
+    })
+    .map(drop)
+}
+
 /// An operator takes two healthy hosts for dead, on a host that is cut off.
 #[test]
 fn hosts_that_were_removed_while_they_served_keep_their_file() -> Result {
@@ -233,13 +253,18 @@ fn hosts_that_were_removed_while_they_served_keep_their_file() -> Result {
     let alone = old.split("\n\n").filter(is_kept).collect::<Vec<_>>().join("\n\n");
     let alone = alone.replace("safety = \"lease\"", "safety = \"vrrp\"");
     let file = cluster.hosts[cut].write("new.toml", &alone)?;
-    cluster.ctl(cut, &["apply", "--yes", &file.to_string_lossy()])?;
+    wait_condition(cluster.vipd(cut), "no-majority", FOLLOW)?;
+    let apply = ["apply", "--yes", &file.to_string_lossy()];
+    assert!(!cluster.vipd(cut).ctl(&apply)?.status.success(), "the others may serve");
+    let others = [holder, 3 - holder - cut].map(|n| cluster.hosts[n].name().to_owned());
+    cluster.ctl(cut, &["fence", "confirm", "--yes", &others[0], &others[1]])?;
+    cluster.vipd(cut).wait_role(GROUP, "active", FOLLOW)?;
+    cluster.ctl(cut, &apply)?;
     assert_eq!(stored(&cluster, cut), alone);
     cluster.hosts[cut].heal()?;
     wait_until("the old file on the host that was cut off", 2 * FOLLOW, || {
         Ok(stored(&cluster, cut) == old)
     })?;
     wait_same(&mut cluster, 10 * SECOND)?;
-    assert_eq!(cluster.wait_holder(10 * SECOND)?, holder);
-    Ok(())
+    cluster.wait_holder(10 * SECOND).map(drop)
 }

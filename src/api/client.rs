@@ -257,9 +257,10 @@ impl Client {
         asked: &ApplyRequest,
         file: &str,
     ) -> Result<ApplyReport, ClientError> {
-        let ApplyRequest { dry_run, overwrite, by } = asked;
+        let ApplyRequest { dry_run, overwrite, base, by } = asked;
+        let base = base.map_or_else(String::new, |base| format!("&base={base}"));
         let by = by.as_deref().map_or_else(String::new, |by| format!("&by={}", percent(by)));
-        let path = format!("/v1/apply?dry-run={dry_run}&overwrite={overwrite}{by}");
+        let path = format!("/v1/apply?dry-run={dry_run}&overwrite={overwrite}{base}{by}");
         self.send(Method::POST, &path, file.to_owned().into(), HOSTS_LIMIT).await
     }
 

@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{self, Config, Safety};
-use crate::core::status::VotingStatus;
+use crate::core::status::{GroupStatus, VotingStatus};
 
-use super::reloading::check_leaving_voters;
+use super::reloading::{check_leaving_borrowers, check_leaving_voters};
 
 /// How many earlier files a host recognises. A host that missed more of them keeps its file, and
 /// reports that.
@@ -139,6 +139,9 @@ pub struct ApplyRequest {
     pub dry_run: bool,
     /// Also replace files that were edited on other hosts.
     pub overwrite: bool,
+    /// [`Config::file_hash`] of the file that the operator started from. If another one is in force
+    /// by now, the new file is refused, because it would undo that change.
+    pub base: Option<u64>,
     /// Who applies it.
     pub by: Option<String>,
 }
@@ -160,7 +163,10 @@ pub struct Invitation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ApplyReport {
-    /// The differences to the file in force.
+    /// [`Config::file_hash`] of the file that was in force.
+    #[serde(default)]
+    pub base: u64,
+    /// The differences to that file.
     pub changes: Vec<String>,
     /// What clients notice; empty if they notice nothing.
     pub costs: Vec<String>,
@@ -223,6 +229,8 @@ pub struct Plan<'a> {
     pub hosts: &'a [Answer],
     /// The voters as this host sees them, if the file in force has a lease.
     pub voting: Option<&'a VotingStatus>,
+    /// The groups as this host sees them.
+    pub groups: &'a [GroupStatus],
     /// Whether to replace files that were edited.
     pub overwrite: bool,
 }
@@ -241,9 +249,16 @@ impl Plan<'_> {
             return Err(format!("this file cannot be used on every host\n{}", failed.join("\n")));
         }
         self.check_majority()?;
+        if let Some((group, holder)) = self.moving_groups().find(|(g, _)| g.may_fail == Some(0)) {
+            return Err(format!(
+                "{holder} serves {0} and is not in this file, but no other host could take over \
+                 now. `vipctl explain {0}` says why",
+                group.name
+            ));
+        }
         let changes = config::changes(self.old, self.new);
         let changes = changes.iter().map(ToString::to_string).collect();
-        Ok(ApplyReport { changes, costs: self.costs(), hosts })
+        Ok(ApplyReport { base: self.old.file_hash(), changes, costs: self.costs(), hosts })
     }
 
     fn prospect(&self, (name, answer): &Answer, offered: &Applied) -> FileOfHost {
@@ -267,9 +282,17 @@ impl Plan<'_> {
         FileOfHost { name: name.clone(), state, details, text: None }
     }
 
-    /// Refuses a file with which nobody could serve.
+    /// The groups that stay while their holder leaves, with that holder.
+    fn moving_groups(&self) -> impl Iterator<Item = (&GroupStatus, &str)> {
+        let staying =
+            self.groups.iter().filter(|g| self.new.groups.iter().any(|is| is.name == g.name));
+        let held = staying.filter_map(|group| Some((group, group.active.as_deref()?)));
+        held.filter(|(_, by)| self.old.node_ix(by).is_some() && self.new.node_ix(by).is_none())
+    }
+
+    /// Refuses a file with which nobody could serve, or two hosts.
     fn check_majority(&self) -> Result<(), String> {
-        if !self.new.needs_lease() {
+        if !self.new.needs_lease() && self.groups.iter().all(|group| group.lease.is_none()) {
             return Ok(());
         }
         let is_heard = |name: &str| {
@@ -289,27 +312,36 @@ impl Plan<'_> {
                 Ok(())
             } else {
                 Err(format!(
-                    "the lease of this file could not begin: that needs every host once, \
-                     and vipd does not answer on {silent}. Start it there"
+                    "the lease of this file could not begin: every host must have been heard \
+                     once, and vipd does not answer on {silent}. Start it there"
                 ))
             };
         };
         if voting.settled && voting.needs_confirmation {
             let silent = silent(self.old);
             return Err(format!(
-                "nobody could serve with this file, because vipd does not answer on {silent}. Start \
-                 it there. If you have verified that it is off, run `vipctl fence confirm {silent}`"
+                "this host has no majority, because vipd does not answer on {silent}, which may still \
+                 serve. Start it there. If you have verified that it is off, run `vipctl fence \
+                 confirm {silent}` first"
             ));
         }
-        check_leaving_voters(voting, self.new)
+        // Hosts that leave are stopped first, so plain VRRP needs none of their votes.
+        let check =
+            if self.new.needs_lease() { check_leaving_voters } else { check_leaving_borrowers };
+        check(voting, self.new)
     }
 
     /// What clients notice.
     fn costs(&self) -> Vec<String> {
         let Self { old, new, .. } = self;
         let mut costs = costs(old, new);
+        costs.extend(self.moving_groups().map(|(group, holder)| {
+            format!("{} moves away from {holder}: its connections are cut", group.name)
+        }));
         let silent = self.hosts.iter().filter(|(_, file)| file.is_err());
-        let silent: Vec<_> = silent.map(|(name, _)| name.as_str()).collect();
+        // A new host is given its file.
+        let silent = silent.map(|(name, _)| name.as_str());
+        let silent: Vec<_> = silent.filter(|name| old.node_ix(name).is_some()).collect();
         if (&old.cluster, old.port) != (&new.cluster, new.port) && !silent.is_empty() {
             costs.push(format!(
                 "{} does not answer, and cannot fetch a file with another cluster name or port \
@@ -318,7 +350,7 @@ impl Plan<'_> {
             ));
         }
         // Without a lease, they may serve beside the others.
-        if !new.needs_lease() && old.voters().any(|voter| silent.contains(&voter.name)) {
+        if !new.needs_lease() && !silent.is_empty() {
             costs.push(format!(
                 "{} does not answer. If it still runs, two hosts may serve the same address: make \
                  sure that it is off, and stays off until it has the new file",
@@ -375,7 +407,7 @@ pub fn replaced(known: impl IntoIterator<Item = u64>, last: Option<&Applied>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::status::Majority;
+    use crate::core::status::{LeaseStatus, Majority};
 
     const FILE: &str = "cluster = { name = \"lb\", secret = \"/etc/vipd/secret\" }
         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"
@@ -445,6 +477,15 @@ mod tests {
         silent: &[&str],
         problem: Option<&str>,
     ) -> Result<ApplyReport, String> {
+        plan_with_groups((voting, &[]), new, silent, problem)
+    }
+
+    fn plan_with_groups(
+        (voting, groups): (Option<&VotingStatus>, &[GroupStatus]),
+        new: &str,
+        silent: &[&str],
+        problem: Option<&str>,
+    ) -> Result<ApplyReport, String> {
         let parse = |text: &str| config::parse(text).unwrap().0;
         let (old, new_config) = (parse(FILE), parse(new));
         let host = |name: &str| {
@@ -462,7 +503,7 @@ mod tests {
         names.dedup();
         let hosts: Vec<_> = names.into_iter().map(host).collect();
         let offered = applied(1, new_config.file_hash(), &[old.file_hash()]);
-        Plan { old: &old, new: &new_config, hosts: &hosts, voting, overwrite: false }
+        Plan { old: &old, new: &new_config, hosts: &hosts, voting, groups, overwrite: false }
             .report(&offered)
     }
 
@@ -492,7 +533,7 @@ mod tests {
         let states: Vec<_> = report.hosts.iter().map(|host| host.state).collect();
         assert_eq!(states, [FileState::Takes, FileState::Takes, FileState::NoAnswer]);
         let why = plan(&preempt, &["hap2", "hap3"], None).unwrap_err();
-        assert!(why.starts_with("nobody could serve"), "{why}");
+        assert!(why.contains("fence confirm hap2 hap3"), "{why}");
         let why = plan(&preempt, &[], Some("no interface eth7")).unwrap_err();
         assert!(why.contains("hap2: no interface eth7"), "{why}");
     }
@@ -508,6 +549,31 @@ mod tests {
         // The first lease needs every host.
         assert!(plan_with(None, FILE, &[], None).is_ok());
         assert!(plan_with(None, FILE, &["hap3"], None).is_err());
+    }
+
+    #[test]
+    fn a_host_leaves_only_if_the_others_can_serve_without_it() {
+        let two = FILE.replace("[[node]]\nname = \"hap3\"\naddress = \"192.168.34.134\"\n", "");
+        let plan = |voting: &VotingStatus, holder: Option<&str>, may_fail, silent: &[&str]| {
+            let group = GroupStatus {
+                name: "postgres".to_owned(),
+                active: holder.map(str::to_owned),
+                may_fail,
+                lease: Some(LeaseStatus::default()),
+                ..GroupStatus::default()
+            };
+            let report = plan_with_groups((Some(voting), &[group]), &two, silent, None);
+            report.ok().map(|report| report.costs.len())
+        };
+        let all = voting(&["hap1", "hap2", "hap3"], 2);
+        assert_eq!(plan(&all, Some("hap1"), Some(1), &[]), Some(1));
+        assert_eq!(plan(&all, Some("hap3"), Some(1), &[]), Some(2), "the address moves");
+        assert_eq!(plan(&all, Some("hap3"), Some(0), &[]), None, "nobody could take over");
+        assert_eq!(plan(&voting(&[], 1), None, None, &["hap3"]), None, "it has the only vote");
+        let mut two_voters = voting(&["hap1", "hap2"], 2);
+        assert!(plan(&two_voters, Some("hap1"), Some(0), &["hap3"]).is_some());
+        two_voters.silent_borrowers.push("hap3".to_owned());
+        assert_eq!(plan(&two_voters, None, None, &["hap3"]), None, "it has a lent vote");
     }
 
     #[test]

@@ -115,8 +115,12 @@ pub trait Backend: Send + Sync + 'static {
     ///
     /// # Errors
     /// The file cannot have the new host, or the cluster has no secret.
-    fn invite(&self, _edit: Edit, _by: Option<String>) -> Result<Invitation, ReloadError> {
-        only_nodes()
+    fn invite(
+        &self,
+        _edit: Edit,
+        _by: Option<String>,
+    ) -> impl Future<Output = Result<Invitation, ReloadError>> + Send {
+        async { only_nodes() }
     }
 
     /// The recent events.

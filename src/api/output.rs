@@ -340,7 +340,7 @@ pub struct Apply {
 impl Apply {
     /// A file that was applied at `time`.
     pub fn new(report: ApplyReport, time: Timestamp) -> Self {
-        let ApplyReport { changes, costs, hosts } = report;
+        let ApplyReport { changes, costs, hosts, base: _ } = report;
         Self { format: FORMAT, time, changes, costs, hosts }
     }
 }

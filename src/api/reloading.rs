@@ -24,17 +24,23 @@ pub fn check_reload(status: &Status, new: &Config) -> Result<(), String> {
     let groups: Vec<_> =
         status.groups.iter().filter(loses_lease).map(|g| g.name.as_str()).collect();
     let stays = |name: &str| new.nodes.iter().any(|node| node.name == name);
-    // A node that leaves cannot serve while the others have a majority.
     let may_serve = |v: &&VoterStatus| {
-        !v.witness && !v.alive && !v.stopped && (stays(&v.name) || voting.needs_confirmation)
+        if stays(&v.name) {
+            !v.me && (!v.alive || !new.has_channel())
+        } else {
+            // A node that leaves cannot serve while the others have a majority.
+            !v.witness && !v.alive && !v.stopped && voting.needs_confirmation
+        }
     };
-    let silent: Vec<_> = voting.voters.iter().filter(may_serve).map(|v| v.name.as_str()).collect();
-    if !silent.is_empty() && !groups.is_empty() {
-        let (groups, silent) = (groups.join(", "), silent.join(", "));
+    let others: Vec<_> = voting.voters.iter().filter(may_serve).map(|v| v.name.as_str()).collect();
+    if !others.is_empty() && !groups.is_empty() {
+        let (groups, others) = (groups.join(", "), others.join(", "));
+        let why =
+            if new.has_channel() { "vipd does not answer there" } else { "it has no `secret`" };
         return Err(format!(
-            "the new file has safety = \"vrrp\" for {groups}, and vipd does not answer on \
-             {silent}. If it still runs there, two hosts can serve these addresses at the same \
-             time. Make sure that it is stopped, then run `vipctl reload --yes` here"
+            "the new file has safety = \"vrrp\" for {groups}, and this host cannot wait until \
+             {others} has it too, because {why}. Two hosts could serve at the same time. Stop vipd \
+             on {others}, run `vipctl reload --yes` here, then start vipd there with the new file"
         ));
     }
     if new.needs_lease() || !groups.is_empty() { check_leaving_voters(voting, new) } else { Ok(()) }
@@ -42,7 +48,11 @@ pub fn check_reload(status: &Status, new: &Config) -> Result<(), String> {
 
 /// A host exchanges votes only with the hosts of its file, and the voters choose the next ones. So a
 /// majority of them must stay in the file.
-pub(super) fn check_leaving_voters(voting: &VotingStatus, new: &Config) -> Result<(), String> {
+///
+/// # Errors
+/// Which host must stay, and what to do.
+pub fn check_leaving_voters(voting: &VotingStatus, new: &Config) -> Result<(), String> {
+    check_leaving_borrowers(voting, new)?;
     for Majority { present, needed } in &voting.majorities {
         let stays = |name: &&str| new.voters().any(|voter| voter.name == *name);
         let (staying, leaving): (Vec<_>, Vec<_>) =
@@ -56,6 +66,18 @@ pub(super) fn check_leaving_voters(voting: &VotingStatus, new: &Config) -> Resul
                  move`"
             ));
         }
+    }
+    Ok(())
+}
+
+/// Only the borrower can return a vote, and only a host of the file can be confirmed as off.
+pub(super) fn check_leaving_borrowers(voting: &VotingStatus, new: &Config) -> Result<(), String> {
+    if let Some(node) = voting.silent_borrowers.iter().find(|node| new.node_ix(node).is_none()) {
+        return Err(format!(
+            "the new file does not have {node}, but another host gave it its vote. {node} does \
+             not answer and may still serve. Start {node}. If you have verified that it is off, run \
+             `vipctl fence confirm {node}` first"
+        ));
     }
     Ok(())
 }

@@ -315,7 +315,7 @@ async fn invite<B: Backend>(
         None => Edit::Add { name, address, keys },
     };
     let by = caller.name(by).await;
-    Ok(Json(shared.backend.invite(edit, Some(by))?))
+    Ok(Json(shared.backend.invite(edit, Some(by)).await?))
 }
 
 async fn files<B: Backend>(State(shared): State<Shared<B>>) -> Result<Response, Problem> {

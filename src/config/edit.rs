@@ -118,6 +118,13 @@ fn place(file: &mut DocumentMut, name: &str) -> Option<usize> {
 }
 
 fn unknown(file: &mut DocumentMut, name: &str) -> String {
+    let is_named = |host: &mut dyn TableLike| host.get("name").and_then(Item::as_str) == Some(name);
+    if tables(file, "witness").into_iter().any(is_named) {
+        return format!(
+            "{name} is a witness. Change its [[witness]] in a copy of the file, and run `vipctl \
+             apply FILE`"
+        );
+    }
     format!("the file has no node {name}; it has {}", names(file).join(", "))
 }
 

@@ -82,14 +82,21 @@ impl View<'_> {
         if group.is_in_maintenance() {
             return Some(0);
         }
-        if !other_routers(now, group).is_empty() {
+        // While a lease is awaited, some hosts may wait for it instead of taking over.
+        if !other_routers(now, group).is_empty() || group.awaits_lease() {
             return None;
         }
         let lease = self.host.lease().filter(|_| group.is_leased());
+        let holder = self.host.node_ix(self.host.active_node(now, group).as_deref());
         // Every host must get the same answer, so this node counts itself as the others count it.
         let able = |node: VoterIx| {
             let state = self.state(now, group, node);
             match (lease, state.rank) {
+                (Some(lease), _)
+                    if !state.holds && !lease.hears_majority_without(now, node, holder) =>
+                {
+                    Some(false)
+                }
                 (_, Some(rank)) => Some(state.holds || !rank.is_unfit()),
                 (Some(_), None) => Some(state.holds),
                 (None, None) if node == self.host.me() => Some(state.holds),

@@ -56,7 +56,10 @@ impl View<'_> {
         found.extend(lease_view.conditions(now, self.host.started()));
         if !self.host.groups().values().any(Group::is_leased) {
             // Until the lease begins, the groups are served without a majority.
-            found.retain(|c| ![Name::Unsettled, Name::NoMajority].contains(&c.name));
+            let is_about_all = |c: &Condition| c.name == Name::VoterSilent && c.about.is_none();
+            found.retain(|c| {
+                ![Name::Unsettled, Name::NoMajority].contains(&c.name) && !is_about_all(c)
+            });
         }
         // Silent voters are asked for their hardware address all the time. An answer proves that the
         // host is on only if it is recent, and came after vipd there had fallen silent.
@@ -157,7 +160,10 @@ impl<'a> LeaseView<'a> {
         let waits_for = self.other_voters().filter(|(_, _, e)| !e.file_has(file));
         let hosts = Voters::first(lease.peers().len());
         let without_vote = hosts.iter().filter(|host| lease.is_settled() && !lease.has_vote(*host));
+        let borrowers = lease.loans(now).flat_map(|(_, loan)| loan.nodes.iter());
+        let borrowers: Voters = borrowers.filter(|node| !lease.heard(now).has(*node)).collect();
         VotingStatus {
+            silent_borrowers: borrowers.iter().map(|node| self.name(node)).collect(),
             voters: self.voters(now),
             majority: lease.majority(),
             majorities: lease

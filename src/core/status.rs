@@ -350,6 +350,9 @@ pub struct VotingStatus {
     /// The host that needs no vote of another one. If it fails, nobody takes over.
     #[serde(default)]
     pub decides_alone: Option<String>,
+    /// The silent nodes to which a voter has lent its vote.
+    #[serde(default)]
+    pub silent_borrowers: Vec<String>,
     /// Whether this host can only serve after silent hosts have returned or are confirmed to be off.
     #[serde(default)]
     pub needs_confirmation: bool,

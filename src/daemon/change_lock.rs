@@ -1,14 +1,14 @@
 //! One change of the configuration at a time in the whole cluster. Otherwise two changes would start
 //! from the same file, and the later one would undo the other.
 //!
-//! The node with the first name that answers keeps the lock, for as long as the connection that asked
-//! for it lasts. Hosts that cannot reach each other have separate locks; then the later file wins.
+//! The first two nodes by name that answer keep the lock, for as long as the connection that asked for
+//! it lasts. Two, because the change may remove one of them. Hosts that cannot reach each other have separate locks; then the later file wins.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -24,6 +24,8 @@ const KEEPALIVE: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(5);
 /// How long a request waits for the lock. The end of the last connection may be on its way.
 const GRACE: Duration = Duration::from_millis(100);
+/// How many nodes keep the lock.
+const KEEPERS: usize = 2;
 /// The longest answer.
 const ANSWER: usize = 1024;
 
@@ -34,8 +36,8 @@ pub(super) struct ChangeLock(Arc<Mutex<()>>);
 /// The permission to change the configuration. It ends when this is dropped.
 #[derive(Default)]
 pub(super) struct Permit {
-    _here: Option<OwnedMutexGuard<()>>,
-    _keepalive: JoinSet<()>,
+    here: Option<OwnedMutexGuard<()>>,
+    keepalives: JoinSet<()>,
 }
 
 impl ChangeLock {
@@ -44,7 +46,7 @@ impl ChangeLock {
     }
 
     /// Answers another host that asks for the lock.
-    pub(super) async fn lend(&self, mut connection: Connection) -> io::Result<()> {
+    pub(super) async fn answer(&self, mut connection: Connection) -> io::Result<()> {
         let guard = self.take().await;
         connection.send(&serde_json::to_vec(&Ok::<_, String>(guard.is_some()))?).await?;
         tokio::spawn(async move {
@@ -55,40 +57,53 @@ impl ChangeLock {
     }
 }
 
-/// Asks the host at the other end for its lock; `Ok(None)` if somebody else has it.
-async fn borrow(mut connection: Connection) -> io::Result<Option<Permit>> {
-    connection.send(&serde_json::to_vec(&Request::Lock)?).await?;
-    let answer = timeout(HANDSHAKE, connection.receive(ANSWER)).await??;
-    let is_free: Result<bool, String> = serde_json::from_slice(&answer)?;
-    Ok(is_free.map_err(io::Error::other)?.then(|| {
-        let mut keepalive = JoinSet::new();
-        keepalive.spawn(async move {
+impl Permit {
+    fn keepers(&self) -> usize {
+        self.keepalives.len() + usize::from(self.here.is_some())
+    }
+
+    /// Asks the host at the other end for its lock. Returns whether it was free.
+    async fn request(&mut self, mut connection: Connection) -> io::Result<bool> {
+        connection.send(&serde_json::to_vec(&Request::Lock)?).await?;
+        let answer = timeout(HANDSHAKE, connection.receive(ANSWER)).await??;
+        let is_free: Result<bool, String> = serde_json::from_slice(&answer)?;
+        let is_free = is_free.map_err(io::Error::other)?;
+        self.keepalives.spawn(async move {
             while connection.send(&[]).await.is_ok() {
                 sleep(KEEPALIVE).await;
             }
         });
-        Permit { _here: None, _keepalive: keepalive }
-    }))
+        Ok(is_free)
+    }
 }
 
 impl Service {
     /// Takes the lock from the nodes of `config`; `None` while another change is under way.
     pub(super) async fn try_lock_changes(&self, config: &Config) -> Option<Permit> {
         let in_force = self.files.in_force();
-        let is_member = config.node_ix(&self.node).is_some();
-        let mut names: Vec<_> = config.nodes.iter().map(|node| node.name.as_str()).collect();
-        names.retain(|name| !is_member || *name < self.node.as_str());
+        let mut names: Vec<_> = config.nodes.iter().map(|node| node.name.clone()).collect();
         names.sort_unstable();
-        let open = async |name: &str| {
-            cluster_files::connect(&in_force.addresses(name), in_force.keys()).await
+        let open = async |name: String| {
+            if name == self.node {
+                return None;
+            }
+            Some(cluster_files::connect(&in_force.addresses(&name), in_force.keys()).await)
         };
-        for connection in join_all(names.into_iter().map(open)).await.into_iter().flatten() {
-            if let Ok(permit) = borrow(connection).await {
-                return permit;
+        let mut nodes: FuturesOrdered<_> = names.into_iter().map(open).collect();
+        let mut permit = Permit::default();
+        while permit.keepers() < KEEPERS {
+            match nodes.next().await {
+                None => break,
+                Some(None) => permit.here = Some(self.files.lock.take().await?),
+                Some(Some(Ok(connection))) => {
+                    if let Ok(false) = permit.request(connection).await {
+                        return None;
+                    }
+                }
+                Some(Some(Err(_))) => {}
             }
         }
-        let guard = self.files.lock.take().await?;
-        Some(Permit { _here: Some(guard), ..Permit::default() })
+        Some(permit)
     }
 
     /// Waits for the lock.

@@ -304,7 +304,7 @@ impl Service {
                 };
                 serde_json::to_vec(&Ok::<_, String>(last.filter(is_newer)))
             }
-            Ok(Request::Lock) => return self.files.lock.lend(connection).await,
+            Ok(Request::Lock) => return self.files.lock.answer(connection).await,
             Err(_) => serde_json::to_vec(&Err::<(), _>("it has another version of vipd")),
         };
         connection.send(&answer?).await
@@ -491,6 +491,13 @@ impl Service {
         let last = self.files.last().await;
         let here = hosts.iter().filter(|(name, _)| *name == self.node).flat_map(|(_, file)| file);
         let here = here.flat_map(|file| [Some(&file.text), file.on_disk.as_ref()]).flatten();
+        let here: Vec<_> = here.filter_map(|text| files::hash(text)).collect();
+        if asked.base.is_some_and(|base| !here.contains(&base)) {
+            return Err(refuse(
+                "somebody else has changed the configuration meanwhile, and this file would undo \
+                 that. Nothing was changed. Look at `vipctl config`, and run the command again",
+            ));
+        }
         let numbers = hosts.iter().filter_map(|(_, file)| file.as_ref().ok()?.applied);
         let last_number = numbers.map(|(number, _)| number).max().unwrap_or(0);
         let at = Timestamp::now();
@@ -498,10 +505,7 @@ impl Service {
             // The time is newer than what a silent host has, also if this one lost its records.
             number: u64::try_from(at.as_second()).unwrap_or(0).max(last_number.saturating_add(1)),
             hash: new.file_hash(),
-            replaces: files::replaced(
-                here.filter_map(|text| files::hash(text)).chain(known.iter().copied()),
-                last.as_ref(),
-            ),
+            replaces: files::replaced(here.into_iter().chain(known.iter().copied()), last.as_ref()),
             by: format!("{} on {}", asked.by.as_deref().unwrap_or("root"), self.node),
             at,
             text,
@@ -512,6 +516,7 @@ impl Service {
             new: &new,
             hosts: &hosts,
             voting: status.voting.as_ref(),
+            groups: &status.groups,
             overwrite: asked.overwrite,
         };
         let mut report = plan.report(&file).map_err(ReloadError::Refused)?;
@@ -578,6 +583,12 @@ impl Service {
         if let Some(without) = parsed.filter(|config| config.validate_for(&self.node).is_err()) {
             // This host may be joining, and then the next file has it.
             self.try_lock_changes(&without).await?;
+            let path = self.options.config.clone();
+            let written = read(move || path.metadata()?.modified()).await;
+            if written.is_some_and(|at| at > newest.at.into()) {
+                // An operator adds it again by hand. The others get that file later.
+                return Some(message::Applied::EditedHere { by: &newest.by }.into());
+            }
             if self.was_removed_by_mistake(&newest).await {
                 self.restore(&newest).await;
                 return None;
@@ -635,9 +646,13 @@ impl Service {
             details: Vec::new(),
             text: None,
         };
-        let mut hosts: Vec<_> = names.chain([self.node.as_str()]).map(take).collect();
+        let mut hosts: Vec<_> = names.map(take).collect();
         self.send(&mistaken, &file, false, &mut hosts).await;
-        self.note(Note::new(clock::now(), message::Applied::Reverted { by: &wrong.by }));
+        // Those hosts do not ask this one for files. It tries again as long as theirs is newer.
+        if hosts.iter().any(|host| host.state == FileState::Takes) {
+            self.take(&file, false).await;
+            self.note(Note::new(clock::now(), message::Applied::Reverted { by: &wrong.by }));
+        }
     }
 
     /// The newest applied file of the other hosts, if this one does not have it.

@@ -17,15 +17,17 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use crate::api::files;
+use crate::api::reloading::check_leaving_voters;
 use crate::api::{ApplyReport, ApplyRequest, Invitation, ReloadError};
-use crate::config;
 use crate::config::edit::Edit;
+use crate::config::{self, Group, Transport};
 use crate::io::transfer::Connection;
 use crate::io::{clock, random};
 use crate::types::Instant;
 use crate::wire::peer::{Keyring, TransferKey};
 
 use super::cluster_files::read;
+use super::messages::Input;
 use super::service::{Service, private};
 
 /// How long a token is valid.
@@ -161,11 +163,19 @@ pub struct Welcome {
     pub secrets: Vec<PathBuf>,
     /// Files that the new host also needs, and that vipd may not read here.
     pub missing: Vec<PathBuf>,
+    /// Whether vipd starts on the new host only after the others have the file. With plain VRRP by
+    /// unicast it hears no adverts before that, and would take the addresses.
+    #[serde(default)]
+    pub starts_last: bool,
 }
 
 impl Service {
     /// Makes a token for a new host.
-    pub(super) fn invite(&self, edit: Edit, by: Option<String>) -> Result<Invitation, ReloadError> {
+    pub(super) async fn invite(
+        &self,
+        edit: Edit,
+        by: Option<String>,
+    ) -> Result<Invitation, ReloadError> {
         let (name, in_force) = (edit.name().to_owned(), self.files.in_force());
         let file = edit.apply(in_force.text()).map_err(ReloadError::Refused)?;
         let (new, _) = config::parse(&file).map_err(|mistakes| {
@@ -173,6 +183,9 @@ impl Service {
             let step = "To give the new host further keys, add --set 'KEY = VALUE' to the command";
             ReloadError::Refused(format!("{}\n{step}", shown.trim_end()))
         })?;
+        if let Some(voting) = self.ask(Input::Status).await?.voting {
+            check_leaving_voters(&voting, &new).map_err(ReloadError::Refused)?;
+        }
         let host = in_force.addresses(&self.node).into_iter().next().ok_or_else(|| {
             ReloadError::Refused(
                 "the cluster has no `secret`, which a new host needs to join. Create one with \
@@ -204,8 +217,9 @@ impl Service {
         let edited = || token.edit.apply(self.files.in_force().text());
         let file = edited().map_err(io::Error::other)?;
         let known = files::hash(&file).ok_or(io::ErrorKind::InvalidData)?;
+        let had_lease = self.files.in_force().config().needs_lease();
         let (welcome, secrets) =
-            read(move || welcome(file)).await.ok_or(io::ErrorKind::InvalidData)?;
+            read(move || welcome(file, had_lease)).await.ok_or(io::ErrorKind::InvalidData)?;
         let start = async {
             connection.send(&serde_json::to_vec(&welcome)?).await?;
             for content in &secrets {
@@ -225,9 +239,12 @@ impl Service {
 }
 
 /// Reads what a new host needs for the configuration `file`.
-fn welcome(file: String) -> io::Result<(Welcome, Vec<Zeroizing<Vec<u8>>>)> {
+fn welcome(file: String, had_lease: bool) -> io::Result<(Welcome, Vec<Zeroizing<Vec<u8>>>)> {
     let (config, _) = config::parse(&file).map_err(|_| io::ErrorKind::InvalidData)?;
-    let mut welcome = Welcome { file, secrets: Vec::new(), missing: Vec::new() };
+    let is_deaf = |g: &Group| !g.safety.is_leased() && g.transport != Transport::Multicast;
+    // A first lease needs the new host.
+    let starts_last = config.groups.iter().any(is_deaf) && (had_lease || !config.needs_lease());
+    let mut welcome = Welcome { file, secrets: Vec::new(), missing: Vec::new(), starts_last };
     let mut contents = Vec::new();
     for path in config.secret_files() {
         if let Ok(content) = private(path, SECRET) {
@@ -262,7 +279,7 @@ impl Joining {
         timeout(START, fetch).await?
     }
 
-    /// Reports that vipd runs here, and returns what became of the new file on each host.
+    /// Reports that this host is ready, and returns what became of the new file on each host.
     ///
     /// # Errors
     /// The connection broke.

@@ -764,8 +764,8 @@ impl Backend for ApiBackend {
         self.0.fencing.history()
     }
 
-    fn invite(&self, edit: Edit, by: Option<String>) -> Result<Invitation, ReloadError> {
-        self.0.invite(edit, by)
+    async fn invite(&self, edit: Edit, by: Option<String>) -> Result<Invitation, ReloadError> {
+        self.0.invite(edit, by).await
     }
 
     async fn files(&self) -> Result<Vec<FileOfHost>, ReloadError> {

@@ -22,7 +22,7 @@ pub fn files(hosts: &[FileOfHost], view: &View) -> String {
 
 /// What a new file would change.
 pub fn planned(report: &ApplyReport, view: &View) -> String {
-    let ApplyReport { changes, costs, hosts } = report;
+    let ApplyReport { changes, costs, hosts, base: _ } = report;
     let mut out = if changes.is_empty() {
         "The file has the same meaning as the one in force here.\n".to_owned()
     } else {
@@ -40,7 +40,8 @@ pub fn planned(report: &ApplyReport, view: &View) -> String {
 
 /// What became of an applied file.
 pub fn taken(report: &ApplyReport, view: &View) -> String {
-    hosts_table(&report.hosts, |state| outcome(state, "loaded"), view)
+    let costs = report.costs.iter().map(|cost| format!("\nFor clients: {cost}.\n"));
+    hosts_table(&report.hosts, |state| outcome(state, "loaded"), view) + &costs.collect::<String>()
 }
 
 fn outcome(state: FileState, taken: &'static str) -> (&'static str, Tone) {

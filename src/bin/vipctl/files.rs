@@ -43,17 +43,19 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<u8, Failu
     if let Err(mistakes) = config::parse(&text) {
         return check::refuse(common, &mistakes, &name, &text);
     }
-    apply_text(common, args, &text).await
+    apply_text(common, args, &text, None).await
 }
 
-/// Shows what a file changes, asks for confirmation, and lets all hosts load it.
+/// Shows what a file changes, asks for confirmation, and lets all hosts load it. `base` is the hash of
+/// the file that `text` was made from, if that is known.
 pub(super) async fn apply_text(
     common: &Common,
     args: &ApplyArgs,
     text: &str,
+    base: Option<u64>,
 ) -> Result<u8, Failure> {
     let client = Client::new(common.socket());
-    let mut asked = ApplyRequest { dry_run: true, overwrite: args.overwrite, by: operator() };
+    let mut asked = ApplyRequest { dry_run: true, overwrite: args.overwrite, base, by: operator() };
     let view = super::view(common, true);
     let show = |report: ApplyReport, text: fn(&ApplyReport, &view::View) -> String| {
         if common.json {
@@ -64,20 +66,13 @@ pub(super) async fn apply_text(
     };
     if !args.yes {
         let plan = client.apply(&asked, text).await?;
-        let shown = plan.changes.clone();
+        asked.base = base.or(Some(plan.base));
         show(plan, view::planned)?;
         if args.dry_run {
             return Ok(exit::OK);
         }
         if !confirmed("\nLet all hosts load this file?")? {
             return Err(Failure::Other("cancelled: nothing was changed".to_owned()));
-        }
-        if client.apply(&asked, text).await?.changes != shown {
-            return Err(Failure::Other(
-                "somebody else has changed the configuration meanwhile, and this file would undo \
-                 that. Nothing was changed. Run the command again"
-                    .to_owned(),
-            ));
         }
     }
     asked.dry_run = false;

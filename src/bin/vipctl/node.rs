@@ -9,8 +9,9 @@ use std::process::Command as Program;
 use jiff::Timestamp;
 use nix::unistd::Group;
 use vipd::api::client::Client;
+use vipd::api::files::{ApplyReport, FileState};
 use vipd::api::output::{Apply, Invite};
-use vipd::api::view;
+use vipd::api::{files, view};
 use vipd::cli::tools::{ApplyArgs, NodeCommand};
 use vipd::cli::{CONFIG_FILE, Common, exit, host_name};
 use vipd::config;
@@ -36,11 +37,12 @@ pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, F
         NodeCommand::Remove { names, yes } => {
             let path = PathBuf::from(CONFIG_FILE);
             let mut text = file(&path)?.1;
+            let base = files::hash(&text);
             for name in names {
                 text = Edit::Remove { name }.apply(&text).map_err(Failure::Usage)?;
             }
             let args = ApplyArgs { file: path, yes, overwrite: false, dry_run: false };
-            return apply_text(common, &args, &text).await;
+            return apply_text(common, &args, &text, base).await;
         }
     };
     let invitation = Client::new(common.socket()).invite(&edit, operator().as_deref()).await?;
@@ -79,8 +81,9 @@ pub(super) async fn join(common: &Common) -> Result<u8, Failure> {
     }
     if Path::new(CONFIG_FILE).exists() {
         return Err(Failure::Other(format!(
-            "{CONFIG_FILE} already exists. If this host is to join another cluster, move it away \
-             first"
+            "{CONFIG_FILE} already exists. If this host was removed from its cluster, failed to \
+             join, or is to join another one, stop vipd and move that file away. The token is not \
+             used up"
         )));
     }
     let token = ask_token()?;
@@ -104,20 +107,7 @@ pub(super) async fn join(common: &Common) -> Result<u8, Failure> {
     let (joining, welcome, secrets) = begun;
     check_address(&welcome.file, &token.name)?;
     store(&welcome, &secrets)?;
-    let started = Program::new("systemctl").args(["enable", "--now", "vipd"]).status();
-    if !started.is_ok_and(|status| status.success()) {
-        return Err(other(
-            "vipd does not start: see `systemctl status vipd`. The other hosts do not know this \
-             one yet. Repair it, remove /etc/vipd/vipd.toml, and join with another token",
-        ));
-    }
-    let report = joining.finish().await.map_err(|e| e.to_string()).and_then(|report| report);
-    let report = report.map_err(|why| {
-        Failure::Other(format!(
-            "vipd runs here, but the other hosts did not load the file with this one: {why}\nRun \
-             `vipctl apply --overwrite` here"
-        ))
-    })?;
+    let report = start_and_finish(joining, &welcome, &token.name).await?;
     let failed = report.has_failed();
     if common.json {
         print(json(&Apply::new(report, Timestamp::now())).as_bytes())?;
@@ -125,6 +115,37 @@ pub(super) async fn join(common: &Common) -> Result<u8, Failure> {
         print_text(common, &view::taken(&report, &super::view(common, true)))?;
     }
     Ok(if failed { exit::FAILED } else { exit::OK })
+}
+
+/// Starts vipd on this host, which is called `name`, and lets the others load the file with it.
+async fn start_and_finish(
+    joining: Joining,
+    welcome: &Welcome,
+    name: &str,
+) -> Result<ApplyReport, Failure> {
+    let start = |step: &str| {
+        let started = Program::new("systemctl").args(["enable", "--now", "vipd"]).status();
+        let why =
+            || Failure::Other(format!("vipd does not start: see `systemctl status vipd`. {step}"));
+        started.is_ok_and(|status| status.success()).then_some(()).ok_or_else(why)
+    };
+    if !welcome.starts_last {
+        start("The other hosts do not know this one yet. Repair it, and join with another token")?;
+    }
+    let report = joining.finish().await.map_err(|e| e.to_string()).and_then(|report| report);
+    let mut report = report.map_err(|why| {
+        Failure::Other(format!(
+            "the other hosts did not load the file with this one: {why}\nRepair that, run \
+             `systemctl stop vipd` here, and join with another token"
+        ))
+    })?;
+    if welcome.starts_last {
+        start("The other hosts already know this one. Repair it, and start vipd")?;
+        for host in report.hosts.iter_mut().filter(|host| host.name == name) {
+            (host.state, host.details) = (FileState::Takes, Vec::new());
+        }
+    }
+    Ok(report)
 }
 
 /// Refuses a file with another address of this host, before anything is stored.

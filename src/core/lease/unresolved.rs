@@ -185,6 +185,19 @@ impl Lease {
         head.is_none_or(|head| !self.is_settled() || self.quorum.has(head.heard))
     }
 
+    /// Whether `node` would still hear enough voters if the host `lost` failed.
+    pub fn hears_majority_without(
+        &self,
+        now: Instant,
+        node: VoterIx,
+        lost: Option<VoterIx>,
+    ) -> bool {
+        let theirs =
+            self.peers.get(node.index()).and_then(super::Peer::head).map(|head| head.heard);
+        let heard = if node == self.me { self.heard(now) } else { theirs.unwrap_or(Voters::NONE) };
+        self.quorum.has(lost.into_iter().fold(heard, Voters::without))
+    }
+
     /// How many votes this node can get: its own, those of reachable voters, and borrowed ones.
     pub fn reachable_votes(&self, now: Instant) -> usize {
         let reached = self.heard(now).union(self.borrowed());
