@@ -551,11 +551,12 @@ fn a_reload_with_new_voters_needs_no_confirmation() {
 }
 
 #[test]
-fn only_a_silent_node_makes_a_change_to_plain_vrrp_dangerous() {
+fn plain_vrrp_is_refused_only_if_this_host_cannot_wait_for_another_one() {
     let replaced = parse(&FILE.replace("hap3", "hap4"));
     // hap2 is heard, hap3 is stopped, hap3 is in the new file, the reload is accepted
     for (is_heard, is_stopped, stays, expected) in [
-        (true, true, true, true),
+        (true, true, false, true),
+        (true, true, true, false),
         (true, false, false, true),
         (true, false, true, false),
         (false, true, false, false),

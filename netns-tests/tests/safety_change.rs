@@ -6,11 +6,12 @@
 use std::fs;
 use std::time::Duration;
 
-use netns_tests::cluster::{conditions, wait_condition};
+use netns_tests::cluster::{audit, conditions, wait_condition};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
 use netns_tests::{Result, ServiceMonitor, Stamp, wait_until};
 use nix::sys::signal::Signal;
+use serde_json::json;
 
 use crate::common::{MS, SECOND};
 
@@ -127,6 +128,40 @@ fn two_hosts_become_three_and_two_again(rig: &mut Rig, by: By) -> Result {
     rig.cluster.wait_holder_but(Some(rig.holder), LIMIT).map(drop)
 }
 
+/// The epochs begin anew with the second lease.
+#[test]
+fn the_audit_accepts_a_lease_after_a_time_with_plain_vrrp() -> Result {
+    let mut rig = Rig::start("audited", |file| file + "interval = \"400ms\"\n")?;
+    let (two, three, other) = (rig.two.clone(), rig.three.clone(), 1 - rig.holder);
+    let [first, second] = [rig.holder, other].map(|n| rig.cluster.hosts[n].name().to_owned());
+    for is_last in [false, true] {
+        rig.cluster.start_with(2, &three)?;
+        wait_condition(rig.cluster.vipd(2), "voter-silent", LIMIT)?;
+        rig.load(By::Apply, 0, &three)?;
+        wait_safety(&mut rig.cluster, &[0, 1, 2], "lease")?;
+        if is_last {
+            break;
+        }
+        for to in [&second, &first, &second, &first] {
+            wait_until("a move", LIMIT, || {
+                Ok(rig.cluster.vipd(0).ctl(&["move", GROUP, to])?.status.success())
+            })?;
+        }
+        rig.load(By::Apply, 0, &two)?;
+        wait_safety(&mut rig.cluster, &[0, 1], "vrrp")?;
+        rig.cluster.ctl(0, &["standby", &first])?;
+        rig.cluster.wait_holder_but(Some(rig.holder), LIMIT)?;
+        // It does not remember the epochs either.
+        fs::remove_dir_all(rig.cluster.hosts[2].dir().join("state")).expect("its state");
+    }
+    let (client, hosts) = (&rig.cluster.client, &rig.cluster.hosts[..2]);
+    wait_until("both leases in the traces", LIMIT, || {
+        Ok(audit(client, hosts)?["leases"].as_array().is_some_and(|all| all.len() >= 6))
+    })?;
+    assert_eq!(audit(client, hosts)?["violations"], json!([]));
+    Ok(())
+}
+
 #[test]
 fn a_third_host_comes_and_goes_by_apply() -> Result {
     two_hosts_become_three_and_two_again(&mut Rig::start("byapply", |file| file)?, By::Apply)
@@ -188,6 +223,32 @@ fn a_host_that_is_cut_off_keeps_the_lease_until_an_operator_insists() -> Result 
     }
     cluster.ctl(cut, &["reload", "--yes"])?;
     cluster.vipd(cut).wait_role(GROUP, "active", LIMIT).map(drop)
+}
+
+#[test]
+fn two_hosts_change_from_fencing_to_plain_vrrp_and_back() -> Result {
+    let mut rig = FencedCluster::new("pair", 2, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    (0..2).try_for_each(|n| rig.start(n))?;
+    let (holder, _) = rig.wait_serving(SECOND)?;
+    let (monitor, name) = (rig.cluster.monitor(2 * MS)?, rig.name(holder).to_owned());
+    monitor.wait_single(SECOND / 2, LIMIT)?;
+    let from = Stamp::now();
+    let strict = fs::read_to_string(rig.cluster.hosts[0].dir().join("vipd/vipd.toml"));
+    let strict = strict.expect("the file in force");
+    let plain = rig.cluster.config_of(&[0, 1]).replace("\"lease\"", "\"vrrp\"");
+    let plain = plain + "interval = \"400ms\"\n";
+    for first in [holder, 1 - holder] {
+        for (file, safety) in [(&plain, "vrrp"), (&strict, "lease+fence")] {
+            for n in [first, 1 - first] {
+                rig.cluster.hosts[n].write("vipd/vipd.toml", file)?;
+                rig.cluster.ctl(n, &["reload"])?;
+                assert_undisturbed(&format!("{safety} on host {n}"), &monitor, &name, from)?;
+            }
+            wait_safety(&mut rig.cluster, &[0, 1], safety)?;
+        }
+    }
+    assert!(rig.events(&[0, 1], "fence-started")?.is_empty());
+    Ok(())
 }
 
 #[test]

@@ -13,11 +13,14 @@ pub(super) struct GateState {
     id: Option<GateId>,
     state: Result<(), Box<str>>,
     since: Instant,
+    /// Whether the gate was checked since the start.
+    is_known: bool,
 }
 
 impl GateState {
     pub(super) fn new(now: Instant, id: Option<GateId>) -> Self {
-        Self { id, state: Err("the kernel's gate is not ready yet".into()), since: now }
+        let state = Err("the kernel's gate is not ready yet".into());
+        Self { id, state, since: now, is_known: false }
     }
 
     pub(super) fn id(&self) -> Option<GateId> {
@@ -27,6 +30,11 @@ impl GateState {
     /// Why the gate does not work.
     pub(super) fn problem(&self) -> Option<&str> {
         self.state.as_ref().err().map(|why| &**why)
+    }
+
+    /// Whether the gate was checked, and does not work.
+    pub(super) fn has_failed(&self) -> bool {
+        self.is_known && self.state.is_err()
     }
 
     pub(super) fn condition(&self, host: &Host) -> Option<Condition> {
@@ -58,6 +66,7 @@ impl GateState {
         gate: Result<(), Box<str>>,
         out: &mut Vec<Action>,
     ) {
+        self.is_known = true;
         if self.state == gate {
             return;
         }

@@ -76,7 +76,8 @@ impl GroupLeases {
 
     /// Updates when the lease must next act on the group at `place`.
     pub(super) fn update_deadline(&mut self, host: &Host, now: Instant, place: FilePlace) {
-        let due = host.lease().and_then(|lease| lease.due(now, place));
+        let uses_lease = host.group_at(place).is_some_and(|g| g.is_leased() || g.awaits_lease());
+        let due = host.lease().filter(|_| uses_lease).and_then(|lease| lease.due(now, place));
         if let Some(kept) = self.deadlines.get_mut(place.index()) {
             *kept = due;
         }

@@ -75,7 +75,7 @@ impl Host {
             self.groups.entry(id).and_modify(|group| {
                 group.set_held_before(before.is_some());
                 if was_plain {
-                    group.await_lease(group.config.interval);
+                    group.postpone_lease(group.config.interval);
                 }
             });
             self.order.push(id);

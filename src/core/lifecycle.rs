@@ -25,6 +25,8 @@ pub(super) struct Lifecycle {
     phase: Phase,
     /// When this process last found that it had not run, and for how long.
     stalled: Option<(Instant, Duration)>,
+    /// When decisions of operators last changed.
+    decided_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +73,11 @@ impl Lifecycle {
         Some(Condition::new(at, message::Lifecycle::Stalled(late)))
     }
 
+    /// The end of a maintenance can make a timer due that ran out long before. That is no stall.
+    pub(super) fn record_decision(&mut self, now: Instant) {
+        self.decided_at = now;
+    }
+
     /// Detects from a late tick that this process did not run. Peers may have taken over meanwhile.
     pub(super) fn notice_stall(
         &mut self,
@@ -79,7 +86,7 @@ impl Lifecycle {
         due: Option<Instant>,
         out: &mut Vec<Action>,
     ) {
-        let Some(late) = due.map(|due| now.since(due)) else { return };
+        let Some(late) = due.map(|due| now.since(due.max(self.decided_at))) else { return };
         let lease = host.config().lease.renew * 2;
         let patience = |g: &Group| if g.is_leased() { lease } else { g.config.interval.duration() };
         let shortest = host.groups().values().map(patience).min();

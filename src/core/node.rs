@@ -348,6 +348,7 @@ impl Node {
     /// Applies the consequences of an event to the groups that it may have changed.
     fn finish_step(&mut self, now: Instant, mut touched: GroupRange, out: &mut Vec<Action>) {
         if self.operator.apply(&mut self.host, now, out) {
+            self.lifecycle.record_decision(now);
             touched = EVERY_GROUP;
         }
         if self.kernel.refresh_if_outdated(&mut self.host, now, out) {
@@ -583,13 +584,14 @@ impl Node {
             let Some(group) = self.host.groups().get(&id).filter(|_| touched.contains(&id)) else {
                 continue;
             };
-            if group.is_leased() {
+            let has_begun = group.awaits_lease()
+                && safety_change::try_to_begin_lease(&mut self.host, &self.gate, now, place, out);
+            if has_begun {
+                self.safety.save(&self.host, out);
+            }
+            if self.host.group_at(place).is_some_and(Group::is_leased) {
                 self.update_lease(now, place, id, out);
-            } else if group.awaits_lease() {
-                if safety_change::await_lease(&mut self.host, &self.gate, now, (place, id), out) {
-                    self.safety.save(&self.host, out);
-                    self.update_lease(now, place, id, out);
-                }
+            } else {
                 self.leases.update_deadline(&self.host, now, place);
             }
         }

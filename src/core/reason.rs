@@ -26,6 +26,8 @@ pub(crate) enum Reason {
     Removed,
     /// The group restarts with other settings.
     Reconfigured,
+    /// The group changed from plain VRRP to a lease, and this host does not have it.
+    LeaseBegan,
     /// This host is about to be reset.
     Resetting,
     /// An operator's decision keeps the group from this node. The text says which, who and why.
@@ -130,7 +132,9 @@ impl Reason {
             Self::Resetting => (Cause::Unfit, "its host is about to be reset".to_owned()),
             Self::Unfit(why) | Self::CutOff(why) => (Cause::Unfit, why.clone()),
             Self::Stopping => bare(Cause::Stopped),
-            Self::Removed | Self::Reconfigured | Self::Split { .. } => bare(Cause::Reconfigured),
+            Self::Removed | Self::Reconfigured | Self::LeaseBegan | Self::Split { .. } => {
+                bare(Cause::Reconfigured)
+            }
             Self::Forbidden(why) => (Cause::Forbidden, why.clone()),
             Self::Outranked { how, problems, .. } => (how.cause(), problems.clone()),
             Self::Preempted { how, .. } => bare(how.cause()),

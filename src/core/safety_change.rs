@@ -3,15 +3,19 @@
 //! The hosts get a new file one after the other. So each host goes on with the old safety until the
 //! new one works:
 //!
-//! * **To a lease:** VRRP elects the holder until a host has the lease. Only the holder requests it.
-//! * **To plain VRRP:** the group keeps its lease until the other nodes have the same file.
+//! * **To a lease:** VRRP elects the holder until the voters can grant a lease. Only the holder
+//!   requests it. Meanwhile the group has `Safety::Vrrp`, and the file has the lease.
+//! * **To plain VRRP:** the group keeps a lease until the other nodes have the same file. Meanwhile the
+//!   configuration in force is a copy of the file with `Safety::Lease`.
+//!
+//! `api::reloading` refuses a change to plain VRRP if this host could not wait for another one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::config::{self, Config, Safety};
-use crate::types::{FilePlace, GroupId, Instant, VoterIx};
+use crate::types::{FilePlace, Instant, VoterIx};
 use crate::wire::peer::Head;
 
 use super::event::{Action, Secrets};
@@ -53,8 +57,8 @@ pub(super) struct SafetyChange {
 struct WaitingFile {
     config: Arc<Config>,
     secrets: Secrets,
-    /// The nodes that were not yet heard with the same file.
-    nodes: BTreeSet<String>,
+    /// The other nodes, and whether each was last heard with the same file.
+    nodes: BTreeMap<String, bool>,
     since: Instant,
 }
 
@@ -68,7 +72,7 @@ impl SafetyChange {
         saved: (Leased, Vec<String>),
     ) -> (Self, Arc<Config>) {
         let others = config.nodes.iter().enumerate().filter(|(ix, _)| *ix != me);
-        let others = others.map(|(_, node)| node.name.clone()).collect();
+        let others = others.map(|(_, node)| (node.name.clone(), false)).collect();
         let mut change = Self { waiting: None, saved };
         let config = change.keep_leases(now, config, secrets, others);
         (change, config)
@@ -83,13 +87,13 @@ impl SafetyChange {
         config: Arc<Config>,
         secrets: &Secrets,
     ) -> Arc<Config> {
-        let has_other_file = |node: &VoterIx| {
-            let lease = host.lease().filter(|lease| lease.is_alive(now, *node));
-            let head = lease.and_then(|lease| lease.peers().get(node.index())?.head());
-            head.is_some_and(|head| head.file != config.file_hash())
+        let heard = |node: VoterIx| {
+            let lease = host.lease().filter(|lease| lease.is_alive(now, node))?;
+            let file = lease.peers().get(node.index())?.head()?.file;
+            Some((host.voter_name(node), file == config.file_hash()))
         };
-        let nodes = host.others().filter(has_other_file).map(|node| host.voter_name(node));
-        let nodes = nodes.filter(|name| config.node_ix(name).is_some()).collect();
+        let nodes = host.others().filter_map(heard);
+        let nodes = nodes.filter(|(name, _)| config.node_ix(name).is_some()).collect();
         self.keep_leases(now, config, secrets, nodes)
     }
 
@@ -99,12 +103,12 @@ impl SafetyChange {
         now: Instant,
         config: Arc<Config>,
         secrets: &Secrets,
-        nodes: BTreeSet<String>,
+        nodes: BTreeMap<String, bool>,
     ) -> Arc<Config> {
         let (leased, _) = &self.saved;
         self.waiting = None;
         // Without a channel, this host could not learn which file the others have.
-        let can_wait = !nodes.is_empty() && config.has_channel();
+        let can_wait = nodes.values().any(|has_file| !has_file) && config.has_channel();
         if !can_wait || !config.groups.iter().any(|group| leased.is_given_up(group)) {
             return config;
         }
@@ -124,15 +128,13 @@ impl SafetyChange {
         head: &Head,
         out: &mut Vec<Action>,
     ) -> Option<(Arc<Config>, Secrets)> {
-        if head.file != host.config().file_hash() {
-            return None;
-        }
-        if host.lease().is_none() && head.gate.is_some() {
+        let is_same = head.file == host.config().file_hash();
+        if is_same && host.lease().is_none() && head.gate.is_some() {
             // That host still has its lease, so it has not heard that this one has the same file.
             out.push(Action::Heartbeat { to: from });
         }
-        self.waiting.as_mut()?.nodes.remove(&host.voter_name(from));
-        let file = self.waiting.take_if(|file| file.nodes.is_empty())?;
+        *self.waiting.as_mut()?.nodes.get_mut(&host.voter_name(from))? = is_same;
+        let file = self.waiting.take_if(|file| file.nodes.values().all(|has_file| *has_file))?;
         Some((file.config, file.secrets))
     }
 
@@ -149,35 +151,37 @@ impl SafetyChange {
     /// The groups that do not yet have the safety of the file.
     pub(super) fn conditions(&self, host: &Host) -> Vec<Condition> {
         let ending = self.waiting.iter().map(|file| {
-            let nodes: Vec<_> = file.nodes.iter().map(String::as_str).collect();
-            Condition::new(file.since, message::Safety::StillLeased { nodes: &nodes })
+            let late = file.nodes.iter().filter(|(_, has_file)| !**has_file);
+            let nodes: Vec<_> = late.map(|(name, _)| name.as_str()).collect();
+            Condition::new(file.since, message::OldSafety::StillLeased { nodes: &nodes })
         });
         let awaiting = host.groups().values().filter(|group| group.awaits_lease());
         let groups: Vec<_> = awaiting.map(|group| group.config.name.as_str()).collect();
         let beginning = host.lease().filter(|_| !groups.is_empty()).map(|lease| {
-            Condition::new(lease.file_since(), message::Safety::StillPlain { groups: &groups })
+            Condition::new(lease.file_since(), message::OldSafety::StillPlain { groups: &groups })
         });
         ending.chain(beginning).collect()
     }
 }
 
-/// Lets the holder of a group that awaits its lease request it. Returns whether the lease has begun,
-/// on this host or on another one.
-pub(super) fn await_lease(
+/// Lets the VRRP holder of a group request its lease. Returns whether the group uses the lease from
+/// now on.
+pub(super) fn try_to_begin_lease(
     host: &mut Host,
     gate: &GateState,
     now: Instant,
-    (place, id): (FilePlace, GroupId),
+    place: FilePlace,
     out: &mut Vec<Action>,
 ) -> bool {
-    let (Some(group), Some(lease)) = (host.groups().get(&id), host.lease()) else { return false };
-    let candidate = group.candidate(gate.problem().is_none());
-    // A host without a gate could never get the lease.
-    let is_lost = lease.is_settled() && (lease.holder(now, place).is_some() || gate.id().is_none());
+    let (Some(group), Some(lease)) = (host.group_at(place), host.lease()) else { return false };
+    let (id, candidate) = (group.id, group.candidate(gate.problem().is_none()));
+    // Another holder has the lease or is about to get it. A host without a gate never gets it.
+    let is_for_others =
+        lease.is_settled() && (lease.holder(now, place).is_some() || gate.has_failed());
     let verdict = host.with_lease(out, |lease, out| lease.decide(now, place, candidate, out));
     let is_won = verdict.flatten() == Some(Verdict::Won);
-    if is_won || is_lost {
+    if is_won || is_for_others {
         host.with_group(id, out, |group, out| group.begin_lease(now, is_won, out));
     }
-    is_won || is_lost
+    is_won || is_for_others
 }

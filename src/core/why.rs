@@ -69,6 +69,7 @@ impl fmt::Display for Reason {
             Self::Stopping => f.write_str("vipd is stopping"),
             Self::Removed => f.write_str("the configuration no longer has this group"),
             Self::Reconfigured => f.write_str("restarting with new settings"),
+            Self::LeaseBegan => f.write_str("the group now needs a lease, which this host lacks"),
             Self::Resetting => f.write_str("this host is about to be reset"),
             Self::Forbidden(why) | Self::CutOff(why) => f.write_str(why),
             Self::Unfit(why) => write!(f, "this host cannot serve: {why}"),

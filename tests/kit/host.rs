@@ -11,6 +11,7 @@ use vipd::core::event::{
 };
 use vipd::core::lease::record::StoredRecord;
 use vipd::core::lease::{AddressList, OpenGate, StoredVote, without_holders};
+use vipd::core::safety_change::Leased;
 use vipd::core::status::Note;
 use vipd::types::{
     Family, GateId, GroupId, IfIndex, Incarnation, Instant, ListId, Mac, Priority, VoterIx,
@@ -35,6 +36,10 @@ pub(crate) struct Stored {
     pub(crate) lent: Option<String>,
     /// The voters whose votes this host has borrowed. Lost with the host.
     pub(crate) borrowed: Vec<String>,
+    /// The groups with a lease.
+    pub(crate) leased: Leased,
+    /// The groups with plain VRRP. Lost with the host.
+    pub(crate) plain: Vec<String>,
 }
 
 impl Stored {
@@ -160,6 +165,8 @@ impl Host {
             record: self.stored.record.clone(),
             lent: self.stored.lent.clone(),
             borrowed: self.stored.borrowed.clone(),
+            leased: self.stored.leased.clone(),
+            plain: self.stored.plain.clone(),
             run,
             ..Resume::default()
         }
@@ -209,6 +216,7 @@ impl Host {
         self.gate.0 += 1000;
         self.stored.votes = None;
         self.stored.borrowed.clear();
+        self.stored.plain.clear();
     }
 
     // ---- gates, disk and proxy ----
@@ -232,6 +240,9 @@ impl Host {
             Action::SaveBorrowedVotes(voters) => {
                 let names = voter_names(daemon.config());
                 self.stored.borrowed = voters.iter().map(|v| names[v.index()].clone()).collect();
+            }
+            Action::SaveSafety { leased, plain } => {
+                (self.stored.leased, self.stored.plain) = (leased, plain);
             }
             Action::SaveLoan(to) => {
                 self.stored.lent = to;

@@ -32,7 +32,7 @@ impl Group {
     }
 
     /// If the settings demand a lease, goes on with plain VRRP and this interval until it begins.
-    pub(crate) fn await_lease(&mut self, interval: Centis) {
+    pub(crate) fn postpone_lease(&mut self, interval: Centis) {
         if self.is_leased() {
             self.awaited = Some((self.config.safety, self.config.interval));
             (self.config.safety, self.config.interval) = (Safety::Vrrp, interval);
@@ -45,7 +45,7 @@ impl Group {
         (self.config.safety, self.config.interval) = awaited;
         if !is_won {
             out.push(Action::Gate { group: self.id, until: None });
-            self.lose_lease(now, Reason::Reconfigured, out);
+            self.lose_lease(now, Reason::LeaseBegan, out);
         }
         self.configure_elections(now, out);
     }

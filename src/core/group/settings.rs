@@ -58,7 +58,7 @@ impl Group {
         let was = std::mem::replace(&mut self.config, config);
         self.awaited = None;
         if !was.safety.is_leased() {
-            self.await_lease(was.interval);
+            self.postpone_lease(was.interval);
         }
         let advertises_anew =
             self.config != was || self.priority != priority || self.destinations != destinations;

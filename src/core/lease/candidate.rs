@@ -266,8 +266,14 @@ impl Lease {
         if group_lease.candidate.frozen {
             return;
         }
+        let still_serves = group_lease.plain_term().is_some();
+        group_lease.reported.take_if(|_| still_serves);
         for (list, round) in std::iter::once(requested).chain(more) {
             self.release(now, list, round, successor, out);
+        }
+        if still_serves {
+            // The others take a release for the end of the service.
+            self.report_change(now, group, out);
         }
     }
 

@@ -1,5 +1,5 @@
 //! The state that voters report to each other. It affects order, speed and the status for people,
-//! but not safety.
+//! but not the safety of a lease.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -185,7 +185,8 @@ impl From<Disk<'_>> for Words {
                 "Clients notice nothing now, but after the loss of a host the others may be \
                  unable to go on without its vote",
                 "Make room on the disk, and check that the user vipd owns the directory. If the \
-                 directory was replaced, run `systemctl restart vipd`",
+                 directory was replaced, or was read-only when vipd started, then run `systemctl \
+                 restart vipd`",
             ),
             Disk::Membership(why) => warn(
                 Name::AgreementNotKept,

@@ -21,7 +21,7 @@ pub(crate) use group::{Group, Lifecycle, Operator};
 pub(crate) use health::{Check, Fitness, LeftAlone, Proxy, ProxyState};
 pub use name::Name;
 pub(crate) use network::{Address, Advert, Dropped, Neighbour, Route};
-pub(crate) use voting::{Gate, Majority, NoMajority, Safety, Silent, Unheard, Unserved, Voter};
+pub(crate) use voting::{Gate, Majority, NoMajority, OldSafety, Silent, Unheard, Unserved, Voter};
 
 use super::event::Action;
 use super::status::{Condition, Note, Severity};

@@ -325,21 +325,21 @@ impl From<NoMajority<'_>> for Words {
 }
 
 /// A group does not yet have the safety of the file.
-pub(crate) enum Safety<'a> {
+pub(crate) enum OldSafety<'a> {
     StillPlain { groups: &'a [&'a str] },
     StillLeased { nodes: &'a [&'a str] },
 }
 
-impl From<Safety<'_>> for Words {
-    fn from(fact: Safety<'_>) -> Self {
+impl From<OldSafety<'_>> for Words {
+    fn from(fact: OldSafety<'_>) -> Self {
         match fact {
-            Safety::StillPlain { groups } => warn(
+            OldSafety::StillPlain { groups } => warn(
                 Name::SafetyWaits,
                 format!("the lease for {} has not begun yet", groups.join(", ")),
                 "Clients are served by plain VRRP, so two hosts may serve if the network is cut",
                 "Start vipd with this file on all hosts. `vipctl config` shows which have it",
             ),
-            Safety::StillLeased { nodes } => warn(
+            OldSafety::StillLeased { nodes } => warn(
                 Name::SafetyWaits,
                 format!("plain VRRP begins when this file is also on {}", nodes.join(", ")),
                 "Until then, clients are served only with the votes of a majority",

@@ -19,6 +19,7 @@ mod oracle;
 mod plan;
 mod power;
 mod rules;
+mod safety;
 mod scenes;
 mod served;
 mod sessions;

@@ -192,8 +192,9 @@ impl World {
         if self.shape.strict > 0 && config.voters().count() == 2 {
             return;
         }
-        let leased =
-            |name: &&String| config.groups.iter().any(|g| g.name == **name && g.safety.is_leased());
+        let leased = |name: &&String| {
+            config.groups.iter().any(|g| g.name == **name) && !this.stored.plain.contains(name)
+        };
         let wrong = this.guard.iter().find_map(|(ip, name)| {
             let gate = this.gates.get(name).filter(|_| leased(&name))?;
             let open = this.is_open(self.now, name);
@@ -216,7 +217,8 @@ impl World {
         let (gate, name) = (this.gate, this.name.clone());
         let Some(daemon) = &this.daemon else { return };
         let config = daemon.config();
-        if config.groups.iter().any(|g| g.name == group && !g.safety.is_leased()) {
+        let is_plain = config.groups.iter().any(|g| g.name == group && !g.safety.is_leased());
+        if is_plain || this.stored.plain.iter().any(|name| name == group) {
             return;
         }
         let shuts = this.clock.real(until) + nanos(Lease::DRAIN);
@@ -290,7 +292,8 @@ impl World {
                 let addresses = given.map(|given| given.list.clone());
                 let rests = |ip: &&IpAddr| {
                     let name = this.guard.get(*ip).filter(|name| this.is_open(self.now, name));
-                    let gate = name.and_then(|name| this.gates.get(name));
+                    let leased = name.filter(|name| !this.stored.plain.contains(name));
+                    let gate = leased.and_then(|name| this.gates.get(name));
                     gate.is_some_and(|gate| {
                         let shuts = this.clock.real(gate.until) + nanos(Lease::DRAIN);
                         let voters = self.voters_for(this.gate, **ip, shuts, entry.list);
@@ -331,7 +334,8 @@ impl World {
         let this = &self.hosts[host];
         let Some(daemon) = &this.daemon else { return };
         let Some(group) = daemon.group_name(id).map(str::to_owned) else { return };
-        let leased = daemon.config().groups.iter().any(|g| g.name == group && g.safety.is_leased());
+        let leased = daemon.config().groups.iter().any(|g| g.name == group && g.safety.is_leased())
+            && !this.stored.plain.contains(&group);
         let open = this.is_open(self.now, &group);
         self.oracle.checks += 1;
         if !late && !this.gates_stuck && leased && open != (priority != Priority::RELEASE) {

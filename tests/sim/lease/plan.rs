@@ -254,11 +254,16 @@ impl Shape {
     /// The configuration of the cluster. The file uses `safety = "vrrp"`, because a valid file
     /// cannot have a lease with fewer than three voters. The safety is changed afterwards.
     pub(crate) fn config(&self) -> Config {
+        self.edited_config("")
+    }
+
+    /// The same with further lines at the end of the file.
+    pub(crate) fn edited_config(&self, lines: &str) -> Config {
         thread_local! {
             static READ: RefCell<BTreeMap<String, Config>> = const { RefCell::new(BTreeMap::new()) };
         }
         let mut config = READ.with_borrow_mut(|read| {
-            read.entry(self.toml()).or_insert_with_key(|text| parse(text)).clone()
+            read.entry(self.toml() + lines).or_insert_with_key(|text| parse(text)).clone()
         });
         config.lease = Lease::of(Duration::from_millis(self.term));
         for (ix, group) in config.groups.iter_mut().enumerate() {

@@ -121,10 +121,12 @@ pub(crate) enum Scene {
     ReturnWithoutHolder,
     /// Two of three nodes are stopped in quick succession, with `lease+fence`.
     FencedStops,
+    /// Groups change between plain VRRP and a lease.
+    SafetyChanges,
 }
 
 /// The scenes that must pass. The others violate an assumption of the lease.
-pub(crate) const SAFE_SCENES: [Scene; 48] = [
+pub(crate) const SAFE_SCENES: [Scene; 49] = [
     Scene::RandomFaults,
     Scene::PowerLoss,
     Scene::Unreachable,
@@ -173,6 +175,7 @@ pub(crate) const SAFE_SCENES: [Scene; 48] = [
     Scene::CrashBesideStopped,
     Scene::ReturnWithoutHolder,
     Scene::FencedStops,
+    Scene::SafetyChanges,
 ];
 
 /// The result of a schedule.
@@ -223,6 +226,7 @@ fn shape(scene: Scene, seed: u64) -> Shape {
         | Scene::CrashBesideStopped
         | Scene::FencedStops
         | Scene::ReturnWithoutHolder => losses::shape(scene, &mut random),
+        Scene::SafetyChanges => super::safety::shape(&mut random),
         Scene::FencedHostReplaced => {
             Shape { nodes: 4, strict: 1, levels: vec![1], ..Shape::three() }
         }
@@ -293,6 +297,7 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
         Scene::CrashBesideStopped => losses::crash_beside_a_stopped_node(&mut world),
         Scene::ReturnWithoutHolder => losses::return_without_the_holder(&mut world),
         Scene::FencedStops => losses::two_stops(&mut world),
+        Scene::SafetyChanges => super::safety::changes(&mut world),
         Scene::CannotWin => served::cannot_win(&mut world),
         Scene::PreferredReturns => served::preferred_returns(&mut world),
     }

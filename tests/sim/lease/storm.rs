@@ -256,6 +256,11 @@ fn nodes_that_were_off_do_not_fence_the_node_that_went_on() {
 }
 
 #[test]
+fn the_holders_serve_on_while_the_safety_of_their_groups_changes() {
+    check_scene(Scene::SafetyChanges, 320);
+}
+
+#[test]
 fn the_last_node_serves_after_two_quick_stops_with_fencing() {
     check_scene(Scene::FencedStops, 300);
 }

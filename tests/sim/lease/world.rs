@@ -166,7 +166,11 @@ impl World {
     /// The file that a daemon uses.
     fn file_of(&self, host: usize) -> Option<&File> {
         let config = self.hosts[host].daemon.as_ref()?.config();
-        self.files.iter().rev().find(|f| Arc::ptr_eq(&f.config, config))
+        let file = self.files.iter().rev().find(|f| Arc::ptr_eq(&f.config, config));
+        // A daemon that waits to give up a lease uses a changed copy.
+        file.or_else(|| {
+            self.files.iter().rev().find(|f| f.config.file_hash() == config.file_hash())
+        })
     }
 
     /// The group of the host's file that has exactly these addresses.
