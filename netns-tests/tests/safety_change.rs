@@ -230,7 +230,7 @@ fn two_hosts_change_from_fencing_to_plain_vrrp_and_back() -> Result {
     let mut rig = FencedCluster::new("pair", 2, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
     (0..2).try_for_each(|n| rig.start(n))?;
     let (holder, _) = rig.wait_serving(SECOND)?;
-    let (monitor, name) = (rig.cluster.monitor(2 * MS)?, rig.name(holder).to_owned());
+    let (monitor, name) = (rig.cluster.monitor(2 * MS)?, rig.name(holder));
     monitor.wait_single(SECOND / 2, LIMIT)?;
     let from = Stamp::now();
     let strict = fs::read_to_string(rig.cluster.hosts[0].dir().join("vipd/vipd.toml"));
@@ -256,7 +256,7 @@ fn fencing_is_switched_off_and_on() -> Result {
     let mut rig = FencedCluster::new("onoff", 3, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
     (0..3).try_for_each(|n| rig.start(n))?;
     let (holder, _) = rig.wait_serving(SECOND)?;
-    let (monitor, name) = (rig.cluster.monitor(2 * MS)?, rig.name(holder).to_owned());
+    let (monitor, name) = (rig.cluster.monitor(2 * MS)?, rig.name(holder));
     monitor.wait_single(SECOND / 2, LIMIT)?;
     let from = Stamp::now();
     let strict = fs::read_to_string(rig.cluster.hosts[0].dir().join("vipd/vipd.toml"));

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use netns_tests::peer::vipd::{Vipd, Witness};
-use netns_tests::{Host, Lab, Result, Watch, pause, wait_until};
+use netns_tests::{Host, Lab, Result, Stamp, Watch, pause, wait_until};
 
 const VIPS: [&str; 2] = ["192.168.34.85", "192.168.34.86"];
 const MORE: &str = "192.168.34.90";
@@ -126,14 +126,14 @@ fn with_a_witness_the_second_node_replaces_a_dead_holder() -> Result {
     assert_ne!(holder(&site.watch, 0, &site.hosts)?.name(), first.name());
 
     // One of three voters may not hold the address.
-    let at = netns_tests::Stamp::now();
+    let at = Stamp::now();
     witness.process.kill()?;
     let gone = site.watch.wait_event(vip(0), false, at, 2 * SECOND)?;
     println!("witness lost as well, given up after: {:?}", gone.at.since(at));
     pause(SECOND);
     assert!(site.watch.holders_now(vip(0)).is_empty());
 
-    let at = netns_tests::Stamp::now();
+    let at = Stamp::now();
     let mut witness = Witness::start(&site.tie, &[&site.config])?;
     let back = site.watch.wait_event(vip(0), true, at, 5 * SECOND)?;
     println!("witness back, held again after: {:?}", back.at.since(at));
@@ -217,6 +217,24 @@ fn a_node_that_replaced_a_dead_one_takes_over_with_the_vote_of_the_witness() -> 
     witness = Witness::start(&site.tie, &[&site.config])?;
     assert_eq!(site.watch.wait_event(vip(0), true, at, 20 * SECOND)?.host, "new");
     drop(witness);
+    Ok(())
+}
+
+#[test]
+fn the_holder_gets_a_longer_lease_before_a_witness_that_it_needs_ends() -> Result {
+    let site = site("witness6")?;
+    let witness = Witness::start(&site.tie, &[&site.config])?;
+    let name = holder(&site.watch, 0, &site.hosts)?.name().to_owned();
+    let n = usize::from(site.hosts[1].name() == name);
+    site.hosts[1 - n].power_loss()?;
+    wait_until("a silent node", 5 * SECOND, || {
+        Ok(witness.status()?["voting"]["voters"][1 - n]["alive"] == false)
+    })?;
+    let term = site.vipds[n].status()?["voting"]["term-us"].as_u64().expect("the term");
+    let at = Stamp::now();
+    witness.process.term()?;
+    let served = site.watch.wait_event(vip(0), false, at, 5 * SECOND)?.at.since(at);
+    assert!(served > 2 * Duration::from_micros(term), "{served:?}");
     Ok(())
 }
 

@@ -7,7 +7,8 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{self, Config, Safety};
-use crate::core::status::{GroupStatus, VotingStatus};
+use crate::core::status::{CandidateStatus, GroupStatus, VotingStatus};
+use crate::types::Priority;
 
 use super::reloading::{check_leaving_borrowers, check_leaving_voters};
 
@@ -249,7 +250,7 @@ impl Plan<'_> {
             return Err(format!("this file cannot be used on every host\n{}", failed.join("\n")));
         }
         self.check_majority()?;
-        if let Some((group, holder)) = self.moving_groups().find(|(g, _)| g.may_fail == Some(0)) {
+        if let Some((group, holder)) = self.moving_groups().find(|(g, _)| !has_successor(g)) {
             return Err(format!(
                 "{holder} serves {0} and is not in this file, but no other host could take over \
                  now. `vipctl explain {0}` says why",
@@ -361,6 +362,13 @@ impl Plan<'_> {
     }
 }
 
+/// Whether another host could take a group that its holder hands over, or that is not known.
+fn has_successor(group: &GroupStatus) -> bool {
+    // One of two nodes with fencing has no vote to spare, but can hand over.
+    let is_ready = |node: &CandidateStatus| node.next && node.priority > Some(Priority::LEAST);
+    group.may_fail != Some(0) || group.candidates.iter().any(is_ready)
+}
+
 /// What clients notice when the hosts load another file.
 pub fn costs(old: &Config, new: &Config) -> Vec<String> {
     let mut costs = Vec::new();
@@ -377,6 +385,13 @@ pub fn costs(old: &Config, new: &Config) -> Vec<String> {
             costs.push(format!(
                 "{} changes from a lease to plain VRRP: from then on, two hosts serve it while the \
                  network between them is cut",
+                is.name
+            ));
+        }
+        if was.safety.is_leased() && new.secret.is_none() && new.nodes.len() > 1 {
+            costs.push(format!(
+                "without a `secret`, the hosts cannot wait for each other: two may serve {} until \
+                 all have the file",
                 is.name
             ));
         }

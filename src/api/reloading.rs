@@ -35,11 +35,14 @@ pub fn check_reload(status: &Status, new: &Config) -> Result<(), String> {
     let others: Vec<_> = voting.voters.iter().filter(may_serve).map(|v| v.name.as_str()).collect();
     if !others.is_empty() && !groups.is_empty() {
         let (groups, others) = (groups.join(", "), others.join(", "));
-        let why =
-            if new.has_channel() { "vipd does not answer there" } else { "it has no `secret`" };
+        let why = if new.has_channel() {
+            "vipd does not answer there"
+        } else {
+            "the file has no `secret`"
+        };
         return Err(format!(
             "the new file has safety = \"vrrp\" for {groups}, and this host cannot wait until \
-             {others} has it too, because {why}. Two hosts could serve at the same time. Stop vipd \
+             that file is also on {others}, because {why}. Two hosts could serve at the same time. Stop vipd \
              on {others}, run `vipctl reload --yes` here, then start vipd there with the new file"
         ));
     }

@@ -701,6 +701,7 @@ impl Node {
         let Some(lease) = self.host.lease_mut() else { return };
         match event {
             Event::Tick => lease.tick(now, out),
+            Event::Restart => lease.renew_for_restart(now, out),
             Event::Peer(from, message) => drop(lease.receive(now, from, &message, out)),
             Event::Record(from, message) => lease.receive_record(now, from, *message, out),
             Event::RecordSaved(number, is_saved) => {

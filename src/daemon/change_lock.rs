@@ -2,7 +2,8 @@
 //! from the same file, and the later one would undo the other.
 //!
 //! The first two nodes by name that answer keep the lock, for as long as the connection that asked for
-//! it lasts. Two, because the change may remove one of them. Hosts that cannot reach each other have separate locks; then the later file wins.
+//! it lasts. Two, because the change may remove one of them. Hosts that cannot reach each other
+//! have separate locks; then the later file wins.
 
 use std::io;
 use std::sync::Arc;

@@ -583,15 +583,13 @@ impl Service {
         if let Some(without) = parsed.filter(|config| config.validate_for(&self.node).is_err()) {
             // This host may be joining, and then the next file has it.
             self.try_lock_changes(&without).await?;
-            let path = self.options.config.clone();
-            let written = read(move || path.metadata()?.modified()).await;
-            if written.is_some_and(|at| at > newest.at.into()) {
-                // An operator adds it again by hand. The others get that file later.
-                return Some(message::Applied::EditedHere { by: &newest.by }.into());
-            }
             if self.was_removed_by_mistake(&newest).await {
                 self.restore(&newest).await;
                 return None;
+            }
+            if self.is_installed_since(&newest).await {
+                // An operator adds it again by hand. The others get that file later.
+                return Some(message::Applied::EditedHere { by: &newest.by }.into());
             }
         }
         let taken = self.take(&newest, false).await;
@@ -612,6 +610,16 @@ impl Service {
             }
         };
         Some(why.into())
+    }
+
+    /// Whether this host knows nothing of the cluster, and got its file after `file` was applied.
+    async fn is_installed_since(&self, file: &Applied) -> bool {
+        let path = self.options.config.clone();
+        let written = read(move || path.metadata()?.modified()).await;
+        let voting = self.ask(Input::Status).await.ok().and_then(|status| status.voting);
+        written.is_some_and(|at| at > file.at.into())
+            && self.files.last().await.is_none()
+            && voting.is_none_or(|voting| !voting.settled)
     }
 
     /// Whether this host, which `file` removes, has run all the time, together with a majority.
@@ -648,7 +656,8 @@ impl Service {
         };
         let mut hosts: Vec<_> = names.map(take).collect();
         self.send(&mistaken, &file, false, &mut hosts).await;
-        // Those hosts do not ask this one for files. It tries again as long as theirs is newer.
+        // The mistaken file lacks this host, so nobody fetches the repair from here. Until this host
+        // stores the repair, it finds the mistaken file again and repeats this.
         if hosts.iter().any(|host| host.state == FileState::Takes) {
             self.take(&file, false).await;
             self.note(Note::new(clock::now(), message::Applied::Reverted { by: &wrong.by }));

@@ -200,8 +200,8 @@ impl Service {
         Ok(Invitation { name: token.name.clone(), token: token.to_string(), costs })
     }
 
-    /// Gives a new host the configuration and the keys. When vipd runs there, all hosts load the
-    /// file with it.
+    /// Gives a new host the configuration and the keys. When it is ready, all hosts load the file
+    /// with it.
     pub(super) async fn admit(
         self: Arc<Self>,
         mut connection: Connection,

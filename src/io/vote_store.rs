@@ -7,7 +7,7 @@
 //!
 //! Each run writes its own file. If it cannot, it invalidates the previous one: otherwise a later
 //! run would read outdated votes and could vote twice. The file has spare room for new lists; when
-//! that is used up, the file is invalidated too. A file contains its own [`stamp`], and is
+//! that is used up, the file is invalidated too. A file contains its own `stamp`, and is
 //! invalidated when the next one replaces it, so old votes that are put back count as lost.
 
 #![allow(unsafe_code, reason = "a shared mapping")]

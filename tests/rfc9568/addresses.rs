@@ -368,7 +368,11 @@ fn addresses_stay_for_the_next_run_only_if_there_is_a_gate() {
     let mut rig = Rig::active("");
     rig.step(Event::Gate(Ok(())));
     rig.step(Event::Restart);
-    assert_eq!(rig.effects(), [Effect::Exit]);
+    let effects = rig.effects();
+    let [Effect::Advert { packets, .. }, Effect::Advert { .. }, Effect::Exit] = &*effects else {
+        panic!("{effects:?}")
+    };
+    assert_eq!(packets[0].bytes[4..6], [0, 20], "the others wait for three times 200 ms");
     assert_eq!(rig.host.addresses, [ip(VIP)].into(), "the gate closes by itself");
 
     let mut rig = Rig::active("");

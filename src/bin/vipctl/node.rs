@@ -130,13 +130,16 @@ async fn start_and_finish(
         started.is_ok_and(|status| status.success()).then_some(()).ok_or_else(why)
     };
     if !welcome.starts_last {
-        start("The other hosts do not know this one yet. Repair it, and join with another token")?;
+        start(
+            "The other hosts do not know this one yet. Repair it, remove /etc/vipd/vipd.toml, \
+               and join with another token",
+        )?;
     }
     let report = joining.finish().await.map_err(|e| e.to_string()).and_then(|report| report);
     let mut report = report.map_err(|why| {
         Failure::Other(format!(
             "the other hosts did not load the file with this one: {why}\nRepair that, run \
-             `systemctl stop vipd` here, and join with another token"
+             `systemctl stop vipd` here, remove /etc/vipd/vipd.toml, and join with another token"
         ))
     })?;
     if welcome.starts_last {

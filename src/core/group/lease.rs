@@ -131,6 +131,8 @@ impl Group {
         {
             self.config.interval = interval;
             self.configure_elections(now, out);
+            // A router that missed the advert would take over while the gate is still open.
+            self.send_all(self.effective_priority(), out);
         }
     }
 

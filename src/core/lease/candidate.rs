@@ -14,7 +14,7 @@ impl Lease {
     }
 
     /// As [`request_votes`](Self::request_votes). `restart` requests the longer term for a restart
-    /// of this daemon. Later requests then ask for that term, too: a voter may receive them first,
+    /// of a daemon. Later requests then ask for that term, too: a voter may receive them first,
     /// and answers only the latest.
     fn request_votes_for(
         &mut self,

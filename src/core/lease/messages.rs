@@ -142,11 +142,9 @@ impl Lease {
                 let groups = self.keys(list);
                 groups.for_each(|group| self.handle_report(now, (group, list), from, report, out));
             }
-            Payload::Move { to } => {
-                for group in self.keys(list) {
-                    self.order_move(now, group, *to);
-                }
-            }
+            Payload::Move { to } => self.keys(list).for_each(|group| {
+                self.order_move(now, group, *to);
+            }),
             Payload::ListQuery => self.send_list(list, from, out),
             Payload::Addresses(received) => {
                 self.add_addresses(now, list, received);

@@ -1,10 +1,13 @@
 //! The files that operators apply on the nodes. A witness must know every node, or a new one could
 //! not take over. It may not write its own file, so it keeps the applied one in its state directory.
 //!
-//! The later of the two files counts.
+//! The later of the two files counts. If somebody writes an old version of its own file again, the
+//! witness fetches the applied one again.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use jiff::Timestamp;
 
 use crate::api::files::Applied;
 use crate::config::{self, Config};
@@ -24,7 +27,8 @@ impl AppliedFile {
 
     /// The stored file, if it counts instead of `own`.
     pub(super) fn read(&self, own: &Loaded) -> Option<Loaded> {
-        instead_of(own, &durable::read_json(&self.0)?)
+        let applied = durable::read_json(&self.0)?;
+        instead_of(own, &applied).filter(|_| is_later(own, &applied))
     }
 
     /// Fetches a file that the nodes use and this witness does not, and stores it.
@@ -34,10 +38,15 @@ impl AppliedFile {
         let newest = newest.filter(|file| file.hash != in_force.file_hash())?;
         let (own, path) = (own.clone(), self.0.clone());
         let store = move || {
-            let loaded = instead_of(&own, &newest);
+            // A node that was away may still use an earlier one.
+            let stored = durable::read_json::<Applied>(&path);
+            let is_current = stored.is_none_or(|stored| stored.version() <= newest.version());
+            let counts =
+                is_later(&own, &newest) || newest.replaces.contains(&own.config.file_hash());
+            let loaded = instead_of(&own, &newest).filter(|_| is_current && counts);
             if loaded.is_some() {
-                // Otherwise the next run fetches it again.
-                let _ = durable::replace_json(&path, [&newest]);
+                // If this fails, the next run fetches the file again.
+                let _ = durable::replace_json(&path, [Applied { at: Timestamp::now(), ..newest }]);
             }
             Ok(loaded)
         };
@@ -45,13 +54,16 @@ impl AppliedFile {
     }
 }
 
-/// An applied file with the keys of `own`, if it is later and has the same place for this witness.
+fn is_later(own: &Loaded, applied: &Applied) -> bool {
+    own.path.metadata().and_then(|meta| meta.modified()).is_ok_and(|at| at < applied.at.into())
+}
+
+/// An applied file with the keys of `own`, if this witness has the same addresses in it.
 fn instead_of(own: &Loaded, applied: &Applied) -> Option<Loaded> {
-    let written = own.path.metadata().and_then(|meta| meta.modified()).ok()?;
     let (config, _) = config::parse(&applied.text).ok()?;
     let me = config.validate_witness(own.name()).ok()?;
     let new = Loaded { config: Arc::new(config), me, ..own.clone() };
     let is_same_place =
         new.config.cluster == own.config.cluster && new.addresses().eq(own.addresses());
-    (is_same_place && written < applied.at.into()).then_some(new)
+    is_same_place.then_some(new)
 }

@@ -35,6 +35,9 @@ use super::{Loaded, Options, Refusal};
 /// How often a witness asks for an applied file while a node has another one.
 const FOLLOW: Duration = Duration::from_secs(2);
 
+/// How long a witness that ends still votes, so that holders can renew their leases for its restart.
+const LAST_VOTES: Duration = Duration::from_millis(50);
+
 /// A cluster, as the service runtime sees it.
 pub(super) struct Cluster {
     pub(super) name: String,
@@ -178,13 +181,15 @@ impl CoreThread {
 
     /// Runs until [`Input::Stop`].
     fn run(mut self, epoll: &Epoll, mut timer: Timer, inbox: &wake::Receiver<Input>) {
-        let (mut now, mut buffers, mut is_stopped) = (clock::now(), Buffers::default(), false);
+        let (mut now, mut buffers, mut end) = (clock::now(), Buffers::default(), None);
         self.voter.follow_config(&self.node, epoll);
-        while !is_stopped {
+        while end.is_none_or(|end| now < end) {
             self.step(now, Event::Tick);
             self.voter.tick(now, epoll);
             // If this fails, the last deadline stays armed.
-            let _ = timer.arm(self.node.deadline().into_iter().chain(self.voter.deadline()).min());
+            let _ = timer.arm(
+                [self.node.deadline(), self.voter.deadline(), end].into_iter().flatten().min(),
+            );
             let mut ready = [EpollEvent::empty(); READY];
             // An interrupted wait is simply repeated.
             let count = epoll.wait(&mut ready, EpollTimeout::NONE).unwrap_or(0);
@@ -194,7 +199,7 @@ impl CoreThread {
                     timer.clear();
                 } else if token == Token::Inbox {
                     inbox.drain(BUDGET, &mut |input| {
-                        is_stopped |= matches!(input, Input::Stop);
+                        end = end.or(matches!(input, Input::Stop).then_some(now + LAST_VOTES));
                         self.handle_request(now, input, epoll);
                     });
                 } else if let (Token::Peers(path), Some(channel)) = (token, &mut self.voter.channel)
@@ -220,6 +225,8 @@ impl CoreThread {
                 // The requester may be gone.
                 drop(to.send(status));
             }
+            // A witness cannot tell a stop from a restart.
+            Input::Stop => self.step(now, Event::Restart),
             Input::Ping(to) => drop(to.send(now)),
             Input::Reload(new, to) => {
                 let event = self.voter.begin_reload(*new, to, &self.node);

@@ -255,10 +255,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
             decisions::put_text(&text, out);
         }
         Payload::ConfirmedOff { node } => out.extend([CONFIRMED_OFF, node.0]),
-        Payload::FencingTurn { length } => {
-            out.push(FENCING_TURN);
-            out.extend(micros(length));
-        }
+        Payload::FencingTurn { length } => out.extend([FENCING_TURN].iter().chain(&micros(length))),
         Payload::AdvertSource(ip) => put_advert_source(&ip, out),
         Payload::DecisionsHash { hash } => {
             out.push(DECISIONS_HASH);
