@@ -201,6 +201,27 @@ fn once_the_lease_has_begun_two_hosts_never_serve() -> Result {
     Ok(())
 }
 
+/// The other two hosts are a majority by the record of the last lease.
+#[test]
+fn no_lease_begins_while_the_holder_has_the_file_with_plain_vrrp() -> Result {
+    let mut rig = Rig::start("oldfile", |file| file + "interval = \"400ms\"\n")?;
+    let (three, other) = (rig.three.clone(), 1 - rig.holder);
+    rig.add_third(By::Reload, other)?;
+    rig.remove_third(By::Reload, other)?;
+    rig.cluster.process(other).term()?;
+    wait_until("the stop", LIMIT, || Ok(!rig.cluster.is_running(other)))?;
+    fs::remove_file(rig.cluster.hosts[other].dir().join("run/vipd/plain")).expect("as by systemd");
+    rig.cluster.start_with(other, &three)?;
+    rig.cluster.start_with(2, &three)?;
+    wait_until("a majority", LIMIT, || {
+        let status = rig.cluster.vipd(2).status().unwrap_or_default();
+        Ok([other, 2].iter().all(|n| status["voting"]["voters"][n]["settled"] == true))
+    })?;
+    rig.assert_undisturbed("two hosts have the lease in their file")?;
+    rig.cluster.power_loss(rig.holder)?;
+    rig.cluster.wait_holder_but(Some(rig.holder), LIMIT).map(drop)
+}
+
 #[test]
 fn a_host_that_is_cut_off_keeps_the_lease_until_an_operator_insists() -> Result {
     let mut cluster = ThreeNodes::started("keeps", Kind::Lease)?;

@@ -115,7 +115,8 @@ impl View<'_> {
         let spare = able?.iter().filter(|able| **able).count().saturating_sub(1);
         // Borrowed votes are lost with the host that has them.
         let votes = lease.map(|lease| {
-            let present = lease.available_votes(now).saturating_sub(lease.borrowed().count());
+            let present = lease.votes_within_reach(now, holder.unwrap_or(lease.me()));
+            let present = present.saturating_sub(lease.borrowed().count());
             present.saturating_sub(lease.majority())
         });
         Some(votes.map_or(spare, |votes| votes.min(spare)))

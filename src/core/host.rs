@@ -363,8 +363,23 @@ impl Host {
         {
             let own = lease.held_until(now, place).map(|_| lease.me());
             let holder = own.or_else(|| Some(lease.holder(now, place)?.0));
-            return holder.map(|voter| self.voter_name(voter));
+            return holder
+                .map(|voter| self.voter_name(voter))
+                .or_else(|| self.plain_holder(now, group));
         }
+        self.advertiser(now, group)
+    }
+
+    /// The node that serves a leased group by plain VRRP, because its file has no lease.
+    pub(super) fn plain_holder(&self, now: Instant, group: &Group) -> Option<String> {
+        let lease = self.lease.as_ref()?;
+        let mut plain = self.others().filter(|node| lease.lacks_lease(*node)).peekable();
+        let name = plain.peek().and_then(|_| self.advertiser(now, group))?;
+        plain.any(|node| self.voter_name(node) == name).then_some(name)
+    }
+
+    /// The router whose last advert is recent enough.
+    fn advertiser(&self, now: Instant, group: &Group) -> Option<String> {
         let own = group.effective_priority();
         let heard = group
             .elections

@@ -20,7 +20,7 @@ use super::group_leases::{self, GroupLeases};
 use super::holders::Holders;
 use super::host::Host;
 use super::kernel::{self, Kernel};
-use super::lease::{AddressList, Lease, StoredVote, Verdict};
+use super::lease::{AddressList, Lease, PlainRole, StoredVote, Verdict};
 use super::lifecycle::Lifecycle;
 use super::loan::Loan;
 use super::message::{self, ResetReason};
@@ -603,7 +603,11 @@ impl Node {
             self.show_holder(now, place, id, out);
             self.affinity.rejoin_partners(&mut self.host, now, place);
             let Some(group) = self.host.groups().get(&id) else { return };
-            let candidate = group.candidate(gate);
+            let mut candidate = group.candidate(gate);
+            if !candidate.keeps && self.host.plain_holder(now, group).is_some() {
+                // A lease would not keep that node from serving.
+                (candidate.able, candidate.plain) = (false, Some(PlainRole::Backup));
+            }
             let verdict = self
                 .host
                 .with_lease(out, |lease, out| lease.decide(now, place, candidate, out))

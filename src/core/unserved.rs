@@ -39,6 +39,7 @@ impl View<'_> {
         }
         let held = lease.held_until(now, place).is_some()
             || lease.holder(now, place).is_some()
+            || self.host.plain_holder(now, group).is_some()
             || self.unheard_holder(now, group).is_some();
         let me = self.host.name();
         if held

@@ -329,6 +329,12 @@ impl Lease {
         !self.is_alive(now, voter) && !self.other_voters().any(|by| by != voter && hears(by))
     }
 
+    /// Whether another node had no lease when it was last heard. With one, it would hear itself.
+    pub fn lacks_lease(&self, node: VoterIx) -> bool {
+        let head = self.peers.get(node.index()).and_then(Peer::head);
+        head.is_some_and(|head| head.heard == Voters::NONE && head.gate.is_none())
+    }
+
     /// When another voter was last heard.
     pub fn heard_at(&self, voter: VoterIx) -> Option<Instant> {
         self.peers.get(voter.index())?.heard()

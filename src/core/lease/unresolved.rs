@@ -198,6 +198,14 @@ impl Lease {
         self.quorum.has(lost.into_iter().fold(heard, Voters::without))
     }
 
+    /// How many voters hear `node`, as far as known here.
+    pub fn votes_within_reach(&self, now: Instant, node: VoterIx) -> usize {
+        let hears = |voter: &VoterIx| {
+            *voter == node || *voter == self.me || self.peers[voter.index()].hears(node)
+        };
+        self.voting_hosts(now).iter().filter(hears).count()
+    }
+
     /// How many votes this node can get: its own, those of reachable voters, and borrowed ones.
     pub fn reachable_votes(&self, now: Instant) -> usize {
         let reached = self.heard(now).union(self.borrowed());
