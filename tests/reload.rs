@@ -5,19 +5,21 @@
 #![allow(clippy::wildcard_enum_match_arm, reason = "each test matches only what it needs")]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::kit::rig::{ETH0, Effect, OWN, Rig, ms, parse};
 use crate::kit::{order, reload};
 use vipd::api::reloading::check_reload;
 use vipd::config::Config;
+use vipd::core::audit::{Entry, Tracer};
 use vipd::core::decisions::{About, Decisions};
 use vipd::core::event::{Event, FenceEvent, Resume};
 use vipd::core::lease::OpenGate;
 use vipd::core::message::Name;
 use vipd::core::status::{AddressStatus, Role, Status};
 use vipd::io::clock;
-use vipd::types::{Instant, VoterIx};
+use vipd::types::{GateId, Instant, VoterIx};
 
 const FILE: &str = r#"
 [cluster]
@@ -541,6 +543,20 @@ fn a_confirmed_node_leaves_no_deadline_behind_when_it_is_removed() {
         rig.step(Event::Tick);
     }
     assert!(rig.host.deadline() > Some(rig.now));
+}
+
+/// Otherwise the audit would take its first epochs for a violation.
+#[test]
+fn the_trace_shows_that_a_new_lease_knows_no_earlier_votes() {
+    let start = Resume { gate: Some(GateId(1)), ..Resume::default() };
+    let (mut rig, mut tracer) = (Rig::after(&start, parse(FILE), None), Tracer::default());
+    for is_new in [true, false] {
+        let event = reload(Arc::new(parse(&edit_text(FILE, LEASE))));
+        tracer.before(rig.now, rig.host.running(), &event);
+        let actions = rig.host.step(rig.now, event);
+        let (_, entries) = tracer.after(rig.now, rig.host.running(), &actions).unwrap_or_default();
+        assert_eq!(entries.iter().any(|entry| matches!(entry, Entry::VotesLost(_))), is_new);
+    }
 }
 
 #[test]

@@ -153,8 +153,10 @@ fn of_two_files_that_are_applied_at_once_one_is_refused() -> Result {
     let [first, second] = thread::scope(|scope| {
         [0, 1].map(|n| scope.spawn(apply(n))).map(|asked| asked.join().expect("no panic"))
     });
-    let is_applied = [first?, second?].map(|output| output.status.success());
+    let outputs = [first?, second?];
+    let is_applied = outputs.each_ref().map(|output| output.status.success());
     assert_ne!(is_applied[0], is_applied[1]);
+    assert!(outputs[usize::from(is_applied[0])].stdout.is_empty(), "it was sent to no host");
     let applied = &files[usize::from(is_applied[1])];
     assert_eq!([&stored(&cluster, 0), &stored(&cluster, 1)], [applied; 2]);
     cluster.kill(2);

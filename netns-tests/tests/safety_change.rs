@@ -6,12 +6,11 @@
 use std::fs;
 use std::time::Duration;
 
-use netns_tests::cluster::{audit, conditions, wait_condition};
+use netns_tests::cluster::{conditions, wait_condition};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
 use netns_tests::{Result, ServiceMonitor, Stamp, wait_until};
 use nix::sys::signal::Signal;
-use serde_json::json;
 
 use crate::common::{MS, SECOND};
 
@@ -126,40 +125,6 @@ fn two_hosts_become_three_and_two_again(rig: &mut Rig, by: By) -> Result {
     }
     rig.cluster.power_loss(rig.holder)?;
     rig.cluster.wait_holder_but(Some(rig.holder), LIMIT).map(drop)
-}
-
-/// The epochs begin anew with the second lease.
-#[test]
-fn the_audit_accepts_a_lease_after_a_time_with_plain_vrrp() -> Result {
-    let mut rig = Rig::start("audited", |file| file + "interval = \"400ms\"\n")?;
-    let (two, three, other) = (rig.two.clone(), rig.three.clone(), 1 - rig.holder);
-    let [first, second] = [rig.holder, other].map(|n| rig.cluster.hosts[n].name().to_owned());
-    for is_last in [false, true] {
-        rig.cluster.start_with(2, &three)?;
-        wait_condition(rig.cluster.vipd(2), "voter-silent", LIMIT)?;
-        rig.load(By::Apply, 0, &three)?;
-        wait_safety(&mut rig.cluster, &[0, 1, 2], "lease")?;
-        if is_last {
-            break;
-        }
-        for to in [&second, &first, &second, &first] {
-            wait_until("a move", LIMIT, || {
-                Ok(rig.cluster.vipd(0).ctl(&["move", GROUP, to])?.status.success())
-            })?;
-        }
-        rig.load(By::Apply, 0, &two)?;
-        wait_safety(&mut rig.cluster, &[0, 1], "vrrp")?;
-        rig.cluster.ctl(0, &["standby", &first])?;
-        rig.cluster.wait_holder_but(Some(rig.holder), LIMIT)?;
-        // It does not remember the epochs either.
-        fs::remove_dir_all(rig.cluster.hosts[2].dir().join("state")).expect("its state");
-    }
-    let (client, hosts) = (&rig.cluster.client, &rig.cluster.hosts[..2]);
-    wait_until("both leases in the traces", LIMIT, || {
-        Ok(audit(client, hosts)?["leases"].as_array().is_some_and(|all| all.len() >= 6))
-    })?;
-    assert_eq!(audit(client, hosts)?["violations"], json!([]));
-    Ok(())
 }
 
 #[test]
