@@ -330,8 +330,7 @@ fn a_host_that_gives_up_the_lease_waits_until_all_hosts_have_the_configuration()
     // The first start finds this out, and the second one still knows it.
     for _ in 0..2 {
         cluster.start_with(alone, &plain)?;
-        let ends = format!("vipctl unban {GROUP} {}", name(alone));
-        wait_known(&mut cluster, &[alone], &[&ends])?;
+        netns_tests::cluster::wait_condition(cluster.vipd(alone), "safety-waits", 10 * SECOND)?;
         pause(LONG_ENOUGH);
         cluster.kill(alone);
     }
@@ -342,7 +341,11 @@ fn a_host_that_gives_up_the_lease_waits_until_all_hosts_have_the_configuration()
         cluster.kill(n);
         cluster.start_with(n, &plain)?;
     }
-    wait_known(&mut cluster, &[0, 1, 2], &[])?;
+    for n in 0..3 {
+        wait_until("plain VRRP", 10 * SECOND, || {
+            Ok(cluster.vipd(n).status().is_ok_and(|status| status["groups"][0]["safety"] == "vrrp"))
+        })?;
+    }
     cluster.wait_holder(10 * SECOND)?;
     Ok(())
 }

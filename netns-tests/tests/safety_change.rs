@@ -175,7 +175,6 @@ fn no_lease_begins_while_the_holder_has_the_file_with_plain_vrrp() -> Result {
     rig.remove_third(By::Reload, other)?;
     rig.cluster.process(other).term()?;
     wait_until("the stop", LIMIT, || Ok(!rig.cluster.is_running(other)))?;
-    fs::remove_file(rig.cluster.hosts[other].dir().join("run/vipd/plain")).expect("as by systemd");
     rig.cluster.start_with(other, &three)?;
     rig.cluster.start_with(2, &three)?;
     wait_until("a majority", LIMIT, || {

@@ -42,8 +42,9 @@ pub fn check_reload(status: &Status, new: &Config) -> Result<(), String> {
         };
         return Err(format!(
             "the new file has safety = \"vrrp\" for {groups}, and this host cannot wait until \
-             that file is also on {others}, because {why}. Two hosts could serve at the same time. Stop vipd \
-             on {others}, run `vipctl reload --yes` here, then start vipd there with the new file"
+             that file is also on {others}, because {why}. Two hosts could serve at the same \
+             time. Stop vipd on {others}, run `vipctl reload --yes` here, then start vipd there \
+             with the new file"
         ));
     }
     if new.needs_lease() || !groups.is_empty() { check_leaving_voters(voting, new) } else { Ok(()) }

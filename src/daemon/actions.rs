@@ -125,6 +125,10 @@ impl Shell {
             Action::ResetHost { why } => self.stop_keepalives(why),
             Action::Exit { left } => {
                 self.exit = true;
+                if !left {
+                    // A list that stays is void, because the next run has another gate.
+                    let _ = self.plain_groups.write(&[]);
+                }
                 self.keepalive.left = left;
                 // If this is lost, the closed channel tells the same.
                 self.send(Output::Exit { left });
