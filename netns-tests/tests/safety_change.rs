@@ -210,16 +210,24 @@ fn a_host_that_is_cut_off_keeps_the_lease_until_an_operator_insists() -> Result 
     cluster.vipd(cut).wait_role(GROUP, "active", LIMIT).map(drop)
 }
 
+/// Starts nodes with `lease+fence`. Also returns the holder, a client, and the file.
+fn start_with_fencing(
+    label: &str,
+    nodes: usize,
+) -> Result<(FencedCluster, usize, ServiceMonitor, String)> {
+    let mut rig = FencedCluster::new(label, nodes, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    (0..nodes).try_for_each(|n| rig.start(n))?;
+    let (holder, _) = rig.wait_serving(SECOND)?;
+    let monitor = rig.cluster.monitor(2 * MS)?;
+    monitor.wait_single(SECOND / 2, LIMIT)?;
+    let file = fs::read_to_string(rig.cluster.hosts[0].dir().join("vipd/vipd.toml"));
+    Ok((rig, holder, monitor, file.expect("the file in force")))
+}
+
 #[test]
 fn two_hosts_change_from_fencing_to_plain_vrrp_and_back() -> Result {
-    let mut rig = FencedCluster::new("pair", 2, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
-    (0..2).try_for_each(|n| rig.start(n))?;
-    let (holder, _) = rig.wait_serving(SECOND)?;
-    let (monitor, name) = (rig.cluster.monitor(2 * MS)?, rig.name(holder));
-    monitor.wait_single(SECOND / 2, LIMIT)?;
-    let from = Stamp::now();
-    let strict = fs::read_to_string(rig.cluster.hosts[0].dir().join("vipd/vipd.toml"));
-    let strict = strict.expect("the file in force");
+    let (mut rig, holder, monitor, strict) = start_with_fencing("pair", 2)?;
+    let (name, from) = (rig.name(holder), Stamp::now());
     let plain = rig.cluster.config_of(&[0, 1]).replace("\"lease\"", "\"vrrp\"");
     let plain = plain + "interval = \"400ms\"\n";
     for first in [holder, 1 - holder] {
@@ -238,14 +246,8 @@ fn two_hosts_change_from_fencing_to_plain_vrrp_and_back() -> Result {
 
 #[test]
 fn fencing_is_switched_off_and_on() -> Result {
-    let mut rig = FencedCluster::new("onoff", 3, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
-    (0..3).try_for_each(|n| rig.start(n))?;
-    let (holder, _) = rig.wait_serving(SECOND)?;
-    let (monitor, name) = (rig.cluster.monitor(2 * MS)?, rig.name(holder));
-    monitor.wait_single(SECOND / 2, LIMIT)?;
-    let from = Stamp::now();
-    let strict = fs::read_to_string(rig.cluster.hosts[0].dir().join("vipd/vipd.toml"));
-    let strict = strict.expect("the file in force");
+    let (mut rig, holder, monitor, strict) = start_with_fencing("onoff", 3)?;
+    let (name, from) = (rig.name(holder), Stamp::now());
     for safety in ["lease", "lease+fence"] {
         let file = strict.replace("\"lease+fence\"", &format!("\"{safety}\""));
         for n in [0, 1, 2] {

@@ -229,11 +229,11 @@ impl Service {
         };
         timeout(START, start).await??;
         let asked = ApplyRequest { by: token.by.clone(), ..ApplyRequest::default() };
-        let apply = async {
-            // Somebody may have reloaded another file meanwhile.
-            self.apply_locked(&asked, edited()?, &[known]).await.map_err(|error| error.to_string())
+        // Somebody may have reloaded another file meanwhile.
+        let answer = match edited() {
+            Ok(text) => self.apply_locked(&asked, text, &[known]).await.map_err(|e| e.to_string()),
+            Err(why) => Err(why),
         };
-        let answer = apply.await;
         timeout(START, connection.send(&serde_json::to_vec(&answer)?)).await?
     }
 }

@@ -183,6 +183,14 @@ impl World {
         })
     }
 
+    /// Whether the file of a host gives the group a lease, and that lease has begun there.
+    fn is_leased(&self, host: usize, group: &str) -> bool {
+        let this = &self.hosts[host];
+        let mut groups = this.daemon.iter().flat_map(|daemon| &daemon.config().groups);
+        groups.any(|g| g.name == group && g.safety.is_leased())
+            && !this.stored.plain.iter().any(|name| name == group)
+    }
+
     /// Every address behind an open gate must be covered by votes, even after the addresses have
     /// changed.
     pub(crate) fn check_covered(&mut self, host: usize) {
@@ -192,11 +200,8 @@ impl World {
         if self.shape.strict > 0 && config.voters().count() == 2 {
             return;
         }
-        let leased = |name: &&String| {
-            config.groups.iter().any(|g| g.name == **name) && !this.stored.plain.contains(name)
-        };
         let wrong = this.guard.iter().find_map(|(ip, name)| {
-            let gate = this.gates.get(name).filter(|_| leased(&name))?;
+            let gate = this.gates.get(name).filter(|_| self.is_leased(host, name))?;
             let open = this.is_open(self.now, name);
             let shuts = this.clock.real(gate.until) + nanos(Lease::DRAIN);
             let voters = self.voters_for(this.gate, *ip, shuts, ListId::NONE);
@@ -334,8 +339,7 @@ impl World {
         let this = &self.hosts[host];
         let Some(daemon) = &this.daemon else { return };
         let Some(group) = daemon.group_name(id).map(str::to_owned) else { return };
-        let leased = daemon.config().groups.iter().any(|g| g.name == group && g.safety.is_leased())
-            && !this.stored.plain.contains(&group);
+        let leased = self.is_leased(host, &group);
         let open = this.is_open(self.now, &group);
         self.oracle.checks += 1;
         if !late && !this.gates_stuck && leased && open != (priority != Priority::RELEASE) {
