@@ -10,7 +10,7 @@ use crate::config::{self, Change, Config};
 use crate::types::{Family, FilePlace, GroupId, IfIndex, Incarnation, Instant, Priority, VoterIx};
 
 use super::event::{Action, Link, ProxyOrder, Resume, Secrets};
-use super::group::{Group, Settings};
+use super::group::{GATE_INTERVALS, Group, Settings};
 use super::lease::Lease;
 use super::links::{Links, NotReady};
 use super::presence::{self, Peer};
@@ -376,6 +376,13 @@ impl Host {
         let mut plain = self.others().filter(|node| lease.lacks_lease(*node)).peekable();
         let name = plain.peek().and_then(|_| self.advertiser(now, group))?;
         plain.any(|node| self.voter_name(node) == name).then_some(name)
+    }
+
+    /// Whether such a node serves the group, or this host has not listened long enough to know.
+    pub(super) fn may_have_plain_holder(&self, now: Instant, group: &Group) -> bool {
+        let lacks_lease = |node| self.lease.as_ref().is_some_and(|lease| lease.lacks_lease(node));
+        let is_new = now < group.since() + GATE_INTERVALS * group.config.interval.duration();
+        (is_new && self.others().any(lacks_lease)) || self.plain_holder(now, group).is_some()
     }
 
     /// The router whose last advert is recent enough.

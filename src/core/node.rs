@@ -558,6 +558,10 @@ impl Node {
 
     fn on_peer_session(&mut self, now: Instant, from: VoterIx, out: &mut Vec<Action>) {
         self.host.with_lease(out, |lease, out| lease.session_started(now, from, out));
+        if self.host.lease().is_none() {
+            // That host may be about to begin a lease, and must know that this one has none.
+            out.push(Action::Heartbeat { to: from });
+        }
         self.operator.send_all(&self.host, now, from, out);
         self.holders.tell_unserved(&self.host, now, from, out);
     }
@@ -604,7 +608,7 @@ impl Node {
             self.affinity.rejoin_partners(&mut self.host, now, place);
             let Some(group) = self.host.groups().get(&id) else { return };
             let mut candidate = group.candidate(gate);
-            if !candidate.keeps && self.host.plain_holder(now, group).is_some() {
+            if !candidate.keeps && self.host.may_have_plain_holder(now, group) {
                 // A lease would not keep that node from serving.
                 (candidate.able, candidate.plain) = (false, Some(PlainRole::Backup));
             }
