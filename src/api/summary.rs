@@ -529,7 +529,7 @@ fn state(
         HostState::NotReady
     } else if !all.is_empty() && all.iter().all(in_maintenance) {
         HostState::Maintenance
-    } else if all.iter().any(|(_, s)| s.priority.is_some() && !unfit(s)) {
+    } else if all.iter().any(|(_, s)| s.is_ready_backup || (s.priority.is_some() && !unfit(s))) {
         HostState::Ready
     } else if all.iter().any(|(_, s)| unfit(s) && !s.checks.is_empty() && is_well(s)) {
         HostState::Recovering

@@ -16,6 +16,9 @@ pub struct CandidateStatus {
     pub holds: bool,
     /// Whether it would take over if the holder failed.
     pub next: bool,
+    /// Whether it is a Backup of plain VRRP that reports no trouble. Its priority is not known.
+    #[serde(default)]
+    pub is_ready_backup: bool,
     /// The effective priority; `None` if the node cannot take the group, or its priority is
     /// unknown.
     pub priority: Option<Priority>,

@@ -54,6 +54,10 @@ impl View<'_> {
                 me: state.node == self.host.me(),
                 holds: state.holds,
                 next: next == Some(state.node) && !holder_decides,
+                is_ready_backup: !group.is_leased()
+                    && state.rank.is_none()
+                    && state.node != self.host.me()
+                    && self.is_ready_backup(now, group, state.node),
                 priority: state.rank.map(Rank::effective),
                 penalty: state.rank.and_then(Rank::check_penalty),
                 failures: failures.map_or(0, |(count, ..)| *count),
@@ -102,10 +106,7 @@ impl View<'_> {
                 (None, None) if node == self.host.me() => Some(state.holds),
                 // A Backup in plain VRRP sends nothing, unless the nodes have a channel.
                 (None, None) if self.host.config().has_channel() => {
-                    let name = &self.host.config().nodes[node.index()].name;
-                    let is_well = self.peer_health.trouble(now, node, &group.config.name).is_none()
-                        && self.operator.forbidden(now, &group.config.name, name).is_none();
-                    Some(is_well && self.operator.is_heard_lately(now, node))
+                    Some(self.is_ready_backup(now, group, node))
                 }
                 (None, None) => self.answers(node),
             }
@@ -120,6 +121,14 @@ impl View<'_> {
             present.saturating_sub(lease.majority())
         });
         Some(votes.map_or(spare, |votes| votes.min(spare)))
+    }
+
+    /// Whether another node is heard over the channel, and nothing keeps it from taking over.
+    fn is_ready_backup(&self, now: Instant, group: &Group, node: VoterIx) -> bool {
+        let name = &self.host.config().nodes[node.index()].name;
+        self.operator.is_heard_lately(now, node)
+            && self.peer_health.trouble(now, node, &group.config.name).is_none()
+            && self.operator.forbidden(now, &group.config.name, name).is_none()
     }
 
     /// Whether another node's host answers the probes of this one.

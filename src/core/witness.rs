@@ -6,7 +6,9 @@ use crate::types::{FilePlace, Instant, Priority};
 
 use super::host::Host;
 use super::lease_status::LeaseView;
-use super::status::{AddressStatus, GroupStatus, LeaseStatus, Role, Status};
+use super::status::{
+    AddressStatus, CandidateStatus, GroupStatus, LeaseStatus, Role, Status, VoteStatus,
+};
 
 pub(super) fn witness_status(host: &Host, now: Instant, view: LeaseView<'_>) -> Status {
     let leased = FilePlace::all().zip(&host.config().groups).filter(|(_, g)| g.safety.is_leased());
@@ -30,6 +32,7 @@ fn voted_group(host: &Host, group: &config::Group, lease: Option<LeaseStatus>) -
         ..AddressStatus::default()
     };
     GroupStatus {
+        candidates: lease.iter().flat_map(|lease| candidates(host, lease)).collect(),
         name: group.name.clone(),
         role: Role::VotesOnly,
         since: host.started(),
@@ -44,4 +47,17 @@ fn voted_group(host: &Host, group: &config::Group, lease: Option<LeaseStatus>) -
         lease,
         ..GroupStatus::default()
     }
+}
+
+/// The nodes, as far as their votes tell. A witness does not know their checks and proxies.
+fn candidates(host: &Host, lease: &LeaseStatus) -> Vec<CandidateStatus> {
+    let nodes = lease.votes.iter().filter(|vote| host.config().node_ix(&vote.voter).is_some());
+    let candidate = |vote: &VoteStatus| CandidateStatus {
+        node: vote.voter.clone(),
+        holds: lease.holder.as_ref() == Some(&vote.voter),
+        priority: vote.priority,
+        words: "`vipctl explain` on a node has the reasons".to_owned(),
+        ..CandidateStatus::default()
+    };
+    nodes.map(candidate).collect()
 }
