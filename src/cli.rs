@@ -37,6 +37,12 @@ pub const CONFIG_FILE: &str = "/etc/vipd/vipd.toml";
 /// Where the packaged vipd keeps what must survive a reboot.
 pub const STATE_DIR: &str = "/var/lib/vipd";
 
+/// The runtime directory of `vipd.service`.
+const RUNTIME_DIR: &str = "/run/vipd";
+
+/// The runtime directory of `vipd-witness.service`.
+pub const WITNESS_RUNTIME_DIR: &str = "/run/vipd-witness";
+
 /// Where the packaged `vipd-gate.service` mounts a BPF file system.
 const GATE_DIR: &str = "/run/vipd-bpf";
 
@@ -95,11 +101,14 @@ pub struct Vipd {
     #[arg(short, long, value_name = "NAME")]
     pub node: Option<String>,
     /// Directory of the socket and the lock; each instance on a host needs its own
-    #[arg(long, value_name = "DIR", default_value = "/run/vipd", env = "VIPD_RUNTIME_DIR")]
+    #[arg(long, value_name = "DIR", default_value = RUNTIME_DIR, env = "VIPD_RUNTIME_DIR")]
     pub runtime_dir: PathBuf,
-    /// Directory of the state that must survive a reboot, such as each voter's latest configuration
+    /// Directory of the state that must survive a reboot, such as who votes
     #[arg(long, value_name = "DIR", default_value = STATE_DIR, env = "VIPD_STATE_DIR")]
     pub state_dir: PathBuf,
+    /// Directory outside of that, by which vipd notices that an old state directory was put back
+    #[arg(long, value_name = "DIR", env = "VIPD_CACHE_DIR")]
+    pub cache_dir: Option<PathBuf>,
     /// Directory of the gate in the kernel, on a BPF file system
     #[arg(long, value_name = "DIR", default_value = GATE_DIR, env = "VIPD_GATE_DIR")]
     pub gate_dir: PathBuf,
@@ -189,7 +198,7 @@ pub struct Vipctl {
 #[derive(Clone, Debug, Args)]
 pub struct Common {
     /// Runtime directory of the vipd to contact
-    #[arg(long, global = true, value_name = "DIR", default_value = "/run/vipd")]
+    #[arg(long, global = true, value_name = "DIR", default_value = RUNTIME_DIR)]
     #[arg(env = "VIPD_RUNTIME_DIR")]
     pub runtime_dir: PathBuf,
     /// Its socket, if that is not vipd.sock in the runtime directory
@@ -207,6 +216,12 @@ impl Common {
     /// The path of the daemon's socket.
     pub fn socket(&self) -> PathBuf {
         self.socket.clone().unwrap_or_else(|| self.runtime_dir.join(SOCKET))
+    }
+
+    /// The same on a host that is a witness.
+    pub fn witness_socket(&self) -> PathBuf {
+        let is_default = self.socket.is_none() && self.runtime_dir.as_os_str() == RUNTIME_DIR;
+        if is_default { PathBuf::from(WITNESS_RUNTIME_DIR).join(SOCKET) } else { self.socket() }
     }
 }
 

@@ -16,6 +16,7 @@ use std::time::Duration;
 use netns_tests::nspawn;
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::{Host, Lab, Result, Stamp, Watch, pause};
+use serde_json::Value;
 
 const VIP: &str = "192.168.34.85";
 const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
@@ -95,8 +96,12 @@ fn the_second_node_serves_with_the_vote_of_the_witness() -> Result {
     let ctl = "vipctl --runtime-dir /run/vipd-witness";
     wait_for(&machine, &format!("{ctl} status --all --json | grep -q '\"settled\": *true'"));
 
-    // `doctor` does not ask for what only a node needs.
-    machine.sh("vipctl doctor");
+    // `doctor` asks the running witness, and misses nothing that only a node needs. The files of the
+    // nodes have another path of the key.
+    let doctor: Value = serde_json::from_str(&machine.sh("! vipctl doctor --json")).expect("JSON");
+    let found = doctor["findings"].as_array().into_iter().flatten();
+    let bad: Vec<_> = found.filter(|one| one["verdict"] != "ok").map(|one| &one["about"]).collect();
+    assert_eq!(bad, ["file", "file"]);
 
     // It is not root, and has no capabilities.
     let pid = machine.sh("systemctl show -P MainPID vipd-witness");

@@ -124,10 +124,12 @@ impl Failure {
     }
 }
 
-/// The next step on a host without a configuration; empty if there is one.
+/// The next step on a witness, or on a host without a configuration; otherwise empty.
 fn first_step() -> &'static str {
     let file = Path::new(CONFIG_FILE);
-    if file.exists() {
+    if Path::new(cli::WITNESS_RUNTIME_DIR).exists() {
+        "\nA witness runs on this host. To ask it, add `--runtime-dir /run/vipd-witness`"
+    } else if file.exists() {
         ""
     } else if file.with_file_name("secret").exists() {
         "\nThe file was here before, because its key still is. Copy it from another host"
@@ -559,17 +561,21 @@ async fn examine(common: &Common, args: &DoctorArgs) -> Result<u8, Failure> {
         return Err(Failure::Other(text));
     }
     let network = doctor::network_settings(&config);
+    let member = config.find(&host).ok();
+    let is_witness = matches!(member, Some(config::Member::Witness(_)));
+    let socket = if is_witness { common.witness_socket() } else { common.socket() };
+    // Only root can ask a witness, so this comes first.
+    let status = doctor::status(&socket).await;
     let rights = take_rights()?;
-    let socket = common.socket();
     let here = HostInfo {
-        member: config.find(&host).ok(),
+        member,
         name: &host,
         gate_dir: &args.gate_dir,
         state_dir: &args.state_dir,
         file: &args.file,
         network: &network,
         rights,
-        socket: &socket,
+        status: status.as_ref(),
     };
     let report = doctor::examine(&config, &here).await;
     let text = if common.json {

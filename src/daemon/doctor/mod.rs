@@ -99,8 +99,8 @@ pub struct HostInfo<'a> {
     pub network: &'a [Diagnosis],
     /// Whose rights the tests have.
     pub rights: Rights,
-    /// The API of the vipd that runs here.
-    pub socket: &'a Path,
+    /// The [`status`] of the vipd that runs here.
+    pub status: Option<&'a Status>,
 }
 
 /// The verdict of a test.
@@ -216,26 +216,22 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
     results.extend(readable(host.file, host.rights));
     results.extend(host.network.iter().cloned());
     let network = async {
-        let unknown = || (vec![unknown_host(config, host.name)], None);
-        let Some(member) = host.member else { return unknown() };
+        let Some(member) = host.member else { return vec![unknown_host(config, host.name)] };
         let file = Arc::clone(config);
         let facts = tokio::task::spawn_blocking(move || network::gather(&file, member)).await;
-        let status = status(host.socket).await;
-        let results =
-            network::evaluate(config, member, &facts.unwrap_or_default(), status.as_ref());
-        (results, status)
+        network::evaluate(config, member, &facts.unwrap_or_default(), host.status)
     };
     let checks = join_all(config.checks.iter().filter(|_| node.is_some()).map(run_check));
     let units = join_all(units(config).filter(|_| node.is_some()).map(unit_access));
     let devices = async { if votes_only { None } else { Some(devices(config, node).await) } };
-    let ((network, status), checks, units, devices) = tokio::join!(network, checks, units, devices);
+    let (network, checks, units, devices) = tokio::join!(network, checks, units, devices);
     results.extend(network);
     if node.is_some() {
         results.push(gate(host.gate_dir, config.needs_lease()));
-        results.extend(host::run_tests(config, status.as_ref()));
+        results.extend(host::run_tests(config, host.status));
         results.extend(untested_proxy(config).await);
     }
-    if let Some(status) = &status {
+    if let Some(status) = host.status.filter(|_| host.member.is_some()) {
         results.extend(reach::run_tests(config, status).await);
     }
     results.extend(clock().filter(|_| host.member.is_some()));
@@ -253,7 +249,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
 
 /// The status of the vipd of this host. After a start or a reload it does not know the other hosts
 /// and their files yet, so this waits for them, but not for long: they may be off.
-async fn status(socket: &Path) -> Option<Status> {
+pub async fn status(socket: &Path) -> Option<Status> {
     let end = clock::now() + PEERS_LIMIT;
     loop {
         let status = Client::new(socket.to_owned()).status().await.ok()?;

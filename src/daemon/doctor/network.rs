@@ -134,7 +134,10 @@ pub(super) fn evaluate(
                 Verdict::Warning,
                 "vipd does not run on this host, so the other hosts cannot be tested".to_owned(),
             )
-            .fix("`systemctl enable --now vipd`, then run this again"),
+            .fix(match here {
+                Member::Node(_) => "`systemctl enable --now vipd`, then run this again",
+                Member::Witness(_) => "`systemctl enable --now vipd-witness`, then run this again",
+            }),
         ),
     }
     if let Some(why) = &facts.trouble {
