@@ -6,11 +6,14 @@
     reason = "the lab measures and waits in real time, and prints the figures"
 )]
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::process::Output;
 use std::time::Duration;
 
 use netns_tests::peer::vipd::{Vipd, Witness};
 use netns_tests::{Host, Lab, Result, Stamp, Watch, pause, wait_until};
+use serde_json::Value;
 
 const VIPS: [&str; 2] = ["192.168.34.85", "192.168.34.86"];
 const MORE: &str = "192.168.34.90";
@@ -217,6 +220,47 @@ fn a_node_that_replaced_a_dead_one_takes_over_with_the_vote_of_the_witness() -> 
     witness = Witness::start(&site.tie, &[&site.config])?;
     assert_eq!(site.watch.wait_event(vip(0), true, at, 20 * SECOND)?.host, "new");
     drop(witness);
+    Ok(())
+}
+
+#[test]
+fn a_witness_is_listed_with_its_file_and_reports_its_removal() -> Result {
+    let site = site("witness7")?;
+    let witness = Witness::start(&site.tie, &[&site.config])?;
+    let json = |output: Result<Output>| -> Result<Value> {
+        Ok(serde_json::from_slice(&output?.stdout).unwrap_or_default())
+    };
+    let states = |of: &Value| -> BTreeSet<String> {
+        let hosts = of["hosts"].as_array().into_iter().flatten();
+        hosts.filter_map(|host| Some(host["state"].as_str()?.to_owned())).collect()
+    };
+    let wait_states = |ctl: &dyn Fn() -> Result<Output>, expected: &[&str]| {
+        wait_until("the states of the hosts", 20 * SECOND, || {
+            Ok(states(&json(ctl())?).iter().eq(expected))
+        })
+    };
+    let on_witness = || witness.ctl(&["status", "--json"]);
+    wait_states(&on_witness, &["ready", "serves", "votes"])?;
+    let files = json(site.vipds[0].ctl(&["config", "--json"]))?;
+    assert!(files["hosts"][2]["name"] == "tie" && files["hosts"][2]["state"] == "same", "{files}");
+
+    let apply = |file: &str| {
+        let path = site.hosts[0].write("new.toml", file)?;
+        json(site.vipds[0].ctl(&["apply", "--yes", "--json", &path.to_string_lossy()]))
+    };
+    let entry = "[[witness]]\nname = \"tie\"\naddress = \"192.168.34.140\"\n";
+    let report = apply(&site.config.replace(entry, ""))?;
+    assert_eq!(report["hosts"][2]["state"], "fetches", "{report}");
+    wait_until("the removal", 20 * SECOND, || {
+        Ok(json(on_witness())?["problems"][0]["name"] == "witness-removed")
+    })?;
+    // With plain VRRP, each node knows that the other one is there.
+    for vipd in &site.vipds {
+        wait_states(&|| vipd.ctl(&["status", "--json"]), &["ready", "serves"])?;
+    }
+    apply(&site.config)?;
+    wait_states(&on_witness, &["ready", "serves", "votes"])?;
+    assert_eq!(site.watch.two_holders(vip(0)), []);
     Ok(())
 }
 

@@ -112,6 +112,8 @@ pub enum FileState {
     Edited,
     /// `vipctl apply`: the new file does not have this host, so vipd stops there.
     Leaves,
+    /// `vipctl apply`: the host is a witness, which fetches the file by itself.
+    Fetches,
     /// `vipctl apply`: the host could not use the file or not store it.
     Failed,
     /// The host does not answer. It takes an applied file when it returns.
@@ -207,6 +209,24 @@ pub fn compare(here: &str, hosts: &[Answer]) -> Vec<FileOfHost> {
     hosts.iter().map(report).collect()
 }
 
+/// Whether the witnesses have the file in force here. Their votes say so; nobody can ask for the text.
+pub fn of_witnesses(config: &Config, voting: Option<&VotingStatus>) -> Vec<FileOfHost> {
+    let report = |name: &String| {
+        let mut voters = voting.iter().flat_map(|voting| &voting.voters);
+        let voter = voters.find(|voter| voter.name == *name && voter.alive);
+        let (state, detail) = match voter.and_then(|voter| voter.same_configuration) {
+            Some(true) => (FileState::Same, None),
+            Some(false) => {
+                (FileState::Differs, Some("`vipctl status` names the parts that differ"))
+            }
+            None => (FileState::NoAnswer, Some("this witness is not heard")),
+        };
+        let details = detail.into_iter().map(str::to_owned).collect();
+        FileOfHost { name: name.clone(), state, details, text: None }
+    };
+    config.witnesses.iter().map(|witness| report(&witness.name)).collect()
+}
+
 /// What the file `new` changes.
 fn differences(old: &str, new: &str) -> Vec<String> {
     let (old, new) = match (config::parse(old), config::parse(new)) {
@@ -242,7 +262,8 @@ impl Plan<'_> {
     /// # Errors
     /// Why the file cannot be applied.
     pub fn report(&self, offered: &Applied) -> Result<ApplyReport, String> {
-        let hosts: Vec<_> = self.hosts.iter().map(|host| self.prospect(host, offered)).collect();
+        let nodes = self.hosts.iter().map(|host| self.prospect(host, offered));
+        let hosts: Vec<_> = nodes.chain(self.witnesses()).collect();
         let failed = hosts.iter().filter(|host| host.state == FileState::Failed);
         let failed: Vec<_> =
             failed.map(|host| format!("{}: {}", host.name, host.details.join("; "))).collect();
@@ -281,6 +302,25 @@ impl Plan<'_> {
             },
         };
         FileOfHost { name: name.clone(), state, details, text: None }
+    }
+
+    /// The witnesses of the file in force. A new one was given its file.
+    fn witnesses(&self) -> impl Iterator<Item = FileOfHost> {
+        self.old.witnesses.iter().map(|witness| {
+            let is_changed = !self.new.witnesses.contains(witness);
+            let detail = if self.new.witnesses.iter().all(|new| new.name != witness.name) {
+                Some("it is not in the file: run `systemctl disable --now vipd-witness` there")
+            } else {
+                is_changed.then_some("its own entry changes: copy the file there, and reload it")
+            };
+            let details = detail.into_iter().map(str::to_owned).collect();
+            FileOfHost {
+                name: witness.name.clone(),
+                state: FileState::Fetches,
+                details,
+                text: None,
+            }
+        })
     }
 
     /// The groups that stay while their holder leaves, with that holder.
@@ -353,8 +393,8 @@ impl Plan<'_> {
         // Without a lease, they may serve beside the others.
         if !new.needs_lease() && !silent.is_empty() {
             costs.push(format!(
-                "{} does not answer. If it still runs, two hosts may serve the same address: make \
-                 sure that it is off, and stays off until it has the new file",
+                "{} does not answer. If it runs while it is cut off from the others, two hosts may \
+                 serve the same address: make sure that it is off",
                 silent.join(", ")
             ));
         }

@@ -433,8 +433,10 @@ impl Service {
     pub(super) async fn files_of_hosts(&self) -> Vec<FileOfHost> {
         let in_force = self.files.in_force();
         let hosts = self.look_everywhere(&in_force.config, None).await;
+        let voting = self.ask(Input::Status).await.ok().and_then(|status| status.voting);
+        let witnesses = files::of_witnesses(&in_force.config, voting.as_ref());
         let compared = move || files::compare(&in_force.text, &hosts);
-        tokio::task::spawn_blocking(compared).await.unwrap_or_default()
+        [tokio::task::spawn_blocking(compared).await.unwrap_or_default(), witnesses].concat()
     }
 
     /// Lets all hosts store and load a file, or says what that would change.
@@ -604,6 +606,7 @@ impl Service {
             FileState::Same
             | FileState::Differs
             | FileState::Leaves
+            | FileState::Fetches
             | FileState::Failed
             | FileState::NoAnswer => {
                 message::Applied::Failed { by: &newest.by, why: &taken.details }

@@ -12,9 +12,11 @@ pub fn files(hosts: &[FileOfHost], view: &View) -> String {
             FileState::Same => ("same", Tone::Good),
             FileState::Differs => ("DIFFERS from the file here", Tone::Warn),
             FileState::Edited => ("EDITED and not loaded", Tone::Warn),
-            FileState::Takes | FileState::Leaves | FileState::Failed | FileState::NoAnswer => {
-                ("NO ANSWER", Tone::Bad)
-            }
+            FileState::Takes
+            | FileState::Leaves
+            | FileState::Fetches
+            | FileState::Failed
+            | FileState::NoAnswer => ("NO ANSWER", Tone::Bad),
         },
         view,
     )
@@ -51,6 +53,7 @@ fn outcome(state: FileState, taken: &'static str) -> (&'static str, Tone) {
         FileState::Edited | FileState::Differs => {
             ("KEEPS ITS FILE, which was edited there; --overwrite replaces it", Tone::Warn)
         }
+        FileState::Fetches => ("is a witness, and fetches it by itself", Tone::Plain),
         FileState::Failed => ("FAILED", Tone::Bad),
         FileState::NoAnswer => ("NO ANSWER: loads it when it returns", Tone::Warn),
     }

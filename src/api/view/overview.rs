@@ -87,7 +87,7 @@ pub fn overview(summary: &Summary, view: &View) -> String {
 }
 
 fn cluster(page: &mut Page, summary: &Summary, view: &View) {
-    if summary.groups.is_empty() {
+    if summary.groups.is_empty() && summary.problems.is_empty() {
         page.line(LineKind::Healthy, "The file has no groups.".to_owned());
     }
     let mut groups: Vec<_> = summary.groups.iter().collect();

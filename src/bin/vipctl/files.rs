@@ -30,10 +30,14 @@ pub(super) async fn config(common: &Common, host: Option<&str>) -> Result<u8, Fa
         Failure::Usage(format!("there is no host {name}; the file has {}", names.join(", ")))
     })?;
     let text = found.text.as_ref().ok_or_else(|| {
-        Failure::Other(format!(
-            "{name} does not answer: {}. Run `vipctl doctor`, or read the file on {name}",
-            found.details.join("; ")
-        ))
+        Failure::Other(if found.state == FileState::NoAnswer {
+            let why = found.details.join("; ");
+            format!(
+                "{name} does not answer: {why}. Run `vipctl doctor`, or read the file on {name}"
+            )
+        } else {
+            format!("{name} is a witness, which does not send its file. Read it on {name}")
+        })
     })?;
     print(text.as_bytes()).map(|()| exit::OK)
 }

@@ -307,6 +307,7 @@ pub enum Applied<'a> {
     Reverted { by: &'a str },
     EditedHere { by: &'a str },
     Failed { by: &'a str, why: &'a [String] },
+    WitnessRemoved { by: &'a str },
 }
 
 impl From<Applied<'_>> for Words {
@@ -337,6 +338,12 @@ impl From<Applied<'_>> for Words {
             Applied::Failed { by, why } => {
                 not_taken(by, &why.join("; "), "Repair that; vipd tries again every 10 seconds")
             }
+            Applied::WitnessRemoved { by } => warn(
+                Name::WitnessRemoved,
+                format!("{by} removed this witness from the file"),
+                "The nodes go on without its vote",
+                "Run `systemctl disable --now vipd-witness`, unless it votes in another cluster",
+            ),
         }
     }
 }

@@ -116,6 +116,7 @@ names! {
     CannotRestart = "cannot-restart",
     FileNotTaken = "file-not-taken",
     FileTaken = "file-taken",
+    WitnessRemoved = "witness-removed",
     FilesPortClosed = "files-port-closed",
     HttpUnavailable = "http-unavailable",
     HookFailed = "hook-failed",

@@ -20,6 +20,14 @@ use super::Loaded;
 #[derive(Clone)]
 pub(super) struct AppliedFile(PathBuf);
 
+/// What an applied file means for this witness.
+pub(super) enum Fetched {
+    /// It uses this file from now on.
+    File(Loaded),
+    /// The file of this operator does not have it.
+    RemovedBy(String),
+}
+
 impl AppliedFile {
     pub(super) fn new(state_dir: &Path) -> Self {
         Self(state_dir.join("applied"))
@@ -32,7 +40,7 @@ impl AppliedFile {
     }
 
     /// Fetches a file that the nodes use and this witness does not, and stores it.
-    pub(super) async fn fetch(&self, own: &Loaded, in_force: &Arc<Config>) -> Option<Loaded> {
+    pub(super) async fn fetch(&self, own: &Loaded, in_force: &Arc<Config>) -> Option<Fetched> {
         let nodes = InForce::new(in_force, "", Some(&own.keys));
         let newest = cluster_files::newest(&nodes, None, own.name()).await;
         let newest = newest.filter(|file| file.hash != in_force.file_hash())?;
@@ -43,12 +51,18 @@ impl AppliedFile {
             let is_current = stored.is_none_or(|stored| stored.version() <= newest.version());
             let counts =
                 is_later(&own, &newest) || newest.replaces.contains(&own.config.file_hash());
-            let loaded = instead_of(&own, &newest).filter(|_| is_current && counts);
+            if !is_current || !counts {
+                return Ok(None);
+            }
+            if config::parse(&newest.text).is_ok_and(|(new, _)| new.find(own.name()).is_err()) {
+                return Ok(Some(Fetched::RemovedBy(newest.by)));
+            }
+            let loaded = instead_of(&own, &newest);
             if loaded.is_some() {
                 // If this fails, the next run fetches the file again.
                 let _ = durable::replace_json(&path, [Applied { at: Timestamp::now(), ..newest }]);
             }
-            Ok(loaded)
+            Ok(loaded.map(Fetched::File))
         };
         cluster_files::read(store).await?
     }

@@ -14,7 +14,8 @@ use crate::api::{ReloadError, Unavailable};
 use crate::config::{Config, Member};
 use crate::core::Node;
 use crate::core::event::{Action, Event, Resume, Secrets};
-use crate::core::status::Status;
+use crate::core::message;
+use crate::core::status::{Condition, Status};
 use crate::daemon::event_loop::{BUDGET, INBOX, OUTBOX, READY};
 use crate::daemon::file_on_disk::{FileOnDisk, Version};
 use crate::daemon::membership_file::MembershipFile;
@@ -26,13 +27,13 @@ use crate::daemon::{StartError, cluster_files, io_error, requests};
 use crate::io::clock::{self, Timer};
 use crate::io::events::EventLog;
 use crate::io::port::Buffers;
-use crate::io::{random, wake};
+use crate::io::{lock, random, wake};
 use crate::types::{Incarnation, Instant};
 
-use super::applied::AppliedFile;
+use super::applied::{AppliedFile, Fetched};
 use super::{Loaded, Options, Refusal};
 
-/// How often a witness asks for an applied file while a node has another one.
+/// How often a witness asks for an applied file while a node has another one, or none is heard.
 const FOLLOW: Duration = Duration::from_secs(2);
 
 /// How long a witness that ends still votes, so that holders can renew their leases for its restart.
@@ -49,6 +50,8 @@ pub(super) struct Cluster {
     applied: AppliedFile,
     /// The witness's own file, and the configuration in force.
     files: Mutex<(Loaded, Arc<Config>)>,
+    /// Set while the file of the nodes does not have this witness.
+    removed: std::sync::Mutex<Option<Condition>>,
 }
 
 impl Cluster {
@@ -78,8 +81,10 @@ impl Cluster {
         let voter = Voter::new(Some(keys), run, vote_store, notes.clone());
         let core = CoreThread { node, actions, voter, notes };
         let (inbox, thread) = core.spawn().map_err(io_error("the core thread"))?;
-        let outbox = Mutex::new(outbox);
-        Ok((Self { name, file, inbox, outbox, membership, vote_file, applied, files }, thread))
+        let (outbox, removed) = (Mutex::new(outbox), std::sync::Mutex::default());
+        let this =
+            Self { name, file, inbox, outbox, membership, vote_file, applied, files, removed };
+        Ok((this, thread))
     }
 
     /// Carries out the orders of the core thread and watches the files, until that thread ends.
@@ -109,16 +114,29 @@ impl Cluster {
         loop {
             tokio::time::sleep(FOLLOW).await;
             let Ok(status) = requests::ask(&self.inbox, Input::Status).await else { continue };
-            let mut voters = status.voting.iter().flat_map(|voting| &voting.voters);
-            if !voters.any(|voter| voter.alive && voter.same_configuration == Some(false)) {
-                continue;
+            let voters = status.voting.iter().flat_map(|voting| &voting.voters);
+            let nodes: Vec<_> = voters.filter(|voter| voter.alive && !voter.witness).collect();
+            // Nodes do not talk to a witness that their file does not have.
+            if !nodes.is_empty() {
+                *lock(&self.removed) = None;
+                if nodes.iter().all(|node| node.same_configuration != Some(false)) {
+                    continue;
+                }
             }
             let mut files = self.files.lock().await;
             let (own, in_force) = &mut *files;
-            if let Some(new) = self.applied.fetch(own, in_force).await
-                && let Ok(changes) = self.switch(new, in_force).await
-            {
-                tracing::info!(changes = changes.join("; "), "this witness took an applied file");
+            match self.applied.fetch(own, in_force).await {
+                Some(Fetched::File(new)) => {
+                    if let Ok(changes) = self.switch(new, in_force).await {
+                        let changes = changes.join("; ");
+                        tracing::info!(changes, "this witness took an applied file");
+                    }
+                }
+                Some(Fetched::RemovedBy(by)) => {
+                    let fact = message::Applied::WitnessRemoved { by: &by };
+                    lock(&self.removed).get_or_insert_with(|| Condition::new(clock::now(), fact));
+                }
+                None => {}
             }
         }
     }
@@ -154,6 +172,10 @@ impl Cluster {
     /// The core's status, completed with the problems of the files.
     pub(super) async fn status(&self) -> Result<Status, Unavailable> {
         let mut status = requests::ask(&self.inbox, Input::Status).await?;
+        if let Some(removed) = lock(&self.removed).clone() {
+            // It does not learn who serves, and the silence of the nodes is no fault.
+            (status.groups, status.voting, status.conditions) = (Vec::new(), None, vec![removed]);
+        }
         status.conditions.extend(self.vote_file.condition());
         status.conditions.extend(self.membership.conditions());
         status.conditions.extend(self.file.condition());
