@@ -130,6 +130,9 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 systemd/vipd-cleanup.service $(unitdir)/vipd-cleanup.service
 	install -Dm644 systemd/vipd-witness.service $(unitdir)/vipd-witness.service
 	install -Dm644 systemd/vipd-retry@.timer $(unitdir)/vipd-retry@.timer
+	install -Dm644 systemd/vipd-remount@.path $(unitdir)/vipd-remount@.path
+	install -Dm644 systemd/vipd-remount.service $(unitdir)/vipd-remount.service
+	install -Dm644 systemd/vipd-witness-remount.service $(unitdir)/vipd-witness-remount.service
 	install -Dm644 systemd/vipd-commands.socket $(unitdir)/vipd-commands.socket
 	install -Dm644 systemd/vipd-commands.service $(unitdir)/vipd-commands.service
 	install -Dm644 systemd/vipd-store.socket $(unitdir)/vipd-store.socket

@@ -36,11 +36,13 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 const COMMAND_SECONDS: &str = "180";
 
 /// The files under `systemd/` that a service needs to manage a proxy unit.
-pub const SERVICE: [&str; 10] = [
+pub const SERVICE: [&str; 12] = [
     "vipd.service",
     "vipd-gate.service",
     "vipd-cleanup.service",
     "vipd-retry@.timer",
+    "vipd-remount@.path",
+    "vipd-remount.service",
     "vipd-commands.socket",
     "vipd-commands.service",
     "vipd-store.socket",

@@ -278,7 +278,7 @@ impl Storm {
 
     /// Whether every node has stored that exactly the nodes vote, with the disks that they have now.
     fn voters_have_changed(&self) -> bool {
-        let read = |n: &usize| MembershipRecord::open(self.disks[*n].state.path())?.read();
+        let read = |n: &usize| MembershipRecord::open(self.disks[*n].state.path(), None)?.read();
         let Ok(stored) = self.file.nodes.iter().map(read).collect::<io::Result<Vec<_>>>() else {
             return false;
         };

@@ -125,3 +125,52 @@ fn a_new_host_joins_with_a_token_that_works_once() -> Result {
     new.sh("[ ! -e /etc/vipd/secret ]");
     Ok(())
 }
+
+/// Three hosts with a lease.
+fn three_machines(lab: &Lab) -> Result<(Vec<nspawn::Host>, Vec<Host>)> {
+    let (machines, hosts) = machines(lab, 3)?;
+    invite(&machines[0], &machines[2], "hap3 192.168.34.134");
+    machines[2].sh("vipctl join </root/token 2>&1");
+    wait_until_well(&machines[2]);
+    Ok((machines, hosts))
+}
+
+fn wait_until_well(host: &nspawn::Host) {
+    host.sh("for i in $(seq 300); do vipctl status && exit; sleep 0.2; done; exit 1");
+}
+
+#[test]
+fn a_running_service_uses_a_disk_that_was_read_only_at_its_start() -> Result {
+    let lab = Lab::new("remount")?;
+    let (machines, _hosts) = three_machines(&lab)?;
+    let (host, pid) = (&machines[2], "systemctl show -P MainPID vipd");
+    // As a new voter, it must write to both directories.
+    host.sh("systemctl stop vipd; rm /var/lib/vipd/*; mount --bind /var /var");
+    host.sh("mount -o remount,bind,ro /var; systemctl start vipd");
+    host.sh("for i in $(seq 100); do vipctl status --json | grep disk-failing && exit; sleep 0.2; done; exit 1");
+    let before = host.sh(pid);
+    host.sh("mount -o remount,bind,rw /var");
+    wait_until_well(host);
+    host.sh("rm -r /var/lib/vipd");
+    host.sh("for i in $(seq 300); do [ -s /var/lib/vipd/record ] && exit; sleep 0.2; done; exit 1");
+    assert_eq!(host.sh(pid), before);
+    host.sh("systemctl stop vipd; ! systemctl -q is-active vipd-remount@vipd.path");
+    Ok(())
+}
+
+#[test]
+fn a_host_whose_old_state_directory_is_moved_back_is_a_new_voter() -> Result {
+    let lab = Lab::new("moved-back")?;
+    let (machines, _hosts) = three_machines(&lab)?;
+    let voter_after = |change: &str| {
+        machines[2]
+            .sh(&format!("systemctl stop vipd; cd /var/lib; {change}; systemctl start vipd"));
+        wait_until_well(&machines[2]);
+        machines[2].sh("cat /var/lib/vipd/voter")
+    };
+    let first = voter_after("true");
+    assert_eq!(voter_after("mv vipd aside; mv aside vipd"), first);
+    assert_ne!(voter_after("mv vipd aside"), first);
+    assert_ne!(voter_after("rm -r vipd; mv aside vipd"), first);
+    Ok(())
+}

@@ -41,8 +41,14 @@ fn config(secret: &Path) -> String {
 /// A machine with the packaged witness, which does not run yet.
 fn machine(netns: Option<&str>) -> nspawn::Host {
     let host = nspawn::Host::boot("tie", netns).unwrap_or_else(|e| panic!("{e}"));
-    host.install(&["vipd-witness.service", "vipd-retry@.timer", "vipd.sysusers"])
-        .unwrap_or_else(|e| panic!("{e}"));
+    let units = [
+        "vipd-witness.service",
+        "vipd-retry@.timer",
+        "vipd-remount@.path",
+        "vipd-witness-remount.service",
+        "vipd.sysusers",
+    ];
+    host.install(&units).unwrap_or_else(|e| panic!("{e}"));
     host.install_programs().unwrap_or_else(|e| panic!("{e}"));
     host.write("/etc/vipd/secret", KEY.as_bytes(), 0o640)
         .and_then(|()| {
@@ -130,6 +136,15 @@ fn the_second_node_serves_with_the_vote_of_the_witness() -> Result {
     machine.sh(&format!("kill -STOP {pid}"));
     wait_for(&machine, "test $(systemctl show -P NRestarts vipd-witness) = 2");
     wait_for(&machine, &format!("{ctl} status --all --json | grep -q '\"settled\": *true'"));
+    assert_eq!(watch.events().len(), moves, "{:?}", watch.events());
+
+    // It uses a disk that was read-only at its start once that is repaired.
+    machine.sh("mount --bind /var /var; mount -o remount,bind,ro /var");
+    machine.sh("systemctl restart vipd-witness");
+    wait_for(&machine, &format!("{ctl} status --json | grep -q disk-failing"));
+    machine.sh("mount -o remount,bind,rw /var; rm /var/lib/vipd-witness/lb/reserve");
+    let is_repaired = "test -e /var/lib/vipd-witness/lb/reserve";
+    machine.sh(&format!("for i in $(seq 300); do {is_repaired} && exit; sleep 0.2; done; exit 1"));
     assert_eq!(watch.events().len(), moves, "{:?}", watch.events());
 
     let now = watch.holders_now(vip());

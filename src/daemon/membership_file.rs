@@ -1,8 +1,9 @@
 //! Stores who votes, and to which node this node's vote is lent. Also tests the disk, so that a
 //! full or hung one is known before vipd needs it.
 
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -30,28 +31,58 @@ pub(super) struct MembershipFile {
     storing: AtomicU64,
     /// Keeps room on the disk for the next loan.
     reserve: Arc<Store<()>>,
+    remount: Arc<Remount>,
+}
+
+/// The sandbox of the service keeps a directory read-only or missing after its repair, until
+/// `vipd-remount.service` mounts it again.
+struct Remount {
+    /// `vipd-remount@.path` watches this file.
+    request: PathBuf,
+    is_needed: AtomicBool,
+}
+
+impl Remount {
+    fn notice(&self, error: &io::Error) {
+        if matches!(error.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::NotFound) {
+            self.is_needed.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn request_if_needed(&self) {
+        if self.is_needed.swap(false, Ordering::Relaxed) {
+            // The next test of the disk tries again.
+            let _ = std::fs::File::create(&self.request);
+        }
+    }
 }
 
 impl MembershipFile {
     /// Opens the file in the state directory `dir`; returns its content as well. `outdated` is a path
-    /// in memory: see [`MembershipRecord::store_next`].
+    /// in the runtime directory: see [`MembershipRecord::store_next`].
     pub(super) fn open(
         dir: &Path,
+        cache_dir: Option<&Path>,
         outdated: PathBuf,
     ) -> Result<(Arc<Self>, Membership), StartError> {
-        let file = MembershipRecord::open(dir)
+        let file = MembershipRecord::open(dir, cache_dir)
             .map_err(|source| StartError::State { path: dir.to_owned(), source })?;
         let membership = if outdated.exists() { Membership::new_voter() } else { file.read() };
         let membership = membership.map_err(io_error("random bits"))?;
-        let (target, mut stored) = (file.clone(), membership.clone());
+        let request = outdated.with_file_name("remount");
+        let remount = Arc::new(Remount { request, is_needed: AtomicBool::new(false) });
+        let (target, errors, mut stored) = (file.clone(), Arc::clone(&remount), membership.clone());
         let store = Store::latest("which hosts vote", move |new: &Membership| {
-            target.store_next(&stored, new, &outdated).map(|()| stored.clone_from(new))
+            target.store_next(&stored, new, &outdated).inspect_err(|e| errors.notice(e))?;
+            stored.clone_from(new);
+            Ok(())
         });
-        let target = file.clone();
-        let reserve =
-            Store::latest("a test file in the state directory", move |()| target.keep_reserve());
+        let (target, errors) = (file.clone(), Arc::clone(&remount));
+        let reserve = Store::latest("a test file in the state directory", move |()| {
+            target.keep_reserve().inspect_err(|e| errors.notice(e))
+        });
         let (latest, storing) = (Mutex::new(membership.clone()), AtomicU64::new(0));
-        Ok((Arc::new(Self { file, latest, store, storing, reserve }), membership))
+        Ok((Arc::new(Self { file, latest, store, storing, reserve, remount }), membership))
     }
 
     fn change(&self, edit: impl FnOnce(&mut Membership)) -> Saving {
@@ -71,6 +102,8 @@ impl MembershipFile {
                 tracing::warn!("{}", Words::from(message::Disk::Hung(self.file.dir())).text());
                 test.await.is_ok()
             };
+            let remount = Arc::clone(&self.remount);
+            drop(tokio::task::spawn_blocking(move || remount.request_if_needed()));
             if works && lock(&self.latest).record.record.is_some() {
                 let file = self.file.clone();
                 if let Ok(None) = tokio::task::spawn_blocking(move || file.stored()).await {

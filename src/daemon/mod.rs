@@ -87,6 +87,8 @@ pub struct Options {
     pub socket: PathBuf,
     /// Directory of state that survives a reboot.
     pub state_dir: PathBuf,
+    /// Directory that shows whether an old state directory was put back.
+    pub cache_dir: Option<PathBuf>,
     /// Directory where the kernel's gate is pinned.
     pub gate_dir: PathBuf,
     /// File of the trace to write.
@@ -189,6 +191,7 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
             runtime_dir: args.runtime_dir.clone(),
             socket: args.socket(),
             state_dir: args.state_dir.clone(),
+            cache_dir: args.cache_dir.clone(),
             gate_dir: args.gate_dir.clone(),
             record: args.record.clone(),
         };
@@ -358,8 +361,9 @@ fn start(
     let inside = runtime.enter();
     let names = [(loaded.config.cluster.as_str(), node.as_str())];
     let instance = instance::Instance::claim(&options.runtime_dir, &names)?;
+    let outdated = options.runtime_dir.join("record-outdated");
     let (membership_file, membership) =
-        MembershipFile::open(&options.state_dir, options.runtime_dir.join("record-outdated"))?;
+        MembershipFile::open(&options.state_dir, options.cache_dir.as_deref(), outdated)?;
     let written = instance.store_addresses(&loaded.config);
     let orphans =
         cleanup::leftover_addresses((&loaded.config.cluster, &node), &options.gate_dir, &written);

@@ -6,7 +6,8 @@
 //! a new voter, which does not vote before the others have added it.
 //!
 //! `mv` and hard links keep the identity. So a file is emptied when its successor is stored, and the
-//! file `voter` names the last voter that this host was.
+//! file `voter` names the last voter that this host was. The whole state directory can be moved, too,
+//! or hidden by a mount. So the cache directory has a second such file.
 
 use std::fs;
 use std::io;
@@ -24,6 +25,8 @@ pub struct MembershipRecord {
     path: PathBuf,
     /// Identifies the host.
     host: String,
+    /// The files that name the last voter that this host was. A missing one proves nothing.
+    voter_files: Vec<PathBuf>,
     /// The valid file, under whatever names it has by now.
     current: Arc<Mutex<Option<fs::File>>>,
 }
@@ -65,11 +68,15 @@ impl MembershipRecord {
     ///
     /// # Errors
     /// The directory cannot be created.
-    pub fn open(dir: &Path) -> io::Result<Self> {
+    pub fn open(dir: &Path, cache_dir: Option<&Path>) -> io::Result<Self> {
         fs::DirBuilder::new().recursive(true).mode(0o755).create(dir)?;
         let host = file::read_text(Path::new("/etc/machine-id"), file::STATE);
         let host = host.unwrap_or_default().trim().to_owned();
-        Ok(Self { path: dir.join("record"), host, current: Arc::default() })
+        // Several state directories can share a cache directory.
+        let name = format!("voter{}", dir.to_string_lossy().replace('/', "-"));
+        let second = cache_dir.map(|cache| cache.join(name));
+        let voter_files = second.into_iter().chain([dir.join("voter")]).collect();
+        Ok(Self { path: dir.join("record"), host, voter_files, current: Arc::default() })
     }
 
     /// The stored content. If there is none, or it was written by another host or restored from a
@@ -114,13 +121,9 @@ impl MembershipRecord {
         let content: Content<'_> = serde_json::from_str(&text).ok()?;
         let identity = durable::identity(&fs::metadata(&self.path).ok()?);
         let is_own = (content.host, content.identity) == (&self.host, &identity);
-        let is_last = self.last_voter().is_none_or(|disk| disk == content.membership.record.disk);
+        let mut last = self.voter_files.iter().filter_map(|path| read_voter(path));
+        let is_last = last.all(|disk| disk == content.membership.record.disk);
         (is_own && is_last).then_some(content.membership)
-    }
-
-    /// The disk number with which this host last stored a record.
-    fn last_voter(&self) -> Option<u64> {
-        file::read_text(&self.dir().join("voter"), file::STATE).ok()?.parse().ok()
     }
 
     /// Opens the valid file, and returns the one that was valid before.
@@ -153,10 +156,7 @@ impl MembershipRecord {
     /// # Errors
     /// The disk failed. The file has its old or its new content.
     pub fn store(&self, membership: &Membership) -> io::Result<()> {
-        let disk = membership.record.disk;
-        if self.last_voter() != Some(disk) {
-            durable::replace(&self.dir().join("voter"), 0o600, disk.to_string().as_bytes())?;
-        }
+        self.voter_files.iter().try_for_each(|path| write_voter(path, membership.record.disk))?;
         durable::replace_with(&self.path, 0o600, |identity| self.text(identity, membership))?;
         self.empty_replaced();
         Ok(())
@@ -223,6 +223,24 @@ impl MembershipRecord {
     }
 }
 
+/// The disk number with which this host last stored a record.
+fn read_voter(path: &Path) -> Option<u64> {
+    file::read_text(path, file::STATE).ok()?.parse().ok()
+}
+
+/// Fails only if the file still names another voter: the next run would take the record for lost.
+fn write_voter(path: &Path, disk: u64) -> io::Result<()> {
+    if read_voter(path) == Some(disk) {
+        return Ok(());
+    }
+    let written = durable::replace(path, 0o600, disk.to_string().as_bytes());
+    if written.is_err() && read_voter(path).is_some() {
+        let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
+        file::remove(path).and_then(|()| durable::sync_directory(path)).map_err(named)?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -230,7 +248,7 @@ mod tests {
 
     fn open(name: &str) -> (PathBuf, MembershipRecord) {
         let dir = std::env::temp_dir().join(format!("vipd-{name}-{}", std::process::id()));
-        let record = MembershipRecord::open(&dir).unwrap();
+        let record = MembershipRecord::open(&dir, None).unwrap();
         (dir, record)
     }
 
@@ -282,7 +300,7 @@ mod tests {
                 fs::remove_file(&file.path).unwrap();
             }
             if restarts {
-                file = MembershipRecord::open(&dir).unwrap();
+                file = MembershipRecord::open(&dir, None).unwrap();
                 state = file.read().unwrap();
             }
             file.store(&promised(&state, 7)).unwrap();
@@ -291,6 +309,32 @@ mod tests {
             assert_eq!(file.stored(), None, "linked: {is_linked}, restarted: {restarts}");
             fs::remove_dir_all(&dir).unwrap();
         }
+    }
+
+    #[test]
+    fn an_old_state_directory_that_is_moved_back_counts_as_lost() {
+        let (root, _) = open("directory");
+        let (dir, aside) = (root.join("state"), root.join("aside"));
+        let run = |dir: &Path| {
+            let file = MembershipRecord::open(dir, Some(&root)).unwrap();
+            let state = file.read().unwrap();
+            file.store(&state).unwrap();
+            state.record.disk
+        };
+        let first = run(&dir);
+        run(&root.join("another-cluster"));
+        fs::rename(&dir, &aside).unwrap();
+        fs::rename(&aside, &dir).unwrap();
+        assert_eq!(run(&dir), first, "vipd did not run in between");
+        fs::rename(&dir, &aside).unwrap();
+        run(&dir);
+        fs::remove_dir_all(&dir).unwrap();
+        fs::rename(&aside, &dir).unwrap();
+        assert_ne!(run(&dir), first);
+
+        let without_cache = MembershipRecord::open(&dir, Some(&aside)).unwrap();
+        without_cache.store(&without_cache.read().unwrap()).unwrap();
+        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]

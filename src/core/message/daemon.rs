@@ -184,9 +184,8 @@ impl From<Disk<'_>> for Words {
                 format!("vipd cannot write to {} ({why})", dir.display()),
                 "Clients notice nothing now, but after the loss of a host the others may be \
                  unable to go on without its vote",
-                "Make room on the disk, and check that the user vipd owns the directory. If the \
-                 directory was replaced, or was read-only when vipd started, then run `systemctl \
-                 restart vipd`",
+                "Repair the disk or make room on it, and check that the user vipd owns the \
+                 directory. vipd tries again every 10 s",
             ),
             Disk::Membership(why) => warn(
                 Name::AgreementNotKept,

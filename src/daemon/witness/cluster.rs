@@ -62,12 +62,14 @@ impl Cluster {
     ) -> Result<(Self, JoinHandle<()>), StartError> {
         let name = loaded.config.cluster.clone();
         let file = FileOnDisk::new(&loaded.path, Version::new(&loaded.config, Some(&loaded.keys)));
-        let applied = AppliedFile::new(&options.state_dir.join(&name));
+        let dir = options.state_dir.join(&name);
+        let applied = AppliedFile::new(&dir);
         let Loaded { config, me, keys, .. } =
             applied.read(&loaded).unwrap_or_else(|| loaded.clone());
         let files = Mutex::new((loaded, Arc::clone(&config)));
         let outdated = options.runtime_dir.join(format!("record-outdated-{name}"));
-        let (membership, stored) = MembershipFile::open(&options.state_dir.join(&name), outdated)?;
+        let (membership, stored) =
+            MembershipFile::open(&dir, options.cache_dir.as_deref(), outdated)?;
         // The end of a vote is counted from the boot.
         let boot = clock::boot_number().map_err(io_error("the boot id"))?;
         let path = options.runtime_dir.join(format!("votes-{name}"));

@@ -25,6 +25,7 @@ pub(super) struct Options {
     name: String,
     runtime_dir: PathBuf,
     state_dir: PathBuf,
+    cache_dir: Option<PathBuf>,
     socket: PathBuf,
 }
 
@@ -35,6 +36,7 @@ impl Options {
             name,
             runtime_dir: args.runtime_dir.clone(),
             state_dir: args.state_dir.clone(),
+            cache_dir: args.cache_dir.clone(),
             socket: args.socket(),
         }
     }
@@ -195,6 +197,7 @@ mod tests {
                 name: name.to_owned(),
                 runtime_dir: dir.clone(),
                 state_dir: dir.clone(),
+                cache_dir: None,
                 socket: dir.join("sock"),
             };
             let all = load(&options).and_then(Files::all_good);
@@ -221,6 +224,7 @@ mod tests {
             name: "tie".to_owned(),
             runtime_dir: dir.clone(),
             state_dir: dir.clone(),
+            cache_dir: None,
             socket: dir.join("sock"),
         };
         let Files { good, bad } = load(&options).ok().unwrap();
