@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{Instant, Priority};
 
 /// How a node ranks as a candidate for a group, as seen by this node.
+#[allow(clippy::struct_excessive_bools, reason = "each is a key of the JSON")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CandidateStatus {
