@@ -54,7 +54,10 @@ pub fn remove(path: &Path) -> io::Result<()> {
 }
 
 fn open_regular(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
-    let file = options.custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)?;
+    regular(options.custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)?)
+}
+
+fn regular(file: File) -> io::Result<File> {
     if file.metadata()?.is_file() {
         Ok(file)
     } else {
@@ -67,8 +70,21 @@ fn open_regular(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
 /// # Errors
 /// The file cannot be read, is longer, or is not a regular file.
 pub fn read(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
+    read_all(open(path)?, longest)
+}
+
+/// Like [`read`], but `path` must not be a symbolic link.
+///
+/// # Errors
+/// As [`read`], or it is a link.
+pub fn read_no_link(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
+    let flags = libc::O_NONBLOCK | libc::O_NOCTTY | libc::O_NOFOLLOW;
+    read_all(regular(File::options().read(true).custom_flags(flags).open(path)?)?, longest)
+}
+
+fn read_all(file: File, longest: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    open(path)?.take(longest + 1).read_to_end(&mut bytes)?;
+    file.take(longest + 1).read_to_end(&mut bytes)?;
     if u64::try_from(bytes.len()).is_ok_and(|length| length <= longest) {
         Ok(bytes)
     } else {

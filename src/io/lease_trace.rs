@@ -76,12 +76,12 @@ fn append(dir: &Path, lines: impl Iterator<Item = Line>) -> io::Result<()> {
     Ok(())
 }
 
-/// The whole trace in the directory `dir`.
+/// The whole trace in the directory `dir`. Root reads it, and vipd's user could have left a link there.
 ///
 /// # Errors
 /// A file cannot be read, or there is none.
 pub fn read(dir: &Path) -> io::Result<Vec<u8>> {
-    match [OLDER_FILE, FILE].map(|name| file::read(&dir.join(name), LONGEST)) {
+    match [OLDER_FILE, FILE].map(|name| file::read_no_link(&dir.join(name), LONGEST)) {
         [Ok(older), Ok(current)] => Ok([older, current].concat()),
         [Err(error), other] | [other, Err(error)] if error.kind() == io::ErrorKind::NotFound => {
             other
@@ -93,4 +93,20 @@ pub fn read(dir: &Path) -> io::Result<Vec<u8>> {
 /// The lines of a trace. Lines that a crash or a full disk has cut are left out.
 pub fn parse(trace: &[u8]) -> impl Iterator<Item = Line> {
     trace.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_in_the_place_of_the_trace_is_not_followed() {
+        let dir = std::env::temp_dir().join(format!("vipd-trace-link-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join(FILE), "a trace").unwrap();
+        assert!(read(&dir).is_ok());
+        std::os::unix::fs::symlink("/etc/passwd", dir.join(OLDER_FILE)).unwrap();
+        assert!(read(&dir).is_err());
+        fs::remove_dir_all(&dir).unwrap();
+    }
 }
