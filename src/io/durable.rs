@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, Read as _, Write as _};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -72,7 +73,7 @@ pub fn replace_with(
     content: impl FnOnce(&str) -> Vec<u8>,
 ) -> io::Result<()> {
     let (file, new) = successor(path, mode)?;
-    let bytes = content(&identity(&file.metadata()?));
+    let bytes = content(&identity(&file)?);
     fill(file, &bytes, &new, path)
 }
 
@@ -83,7 +84,7 @@ pub fn replace_with(
 /// The file cannot be written; the old content is still there.
 pub fn replace_unsynced(path: &Path, content: impl FnOnce(&str) -> Vec<u8>) -> io::Result<()> {
     let (mut file, new) = successor(path, 0o600)?;
-    file.write_all(&content(&identity(&file.metadata()?)))?;
+    file.write_all(&content(&identity(&file)?))?;
     fs::rename(new, path)
 }
 
@@ -135,16 +136,33 @@ pub fn replace_with_reserve(
     let taken = reserve.with_extension("taken");
     fs::rename(reserve, &taken)?;
     let file = fs::OpenOptions::new().write(true).open(&taken)?;
-    let mut bytes = content(&identity(&file.metadata()?));
+    let mut bytes = content(&identity(&file)?);
     bytes.resize(RESERVE.max(bytes.len()), b'\n');
     fill(file, &bytes, &taken, path)
 }
 
 /// Distinguishes a file from its copies. A file that stores its own identity is recognized as
 /// outdated when somebody restores it from a backup.
-pub fn identity(meta: &fs::Metadata) -> String {
+///
+/// # Errors
+/// The disk failed.
+pub fn identity(file: &fs::File) -> io::Result<String> {
+    let meta = file.metadata()?;
+    // The number of an inode is soon used again.
     let created = meta.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-    format!("{:x}-{:x}", meta.ino(), created.unwrap_or_default().as_nanos())
+    let birth = created.map_or_else(|| generation(file).into(), |at| at.as_nanos());
+    Ok(format!("{:x}-{birth:x}", meta.ino()))
+}
+
+/// Changes with each use of an inode; zero if the file system has no such number. Older formats of
+/// ext4 and XFS have it, and no time of creation.
+#[allow(unsafe_code, reason = "no crate wraps FS_IOC_GETVERSION")]
+fn generation(file: &fs::File) -> libc::c_ulong {
+    nix::ioctl_read!(get_version, b'v', 1, libc::c_long);
+    let mut number = 0;
+    // SAFETY: the file is open, and the kernel writes at most a `c_long` to the pointer.
+    let found = unsafe { get_version(file.as_raw_fd(), &raw mut number) };
+    found.map_or(0, |_| number.cast_unsigned())
 }
 
 /// Replaces the content of a file that belongs to an administrator, and keeps its owner and mode.

@@ -116,10 +116,10 @@ impl MembershipRecord {
     }
 
     /// The content of the file, if it is the one that this host wrote.
-    pub fn stored(&self) -> Option<Membership> {
+    fn stored(&self) -> Option<Membership> {
         let text = file::read_text(&self.path, file::STATE).ok()?;
         let content: Content<'_> = serde_json::from_str(&text).ok()?;
-        let identity = durable::identity(&fs::metadata(&self.path).ok()?);
+        let identity = durable::identity(&file::open(&self.path).ok()?).ok()?;
         let is_own = (content.host, content.identity) == (&self.host, &identity);
         let mut last = self.voter_files.iter().filter_map(|path| read_voter(path));
         let is_last = last.all(|disk| disk == content.membership.record.disk);
@@ -275,8 +275,12 @@ mod tests {
             let read = file.read().unwrap();
             read.record.disk != new.record.disk && read.record.record.is_none()
         };
-        fs::copy(&backup, &file.path).unwrap();
-        assert!(is_new());
+        // One of these files probably has the inode of the one in the backup.
+        for _ in 0..4 {
+            file.store(&lent).unwrap();
+            fs::copy(&backup, &file.path).unwrap();
+            assert!(is_new());
+        }
         fs::rename(&backup, &file.path).unwrap();
         assert!(is_new());
 

@@ -36,7 +36,8 @@ impl NameList {
     /// The names that an earlier run of this boot stored.
     pub fn read(&self) -> Vec<String> {
         let text = file::read_text(&self.path, MAX_FILE).unwrap_or_default();
-        let head = self.path.metadata().map(|meta| self.head(&durable::identity(&meta)));
+        let head =
+            file::open(&self.path).and_then(|file| Ok(self.head(&durable::identity(&file)?)));
         let mut lines = text.lines();
         let is_valid = head.is_ok_and(|head| lines.next() == Some(&head));
         lines.filter(|_| is_valid).map(str::to_owned).collect()
