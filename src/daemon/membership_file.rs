@@ -104,9 +104,10 @@ impl MembershipFile {
             };
             let remount = Arc::clone(&self.remount);
             drop(tokio::task::spawn_blocking(move || remount.request_if_needed()));
-            if works && lock(&self.latest).record.record.is_some() {
+            let StoredRecord { disk, record, .. } = lock(&self.latest).record.clone();
+            if works && record.is_some() {
                 let file = self.file.clone();
-                if let Ok(None) = tokio::task::spawn_blocking(move || file.stored()).await {
+                if let Ok(false) = tokio::task::spawn_blocking(move || file.verify(disk)).await {
                     self.change(|_| {});
                 }
             }

@@ -126,6 +126,13 @@ impl MembershipRecord {
         (is_own && is_last).then_some(content.membership)
     }
 
+    /// Whether the files on the disk are those of this voter. Another program may have removed them,
+    /// or a mount may have brought back older ones. A missing file `voter` is written again.
+    pub fn verify(&self, disk: u64) -> bool {
+        self.stored().is_some_and(|stored| stored.record.disk == disk)
+            && self.voter_files.iter().all(|path| write_voter(path, disk).is_ok())
+    }
+
     /// Opens the valid file, and returns the one that was valid before.
     fn open_current(&self) -> Option<fs::File> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -335,6 +342,9 @@ mod tests {
         fs::remove_dir_all(&dir).unwrap();
         fs::rename(&aside, &dir).unwrap();
         assert_ne!(run(&dir), first);
+
+        let file = MembershipRecord::open(&dir, Some(&root)).unwrap();
+        assert!(file.verify(run(&dir)) && !file.verify(first));
 
         let without_cache = MembershipRecord::open(&dir, Some(&aside)).unwrap();
         without_cache.store(&without_cache.read().unwrap()).unwrap();

@@ -192,7 +192,7 @@ impl From<Disk<'_>> for Words {
                 format!("vipd cannot store which hosts vote ({why})"),
                 "Until it can, this host may not vote, and `vipctl fence confirm` has no effect \
                  here",
-                REPAIR,
+                "Repair the disks of /var/lib/vipd and /var/cache/vipd, or make room on them",
             ),
             Disk::Votes(why) => warn(
                 Name::VotesNotKept,
