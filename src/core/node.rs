@@ -426,6 +426,7 @@ impl Node {
         self.operator.reload(host, now);
         self.peer_health.reload(host, now);
         self.refused = RefusedVoters::default();
+        presence::forget_foreign_routers(host);
         self.holders.renumber(host, &old);
     }
 

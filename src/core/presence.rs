@@ -225,6 +225,13 @@ pub(super) fn record_source(host: &mut Host, from: VoterIx, ip: IpAddr) {
     }
 }
 
+/// A new file may name them. The others are reported again at their next advert.
+pub(super) fn forget_foreign_routers(host: &mut Host) {
+    for group in host.groups_mut(&EVERY_GROUP) {
+        group.anomalies.foreign = Anomaly::default();
+    }
+}
+
 /// Reports an accepted advert of a router that is neither a node nor configured for the group.
 pub(super) fn note_foreign_router(
     host: &mut Host,
