@@ -47,6 +47,9 @@ pub(crate) struct Slot {
     pub(crate) pending: Option<Op>,
     pub(crate) trouble: Option<Trouble>,
     pub(crate) restored: u64,
+    /// The prefix length with which it was added. If the host's own address leaves the subnet, a /32
+    /// is added again with the real one: the host would otherwise have no route to the clients.
+    added_length: u8,
     retry_at: Option<Instant>,
     echo: Echo,
     window: Instant,
@@ -93,6 +96,7 @@ struct Round {
 impl Slot {
     pub(crate) fn new(spec: AddressSpec, advertise: bool) -> Self {
         Self {
+            added_length: spec.length(),
             spec,
             advertise,
             retired: false,
@@ -118,6 +122,7 @@ impl Slot {
         }
         match (want && !self.retired, self.have) {
             (true, false) => Some(Op::Add),
+            (true, true) if self.added_length > self.spec.length() => Some(Op::Add),
             (false, true) => Some(Op::Del),
             (true, true) | (false, false) => None,
         }
@@ -294,8 +299,7 @@ impl Addresses {
             if let Some(ix) = kept.get(&spec.ip) {
                 let slot = &mut self.slots[*ix];
                 slot.advertise = advertise;
-                // Used when the address is added again. By then the host's own address may be gone.
-                slot.spec.shares_subnet |= spec.shares_subnet;
+                slot.spec.shares_subnet = spec.shares_subnet;
                 continue;
             }
             let mut new = Slot::new(spec, advertise);
@@ -365,6 +369,7 @@ impl Addresses {
                 slot.set_have(!*want || slot.retired, counts);
             }
             (Op::Add, Ok(())) => {
+                slot.added_length = spec.length();
                 slot.set_have(true, counts);
                 slot.recover(now, counts);
                 if *want && !slot.retired {

@@ -532,8 +532,13 @@ fn resolve(host: &Host, id: GroupId, own: &BTreeSet<(IfIndex, Net)>) -> Vec<(Add
         .filter(|a| may_serve_address(host, id, a.ip))
         .map(|a| (spec(a, index(&a.interface)), a.advertise))
         .collect();
+    let slots = group.addresses.slots().iter().filter(|slot| slot.spec.shares_subnet);
+    let shared: BTreeSet<_> = slots.map(|slot| (slot.spec.index, slot.spec.ip)).collect();
     for (spec, _) in &mut all {
-        spec.shares_subnet = own.contains(&(spec.index, Net::of(spec.ip, spec.prefix)));
+        // An interface without own addresses is being restarted, and will get the same ones again.
+        let is_bare = own.iter().all(|(index, _)| *index != spec.index);
+        spec.shares_subnet = own.contains(&(spec.index, Net::of(spec.ip, spec.prefix)))
+            || (is_bare && shared.contains(&(spec.index, spec.ip)));
     }
     all
 }
