@@ -359,7 +359,8 @@ impl Plan<'_> {
             };
         };
         if voting.settled && voting.needs_confirmation {
-            let silent = silent(self.old);
+            let silent = voting.voters.iter().filter(|v| !v.alive);
+            let silent = silent.map(|voter| voter.name.as_str()).collect::<Vec<_>>().join(" ");
             return Err(format!(
                 "this host has no majority, because vipd does not answer on {silent}, which may still \
                  serve. Start it there. If you have verified that it is off, run `vipctl fence \
@@ -379,6 +380,7 @@ impl Plan<'_> {
         costs.extend(self.moving_groups().map(|(group, holder)| {
             format!("{} moves away from {holder}: its connections are cut", group.name)
         }));
+        costs.extend(self.groups.iter().filter_map(|group| preemption(group, new)));
         let silent = self.hosts.iter().filter(|(_, file)| file.is_err());
         // A new host is given its file.
         let silent = silent.map(|(name, _)| name.as_str());
@@ -409,6 +411,18 @@ fn has_successor(group: &GroupStatus) -> bool {
     group.may_fail != Some(0) || group.candidates.iter().any(is_ready)
 }
 
+/// Says so if the file `new` lets a healthy node take a group from its holder.
+fn preemption(group: &GroupStatus, new: &Config) -> Option<String> {
+    let is = new.groups.iter().find(|is| is.name == group.name && is.preempt)?;
+    let priority = |node: &str| is.priorities.get(new.node_ix(node)?);
+    let holder = group.active.as_deref()?;
+    let is_healthy = |node: &&CandidateStatus| node.is_ready_backup || node.penalty == Some(0);
+    let best = group.candidates.iter().filter(is_healthy).max_by_key(|one| priority(&one.node))?;
+    (priority(&best.node)? > priority(holder)?).then(|| {
+        format!("{} moves from {holder} to {}: its connections are cut", group.name, best.node)
+    })
+}
+
 /// What clients notice when the hosts load another file.
 pub fn costs(old: &Config, new: &Config) -> Vec<String> {
     let mut costs = Vec::new();
@@ -420,6 +434,13 @@ pub fn costs(old: &Config, new: &Config) -> Vec<String> {
         costs.push(format!("{ip} is removed: its clients get no answer any more"));
     }
     for was in &old.groups {
+        for other in new.groups.iter().filter(|other| other.name != was.name) {
+            let has = |ip| other.addresses.iter().any(|address| address.ip == ip);
+            let moving = was.addresses.iter().filter(|a| !a.derived && has(a.ip));
+            costs.extend(moving.map(|address| {
+                format!("{} changes to group {}: its connections are cut", address.ip, other.name)
+            }));
+        }
         let Some(is) = new.groups.iter().find(|is| is.name == was.name) else { continue };
         if was.safety.is_leased() && is.safety == Safety::Vrrp {
             costs.push(format!(
@@ -462,7 +483,7 @@ pub fn replaced(known: impl IntoIterator<Item = u64>, last: Option<&Applied>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::status::{LeaseStatus, Majority};
+    use crate::core::status::{LeaseStatus, Majority, VoterStatus};
 
     const FILE: &str = "cluster = { name = \"lb\", secret = \"/etc/vipd/secret\" }
         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"
@@ -514,6 +535,11 @@ mod tests {
         let present: Vec<_> = present.iter().map(|name| (*name).to_owned()).collect();
         VotingStatus {
             settled: true,
+            voters: Vec::from(["hap1", "hap2", "hap3"].map(|name| VoterStatus {
+                name: name.to_owned(),
+                alive: present.iter().any(|heard| heard == name),
+                ..VoterStatus::default()
+            })),
             needs_confirmation: present.len() < needed,
             majorities: vec![Majority { present, needed }],
             ..VotingStatus::default()
@@ -571,6 +597,7 @@ mod tests {
         assert!(costs("34.85/24", "34.86/24")[0].starts_with("192.168.34.85 is removed"));
         assert!(costs("vrid = 85", "vrid = 86")[0].starts_with("postgres restarts"));
         assert!(costs("vrid = 85", "vrid = 85\nsafety = \"vrrp\"")[0].contains("plain VRRP"));
+        assert_eq!(costs("postgres", "renamed").len(), 1);
         assert_eq!(costs("hap3", "hap4"), [""; 0]);
         let third = "[[node]]\nname = \"hap3\"\naddress = \"192.168.34.134\"\n";
         let costs = plan(&FILE.replace(third, ""), &["hap3"], None).unwrap().costs;
@@ -629,6 +656,29 @@ mod tests {
         assert!(plan(&two_voters, Some("hap1"), Some(0), &["hap3"]).is_some());
         two_voters.silent_borrowers.push("hap3".to_owned());
         assert_eq!(plan(&two_voters, None, None, &["hap3"]), None, "it has a lent vote");
+    }
+
+    #[test]
+    fn the_plan_says_that_a_preferred_host_takes_over() {
+        let costs = |holder: &str, file: &str| {
+            let healthy = |node: &str| CandidateStatus {
+                node: node.to_owned(),
+                penalty: Some(0),
+                ..CandidateStatus::default()
+            };
+            let group = GroupStatus {
+                name: "postgres".to_owned(),
+                active: Some(holder.to_owned()),
+                candidates: vec![healthy("hap2"), healthy("hap3")],
+                ..GroupStatus::default()
+            };
+            plan_with_groups((None, &[group]), file, &[], None).unwrap().costs.len()
+        };
+        let preempt = &FILE.replace("vrid = 85", "vrid = 85\npreempt = true");
+        assert_eq!(
+            [costs("hap3", FILE), costs("hap2", preempt), costs("hap3", preempt)],
+            [0, 0, 1]
+        );
     }
 
     #[test]
