@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use netns_tests::cluster::{conditions, printed, wait_condition};
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
-use netns_tests::{Result, pause, wait_until};
+use netns_tests::{Result, Stamp, pause, wait_until};
 
 use crate::common::{MS, SECOND};
 
@@ -132,6 +132,82 @@ fn a_host_that_restarts_after_the_cluster_was_renamed_is_accepted() -> Result {
         Ok(status["cluster"] == "shop" && status["groups"][0]["may-fail"] == 1)
     })
     .map(drop)
+}
+
+/// Gives each host a second address, in another network.
+fn add_network(cluster: &ThreeNodes) -> Result {
+    let add =
+        |n: usize| cluster.hosts[n].ip(&format!("address add 10.7.0.{}/24 dev eth0\n", 132 + n));
+    (0..3).try_for_each(|n| add(n).map(drop))
+}
+
+fn in_new_network(cluster: &ThreeNodes) -> String {
+    cluster.config().replace("address = \"192.168.34.", "address = \"10.7.0.")
+}
+
+/// With its old file, the host finds none of the others.
+#[test]
+fn a_host_that_was_away_gets_a_file_with_other_addresses_another_port_or_another_name() -> Result {
+    let mut cluster = started("moved")?;
+    add_network(&cluster)?;
+    let addresses = in_new_network(&cluster);
+    let port = addresses.replacen("name = \"lb\"", "name = \"lb\"\nport = 8200", 1);
+    let name = port.replacen("name = \"lb\"", "name = \"shop\"", 1);
+    for file in [addresses, port, name] {
+        let old = stored(&cluster, 2);
+        cluster.kill(2);
+        apply(&mut cluster, &file, &[])?;
+        // It also misses the next file.
+        let next = file + "restore-limit = 200\n";
+        wait_until("a second file", FOLLOW, || Ok(apply(&mut cluster, &next, &[]).is_ok()))?;
+        cluster.start_with(2, &old)?;
+        wait_until("the file on that host", FOLLOW, || Ok(stored(&cluster, 2) == next))?;
+        wait_until("its vote", FOLLOW, || {
+            Ok(cluster.vipd(0).status()?["groups"][0]["may-fail"] == 1)
+        })?;
+    }
+    Ok(())
+}
+
+/// The clients stay in the old network, in which the hosts have no own address in the end.
+#[test]
+fn hosts_move_to_a_new_network_by_hand_and_clients_notice_nothing() -> Result {
+    let mut cluster = started("network")?;
+    let monitor = cluster.monitor(2 * MS)?;
+    monitor.wait_single(SECOND, FOLLOW)?;
+    let from = Stamp::now();
+    add_network(&cluster)?;
+    let both = (132..135).fold(cluster.config(), |file, n| {
+        let own = format!("address = \"192.168.34.{n}\"");
+        file.replace(&own, &format!("{own}\npaths = [\"10.7.0.{n}\"]"))
+    });
+    for file in [both, in_new_network(&cluster)] {
+        for n in 0..3 {
+            cluster.hosts[n].write("vipd/vipd.toml", &file)?;
+            cluster.ctl(n, &["reload"])?;
+            // Longer than a lease, so that hosts which do not hear each other lose it.
+            let now = Stamp::now();
+            wait_until("more requests", FOLLOW, || Ok(monitor.report(now).asked() > 400))?;
+        }
+    }
+    let report = monitor.report(from);
+    assert_eq!((report.lost_before(Stamp::now().before(100 * MS)), report.hosts().len()), (0, 1));
+    for n in 0..3 {
+        cluster.hosts[n].ip(&format!("address del 192.168.34.{}/24 dev eth0\n", 132 + n))?;
+    }
+    let holder = cluster.wait_holder(SECOND)?;
+    let next = (holder + 1) % 3;
+    for n in [holder, next] {
+        let host = cluster.hosts[n].clone();
+        cluster.ctl(holder, &["move", GROUP, host.name()])?;
+        wait_until("a route to the clients", FOLLOW, || {
+            Ok(host.run(&["ip", "route", "get", "192.168.34.10"])?.status.success())
+        })?;
+        assert_eq!(monitor.wait_single(SECOND, FOLLOW)?, host.name());
+        assert!(!conditions(cluster.vipd(n))?.contains(&"foreign-router".to_owned()));
+    }
+    assert_eq!(cluster.holders()?, [next]);
+    Ok(())
 }
 
 /// Each operator is told whether the hosts have that file.

@@ -2,6 +2,7 @@
 //! host does with a file that an operator applies. PURE.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,49 @@ pub struct Applied {
     pub at: Timestamp,
     /// The file.
     pub text: String,
+    /// The nodes that may be unable to fetch it.
+    #[serde(default)]
+    pub moved: Vec<Contact>,
+}
+
+/// How a node is reached while it has an earlier file. With other addresses, another port or another
+/// name of the cluster it cannot find the other hosts, so they send it the new file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Contact {
+    /// The name of the node.
+    pub node: String,
+    /// The name of the cluster in its file.
+    pub cluster: String,
+    /// Where it listens.
+    pub addresses: Vec<SocketAddr>,
+}
+
+impl Contact {
+    /// How to reach a node that has the file `config`.
+    pub fn of(config: &Config, node: &str) -> Option<Self> {
+        let voter = config.voters().find(|voter| voter.name == node && !voter.witness)?;
+        let addresses = voter.addresses().map(|ip| SocketAddr::new(ip, config.port)).collect();
+        Some(Self { node: node.to_owned(), cluster: config.cluster.clone(), addresses })
+    }
+}
+
+/// [`Applied::moved`] of the file `new`. `last` is the applied file before it, and `hosts` tell who
+/// still lacks that.
+pub fn moved(old: &Config, new: &Config, last: Option<&Applied>, hosts: &[Answer]) -> Vec<Contact> {
+    let staying = new.nodes.iter().filter_map(|node| Contact::of(old, &node.name));
+    let mut all: Vec<_> = staying.collect();
+    if all.iter().all(|was| Contact::of(new, &was.node).as_ref() == Some(was)) {
+        all.clear();
+    }
+    for contact in last.iter().flat_map(|last| &last.moved) {
+        let mut files = hosts.iter().filter(|(name, _)| *name == contact.node).flat_map(|(_, f)| f);
+        let has_last = files.any(|file| file.applied >= last.map(Applied::version));
+        if !has_last && new.node_ix(&contact.node).is_some() && !all.contains(contact) {
+            all.push(contact.clone());
+        }
+    }
+    all
 }
 
 impl Applied {
@@ -385,12 +429,15 @@ impl Plan<'_> {
         // A new host is given its file.
         let silent = silent.map(|(name, _)| name.as_str());
         let silent: Vec<_> = silent.filter(|name| old.node_ix(name).is_some()).collect();
-        if (&old.cluster, old.port) != (&new.cluster, new.port) && !silent.is_empty() {
-            costs.push(format!(
-                "{} does not answer, and cannot fetch a file with another cluster name or port \
-                 later: copy the file there",
-                silent.join(", ")
-            ));
+        let ips = |config: &Config, name| Some(config.nodes[config.node_ix(name)?].address);
+        for name in &silent {
+            if let Some(ip) = ips(new, name).filter(|ip| Some(*ip) != ips(old, name)) {
+                costs.push(format!(
+                    "{name} does not answer, and must have {ip} and its old address when vipd \
+                     starts there. Otherwise it is cut off, and may serve beside the others if it \
+                     was confirmed to be off"
+                ));
+            }
         }
         // Without a lease, they may serve beside the others.
         if !new.needs_lease() && !silent.is_empty() {
@@ -499,6 +546,7 @@ mod tests {
             by: "root on hap1".to_owned(),
             at: Timestamp::UNIX_EPOCH,
             text: FILE.to_owned(),
+            moved: Vec::new(),
         }
     }
 
@@ -605,6 +653,29 @@ mod tests {
     }
 
     #[test]
+    fn the_plan_says_that_a_preferred_host_takes_over() {
+        let costs = |holder: &str, file: &str| {
+            let healthy = |node: &str| CandidateStatus {
+                node: node.to_owned(),
+                penalty: Some(0),
+                ..CandidateStatus::default()
+            };
+            let group = GroupStatus {
+                name: "postgres".to_owned(),
+                active: Some(holder.to_owned()),
+                candidates: vec![healthy("hap2"), healthy("hap3")],
+                ..GroupStatus::default()
+            };
+            plan_with_groups((None, &[group]), file, &[], None).unwrap().costs.len()
+        };
+        let preempt = &FILE.replace("vrid = 85", "vrid = 85\npreempt = true");
+        assert_eq!(
+            [costs("hap3", FILE), costs("hap2", preempt), costs("hap3", preempt)],
+            [0, 0, 1]
+        );
+    }
+
+    #[test]
     fn a_file_is_refused_if_a_host_cannot_use_it_or_nobody_could_serve() {
         let preempt = FILE.replace("vrid = 85", "vrid = 85\npreempt = true");
         let other = FILE.replace("hap3", "hap4");
@@ -656,29 +727,6 @@ mod tests {
         assert!(plan(&two_voters, Some("hap1"), Some(0), &["hap3"]).is_some());
         two_voters.silent_borrowers.push("hap3".to_owned());
         assert_eq!(plan(&two_voters, None, None, &["hap3"]), None, "it has a lent vote");
-    }
-
-    #[test]
-    fn the_plan_says_that_a_preferred_host_takes_over() {
-        let costs = |holder: &str, file: &str| {
-            let healthy = |node: &str| CandidateStatus {
-                node: node.to_owned(),
-                penalty: Some(0),
-                ..CandidateStatus::default()
-            };
-            let group = GroupStatus {
-                name: "postgres".to_owned(),
-                active: Some(holder.to_owned()),
-                candidates: vec![healthy("hap2"), healthy("hap3")],
-                ..GroupStatus::default()
-            };
-            plan_with_groups((None, &[group]), file, &[], None).unwrap().costs.len()
-        };
-        let preempt = &FILE.replace("vrid = 85", "vrid = 85\npreempt = true");
-        assert_eq!(
-            [costs("hap3", FILE), costs("hap2", preempt), costs("hap3", preempt)],
-            [0, 0, 1]
-        );
     }
 
     #[test]

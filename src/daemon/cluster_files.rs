@@ -1,8 +1,10 @@
 //! The configuration files of all hosts. The daemons show each other their files, and pass on the
 //! one that an operator applies, over encrypted connections.
 //!
-//! A host that was off asks the others when it returns, so an applied file reaches every host. If
-//! vipd ends while it applies a file, its next run goes on with that.
+//! A host that was off asks the others when it returns, so an applied file reaches every host. If it
+//! cannot find them with its old file, they send it the new one.
+//!
+//! If vipd ends while it applies a file, its next run goes on with that.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -21,7 +23,8 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
 use crate::api::files::{
-    self, Answer, Applied, ApplyReport, FileOfHost, FileState, HostFile, Plan, Verdict, Version,
+    self, Answer, Applied, ApplyReport, Contact, FileOfHost, FileState, HostFile, Plan, Verdict,
+    Version,
 };
 use crate::api::summary::Now;
 use crate::api::{ApplyRequest, ReloadError};
@@ -76,12 +79,15 @@ pub(super) struct InForce {
     text: String,
     /// None if the hosts have no secret.
     keys: Vec<TransferKey>,
+    /// From which the keys for an earlier name of the cluster are made.
+    keyring: Option<Keyring>,
 }
 
 impl InForce {
     pub(super) fn new(config: &Arc<Config>, text: &str, keys: Option<&Keyring>) -> Self {
+        let keyring = keys.cloned();
         let keys = keys.map(|keys| keys.transfer_keys(&config.cluster)).unwrap_or_default();
-        Self { config: Arc::clone(config), text: text.to_owned(), keys }
+        Self { config: Arc::clone(config), text: text.to_owned(), keys, keyring }
     }
 
     pub(super) fn config(&self) -> &Config {
@@ -116,6 +122,8 @@ pub(super) struct ClusterFiles {
     applying: Mutex<()>,
     /// One file at a time.
     taking: Mutex<()>,
+    /// A file that another host has sent and this one has not taken.
+    offered: Mutex<Option<Applied>>,
     problems: std::sync::Mutex<BTreeMap<Name, Condition>>,
 }
 
@@ -129,6 +137,7 @@ impl ClusterFiles {
             lock: ChangeLock::default(),
             applying: Mutex::default(),
             taking: Mutex::default(),
+            offered: Mutex::default(),
             problems: std::sync::Mutex::default(),
         }
     }
@@ -293,7 +302,12 @@ impl Service {
             Ok(Request::Take { file, overwrite }) => {
                 // In its own task, so that it is completed even if the other host disconnects.
                 let this = Arc::clone(&self);
-                let taken = tokio::spawn(async move { this.take(&file, overwrite).await });
+                let taken = tokio::spawn(async move {
+                    let taken = this.take(&file, overwrite).await;
+                    *this.files.offered.lock().await =
+                        (taken.state != FileState::Takes).then_some(file);
+                    taken
+                });
                 serde_json::to_vec(&Ok::<_, String>(taken.await?))
             }
             Ok(Request::Newer { than }) => {
@@ -511,6 +525,7 @@ impl Service {
             by: format!("{} on {}", asked.by.as_deref().unwrap_or("root"), self.node),
             at,
             text,
+            moved: files::moved(&in_force.config, &new, last.as_ref(), &hosts),
         };
         let status = self.ask(Input::Status).await?;
         let plan = Plan {
@@ -563,6 +578,28 @@ impl Service {
         }
     }
 
+    /// Sends the file in force to the nodes that cannot fetch it, until they have it. It never ends.
+    pub(super) async fn send_to_moved_nodes(&self) {
+        let mut changes = self.files.in_force.subscribe();
+        loop {
+            let in_force = Arc::clone(&changes.borrow_and_update());
+            let send = async {
+                // A file is loaded before it is stored as the last one.
+                drop(self.files.taking.lock().await);
+                let last = self.files.last().await;
+                if let Some(file) = last.filter(|last| last.hash == in_force.config.file_hash()) {
+                    let others = file.moved.iter().filter(|contact| contact.node != self.node);
+                    join_all(others.map(|old| send_until_taken(&in_force, &file, old))).await;
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                () = send => {}
+                next = changes.changed() => if next.is_err() { return },
+            }
+        }
+    }
+
     /// Takes the files that operators applied while this host was away. It never ends.
     pub(super) async fn follow_files(self: Arc<Self>) {
         tokio::time::sleep(FIRST).await;
@@ -580,7 +617,10 @@ impl Service {
         let idle = self.files.applying.try_lock();
         let begun = if idle.is_ok() { self.files.interrupted().await } else { None };
         let resuming = idle.ok().filter(|_| begun.is_some());
-        let newest = self.newest().await.into_iter().chain(begun).max_by_key(Applied::version)?;
+        let last = self.files.last().await.map(|last| last.version());
+        let offered = self.files.offered.lock().await.take().filter(|f| Some(f.version()) > last);
+        let all = [self.newest().await, begun, offered].into_iter().flatten();
+        let newest = all.max_by_key(Applied::version)?;
         let parsed = config::parse(&newest.text).ok().map(|(config, _)| config);
         if let Some(without) = parsed.filter(|config| config.validate_for(&self.node).is_err()) {
             // This host may be joining, and then the next file has it.
@@ -649,6 +689,7 @@ impl Service {
             by: "the majority of the hosts".to_owned(),
             at: wrong.at,
             text: in_force.text().to_owned(),
+            moved: Vec::new(),
         };
         let names = mistaken.nodes.iter().map(|node| node.name.as_str());
         let take = |name: &str| FileOfHost {
@@ -684,4 +725,33 @@ pub(super) async fn newest(in_force: &InForce, than: Option<Version>, me: &str) 
     };
     let all = join_all(others.map(ask)).await;
     all.into_iter().flatten().max_by_key(Applied::version)
+}
+
+/// Sends `file` to a node at its `old` addresses, until it has that file.
+async fn send_until_taken(in_force: &InForce, file: &Applied, old: &Contact) {
+    let Some(keyring) = &in_force.keyring else { return };
+    let (old_keys, new) = (keyring.transfer_keys(&old.cluster), in_force.addresses(&old.node));
+    let take = Request::Take { file: file.clone(), overwrite: false };
+    let send = async {
+        loop {
+            // A host listens for 3 s after its start before it uses an old record.
+            tokio::time::sleep(PAUSE).await;
+            let _ = ask::<FileOfHost>(&old.addresses, &old_keys, &take).await;
+        }
+    };
+    let wait = async {
+        loop {
+            let look = ask::<HostFile>(&new, &in_force.keys, &Request::Look { new: None }).await;
+            let has_file =
+                |host: HostFile| host.applied >= Some(file.version()) || host.text == in_force.text;
+            if look.is_ok_and(has_file) {
+                break;
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        () = send => {}
+        () = wait => {}
+    }
 }
