@@ -106,7 +106,7 @@ pub struct Vipd {
     /// Directory of the state that must survive a reboot, such as who votes
     #[arg(long, value_name = "DIR", default_value = STATE_DIR, env = "VIPD_STATE_DIR")]
     pub state_dir: PathBuf,
-    /// Directory outside of that, by which vipd notices that an old state directory was put back
+    /// Directory of a file that shows whether somebody has put an old state directory back
     #[arg(long, value_name = "DIR", env = "VIPD_CACHE_DIR")]
     pub cache_dir: Option<PathBuf>,
     /// Directory of the gate in the kernel, on a BPF file system

@@ -69,7 +69,7 @@ impl MembershipRecord {
     /// # Errors
     /// The directory cannot be created.
     pub fn open(dir: &Path, cache_dir: Option<&Path>) -> io::Result<Self> {
-        fs::DirBuilder::new().recursive(true).mode(0o755).create(dir)?;
+        create_dir(dir)?;
         let host = file::read_text(Path::new("/etc/machine-id"), file::STATE);
         let host = host.unwrap_or_default().trim().to_owned();
         // Several state directories can share a cache directory.
@@ -212,11 +212,13 @@ impl MembershipRecord {
     }
 
     /// Keeps room on the disk for the next loan: without it, a stop in order could end the service
-    /// on the last other node. This also tests whether the disk can be written.
+    /// on the last other node. This also tests whether the disk can be written, and makes a
+    /// directory again that was removed.
     ///
     /// # Errors
     /// The disk failed. An earlier reserve is still there.
     pub fn keep_reserve(&self) -> io::Result<()> {
+        create_dir(self.dir())?;
         durable::keep_reserve(&self.reserve())
     }
 
@@ -228,6 +230,10 @@ impl MembershipRecord {
     fn reserve(&self) -> PathBuf {
         self.path.with_file_name("reserve")
     }
+}
+
+fn create_dir(dir: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o755).create(dir)
 }
 
 /// The disk number with which this host last stored a record.
