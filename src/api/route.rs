@@ -96,8 +96,8 @@ async fn require_operator(
     refuse(
         caller,
         &request,
-        "only root may do that: use sudo. Members of the group vipd-operator may give all orders \
-         that do not change the configuration",
+        "only root and members of the group vipd-operator may give orders, and only root may \
+         change the configuration. Use sudo",
     )
 }
 

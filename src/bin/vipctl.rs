@@ -90,6 +90,11 @@ fn main() -> ExitCode {
         Err(failure) => failure,
     };
     let hint = match &failure {
+        Failure::Client(ClientError::NoSocket(_))
+            if Path::new(cli::WITNESS_RUNTIME_DIR).exists() =>
+        {
+            "\nA witness runs on this host. To ask it, add `--runtime-dir /run/vipd-witness`"
+        }
         Failure::Client(ClientError::NoSocket(_)) => first_step(),
         Failure::Output(e) | Failure::Secret(SecretError::Io { source: e, .. }) => next_step(e),
         Failure::Client(_) | Failure::Secret(_) | Failure::Usage(_) | Failure::Other(_) => "",
@@ -124,12 +129,10 @@ impl Failure {
     }
 }
 
-/// The next step on a witness, or on a host without a configuration; otherwise empty.
+/// The next step on a host without a configuration; empty if there is one.
 fn first_step() -> &'static str {
     let file = Path::new(CONFIG_FILE);
-    if Path::new(cli::WITNESS_RUNTIME_DIR).exists() {
-        "\nA witness runs on this host. To ask it, add `--runtime-dir /run/vipd-witness`"
-    } else if file.exists() {
+    if file.exists() {
         ""
     } else if file.with_file_name("secret").exists() {
         "\nThe file was here before, because its key still is. Copy it from another host"
