@@ -250,7 +250,7 @@ fn a_witness_is_listed_with_its_file_and_reports_its_removal() -> Result {
     };
     let entry = "[[witness]]\nname = \"tie\"\naddress = \"192.168.34.140\"\n";
     let report = apply(&site.config.replace(entry, ""))?;
-    assert_eq!(report["hosts"][2]["state"], "fetches", "{report}");
+    assert_eq!(report["hosts"][2]["state"], "witness", "{report}");
     wait_until("the removal", 20 * SECOND, || {
         Ok(json(on_witness())?["problems"][0]["name"] == "witness-removed")
     })?;

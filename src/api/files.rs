@@ -33,7 +33,7 @@ pub struct Applied {
     pub at: Timestamp,
     /// The file.
     pub text: String,
-    /// The nodes that may be unable to fetch it.
+    /// The nodes that may be unable to fetch it. Each host that has the file sends it to them.
     #[serde(default)]
     pub moved: Vec<Contact>,
 }
@@ -65,7 +65,7 @@ impl Contact {
 pub fn moved(old: &Config, new: &Config, last: Option<&Applied>, hosts: &[Answer]) -> Vec<Contact> {
     let staying = new.nodes.iter().filter_map(|node| Contact::of(old, &node.name));
     let mut all: Vec<_> = staying.collect();
-    if all.iter().all(|was| Contact::of(new, &was.node).as_ref() == Some(was)) {
+    if unmoved_nodes(old, new) == old.nodes.len() {
         all.clear();
     }
     for contact in last.iter().flat_map(|last| &last.moved) {
@@ -76,6 +76,12 @@ pub fn moved(old: &Config, new: &Config, last: Option<&Applied>, hosts: &[Answer
         }
     }
     all
+}
+
+/// How many nodes of the file `old` are reached in the same way with the file `new`.
+fn unmoved_nodes(old: &Config, new: &Config) -> usize {
+    let is_same = |name: &str| Contact::of(old, name) == Contact::of(new, name);
+    old.nodes.iter().filter(|node| is_same(&node.name)).count()
 }
 
 impl Applied {
@@ -156,8 +162,8 @@ pub enum FileState {
     Edited,
     /// `vipctl apply`: the new file does not have this host, so vipd stops there.
     Leaves,
-    /// `vipctl apply`: the host is a witness, which fetches the file by itself.
-    Fetches,
+    /// `vipctl apply`: the host is a witness. It is sent no file; the details say how it gets one.
+    Witness,
     /// `vipctl apply`: the host could not use the file or not store it.
     Failed,
     /// The host does not answer. It takes an applied file when it returns.
@@ -348,22 +354,20 @@ impl Plan<'_> {
         FileOfHost { name: name.clone(), state, details, text: None }
     }
 
-    /// The witnesses of the file in force. A new one was given its file.
+    /// What each witness of the file in force does. A new witness already has the new file.
     fn witnesses(&self) -> impl Iterator<Item = FileOfHost> {
-        self.old.witnesses.iter().map(|witness| {
-            let is_changed = !self.new.witnesses.contains(witness);
-            let detail = if self.new.witnesses.iter().all(|new| new.name != witness.name) {
-                Some("it is not in the file: run `systemctl disable --now vipd-witness` there")
+        let Self { old, new, .. } = self;
+        old.witnesses.iter().map(|witness| {
+            let detail = if new.witnesses.iter().all(|is| is.name != witness.name) {
+                "it is not in the file: run `systemctl disable --now vipd-witness` there"
+            } else if new.witnesses.contains(witness) && unmoved_nodes(old, new) > 0 {
+                "it fetches the file by itself"
             } else {
-                is_changed.then_some("its own entry changes: copy the file there, and reload it")
+                "IT CANNOT FETCH THIS FILE, and has no vote until you copy it there and run \
+                 `systemctl restart vipd-witness`"
             };
-            let details = detail.into_iter().map(str::to_owned).collect();
-            FileOfHost {
-                name: witness.name.clone(),
-                state: FileState::Fetches,
-                details,
-                text: None,
-            }
+            let (name, details) = (witness.name.clone(), vec![detail.to_owned()]);
+            FileOfHost { name, state: FileState::Witness, details, text: None }
         })
     }
 
@@ -430,6 +434,13 @@ impl Plan<'_> {
         let silent = silent.map(|(name, _)| name.as_str());
         let silent: Vec<_> = silent.filter(|name| old.node_ix(name).is_some()).collect();
         let ips = |config: &Config, name| Some(config.nodes[config.node_ix(name)?].address);
+        let is_lost = |name: &&&str| new.node_ix(name).is_none() && unmoved_nodes(old, new) == 0;
+        costs.extend(silent.iter().filter(is_lost).map(|name| {
+            format!(
+                "{name} does not answer, and can never learn that it was removed. It could serve \
+                 beside the others: uninstall vipd there before it is connected again"
+            )
+        }));
         for name in &silent {
             if let Some(ip) = ips(new, name).filter(|ip| Some(*ip) != ips(old, name)) {
                 costs.push(format!(

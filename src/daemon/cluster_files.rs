@@ -33,6 +33,7 @@ use crate::core::message::{self, Name, Words};
 use crate::core::status::{Condition, Note};
 use crate::io::transfer::Connection;
 use crate::io::{clock, config_file, durable, file};
+use crate::types::Instant;
 use crate::wire::peer::{Keyring, TransferKey};
 
 use super::change_lock::{ChangeLock, Permit};
@@ -79,7 +80,7 @@ pub(super) struct InForce {
     text: String,
     /// None if the hosts have no secret.
     keys: Vec<TransferKey>,
-    /// From which the keys for an earlier name of the cluster are made.
+    /// Makes the keys for a host that knows the cluster by an earlier name.
     keyring: Option<Keyring>,
 }
 
@@ -122,8 +123,8 @@ pub(super) struct ClusterFiles {
     applying: Mutex<()>,
     /// One file at a time.
     taking: Mutex<()>,
-    /// A file that another host has sent and this one has not taken.
-    offered: Mutex<Option<Applied>>,
+    /// A file that another host has sent and this one has not taken, and when it came.
+    offered: Mutex<Option<(Applied, Instant)>>,
     problems: std::sync::Mutex<BTreeMap<Name, Condition>>,
 }
 
@@ -305,7 +306,7 @@ impl Service {
                 let taken = tokio::spawn(async move {
                     let taken = this.take(&file, overwrite).await;
                     *this.files.offered.lock().await =
-                        (taken.state != FileState::Takes).then_some(file);
+                        (taken.state != FileState::Takes).then(|| (file, clock::now()));
                     taken
                 });
                 serde_json::to_vec(&Ok::<_, String>(taken.await?))
@@ -579,7 +580,7 @@ impl Service {
     }
 
     /// Sends the file in force to the nodes that cannot fetch it, until they have it. It never ends.
-    pub(super) async fn send_to_moved_nodes(&self) {
+    async fn send_to_moved_nodes(&self) {
         let mut changes = self.files.in_force.subscribe();
         loop {
             let in_force = Arc::clone(&changes.borrow_and_update());
@@ -600,8 +601,12 @@ impl Service {
         }
     }
 
-    /// Takes the files that operators applied while this host was away. It never ends.
+    /// Brings applied files to hosts that were away, also to this one. It never ends.
     pub(super) async fn follow_files(self: Arc<Self>) {
+        tokio::join!(self.fetch_files(), self.send_to_moved_nodes());
+    }
+
+    async fn fetch_files(self: &Arc<Self>) {
         tokio::time::sleep(FIRST).await;
         loop {
             let problem = self.follow().await;
@@ -618,7 +623,9 @@ impl Service {
         let begun = if idle.is_ok() { self.files.interrupted().await } else { None };
         let resuming = idle.ok().filter(|_| begun.is_some());
         let last = self.files.last().await.map(|last| last.version());
-        let offered = self.files.offered.lock().await.take().filter(|f| Some(f.version()) > last);
+        let offered = self.files.offered.lock().await.clone().and_then(|(file, at)| {
+            (Some(file.version()) > last && clock::now() < at + 3 * INTERVAL).then_some(file)
+        });
         let all = [self.newest().await, begun, offered].into_iter().flatten();
         let newest = all.max_by_key(Applied::version)?;
         let parsed = config::parse(&newest.text).ok().map(|(config, _)| config);
@@ -646,7 +653,7 @@ impl Service {
             FileState::Same
             | FileState::Differs
             | FileState::Leaves
-            | FileState::Fetches
+            | FileState::Witness
             | FileState::Failed
             | FileState::NoAnswer => {
                 message::Applied::Failed { by: &newest.by, why: &taken.details }
@@ -736,7 +743,10 @@ async fn send_until_taken(in_force: &InForce, file: &Applied, old: &Contact) {
         loop {
             // A host listens for 3 s after its start before it uses an old record.
             tokio::time::sleep(PAUSE).await;
-            let _ = ask::<FileOfHost>(&old.addresses, &old_keys, &take).await;
+            if ask::<FileOfHost>(&old.addresses, &old_keys, &take).await.is_ok() {
+                // If it has refused the file, its status says why.
+                tokio::time::sleep(INTERVAL).await;
+            }
         }
     };
     let wait = async {

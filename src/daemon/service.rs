@@ -322,8 +322,7 @@ impl Service {
         let shutdown = tokio::spawn(Arc::clone(&self).stop_before_host());
         let this = Arc::clone(&self);
         let file = tokio::spawn(async move {
-            let disk = this.membership_file.watch_disk();
-            tokio::join!(this.file.watch(), disk, this.send_to_moved_nodes());
+            tokio::join!(this.file.watch(), this.membership_file.watch_disk());
         });
         let files = tokio::spawn(Arc::clone(&self).serve_files());
         let newer = tokio::spawn(Arc::clone(&self).follow_files());

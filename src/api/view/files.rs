@@ -14,7 +14,7 @@ pub fn files(hosts: &[FileOfHost], view: &View) -> String {
             FileState::Edited => ("EDITED and not loaded", Tone::Warn),
             FileState::Takes
             | FileState::Leaves
-            | FileState::Fetches
+            | FileState::Witness
             | FileState::Failed
             | FileState::NoAnswer => ("NO ANSWER", Tone::Bad),
         },
@@ -53,7 +53,7 @@ fn outcome(state: FileState, taken: &'static str) -> (&'static str, Tone) {
         FileState::Edited | FileState::Differs => {
             ("KEEPS ITS FILE, which was edited there; --overwrite replaces it", Tone::Warn)
         }
-        FileState::Fetches => ("is a witness, and fetches it by itself", Tone::Plain),
+        FileState::Witness => ("is a witness", Tone::Plain),
         FileState::Failed => ("FAILED", Tone::Bad),
         FileState::NoAnswer => ("NO ANSWER: loads it when it returns", Tone::Warn),
     }
