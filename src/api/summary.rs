@@ -99,6 +99,10 @@ pub struct Group {
     /// The host that has the only vote. If it fails, nobody serves until it is back or confirmed off.
     #[serde(default)]
     pub decides_alone: Option<String>,
+    /// Whether that host decides with votes that stopped hosts have lent it. After a boot it no longer
+    /// has them, and needs another host.
+    #[serde(default)]
+    pub has_borrowed_votes: bool,
     /// Other VRRP routers that take part in the election, such as hosts that still run keepalived.
     /// vipd cannot know whether they would take over.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -405,6 +409,7 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
         reason,
         next: group.candidates.iter().find(|s| s.next).map(|s| s.node.clone()),
         may_fail: group.may_fail,
+        has_borrowed_votes: decides_alone.is_some() && voting.is_some_and(|v| v.majority > 1),
         decides_alone,
         routers: group.routers.clone(),
         maintenance,

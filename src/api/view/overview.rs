@@ -172,6 +172,15 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
     }
     let safety = match (group.maintenance, group.may_fail) {
         (true, _) => ". Maintenance: NO OTHER HOST TAKES OVER if it fails".to_owned(),
+        (false, _)
+            if let Some(host) = &group.decides_alone
+                && group.has_borrowed_votes =>
+        {
+            format!(
+                ". {host} ALONE DECIDES: if it fails, nobody serves until it and another host are back, \
+             or you confirm that the silent hosts are off"
+            )
+        }
         (false, _) if let Some(host) = &group.decides_alone => format!(
             ". {host} ALONE DECIDES: if it fails, nobody serves until it is back or you confirm that \
              it is off"
