@@ -444,9 +444,10 @@ impl Plan<'_> {
         for name in &silent {
             if let Some(ip) = ips(new, name).filter(|ip| Some(*ip) != ips(old, name)) {
                 costs.push(format!(
-                    "{name} does not answer, and must have {ip} and its old address when vipd \
-                     starts there. Otherwise it is cut off, and may serve beside the others if it \
-                     was confirmed to be off"
+                    "{name} does not answer. When vipd starts there, it must have {ip}, and the \
+                     others must still reach its old address; or copy the file there before. \
+                     Otherwise it is cut off, and may serve beside the others if it was confirmed \
+                     to be off"
                 ));
             }
         }
