@@ -332,9 +332,10 @@ fn a_dead_host_is_replaced_by_a_new_one_without_an_outage() -> Result {
         cluster.ctl(host, &["reload"])?;
     }
     wait_until("the vote of the new host", 10 * SECOND, || {
-        let voters = &fresh.status()?["voting"]["voters"];
-        let all = voters.as_array().into_iter().flatten();
-        Ok(all.filter(|voter| voter["settled"] == true).count() == 3)
+        let voting = &fresh.status().unwrap_or_default()["voting"];
+        let majorities = voting["majorities"].as_array().into_iter().flatten();
+        let present = majorities.map(|one| one["present"].as_array().map(Vec::len));
+        Ok(present.eq([Some(3)]))
     })?;
     assert_undisturbed("a host is replaced", &cluster, &monitor, holder, from);
     // The new host can replace the holder, too.
