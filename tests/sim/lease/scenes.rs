@@ -704,6 +704,8 @@ fn host_replaced(world: &mut World) {
         return;
     }
     let file = world.write_file(without(&all, spare));
+    // All three hosts that stay are needed, and right after the first start some may not vote yet.
+    serves_on(world, holder, 1500 * MS, "the other hosts begin to vote");
     install(world, holder, &[0, 1, 2], file);
     world.power_off(spare);
     serves_on(world, holder, 3000 * MS, "a host leaves");
