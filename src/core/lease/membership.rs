@@ -200,7 +200,13 @@ impl Lease {
                 }
                 Step::State { .. } | Step::Refuse(_) | Step::Accepted(_) => {}
             }
+            let is_first = self.agreement.told(name).is_none();
             self.agree(now, out, |agreement, out| agreement.receive(name, message, out));
+            if is_first && self.agreement.told(name).is_some() {
+                // The first report of this host may have come before the session began there. A host
+                // that has just started does not vote without it.
+                self.send_record(now, Some(from), out);
+            }
             self.begin_era(now, out);
         }
     }

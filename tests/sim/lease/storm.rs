@@ -203,6 +203,8 @@ fn another_host_takes_over_in_a_drill() {
 #[test]
 fn the_last_host_serves_after_the_others_were_stopped() {
     check_scene(Scene::LastHost, 400);
+    // In this one, a returning voter misses the holder's first report.
+    assert_eq!(play(Scene::LastHost, 673, Mutant::None, false).world.oracle.violation, None);
 }
 
 #[test]
