@@ -10,8 +10,8 @@ use super::instance;
 use crate::core::event::{AddressSpec, KernelAddress};
 use crate::core::routing;
 use crate::gate;
-use crate::io::file;
 use crate::io::netlink::{BATCH, Change, Requests, Routing};
+use crate::io::release::Linux;
 
 /// How long the kernel may take for each answer.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ pub(super) fn leftover_addresses(
 ) -> BTreeSet<IpAddr> {
     let Ok(mut present) = addresses() else { return stored.clone() };
     present.retain(|a| a.index != LOOPBACK);
-    let has_marks = has_marks();
+    let has_marks = !Linux(5, 18).is_newer_than_running();
     let own = present.iter().filter(|a| stored.contains(&a.ip) && (a.ours || !has_marks));
     let own = own.map(|a| a.ip).collect();
     if instance::running().iter().any(|name| *name != instance::name(this)) {
@@ -45,13 +45,6 @@ pub(super) fn leftover_addresses(
 fn addresses() -> Result<Vec<KernelAddress>, String> {
     let listed = Requests::open().and_then(|mut kernel| kernel.list(LIMIT));
     listed.map_err(|e| format!("listing the addresses of this host failed: {e}"))
-}
-
-/// Whether the kernel marks the addresses that vipd has added: Linux 5.18 and later.
-fn has_marks() -> bool {
-    let release = file::read_text(Path::new("/proc/sys/kernel/osrelease"), 256).unwrap_or_default();
-    let mut numbers = release.split('.').map_while(|part| part.parse::<u32>().ok());
-    (numbers.next().unwrap_or(u32::MAX), numbers.next().unwrap_or(0)) >= (5, 18)
 }
 
 /// Removes everything of vipd from the kernel; returns a sentence about each thing.

@@ -46,8 +46,11 @@ const F_BEFORE: u32 = 1 << 3;
 const PROGRAMS: usize = 64;
 /// The most maps of a program that are read; the gate's programs have three.
 const MAPS: usize = 8;
-/// The size of the buffer for the verifier's log.
-const LOG: usize = 64 * 1024;
+/// The size of the buffer for the verifier's log. Before Linux 6.4, what does not fit is lost, and
+/// the reason for a refusal comes last.
+const LOG: usize = 4 << 20;
+/// The beginnings of the lines with statistics, which follow that reason.
+const STATISTICS: [&str; 3] = ["processed ", "verification time ", "stack depth "];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
@@ -137,7 +140,7 @@ pub(super) fn create_map(spec: &MapSpec) -> io::Result<OwnedFd> {
     unsafe { open(MAP_CREATE, &mut attribute) }
 }
 
-/// Loads a program. The error contains the last line of the verifier's log.
+/// Loads a program. The error contains the verifier's reason, if it gave one.
 pub(super) fn load(
     title: &str,
     license: &CStr,
@@ -156,15 +159,15 @@ pub(super) fn load(
         flags: u32,
         name: [u8; 16],
     }
-    let mut log = vec![0_u8; LOG];
-    let mut attempt = |verbose: bool| {
+    let attempt = |log: &mut [u8]| {
+        let verbose = !log.is_empty();
         let mut attribute = Load {
             kind: PROG_TYPE_SCHED_CLS,
             count: length(instructions) / 8,
             instructions: address(instructions.as_ptr()),
             license: address(license.as_ptr()),
             log_level: u32::from(verbose),
-            log_size: if verbose { length(&log) } else { 0 },
+            log_size: length(log),
             log: if verbose { address(log.as_mut_ptr()) } else { 0 },
             version: 0,
             flags: 0,
@@ -175,10 +178,17 @@ pub(super) fn load(
         unsafe { open(PROG_LOAD, &mut attribute) }
     };
     // Writing the log takes time, so request it only after a failure.
-    attempt(false).or_else(|_| attempt(true)).map_err(|error| {
-        let log_text = CStr::from_bytes_until_nul(&log).unwrap_or_default().to_string_lossy();
-        (error, log_text.lines().next_back().unwrap_or_default().to_owned())
+    attempt(&mut []).or_else(|error| {
+        let mut log = vec![0; LOG];
+        attempt(&mut log).map_err(|_| (error, reason(&log)))
     })
+}
+
+/// Why the verifier refused a program, according to its log.
+fn reason(log: &[u8]) -> String {
+    let text = CStr::from_bytes_until_nul(log).unwrap_or_default().to_string_lossy();
+    let is_statistics = |line: &str| STATISTICS.iter().any(|word| line.starts_with(word));
+    text.lines().rfind(|line| !line.is_empty() && !is_statistics(line)).unwrap_or("").to_owned()
 }
 
 /// A path as bpf(2) expects it.
@@ -561,4 +571,17 @@ pub(super) fn attached(index: IfIndex, direction: Direction) -> io::Result<Vec<u
     unsafe { call(PROG_QUERY, &mut attribute) }?;
     links.truncate(attribute.count as usize);
     Ok(links)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_has_the_reason_and_not_the_statistics() {
+        let log = b"7: (63) *(u32 *)(r10 -8) = r1\nattempt to corrupt spilled pointer on stack\n\
+                    processed 8 insns (limit 1000000) max_states_per_insn 0\n\0\0";
+        assert_eq!(reason(log), "attempt to corrupt spilled pointer on stack");
+        assert_eq!(reason(&[0; 8]), "");
+    }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::requirements::Platform;
 use crate::types::Instant;
 
 /// Why the gate cannot be opened or changed.
@@ -26,28 +27,27 @@ pub enum GateError {
          seccomp filter blocks them"
     )]
     NoBpf,
-    /// This process may not use bpf(2).
-    #[error(
-        "not allowed to {doing}: {source}; vipd needs CAP_BPF and CAP_NET_ADMIN (before Linux \
-         5.11 also LimitMEMLOCK=infinity); a seccomp filter or kernel lockdown may also block it"
-    )]
+    /// This process may not do that.
+    #[error("not allowed to {doing}: {source}; {advice}")]
     Refused {
         /// The refused action.
         doing: String,
         /// The kernel's error.
         source: io::Error,
+        /// What to do about it on this host.
+        advice: String,
     },
     /// The kernel considers the program unsafe, or lacks a feature that it uses.
     #[error(
-        "the kernel refuses the gate's program \"{program}\": {source} ({verdict}); vipd needs \
-         Linux 5.8 or later"
+        "the kernel refuses the gate's program \"{program}\": {source} ({verdict}); {}",
+        Platform::here().after_rejection()
     )]
     Rejected {
         /// The program's name.
         program: &'static str,
         /// The kernel's error.
         source: io::Error,
-        /// The last line of the verifier's log.
+        /// The verifier's reason.
         verdict: String,
     },
     /// The gate in the directory is of another version of vipd, and still in use.
@@ -84,6 +84,16 @@ pub enum GateError {
         /// The requested number.
         wanted: usize,
     },
+    /// The kernel lacks a feature.
+    #[error("cannot {doing}: {source}; {advice}")]
+    Unsupported {
+        /// The failed action.
+        doing: String,
+        /// The kernel's error.
+        source: io::Error,
+        /// How to get the feature.
+        advice: String,
+    },
     /// Any other failure.
     #[error("cannot {doing}: {source}")]
     Kernel {
@@ -100,7 +110,9 @@ impl GateError {
         let doing = doing.into();
         match source.raw_os_error() {
             Some(libc::ENOSYS) => Self::NoBpf,
-            Some(libc::EPERM | libc::EACCES) => Self::Refused { doing, source },
+            Some(libc::EPERM | libc::EACCES) => {
+                Self::Refused { doing, source, advice: Platform::here().after_denial() }
+            }
             _ => Self::Kernel { doing, source },
         }
     }

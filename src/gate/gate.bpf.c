@@ -9,11 +9,18 @@
 // network header, because tunnels have no Ethernet header. The first parse may mistake a tunneled
 // packet for a frame to a virtual address, but only if somebody builds it that way; it is then
 // dropped while the gate is closed.
+//
+// The stack is written in a special way. The verifier remembers a value that is stored at the
+// beginning of a slot of 8 bytes. Without CAP_PERFMON, many kernels up to 6.12 then refuse a
+// shorter write to that slot, even by a helper; which values count differs between them. So the
+// program always writes whole slots, and helpers write only to the second half of one that is used
+// for nothing else. A test in object.rs checks the instructions.
 
 typedef unsigned char u8;
 typedef unsigned short u16;
 typedef unsigned int u32;
 typedef unsigned long long u64;
+typedef long long s64;
 
 // From linux/bpf.h; the kernel guarantees these numbers and this order.
 struct __sk_buff {
@@ -24,13 +31,13 @@ enum { MAP_HASH = 1, MAP_ARRAY = 2 };
 enum { F_NO_PREALLOC = 1 << 0, F_MMAPABLE = 1 << 10 };
 enum { START_NET = 1 };
 
-static void *(*lookup)(void *map, const void *key) = (void *)1;
+static void *(*lookup)(void *map, const volatile void *key) = (void *)1;
 static long (*store_bytes)(struct __sk_buff *, u32 at, const void *from, u32 length, u64 flags) =
 	(void *)9;
 static long (*load_bytes)(const struct __sk_buff *, u32 at, void *to, u32 length) = (void *)26;
 static long (*load_bytes_relative)(const struct __sk_buff *, u32 at, void *to, u32 length,
 				   u32 start) = (void *)68;
-static long (*route)(struct __sk_buff *, void *wanted, int size, u32 flags) = (void *)69;
+static long (*route)(struct __sk_buff *, volatile void *wanted, int size, u32 flags) = (void *)69;
 static u64 (*boot_ns)(void) = (void *)125;
 
 #define SEC(name) __attribute__((section(name), used))
@@ -41,7 +48,7 @@ struct map {
 	u32 type, key, value, entries, flags;
 };
 struct address {
-	u32 word[4];
+	u64 half[2];
 };
 struct slot {
 	u64 deadline; // nanoseconds of the boot clock
@@ -82,26 +89,42 @@ enum { OTHERHOST = 3 };
 #define SERVICE_VLAN BE16(0x88a8)
 #define TAGS 2
 
-// struct bpf_fib_lookup, and the kernel's results.
+// struct bpf_fib_lookup, and the kernel's results. Each of the first two numbers has room for
+// further fields, which stay 0.
 struct route {
-	u8 family, protocol;
-	u16 source_port, target_port, length;
-	u32 interface, flow;
-	u32 source[4], target[4];
-	u32 rest[4];
+	u64 family, interface;
+	struct address source, target;
+	u64 rest[2];
 };
 enum { FAMILY4 = 2, FAMILY6 = 10 };
 enum { ROUTED = 0, NO_NEIGHBOUR = 7, TOO_LONG = 8 };
 
 enum { ICMPV6 = 58, SOLICITATION = 135, ADVERTISEMENT = 136 };
 
-INLINE enum verdict of_address(const struct address *key)
+// A frame, and where helpers put the bytes that are read from it.
+struct reader {
+	struct __sk_buff *skb;
+	u32 *word;
+	// Whether offsets count from the network header, or from the beginning of the frame.
+	int net;
+};
+
+// Looks up an element of an array. Its key is the lower half of `index`.
+INLINE void *element(struct map *map, u64 index)
 {
+	volatile u64 key = index;
+	return lookup(map, &key);
+}
+
+INLINE enum verdict of_address(struct address address)
+{
+	volatile u64 key[2];
+	key[0] = address.half[0];
+	key[1] = address.half[1];
 	u32 *number = lookup(&addresses, key);
 	if (!number)
 		return NOTHING;
-	u32 index = *number;
-	struct slot *slot = lookup(&slots, &index);
+	struct slot *slot = element(&slots, *number);
 	if (!slot)
 		return SHUT;
 	// Read the deadline first: a pause before reading the clock can only close the gate too early.
@@ -110,30 +133,48 @@ INLINE enum verdict of_address(const struct address *key)
 	return deadline <= now || deadline - now > CAP ? SHUT : LET_IN;
 }
 
-INLINE enum verdict of_address4(u32 ip)
+INLINE enum verdict of_address4(u64 ip)
 {
-	struct address key = { { 0, 0, __builtin_bswap32(0xffff), ip } };
-	return of_address(&key);
+	return of_address((struct address){ { 0, ip << 32 | __builtin_bswap32(0xffff) } });
 }
 
-// Reads from the network header if `net` is set, otherwise from the beginning of the frame.
-// `to` must be initialised: without CAP_PERFMON, Linux 7.3 refuses to read it otherwise.
-INLINE long load(const struct __sk_buff *skb, int net, u32 at, void *to, u32 length)
+// Reads 1, 2 or 4 bytes, in the order of the frame. Negative if the frame is too short.
+INLINE s64 load(struct reader from, u32 at, u32 length)
 {
-	return net ? load_bytes_relative(skb, at, to, length, START_NET)
-		   : load_bytes(skb, at, to, length);
+	if (from.net ? load_bytes_relative(from.skb, at, from.word, length, START_NET)
+		     : load_bytes(from.skb, at, from.word, length))
+		return -1;
+	return *from.word & ((1ULL << 8 * length) - 1);
 }
 
-INLINE enum verdict arp(const struct __sk_buff *skb, int net, u32 at, int way)
+// Reads an IPv6 address. Returns whether the frame is long enough.
+INLINE int load_address(struct reader from, u32 at, struct address *to)
 {
-	struct { u16 hardware, protocol; u8 hardware_length, protocol_length; u16 operation; } head = { 0 };
-	u32 sender = 0, target = 0;
-	if (load(skb, net, at, &head, sizeof(head)) || head.protocol != IPV4 ||
-	    head.protocol_length != 4)
+#pragma clang loop unroll(full)
+	for (int half = 0; half < 2; half++) {
+		s64 low = load(from, at + 8 * half, 4);
+		if (low < 0)
+			return 0;
+		s64 high = load(from, at + 8 * half + 4, 4);
+		if (high < 0)
+			return 0;
+		to->half[half] = (u64)high << 32 | low;
+	}
+	return 1;
+}
+
+INLINE enum verdict arp(struct reader from, u32 at, int way)
+{
+	// The protocol, the length of a hardware address, and the length of a protocol address.
+	s64 head = load(from, at + 2, 4);
+	if (head < 0 || (u16)head != IPV4 || head >> 24 != 4)
 		return NOTHING;
-	u32 length = head.hardware_length;
-	if (load(skb, net, at + 8 + length, &sender, 4) ||
-	    load(skb, net, at + 12 + 2 * length, &target, 4))
+	u32 length = (u8)(head >> 16);
+	s64 sender = load(from, at + 8 + length, 4);
+	if (sender < 0)
+		return NOTHING;
+	s64 target = load(from, at + 12 + 2 * length, 4);
+	if (target < 0)
 		return NOTHING;
 	// Allow another host's announcement of the address, so that a conflict is noticed.
 	if (way == IN && sender == target)
@@ -141,71 +182,78 @@ INLINE enum verdict arp(const struct __sk_buff *skb, int net, u32 at, int way)
 	return of_address4(way == IN ? target : sender);
 }
 
-INLINE enum verdict ipv6(const struct __sk_buff *skb, int net, u32 at, int way)
+INLINE enum verdict ipv6(struct reader from, u32 at, int way)
 {
-	u8 next = 0, type = 0;
-	struct address source = { 0 }, key = { 0 };
-	if (load(skb, net, at + 8, &source, 16) ||
-	    load(skb, net, at + (way == IN ? 24 : 8), &key, 16))
+	struct address own, target;
+	if (!load_address(from, at + (way == IN ? 24 : 8), &own))
 		return NOTHING;
-	enum verdict verdict = of_address(&key);
-	if (verdict == SHUT)
-		return SHUT;
-	if (load(skb, net, at + 6, &next, 1) || next != ICMPV6 ||
-	    load(skb, net, at + 40, &type, 1) || load(skb, net, at + 48, &key, 16))
+	enum verdict verdict = of_address(own);
+	if (verdict == SHUT || load(from, at + 6, 1) != ICMPV6)
 		return verdict;
+	s64 type = load(from, at + 40, 1);
 	// An outgoing solicitation without a source address claims the address (RFC 4862 5.4.2). With a
 	// source address it only looks for the owner, which any client may do.
-	int none = !(source.word[0] | source.word[1] | source.word[2] | source.word[3]);
+	int none = !(own.half[0] | own.half[1]);
 	int claim = way == IN ? type == SOLICITATION
 			      : type == ADVERTISEMENT || (type == SOLICITATION && none);
-	if (!claim)
+	if (!claim || !load_address(from, at + 48, &target))
 		return verdict;
-	return of_address(&key) == SHUT ? SHUT : LET_IN;
+	return of_address(target) == SHUT ? SHUT : LET_IN;
 }
 
 // Parses the packet at `at`, of type `protocol`, after at most TAGS VLAN tags.
-INLINE enum verdict packet(const struct __sk_buff *skb, int net, u32 at, u16 protocol, int way)
+INLINE enum verdict packet(struct reader from, u32 at, s64 protocol, int way)
 {
-	u32 ip = 0;
 #pragma clang loop unroll(full)
 	for (int tag = 0; tag < TAGS; tag++) {
 		if (protocol != VLAN && protocol != SERVICE_VLAN)
 			break;
-		if (load(skb, net, at + 2, &protocol, 2))
-			return NOTHING;
+		protocol = load(from, at + 2, 2);
 		at += 4;
 	}
-	if (protocol == IPV4)
-		return load(skb, net, at + (way == IN ? 16 : 12), &ip, 4) ? NOTHING : of_address4(ip);
+	if (protocol == IPV4) {
+		s64 ip = load(from, at + (way == IN ? 16 : 12), 4);
+		return ip < 0 ? NOTHING : of_address4(ip);
+	}
 	if (protocol == ARP)
-		return arp(skb, net, at, way);
+		return arp(from, at, way);
 	if (protocol == IPV6)
-		return ipv6(skb, net, at, way);
+		return ipv6(from, at, way);
 	return NOTHING;
 }
 
 // Whether this host only forwards the packet between a client and the holder of the address. The
 // routing table tells: packets for this host's own addresses are not forwarded.
-INLINE int is_forwarded(struct __sk_buff *skb, int way)
+INLINE int is_forwarded(struct reader net, int way)
 {
-	struct route wanted = { 0 };
+	struct __sk_buff *skb = net.skb;
+	struct address source = { 0 }, target = { 0 };
+	volatile struct route wanted;
 	if (way == OUT && !skb->ingress_ifindex)
 		return 0;
 	// For an outgoing packet, look up the route back to its source.
-	wanted.interface = way == IN ? skb->ifindex : skb->ingress_ifindex;
-	void *near = way == IN ? &wanted.target : &wanted.source;
-	void *far = way == IN ? &wanted.source : &wanted.target;
+	struct address *near = way == IN ? &target : &source;
+	struct address *far = way == IN ? &source : &target;
 	if (skb->protocol == IPV4) {
+		s64 first = load(net, 12, 4), second = load(net, 16, 4);
+		if (first < 0 || second < 0)
+			return 0;
 		wanted.family = FAMILY4;
-		if (load(skb, 1, 12, far, 4) || load(skb, 1, 16, near, 4))
-			return 0;
+		far->half[0] = first;
+		near->half[0] = second;
 	} else if (skb->protocol == IPV6) {
-		wanted.family = FAMILY6;
-		if (load(skb, 1, 8, far, 16) || load(skb, 1, 24, near, 16))
+		if (!load_address(net, 8, far) || !load_address(net, 24, near))
 			return 0;
+		wanted.family = FAMILY6;
 	} else {
 		return 0;
+	}
+	wanted.interface = way == IN ? skb->ifindex : skb->ingress_ifindex;
+#pragma clang loop unroll(full)
+	for (int half = 0; half < 2; half++) {
+		wanted.source.half[half] = source.half[half];
+		wanted.target.half[half] = target.half[half];
+		wanted.rest[half] = 0;
 	}
 	long answer = route(skb, &wanted, sizeof(wanted), 0);
 	return answer == ROUTED || answer == NO_NEIGHBOUR || answer == TOO_LONG;
@@ -213,18 +261,18 @@ INLINE int is_forwarded(struct __sk_buff *skb, int way)
 
 INLINE int judge(struct __sk_buff *skb, int way)
 {
-	u16 protocol = 0;
-	enum verdict frame = NOTHING;
-	if (!load(skb, 0, 12, &protocol, 2))
-		frame = packet(skb, 0, 14, protocol, way);
-	enum verdict net = frame == SHUT ? SHUT : packet(skb, 1, 0, skb->protocol, way);
-	if (net != SHUT || is_forwarded(skb, way)) {
+	// It must be initialised: without CAP_PERFMON, Linux 7.3 refuses to read it otherwise.
+	struct { u32 unused, word; } __attribute__((aligned(8))) buffer;
+	buffer.word = 0;
+	struct reader from_frame = { skb, &buffer.word, 0 }, from_net = { skb, &buffer.word, 1 };
+	enum verdict frame = packet(from_frame, 14, load(from_frame, 12, 2), way);
+	enum verdict net = frame == SHUT ? SHUT : packet(from_net, 0, (u16)skb->protocol, way);
+	if (net != SHUT || is_forwarded(from_net, way)) {
 		if (way == IN && (frame || net))
 			skb->priority = PROOF;
 		return PASS;
 	}
-	u32 key = way;
-	u64 *count = lookup(&drops, &key);
+	u64 *count = element(&drops, way);
 	if (count)
 		__sync_fetch_and_add(count, 1);
 	return DROP;

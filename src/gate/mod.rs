@@ -29,6 +29,7 @@ mod links;
 mod object;
 mod pins;
 mod removal;
+mod requirements;
 mod slots;
 mod tcx;
 
@@ -145,6 +146,7 @@ impl Gate {
     pub fn open(dir: &Path, mode: Option<Mode>) -> Result<(Self, Slots, Resumed), GateError> {
         let object = Object::built_in().map_err(GateError::Object)?;
         pins::create_directory(dir)?;
+        requirements::make_room();
         let maps = Maps::open(dir, &object)?;
         let memory = maps.slots.memory();
         let slots = Slots::new(memory.map_err(|e| GateError::of("map the deadlines", e))?);

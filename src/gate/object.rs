@@ -166,6 +166,30 @@ mod tests {
         assert!(matches!(place, [0x18, r, 0, 0, 2, 1, 0, 0] if r >> 4 == 1), "{place:?}");
     }
 
+    /// Without `CAP_PERFMON`, many kernels refuse anything else: see `gate.bpf.c`.
+    #[test]
+    fn only_one_slot_of_the_stack_is_written_in_parts() {
+        const FRAME_POINTER: u8 = 10;
+        const STORES: [u8; 2] = [2, 3];
+        const EIGHT_BYTES: u8 = 0x18;
+        let object = Object::built_in().unwrap();
+        for (name, code) in &object.programs {
+            let (mut whole, mut parts) = (Vec::new(), Vec::new());
+            for [operation, registers, low, high, ..] in code.instructions.as_chunks::<8>().0 {
+                if STORES.contains(&(operation & 7)) && registers & 0xf == FRAME_POINTER {
+                    let is_whole = operation & EIGHT_BYTES == EIGHT_BYTES;
+                    let list = if is_whole { &mut whole } else { &mut parts };
+                    list.push(i16::from_le_bytes([*low, *high]));
+                }
+            }
+            parts.dedup();
+            assert!(!whole.is_empty() && parts.len() <= 1, "{name}: {parts:?}");
+            for at in parts {
+                assert!(at.rem_euclid(8) == 4 && !whole.contains(&(at - 4)), "{name}: {at}");
+            }
+        }
+    }
+
     #[test]
     fn a_truncated_file_never_causes_a_panic() {
         for length in 0..OBJECT.len() {

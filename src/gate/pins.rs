@@ -10,6 +10,7 @@ use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 use super::bpf::{self, Map, Program};
 use super::error::GateError;
 use super::object::{Code, MapSpec, Object};
+use super::requirements::Platform;
 use super::{MAX_OPEN, PREFIX};
 use crate::io::clock;
 use crate::types::{GateId, Instant};
@@ -183,7 +184,13 @@ fn pinned_or_new(dir: &Path, expected: &MapSpec) -> Result<Map, GateError> {
 
 fn create_map(expected: &MapSpec) -> Result<Map, GateError> {
     let created = bpf::create_map(expected).and_then(Map::new);
-    created.map_err(|e| GateError::of(format!("make the BPF map {}", expected.name), e))
+    created.map_err(|source| {
+        let doing = format!("make the BPF map {}", expected.name);
+        match Platform::here().too_old() {
+            Some(advice) => GateError::Unsupported { doing, source, advice },
+            None => GateError::of(doing, source),
+        }
+    })
 }
 
 /// Opens the map at `path`; `None` if there is none, or something else.

@@ -35,6 +35,7 @@ pub mod proxy;
 pub mod random;
 mod raw_udp;
 pub mod realtime;
+pub mod release;
 pub mod reset_reason;
 pub mod rights;
 pub mod secret;
