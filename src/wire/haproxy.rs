@@ -45,6 +45,22 @@ pub enum Error {
 /// # Errors
 /// The text does not start with the names of its fields, or a line is incomplete.
 pub fn servers(text: &str) -> Result<Vec<Server>, Error> {
+    lines_of(SERVER, text)
+}
+
+/// Whether a table has the line of this backend.
+///
+/// # Errors
+/// As [`servers`].
+pub fn has_backend(text: &str, name: &str) -> Result<bool, Error> {
+    Ok(lines_of(BACKEND, text)?.iter().any(|line| line.backend == name))
+}
+
+/// The `type` of a backend's line, and of a server's.
+const BACKEND: &str = "1";
+const SERVER: &str = "2";
+
+fn lines_of(kind: &str, text: &str) -> Result<Vec<Server>, Error> {
     let mut lines = text.lines().enumerate().filter(|(_, l)| !l.trim().is_empty());
     let (_, first) = lines.next().ok_or(Error::Nothing)?;
     let columns = first.strip_prefix("# ").and_then(Columns::of).ok_or_else(|| {
@@ -56,7 +72,7 @@ pub fn servers(text: &str) -> Result<Vec<Server>, Error> {
         let fields = fields(line, columns.last());
         let field =
             |column: usize| fields.get(column).map(AsRef::as_ref).ok_or(Error::Short(i + 1));
-        if field(columns.kind)? == SERVER {
+        if field(columns.kind)? == kind {
             found.push(Server {
                 backend: field(columns.backend)?.to_owned(),
                 name: field(columns.name)?.to_owned(),
@@ -66,9 +82,6 @@ pub fn servers(text: &str) -> Result<Vec<Server>, Error> {
     }
     Ok(found)
 }
-
-/// The `type` of a server's line.
-const SERVER: &str = "2";
 
 /// The indexes of the fields that are needed.
 struct Columns {

@@ -78,9 +78,41 @@ fn the_haproxy_check_counts_the_servers_that_are_up() {
     });
 }
 
+#[test]
+fn the_haproxy_check_counts_only_the_backend_of_that_name() {
+    in_namespace(|| async {
+        let dir = Dir::new("haproxy-names");
+        let text = format!(
+            "global\n stats socket {}\n\
+             backend first\n server a 127.0.0.1:9\n\
+             frontend pg\n bind 127.0.0.1:5000\n default_backend pg\n\
+             frontend door\n bind 127.0.0.1:5001\n default_backend pg\n\
+             backend pg\n server a 127.0.0.1:9\n server b 127.0.0.1:9\n\
+             backend empty\n",
+            dir.path("admin.sock").display()
+        );
+        let config = dir.write("haproxy.cfg", &text);
+        let _peer = Program::run(&["/usr/sbin/haproxy", "-db", "-f", config.to_str().unwrap()]);
+        probe_until(&backend(&dir, "pg", 2), &Ok("pg: 2 of 2 servers up")).await;
+        // HAProxy takes `2nd` for the section with the number 2.
+        for (name, why) in [
+            ("door", "HAProxy has no backend door"),
+            ("2nd", "HAProxy has no backend 2nd"),
+            ("empty", "empty: 0 of 0 servers up"),
+        ] {
+            assert_eq!(probe(&backend(&dir, name, 1)).await, Err(why.to_owned()));
+        }
+    });
+}
+
 fn http(urls: &[&str], status: &[u16], body: Option<&str>) -> Probe {
     let urls = urls.iter().map(|u| (*u).to_owned()).collect();
-    Probe::Http(Http { urls, status: status.to_vec(), body: body.map(str::to_owned) })
+    Probe::Http(Http {
+        urls,
+        status: status.to_vec(),
+        body: body.map(str::to_owned),
+        ..Http::default()
+    })
 }
 
 #[test]

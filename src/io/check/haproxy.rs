@@ -8,12 +8,16 @@ use tokio::net::UnixStream;
 
 use super::super::http::reason;
 use super::{Kind, Limit, ProbeError, ProbeResult};
-use crate::wire::haproxy::{Server, State, servers};
+use crate::wire::haproxy::{Server, State, has_backend, servers};
 
 /// The longest answer in bytes, enough for ten thousand servers.
 const MAX_ANSWER: u64 = 8 << 20;
 /// The initial buffer, enough for a dozen servers.
 const FIRST_SIZE: usize = 8 << 10;
+/// Arguments of `show stat`: every proxy, and the kinds of lines.
+const ALL: &str = "-1";
+const SERVERS: u8 = 4;
+const BACKENDS_AND_SERVERS: u8 = 6;
 
 pub(super) struct Haproxy {
     pub(super) socket: PathBuf,
@@ -29,13 +33,10 @@ impl Haproxy {
         let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Ok(String::from_utf8(bytes).unwrap_or_else(|e| lossy(e.as_bytes())))
     }
-}
 
-impl Kind for Haproxy {
-    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
-        let name = self.backend.as_ref().map_or("-1", |(name, _)| name.as_str());
-        // 4 means servers; -1 means all backends.
-        let question = format!("show stat {name} 4 -1\n");
+    /// The table for `show stat` with these arguments.
+    async fn table(&self, of: &str, limit: &mut Limit) -> Result<String, ProbeError> {
+        let question = format!("show stat {of} -1\n");
         let path = self.socket.display();
         let answer = limit.run(self.ask(&question), "HAProxy does not answer").await?;
         let answer = answer.map_err(|e| match e.raw_os_error() {
@@ -48,7 +49,37 @@ impl Kind for Haproxy {
             )),
             _ => ProbeError::of(&e, format!("{path}: {}", reason(&e))),
         })?;
-        judge(&servers(&answer).map_err(|e| e.to_string())?, self.backend.as_ref())
+        if answer.len() as u64 >= MAX_ANSWER {
+            return Err(ProbeError::Unknown("HAProxy's table is longer than 8 MiB".to_owned()));
+        }
+        Ok(answer)
+    }
+
+    /// The servers of one backend.
+    ///
+    /// HAProxy answers for the first section with that name, which may be a frontend, and else reads
+    /// the name as a number. Only then is the whole table needed, which can be long.
+    async fn servers_of(&self, name: &str, limit: &mut Limit) -> Result<Vec<Server>, ProbeError> {
+        for proxies in [name, ALL] {
+            let table = self.table(&format!("{proxies} {BACKENDS_AND_SERVERS}"), limit).await?;
+            if has_backend(&table, name).map_err(|e| e.to_string())? {
+                let all = servers(&table).map_err(|e| e.to_string())?;
+                return Ok(all.into_iter().filter(|server| server.backend == name).collect());
+            }
+        }
+        Err(format!("HAProxy has no backend {name}").into())
+    }
+}
+
+impl Kind for Haproxy {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        let found = if let Some((name, _)) = &self.backend {
+            self.servers_of(name, limit).await?
+        } else {
+            let table = self.table(&format!("{ALL} {SERVERS}"), limit).await?;
+            servers(&table).map_err(|e| e.to_string())?
+        };
+        judge(&found, self.backend.as_ref())
     }
 }
 
