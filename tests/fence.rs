@@ -368,6 +368,20 @@ fn debian(agent: &str, parameters: &[(&str, &str)]) -> Device {
 }
 
 #[tokio::test]
+async fn an_agent_that_requires_a_plug_gets_the_name_of_the_node() {
+    let dir = AgentDir::new("plug");
+    let agents = dir.agents();
+    for agent in ["fence_virsh", "fence_apc"] {
+        let device = debian(agent, &[("ip", "192.0.2.9")]);
+        let metadata = agents.metadata(&device).await.unwrap();
+        assert!(metadata.parameter("plug").unwrap().required, "{agent}");
+        let found = check::check_device(&device, &metadata);
+        let texts: Vec<_> = found.iter().map(|(_, text)| text.as_str()).collect();
+        assert_eq!(texts, ["needs `username`"], "{agent}");
+    }
+}
+
+#[tokio::test]
 async fn the_dummy_agent_switches_off_and_on() {
     let dir = AgentDir::new("dummy");
     let agents = dir.agents();

@@ -137,10 +137,13 @@ pub fn check_device(device: &Device, agent: &Metadata) -> Vec<(Option<Severity>,
             }
         }
     }
+    // vipd passes these itself; the last two are the node's name.
+    let own = ["action", "nodename"].into_iter().chain(agent.host_argument());
+    let passed: Vec<_> = given.iter().map(|(name, _)| *name).chain(own).map(normalize).collect();
     for parameter in agent.parameters.iter().filter(|p| p.required && !p.deprecated) {
         let names: Vec<_> = names(agent, parameter);
-        let is_given = given.iter().any(|(name, _)| names.contains(&normalize(name).as_str()));
-        if parameter.name != "action" && parameter.default.is_none() && !is_given {
+        let is_given = passed.iter().any(|name| names.contains(&name.as_str()));
+        if parameter.default.is_none() && !is_given {
             problems.push((ERROR, format!("needs `{}`", parameter.name)));
         }
     }
