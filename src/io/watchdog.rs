@@ -147,7 +147,7 @@ impl Watchdog {
                 failed("WDIOC_GETSUPPORT")(errno)
             }
         })?;
-        check_options(info.options)?;
+        check_driver(&info)?;
         // SAFETY: the kernel writes one int; also below.
         if unsafe { request::get_boot_status(fd, &raw mut boot) }.is_err() {
             // Many drivers do not support this.
@@ -215,6 +215,18 @@ pub fn reboot_now() -> io::Result<()> {
     Ok(())
 }
 
+fn check_driver(info: &Info) -> Result<(), Why> {
+    // This driver announces no options, so they would give a wrong reason.
+    if identity(info) == "IPMI" {
+        return Err(Why::Unsuitable(
+            "vipd does not support ipmi_watchdog, because each keepalive would stop it until the \
+             controller answers: load the driver of the chipset instead, such as iTCO_wdt, \
+             sp5100_tco or wdat_wdt",
+        ));
+    }
+    check_options(info.options)
+}
+
 fn check_options(options: u32) -> Result<(), Why> {
     let is_missing = |option| options & option == 0;
     if !is_missing(ALARM_ONLY) {
@@ -264,6 +276,17 @@ mod tests {
             let why = check_options(options).unwrap_err().to_string();
             assert!(why.contains(word), "{options:#x}: {why}");
         }
+    }
+
+    #[test]
+    fn the_ipmi_driver_is_refused_by_its_name() {
+        let mut info = Info::default();
+        info.identity[..4].copy_from_slice(b"IPMI");
+        let why = check_driver(&info).unwrap_err().to_string();
+        assert!(
+            why.contains("does not support ipmi_watchdog") && why.contains("iTCO_wdt"),
+            "{why}"
+        );
     }
 
     #[test]
