@@ -1,5 +1,6 @@
 # /etc/prometheus/vipd-alerts.yml on mon1. Critical: clients are affected. Warning: they are not, but act today.
 # The times are for a scrape_interval of at most 10 s. With several clusters, each has a job whose name begins with vipd.
+# Needs Prometheus 2.42 or later. For an older one, remove the line with keep_firing_for.
 groups:
   - name: vipd
     interval: 5s
