@@ -259,11 +259,12 @@ fn word(s: &str) -> Result<(), Refusal> {
     if s.contains('\0') { Err(Refusal::new("contains a NUL byte")) } else { Ok(()) }
 }
 
-/// Checks the URL of a webhook. A refused value is never shown, because it may contain a password.
+/// Checks the URL of a check or a webhook. A refused value is never shown, because it may contain a
+/// password.
 fn url(s: &str) -> Result<(), Refusal> {
     let rest = s.strip_prefix("http://").or_else(|| s.strip_prefix("https://"));
     let rest = rest.ok_or_else(|| Refusal::new("begins with neither `http://` nor `https://`"))?;
-    let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    let (host, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     if host.contains('@') {
         return Err(Refusal::new("contains a user or password; use `token-file` for a token"));
     }
@@ -273,7 +274,34 @@ fn url(s: &str) -> Result<(), Refusal> {
     if !s.chars().all(|c| c.is_ascii_graphic()) || s.contains('#') || s.len() > 2048 {
         return Err(Refusal::new("contains invalid characters, or is too long"));
     }
-    Ok(())
+    let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+    if let Some(bad) = path.matches(['<', '>', '`']).chain(query.matches(['<', '>', '"'])).next() {
+        let code = bad.bytes().next().unwrap_or_default();
+        return Err(Refusal::new(format!("contains {bad}, which a URL writes as %{code:02X}")));
+    }
+    host_and_port(host)
+}
+
+/// Checks the part of a URL between its scheme and its path.
+fn host_and_port(s: &str) -> Result<(), Refusal> {
+    let (host, number) = s.rsplit_once(':').filter(|_| !s.ends_with(']')).unwrap_or((s, ""));
+    let is_name = |s: &str| name(s, 254).is_ok();
+    let is_valid = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(six) => {
+            let (ip, zone) = six.split_once('%').map_or((six, None), |(ip, z)| (ip, Some(z)));
+            ip.parse::<Ipv6Addr>().is_ok() && zone.is_none_or(is_name)
+        }
+        None => is_name(host),
+    };
+    if !is_valid {
+        return Err(Refusal::new("its host is no name, IPv4 address or IPv6 address in brackets"));
+    }
+    if number.is_empty() { Ok(()) } else { port(number).map(drop) }
+}
+
+fn port(s: &str) -> Result<u16, Refusal> {
+    let port = s.parse().ok().filter(|port| *port != 0 && !s.starts_with('+'));
+    port.ok_or_else(|| Refusal::new("a port is a number from 1 to 65535"))
 }
 
 /// Parses the address of a host.
@@ -288,16 +316,14 @@ fn node_ip(s: &str) -> Result<IpAddr, Refusal> {
 
 /// Parses the address and port of a service. Usually that is a loopback address.
 pub(super) fn socket(s: &str) -> Result<SocketAddr, Refusal> {
-    let (host, port) = match s.rsplit_once(':') {
+    let (host, number) = match s.rsplit_once(':') {
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, port),
         Some(_) if s.parse::<Ipv6Addr>().is_ok() => {
             return Err(Refusal::new(format!("lacks its port: `[{s}]:5432`")));
         }
         Some(_) | None => return Err(Refusal::new("lacks its port: `127.0.0.1:5432`")),
     };
-    let Some(port) = port.parse().ok().filter(|p| *p != 0 && !port.starts_with('+')) else {
-        return Err(Refusal::new("a port is a number from 1 to 65535"));
-    };
+    let port = port(number)?;
     if host == "localhost" {
         return Err(Refusal::write(
             "this is a name; write the address",

@@ -125,7 +125,10 @@ impl Walk<'_> {
         let Err(refusal) = (form.check)(s) else { return };
         let message = format!("{of} must be {}", form.what);
         let mut d = Diagnostic::error(at.clone(), message).label(refusal.why);
-        if form.hide {
+        if std::ptr::eq(form, &raw const form::URL) {
+            // It may contain a secret, but most mistakes in it have nothing to do with that.
+            d = d.help(example(of.key)).hide(at);
+        } else if form.hide {
             let help = "this file must not contain secrets: put it into a file of mode 0600 and";
             d = d.help(format!("{help} write `{}`", of.key.line())).hide(at);
         } else if let Some(instead) = refusal.write {
