@@ -25,6 +25,9 @@ done
 [ "$n" -gt 0 ]
 # every configuration file, valid or broken,
 cp ../conf/*.toml ../tests/config/*.toml ../tests/import/*.conf "$seeds"
+# a certificate,
+openssl req -x509 -newkey ed25519 -nodes -subj /CN=pg1 -addext subjectAltName=DNS:pg1 \
+    -keyout /dev/null -outform DER -out "$seeds/certificate" 2>/dev/null
 # and a table of HAProxy.
 printf '# pxname,svname,status,check_status,type,\nb,s,UP 1/2,"* L4OK",2,\n' >"$seeds/haproxy"
 

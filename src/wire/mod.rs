@@ -4,12 +4,14 @@
 //!   §7.1 that needs no state.
 //! * [`announce`]: gratuitous ARP, unsolicited neighbour advertisements, probes, and what other
 //!   hosts answer.
+//! * [`certificate`]: the certificates of servers.
 //! * [`haproxy`], [`postgresql`]: the answers of these servers to checks.
 //! * [`icmp`]: echo requests and replies.
 //! * [`peer`]: the authenticated messages of the voters.
 //! * [`tickle`]: packets that make clients notice that their connection is gone.
 
 pub mod announce;
+pub mod certificate;
 mod checksum;
 pub mod haproxy;
 pub mod icmp;
