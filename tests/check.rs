@@ -4,7 +4,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 
+mod certificates;
 mod database;
 mod host;
+mod pooler;
 mod proxy;
 pub(crate) mod rig;
+mod tls;

@@ -4,7 +4,7 @@
 //! diagnostics. `VIPD_BLESS=1 cargo test --test parts config::` writes them again: read the
 //! difference.
 
-mod checks;
+pub(crate) mod checks;
 mod fence;
 mod files;
 mod lease;

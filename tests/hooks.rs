@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
+use vipd::config::TlsClient;
 use vipd::io::clock;
 use vipd::io::hook::{self, Outcome, Post, Script};
 
@@ -195,7 +196,8 @@ async fn post_to_test_server(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}{path}", listener.local_addr().unwrap());
     let token = token.map(|t| t.to_owned().into());
-    let post = Post { url, token, body: "{\"kind\":\"active\"}".to_owned() };
+    let post =
+        Post { url, token, tls: TlsClient::default(), body: "{\"kind\":\"active\"}".to_owned() };
     tokio::join!(hook::post(post, TEST_TIMEOUT), serve_once(listener, answer))
 }
 
@@ -226,7 +228,8 @@ async fn a_webhook_that_does_not_answer_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let limit = Duration::from_millis(200);
-    let post = |url: String| Post { url, token: None, body: "{}".to_owned() };
+    let post =
+        |url: String| Post { url, token: None, tls: TlsClient::default(), body: "{}".to_owned() };
     let late = hook::post(post(format!("http://{address}/")), limit).await;
     assert_eq!(late.result, Err("no answer within 200ms".to_owned()));
     let late = hook::post(post(format!("https://{address}/")), limit).await;

@@ -184,6 +184,10 @@ const ROWS: &[Row] = &[
     ("check.database", &["tcp = \"=>postgresql = \""], "#check=>database = \"app\"", ""),
     ("check.password-file", &["tcp = \"=>role = \"primary\"\npostgresql = \""], "#check=>password-file = \"/etc/vipd/db\"", ""),
     ("check.role", &["tcp = \"127.0.0.1:5000\"=>patroni = [\"http://192.0.2.50:8008\"]"], "#check=>role = \"replica\"", ""),
+    ("check.tls", &[HTTPS], "#check=>tls = \"unverified\"", ""),
+    ("check.ca", &[HTTPS], "#check=>ca = \"/etc/vipd/ca.pem\"", ""),
+    ("check.cert-file", &[HTTPS], "#check=>cert-file = \"/etc/vipd/a.pem\"", ""),
+    ("check.key-file", &[HTTPS, "#check=>cert-file = \"/etc/vipd/a.pem\"\n#check"], "#check=>key-file = \"/etc/vipd/a.key\"", ""),
     ("check.value", &["tcp = \"127.0.0.1:5000\"=>file = \"/run/a\""], "#check=>value = \"in\"", ""),
     ("check.effect", &[], "#check=>effect = \"score\"", ""),
     ("check.weight", &["#check=>effect = \"score\"\n#check"], "#check=>weight = 20", ""),
@@ -199,6 +203,7 @@ const ROWS: &[Row] = &[
     ("hook.run", &[], "/etc/vipd/notify=>/etc/vipd/other", ""),
     ("hook.url", &[], "run = [\"/etc/vipd/notify\"]=>url = \"http://127.0.0.1:9093/vipd\"", ""),
     ("hook.token-file", &["run = [\"/etc/vipd/notify\"]=>url = \"http://127.0.0.1:9093/vipd\""], "#hook=>token-file = \"/etc/vipd/token\"", ""),
+    ("hook.ca", &["run = [\"/etc/vipd/notify\"]=>url = \"https://127.0.0.1:9093/vipd\""], "#hook=>ca = \"/etc/vipd/ca.pem\"", ""),
     ("hook.user", &[], "#hook=>user = \"notify\"", ""),
     ("hook.style", &[], "#hook=>style = \"pacemaker\"", ""),
     ("hook.on", &[], "#hook=>on = [\"active\"]", ""),
@@ -223,6 +228,7 @@ const ROWS: &[Row] = &[
     ("http.keepalived-names", &[HTTP_SERVER], "#watchdog=>keepalived-names = true", ""),
 ];
 const HTTP: &str = "tcp = \"127.0.0.1:5000\"=>http = \"http://127.0.0.1:7000/\"";
+const HTTPS: &str = "tcp = \"127.0.0.1:5000\"=>http = \"https://127.0.0.1:7000/\"";
 
 /// [`ROWS`], and a row for each kind of check, made from its example.
 fn rows() -> Vec<(String, &'static [&'static str], String, &'static str)> {

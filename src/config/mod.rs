@@ -47,6 +47,7 @@ pub use sections::http::HttpServer;
 pub use sections::proxy::{Proxy, ProxyKind, Run};
 pub use sections::routing::{Net, Route, RouteKind, Rule};
 pub use sections::sessions::{Sessions, Tls};
+pub use sections::tls::{Identity, TlsClient, Trust};
 pub use sections::watchdog::Watchdog;
 pub(crate) use sections::{check::Subject, fence::TICK};
 
@@ -145,6 +146,18 @@ impl Config {
         all.sort_unstable();
         all.dedup();
         all
+    }
+
+    /// The TLS settings of checks and webhooks that name files.
+    pub fn tls_with_files(&self) -> impl Iterator<Item = &TlsClient> {
+        let checks = self.checks.iter().filter_map(|check| check.what.tls());
+        let hooks = self.hooks.iter().filter_map(|hook| match &hook.what {
+            HookKind::Post { tls, .. } => Some(tls),
+            HookKind::Run { .. } => None,
+        });
+        let has_files =
+            |tls: &&TlsClient| tls.identity.is_some() || matches!(tls.trust, Trust::File(_));
+        checks.chain(hooks).filter(has_files)
     }
 
     /// The files with passwords for PostgreSQL.

@@ -287,10 +287,11 @@ impl Shared {
                 let script = Script { argv, env, input: body, user: user.clone() };
                 hook::run(script, limit).await
             }
-            HookKind::Post { url, token_file } => match token(token_file.as_deref()).await {
+            HookKind::Post { url, token_file, tls } => match token(token_file.as_deref()).await {
                 Ok(token) => {
                     let body = call.body.unwrap_or_default();
-                    hook::post(Post { url: url.clone(), token, body }, limit).await
+                    hook::post(Post { url: url.clone(), token, tls: tls.clone(), body }, limit)
+                        .await
                 }
                 Err(why) => failure(why),
             },

@@ -11,8 +11,6 @@ use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::dial::{dial_host, reset_on_close};
 use super::tls;
@@ -58,6 +56,7 @@ pub(super) struct Url {
     uri: Uri,
     host: String,
     port: u16,
+    path: String,
     secure: bool,
 }
 
@@ -67,12 +66,15 @@ impl Url {
         let host = uri.host().ok_or("the URL names no host")?.trim_matches(['[', ']']).to_owned();
         let secure = uri.scheme_str() == Some("https");
         let port = uri.port_u16().unwrap_or(if secure { 443 } else { 80 });
-        Ok(Self { uri, host, port, secure })
+        // A request begins with a slash, also if the URL has none before its query.
+        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let path = format!("{}{query}", uri.path());
+        Ok(Self { uri, host, port, path, secure })
     }
 
     /// The path and query of the URL.
     pub(super) fn path(&self) -> &str {
-        self.uri.path_and_query().map_or("/", |p| p.as_str())
+        &self.path
     }
 
     /// The host and port as written in the URL.
@@ -80,8 +82,16 @@ impl Url {
         self.uri.authority().map_or("", |a| a.as_str())
     }
 
-    /// Connects; may wait for a name lookup.
-    pub(super) async fn connect(&self) -> Result<Box<dyn Stream>, String> {
+    /// Whether it begins with `https`.
+    pub(super) fn is_secure(&self) -> bool {
+        self.secure
+    }
+
+    /// Connects; may wait for a name lookup. A secure URL needs `tls`.
+    pub(super) async fn connect(
+        &self,
+        tls: Option<&tls::Client>,
+    ) -> Result<Box<dyn Stream>, String> {
         let Self { host, port, .. } = self;
         let stream = dial_host(host, *port).await;
         let stream = stream.map_err(|e| refused(&format!("{host}:{port}"), &e))?;
@@ -89,11 +99,8 @@ impl Url {
             reset_on_close(&stream);
             return Ok(Box::new(ResetOnDrop(stream)));
         }
-        let name = ServerName::try_from(host.clone()).map_err(|e| format!("{host}: {e}"))?;
-        let authorities = tokio::task::spawn_blocking(tls::native).await;
-        let authorities = authorities.map_err(|e| e.to_string())??;
-        let stream = TlsConnector::from(authorities).connect(name, stream).await;
-        Ok(Box::new(stream.map_err(|e| format!("TLS with {host}: {e}"))?))
+        let stream = tls.ok_or("there are no settings for TLS")?.begin(host, stream).await;
+        Ok(Box::new(stream.map_err(|why| format!("TLS with {}: {why}", self.authority()))?))
     }
 }
 
@@ -125,11 +132,55 @@ pub(super) async fn ask<T, F: Future<Output = T>>(
         std::future::pending::<std::convert::Infallible>().await
     };
     let exchange = async {
-        let answer = sender.send_request(request).await.map_err(|e| e.to_string())?;
+        let answer = sender.send_request(request).await;
+        let answer = answer.map_err(|e| tls::explain(&e).unwrap_or_else(|| e.to_string()))?;
         Ok(read(answer).await)
     };
     tokio::select! {
         answer = exchange => answer,
         never = transfer => match never {},
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_accepted(url: &str) -> bool {
+        let url = url.replace('\\', "\\\\").replace('"', "\\\"");
+        let text = include_str!("../../conf/minimal.toml");
+        crate::config::parse(&format!("{text}\n[[check]]\nhttp = \"{url}\"\n")).is_ok()
+    }
+
+    #[test]
+    fn a_url_that_the_file_accepts_can_be_requested() {
+        for c in '!'..='~' {
+            let places = ["a_b:81", "[::1]_:81", "[::1%a_]:81", "a:81/_", "a:81/?_", "a:81?_"];
+            for place in places {
+                let text = format!("http://{}", place.replace('_', &c.to_string()));
+                let request = |url: Url| Request::get(url.path()).body(()).is_ok();
+                let is_usable = Url::of(&text).is_ok_and(request);
+                assert!(is_usable || !is_accepted(&text), "{text}");
+                // No path that works is refused.
+                assert!(
+                    !place.ends_with('_') || c == '#' || is_usable == is_accepted(&text),
+                    "{text}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_port_is_used_as_written_or_refused() {
+        for (host, port) in
+            [("a", 80), ("a:", 80), ("a:65535", 65535), ("[::1]", 80), ("[::1]:1", 1)]
+        {
+            let url = format!("http://{host}/");
+            assert!(is_accepted(&url), "{url}");
+            assert_eq!(Url::of(&url).unwrap().port, port);
+        }
+        for host in ["a:80800", "a:0", "a:8o", "a:-1", "a:1:2", "[::1]:65536", "fd00::1", "[::1"] {
+            assert!(!is_accepted(&format!("http://{host}/")), "{host}");
+        }
     }
 }

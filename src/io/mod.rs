@@ -45,7 +45,7 @@ pub mod sockdiag;
 pub mod systemd_job;
 pub mod tickle;
 pub mod timekeeping;
-mod tls;
+pub(crate) mod tls;
 pub mod transfer;
 pub mod trust;
 pub mod vote_store;

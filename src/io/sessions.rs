@@ -2,25 +2,19 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, NoTls};
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
 use super::fence::secrets;
 use super::tls;
-use crate::config::{Sessions, Tls};
+use crate::config::{Sessions, Tls, TlsClient};
 
 /// The most sessions that one call ends.
 const MAX_SESSIONS: i64 = 10_000;
-
-/// Asks the server for TLS: the length of the message, and the code 1234.5679.
-const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// The missing roles. Without the right to see other users' sessions, there would seem to be none.
 const MISSING_ROLES: &str = "SELECT role \
@@ -59,6 +53,7 @@ impl From<tokio_postgres::Error> for Failed {
         let answer = error.as_db_error();
         let is_final = answer.is_some_and(|e| !e.code().code().starts_with("57"));
         let cause = answer.map(|e| format!("{} ({})", e.message(), e.code().code()));
+        let cause = cause.or_else(|| tls::explain(&error));
         let cause = cause.or_else(|| error.source().map(ToString::to_string));
         Self { why: cause.unwrap_or_else(|| error.to_string()), is_final }
     }
@@ -111,7 +106,12 @@ async fn connect(server: SocketAddr, with: &Sessions) -> Result<Client, Failed> 
     stream.set_nodelay(true)?;
     let client = match &with.tls {
         Tls::Off => log_in(&config, stream).await?,
-        Tls::Verify { ca } => log_in(&config, encrypt(stream, ca.clone()).await?).await?,
+        Tls::Verify { ca } => {
+            let client =
+                tls::Client::read(TlsClient::trusting(ca.clone())).await.map_err(permanent)?;
+            let stream = client.begin_postgresql(stream).await.map_err(io::Error::other)?;
+            log_in(&config, stream.ok_or_else(|| io::Error::other(tls::NOT_OFFERED))?).await?
+        }
     };
     let missing = client.query(MISSING_ROLES, &[]).await?;
     let missing: Vec<&str> = missing.iter().map(|row| row.get(0)).collect();
@@ -130,19 +130,4 @@ async fn log_in(
     // The task ends when the client is dropped.
     tokio::spawn(connection);
     Ok(client)
-}
-
-/// Begins TLS. A server without it, or with an unknown certificate, does not even learn the user's name.
-async fn encrypt(
-    mut stream: TcpStream,
-    ca: Option<PathBuf>,
-) -> Result<TlsStream<TcpStream>, Failed> {
-    let trusted = tokio::task::spawn_blocking(|| ca.map_or_else(tls::native, |ca| tls::only(&ca)));
-    let trusted = trusted.await.map_err(|e| permanent(e.to_string()))?.map_err(permanent)?;
-    stream.write_all(&SSL_REQUEST).await?;
-    if stream.read_u8().await? != b'S' {
-        return Err(io::Error::other("the server does not support TLS").into());
-    }
-    let name = stream.peer_addr()?.ip().into();
-    Ok(TlsConnector::from(trusted).connect(name, stream).await?)
 }

@@ -20,6 +20,9 @@ pub fn startup(user: &str, database: &str) -> Vec<u8> {
     [&length.to_be_bytes()[..], &body].concat()
 }
 
+/// Asks the server for TLS: the length of the message, and the code 1234.5679.
+pub const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
 /// The client ends the session.
 pub const TERMINATE: [u8; 5] = [b'X', 0, 0, 0, 4];
 
@@ -47,11 +50,41 @@ pub struct Refusal {
     pub text: String,
 }
 
+/// `PgBouncer` has this one code for its own refusals, so only the text tells them apart.
+const POOLER: &str = "08P01";
+const POOLER_DEMANDS_TLS: &str = "SSL required";
+/// No line of its HBA file lets the client in. The text depends on the version.
+const POOLER_HAS_NO_RULE: [&str; 2] = ["login rejected", "no authentication method is found"];
+const POOLER_REFUSES_USER: [&str; 4] = [
+    "no such user",
+    "not allowed",
+    "\"trust\" authentication failed",
+    "certificate authentication failed",
+];
+
 impl Refusal {
     /// Whether the server refuses only this client, and may serve others: the login failed (class
-    /// 28), or the user may not use this database (42501).
+    /// 28), the user may not use this database (42501), or a pooler says the like.
     pub fn is_about_the_client(&self) -> bool {
-        self.code.starts_with("28") || self.code == "42501"
+        self.code.starts_with("28")
+            || self.code == "42501"
+            || self.may_depend_on_tls()
+            || self.is_of_pooler(&POOLER_REFUSES_USER)
+    }
+
+    /// Whether a pooler accepts no client without TLS.
+    pub fn demands_tls(&self) -> bool {
+        self.is_of_pooler(&[POOLER_DEMANDS_TLS])
+    }
+
+    /// Whether the server may accept this client with TLS if it came without, or the reverse: the
+    /// lines of an HBA file can be for one of them only.
+    pub fn may_depend_on_tls(&self) -> bool {
+        self.code == "28000" || self.demands_tls() || self.is_of_pooler(&POOLER_HAS_NO_RULE)
+    }
+
+    fn is_of_pooler(&self, texts: &[&str]) -> bool {
+        self.code == POOLER && texts.iter().any(|text| self.text.starts_with(text))
     }
 }
 
@@ -173,6 +206,22 @@ mod tests {
             assert_eq!(message(bad), Err(NotPostgresql), "{bad:?}");
         }
         assert_eq!(message(&vec![b'E'; LONGEST + 2]), Err(NotPostgresql));
+    }
+
+    #[test]
+    fn a_pooler_that_cannot_serve_differs_from_one_that_refuses_a_client() {
+        let refusal = |text: &str| Refusal { code: POOLER.into(), text: text.into() };
+        for text in ["SSL required", "no authentication method is found", "no such user: a"] {
+            assert!(refusal(text).is_about_the_client(), "{text}");
+        }
+        for text in [
+            "no more connections allowed (max_client_conn)",
+            "server login has been failing, try again later (server_login_retry)",
+            "client_login_timeout (server down)",
+            "no such database: app",
+        ] {
+            assert!(!refusal(text).is_about_the_client(), "{text}");
+        }
     }
 
     #[test]

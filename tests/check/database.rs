@@ -5,10 +5,13 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use vipd::config::{Postgresql, Probe, ServerRole};
+use vipd::config::{Http, Postgresql, Probe, ServerRole};
 
+use super::certificates::{self_signed, signed};
 use super::proxy::haproxy;
-use super::rig::{Dir, Program, in_namespace, probe, probe_briefly, probe_until};
+use super::rig::{
+    Dir, Program, assert_found, check, in_namespace, probe, probe_briefly, probe_until,
+};
 
 const BIN: &str = "/usr/lib/postgresql/15/bin";
 
@@ -17,17 +20,17 @@ fn postgresql_check(port: u16, user: &str, database: &str) -> Probe {
     Probe::Postgresql(Postgresql::without_login(address, user, database))
 }
 
-fn as_postgres<'a>(argv: &[&'a str]) -> Vec<&'a str> {
+pub(super) fn as_postgres<'a>(argv: &[&'a str]) -> Vec<&'a str> {
     [&["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--"], argv].concat()
 }
 
-fn chown_to_postgres(path: &Path) {
+pub(super) fn chown_to_postgres(path: &Path) {
     let done = Command::new("chown").args(["-R", "postgres:postgres"]).arg(path).status().unwrap();
     assert!(done.success());
 }
 
 /// Creates a database cluster that asks for passwords, except for two databases.
-fn init_cluster(dir: &Dir) -> String {
+pub(super) fn init_cluster(dir: &Dir) -> String {
     chown_to_postgres(&dir.0);
     let data = dir.path("data").to_str().unwrap().to_owned();
     let initdb = format!("{BIN}/initdb");
@@ -42,7 +45,7 @@ fn init_cluster(dir: &Dir) -> String {
     data
 }
 
-fn postgres(dir: &Dir, data: &str, extra: &[&str]) -> Program {
+pub(super) fn postgres(dir: &Dir, data: &str, extra: &[&str]) -> Program {
     let program = format!("{BIN}/postgres");
     let socket = dir.0.to_str().unwrap();
     let argv = [&program, "-D", data, "-p", "5432", "-k", socket, "-c", "fsync=off"];
@@ -208,15 +211,13 @@ fn a_check_through_pgbouncer_fails_if_the_database_is_gone() {
     });
 }
 
-#[test]
-fn the_patroni_check_finds_the_role_of_a_member() {
-    in_namespace(|| async {
-        let dir = Dir::new("patroni");
-        fs::create_dir(dir.path("raft")).unwrap();
-        chown_to_postgres(&dir.0);
-        let text = format!(
-            "scope: vipd\nname: one\n\
-             restapi: {{listen: '127.0.0.1:8008', connect_address: '127.0.0.1:8008'}}\n\
+/// Patroni with `more` keys for its REST interface. It logs to `patroni.log`.
+fn patroni(dir: &Dir, more: &str) -> Program {
+    fs::create_dir(dir.path("raft")).unwrap();
+    chown_to_postgres(&dir.0);
+    let text = format!(
+        "scope: vipd\nname: one\n\
+             restapi: {{listen: '127.0.0.1:8008', connect_address: '127.0.0.1:8008'{more}}}\n\
              raft: {{data_dir: {dir}/raft, self_addr: '127.0.0.1:2222'}}\n\
              bootstrap:\n  dcs: {{ttl: 20, loop_wait: 1, retry_timeout: 3}}\n  \
              initdb: [{{encoding: UTF8}}, no-sync]\n  pg_hba: [host all all 127.0.0.1/32 trust]\n\
@@ -225,19 +226,45 @@ fn the_patroni_check_finds_the_role_of_a_member() {
              authentication: {{superuser: {{username: postgres, password: x}}, \
              replication: {{username: replicator, password: x}}}}\n  \
              parameters: {{unix_socket_directories: {dir}, fsync: 'off'}}\n",
-            dir = dir.0.display()
-        );
-        let config = dir.write("patroni.yml", &text);
+        dir = dir.0.display()
+    );
+    let (config, log) = (dir.write("patroni.yml", &text), dir.path("patroni.log"));
+    let script = format!("exec /usr/bin/patroni {} >{} 2>&1", config.display(), log.display());
+    Program::run(&as_postgres(&["/bin/sh", "-c", &script]))
+}
+
+#[test]
+fn the_patroni_check_works_with_a_member_that_demands_a_client_certificate() {
+    in_namespace(|| async {
+        let dir = Dir::new("patroni-tls");
+        self_signed(&dir, "own", "127.0.0.1", "");
+        signed(&dir, "client", "vipd", "own", 2, "");
+        let own = dir.path("own.both").display().to_string();
+        let peer =
+            patroni(&dir, &format!(", certfile: {own}, cafile: {own}, verify_client: required"));
+        let keys = "patroni = [\"https://127.0.0.1:8008?lag=1MB\"]\nca = \"DIR/own.pem\"";
+        let known = check(&dir, &format!("{keys}\ncert-file = \"DIR/client.both\""));
+        probe_until(&known, &Ok("127.0.0.1:8008 answered 200 OK")).await;
+        let log = fs::read_to_string(dir.path("patroni.log")).unwrap();
+        assert!(!log.contains("Traceback"), "{log}");
+        assert_found(&check(&dir, keys), Err("it demands a client certificate")).await;
+        peer.end(Signal::SIGTERM);
+    });
+}
+
+#[test]
+fn the_patroni_check_finds_the_role_of_a_member() {
+    in_namespace(|| async {
+        let dir = Dir::new("patroni");
         let role = |path: &str| {
             let urls = vec![
                 "http://127.0.0.1:8009/primary".to_owned(),
                 format!("http://127.0.0.1:8008/{path}"),
             ];
-            Probe::Patroni(urls)
+            Probe::Patroni(Http { urls, status: vec![200], ..Http::default() })
         };
         let log = dir.path("patroni.log");
-        let script = format!("exec /usr/bin/patroni {} >{} 2>&1", config.display(), log.display());
-        let peer = Program::run(&as_postgres(&["/bin/sh", "-c", &script]));
+        let peer = patroni(&dir, "");
         probe_until(&role("primary"), &Ok("127.0.0.1:8008 answered 200 OK")).await;
         assert!(probe(&role("health")).await.is_ok());
         assert!(probe(&role("liveness")).await.is_ok());

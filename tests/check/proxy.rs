@@ -126,6 +126,10 @@ fn the_http_check_compares_status_and_body() {
         let unavailable = "127.0.0.1:7000 answered 503 Service Unavailable";
         let rows = [
             (http(&[bad], &[], None), Err(unavailable)),
+            (
+                http(&["http://127.0.0.1:7000?a=/later"], &[], None),
+                Ok("127.0.0.1:7000 answered 200 OK"),
+            ),
             (http(&[bad], &[503], Some("later")), Ok(unavailable)),
             (http(&[good], &[200], Some("is well")), Ok("127.0.0.1:7000 answered 200 OK")),
             (

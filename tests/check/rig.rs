@@ -31,6 +31,22 @@ pub(crate) async fn probe(check: &Probe) -> Result<String, String> {
     Prober::new(check).probe(ANSWER_TIMEOUT).await.map_err(|e| e.to_string())
 }
 
+/// The check with these keys, in which DIR stands for `dir`.
+pub(crate) fn check(dir: &Dir, keys: &str) -> Probe {
+    let keys = keys.replace("DIR", dir.0.to_str().unwrap());
+    let text = crate::config::checks::file(&format!("[[check]]\n{keys}\n"));
+    vipd::config::parse(&text).unwrap().0.checks.remove(0).what
+}
+
+/// Probes once. The result must be as `expected`, and contain its words.
+pub(crate) async fn assert_found(check: &Probe, expected: Result<&str, &str>) {
+    let found = probe(check).await;
+    let (Ok(text) | Err(text)) = &found;
+    let (Ok(words) | Err(words)) = expected;
+    let is_right = found.is_ok() == expected.is_ok() && text.contains(words);
+    assert!(is_right, "{check:?}: {found:?}, not {expected:?}");
+}
+
 /// Probes something that does not answer.
 pub(crate) async fn probe_briefly(check: &Probe) -> Result<String, String> {
     Prober::new(check).probe(SHORT_TIMEOUT).await.map_err(|e| e.to_string())

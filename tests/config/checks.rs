@@ -87,9 +87,13 @@ fn every_kind_of_check_can_be_configured() {
             urls: urls.iter().map(|u| (*u).to_owned()).collect(),
             status: status.to_vec(),
             body: body.map(str::to_owned),
+            ..Http::default()
         })
     };
-    let patroni = |urls: &[&str]| Probe::Patroni(urls.iter().map(|u| (*u).to_owned()).collect());
+    let patroni = |urls: &[&str]| {
+        let urls = urls.iter().map(|u| (*u).to_owned()).collect();
+        Probe::Patroni(Http { urls, status: vec![200], ..Http::default() })
+    };
     let socket = "/run/haproxy.sock";
     let postgresql = |user: &str, database: &str| {
         let address = "[::1]:5000".parse().unwrap();
@@ -108,6 +112,10 @@ fn every_kind_of_check_can_be_configured() {
         (
             "patroni = [\"http://10.0.0.1:8008\"]\nrole = \"any\"",
             patroni(&["http://10.0.0.1:8008/health"]),
+        ),
+        (
+            "patroni = [\"http://10.0.0.1:8008/?lag=1MB\"]\nrole = \"replica\"",
+            patroni(&["http://10.0.0.1:8008/replica?lag=1MB"]),
         ),
         (
             "haproxy = \"/run/haproxy.sock\"",

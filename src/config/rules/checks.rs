@@ -10,6 +10,7 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
         what(check, found);
         misplaced(check, found);
         server_role(check, found);
+        tls(check, found);
         groups(file, check, found);
         no_proxy(file, check, found);
         check_interval(check, found);
@@ -52,7 +53,8 @@ fn misplaced(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
     for option in &check.written.options {
         let (key, of) = (option.value.name, option.value.only_for);
         if !of.is_empty() && kind.is_some_and(|kind| !of.contains(&kind)) {
-            let message = format!("`{key}` is for `{}` only", of.join("` and `"));
+            let kinds = of.join("` and `").replacen("` and `", "`, `", of.len().saturating_sub(2));
+            let message = format!("`{key}` is for `{kinds}` only");
             found.push(option.error(message).label("has no effect here"));
         }
     }
@@ -92,6 +94,34 @@ fn server_role(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
             .error("`password-file` needs a `role`")
             .label("without a role, the check does not log in")
             .help("write `role = \"primary\"`, or remove this");
+        found.push(d);
+    }
+}
+
+/// Finds keys for TLS that have no effect.
+fn tls(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    let mut urls = check.http.given().into_iter().chain(check.patroni.entries()).peekable();
+    if urls.peek().is_some() && urls.all(|url| url.value.starts_with("http://")) {
+        let keys = check.written.options.iter();
+        for key in keys.filter(|key| ["tls", "ca", "cert-file"].contains(&key.value.name)) {
+            let d = key
+                .error(format!("`{}` has no effect", key.value.name))
+                .label("no URL of this check uses TLS")
+                .help("write `https://`, or remove this");
+            found.push(d);
+        }
+    } else if let Some(ca) = check.ca.given().filter(|_| check.tls.is("unverified")) {
+        let d = ca
+            .error("`ca` has no effect")
+            .label("certificates are not verified")
+            .help("write `tls = \"verify\"`, or remove `ca`");
+        found.push(d);
+    }
+    if let Some(key) = check.key_file.given().filter(|_| !check.cert_file.is_written) {
+        let d = key
+            .error("`key-file` needs a `cert-file`")
+            .label("no certificate is named")
+            .help("write `cert-file = \"/etc/vipd/client.pem\"`");
         found.push(d);
     }
 }

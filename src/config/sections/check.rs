@@ -2,7 +2,7 @@
 //! the kinds of checks from this file.
 
 use super::prelude::*;
-use crate::config::{Config, secrets, without_secrets};
+use crate::config::{Config, Identity, TlsClient, Trust, secrets, without_secrets};
 
 /// The default time limit of a run, in tenths of its interval, and its bounds. Together with
 /// [`FAST`] this detects a service that hangs within two intervals, including jitter, if `interval`
@@ -23,6 +23,8 @@ const ROLE_NAMES: [&str; 8] = [
     "any",
     "alive",
 ];
+/// The kinds of checks that can use TLS.
+const WITH_TLS: &[&str] = &["http", "patroni", "postgresql"];
 
 table! {
     /// A check that runs regularly on every node and decides whether the node can serve. It needs
@@ -55,7 +57,8 @@ table! {
         servers: Field<u32> = key("servers", int(1, 10_000)).only_for(&["haproxy"]).default("1");
         /// PostgreSQL, or a pooler in front of it, answers a start-up packet. Check it through the
         /// proxy, as clients connect. Without `role` no password is needed: a request for a
-        /// password counts as a good answer.
+        /// password counts as a good answer. A pooler gives that even without a database behind it,
+        /// so set `role` there.
         postgresql: Field<SocketAddr> =
             key("postgresql", Text(&SOCKET)).probe().example("127.0.0.1:5000");
         /// For `postgresql`: the user in the start-up packet. For `run`: the user that runs the
@@ -72,8 +75,8 @@ table! {
         patroni: List<String> = key("patroni", list(&Text(&URL), 1, 16))
             .probe().example(r#"["http://192.168.34.124:8008", "http://192.168.34.136:8008"]"#);
         /// For `patroni`: the required role of a member. "any": its PostgreSQL runs. "alive": its
-        /// Patroni runs. For `postgresql`: "primary" or "replica"; the check then logs in, without
-        /// TLS, and asks the server.
+        /// Patroni runs. For `postgresql`: "primary" or "replica"; the check then logs in and asks
+        /// the server.
         role: Field<String> = key("role", Choice(&ROLE_NAMES))
             .only_for(&["patroni", "postgresql"])
             .otherwise("for `patroni` primary")
@@ -81,6 +84,23 @@ table! {
         /// For `postgresql` with `role`: file with the password of `user`, read each time.
         password_file: Field<PathBuf> = key("password-file", Text(&PATH))
             .only_for(&["postgresql"]).example("/etc/vipd/postgresql.password");
+        /// For `http` and `patroni` with https, and for `postgresql`. "verify": the server must show
+        /// a trusted certificate for its name or address. "unverified": any certificate will do.
+        tls: Field<String> = key("tls", Choice(&["verify", "unverified"]))
+            .only_for(WITH_TLS)
+            .otherwise("verify; but `postgresql` without `ca` and `cert-file` uses TLS only if the \
+                login for `role` needs it, and then unverified")
+            .example("unverified");
+        /// PEM file with the only certificates that the check trusts: authorities, or those of the
+        /// servers themselves. It is read each time.
+        ca: Field<PathBuf> = key("ca", Text(&PATH))
+            .only_for(WITH_TLS).otherwise("those that the host trusts").example("/etc/vipd/ca.pem");
+        /// PEM file with a client certificate, for a server that demands one. It is read each time.
+        cert_file: Field<PathBuf> =
+            key("cert-file", Text(&PATH)).only_for(WITH_TLS).example("/etc/vipd/client.pem");
+        /// PEM file with the private key of `cert-file`, without a passphrase.
+        key_file: Field<PathBuf> = key("key-file", Text(&SECRET))
+            .only_for(WITH_TLS).otherwise("the key is in `cert-file`").example("/etc/vipd/client.key");
         /// This systemd unit is active. A change is seen at once.
         unit: Field<String> = key("unit", Text(&ANY_UNIT)).probe().example("pgbouncer.service");
         /// The process whose number is in this file exists. Its end is seen at once.
@@ -212,6 +232,19 @@ impl CheckKeys {
         })
     }
 
+    /// `None` if the file has none of the keys for TLS.
+    fn tls(&self) -> Option<TlsClient> {
+        let mut tls = TlsClient::trusting(self.ca.get());
+        if self.tls.is("unverified") {
+            tls.trust = Trust::Any;
+        }
+        tls.identity = self.cert_file.get().map(|certificate| Identity {
+            key: self.key_file.get().unwrap_or_else(|| certificate.clone()),
+            certificate,
+        });
+        (self.tls.is_written || tls != TlsClient::default()).then_some(tls)
+    }
+
     fn probe(&mut self) -> Option<Probe> {
         Some(match self.kind()? {
             "tcp" => Probe::Tcp(self.tcp.get()?),
@@ -219,6 +252,7 @@ impl CheckKeys {
                 urls: vec![self.http.get()?],
                 status: self.status.values(),
                 body: self.body.get(),
+                tls: self.tls().unwrap_or_default(),
             }),
             "haproxy" => Probe::Haproxy {
                 socket: self.haproxy.get()?,
@@ -230,6 +264,7 @@ impl CheckKeys {
                 database: self.database.or("postgres".to_owned()),
                 role: self.role.get().and_then(|role| ServerRole::named(&role)),
                 password_file: self.password_file.get(),
+                tls: self.tls(),
             }),
             "patroni" => {
                 let role = self.role.or("primary".to_owned());
@@ -238,8 +273,16 @@ impl CheckKeys {
                     "alive" => "liveness",
                     role => role,
                 };
-                let url = |member: &String| format!("{}/{path}", member.trim_end_matches('/'));
-                Probe::Patroni(self.patroni.values().iter().map(url).collect())
+                let url = |member: &String| {
+                    let (base, query) = member.split_at(member.find('?').unwrap_or(member.len()));
+                    format!("{}/{path}{query}", base.trim_end_matches('/'))
+                };
+                Probe::Patroni(Http {
+                    urls: self.patroni.values().iter().map(url).collect(),
+                    status: vec![200],
+                    body: None,
+                    tls: self.tls().unwrap_or_default(),
+                })
             }
             "unit" => Probe::Unit(self.unit.get()?),
             "process" => Probe::Process(self.process.get()?),
@@ -306,7 +349,7 @@ pub enum Probe {
     /// A web server gives the expected answer.
     Http(Http),
     /// At least one of these URLs of Patroni's REST interface confirms the role.
-    Patroni(Vec<String>),
+    Patroni(Http),
     /// HAProxy reports, through its admin socket, that it has servers.
     Haproxy {
         /// The admin socket.
@@ -353,10 +396,12 @@ impl Probe {
     fn condition(&self) -> String {
         match self {
             Self::Tcp(address) => format!("{address} accepts connections"),
-            Self::Http(Http { urls, .. }) | Self::Patroni(urls) => match urls.as_slice() {
-                [url] => format!("{url} gives the expected answer"),
-                urls => format!("one of {} gives the expected answer", urls.join(", ")),
-            },
+            Self::Http(Http { urls, .. }) | Self::Patroni(Http { urls, .. }) => {
+                match urls.as_slice() {
+                    [url] => format!("{url} gives the expected answer"),
+                    urls => format!("one of {} gives the expected answer", urls.join(", ")),
+                }
+            }
             Self::Haproxy { socket, backend: None } => {
                 format!("HAProxy at {} answers and has checked its servers", socket.display())
             }
@@ -381,6 +426,15 @@ impl Probe {
                 format!("{} succeeds", argv.first().map_or("", String::as_str))
             }
         }
+    }
+
+    /// Its settings for TLS, if it has any.
+    pub(crate) fn tls(&self) -> Option<&TlsClient> {
+        if let Self::Http(http) | Self::Patroni(http) = self {
+            return Some(&http.tls);
+        }
+        let Self::Postgresql(server) = self else { return None };
+        server.tls.as_ref()
     }
 
     /// What a failure says something about.
@@ -428,7 +482,7 @@ pub(crate) enum Subject {
 }
 
 /// A request over HTTP.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Http {
     /// The URLs, `http` or `https`. One good answer is enough.
     pub urls: Vec<String>,
@@ -436,6 +490,8 @@ pub struct Http {
     pub status: Vec<u16>,
     /// A text that the body must contain.
     pub body: Option<String>,
+    /// The settings for `https`.
+    pub tls: TlsClient,
 }
 
 /// A start-up packet for PostgreSQL.
@@ -451,13 +507,15 @@ pub struct Postgresql {
     pub role: Option<ServerRole>,
     /// The file with the password for that.
     pub password_file: Option<PathBuf>,
+    /// With these settings, the probe connects only over TLS.
+    pub tls: Option<TlsClient>,
 }
 
 impl Postgresql {
     /// A probe that does not log in.
     pub fn without_login(address: SocketAddr, user: &str, database: &str) -> Self {
         let (user, database) = (user.to_owned(), database.to_owned());
-        Self { address, user, database, role: None, password_file: None }
+        Self { address, user, database, role: None, password_file: None, tls: None }
     }
 }
 

@@ -1,7 +1,7 @@
 //! `[[hook]]`: scripts and webhooks that are called for events.
 
 use super::prelude::*;
-use crate::config::secrets;
+use crate::config::{TlsClient, secrets};
 
 table! {
     /// A script or a webhook that is called for events: either `run` or `url`.
@@ -39,6 +39,10 @@ table! {
         /// File with a token that is sent to the webhook as `Authorization: Bearer`.
         token_file: Field<PathBuf> =
             key("token-file", Text(&SECRET)).example("/etc/vipd/hook.token");
+        /// For a `url` with https: PEM file with the only certificates that the webhook trusts:
+        /// authorities, or that of the server itself. It is read each time.
+        ca: Field<PathBuf> = key("ca", Text(&PATH))
+            .otherwise("those that the host trusts").example("/etc/vipd/ca.pem");
     }
 }
 
@@ -78,7 +82,11 @@ impl HookKeys {
         Some(Hook {
             name: self.name.or(name),
             what: match self.url.get() {
-                Some(url) => HookKind::Post { url, token_file: self.token_file.get() },
+                Some(url) => HookKind::Post {
+                    url,
+                    token_file: self.token_file.get(),
+                    tls: TlsClient::trusting(self.ca.get()),
+                },
                 None => HookKind::Run { argv: self.run.values(), user: self.user.get() },
             },
             style,
@@ -125,6 +133,8 @@ pub enum HookKind {
         url: String,
         /// File with the token that is sent to it.
         token_file: Option<PathBuf>,
+        /// The settings for `https`.
+        tls: TlsClient,
     },
 }
 

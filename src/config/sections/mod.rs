@@ -10,6 +10,7 @@ pub(super) mod http;
 pub(super) mod proxy;
 pub(super) mod routing;
 pub(super) mod sessions;
+pub(super) mod tls;
 pub(super) mod watchdog;
 
 /// What a declaration of keys needs.

@@ -22,8 +22,8 @@ table! {
         /// a trusted certificate for its address in `servers`.
         tls: Field<String> =
             key("tls", Choice(&["off", "verify"])).default("off").example("verify");
-        /// PEM file with the only certificate authorities that `tls = "verify"` trusts, read each
-        /// time.
+        /// PEM file with the only certificates that `tls = "verify"` trusts: authorities, or those of
+        /// the servers themselves. It is read each time.
         ca: Field<PathBuf> = key("ca", Text(&PATH))
             .otherwise("those that the host trusts").example("/etc/vipd/postgres-ca.pem");
     }
@@ -63,7 +63,7 @@ pub enum Tls {
     Off,
     /// TLS with a certificate for the server's address.
     Verify {
-        /// PEM file with the only authorities to trust; `None` for those that the host trusts.
+        /// PEM file with the only certificates to trust; `None` for those that the host trusts.
         ca: Option<PathBuf>,
     },
 }

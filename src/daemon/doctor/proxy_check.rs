@@ -52,7 +52,7 @@ async fn working_check(port: u16, has_only_socket: bool) -> String {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let answers = async |probe: Probe| Prober::new(&probe).probe(LIMIT).await.is_ok();
     let url = format!("http://{address}/");
-    let http = Http { urls: vec![url.clone()], status: Vec::new(), body: None };
+    let http = Http { urls: vec![url.clone()], ..Http::default() };
     if answers(Probe::Http(http)).await {
         return format!("http = \"{url}\"");
     }

@@ -9,7 +9,8 @@ use hyper::header::{CONNECTION, HOST, USER_AGENT};
 use hyper::{Method, Request, Response, StatusCode};
 
 use super::super::http::{Url, ask};
-use super::{Kind, Limit, ProbeResult};
+use super::super::tls;
+use super::{Kind, Limit, ProbeResult, TlsFiles};
 use crate::config;
 
 /// How much of a body is searched, in bytes.
@@ -20,24 +21,29 @@ pub(super) struct Http {
     /// Whether the URLs are members of a Patroni cluster.
     is_patroni: bool,
     urls: Vec<Result<Url, String>>,
+    tls: TlsFiles,
 }
 
 impl Http {
     pub(super) fn new(what: config::Http) -> Self {
         let urls = what.urls.iter().map(|url| Url::of(url)).collect();
-        Self { what, is_patroni: false, urls }
+        Self { what, is_patroni: false, urls, tls: TlsFiles::IDLE }
     }
 
-    pub(super) fn patroni(urls: Vec<String>) -> Self {
-        let what = config::Http { urls, status: vec![200], body: None };
+    pub(super) fn patroni(what: config::Http) -> Self {
         Self { is_patroni: true, ..Self::new(what) }
     }
 
-    async fn ask_one(&self, url: &Result<Url, String>) -> Result<String, String> {
+    async fn ask_one(
+        &self,
+        url: &Result<Url, String>,
+        tls: Option<&tls::Client>,
+    ) -> Result<String, String> {
         let url = url.as_ref().map_err(Clone::clone)?;
         // For OPTIONS, Patroni sends only a status; `/liveness` supports only GET, whose answer is
         // just as short.
-        let options = self.is_patroni && !url.path().ends_with("/liveness");
+        let options = self.is_patroni
+            && !url.path().split('?').next().is_some_and(|path| path.ends_with("/liveness"));
         let request = Request::builder()
             .method(if options { Method::OPTIONS } else { Method::GET })
             .uri(url.path())
@@ -48,7 +54,7 @@ impl Http {
             .map_err(|e| e.to_string())?;
         let (wanted, whole) = (self.what.body.as_deref(), self.is_patroni);
         let (status, found) =
-            ask(url.connect().await?, request, |answer| read(answer, wanted, whole)).await?;
+            ask(url.connect(tls).await?, request, |answer| read(answer, wanted, whole)).await?;
         let good = match self.what.status.as_slice() {
             [] => (200..400).contains(&status.as_u16()),
             good => good.contains(&status.as_u16()),
@@ -67,11 +73,16 @@ impl Http {
 impl Kind for Http {
     /// Asks all servers at the same time; the first good answer decides.
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        let tls = if self.urls.iter().flatten().any(Url::is_secure) {
+            Some(self.tls.read(self.what.tls.clone(), limit).await?)
+        } else {
+            None
+        };
         let mut bad: Vec<Option<String>> = vec![None; self.urls.len()];
         let first = async {
             let each = self.urls.iter().enumerate();
             let mut requests: FuturesUnordered<_> =
-                each.map(async |(i, url)| (i, self.ask_one(url).await)).collect();
+                each.map(async |(i, url)| (i, self.ask_one(url, tls.as_ref()).await)).collect();
             while let Some((i, answer)) = requests.next().await {
                 match (answer, bad.get_mut(i)) {
                     (Ok(good), _) => return Some(good),

@@ -28,7 +28,8 @@ use tokio::time::{Sleep, sleep};
 
 use super::proxy::Bus;
 use super::proxy::unit::UnitProbe;
-use crate::config::{Probe, without_secrets};
+use super::tls;
+use crate::config::{Probe, TlsClient, without_secrets};
 
 /// Why a probe did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,7 +122,7 @@ impl Prober {
         Self(match what.clone() {
             Probe::Tcp(address) => Box::new(tcp::Tcp(address)),
             Probe::Http(http) => Box::new(http::Http::new(http)),
-            Probe::Patroni(urls) => Box::new(http::Http::patroni(urls)),
+            Probe::Patroni(http) => Box::new(http::Http::patroni(http)),
             Probe::Haproxy { socket, backend } => Box::new(haproxy::Haproxy { socket, backend }),
             Probe::Postgresql(what) => Box::new(postgresql::Server::new(what)),
             Probe::Unit(name) => Box::new(UnitProbe::new(bus, name)),
@@ -189,5 +190,23 @@ impl<T: Send + 'static> BlockingTask<T> {
         let done = task.await;
         self.0 = None;
         done.map_err(|e| e.to_string())
+    }
+}
+
+/// Reads the files for TLS before each probe, so that renewed certificates count at once.
+struct TlsFiles(BlockingTask<Result<tls::Client, String>>);
+
+impl TlsFiles {
+    const IDLE: Self = Self(BlockingTask::IDLE);
+
+    /// A file that cannot be used says nothing about the server.
+    async fn read(
+        &mut self,
+        settings: TlsClient,
+        limit: &mut Limit,
+    ) -> Result<tls::Client, ProbeError> {
+        let read = self.0.run(move || tls::Client::load(&settings));
+        let read = limit.run(read, "the files for TLS were not read").await;
+        read.flatten().flatten().map_err(ProbeError::Unknown)
     }
 }

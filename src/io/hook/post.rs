@@ -9,7 +9,9 @@ use hyper::{Request, Response};
 use zeroize::Zeroizing;
 
 use super::super::http::{self, Url};
+use super::super::tls;
 use super::{MAX_OUTPUT, Outcome, Tail};
+use crate::config::TlsClient;
 
 /// A request to a webhook.
 #[derive(Debug)]
@@ -18,6 +20,8 @@ pub struct Post {
     pub url: String,
     /// The token for `Authorization: Bearer`.
     pub token: Option<Zeroizing<String>>,
+    /// The settings for `https`.
+    pub tls: TlsClient,
     /// A JSON object.
     pub body: String,
 }
@@ -33,7 +37,8 @@ pub async fn post(post: Post, limit: Duration) -> Outcome {
 
 async fn exchange(what: Post) -> Result<Outcome, String> {
     let url = Url::of(&what.url)?;
-    let stream = url.connect().await?;
+    let tls = if url.is_secure() { Some(tls::Client::read(what.tls.clone()).await?) } else { None };
+    let stream = url.connect(tls.as_ref()).await?;
     http::ask(stream, request(&url, what)?, read_answer).await
 }
 
