@@ -10,4 +10,5 @@ mod host;
 mod pooler;
 mod proxy;
 pub(crate) mod rig;
+mod sessions;
 mod tls;

@@ -108,6 +108,29 @@ fn sessions_of_a_dead_load_balancer_are_ended_and_no_others() -> Result {
     Ok(())
 }
 
+#[test]
+fn the_session_of_a_superuser_stays_and_is_reported_and_the_others_are_ended() -> Result {
+    let (mut cluster, database, _server) = scene("superuser", Some(""))?;
+    sql(&database, "GRANT pg_signal_backend, pg_read_all_stats TO vipd")?;
+    sql(&database, "CREATE ROLE admin LOGIN SUPERUSER PASSWORD 'open sesame'")?;
+    let holder = cluster.wait_holder(10 * SECOND)?;
+    let argv = ["psql", "-h", DATABASE, "-U", "admin", "postgres", "-Xc", "SELECT pg_sleep(600)"];
+    let _admin =
+        cluster.hosts[holder].spawn_with("admin", &argv, &[("PGPASSWORD", "open sesame")])?;
+    wait_until("a superuser's session", 10 * SECOND, || {
+        Ok(!sql(&database, "SELECT 1 FROM pg_stat_activity WHERE usename = 'admin'")?.is_empty())
+    })?;
+    let (new, _clients, _) = lose_power(&mut cluster, &database)?;
+    wait_until("the locks", 20 * SECOND, || Ok(locks(&database)? == ["3"]))?;
+    let ended = format!("it ended 2 on {DATABASE}:{PORT}, ");
+    wait_until("what was done", 5 * SECOND, || {
+        let all = events(cluster.vipd(new))?;
+        let mut kept = all.iter().filter(|e| e.kind == "sessions-kept");
+        Ok(kept.any(|e| e.text.contains(&ended) && e.text.contains("the server kept process")))
+    })?;
+    Ok(())
+}
+
 /// It still runs and votes, but it cannot end its sessions itself.
 #[test]
 fn sessions_of_a_load_balancer_that_cannot_reach_the_database_are_ended() -> Result {

@@ -23,26 +23,31 @@ const GIVE_UP: Duration = Duration::from_mins(1);
 /// Ends the sessions that come `from` the addresses of `node`. Takes a minute at most.
 pub(super) async fn end(node: &str, from: &[IpAddr], on: &Sessions) -> Note {
     let began = clock::now();
-    let all = on
-        .servers
-        .iter()
-        .map(|server| async move { (*server, end_on(began, *server, from, on).await) });
-    report(clock::now(), node, &join_all(all).await)
+    let all = on.servers.iter().map(|server| async move {
+        let mut count = 0;
+        let failure = end_on(began, *server, from, on, &mut count).await.err();
+        // A server that has ended only some is named twice.
+        let ended = (count > 0 || failure.is_none()).then_some(Ok(count));
+        ended.into_iter().chain(failure.map(Err)).map(|result| (*server, result))
+    });
+    let all: Vec<_> = join_all(all).await.into_iter().flatten().collect();
+    report(clock::now(), node, &all)
 }
 
-/// Tries until the server has ended the sessions or refuses to.
+/// Tries until the server has ended the sessions or refuses to. Adds their number to `count`.
 async fn end_on(
     began: Instant,
     server: SocketAddr,
     from: &[IpAddr],
     on: &Sessions,
-) -> Result<u64, String> {
+    count: &mut u64,
+) -> Result<(), String> {
     loop {
         // Younger sessions belong to a host that is back.
         let age = clock::now().since(began);
-        let done = tokio::time::timeout(ATTEMPT, sessions::end(server, on, from, age)).await;
+        let done = tokio::time::timeout(ATTEMPT, sessions::end(server, on, from, age, count)).await;
         let why = match done {
-            Ok(Ok(count)) => return Ok(count),
+            Ok(Ok(())) => return Ok(()),
             Ok(Err(Failed { why, is_final: true })) => return Err(why),
             Ok(Err(Failed { why, is_final: false })) => why,
             Err(_) => format!("no answer within {} s", ATTEMPT.as_secs()),

@@ -16,6 +16,10 @@ use crate::config::{Sessions, Tls, TlsClient};
 /// The most sessions that one call ends.
 const MAX_SESSIONS: i64 = 10_000;
 
+/// The classes of SQLSTATE that can pass by themselves: a broken connection, a conflict with
+/// recovery, a lack of connections or memory, a server that starts or stops.
+const TEMPORARY: [&str; 4] = ["08", "40", "53", "57"];
+
 /// The missing roles. Without the right to see other users' sessions, there would seem to be none.
 const MISSING_ROLES: &str = "SELECT role \
     FROM unnest(ARRAY['pg_read_all_stats', 'pg_signal_backend']) role \
@@ -49,9 +53,9 @@ impl From<tokio_postgres::Error> for Failed {
     fn from(error: tokio_postgres::Error) -> Self {
         use std::error::Error as _;
 
-        // SQLSTATE class 57 includes a server that is starting or stopping; that is temporary.
         let answer = error.as_db_error();
-        let is_final = answer.is_some_and(|e| !e.code().code().starts_with("57"));
+        let is_final = answer
+            .is_some_and(|e| !TEMPORARY.iter().any(|class| e.code().code().starts_with(class)));
         let cause = answer.map(|e| format!("{} ({})", e.message(), e.code().code()));
         let cause = cause.or_else(|| tls::explain(&error));
         let cause = cause.or_else(|| error.source().map(ToString::to_string));
@@ -59,27 +63,37 @@ impl From<tokio_postgres::Error> for Failed {
     }
 }
 
-/// Ends every session that comes from an address in `from` and is older than `age`. Returns their
-/// number.
+/// Ends every session that comes from an address in `from` and is older than `age`. Adds their
+/// number to `count`, also if it fails in the end.
 ///
 /// # Errors
-/// The server cannot be reached, or refuses.
+/// The server cannot be reached, or refuses. If it refuses some sessions, the others are ended.
 pub async fn end(
     server: SocketAddr,
     with: &Sessions,
     from: &[IpAddr],
     age: Duration,
-) -> Result<u64, Failed> {
+    count: &mut u64,
+) -> Result<(), Failed> {
     let client = connect(server, with).await?;
     let from: Vec<_> = from.iter().map(ToString::to_string).collect();
     let rows = client.query(SESSIONS_FROM, &[&from, &age.as_secs_f64(), &MAX_SESSIONS]).await?;
-    let mut count = 0;
+    let (mut kept, mut first) = (0, None);
     for row in rows {
         let pid: i32 = row.get(0);
-        let ended: bool = client.query_one(END, &[&pid]).await?.get(0);
-        count += u64::from(ended);
+        match client.query_one(END, &[&pid]).await.map_err(Failed::from) {
+            Ok(ended) => *count += u64::from(ended.get::<_, bool>(0)),
+            // Only a superuser may end the session of a superuser.
+            Err(Failed { why, is_final: true }) => {
+                kept += 1;
+                first.get_or_insert((pid, why));
+            }
+            Err(temporary) => return Err(temporary),
+        }
     }
-    Ok(count)
+    let Some((pid, why)) = first else { return Ok(()) };
+    let others = if kept > 1 { format!(" and {} more", kept - 1) } else { String::new() };
+    Err(permanent(format!("the server kept process {pid}{others}: {why}")))
 }
 
 /// Tests whether sessions could be ended on this server.
