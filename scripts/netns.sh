@@ -13,7 +13,7 @@ JOBS=${JOBS:-6}
 ALONE="connections::many_clients scale:: storm:: safety_change::a_third hostile:: service_lease:: partition::clients
     blind_spots_host::a_killed_proxy lease::a_killed_vipd_that_is_started
     fencing_bmc::a_lost_holder_is_switched_off package:: fencing_failures::a_killed_fencing_node"
-FIRST="documents:: two_nodes:: fence_agents::redfish"
+FIRST="kernels:: documents:: two_nodes:: fence_agents::redfish"
 
 if [ "${1:-}" = --one ]; then
     # --one DIRECTORY EXECUTABLE NAME

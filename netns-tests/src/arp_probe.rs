@@ -6,13 +6,13 @@ use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::Result;
 use crate::capture::hex;
 use crate::clock::Stamp;
 use crate::frame::Frame;
 use crate::host::Host;
 use crate::packet_socket::{PacketSocket, Receives};
 use crate::worker::{Stop, Worker};
+use crate::{Error, Result};
 
 /// Sends ARP requests for an address, in the form of a duplicate-address check, which changes no
 /// neighbour cache. Every host that serves the address answers, not only the one that a client
@@ -36,6 +36,16 @@ impl ArpProbe {
     /// Sends requests for `ip` from `eth0` of `client` at the interval `every`.
     pub fn start(client: &Host, ip: Ipv4Addr, every: Duration) -> Result<Self> {
         let socket = PacketSocket::open(client.namespace(), "eth0", Receives::All)?;
+        Self::on(socket, ip, every)
+    }
+
+    /// The same from an interface of this thread's network namespace.
+    pub fn start_here(nic: &str, ip: Ipv4Addr, every: Duration) -> Result<Self> {
+        let socket = PacketSocket::open_here(nic, Receives::All);
+        Self::on(socket.map_err(Error::errno(format!("open a packet socket on {nic}")))?, ip, every)
+    }
+
+    fn on(socket: PacketSocket, ip: Ipv4Addr, every: Duration) -> Result<Self> {
         let rounds = Arc::<Mutex<Vec<ArpRound>>>::default();
         let kept = Arc::clone(&rounds);
         let worker = Worker::start("arp", move |stop| ask(&stop, &socket, ip, every, &kept))?;
@@ -45,6 +55,13 @@ impl ArpProbe {
     /// The rounds so far.
     pub fn rounds(&self) -> Vec<ArpRound> {
         self.rounds.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Removes the rounds that have ended, and returns them.
+    pub fn take_ended(&self) -> Vec<ArpRound> {
+        let mut rounds = self.rounds.lock().unwrap_or_else(PoisonError::into_inner);
+        let ended = rounds.len().saturating_sub(1);
+        rounds.drain(..ended).collect()
     }
 
     /// The rounds in which more than one host answered.

@@ -39,7 +39,7 @@ impl PacketSocket {
         })
     }
 
-    fn open_here(nic: &str, receives: Receives) -> nix::Result<Self> {
+    pub(crate) fn open_here(nic: &str, receives: Receives) -> nix::Result<Self> {
         let index = if_nametoindex(nic)?;
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         // With protocol 0, the socket receives nothing before `bind`.

@@ -1,4 +1,4 @@
-//! An emulated machine with a watchdog that really resets it: `QEMU`.
+//! An emulated machine with another kernel, and a watchdog that really resets it: `QEMU`.
 //!
 //! It boots the kernel of Debian with `busybox` and the daemon only, and has no network card. It
 //! runs the commands that arrive on its second serial line. Files below `/state` survive a reset.
@@ -6,8 +6,10 @@
 //! Needs `qemu-system-x86`, `busybox-static`, `cpio` and `kmod`; the first run also needs a Debian
 //! mirror.
 
+mod cluster;
 mod image;
 mod qmp;
+mod unit;
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -16,8 +18,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::clock::{pause, wait_until};
-use crate::{Error, Result};
+use crate::{Error, Result, run};
 
+pub use cluster::{Cluster, HOSTS, Network, VIP};
 pub use image::Release;
 pub use qmp::Event;
 use qmp::Qmp;
@@ -173,6 +176,12 @@ impl Drop for Machine {
     fn drop(&mut self) {
         end(&mut self.process, &self.dir);
     }
+}
+
+/// Finds programs of this machine, for [`Machine::with`].
+pub fn tools(names: &[&str]) -> Result<Vec<PathBuf>> {
+    let find = |name| format!("PATH=/usr/sbin:/sbin:$PATH command -v {name}");
+    names.iter().map(|name| Ok(run::stdout(&["sh", "-c", &find(name)])?.trim().into())).collect()
 }
 
 /// Kills QEMU if the machine does not start.

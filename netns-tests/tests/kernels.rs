@@ -1,4 +1,5 @@
-//! The tests of the gate on the kernels of Debian 12 and 13, in emulated machines.
+//! vipd on the kernels of Debian 11, 12 and 13, in emulated machines: three hosts with the rights of
+//! the shipped unit, and the tests of the gate.
 //!
 //! Emulation is slow, so tests that measure time are skipped.
 
@@ -7,8 +8,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use netns_tests::qemu::{Machine, Release};
-use netns_tests::{Error, Result, run};
+use netns_tests::qemu::{Cluster, Machine, Network, Release, VIP, tools};
+use netns_tests::{Error, Result};
 
 /// Time limit for all tests of the gate.
 const LIMIT: Duration = Duration::from_mins(20);
@@ -43,12 +44,7 @@ fn parts() -> Result<PathBuf> {
 
 fn gate(name: &str, release: Release, skipped: &[&str]) -> Result {
     let tests = parts()?;
-    let mut programs = vec![tests.clone()];
-    for tool in TOOLS {
-        let path =
-            run::stdout(&["sh", "-c", &format!("PATH=/usr/sbin:/sbin:$PATH command -v {tool}")])?;
-        programs.push(path.trim().into());
-    }
+    let programs = [vec![tests.clone()], tools(&TOOLS)?].concat();
     let mut machine = Machine::with(name, release, "", &programs)?;
     println!("{}", machine.run("uname -r")?);
     let tests = tests.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -70,4 +66,52 @@ fn the_gate_works_on_debian_12() -> Result {
 #[ignore = "takes minutes"]
 fn the_gate_works_on_debian_13() -> Result {
     gate("trixie", Release::Trixie, &TIMED)
+}
+
+fn boot(name: &str, release: Release) -> Result<Cluster> {
+    let mut cluster = Cluster::boot(name, release, env!("CARGO_BIN_EXE_arp_rounds").as_ref())?;
+    println!("{}", cluster.machine.run("uname -r")?);
+    Ok(cluster)
+}
+
+/// The hosts serve, another one replaces a frozen holder, and two never answer at once.
+fn survive_a_frozen_holder(cluster: &mut Cluster) -> Result {
+    let first = cluster.wait_served(None)?;
+    cluster.signal(first, "STOP")?;
+    let second = cluster.wait_served(Some(first))?;
+    let addresses = cluster.run(first, "/usr/bin/ip addr show lan")?;
+    assert!(addresses.contains(VIP), "only the gate silences a frozen host: {addresses}");
+    cluster.signal(first, "CONT")?;
+    cluster.wait("the end of the old lease", |cluster| {
+        Ok(cluster.ctl(first, "events")?.1.contains("releasing"))
+    })?;
+    cluster.wait_served(None)?;
+    let (single, several) = cluster.rounds()?;
+    println!("{second} replaced {first}; {single} rounds with one holder, {several} with two");
+    assert_eq!(several, 0);
+    Ok(())
+}
+
+fn platform(name: &str, release: Release) -> Result {
+    let mut cluster = boot(name, release)?;
+    cluster.connect(Network::Flat)?;
+    cluster.start(&Cluster::config("lease"))?;
+    survive_a_frozen_holder(&mut cluster)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn three_hosts_serve_with_the_rights_of_the_unit_on_debian_11() -> Result {
+    platform("unit-11", Release::Bullseye)
+}
+
+#[test]
+fn three_hosts_serve_with_the_rights_of_the_unit_on_debian_12() -> Result {
+    platform("unit-12", Release::Bookworm)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn three_hosts_serve_with_the_rights_of_the_unit_on_debian_13() -> Result {
+    platform("unit-13", Release::Trixie)
 }

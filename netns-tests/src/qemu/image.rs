@@ -36,9 +36,25 @@ const MODULES: [&str; 12] = [
     "nf_tables",
 ];
 
+/// Further modules of a machine for tests of the network.
+const NETWORK_MODULES: [&str; 10] = [
+    "bonding",
+    "8021q",
+    "vrf",
+    "ifb",
+    "cls_u32",
+    "act_mirred",
+    "nf_conntrack_netlink",
+    "nft_chain_nat",
+    "nft_nat",
+    "nft_ct",
+];
+
 /// A Debian release, for its kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
+    /// Debian 11, with Linux 5.10: BPF maps count as locked memory.
+    Bullseye,
     /// Debian 12, with Linux 6.1: BPF programs are filters of `tc`.
     Bookworm,
     /// Debian 13, with Linux 6.12, which has TCX.
@@ -48,6 +64,7 @@ pub enum Release {
 impl Release {
     fn codename(self) -> &'static str {
         match self {
+            Self::Bullseye => "bullseye",
             Self::Bookworm => "bookworm",
             Self::Trixie => "trixie",
         }
@@ -184,7 +201,7 @@ pub(super) fn disk(dir: &Path) -> Result<PathBuf> {
 }
 
 /// The root file system of a machine. `watchdog` are parameters of the watchdog module; `programs`
-/// are added to those of vipd.
+/// are added to those of vipd, and with them the modules for tests of the network.
 pub(super) fn initrd(
     dir: &Path,
     kernel: &Kernel,
@@ -202,6 +219,7 @@ pub(super) fn initrd(
     }
     copy("/bin/busybox".as_ref(), &root.join("bin/busybox"))
         .or_else(|_| copy("/usr/bin/busybox".as_ref(), &root.join("bin/busybox")))?;
+    let network = if programs.is_empty() { [].as_slice() } else { &NETWORK_MODULES };
     let mut libraries = BTreeSet::new();
     let programs = programs.iter().cloned().map(Ok);
     for program in ["vipd", "vipctl"].into_iter().map(binary).chain(programs) {
@@ -216,7 +234,7 @@ pub(super) fn initrd(
         fs::create_dir_all(to.parent().unwrap_or(&root)).map_err(Error::io("make a directory"))?;
         copy(library.as_ref(), &to)?;
     }
-    modules(&root.join("modules"), kernel, watchdog)?;
+    modules(&root.join("modules"), kernel, network, watchdog)?;
     // A proxy that is a command runs as nobody.
     let nobody = "root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n";
     fs::write(root.join("etc/passwd"), nobody).map_err(Error::io("write /etc/passwd"))?;
@@ -241,13 +259,13 @@ fn needed(ldd: &str) -> impl Iterator<Item = String> {
 }
 
 /// Copies the modules and their dependencies into the machine, with a list in the order of loading.
-fn modules(to: &Path, kernel: &Kernel, watchdog: &str) -> Result {
+fn modules(to: &Path, kernel: &Kernel, more: &[&str], watchdog: &str) -> Result {
     let from = kernel.modules();
     let read =
         |name: &str| fs::read_to_string(from.join(name)).map_err(Error::io(format!("read {name}")));
     let (depends, built_in) = (read("modules.dep")?, read("modules.builtin")?);
     let mut list: Vec<&str> = Vec::new();
-    for module in MODULES {
+    for module in MODULES.iter().chain(more) {
         let file = format!("/{module}.ko");
         if built_in.lines().any(|line| line.ends_with(&file)) {
             continue;
