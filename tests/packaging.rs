@@ -47,3 +47,19 @@ fn a_package_that_is_installed_again_enables_the_same_services() {
     let (text, calls) = run(&dir, "postinst", &["configure", "0.1.0"]);
     assert_eq!((text.as_str(), enabled(&calls)), ("", 0), "an upgrade changes nothing");
 }
+
+/// Unlike a boot, `modprobe` without `-b` loads a driver that is blacklisted.
+#[test]
+fn the_drop_in_for_a_watchdog_loads_its_driver() {
+    let dir = Dir::new("watchdog-driver");
+    mode(&dir.write("modprobe", "#!/bin/sh\necho \"$*\"\n"), 0o755);
+    dir.write("watchdog.conf", "# not softdog\n\niTCO_wdt\n");
+    let mut lines = include_str!("../systemd/vipd-watchdog.conf").lines();
+    let command = lines.find_map(|line| line.strip_prefix("ExecStartPre=-+")).unwrap();
+    let output = Command::new("sh")
+        .args(["-c", &command.replace("/etc/modules-load.d", dir.0.to_str().unwrap())])
+        .env("PATH", format!("{}:/usr/bin:/bin", dir.0.display()))
+        .output()
+        .unwrap();
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), "-a iTCO_wdt\n");
+}
