@@ -5,6 +5,7 @@ mod host;
 mod network;
 mod proxy_check;
 mod reach;
+mod tls_files;
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
@@ -446,6 +447,7 @@ pub fn secrets(config: &Config, rights: Rights) -> Vec<Diagnosis> {
             secret_file("password", path, public, read)
         },
     ));
+    results.extend(config.tls_with_files().filter_map(tls_files::problem));
     results
 }
 
