@@ -440,8 +440,11 @@ impl From<Clients<'_>> for Words {
                 warn(Name::ClientsNotTold, what, WAIT, step)
             }
             Clients::Sessions { node, ended } => {
+                let has_ended =
+                    |on| ended.iter().any(|(server, done)| server == on && done.is_ok());
                 let each = ended.iter().map(|(server, done)| match done {
                     Ok(count) => format!("{count} on {server}"),
+                    Err(why) if has_ended(server) => format!("but {why}"),
                     Err(why) => format!("none on {server}: {why}"),
                 });
                 let each = each.collect::<Vec<_>>().join(", ");
