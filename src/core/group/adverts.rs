@@ -135,6 +135,7 @@ impl Group {
         self.send(family, own, out);
         let how = match advert.priority.cmp(&own) {
             Ordering::Equal => Better::Address(own),
+            Ordering::Greater if !self.is_fit() => Better::Fit,
             Ordering::Greater => Better::Priority(advert.priority, own),
             Ordering::Less => Better::Health(None),
         };
