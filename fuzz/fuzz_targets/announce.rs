@@ -3,13 +3,17 @@
 
 use libfuzzer_sys::fuzz_target;
 use std::net::IpAddr;
-use vipd::wire::announce;
+use vipd::wire::{announce, client_probe};
 
 fuzz_target!(|frame: &[u8]| {
     if let Some(claim) = announce::parse_arp(frame) {
         let IpAddr::V4(ip) = claim.ip else { panic!("ARP is IPv4") };
         let same = announce::parse_arp(&announce::gratuitous_arp(claim.mac, ip));
         assert!(same.is_some_and(|same| (same.ip, same.mac) == (claim.ip, claim.mac)));
+    }
+    // The cookie is taken from the frame, because a fuzzer cannot guess it either.
+    for cookie in frame.as_chunks().0.iter().skip(9).take(8).map(|word| u32::from_be_bytes(*word)) {
+        client_probe::parse(frame.get(2..).unwrap_or_default(), client_probe::Cookie(cookie));
     }
     check_nd(frame);
     // A fuzzer cannot guess a checksum, so the frame is tried with a correct one, too.

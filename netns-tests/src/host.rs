@@ -248,8 +248,14 @@ impl Host {
 
     /// The same for the first interface only.
     pub fn cut_first(&self) -> Result<Stamp> {
-        let first = self.ports().into_iter().next();
-        self.drop_frames(first.into_iter().flat_map(|port| {
+        self.cut_interface("eth0")
+    }
+
+    /// The same for the interface with this name.
+    pub fn cut_interface(&self, name: &str) -> Result<Stamp> {
+        let port =
+            self.state().nics.iter().find(|nic| nic.name == name).map(|nic| nic.port.clone());
+        self.drop_frames(port.into_iter().flat_map(|port| {
             [
                 Cut { from: None, to: Some(port.clone()), percent: 100 },
                 Cut { from: Some(port), to: None, percent: 100 },

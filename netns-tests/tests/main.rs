@@ -9,6 +9,7 @@ mod alerts;
 mod blind_spots;
 mod blind_spots_host;
 mod check;
+mod client_probe;
 mod clocks;
 mod connections;
 mod decisions;

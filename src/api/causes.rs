@@ -58,6 +58,8 @@ const CAUSES: &[(Name, &[Name])] = &[
             Name::KeptTogether,
         ],
     ),
+    (Name::AddressUnanswered, &[Name::PeerUnfit]),
+    (Name::CutOffFromClients, &[Name::Unfit]),
     (Name::CheckFailing, &[Name::Unfit]),
     (Name::AddressFailed, &[Name::Unfit]),
     (Name::AddressStuck, &[Name::Unfit]),

@@ -87,6 +87,9 @@ pub struct Group {
     pub proxy: Option<String>,
     /// The check that fails on that host, so that clients probably get errors; null if none does.
     pub failing_check: Option<String>,
+    /// The backups that ask for its addresses as a client does, if none of them gets an answer.
+    #[serde(default)]
+    pub unanswered: Vec<String>,
     /// When that host began to serve it.
     pub since: Option<Timestamp>,
     /// Why it moved to that host.
@@ -372,6 +375,13 @@ fn failing_check(group: &GroupStatus) -> Option<String> {
     failing.next().map(|check| check.name.clone())
 }
 
+/// The backups that get no answer, unless another one does and the group is not `broken`.
+fn unanswered(group: &GroupStatus, broken: bool) -> Vec<String> {
+    let is_answered = !broken && group.probes.iter().any(|probe| probe.answered == Some(true));
+    let silent = group.probes.iter().filter(|probe| probe.answered == Some(false) && !is_answered);
+    silent.map(|probe| probe.node.clone()).collect()
+}
+
 fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Group {
     let is_gone = |state| matches!(state, AddressState::Absent | AddressState::Failed);
     let broken = group.role == Role::Active && group.addresses.iter().any(|a| is_gone(a.state));
@@ -386,6 +396,9 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
     // Two leased hosts can never lose one. That is by design, so it is no warning.
     let exposed =
         group.may_fail == Some(0) && (!is_whole || maintenance || decides_alone.is_some());
+    let is_lost =
+        |c: &Condition| c.name == Name::AddressUnanswered && c.severity == Severity::Error;
+    let broken = broken || group.conditions.iter().any(is_lost);
     let state = if group.active.is_none() || broken || failing_check.is_some() {
         State::NotServed
     } else if unfit || exposed {
@@ -405,6 +418,7 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
         holder: group.active.clone(),
         proxy,
         failing_check,
+        unanswered: unanswered(group, broken),
         since: group.served_since.map(|since| now.at(since)),
         reason,
         next: group.candidates.iter().find(|s| s.next).map(|s| s.node.clone()),

@@ -48,7 +48,8 @@ pub enum DecisionCommand {
     },
     /// Forget the failures of a group's proxy, or of all proxies, and start them at once
     ///
-    /// Also ends the recovery time of a host that was unhealthy: it is preferred again at once.
+    /// Also ends the recovery time of a host that was unhealthy, or that clients could not reach: it
+    /// is preferred again at once.
     Cleanup {
         /// The group [default: all]
         group: Option<String>,

@@ -187,6 +187,16 @@ impl Config {
     pub fn has_channel(&self) -> bool {
         self.needs_lease() || (self.secret.is_some() && self.voters().count() > 1)
     }
+
+    /// Whether a group has the client probe, and a host that could be its backup.
+    pub fn probes(&self, group: &super::Group) -> bool {
+        group.client_probe && self.nodes.len() + group.routers.len() > 1
+    }
+
+    /// The port that the clients of a group use: that of its first check that connects as they do.
+    pub fn client_port(&self, group: &str) -> Option<u16> {
+        self.checks_of(group).find_map(|check| check.what.client_port())
+    }
 }
 
 #[cfg(test)]

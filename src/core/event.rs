@@ -10,6 +10,7 @@ use crate::types::{
     AddressIx, DeviceIx, Family, GateId, GroupId, IfIndex, Incarnation, Instant, Mac, Priority,
     VoterIx, Voters,
 };
+use crate::wire::client_probe::{Answer, Packet};
 use crate::wire::peer::record::RecordMessage;
 use crate::wire::peer::{Entry, Message};
 use crate::wire::vrrp::Meta;
@@ -90,6 +91,8 @@ pub enum Event<'a> {
     Drill(Box<str>),
     /// The result of a check.
     CheckResult(CheckResult),
+    /// What the client probe has received.
+    ClientProbe(ProbeEvent),
     /// An operator's order about fencing, or the result of a fence device.
     Fence(FenceEvent),
     /// An operator's decision.
@@ -105,6 +108,24 @@ pub enum Event<'a> {
     /// Apply the changes of a new, validated configuration.
     #[serde(skip)]
     Reload(Arc<Config>, Secrets),
+}
+
+/// An input of the client probe.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum ProbeEvent {
+    /// Answers are received from now on, or why not.
+    Opened(Result<(), Box<str>>),
+    /// The answer to an [`Action::Probe`] or an [`Action::ProbeIp`].
+    Answer {
+        /// The receiving interface.
+        ifindex: IfIndex,
+        /// The address that answers.
+        ip: IpAddr,
+        /// The answer.
+        answer: Answer,
+    },
+    /// The result of an [`Action::ListNeighbours`].
+    Neighbours(IfIndex, Vec<IpAddr>),
 }
 
 /// The state of the watchdog.
@@ -239,6 +260,9 @@ pub struct Link {
     pub mac: Mac,
     /// Whether it is up and has a carrier.
     pub up: bool,
+    /// Whether it finds its neighbours by ARP and neighbour discovery, unlike a dummy or a tunnel.
+    #[serde(default)]
+    pub has_arp: bool,
     /// MTU in bytes.
     pub mtu: u32,
 }
@@ -345,6 +369,11 @@ pub enum Action {
         /// The peer's last known hardware address. Without one the request goes to all hosts.
         mac: Option<Mac>,
     },
+    /// Send a packet of the client probe from an interface.
+    ProbeIp(IfIndex, Packet),
+    /// List some machines that this host has talked to on an interface. Answered by
+    /// [`ProbeEvent::Neighbours`], unless that fails.
+    ListNeighbours(IfIndex),
     /// Send the kernel a request that may take long. Answered by [`Event::Done`].
     Kernel(Task),
     /// Start, stop or watch a proxy. Answered by [`Event::Proxy`].

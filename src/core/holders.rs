@@ -231,6 +231,11 @@ impl Holders {
         }
     }
 
+    /// When the last holder of a group was first seen as that.
+    pub(super) fn holder_since(&self, id: GroupId) -> Option<Instant> {
+        Some(self.groups.get(&id)?.holder?.1)
+    }
+
     /// Since when `holder` has a group, and its move there.
     pub(super) fn served(
         &self,

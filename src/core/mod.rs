@@ -47,6 +47,7 @@
 //! | `self_fence` | the watchdog, and whether this host must be reset |
 //! | `operator` | standby, maintenance and bans; [`decisions`] merges those of all nodes |
 //! | `peer_health` | what nodes tell each other about their proxies and checks |
+//! | `client_probe` | what the backups find when they ask for an address as a client does |
 //! | [`refused`] | the voters whose key, file or version differs |
 //! | `holders` | which node has held each group since when, and why it moved there |
 //! | `stale_sessions` | replaced holders that may have left sessions on the databases |
@@ -61,6 +62,7 @@ mod anomalies;
 pub mod audit;
 mod candidate_status;
 pub mod check;
+mod client_probe;
 
 /// The smallest range with all these groups.
 fn range_of<'a>(ids: impl Iterator<Item = &'a GroupId>) -> GroupRange {

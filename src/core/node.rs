@@ -11,6 +11,7 @@ use crate::wire::peer::{Entry, Head, Message};
 
 use super::affinity::Affinity;
 use super::check::CheckResult;
+use super::client_probe::ClientProbe;
 use super::event::{Action, AllDecisions, Event, Failure, FenceEvent, Resume, Secrets, Task};
 use super::fence::FenceEffect;
 use super::fencing::{self, Fencing};
@@ -53,6 +54,7 @@ pub struct Node {
     self_fence: SelfFence,
     operator: Operator,
     peer_health: PeerHealth,
+    client_probe: ClientProbe,
     refused: RefusedVoters,
     holders: Holders,
     routing: Routing,
@@ -86,6 +88,7 @@ impl Node {
             self_fence: SelfFence::new(now),
             operator: Operator::default(),
             peer_health: PeerHealth::default(),
+            client_probe: ClientProbe::default(),
             refused: RefusedVoters::default(),
             holders: Holders::default(),
             routing: Routing::default(),
@@ -163,6 +166,11 @@ impl Node {
             Event::Move(group, to) => moves::order_move(host, now, &group, to, out),
             Event::Drill(group) => moves::order_drill(host, now, &group, out),
             Event::CheckResult(told) => self.on_check_result(now, &told, out),
+            Event::ClientProbe(told) => {
+                if !self.client_probe.on_event((host, &self.kernel), now, told, out) && !expired {
+                    return;
+                }
+            }
             Event::LoanSaved(kept) => self.loan.on_saved(host, now, kept),
             Event::Fence(event) => self.on_fence_event(now, &event, out),
             Event::Routing(report) => self.routing.on_report(host, now, report, out),
@@ -186,12 +194,17 @@ impl Node {
             self_fence: &self.self_fence,
             operator: &self.operator,
             peer_health: &self.peer_health,
+            client_probe: &self.client_probe,
             refused: &self.refused,
             holders: &self.holders,
             routing: &self.routing,
             safety: &self.safety,
         };
-        view.status(now)
+        let mut status = view.status(now);
+        for group in &mut status.groups {
+            self.client_probe.describe(&self.host, now, group);
+        }
+        status
     }
 
     /// All decisions of operators.
@@ -251,6 +264,7 @@ impl Node {
             self.self_fence.deadline(),
             self.operator.deadline(host),
             self.peer_health.deadline(host),
+            self.client_probe.deadline(),
             self.leases.deadline(host),
             self.stale_sessions.deadline(),
             self.holders.deadline(),
@@ -349,9 +363,15 @@ impl Node {
     fn finish_step(&mut self, now: Instant, mut touched: GroupRange, out: &mut Vec<Action>) {
         if self.operator.apply(&mut self.host, now, out) {
             self.lifecycle.record_decision(now);
+            self.client_probe.forgive(&self.operator.take_cleaned());
             touched = EVERY_GROUP;
         }
         if self.kernel.refresh_if_outdated(&mut self.host, now, out) {
+            self.client_probe.follow_links(&self.host, now);
+            touched = EVERY_GROUP;
+        }
+        if self.client_probe.update(&mut self.host, &self.kernel, now, out) {
+            self.peer_health.mark_changed();
             touched = EVERY_GROUP;
         }
         self.update_affinity(now, &mut touched, out);
@@ -365,6 +385,7 @@ impl Node {
         }
         moves::probe_gaps(&mut self.host, now, out);
         self.holders.update(&self.host, &self.fencing, now, &touched, out);
+        self.client_probe.follow_holders((&self.host, &self.holders), now, &touched, out);
         self.peer_health.save_proxy_failures(&mut self.host, now, &touched, out);
         self.routing.update(&self.host, &touched, out);
         self.kernel.reconcile(&mut self.host, now, &touched, out);
@@ -425,6 +446,7 @@ impl Node {
         self.self_fence.announce_watchdog(host);
         self.operator.reload(host, now);
         self.peer_health.reload(host, now);
+        self.client_probe.reload(host, now);
         self.refused = RefusedVoters::default();
         presence::forget_foreign_routers(host);
         self.holders.renumber(host, &old);
@@ -540,6 +562,7 @@ impl Node {
         self.loan.receive(from, message);
         self.operator.receive(&mut self.host, now, from, message, out);
         self.peer_health.receive(&mut self.host, now, from, message);
+        self.client_probe.receive(&self.host, now, from, message);
         self.holders.receive(&self.host, &self.fencing, now, from, message, out);
         let file = self.safety.receive(&self.host, from, &message.head, out);
         if let Some((config, secrets)) = file.filter(|_| !self.is_ending()) {
@@ -563,6 +586,7 @@ impl Node {
             // That host may be about to begin a lease, and must know that this one has none.
             out.push(Action::Heartbeat { to: from });
         }
+        self.client_probe.session_started(&self.host, now, from, out);
         self.operator.send_all(&self.host, now, from, out);
         self.holders.tell_unserved(&self.host, now, from, out);
     }
@@ -711,7 +735,10 @@ impl Node {
         match event {
             Event::Tick => lease.tick(now, out),
             Event::Restart => lease.renew_for_restart(now, out),
-            Event::Peer(from, message) => drop(lease.receive(now, from, &message, out)),
+            Event::Peer(from, message) => {
+                lease.receive(now, from, &message, out);
+                self.client_probe.receive(&self.host, now, from, &message);
+            }
             Event::Record(from, message) => lease.receive_record(now, from, *message, out),
             Event::RecordSaved(number, is_saved) => {
                 lease.record_saved(now, (number, is_saved), out);

@@ -8,7 +8,7 @@ use super::host::Host;
 use super::message;
 use super::snapshot::UNHEARD_GRACE;
 use super::status::{Condition, DecisionStatus};
-use crate::types::{Instant, VoterIx, Voters};
+use crate::types::{GroupId, Instant, VoterIx, Voters};
 use crate::wire::peer::{Entry, Head, Message, Payload};
 
 /// How often this node sends the hash of its decisions to the other nodes.
@@ -31,6 +31,8 @@ pub(super) struct Operator {
     next_hash_at: Instant,
     /// When each node was last heard, in the order of the file.
     heard: Vec<Option<Instant>>,
+    /// The groups whose failures an operator has just cleaned up on this host.
+    cleaned: Vec<GroupId>,
 }
 
 impl Operator {
@@ -157,8 +159,12 @@ impl Operator {
         let fact = message::Operator::Decided { about, on: *on, lasts, by };
         out.push(Action::group_note(now, about.group.as_deref(), fact));
         if about.topic == Topic::Cleanup {
-            apply_cleanup(host, now, about, decision.age(), out);
+            self.cleaned.extend(apply_cleanup(host, now, about, decision.age(), out));
         }
+    }
+
+    pub(super) fn take_cleaned(&mut self) -> Vec<GroupId> {
+        std::mem::take(&mut self.cleaned)
     }
 
     /// Applies changed or expired decisions to the groups. Returns whether there were any.
@@ -298,25 +304,27 @@ pub(super) fn plain_head(host: &Host, now: Instant) -> Head {
 }
 
 /// Forgets the proxy failures that are older than `age`. A proxy that had failed too often is
-/// started at once.
+/// started at once. Returns the groups that this concerns.
 fn apply_cleanup(
     host: &mut Host,
     now: Instant,
     about: &About,
     age: Duration,
     out: &mut Vec<Action>,
-) {
-    let me = host.name();
+) -> Vec<GroupId> {
+    let (me, mut cleaned) = (host.name(), Vec::new());
     if about.node.as_ref().is_some_and(|node| node != me) {
-        return;
+        return cleaned;
     }
     host.each_group(out, |g, out| {
         if about.group.as_ref().is_none_or(|name| *name == g.config.name) {
             g.proxy.iter_mut().for_each(|proxy| proxy.forget_failures(now, age));
             g.end_recovery_delay();
             g.settle(now, out);
+            cleaned.push(g.id);
         }
     });
+    cleaned
 }
 
 fn send(to: VoterIx, decision: &Decision) -> Action {

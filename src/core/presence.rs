@@ -352,7 +352,14 @@ mod tests {
         let (config, secrets) = (Arc::new(config), Secrets(vec![None]));
         let mut node = Node::new(now, Arc::clone(&config), 0, &secrets, &start, &mut out);
         let index = IfIndex(1);
-        let link = Link { index, name: "eth0".into(), mac: Mac([2; 6]), up: true, mtu: 1500 };
+        let link = Link {
+            index,
+            name: "eth0".into(),
+            mac: Mac([2; 6]),
+            up: true,
+            has_arp: true,
+            mtu: 1500,
+        };
         node.step(now, Event::Link(link), &mut out);
         let address = KernelAddress { index, ip: HERE, prefix: 24, ours: false };
         node.step(now, Event::Address(address), &mut out);

@@ -10,6 +10,7 @@ use crate::types::{IfIndex, Instant};
 
 use super::addresses::{CONFLICT_LIFETIME, Op, Slot};
 use super::check::CheckState;
+use super::client_probe::ClientProbe;
 use super::election::Election;
 use super::fencing::Fencing;
 use super::gate_state::GateState;
@@ -50,6 +51,7 @@ pub(super) struct View<'a> {
     pub(super) self_fence: &'a SelfFence,
     pub(super) operator: &'a Operator,
     pub(super) peer_health: &'a PeerHealth,
+    pub(super) client_probe: &'a ClientProbe,
     pub(super) refused: &'a RefusedVoters,
     pub(super) holders: &'a Holders,
     pub(super) routing: &'a Routing,
@@ -201,9 +203,11 @@ impl View<'_> {
             candidates,
             outlook,
             routing: self.routing.status(self.host, group),
+            probes: Vec::new(),
             conditions: {
                 let mut all = group_conditions(now, group, &self.host.links);
                 all.extend(self.peer_conditions(now, group));
+                all.extend(self.client_probe.conditions(now, group));
                 all.extend(self.conflict(now, group));
                 all.extend(self.routing.conditions(self.host, group));
                 all.extend(kernel::loopback_conditions(self.host, group));

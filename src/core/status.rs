@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 pub use super::candidate_status::{CandidateStatus, NodeCheck};
+pub use super::client_probe::ProbeStatus;
 use super::decisions::Topic;
 use super::fence::FenceReason;
 pub use super::holders::{Move, PastMove};
@@ -270,6 +271,9 @@ pub struct GroupStatus {
     /// Routes and policy rules that are present only together with the addresses.
     #[serde(default)]
     pub routing: Vec<RoutingStatus>,
+    /// What each backup finds when it asks for the addresses as a client does.
+    #[serde(default)]
+    pub probes: Vec<ProbeStatus>,
     /// Warnings and errors that concern the group.
     pub conditions: Vec<Condition>,
 }

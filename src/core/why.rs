@@ -227,7 +227,8 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
             if let Some(why) = proxy.as_ref().and_then(proxy_down) {
                 return why;
             }
-            let failing: Vec<_> = group.health.failing().map(describe_failing_check).collect();
+            let mut failing: Vec<_> = group.health.failing().map(describe_failing_check).collect();
+            failing.extend(group.client_limits().fault.iter().map(|fault| fault.why.clone()));
             if failing.is_empty() { "recovered".to_owned() } else { failing.join("; ") }
         }
     }

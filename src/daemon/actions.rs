@@ -83,6 +83,8 @@ impl Shell {
             Action::Probe { ifindex, source, target, mac } => {
                 self.probe(ifindex, source, target, mac, node);
             }
+            Action::ProbeIp(ifindex, packet) => self.probe_ip(ifindex, &packet, node),
+            Action::ListNeighbours(index) => self.send(Output::ListNeighbours(index)),
             Action::Kernel(Task::ClosePort(index)) => self.close(index),
             Action::Kernel(task) => self.ask_kernel(now, task, node, scratch),
             Action::Proxy(group, order) => {

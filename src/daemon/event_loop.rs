@@ -14,9 +14,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::config::Config;
 use crate::core;
-use crate::core::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task};
+use crate::core::event::{Action, Event, Failure, PortSpec, ProbeEvent, Resume, Secrets, Task};
 use crate::core::message;
 use crate::core::status::{GateStatus, Note};
+use crate::io::client_probe::Answers;
 use crate::io::clock::{self, Timer};
 use crate::io::name_list::NameList;
 use crate::io::netlink::{self, Monitor};
@@ -76,7 +77,7 @@ const ROUNDS: usize = 16;
 
 /// The core thread's sockets, queues and handles.
 pub(super) struct Shell {
-    epoll: Epoll,
+    pub(super) epoll: Epoll,
     timer: Timer,
     armed: Option<Instant>,
     /// The clock, as read after the last wait.
@@ -87,6 +88,8 @@ pub(super) struct Shell {
     inbox: wake::Receiver<Input>,
     pub(super) outbox: mpsc::Sender<Output>,
     pub(super) announcer: Announcer,
+    /// Receives the answers to the client probe, once a group has it.
+    pub(super) answers: Option<Answers>,
     pub(super) ports: BTreeMap<IfIndex, Port>,
     pub(super) lost_notes: u64,
     /// The last reported reason why a port could not be opened.
@@ -176,6 +179,7 @@ impl Shell {
             inbox,
             outbox,
             announcer: Announcer::open()?,
+            answers: None,
             ports: BTreeMap::new(),
             lost_notes: 0,
             port_error: None,
@@ -246,6 +250,7 @@ pub(super) fn run(mut shell: Shell, start: Start) {
     }
     shell.voter.follow_config(&node, &shell.epoll);
     shell.execute(now, &mut node, &mut scratch);
+    shell.open_client_probe(now, &mut node, &mut scratch);
     while !shell.exit {
         shell.turn(&mut node, &mut scratch);
         shell.keep_watchdog_alive(&mut node, &mut scratch);
@@ -366,6 +371,7 @@ impl Shell {
                     self.handle_request(now, input, node, scratch);
                 }
             }
+            Token::Answers => return self.receive_answers(now, node, scratch),
             Token::Peers(path) => return self.receive_from_peers(usize::from(path), node, scratch),
             Token::Port(index, source) => return self.receive(now, index, source, node, scratch),
         }
@@ -453,6 +459,11 @@ impl Shell {
             Input::Reload(mut new, to) => {
                 node.set_text(std::mem::take(&mut new.text));
                 let event = self.voter.begin_reload(*new, to, node);
+                self.step(now, event, node, scratch);
+                self.open_client_probe(now, node, scratch);
+            }
+            Input::Neighbours(index, found) => {
+                let event = Event::ClientProbe(ProbeEvent::Neighbours(index, found));
                 self.step(now, event, node, scratch);
             }
             Input::Move(group, to) => self.step(now, Event::Move(group, to), node, scratch),

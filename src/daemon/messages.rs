@@ -15,7 +15,7 @@ use crate::core::lease::record::StoredRecord;
 use crate::core::safety_change::Leased;
 use crate::core::status::{Note, Status};
 use crate::io::vote_store::VoteStore;
-use crate::types::{GroupId, Instant, VoterIx};
+use crate::types::{GroupId, IfIndex, Instant, VoterIx};
 use crate::wire::peer::Keyring;
 
 use super::fencing::Devices;
@@ -35,6 +35,8 @@ pub(super) enum Input {
     /// An operator tests a takeover: the holder of this group falls silent.
     Drill(Box<str>),
     CheckResult(CheckResult),
+    /// Machines that this host has talked to on an interface.
+    Neighbours(IfIndex, Vec<IpAddr>),
     /// An operator's order about the fencing of a node, or the outcome of an order to a device.
     Fence(FenceEvent),
     /// An operator decides something. The answer is everything that is decided then.
@@ -88,6 +90,8 @@ pub(super) enum Output {
         check_gateway: Option<IpAddr>,
     },
     RunChecksNow(Vec<Box<str>>),
+    /// Answer with [`Input::Neighbours`].
+    ListNeighbours(IfIndex),
     /// End the sessions on these servers that come from the addresses of a failed node.
     EndSessions {
         node: String,

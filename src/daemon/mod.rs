@@ -15,6 +15,7 @@ mod actions;
 mod change_lock;
 mod checks;
 mod cleanup;
+mod client_probe;
 mod clocks;
 mod cluster_files;
 mod connections;

@@ -151,6 +151,7 @@ fn to_recorded(event: &Event<'_>, text: &str) -> Recorded {
         Event::Move(group, to) => Recorded::Event(Event::Move(group.clone(), *to)),
         Event::Drill(group) => Recorded::Event(Event::Drill(group.clone())),
         Event::CheckResult(event) => Recorded::Event(Event::CheckResult(event.clone())),
+        Event::ClientProbe(event) => Recorded::Event(Event::ClientProbe(event.clone())),
         Event::Decide(order) => Recorded::Event(Event::Decide(order.clone())),
         Event::Routing(event) => Recorded::Event(Event::Routing(event.clone())),
         Event::Fence(event) => Recorded::Event(Event::Fence(event.clone())),

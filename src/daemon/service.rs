@@ -416,6 +416,9 @@ impl Service {
                 Output::SaveDecisions(all) => drop(self.decisions.save(all)),
                 Output::SaveLeased(groups) => self.history.save_leased(groups),
                 Output::SaveProxyFailures(all) => self.history.save_failures(all),
+                Output::ListNeighbours(index) => {
+                    super::client_probe::list_neighbours(index, self.inbox.clone());
+                }
                 Output::RunChecksNow(checks) => self.checks.run_now(&checks),
                 Output::EndSessions { node, from, on } => {
                     let this = Arc::clone(self);

@@ -14,6 +14,7 @@ pub(super) enum Token {
     Kernel,
     Completions,
     Inbox,
+    Answers,
     Peers(u8),
     Port(IfIndex, Source),
 }
@@ -35,6 +36,7 @@ impl Token {
             Self::Kernel => 1,
             Self::Completions => 2,
             Self::Inbox => 3,
+            Self::Answers => 12,
             Self::Peers(path) => 4 + u64::from(path.min(MOST_PATHS)),
             Self::Port(index, source) => {
                 let source = SOURCES.iter().position(|s| *s == source).unwrap_or(0);
@@ -50,6 +52,7 @@ impl Token {
             1 => Some(Self::Kernel),
             2 => Some(Self::Completions),
             3 => Some(Self::Inbox),
+            12 => Some(Self::Answers),
             4..=11 => Some(Self::Peers(u8::try_from(bits - 4).ok()?)),
             _ => {
                 let source = SOURCES.get(usize::try_from(bits & 0x7f).ok()?)?;

@@ -6,6 +6,7 @@
 
 pub mod adverts;
 pub mod check;
+pub mod client_probe;
 pub mod clock;
 pub mod commands;
 pub mod config_file;

@@ -11,6 +11,7 @@ use pnet_packet::ip::IpNextHeaderProtocols;
 use pnet_packet::ipv6::Ipv6Packet;
 
 use super::checksum::{fold, pseudo_header, sum};
+use super::ip::ICMPV6;
 use crate::types::Mac;
 
 /// An ARP frame, padded to the 60 bytes that Ethernet requires.
@@ -21,7 +22,6 @@ pub type NdFrame = [u8; 86];
 /// The hop limit of neighbour discovery. It proves that no router forwarded the packet (RFC 4861
 /// §3.1).
 const HOPS: u8 = 255;
-const ICMPV6: u8 = 58;
 /// Message types (RFC 4861 §4.3, §4.4).
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
@@ -253,14 +253,14 @@ pub type Instruction = (u16, u8, u8, u32);
 /// kernel's limits on length (4096) and option memory.
 pub const MAX_WATCHED: usize = 256;
 
-const LOAD_WORD: u16 = 0x20;
-const LOAD_HALF: u16 = 0x28;
-const LOAD_BYTE: u16 = 0x30;
+pub(super) const LOAD_WORD: u16 = 0x20;
+pub(super) const LOAD_HALF: u16 = 0x28;
+pub(super) const LOAD_BYTE: u16 = 0x30;
 const JUMP_IF_EQUAL: u16 = 0x15;
 const RETURN: u16 = 0x06;
 /// Accepts the whole frame.
-const ACCEPT: Instruction = (RETURN, 0, 0, u32::MAX);
-const REJECT: Instruction = (RETURN, 0, 0, 0);
+pub(super) const ACCEPT: Instruction = (RETURN, 0, 0, u32::MAX);
+pub(super) const REJECT: Instruction = (RETURN, 0, 0, 0);
 
 /// A socket filter for [`parse_arp`]: accepts replies to `own`, and every claim of one of `vips`.
 pub fn arp_filter(own: Ipv4Addr, vips: &[Ipv4Addr]) -> Vec<Instruction> {
@@ -309,6 +309,17 @@ pub fn about(ip: IpAddr) -> Vec<Instruction> {
 /// Rejects the frame unless the value at `offset` is `value`.
 const fn demand(load: u16, offset: u32, value: u32) -> [Instruction; 3] {
     [(load, 0, 0, offset), (JUMP_IF_EQUAL, 1, 0, value), REJECT]
+}
+
+/// Runs `then`, which is short, only if the value at `offset` is `value`.
+pub(super) fn only_if(
+    load: u16,
+    offset: u32,
+    value: u32,
+    then: &[Instruction],
+) -> Vec<Instruction> {
+    let skip = u8::try_from(then.len()).unwrap_or(u8::MAX);
+    [&[(load, 0, 0, offset), (JUMP_IF_EQUAL, 0, skip, value)], then].concat()
 }
 
 /// Accepts a frame with the IPv6 destination `ip`; otherwise continues after these instructions.

@@ -5,6 +5,7 @@
 //! * [`announce`]: gratuitous ARP, unsolicited neighbour advertisements, probes, and what other
 //!   hosts answer.
 //! * [`certificate`]: the certificates of servers.
+//! * [`client_probe`]: the packets with which a backup asks for a virtual address.
 //! * [`haproxy`], [`postgresql`]: the answers of these servers to checks.
 //! * [`icmp`]: echo requests and replies.
 //! * [`peer`]: the authenticated messages of the voters.
@@ -13,8 +14,10 @@
 pub mod announce;
 pub mod certificate;
 mod checksum;
+pub mod client_probe;
 pub mod haproxy;
 pub mod icmp;
+mod ip;
 pub mod peer;
 pub mod postgresql;
 pub mod tickle;

@@ -5,16 +5,13 @@
 //! connection answers that with a reset (§3.10.7.1), which the client accepts. So the new holder of
 //! an address can end connections of which it only knows the two ends.
 
-use std::net::IpAddr;
-
 use super::checksum::{fold, pseudo_header, sum};
+use super::ip::{self, TCP};
 use super::peer::connections::Connection;
 
-const TCP: u8 = 6;
 /// Bytes of a TCP header without options.
 const SEGMENT: u16 = 20;
 const ACK: u8 = 0x10;
-const HOPS: u8 = 64;
 /// How much the client could send if it accepted this segment after all.
 const WINDOW: u16 = 1024;
 
@@ -51,37 +48,7 @@ pub fn tickle(connection: &Connection, round: usize) -> Vec<u8> {
     if let Some(place) = segment.get_mut(16..18) {
         place.copy_from_slice(&(!fold(sum)).to_be_bytes());
     }
-    let mut packet = header(from.ip(), to.ip());
-    packet.extend(segment);
-    packet
-}
-
-fn header(from: IpAddr, to: IpAddr) -> Vec<u8> {
-    let mut out = Vec::with_capacity(60);
-    match (from, to) {
-        (IpAddr::V4(from), IpAddr::V4(to)) => {
-            out.extend([0x45, 0]);
-            out.extend((20 + SEGMENT).to_be_bytes());
-            // No identification, as it must not be fragmented (RFC 6864 §4.1).
-            out.extend([0, 0, 0x40, 0, HOPS, TCP, 0, 0]);
-            out.extend(from.octets());
-            out.extend(to.octets());
-            let sum = !fold(sum(&out));
-            if let Some(place) = out.get_mut(10..12) {
-                place.copy_from_slice(&sum.to_be_bytes());
-            }
-        }
-        (IpAddr::V6(from), IpAddr::V6(to)) => {
-            out.extend([0x60, 0, 0, 0]);
-            out.extend(SEGMENT.to_be_bytes());
-            out.extend([TCP, HOPS]);
-            out.extend(from.octets());
-            out.extend(to.octets());
-        }
-        // There is no such connection.
-        (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => {}
-    }
-    out
+    ip::packet(from.ip(), to.ip(), TCP, &segment)
 }
 
 #[cfg(test)]

@@ -279,9 +279,11 @@ fn warnings(text: &str) -> String {
 /// With a second network, the voters still hear each other when the network of the clients fails.
 #[test]
 fn a_second_network_without_a_check_of_the_first_gets_a_warning() {
-    let check = |line: &str| format!("{FILE}\n[[check]]\n{line}\n");
+    let file = FILE.replace("[[group]]\n", "[[group]]\nclient-probe = false\n");
+    let check = |line: &str| format!("{file}\n[[check]]\n{line}\n");
     let warned = |text: &str| warnings(text).contains("neighbour = ");
-    assert!(warned(FILE));
+    assert!(!warned(FILE), "the client probe covers it");
+    assert!(warned(&file));
     assert!(warned(&check("tcp = \"127.0.0.1:5000\"")));
     assert!(warned(&check("neighbour = \"192.168.34.1\"\neffect = \"warn\"")));
     assert!(!warned(&check("neighbour = \"192.168.34.1\"")));

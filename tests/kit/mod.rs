@@ -13,6 +13,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "most events and actions concern few places")]
 
+pub(crate) mod client_network;
 pub(crate) mod host;
 pub(crate) mod rig;
 pub(crate) mod schedule;

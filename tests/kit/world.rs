@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipd::config::Config;
-use vipd::core::event::{Action, Event, Resume, Task};
+use vipd::core::event::{Action, Event, ProbeEvent, Resume, Task};
 use vipd::core::refused::Mismatch;
 use vipd::core::status::{GroupStatus, Move, PastMove, Role, Status};
 use vipd::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
 use vipd::wire::vrrp::Meta;
 
+use super::client_network::ClientNetwork;
 use super::host::{ETH0, Host, Proxy, Sent, is_answered, proxy_crash};
 use super::schedule::{Queue, Random};
 use super::{check_result, trace};
@@ -85,6 +86,7 @@ pub(crate) struct World {
     pub(crate) other_key: Option<usize>,
     /// For the client next to each host: the host that it uses for the first address.
     clients: [Option<usize>; 3],
+    pub(crate) clients_network: ClientNetwork,
     /// Whether an advert was delivered since the network was repaired.
     pub(crate) advert_delivered: bool,
     pub(crate) held_twice: Duration,
@@ -107,6 +109,7 @@ impl World {
             distance: Duration::ZERO,
             other_key: None,
             clients: [None; 3],
+            clients_network: ClientNetwork::default(),
             advert_delivered: false,
             held_twice: Duration::ZERO,
             held: Duration::ZERO,
@@ -135,11 +138,13 @@ impl World {
     /// The hosts that have this address and a link, and with a lease also an open gate.
     pub(crate) fn holders_of(&self, address: usize) -> Vec<usize> {
         let ip = self.address(address);
-        let serves = |host: &Host| {
-            let is_open = || host.gates.get(&host.guard[&ip]).is_some_and(|g| self.now < g.until);
-            host.carrier && host.addresses.contains(&ip) && (!self.is_leased() || is_open())
-        };
-        (0..3).filter(|host| serves(&self.hosts[*host])).collect()
+        (0..3).filter(|host| self.serves(*host, ip)).collect()
+    }
+
+    pub(super) fn serves(&self, host: usize, ip: IpAddr) -> bool {
+        let host = &self.hosts[host];
+        let is_open = || host.gates.get(&host.guard[&ip]).is_some_and(|g| self.now < g.until);
+        host.carrier && host.addresses.contains(&ip) && (!self.is_leased() || is_open())
     }
 
     /// The holder of the first address, if there is exactly one.
@@ -262,8 +267,9 @@ impl World {
         for what in std::mem::take(&mut self.runs[host].queue) {
             self.handle(host, what);
         }
-        // An action of a group or of the lease may make another one due at once.
-        let mut ticks = 0..self.config.groups.len() + usize::from(self.is_leased());
+        // An action of a group, of the lease or of the probe may make another one due at once.
+        let more = usize::from(self.is_leased()) + usize::from(self.clients_network.asks[host]);
+        let mut ticks = 0..self.config.groups.len() + more;
         while self.hosts[host].deadline().is_some_and(|at| at <= self.now) {
             assert!(ticks.next().is_some(), "seed {}: host {host} ignores its deadline", self.seed);
             self.step(host, Event::Tick);
@@ -337,6 +343,13 @@ impl World {
     }
 
     fn run_action(&mut self, host: usize, action: Action) {
+        if let Some(answer) = self.probe_answer(host, &action) {
+            self.later(
+                host,
+                Duration::from_micros(200),
+                Arrival::Event(Event::ClientProbe(answer)),
+            );
+        }
         match action {
             Action::Advertise { group, family, priority } => {
                 self.advertise(host, group, family, priority);
@@ -540,6 +553,13 @@ impl World {
         }
     }
 
+    /// Starts the client probe of a host that has it.
+    pub(crate) fn open_client_probe(&mut self, host: usize) {
+        if self.clients_network.asks[host] {
+            self.step(host, Event::ClientProbe(ProbeEvent::Opened(Ok(()))));
+        }
+    }
+
     fn restart(&mut self, host: usize) {
         let (now, config) = (self.now, Arc::clone(&self.config));
         self.hosts[host].kill();
@@ -554,6 +574,7 @@ impl World {
         }
         let actions = self.hosts[host].start(now, config, host, &resume);
         self.run_actions(host, actions);
+        self.open_client_probe(host);
         self.hosts[host].resync().into_iter().for_each(|event| self.step(host, event));
         if !self.config.checks.is_empty() {
             let soon = self.micros(0, 100_000);
@@ -561,6 +582,8 @@ impl World {
         }
         if self.is_leased() {
             self.step(host, Event::Gate(resume.gate.map(drop).ok_or("no file system".into())));
+        }
+        if self.is_leased() || self.clients_network.asks[host] {
             for other in others(host) {
                 if self.hosts[other].daemon.is_some() {
                     self.step(other, Event::PeerUp(VoterIx::from_index(host)));

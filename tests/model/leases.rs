@@ -235,6 +235,7 @@ impl Scene {
             | Payload::Decision(_)
             | Payload::FencingNote { .. }
             | Payload::AdvertSource(_)
+            | Payload::ClientProbe(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::DecisionsHash { .. }
@@ -349,6 +350,8 @@ impl Scene {
                 | Action::Advertise { .. }
                 | Action::Announce { .. }
                 | Action::Probe { .. }
+                | Action::ProbeIp(..)
+                | Action::ListNeighbours(_)
                 | Action::Kernel(_)
                 | Action::Proxy(..)
                 | Action::GuardAddresses(_)

@@ -332,6 +332,7 @@ impl Scene {
             | Payload::Decision(_)
             | Payload::FencingNote { .. }
             | Payload::AdvertSource(_)
+            | Payload::ClientProbe(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::DecisionsHash { .. }

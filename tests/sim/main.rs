@@ -28,6 +28,7 @@ extern crate vipd_core as vipd;
 mod kit;
 
 mod affinity;
+mod client_probe;
 mod cluster;
 mod lease;
 mod traces;

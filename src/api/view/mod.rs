@@ -1,6 +1,7 @@
 //! Formats values as text for people. PURE: the time, the width and the colours are arguments.
 
 mod checks;
+mod client_probe;
 mod connections;
 mod decisions;
 mod events;

@@ -167,10 +167,28 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
              and no other host is better"
         );
     }
-    if group.state == State::NotServed {
-        return format!("{name} is NOT SERVED: {holder} holds it, but an address is missing there");
+    let backups = group.unanswered.join(" and ");
+    match (group.state, backups.is_empty()) {
+        (State::NotServed, true) => {
+            format!("{name} is NOT SERVED: {holder} holds it, but an address is missing there")
+        }
+        (State::NotServed, false) => {
+            format!("{name} is NOT SERVED: {holder} holds it, but does not answer {backups}")
+        }
+        (State::Ok | State::Warning, false) => {
+            format!(
+                "{name} is on {holder}, but CLIENTS MAY GET NO ANSWER: it does not answer {backups}"
+            )
+        }
+        (State::Ok | State::Warning, true) => {
+            format!("{name} is served by {holder}{since}{}.", safety_text(group))
+        }
     }
-    let safety = match (group.maintenance, group.may_fail) {
+}
+
+/// Whether a group is safe against another failure, as the end of its line.
+fn safety_text(group: &Group) -> String {
+    match (group.maintenance, group.may_fail) {
         (true, _) => ". Maintenance: NO OTHER HOST TAKES OVER if it fails".to_owned(),
         (false, _)
             if let Some(host) = &group.decides_alone
@@ -194,8 +212,7 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
         (false, Some(0)) => ". NOT SAFE IF ANOTHER HOST FAILS".to_owned(),
         (false, Some(1)) => ". Safe if 1 more host fails".to_owned(),
         (false, Some(n)) => format!(". Safe if {n} more hosts fail"),
-    };
-    format!("{name} is served by {holder}{since}{safety}.")
+    }
 }
 
 fn hosts(page: &mut Page, summary: &Summary, view: &View) {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::View;
 use super::checks::checks;
+use super::client_probe::client_probes;
 use super::connections::connections;
 use super::decisions::decisions;
 use super::fencing::fencing;
@@ -38,20 +39,16 @@ fn cluster(status: &Status, group: Option<&str>, view: &View) -> Option<String> 
     } else {
         out.push_str(&groups(&shown, &status.node, view, &clocks));
     }
-    let failures = peer_failures(&shown, view, &clocks);
-    if !failures.is_empty() {
-        out.push('\n');
-        out.push_str(&failures);
-    }
-    let checks = checks(&shown, view, &clocks);
-    if !checks.is_empty() {
-        out.push('\n');
-        out.push_str(&checks);
-    }
-    let connections = connections(&status.connections, &shown, view);
-    if !connections.is_empty() {
-        out.push('\n');
-        out.push_str(&connections);
+    for section in [
+        peer_failures(&shown, view, &clocks),
+        checks(&shown, view, &clocks),
+        client_probes(&shown, view),
+        connections(&status.connections, &shown, view),
+    ] {
+        if !section.is_empty() {
+            out.push('\n');
+            out.push_str(&section);
+        }
     }
     if group.is_some() {
         out.push('\n');

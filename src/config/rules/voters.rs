@@ -125,22 +125,28 @@ fn voters(file: &FileKeys) -> Vec<Voter<'_>> {
     nodes.chain(witnesses).collect()
 }
 
-/// With a second network between the voters, the holder keeps its lease even if its clients cannot
-/// reach it. Only a check in the clients' network detects that.
+/// If the votes can take another network than the clients, the holder keeps its lease even if its
+/// clients cannot reach it. The client probe or a check in the clients' network detects that.
 fn service_network(file: &FileKeys, found: &mut Vec<Diagnostic>) {
-    let mut all = file.nodes.iter().filter_map(|n| n.paths.given());
-    let Some(paths) = all.find(|p| !p.value.is_empty()) else { return };
+    let has_paths = file.nodes.iter().any(|node| !node.paths.entries().is_empty());
+    let is_apart = |group: &&GroupKeys| {
+        has_paths
+            || group.interface.given().is_some()
+            || group.addresses.iter().any(|address| address.keys.interface.given().is_some())
+    };
+    let mut all = file.groups.iter().filter(is_apart).filter_map(|g| g.client_probe.given());
+    let Some(probe) = all.find(|probe| !probe.value) else { return };
     let looks_there = file.checks.iter().any(|check| {
         check.written.kinds.iter().any(|kind| matches!(kind.value.name, "neighbour" | "ping"))
             && !check.effect.is("warn")
     });
     if !looks_there {
-        let d = paths.warning("no check covers the network of the clients",
+        let d = probe.warning("no check covers the network of the clients",
         )
         .label("if only that network fails, the holder keeps its lease and no node takes over")
         .help(
-            "add a `[[check]]` with `neighbour = \"192.168.34.1\"`, the address of a router that \
-                 the clients use",
+            "remove this line, or add a `[[check]]` with `neighbour = \"192.168.34.1\"`, the address \
+             of a router that the clients use",
         );
         found.push(d);
     }

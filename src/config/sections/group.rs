@@ -90,6 +90,9 @@ table! {
         /// How often per minute vipd restores an address that another program deletes, before it
         /// counts as a fault.
         restore_limit: Field<u32> = key("restore-limit", int(0, 6000)).default("10");
+        /// Whether the backups ask for the addresses once a second, as a client does. A holder that
+        /// stops answering them hands the addresses over.
+        client_probe: Field<bool> = key("client-probe", Bool).default("true").example("false");
         /// When neighbours are told which host has the addresses.
         announce: Option<AnnounceKeys> = key("announce", Kind::Table(&ANNOUNCE))
             .otherwise("the defaults below").example(r#"{ refresh = "never" }"#);
@@ -200,6 +203,7 @@ impl GroupKeys {
             stickiness: self.stickiness.value(),
             recovery_delay: self.recovery_delay.get(),
             restore_limit: self.restore_limit.value(),
+            client_probe: self.client_probe.value(),
             proxy: self.proxy.as_mut().map(ProxyKeys::build),
             routes: self.routes.iter().map(RouteKeys::build).collect::<Option<_>>()?,
             rules: self.rules.iter().flat_map(|rule| rule.build(&families)).collect(),
@@ -330,6 +334,8 @@ pub struct Group {
     /// How often per minute vipd restores an address that another program deletes, before it counts
     /// as a fault.
     pub restore_limit: u32,
+    /// Whether the backups ask for the addresses as a client does.
+    pub client_probe: bool,
     /// The local proxy.
     pub proxy: Option<Proxy>,
     /// Routes that exist while this host holds the addresses.

@@ -23,9 +23,9 @@ impl Group {
     }
 
     /// The current penalty of this host. It is unfit if an address or the proxy cannot be brought
-    /// up.
+    /// up, or if clients cannot reach it.
     pub(crate) fn penalty(&self) -> u8 {
-        if self.addresses.trouble().is_some() {
+        if self.addresses.trouble().is_some() || self.client_limits.fault.is_some() {
             return Rank::UNFIT;
         }
         self.health.penalty().max(self.proxy.as_ref().map_or(0, ProxySupervisor::penalty))
@@ -63,7 +63,12 @@ impl Group {
     /// Since when clients get no answer through this host, as far as the proxy and the checks show.
     pub(crate) fn down_since(&self) -> Option<Instant> {
         let proxy = self.proxy.as_ref().and_then(ProxySupervisor::down_since);
-        proxy.into_iter().chain(self.health.failing().map(|check| check.down_since)).min()
+        let unreachable = self.client_limits.fault.as_ref().map(|fault| fault.down_since);
+        proxy
+            .into_iter()
+            .chain(unreachable)
+            .chain(self.health.failing().map(|check| check.down_since))
+            .min()
     }
 
     /// The priority to advertise.
@@ -96,7 +101,9 @@ impl Group {
     /// (§6.1).
     pub(crate) fn takeover_policy(&self) -> TakeoverPolicy {
         let is_owner = self.effective_priority() == Priority::OWNER;
-        let preempts = self.config.preempt.then_some(self.config.preempt_delay);
+        // A holder applies the policy to the others.
+        let is_held_back = self.client_limits.hold.is_some() && !self.is_active();
+        let preempts = (self.config.preempt && !is_held_back).then_some(self.config.preempt_delay);
         TakeoverPolicy {
             stickiness: self.config.stickiness,
             preempt_after: if is_owner { Some(Duration::ZERO) } else { preempts },
@@ -181,7 +188,8 @@ impl Group {
     /// If a check fails, it waits for a better node instead, because the check may fail on all
     /// hosts. It cannot wait for a router of another vendor, which may never preempt.
     fn must_yield_when_unfit(&self) -> bool {
-        let has_failing_check = self.health.failing().next().is_some();
+        let has_failing_check =
+            self.health.failing().next().is_some() || self.client_limits.fault.is_some();
         let has_other_candidates = !self.destinations.is_empty();
         let has_foreign_routers = !self.config.routers.is_empty();
         (has_other_candidates && !has_failing_check) || has_foreign_routers

@@ -13,10 +13,12 @@
 //! | `Addresses`, `ProxySupervisor`, `Health` | the addresses, the proxy, the checks |
 //! | `FitnessHistory` | past failures that still count |
 //! | `OperatorLimits`, `GroupAffinity` | what operators and other groups forbid |
+//! | `ClientLimits` | what the client probe has found out about this host |
 //! | `Disputes` | other nodes that do not give way |
 
 mod adverts;
 mod affinity;
+mod clients;
 mod decisions;
 mod dispute;
 mod fitness;
@@ -53,6 +55,7 @@ use history::FitnessHistory;
 use state::{AfterRelease, Lifecycle, Removal, State};
 
 pub(crate) use affinity::{Availability, GroupAffinity, Partners};
+pub(crate) use clients::{ClientFault, ClientLimits, Hold};
 pub(crate) use lease::GATE_INTERVALS;
 pub(crate) use settings::{Settings, spec};
 
@@ -112,6 +115,7 @@ pub(crate) struct Group {
     cleanup_at: Option<Instant>,
     /// What operators have decided about the group.
     limits: decisions::OperatorLimits,
+    client_limits: ClientLimits,
     /// The limits from `sync` and `spread`.
     pub(crate) affinity: GroupAffinity,
 }
@@ -161,6 +165,7 @@ impl Group {
             replacement: None,
             cleanup_at: None,
             limits: decisions::OperatorLimits::default(),
+            client_limits: ClientLimits::default(),
             affinity: GroupAffinity::default(),
         }
     }

@@ -165,6 +165,7 @@ impl Lease {
             | Payload::Drill
             | Payload::Borrowed
             | Payload::AdvertSource(_)
+            | Payload::ClientProbe(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::DecisionsHash { .. } => {}

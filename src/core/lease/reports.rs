@@ -73,6 +73,7 @@ impl Lease {
             | Payload::Borrowed
             | Payload::Restarting
             | Payload::AdvertSource(_)
+            | Payload::ClientProbe(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::DecisionsHash { .. } => false,

@@ -7,6 +7,7 @@
 //! A warning or an error cannot be written without three parts: what happened, what it means for
 //! clients, and what to do.
 
+mod client_probe;
 mod daemon;
 mod fencing;
 mod group;
@@ -15,6 +16,7 @@ mod name;
 mod network;
 mod voting;
 
+pub(crate) use client_probe::{Outcome, Probe, client_fault, cut_off, no_sighting, sighting};
 pub use daemon::{Applied, Clients, Disk, File, Hook, Host, Port, Power, hook_call};
 pub(crate) use fencing::{Fencing, ResetReason, Watchdog, fence_effect, fence_phase};
 pub(crate) use group::{Group, Lifecycle, Operator};

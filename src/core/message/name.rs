@@ -74,6 +74,10 @@ names! {
     AddressOnLoopback = "address-on-loopback",
     AddressArrived = "address-arrived",
     Leftover = "leftover",
+    // The client probe
+    AddressUnanswered = "address-unanswered",
+    CutOffFromClients = "cut-off-from-clients",
+    PreemptionWaits = "preemption-waits",
     // Routes and policy rules
     RouteRefused = "route-refused",
     RouteRestored = "route-restored",

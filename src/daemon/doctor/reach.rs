@@ -46,7 +46,7 @@ async fn files(config: &Config, status: &Status) -> Vec<Diagnosis> {
 async fn clients(config: &Config, status: &Status) -> Vec<Diagnosis> {
     let served = status.groups.iter().filter_map(|group| {
         let holder = group.active.as_ref().filter(|holder| **holder != status.node)?;
-        let port = config.checks_of(&group.name).find_map(|check| check.what.client_port())?;
+        let port = config.client_port(&group.name)?;
         let addresses = group.addresses.iter().filter_map(|a| a.address.split('/').next());
         let mut addresses = addresses.filter_map(|ip| ip.parse::<IpAddr>().ok());
         let ip = addresses.find(|ip| !is_link_local(*ip))?;

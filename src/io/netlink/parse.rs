@@ -108,6 +108,7 @@ fn link(payload: &[u8]) -> Option<Link> {
         name: name?,
         mac,
         up: operational && header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
+        has_arp: mac != Mac::default() && !header.flags.contains(LinkFlags::Noarp),
         mtu: mtu?,
     })
 }

@@ -267,6 +267,12 @@ pub(in crate::io) fn compute_checksum(socket: &impl AsFd, offset: libc::c_int) -
     option(socket, libc::IPPROTO_IPV6, libc::IPV6_CHECKSUM, offset)
 }
 
+/// Keeps a packet socket from receiving the frames that this host sends.
+pub(in crate::io) fn ignore_outgoing(socket: &impl AsFd) -> io::Result<()> {
+    const PACKET_IGNORE_OUTGOING: libc::c_int = 23;
+    option(socket, libc::SOL_PACKET, PACKET_IGNORE_OUTGOING, 1)
+}
+
 fn option(
     socket: &impl AsFd,
     level: libc::c_int,
@@ -298,7 +304,7 @@ pub(super) fn source_v6(name: &[u8]) -> Option<Ipv6Addr> {
 }
 
 /// The interface in a `struct sockaddr_ll`.
-pub(super) fn packet_ifindex(name: &[u8]) -> Option<u32> {
+pub(in crate::io) fn packet_ifindex(name: &[u8]) -> Option<u32> {
     let index = name.get(4..)?.first_chunk()?;
     is_family(name, libc::AF_PACKET).then(|| u32::from_ne_bytes(*index))
 }

@@ -31,6 +31,7 @@
 //! 23 fencing turn   length 4
 //! 24 advert source  4 or 6, and its bytes
 //! 25 confirmed off  voter 1
+//! 27 client probe   see `client_probe`
 //! 14 stopped, 19 drill, 21 lend, 22 borrowed, 26 restarting   nothing
 //! ```
 //!
@@ -49,7 +50,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::{
-    Addresses, Denial, Entry, Head, Message, Payload, Report, Unresolved, decisions, health, moved,
+    Addresses, Denial, Entry, Head, Message, Payload, Report, Unresolved, client_probe, decisions,
+    health, moved,
 };
 use crate::types::{Digest, GateId, Instant, ListId, Priority, VoterIx, Voters};
 
@@ -90,6 +92,7 @@ const FENCING_TURN: u8 = 23;
 const ADVERT_SOURCE: u8 = 24;
 const CONFIRMED_OFF: u8 = 25;
 const RESTARTING: u8 = 26;
+const CLIENT_PROBE: u8 = 27;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -273,12 +276,12 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
             out.push(MOVED);
             moved::put(&moved, out);
         }
+        Payload::ClientProbe(report) => put_probe_report(&report, out),
         Payload::ListQuery => out.push(LIST_QUERY),
         Payload::Addresses(some) => put_addresses(&some, out),
-        Payload::Unresolved(Unresolved { nodes, id }) => {
+        Payload::Unresolved(unresolved) => {
             out.push(UNRESOLVED_LIST);
-            out.extend(nodes.0.to_be_bytes());
-            out.extend(id.0.to_be_bytes());
+            put_unresolved(unresolved, out);
         }
     }
 }
@@ -290,7 +293,7 @@ fn put_addresses(addresses: &Addresses, out: &mut Vec<u8>) {
 }
 
 /// Appends an address after a byte that says what follows.
-fn put_ip(ip: &IpAddr, out: &mut Vec<u8>) {
+pub(super) fn put_ip(ip: &IpAddr, out: &mut Vec<u8>) {
     match ip {
         IpAddr::V4(ip) => {
             out.push(4);
@@ -301,6 +304,11 @@ fn put_ip(ip: &IpAddr, out: &mut Vec<u8>) {
             out.extend(ip.octets());
         }
     }
+}
+
+fn put_probe_report(report: &client_probe::ProbeReport, out: &mut Vec<u8>) {
+    out.push(CLIENT_PROBE);
+    client_probe::put(report, out);
 }
 
 fn put_advert_source(ip: &IpAddr, out: &mut Vec<u8>) {
@@ -376,10 +384,14 @@ fn put_report(report: &Report, out: &mut Vec<u8>) {
         put_number(u32::from_be_bytes(micros(left)).into(), out);
     }
     out.extend(gap.map(micros).into_iter().flatten());
-    if let Some(Unresolved { nodes, id }) = unresolved {
-        out.extend(nodes.0.to_be_bytes());
-        out.extend(id.0.to_be_bytes());
+    if let Some(unresolved) = unresolved {
+        put_unresolved(unresolved, out);
     }
+}
+
+fn put_unresolved(Unresolved { nodes, id }: Unresolved, out: &mut Vec<u8>) {
+    out.extend(nodes.0.to_be_bytes());
+    out.extend(id.0.to_be_bytes());
 }
 
 pub(super) fn voter_or_nobody(voter: Option<VoterIx>) -> u8 {
@@ -552,6 +564,7 @@ impl Input<'_> {
             LIST_QUERY => Payload::ListQuery,
             ADDRESSES => Payload::Addresses(self.addresses()?),
             UNRESOLVED_LIST => Payload::Unresolved(self.unresolved()?),
+            CLIENT_PROBE => Payload::ClientProbe(client_probe::take(self)?),
             MOVED => Payload::Moved(moved::take(self)?),
             _ => return Err(Malformed::Kind(kind)),
         };
@@ -571,7 +584,7 @@ impl Input<'_> {
         Ok(Addresses::new(strict, total, &some))
     }
 
-    fn ip(&mut self) -> Result<IpAddr, Malformed> {
+    pub(super) fn ip(&mut self) -> Result<IpAddr, Malformed> {
         match self.u8()? {
             4 => Ok(self.take::<4>()?.into()),
             6 => Ok(self.take::<16>()?.into()),
@@ -751,6 +764,7 @@ mod tests {
             time().prop_map(|length| Payload::FencingTurn { length }),
             voter().prop_map(|node| Payload::ConfirmedOff { node }),
             any::<IpAddr>().prop_map(Payload::AdvertSource),
+            client_probe::tests::probe_report().prop_map(Payload::ClientProbe),
             failed().prop_map(Payload::ProxyHealth),
             looked().prop_map(Payload::CheckHealth),
             moved().prop_map(Payload::Moved),

@@ -8,12 +8,14 @@
 //! * [`keys`]: the secret that all voters share, and the keys derived from it.
 //! * [`decisions`]: decisions of operators.
 //! * [`health`]: the state of proxies and checks on a node.
+//! * [`client_probe`]: what a node sees on the networks of the clients.
 //! * [`moved`]: why a group moved.
 //! * [`record`]: who votes.
 //! * [`channel`]: authenticates datagrams, and drops old and repeated ones.
 //! * [`connections`]: lists of client connections, in datagrams of their own.
 
 pub mod channel;
+pub mod client_probe;
 pub mod codec;
 pub mod connections;
 mod datagram;
@@ -205,6 +207,8 @@ pub enum Payload {
     /// The sender is about to restart, and the majority needs its vote. Holders renew their leases for
     /// as long as that may take.
     Restarting,
+    /// What the sender sees on a network of the clients. A group is named inside.
+    ClientProbe(client_probe::ProbeReport),
 }
 
 /// Some of the addresses of a list. A voter that has received all of them knows the list, because

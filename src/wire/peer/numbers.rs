@@ -65,6 +65,7 @@ impl Message {
                 | Payload::Borrowed
                 | Payload::Restarting
                 | Payload::AdvertSource(_)
+                | Payload::ClientProbe(_)
                 | Payload::FencingTurn { .. } => {}
             }
         }

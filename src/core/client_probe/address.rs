@@ -1,0 +1,185 @@
+//! The questions for one virtual address, and what follows from their answers.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use super::network::Network;
+use super::question::Question;
+use crate::core::event::Action;
+use crate::types::Mac;
+use crate::wire::client_probe::Answer;
+use crate::wire::peer::client_probe::{Finding, Reach};
+
+/// A question that no holder has ever answered is asked only in one of so many rounds, because a
+/// firewall may log it.
+const RARELY: u32 = 300;
+/// Of how many holders the answers are remembered.
+const MAX_HOLDERS: usize = 64;
+
+/// The questions that a holder has answered at some time.
+#[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+struct Proven {
+    neighbour: bool,
+    echo: bool,
+    tcp: bool,
+    accepted: bool,
+}
+
+impl Proven {
+    fn ip(self) -> bool {
+        self.echo || self.tcp
+    }
+}
+
+/// The questions to the current holder.
+#[derive(Debug, Default)]
+struct Questions {
+    mac: Option<Mac>,
+    neighbour: Question,
+    echo: Question,
+    tcp: Question,
+    rounds: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct WatchedAddress {
+    /// By the hash of the holder's name. It outlasts a move, so that a host that returns with a fault
+    /// is found out.
+    proven: BTreeMap<u64, Proven>,
+    asked: Questions,
+}
+
+/// The address that is asked for, and who should answer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Target {
+    pub(super) ip: IpAddr,
+    pub(super) port: u16,
+    pub(super) holder: u64,
+}
+
+impl WatchedAddress {
+    pub(super) fn holder_changed(&mut self) {
+        self.asked = Questions::default();
+    }
+
+    /// Whether a question is to be repeated soon.
+    pub(super) fn is_open(&self) -> bool {
+        let Questions { neighbour, echo, tcp, .. } = self.asked;
+        [neighbour, echo, tcp].into_iter().any(Question::is_open)
+    }
+
+    /// Whether a question had to be repeated, and is not given up yet.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        let Questions { neighbour, echo, tcp, .. } = self.asked;
+        [neighbour, echo, tcp].into_iter().any(|question| question.is_open() && question.is_late())
+    }
+
+    /// Whether the holder answers ARP or neighbour discovery, and no holder has ever answered more.
+    pub(super) fn lacks_ip(&self) -> bool {
+        self.asked.neighbour.is_answered() && self.asked.echo.is_late() && !self.any(Proven::ip)
+    }
+
+    fn any(&self, has: impl Fn(Proven) -> bool) -> bool {
+        self.proven.values().copied().any(has)
+    }
+
+    /// Asks all questions in a round, and between the rounds those that are open.
+    pub(super) fn ask(
+        &mut self,
+        target: Target,
+        network: &Network,
+        is_round: bool,
+        out: &mut Vec<Action>,
+    ) {
+        let is_silent = self.asked.neighbour.is_answered() && network.answers_ping(target);
+        let is_worthwhile =
+            self.asked.rounds.is_multiple_of(RARELY) || (is_silent && !self.any(Proven::ip));
+        let (echoes, connects) = (self.any(|p| p.echo), self.any(|p| p.tcp));
+        let Questions { mac, neighbour, echo, tcp, rounds } = &mut self.asked;
+        *rounds = rounds.wrapping_add(is_round.into());
+        if is_round || neighbour.is_open() {
+            neighbour.ask();
+            // Another card may have the address now, and answers only a question to all.
+            out.extend(network.solicit(target.ip, mac.filter(|_| !neighbour.is_late())));
+        }
+        let Some(mac) = *mac else { return };
+        for (question, port, is_proven) in
+            [(echo, None, echoes), (tcp, Some(target.port), connects)]
+        {
+            if question.is_open() || (is_round && (is_proven || is_worthwhile)) {
+                question.ask();
+                out.extend(network.packet(target.ip, mac, port));
+            }
+        }
+    }
+
+    /// Takes an answer. Returns whether that is news.
+    pub(super) fn answer(
+        &mut self,
+        target: Target,
+        network: &Network,
+        answer: Answer,
+        out: &mut Vec<Action>,
+    ) -> bool {
+        if self.proven.len() >= MAX_HOLDERS && !self.proven.contains_key(&target.holder) {
+            self.proven.pop_first();
+        }
+        let (proven, asked) = (self.proven.entry(target.holder).or_default(), &mut self.asked);
+        match answer {
+            Answer::Neighbour(mac) => {
+                proven.neighbour = true;
+                if asked.mac.replace(mac).is_none() {
+                    for (question, port) in
+                        [(&mut asked.echo, None), (&mut asked.tcp, Some(target.port))]
+                    {
+                        question.ask();
+                        out.extend(network.packet(target.ip, mac, port));
+                    }
+                }
+                asked.neighbour.answer()
+            }
+            Answer::Echo => {
+                proven.echo = true;
+                asked.echo.answer()
+            }
+            Answer::Accepted | Answer::Refused => {
+                proven.tcp = true;
+                proven.accepted |= answer == Answer::Accepted;
+                asked.tcp.answer()
+            }
+        }
+    }
+
+    /// Whether the address answers, and how far the questions get. `has_third_machine` says whether
+    /// this host reaches a machine other than the one with this hardware address.
+    pub(super) fn finding(
+        &self,
+        target: Target,
+        network: &Network,
+        has_third_machine: impl Fn(Option<Mac>) -> bool,
+    ) -> (Finding, Reach) {
+        let Questions { mac, neighbour, echo, tcp, .. } = self.asked;
+        let proven = self.proven.get(&target.holder).copied().unwrap_or_default();
+        let silent = |has_answered: bool| match (has_answered, has_third_machine(mac)) {
+            (true, true) => Finding::Lost,
+            (_, false) => Finding::Alone,
+            (false, true) => Finding::NeverAnswered,
+        };
+        if neighbour.is_lost() {
+            (silent(proven.neighbour), Reach::Nothing)
+        } else if tcp.is_answered() {
+            (Finding::Answered, Reach::Port)
+        } else if !tcp.is_lost() || !(echo.is_answered() || echo.is_lost()) {
+            (Finding::Waiting, Reach::Nothing)
+        } else if echo.is_answered() {
+            // A port that never was open to this host may well be open to the clients.
+            let is_expected = self.any(|p| p.accepted);
+            (if is_expected { silent(proven.accepted) } else { Finding::Answered }, Reach::Ip)
+        } else {
+            // So may an address on a host that answers no ping at all.
+            let is_expected = self.any(Proven::ip) || network.answers_ping(target);
+            (if is_expected { silent(proven.ip()) } else { Finding::Answered }, Reach::Neighbour)
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! What the backups find when they ask for an address as a client does.
+
+use std::net::IpAddr;
+
+use super::{Name, Words, error, info, warn};
+use crate::wire::peer::client_probe::{Finding, Reach, Sighting};
+
+/// A finding of the client probe.
+pub(crate) enum Probe<'a> {
+    /// The holder does not answer `backups`.
+    Unanswered {
+        holder: &'a str,
+        backups: &'a [&'a str],
+        worst: Sighting,
+        port: Option<u16>,
+        outcome: Outcome,
+    },
+    /// This host counts as unfit.
+    Unreachable {
+        why: &'a str,
+    },
+    InDoubt,
+    Unheard {
+        interface: &'a str,
+    },
+}
+
+/// What follows from a missing answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// All backups that can judge agree.
+    Agreed,
+    /// The same, but they cannot tell the holder.
+    AgreedUntold,
+    /// Another backup gets answers.
+    Disputed,
+    /// Neither.
+    Open,
+}
+
+impl From<Probe<'_>> for Words {
+    fn from(fact: Probe<'_>) -> Self {
+        match fact {
+            Probe::Unanswered { holder, backups, worst, port, outcome } => {
+                unanswered(holder, &backups.join(" and "), (worst, port), outcome).about(holder)
+            }
+            Probe::Unreachable { why } => error(
+                Name::CutOffFromClients,
+                why,
+                "This host holds the addresses only if no other can",
+                "Check its switch port and its firewall. `vipctl cleanup` then ends this at once",
+            ),
+            Probe::InDoubt => info(
+                Name::PreemptionWaits,
+                "this host does not take the addresses back by itself, because they did not answer \
+                 when they were here. After the repair, run `vipctl cleanup`",
+            ),
+            Probe::Unheard { interface } => info(
+                Name::PreemptionWaits,
+                format!("this host does not preempt until the others hear it on {interface}"),
+            ),
+        }
+    }
+}
+
+fn unanswered(
+    holder: &str,
+    backups: &str,
+    (worst, port): (Sighting, Option<u16>),
+    outcome: Outcome,
+) -> Words {
+    let (name, address) = (Name::AddressUnanswered, worst.address);
+    let what = format!(
+        "{address} on {holder} does not answer {backups}: {}",
+        missing(address, worst.reach, port)
+    );
+    let step = match (outcome, worst.finding, worst.reach) {
+        (Outcome::Disputed, ..) | (_, Finding::Alone, Reach::Nothing) => {
+            format!("Check the network between {backups} and {holder}")
+        }
+        (_, _, Reach::Nothing) => format!("Check the switch port and the VLAN of {holder}"),
+        _ => format!("Check the firewall and the routes of {holder}"),
+    };
+    match outcome {
+        Outcome::Agreed => {
+            error(name, what, "Clients get no answer until a healthy host takes over", step)
+        }
+        Outcome::AgreedUntold => error(
+            name,
+            what,
+            "Clients get no answer, and nothing moves: without a `secret`, the holder is not told",
+            step,
+        ),
+        Outcome::Disputed => {
+            warn(name, what, "Another backup gets answers, so nothing moves", step)
+        }
+        Outcome::Open => {
+            let doubt =
+                doubt(worst.finding, holder).map(|why| format!(", but nothing moves: {why}"));
+            warn(
+                name,
+                what,
+                format!("Clients may get no answer{}", doubt.unwrap_or_default()),
+                step,
+            )
+        }
+    }
+}
+
+/// Why a backup cannot judge although an answer is missing.
+fn doubt(finding: Finding, holder: &str) -> Option<String> {
+    match finding {
+        Finding::NeverAnswered => Some(format!("{holder} has never answered that")),
+        Finding::Alone => Some("no third machine answers on that network".to_owned()),
+        Finding::CannotAsk | Finding::Waiting | Finding::Answered | Finding::Lost => None,
+    }
+}
+
+fn neighbour_protocol(address: IpAddr) -> &'static str {
+    if address.is_ipv4() { "ARP" } else { "neighbour discovery" }
+}
+
+fn tcp(port: Option<u16>) -> String {
+    port.map_or_else(|| "TCP".to_owned(), |port| format!("TCP port {port}"))
+}
+
+/// Which answer is missing.
+fn missing(address: IpAddr, reach: Reach, port: Option<u16>) -> String {
+    let (neighbour, tcp) = (neighbour_protocol(address), tcp(port));
+    match reach {
+        Reach::Nothing => format!("no answer to {neighbour}"),
+        Reach::Neighbour => format!("it answers {neighbour}, but neither ping nor {tcp}"),
+        Reach::Ip | Reach::Port => format!("it answers ping, but not {tcp}"),
+    }
+}
+
+/// Why a holder counts itself as unfit.
+pub(crate) fn client_fault(loss: Sighting, port: Option<u16>, judges: &[&str]) -> String {
+    let Sighting { address, reach, .. } = loss;
+    format!("{address} did not answer {}: {}", judges.join(" and "), missing(address, reach, port))
+}
+
+/// Why a backup counts itself as unfit.
+pub(crate) fn cut_off(interface: &str) -> String {
+    format!("no other machine answers on {interface}, the clients' network")
+}
+
+/// What one backup finds, or why it cannot judge.
+pub(crate) fn sighting(seen: Sighting, holder: &str, port: Option<u16>) -> String {
+    let Sighting { finding, reach, address, .. } = seen;
+    let (neighbour, tcp) = (neighbour_protocol(address), tcp(port));
+    match (finding, reach) {
+        (Finding::CannotAsk, _) => {
+            "cannot judge: its interface is missing, is down or does not use ARP".to_owned()
+        }
+        (Finding::Waiting, _) => "cannot judge yet: it waits for the first answers".to_owned(),
+        (Finding::Answered, Reach::Port) => format!("{holder} answers {neighbour} and {tcp}"),
+        (Finding::Answered, Reach::Ip) => {
+            format!("{holder} answers {neighbour} and ping; {tcp} has never been open to it")
+        }
+        (Finding::Answered, Reach::Neighbour | Reach::Nothing) => format!(
+            "{holder} answers {neighbour}. Cannot judge more: neither ping nor {tcp} was ever \
+             answered"
+        ),
+        (Finding::NeverAnswered | Finding::Alone | Finding::Lost, _) => {
+            let doubt = doubt(finding, holder).map(|why| format!(". Cannot judge: {why}"));
+            format!("{address}: {}{}", missing(address, reach, port), doubt.unwrap_or_default())
+        }
+    }
+}
+
+/// Why nothing is known of a backup.
+pub(crate) fn no_sighting(has_channel: bool) -> &'static str {
+    if has_channel {
+        "no report: it is silent, is starting, or runs a vipd that does not ask"
+    } else {
+        "no report: the nodes have no `secret`, so they tell each other nothing"
+    }
+}

@@ -1,0 +1,94 @@
+//! The clients' network, as the client probe sees it. Votes and adverts take another one.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use vipd::core::event::{Action, ProbeEvent};
+use vipd::types::Mac;
+use vipd::wire::client_probe::{Answer, Packet};
+
+use super::world::World;
+
+/// A machine without vipd.
+const CLIENT: (IpAddr, Mac) =
+    (IpAddr::V4(Ipv4Addr::new(192, 0, 2, 200)), Mac([2, 0, 0, 0, 0, 200]));
+
+/// What the firewall of a host drops.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Drops {
+    #[default]
+    Nothing,
+    /// All IP packets for the virtual addresses.
+    Addresses,
+    /// All IP packets for this one.
+    Address(IpAddr),
+    Ping,
+    Tcp,
+    /// Ping and TCP, also for its own address, but only from the other hosts.
+    Everything,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClientNetwork {
+    /// The hosts whose vipd has the client probe.
+    pub(crate) asks: [bool; 3],
+    /// The switch forwards nothing to and from these hosts.
+    pub(crate) blocked: [bool; 3],
+    pub(crate) firewalls: [Drops; 3],
+    /// The host whose neighbour table has a client.
+    pub(crate) knows_client: Option<usize>,
+    /// The percentage of questions without an answer.
+    pub(crate) loss: u64,
+    /// How many IP packets were sent.
+    pub(crate) packets: usize,
+}
+
+impl World {
+    /// What a host receives after an action of its client probe.
+    pub(super) fn probe_answer(&mut self, host: usize, action: &Action) -> Option<ProbeEvent> {
+        let (ifindex, ip, packet) = match *action {
+            _ if !self.clients_network.asks[host] => return None,
+            Action::ListNeighbours(index) => {
+                let knows = self.clients_network.knows_client == Some(host);
+                return Some(ProbeEvent::Neighbours(
+                    index,
+                    Vec::from_iter(knows.then_some(CLIENT.0)),
+                ));
+            }
+            Action::Probe { ifindex, target, .. } => (ifindex, target, None),
+            Action::ProbeIp(ifindex, packet) => (ifindex, packet.target, Some(packet)),
+            _ => return None,
+        };
+        self.clients_network.packets += usize::from(packet.is_some());
+        if self.random.chance(self.clients_network.loss) {
+            return None;
+        }
+        let is_on = |n: usize| self.hosts[n].carrier && !self.clients_network.blocked[n];
+        let answer = if ip == CLIENT.0 {
+            Answer::Neighbour(CLIENT.1)
+        } else {
+            let has = |n: &usize| self.config.nodes[*n].address == ip || self.serves(*n, ip);
+            let owner = (0..3).filter(|n| *n != host && is_on(*n)).find(has)?;
+            packet.map_or(Some(Answer::Neighbour(self.hosts[owner].mac)), |p| {
+                self.ip_answer(owner, p)
+            })?
+        };
+        is_on(host).then_some(ProbeEvent::Answer { ifindex, ip, answer })
+    }
+
+    fn ip_answer(&self, owner: usize, packet: Packet) -> Option<Answer> {
+        let is_dropped = match self.clients_network.firewalls[owner] {
+            Drops::Nothing => false,
+            Drops::Addresses => packet.target != self.config.nodes[owner].address,
+            Drops::Address(ip) => packet.target == ip,
+            Drops::Ping => packet.port.is_none(),
+            Drops::Tcp => packet.port.is_some(),
+            Drops::Everything => true,
+        };
+        let answer = match packet.port {
+            None => Answer::Echo,
+            Some(5000) => Answer::Accepted,
+            Some(_) => Answer::Refused,
+        };
+        (!is_dropped && packet.mac == self.hosts[owner].mac).then_some(answer)
+    }
+}
