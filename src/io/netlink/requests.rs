@@ -21,7 +21,7 @@ use super::parse::{Body, body};
 use super::socket::{End, Limit, NetlinkSocket, set_receive_buffer};
 use super::{PROTO, payload};
 use crate::config::Net;
-use crate::core::event::{AddressSpec, Event, Failure, KernelAddress};
+use crate::core::event::{AddressSpec, Event, Failure, KernelAddress, Link};
 use crate::io::clock;
 use crate::types::{IfIndex, Instant};
 
@@ -98,6 +98,7 @@ impl Requests {
                 (Change::Add(spec), Ok(existing)) if *result == exists => {
                     *result = self.adopt(spec, existing, deadline);
                 }
+                (Change::Add(_), Err(why)) if *result == exists => *result = Err(failure(why)),
                 (Change::Add(_), _) => {}
                 (Change::Delete(spec), Ok(existing)) => {
                     // The list says more than the answer, which is also an error if the address or
@@ -108,7 +109,7 @@ impl Requests {
                         left.extend(existing.iter().filter(same).map(|found| (nth, found)));
                     }
                 }
-                (Change::Delete(_), Err(_)) => *result = Err(Failure::TimedOut),
+                (Change::Delete(_), Err(why)) => *result = Err(failure(why)),
             }
         }
         let existing = existing.as_deref().unwrap_or_default();
@@ -208,12 +209,9 @@ impl Requests {
                 (unanswered == 0).then_some(())
             })
         });
-        if let Err(e) = outcome
-            && let Some(errno) = e.raw_os_error()
-            && e.kind() != io::ErrorKind::WouldBlock
-        {
+        if let Err(error) = outcome {
             for result in results.iter_mut().filter(|r| **r == Err(Failure::TimedOut)) {
-                *result = Err(Failure::Errno(errno));
+                *result = Err(failure(&error));
             }
         }
         results
@@ -225,6 +223,21 @@ impl Requests {
     /// The kernel refuses, or does not answer within `limit`.
     pub fn list(&mut self, limit: Duration) -> io::Result<Vec<KernelAddress>> {
         self.list_until(clock::now() + limit)
+    }
+
+    /// Lists all interfaces of this host.
+    ///
+    /// # Errors
+    /// The kernel refuses, or does not answer within `limit`.
+    pub fn links(&mut self, limit: Duration) -> io::Result<Vec<Link>> {
+        let all = RouteNetlinkMessage::GetLink(LinkMessage::default());
+        let mut found = Vec::new();
+        let errno = self.dump(&all, clock::now() + limit, |body| {
+            if let Body::Event(Event::Link(link)) = body {
+                found.push(link);
+            }
+        })?;
+        if errno > 0 { Err(io::Error::from_raw_os_error(errno)) } else { Ok(found) }
     }
 
     fn list_until(&mut self, deadline: Instant) -> io::Result<Vec<KernelAddress>> {
@@ -252,6 +265,12 @@ impl Requests {
             self.socket.exchange(request, Limit::Until(deadline), each)?;
         Ok(errno)
     }
+}
+
+/// The kernel's reason for an error, if it gave one.
+fn failure(error: &io::Error) -> Failure {
+    let errno = error.raw_os_error().filter(|_| error.kind() != io::ErrorKind::WouldBlock);
+    errno.map_or(Failure::TimedOut, Failure::Errno)
 }
 
 /// A message and its additional flags.
@@ -319,7 +338,7 @@ fn identity(spec: &AddressSpec) -> AddressMessage {
 }
 
 /// The complete address to add. An IPv6 address must be usable at once (no duplicate check),
-/// without an automatic route, and not be preferred as a source unless requested.
+/// and not be preferred as a source unless requested. vipd adds the route to its network itself.
 fn full_message(spec: &AddressSpec) -> AddressMessage {
     let mut message = identity(spec);
     let attributes = &mut message.attributes;
