@@ -7,7 +7,7 @@ use super::{
     Check, Config, Effect, Group, Hook, HookKind, Proxy, ProxyKind, Run, Safety, Style, Tls,
     Transport,
 };
-use crate::types::{Family, Priority};
+use crate::types::{Family, Priority, is_link_local};
 
 impl Config {
     /// Explains the configuration, line by line.
@@ -261,9 +261,11 @@ fn whole_ms(t: Duration) -> u128 {
 fn addresses(group: &Group, out: &mut Vec<String>) {
     const SHOWN: usize = 8;
     let device = group.interface.as_deref().unwrap_or("the interface of the node's address");
+    let by_network = format!("the interface in its network, else on {device}");
     for (i, a) in group.addresses.iter().enumerate().take(SHOWN) {
         let title = if i == 0 { "addresses" } else { "" };
-        let place = a.interface.as_deref().unwrap_or(device);
+        let place = a.interface.as_deref();
+        let place = place.unwrap_or(if is_link_local(a.ip) { device } else { &by_network });
         let mut line = format!("  {title:<13} {}/{} on {place}", a.ip, a.prefix);
         if a.derived {
             line.push_str(", derived from the VRID");

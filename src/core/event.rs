@@ -256,6 +256,9 @@ pub struct Link {
     pub index: IfIndex,
     /// Its name.
     pub name: Box<str>,
+    /// Its alternative names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub altnames: Vec<Box<str>>,
     /// Its Ethernet address.
     pub mac: Mac,
     /// Whether it is up and has a carrier.
@@ -265,6 +268,13 @@ pub struct Link {
     pub has_arp: bool,
     /// MTU in bytes.
     pub mtu: u32,
+}
+
+impl Link {
+    /// Whether it has an Ethernet address, unlike the loopback interface and most tunnels.
+    pub fn is_ethernet(&self) -> bool {
+        self.mac != Mac::default()
+    }
 }
 
 /// An address on an interface.
@@ -550,7 +560,7 @@ pub struct AddressSpec {
     pub label: Option<Arc<str>>,
     /// IPv6: whether the host may choose it as a source address.
     pub preferred: bool,
-    /// IPv4: whether the host has an address of its own in the same subnet. Then the address is
+    /// Whether the host has an address of its own in the same subnet. Then an IPv4 address is
     /// added as a /32, because the kernel removes all addresses of a subnet together with the first
     /// one.
     pub shares_subnet: bool,
@@ -572,7 +582,16 @@ impl AddressSpec {
 
 /// Why a task failed.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    thiserror::Error,
+    serde::Serialize,
+    serde::Deserialize,
 )]
 pub enum Failure {
     /// The kernel's errno.

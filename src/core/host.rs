@@ -11,6 +11,7 @@ use crate::types::{Family, FilePlace, GroupId, IfIndex, Incarnation, Instant, Pr
 
 use super::event::{Action, Link, ProxyOrder, Resume, Secrets};
 use super::group::{GATE_INTERVALS, Group, Settings};
+use super::interfaces::Interfaces;
 use super::lease::Lease;
 use super::links::{Links, NotReady};
 use super::presence::{self, Peer};
@@ -30,6 +31,7 @@ pub(crate) struct Host {
     next_id: GroupId,
     lease: Option<Lease>,
     pub(super) links: Links,
+    pub(super) interfaces: Interfaces,
     pub(super) peers: Vec<Peer>,
     advertised_ports: Vec<IfIndex>,
     needs_refresh: bool,
@@ -49,6 +51,7 @@ impl Host {
             next_id: GroupId::FIRST,
             lease: None,
             links: Links::default(),
+            interfaces: Interfaces::default(),
             advertised_ports: Vec::new(),
             needs_refresh: true,
         }
@@ -294,12 +297,7 @@ impl Host {
 
     /// The interface of a group: the configured one, or the one with the address of this host.
     pub(super) fn interface(&self, group: &Group) -> Result<&Link, NotReady> {
-        if let Some(name) = &group.config.interface {
-            self.links.named(name).ok_or_else(|| NotReady::NoInterface(name.clone()))
-        } else {
-            let own = self.config.nodes[self.me.index()].address;
-            self.links.carrying(own).ok_or(NotReady::NoAddress(own))
-        }
+        self.links.of_group(&self.config.nodes[self.me.index()], &group.config)
     }
 
     /// Lets the lease act, if there is one.

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{Net, Transport};
-use crate::types::{AddressIx, Family, GroupId, IfIndex, Instant, VrId, is_link_local};
+use crate::types::{AddressIx, Family, GroupId, IfIndex, Instant, VrId};
 
 use super::addresses::Op;
 use super::event::{Action, AddressSpec, Failure, KernelAddress, Link, PortSpec, Task};
-use super::group::{Group, spec};
+use super::group::Group;
 use super::host::Host;
+use super::interfaces::{self, Plan};
 use super::lease::Lease;
 use super::links::NotReady;
 use super::message;
@@ -144,7 +144,7 @@ impl Kernel {
             host.links.update_loopback(now, |ip| self.vips.contains_key(ip));
         }
         let Some(&(id, slot)) = self.vips.get(&address.ip) else {
-            if may_be_a_source(host, &address) {
+            if affects_groups(host, &address) {
                 host.request_refresh();
             }
             self.sweep(host, address, out);
@@ -199,7 +199,7 @@ impl Kernel {
         out: &mut Vec<Action>,
     ) {
         let Some(&(id, slot)) = self.vips.get(&address.ip) else {
-            if may_be_a_source(host, &address) {
+            if affects_groups(host, &address) {
                 host.request_refresh();
             }
             return;
@@ -299,12 +299,19 @@ impl Kernel {
         out.extend(close.into_iter().map(|i| Action::Kernel(Task::ClosePort(i))));
         out.extend(open.into_iter().map(|spec| Action::Kernel(Task::OpenPort(spec))));
         self.routers.clear();
-        let own = self.own_subnets(host);
-        for (id, link) in found {
-            let ready = link.and_then(|l| self.readiness(host, id, &l));
-            let addresses = resolve(host, id, &own);
+        // On old kernels, an address that vipd has added cannot be told by its mark.
+        let configured = host.groups().values().flat_map(|group| &group.config.addresses);
+        let configured: BTreeSet<_> = configured.map(|address| address.ip).collect();
+        let is_virtual = |ip| {
+            configured.contains(&ip) || self.vips.contains_key(&ip) || self.orphans.contains(&ip)
+        };
+        let plans = interfaces::plan(host, is_virtual);
+        for ((id, link), (_, mut plan)) in found.into_iter().zip(plans) {
+            let port = link.and_then(|l| self.readiness(host, id, &l));
+            let lack = plan.faults.pop_first();
+            let addresses = resolve(host, id, plan, is_virtual);
             let (Some(group), mut out) = host.group_and_out(id, out) else { continue };
-            if let Ok(port) = ready
+            if let Ok(port) = port
                 && !group.is_retired()
             {
                 for family in group.config.families() {
@@ -312,7 +319,13 @@ impl Kernel {
                 }
             }
             let found = group.addresses.configure(addresses, |s| out.links.has(s.index, s.ip));
-            group.set_port(now, ready, found, &mut out);
+            let links = out.links;
+            let fault = |g: &Group| g.not_ready().filter(|why| links.is_link_fault(why)).cloned();
+            let before = fault(group);
+            group.set_port(now, port, lack, found, &mut out);
+            if fault(group) != before {
+                host.interfaces.mark_news();
+            }
         }
         host.remove_retired_groups(out);
         self.index_addresses(host);
@@ -357,16 +370,9 @@ impl Kernel {
         wanted
     }
 
-    /// The source address of a group's adverts: the node's own address if the interface has it.
-    /// IPv6 multicast must come from a link-local one (RFC 9568 §5.1.2.1).
     fn source(&self, host: &Host, index: IfIndex, group: &Group, family: Family) -> Option<IpAddr> {
-        let own = host.config().nodes[host.me().index()].address_of(family).filter(|ip| {
-            match (ip, group.config.transport) {
-                (IpAddr::V4(_), _) | (IpAddr::V6(_), Transport::Unicast { .. }) => true,
-                (IpAddr::V6(ip), Transport::Multicast) => is_link_local(*ip),
-            }
-        });
-        host.links.source(index, family, own, |ip| self.is_virtual(host, ip))
+        let sender = (&host.config().nodes[host.me().index()], &group.config);
+        host.links.advert_source(index, sender, family, |ip| self.is_virtual(host, ip))
     }
 
     fn is_virtual(&self, host: &Host, ip: IpAddr) -> bool {
@@ -397,13 +403,6 @@ impl Kernel {
             });
         }
         Ok(link.index)
-    }
-
-    /// The IPv4 subnets in which this host has an address of its own, with their interfaces.
-    fn own_subnets(&self, host: &Host) -> BTreeSet<(IfIndex, Net)> {
-        let own = host.links.addresses().filter(|a| a.ip.is_ipv4() && !a.ours);
-        let own = own.filter(|a| !self.is_virtual(host, a.ip));
-        own.map(|a| (a.index, Net::of(a.ip, a.prefix))).collect()
     }
 
     fn index_addresses(&mut self, host: &Host) {
@@ -503,11 +502,13 @@ fn owners(host: &Host, id: GroupId, slot: AddressIx, ip: IpAddr) -> Vec<(GroupId
     all
 }
 
-/// Whether adverts could be sent from an address: this node's own address on any interface, or
-/// an address on an interface with sockets of vipd. All others are ignored.
-fn may_be_a_source(host: &Host, address: &KernelAddress) -> bool {
+/// Whether an address of the host may decide the interface of a group's address or route, or
+/// adverts could be sent from it: this node's own address on any interface, or an address on an
+/// interface with sockets of vipd. All others are ignored.
+fn affects_groups(host: &Host, address: &KernelAddress) -> bool {
     let own = host.config().nodes[host.me().index()].address_of(Family::of(address.ip));
-    !address.ours && (own == Some(address.ip) || host.links.has_port(address.index))
+    let may_be_a_source = own == Some(address.ip) || host.links.has_port(address.index);
+    !address.ours && (may_be_a_source || host.interfaces.depends_on(address))
 }
 
 /// Virtual addresses on the loopback interface, if this host does not hold their group.
@@ -517,28 +518,27 @@ pub(super) fn loopback_conditions(host: &Host, group: &Group) -> Vec<Condition> 
     found.map(|(ip, since)| Condition::new(since, message::Address::OnLoopback(ip))).collect()
 }
 
-/// The addresses of a group with interface numbers instead of names.
-fn resolve(host: &Host, id: GroupId, own: &BTreeSet<(IfIndex, Net)>) -> Vec<(AddressSpec, bool)> {
+/// The addresses that a group may have, each with its interface and whether it is advertised.
+fn resolve(
+    host: &Host,
+    id: GroupId,
+    plan: Plan,
+    is_virtual: impl Fn(IpAddr) -> bool,
+) -> Vec<(AddressSpec, bool)> {
     let Some(group) = host.groups().get(&id) else { return Vec::new() };
-    let default = host.interface(group).map_or(IfIndex(0), |l| l.index);
-    let index = |name: &Option<String>| match name {
-        Some(name) => host.links.named(name).map_or(IfIndex(0), |l| l.index),
-        None => default,
-    };
-    let mut all: Vec<_> = group
-        .config
-        .addresses
-        .iter()
-        .filter(|a| may_serve_address(host, id, a.ip))
-        .map(|a| (spec(a, index(&a.interface)), a.advertise))
-        .collect();
-    let slots = group.addresses.slots().iter().filter(|slot| slot.spec.shares_subnet);
-    let shared: BTreeSet<_> = slots.map(|slot| (slot.spec.index, slot.spec.ip)).collect();
-    for (spec, _) in &mut all {
-        // An interface without own addresses is being restarted, and will get the same ones again.
-        let is_bare = own.iter().all(|(index, _)| *index != spec.index);
-        spec.shares_subnet = own.contains(&(spec.index, Net::of(spec.ip, spec.prefix)))
-            || (is_bare && shared.contains(&(spec.index, spec.ip)));
+    let all = plan.addresses.into_iter().zip(group.config.addresses.iter().map(|a| a.advertise));
+    let mut all: Vec<_> = all.filter(|(spec, _)| may_serve_address(host, id, spec.ip)).collect();
+    // If the group's interface has no own addresses, it is being restarted, and will get the same
+    // ones again. Any other interface goes on serving without them.
+    let is_own = |a: &KernelAddress| a.ip.is_ipv4() && !a.ours && !is_virtual(a.ip);
+    let bare = host.interface(group).ok().filter(|link| !host.links.on(link.index).any(is_own));
+    if let Some(bare) = bare.map(|link| link.index) {
+        let slots = group.addresses.slots().iter().map(|slot| &slot.spec);
+        let shared = slots.filter(|spec| spec.shares_subnet && spec.index == bare);
+        let shared: BTreeSet<_> = shared.map(|spec| spec.ip).collect();
+        for (spec, _) in all.iter_mut().filter(|(spec, _)| spec.index == bare) {
+            spec.shares_subnet |= shared.contains(&spec.ip);
+        }
     }
     all
 }

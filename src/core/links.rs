@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use crate::config::Net;
+use crate::config::{self, Net, Transport};
 use crate::types::{Family, IfIndex, Instant, is_link_local};
 
 use super::event::{Failure, KernelAddress, Link, PortSpec};
@@ -27,6 +27,8 @@ pub(crate) struct Links {
     ports: BTreeMap<IfIndex, Port>,
     lookup_at: Option<Instant>,
     resync: Option<Seen>,
+    /// Whether the kernel has listed everything at least once.
+    is_complete: bool,
     /// Virtual addresses on the loopback interface, and since when.
     on_loopback_since: BTreeMap<IpAddr, Instant>,
 }
@@ -62,7 +64,7 @@ pub(crate) struct Gone {
 }
 
 /// Why a group cannot take part in its election.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(crate) enum NotReady {
     #[error("no interface carries {0}, this node's address")]
     NoAddress(IpAddr),
@@ -70,6 +72,8 @@ pub(crate) enum NotReady {
     NoInterface(String),
     #[error("interface {0} is down or has no carrier")]
     NoCarrier(String),
+    #[error("no interface has an address in the network of {0}")]
+    NoNetwork(IpAddr),
     #[error("interface {0} has no {1} address of its own to send from")]
     NoSource(String, Family),
     #[error("opening sockets on {0}")]
@@ -110,6 +114,12 @@ impl Links {
         self.resync.is_some()
     }
 
+    /// Whether the reason is a missing or dead interface, and not just that vipd is starting.
+    pub(crate) fn is_link_fault(&self, why: &NotReady) -> bool {
+        use NotReady::{NoCarrier, NoInterface, NoNetwork};
+        self.is_complete && matches!(why, NoInterface(_) | NoCarrier(_) | NoNetwork(_))
+    }
+
     pub(crate) fn resync_begin(&mut self) {
         self.resync = Some(Seen::default());
     }
@@ -119,6 +129,7 @@ impl Links {
         let Some(mut seen) = self.resync.take() else {
             return Gone { links: Vec::new(), addresses: Vec::new() };
         };
+        self.is_complete = true;
         seen.links.sort_unstable();
         seen.addresses.sort_unstable();
         let links: Vec<_> = self
@@ -140,8 +151,27 @@ impl Links {
         self.interfaces.get(&index)
     }
 
-    pub(crate) fn named(&self, name: &str) -> Option<&Link> {
-        self.interfaces.values().find(|l| &*l.name == name)
+    /// The interface with this name or alternative name.
+    fn named(&self, name: &str) -> Option<&Link> {
+        let is_called = |l: &&Link| &*l.name == name || l.altnames.iter().any(|n| &**n == name);
+        self.interfaces.values().find(is_called)
+    }
+
+    /// The interface with this name or alternative name, which a group needs.
+    pub(crate) fn require(&self, name: &str) -> Result<&Link, NotReady> {
+        self.named(name).ok_or_else(|| NotReady::NoInterface(name.to_owned()))
+    }
+
+    /// The interface of a group: the configured one, or the one with the address of the node.
+    pub(crate) fn of_group(
+        &self,
+        node: &config::Node,
+        group: &config::Group,
+    ) -> Result<&Link, NotReady> {
+        match &group.interface {
+            Some(name) => self.require(name),
+            None => self.carrying(node.address).ok_or(NotReady::NoAddress(node.address)),
+        }
     }
 
     /// The interface that carries `ip`.
@@ -192,10 +222,26 @@ impl Links {
         self.on(index).any(|a| same_network(a.ip, ip, a.prefix))
     }
 
+    /// The source address of a group's adverts: the node's own address if the interface has it.
+    /// IPv6 multicast must come from a link-local one (RFC 9568 §5.1.2.1).
+    pub(crate) fn advert_source(
+        &self,
+        index: IfIndex,
+        (node, group): (&config::Node, &config::Group),
+        family: Family,
+        is_virtual: impl Fn(IpAddr) -> bool,
+    ) -> Option<IpAddr> {
+        let own = node.address_of(family).filter(|ip| match (ip, group.transport) {
+            (IpAddr::V4(_), _) | (IpAddr::V6(_), Transport::Unicast { .. }) => true,
+            (IpAddr::V6(ip), Transport::Multicast) => is_link_local(*ip),
+        });
+        self.source(index, family, own, is_virtual)
+    }
+
     /// The source address for adverts of `family`: `own` if the interface has it, otherwise the
     /// first address there that is not virtual. For IPv6 it is a link-local one unless `own` is
     /// given (RFC 9568 §5.1.1.1, §5.1.2.1).
-    pub(crate) fn source(
+    fn source(
         &self,
         index: IfIndex,
         family: Family,

@@ -39,6 +39,7 @@
 //! | `group_leases` | when the lease must next act for each group |
 //! | [`safety_change`] | a file that waits until the other nodes give up a lease, too |
 //! | `gate_state` | whether the kernel's gate works |
+//! | [`interfaces`] | which interface each address and each route uses |
 //! | `kernel` | which group each address belongs to, and the requests to the kernel |
 //! | [`routing`] | the routes and rules that belong to the addresses |
 //! | `receive` | the counters of packets that no group accepts |
@@ -85,6 +86,7 @@ mod group_leases;
 mod holders;
 pub mod hook;
 mod host;
+pub mod interfaces;
 mod kernel;
 pub mod lease;
 pub mod lease_status;

@@ -355,6 +355,7 @@ mod tests {
         let link = Link {
             index,
             name: "eth0".into(),
+            altnames: Vec::new(),
             mac: Mac([2; 6]),
             up: true,
             has_arp: true,

@@ -17,7 +17,7 @@ pub(crate) enum Reason {
     FirstResult(String),
     /// The configured delay after the start is not over.
     StartDelay(Duration),
-    /// The interface cannot carry adverts.
+    /// An interface that the group needs cannot be used.
     NotReady(NotReady),
     /// The kernel's gate is unreliable.
     NoGate(Box<str>),

@@ -261,8 +261,8 @@ lease: 2 of 3 voters must agree, so 1 can fail
 group postgres: virtual router 85, version 3, an advert every 1s by multicast
   preferred     hap1 (150), then hap2 (140)
   preemption    off: a healthy holder keeps the addresses
-  addresses     192.168.34.85/24 on the interface of the node's address
-                192.168.34.95/24 on the interface of the node's address
+  addresses     192.168.34.85/24 on the interface in its network, else on the interface of the node's address
+                192.168.34.95/24 on the interface in its network, else on the interface of the node's address
   safety        lease: a node holds the addresses only while a majority of the voters grants it
   failover      a dead holder is replaced about 213 ms after its failure; a planned move takes milliseconds
 ";

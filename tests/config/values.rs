@@ -172,7 +172,7 @@ cluster lb: hap1, hap2, hap3
 group g: virtual router 85, version 3, an advert every 100ms by multicast
   preferred     hap1 (150), then hap2 (140), then hap3 (130)
   preemption    off: a healthy holder keeps the addresses
-  addresses     192.168.34.85/24 on the interface of the node's address
+  addresses     192.168.34.85/24 on the interface in its network, else on the interface of the node's address
   safety        vrrp: if the network between the nodes fails, two of them may hold the addresses
   failover      a dead holder is replaced 346 ms after its last advert; a planned move takes milliseconds
   proxy         haproxy.service on every node; the addresses move after 3 failures within 10m";

@@ -283,7 +283,15 @@ impl Host {
 
     pub(crate) fn link(&self, index: IfIndex) -> Event<'static> {
         let name = format!("eth{}", index.0 - ETH0.0).into();
-        Event::Link(Link { index, name, mac: self.mac, up: self.carrier, has_arp: true, mtu: 1500 })
+        Event::Link(Link {
+            index,
+            name,
+            altnames: Vec::new(),
+            mac: self.mac,
+            up: self.carrier,
+            has_arp: true,
+            mtu: 1500,
+        })
     }
 
     /// All links and addresses, as the kernel reports them to a new daemon.

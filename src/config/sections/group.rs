@@ -30,7 +30,7 @@ table! {
             .otherwise("\"lease\" with three voters or more, nodes and witnesses, and no \
                 `routers`; else \"vrrp\"")
             .example("vrrp");
-        /// Interface for adverts and addresses.
+        /// Interface for adverts, and for addresses that are not in the network of another one.
         interface: Field<String> = key("interface", Text(&INTERFACE))
             .otherwise("the interface that carries the node's address").example("eth0");
         /// VRRP version: 3 (RFC 9568), or 2 (RFC 3768; IPv4 only).
@@ -117,7 +117,8 @@ table! {
             key("address", Text(&VIRTUAL)).required().example("192.168.34.86/24");
         /// Interface to put it on.
         interface: Field<String> =
-            key("interface", Text(&INTERFACE)).otherwise("the group's").example("eth1");
+            key("interface", Text(&INTERFACE))
+            .otherwise("the one in its network, else the group's").example("eth1");
         /// IPv4: interface label, at most 15 bytes, beginning with the interface's name.
         label: Field<String> = key("label", Text(&LABEL)).example("eth1:vip");
         /// Whether adverts contain it. Addresses that do not fit into an advert are always left
@@ -352,6 +353,13 @@ impl Group {
             .filter(|f| self.addresses.iter().any(|a| Family::of(a.ip) == *f))
     }
 
+    /// The interfaces that the file names for the adverts, the addresses and the routes.
+    pub fn named_interfaces(&self) -> impl Iterator<Item = &str> {
+        let addresses = self.addresses.iter().map(|address| &address.interface);
+        let routes = self.routes.iter().map(|route| &route.interface);
+        [&self.interface].into_iter().chain(addresses).chain(routes).filter_map(Option::as_deref)
+    }
+
     /// Whether the group must stop and start again to become `new`: other routers would not
     /// understand both at once, or the proxy is another one.
     pub fn needs_restart(&self, new: &Self) -> bool {
@@ -425,7 +433,7 @@ pub struct Address {
     pub ip: IpAddr,
     /// Prefix length.
     pub prefix: u8,
-    /// The interface, if it differs from the group's.
+    /// The interface, if the file names one.
     pub interface: Option<String>,
     /// Interface label (IPv4), as in `eth0:vip`.
     pub label: Option<String>,

@@ -28,7 +28,8 @@ table! {
         onlink: Field<bool> = key("onlink", Bool).default("false").example("true");
         /// Interface for outgoing packets.
         interface: Field<String> =
-            key("interface", Text(&INTERFACE)).otherwise("the group's").example("eth1");
+            key("interface", Text(&INTERFACE))
+            .otherwise("the one in the network of the gateway, else the group's").example("eth1");
         /// Source address for packets that the host itself sends on this route: an address of the
         /// group.
         source: Field<IpAddr> = key("source", Text(&NODE_IP))
@@ -155,6 +156,11 @@ impl Net {
         }
     }
 
+    /// Whether `ip` is one of its addresses.
+    pub fn contains(self, ip: IpAddr) -> bool {
+        Self::of(ip, self.prefix) == self
+    }
+
     /// Whether it consists of one address.
     pub fn is_one(self) -> bool {
         self.prefix == self.family().bits()
@@ -219,7 +225,7 @@ pub struct Route {
     pub via: Option<IpAddr>,
     /// Whether the gateway is on the link, although no address of the interface is in its network.
     pub onlink: bool,
-    /// The interface, if it differs from the group's.
+    /// The interface, if the file names one.
     pub interface: Option<String>,
     /// The source address for packets of this host: an address of the group.
     pub source: Option<IpAddr>,

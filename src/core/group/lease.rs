@@ -94,7 +94,7 @@ impl Group {
     /// Sends priority 0 once the gate is closed. Nothing is served any more, though the kernel may
     /// still be removing the addresses.
     pub(crate) fn send_priority0_advert(&mut self, out: &mut Out<'_>) {
-        if std::mem::take(&mut self.must_send_priority0) && self.ready.is_ok() {
+        if std::mem::take(&mut self.must_send_priority0) && self.port.is_some() {
             self.send_all(Priority::RELEASE, out);
         }
     }

@@ -224,12 +224,14 @@ impl Group {
 
     // ---- the interface ----
 
-    /// Takes the interface for adverts, or why there is none. `found` is how many of the addresses
-    /// were already there when they were configured.
+    /// Takes the interface for adverts, or why there is none. `lack` is why an interface of an
+    /// address or a route cannot be used: the group then still hears adverts, and can send its last
+    /// one. `found` is how many of the addresses were already there when they were configured.
     pub(crate) fn set_port(
         &mut self,
         now: Instant,
         port: Result<IfIndex, NotReady>,
+        lack: Option<NotReady>,
         found: usize,
         out: &mut Out<'_>,
     ) {
@@ -238,11 +240,16 @@ impl Group {
             self.note(now, message::Address::Leftover { count: found }, out);
             self.must_end_connections = true;
         }
-        self.set_ready(now, port.map(|_| ()), out);
+        let ready = port.and(lack.map_or(Ok(()), Err));
+        if self.is_leased() && ready.as_ref().is_err_and(|why| out.links.is_link_fault(why)) {
+            // Otherwise the lease of an earlier run would be renewed for good.
+            self.end_resume(now);
+        }
+        self.set_ready(now, ready, out);
         self.settle(now, out);
     }
 
-    /// The interface became able or unable to carry adverts.
+    /// The interfaces became usable or unusable.
     fn set_ready(&mut self, now: Instant, ready: Result<(), NotReady>, out: &mut Out<'_>) {
         if self.ready == ready {
             return;
@@ -560,7 +567,7 @@ impl Group {
 
     fn finish_release(&mut self, now: Instant, then: AfterRelease, out: &mut Out<'_>) {
         let clean = self.addresses.all_gone();
-        if clean && self.ready.is_ok() && !self.is_leased() {
+        if clean && self.port.is_some() && !self.is_leased() {
             self.send_all(Priority::RELEASE, out);
         }
         self.end_connections(out);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::network::{CANNOT_SERVE, repair_interface};
+use super::network::CANNOT_SERVE;
 use super::{Name, OTHER_TAKES_OVER, Words, error, info, warn};
 use crate::core::decisions::About;
 use crate::core::links::NotReady;
@@ -40,9 +40,7 @@ impl From<Group<'_>> for Words {
                     Role::Releasing => Name::Releasing,
                 };
                 match fault.filter(|_| matches!(role, Role::Init | Role::Releasing)) {
-                    Some(fault) => {
-                        warn(name, why.to_string(), CANNOT_SERVE, repair_interface(fault))
-                    }
+                    Some(fault) => warn(name, why.to_string(), CANNOT_SERVE, fault.remedy()),
                     None => info(name, why.to_string()),
                 }
             }

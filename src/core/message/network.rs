@@ -10,6 +10,8 @@ use crate::core::links::NotReady;
 use crate::types::{Centis, Mac, Priority, VrId};
 use crate::wire::vrrp::ParseError;
 
+const EPERM: Failure = Failure::Errno(1);
+const EACCES: Failure = Failure::Errno(13);
 const BOTH_MAY_SERVE: &str = "Without a lease, the sender and this host may both serve";
 pub(super) const CANNOT_SERVE: &str = "This host cannot serve; another one takes over if it can";
 pub(super) const USE_THE_UNIT: &str =
@@ -20,25 +22,34 @@ impl From<&NotReady> for Words {
         let name = match why {
             NotReady::Opening(_) => return info(Name::Opening, why.to_string()),
             NotReady::NoAddress(_) => Name::NoAddress,
-            NotReady::NoInterface(_) => Name::NoInterface,
+            NotReady::NoInterface(_) | NotReady::NoNetwork(_) => Name::NoInterface,
             NotReady::NoCarrier(_) => Name::NoCarrier,
             NotReady::NoSource(..) => Name::NoSource,
             NotReady::Failed(..) => Name::PortFailed,
         };
-        error(name, why.to_string(), CANNOT_SERVE, repair_interface(why))
+        error(name, why.to_string(), CANNOT_SERVE, why.remedy())
     }
 }
 
-pub(super) fn repair_interface(why: &NotReady) -> &'static str {
-    match why {
-        NotReady::NoAddress(_) => "Give the host that address, or correct `address` in the file",
-        NotReady::NoInterface(_) => "Compare `interface` in the file with `ip link`",
-        NotReady::NoCarrier(_) => "Check the cable, the switch port and `ip link`",
-        NotReady::NoSource(..) => {
-            "Give the interface an address of its own; IPv6 needs a link-local address"
+impl NotReady {
+    /// What an operator can do about it.
+    pub(crate) fn remedy(&self) -> &'static str {
+        match self {
+            Self::NoAddress(_) => "Give the host that address, or correct `address` in the file",
+            Self::NoInterface(_) => {
+                "Bring the interface back, or compare `interface` in the file with `ip link`"
+            }
+            Self::NoNetwork(_) => {
+                "Give the card of that network its address, or write `interface` for the address \
+                 in the file"
+            }
+            Self::NoCarrier(_) => "Check the cable, the switch port and `ip link`",
+            Self::NoSource(..) => {
+                "Give the interface an address of its own; IPv6 needs a link-local address"
+            }
+            Self::Failed(_, EPERM | EACCES) => USE_THE_UNIT,
+            Self::Opening(_) | Self::Failed(..) => "If this lasts, run `vipctl doctor`",
         }
-        NotReady::Opening(_) => "If this lasts, run `vipctl doctor`",
-        NotReady::Failed(..) => USE_THE_UNIT,
     }
 }
 
@@ -268,8 +279,6 @@ fn interface_name(link: Option<&Link>) -> &str {
 
 /// What to do if the kernel refuses to add an address.
 fn repair_address(ip: IpAddr, link: Option<&Link>, why: Failure) -> String {
-    const EPERM: Failure = Failure::Errno(1);
-    const EACCES: Failure = Failure::Errno(13);
     match (why, link) {
         (EPERM, _) => USE_THE_UNIT.to_owned(),
         // With slashes, the name of the interface may contain a dot.
@@ -348,7 +357,6 @@ impl From<Address<'_>> for Words {
 /// A route or a policy rule, written as for `ip`.
 pub(crate) enum Route<'a> {
     Refused(&'a str, Failure),
-    NoInterface { route: &'a str, interface: &'a str },
     Restored(&'a str),
     Contended(&'a str),
     Arrived(&'a str),
@@ -372,12 +380,6 @@ impl From<Route<'_>> for Words {
                 } else {
                     "Compare its gateway and its interface in the configuration with `ip route`"
                 },
-            ),
-            Route::NoInterface { route, interface } => error(
-                Name::RouteRefused,
-                format!("{route} cannot be added: there is no interface {interface}"),
-                NO_ANSWER,
-                "Create the interface, or correct the file",
             ),
             Route::Restored(route) => warn(
                 Name::RouteRestored,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::config;
 use crate::types::{GroupId, IfIndex, Instant};
 
-use super::super::event::{Action, Link};
+use super::super::event::Action;
 use super::super::group::Group;
 use super::super::host::Host;
 use super::super::message;
@@ -35,7 +35,9 @@ struct Planned {
 impl Routing {
     /// Requests the needed routes and rules if they have changed.
     pub(crate) fn update(&mut self, host: &Host, touched: &GroupRange, out: &mut Vec<Action>) {
-        let concerned = |(id, group): (&GroupId, &Group)| has_any(group) || self.on.contains(id);
+        let concerned = |(id, group): (&GroupId, &Group)| {
+            has_any(host, group) && group.addresses.wanted() || self.on.contains(id)
+        };
         let first = self.wanted.is_none();
         if host.links.is_resyncing()
             || !(first || host.groups().range(within(touched)).any(concerned))
@@ -45,7 +47,7 @@ impl Routing {
         let mut wanted = Wanted::new();
         for (id, group) in host.groups() {
             let addresses = &group.addresses;
-            if !addresses.wanted() || !has_any(group) {
+            if !addresses.wanted() || !has_any(host, group) {
                 self.on.remove(id);
             } else if addresses.settled() {
                 self.on.insert(*id);
@@ -55,8 +57,9 @@ impl Routing {
                 return;
             }
             if self.on.contains(id) {
-                let routes = group.config.routes.iter().filter(|r| source_is_here(group, r));
-                let here = routes.filter_map(|route| route_entry(host, group, route));
+                let routes = host.interfaces.routes(*id).iter();
+                let routes = routes.filter(|(route, _)| source_is_here(group, route));
+                let here = routes.filter_map(|(route, index)| route_entry(route, *index));
                 let here = here.chain(group.config.rules.iter().map(Entry::of_rule));
                 wanted.extend(here.map(|entry| (entry, group.config.restore_limit)));
             }
@@ -137,13 +140,8 @@ impl Routing {
     /// The problems with a group's routes and rules.
     pub(crate) fn conditions(&self, host: &Host, group: &Group) -> Vec<Condition> {
         let since = |entry: &Entry| self.since.get(entry).copied().unwrap_or(group.since());
-        let is_on = self.on.contains(&group.id);
         let bad = |planned: Planned| {
-            let Some(entry) = planned.entry else {
-                let interface = &planned.interface.unwrap_or_default();
-                let fact = message::Route::NoInterface { route: &planned.words, interface };
-                return is_on.then(|| Condition::new(group.since(), fact));
-            };
+            let entry = planned.entry?;
             let entry_state = self.report.state(&entry)?;
             let fact = match entry_state.trouble? {
                 Trouble::Refused(why) => message::Route::Refused(&planned.words, why),
@@ -178,30 +176,18 @@ fn owner(host: &Host, entry: &Entry) -> (Option<String>, String) {
     }
 }
 
-/// The outgoing interface of a route, if it has one.
-fn link_of<'a>(host: &'a Host, group: &Group, route: &config::Route) -> Option<&'a Link> {
-    match &route.interface {
-        _ if !route.kind.is_unicast() => None,
-        Some(name) => host.links.named(name),
-        None => host.interface(group).ok(),
-    }
-}
-
-fn route_entry(host: &Host, group: &Group, route: &config::Route) -> Option<Entry> {
-    if !route.kind.is_unicast() {
-        return Some(Entry::of_route(route, IfIndex(0)));
-    }
-    let link = link_of(host, group, route).filter(|link| link.index != IfIndex(0))?;
-    Some(Entry::of_route(route, link.index))
+/// `None` while the interface of a route is missing. The host does not serve then.
+fn route_entry(route: &config::Route, index: IfIndex) -> Option<Entry> {
+    (!route.kind.is_unicast() || index != IfIndex(0)).then(|| Entry::of_route(route, index))
 }
 
 fn planned(host: &Host, group: &Group) -> Vec<Planned> {
-    let routes = group.config.routes.iter().map(|route| {
-        let name = link_of(host, group, route).map(|link| link.name.to_string());
+    let routes = host.interfaces.routes(group.id).iter().map(|(route, index)| {
+        let name = host.links.get(*index).map(|link| link.name.to_string());
         Planned {
             words: format!("route {route}"),
             interface: name.or_else(|| route.interface.clone()),
-            entry: route_entry(host, group, route),
+            entry: route_entry(route, *index),
         }
     });
     let rules = group.config.rules.iter().map(|rule| Planned {
@@ -212,8 +198,8 @@ fn planned(host: &Host, group: &Group) -> Vec<Planned> {
     routes.chain(rules).collect()
 }
 
-fn has_any(group: &Group) -> bool {
-    !group.config.routes.is_empty() || !group.config.rules.is_empty()
+fn has_any(host: &Host, group: &Group) -> bool {
+    !host.interfaces.routes(group.id).is_empty() || !group.config.rules.is_empty()
 }
 
 /// The kernel refuses a route before it has the source address.

@@ -27,6 +27,8 @@ const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MTU: u16 = 4;
 const IFLA_OPERSTATE: u16 = 16;
+const IFLA_PROP_LIST: u16 = 52;
+const IFLA_ALT_IFNAME: u16 = 53;
 /// `linux/if_addr.h`.
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
@@ -94,9 +96,14 @@ fn link(payload: &[u8]) -> Option<Link> {
         return None;
     }
     let (mut name, mut mtu, mut mac, mut operational) = (None, None, Mac::default(), true);
+    let mut altnames = Vec::new();
     for (kind, value) in attributes(payload.get(16..)?) {
         match kind {
             IFLA_IFNAME => name = string(value),
+            IFLA_PROP_LIST => {
+                let names = attributes(value).filter(|(kind, _)| *kind == IFLA_ALT_IFNAME);
+                altnames.extend(names.filter_map(|(_, name)| string(name)));
+            }
             IFLA_MTU => mtu = u32_value(value),
             IFLA_ADDRESS => mac = value.try_into().map_or(Mac::default(), Mac),
             IFLA_OPERSTATE => operational = OPERATIONAL.iter().any(|state| value == [*state]),
@@ -106,6 +113,7 @@ fn link(payload: &[u8]) -> Option<Link> {
     Some(Link {
         index: IfIndex(header.index),
         name: name?,
+        altnames,
         mac,
         up: operational && header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
         has_arp: mac != Mac::default() && !header.flags.contains(LinkFlags::Noarp),
@@ -147,6 +155,7 @@ mod tests {
 
     use proptest::prelude::*;
 
+    use super::super::attributes::Bytes;
     use super::*;
 
     /// A message of `kind`, with a header of 16 or 8 bytes and attributes.
@@ -208,6 +217,16 @@ mod tests {
             assert_eq!(link.up, expected, "flags {flags:#x} state {state:?}");
             assert_eq!((&*link.name, link.mtu, link.mac), ("eth0", 1500, Mac([2; 6])));
         }
+    }
+
+    #[test]
+    fn a_link_has_its_alternative_names() {
+        let names = Bytes::default().text(IFLA_ALT_IFNAME, "enp4s0").text(IFLA_ALT_IFNAME, "lan");
+        let mut attributes = NAMED.to_vec();
+        attributes.push((IFLA_PROP_LIST | 1 << 15, &names.0));
+        let event = only(&message(RTM_NEWLINK, &link_header(0, UP), &attributes));
+        let Some(Event::Link(link)) = event else { panic!("no link") };
+        assert_eq!(link.altnames, ["enp4s0".into(), "lan".into()]);
     }
 
     #[test]
@@ -278,7 +297,7 @@ mod tests {
             kind in prop::sample::select(vec![16u16, 20]),
             header in prop::collection::vec(any::<u8>(), 16),
             attributes in prop::collection::vec(
-                (0u16..20, prop::collection::vec(any::<u8>(), 0..20)), 0..6),
+                (0u16..60, prop::collection::vec(any::<u8>(), 0..20)), 0..6),
         ) {
             let attributes: Vec<_> = attributes.iter().map(|(k, v)| (*k, &v[..])).collect();
             prop_assert_eq!(messages(&message(kind, &header, &attributes)).count(), 1);
