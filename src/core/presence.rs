@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Config;
@@ -53,6 +54,8 @@ pub(crate) struct Peer {
     pub(crate) reachable: Option<(bool, Instant)>,
     /// The time of its last answer.
     pub(crate) answered: Option<Instant>,
+    /// Whether a message of its vipd has arrived since the start.
+    has_sent: bool,
     mac: Option<Mac>,
     probed_at: Option<Instant>,
     unanswered: u8,
@@ -84,6 +87,7 @@ impl Peer {
             last_advert: None,
             reachable: None,
             answered: None,
+            has_sent: false,
             mac: None,
             probed_at: None,
             unanswered: 0,
@@ -260,6 +264,26 @@ fn awaits_sources(host: &Host, now: Instant) -> bool {
     host.config().has_channel() && starts.any(|start| now < start + REPORT_TIME)
 }
 
+/// A message of another voter has arrived.
+pub(super) fn record_message(host: &mut Host, from: VoterIx) {
+    let config = Arc::clone(host.config());
+    let Some(node) = config.nodes.get(from.index()) else { return };
+    if let Some(peer) = host.peers.iter_mut().find(|peer| peer.ip == node.address) {
+        peer.has_sent = true;
+    }
+}
+
+/// Whether no peer has been heard, although one should have been. A Backup sends no adverts, so
+/// without messages between the nodes only a peer that is probed can be missed.
+pub(super) fn is_none_heard(host: &Host) -> bool {
+    let is_heard =
+        |p: &Peer| p.has_sent || p.last_advert.is_some() || matches!(p.reachable, Some((true, _)));
+    let is_expected = |p: &Peer| {
+        p.probed_at.is_some() || (p.kind == PeerKind::Node && host.config().has_channel())
+    };
+    host.peers.iter().any(is_expected) && !host.peers.iter().any(is_heard)
+}
+
 /// Whether the reachability of the peers is up to date: only a holder probes them.
 pub(super) fn is_probing(host: &Host) -> bool {
     host.groups().values().any(Group::is_active)
@@ -324,7 +348,6 @@ pub(super) fn merge(old: Vec<Peer>, mut new: Vec<Peer>) -> Vec<Peer> {
 #[cfg(test)]
 mod tests {
     use std::fmt::Write as _;
-    use std::sync::Arc;
 
     use crate::config;
     use crate::core::event::{Event, KernelAddress, Link, Resume, Secrets};

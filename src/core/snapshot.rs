@@ -148,11 +148,9 @@ impl View<'_> {
                 conditions.push(Condition::new(since, fact));
             }
         }
-        let heard = |p: &Peer| p.last_advert.is_some() || matches!(p.reachable, Some((true, _)));
         if let Some(since) = active
             && now >= since + UNHEARD_GRACE
-            && !self.host.peers.is_empty()
-            && !self.host.peers.iter().any(heard)
+            && presence::is_none_heard(self.host)
         {
             conditions.push(Condition::new(since, Neighbour::NoneHeard));
         }
