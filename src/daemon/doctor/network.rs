@@ -1,5 +1,6 @@
 //! Tests whether VRRP and the messages of the voters get through, as seen from this host.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
@@ -7,11 +8,12 @@ use nix::ifaddrs::getifaddrs;
 use nix::net::if_::if_nametoindex;
 
 use super::{Diagnosis, Verdict};
-use crate::config::{Config, Member};
+use crate::config::{Config, Group, Member};
 use crate::core::message::Name;
 use crate::core::status::{PeerStatus, Role, Status, VoterStatus};
 use crate::io::adverts::{self, Advertiser};
 use crate::io::firewall::{self, Traffic};
+use crate::types::{VrId, is_link_local};
 
 /// How long to listen for other routers: keepalived advertises once a second.
 const LISTEN: Duration = Duration::from_millis(2500);
@@ -23,6 +25,8 @@ pub(super) struct Facts {
     pub(super) addresses: Vec<IpAddr>,
     /// The routers that advertise on the interfaces of the groups.
     pub(super) advertisers: Vec<Advertiser>,
+    /// The groups that advertise on another interface than the one with this host's address.
+    pub(super) on_other_network: Vec<String>,
     /// The nodes whose traffic the firewall of this host drops.
     pub(super) dropped: Vec<(String, Traffic)>,
     /// Whether the firewall could not be tested completely.
@@ -57,13 +61,25 @@ pub(super) fn gather(config: &Config, here: Member) -> Facts {
             facts.trouble = Some(error.to_string());
         }
     }
-    let mut names: Vec<String> = config.groups.iter().filter_map(|g| g.interface.clone()).collect();
-    names.extend(carrying);
-    names.sort_unstable();
-    names.dedup();
-    let listeners = names.into_iter().filter_map(|name| if_nametoindex(name.as_str()).ok());
-    let listeners: Vec<_> =
-        listeners.map(|index| std::thread::spawn(move || adverts::listen(index, LISTEN))).collect();
+    // The same number on another interface is another virtual router.
+    let mut vrids: BTreeMap<u32, Vec<VrId>> = BTreeMap::new();
+    for group in &config.groups {
+        let name = group.interface.as_deref().or(carrying.as_deref());
+        if let Some(index) = name.and_then(|name| if_nametoindex(name).ok()) {
+            vrids.entry(index).or_default().push(group.vrid);
+            if carrying.as_deref().is_none_or(|name| if_nametoindex(name) != Ok(index)) {
+                facts.on_other_network.push(group.name.clone());
+            }
+        }
+    }
+    let listen = |(index, vrids): (u32, Vec<VrId>)| {
+        std::thread::spawn(move || {
+            let mut heard = adverts::listen(index, LISTEN)?;
+            heard.retain(|router| vrids.contains(&router.vrid));
+            std::io::Result::Ok(heard)
+        })
+    };
+    let listeners: Vec<_> = vrids.into_iter().map(listen).collect();
     for listener in listeners {
         match listener.join() {
             Ok(Ok(heard)) => facts.advertisers.extend(heard),
@@ -116,7 +132,12 @@ pub(super) fn evaluate(
                 .fix(fix)
         });
     }
-    results.extend(firewall_results(config, facts, status));
+    let rewritten = rewritten_adverts(config, facts);
+    // A rule that rewrites adverts also catches the packets that test the firewall.
+    if rewritten.is_empty() {
+        results.extend(firewall_results(config, facts, status));
+    }
+    results.extend(rewritten);
     results.extend(foreign_routers(config, here, facts, status));
     match status {
         Some(status) => {
@@ -192,6 +213,53 @@ fn firewall_results(config: &Config, facts: &Facts, status: Option<&Status>) -> 
     results
 }
 
+/// Whether `ip` is a virtual address. Another router may advertise from a link-local one.
+fn is_virtual(config: &Config, ip: IpAddr) -> bool {
+    !is_link_local(ip) && config.groups.iter().flat_map(|g| &g.addresses).any(|a| a.ip == ip)
+}
+
+/// Reports adverts whose source is a virtual address, from which vipd never sends.
+fn rewritten_adverts(config: &Config, facts: &Facts) -> Vec<Diagnosis> {
+    let rewritten = facts.advertisers.iter().filter(|router| is_virtual(config, router.from));
+    let result = |router: &Advertiser| {
+        let (vrid, from) = (router.vrid, router.from);
+        let way = if router.is_here { "leave this host" } else { "arrive" };
+        let text = format!(
+            "adverts of virtual router {vrid} {way} with the virtual address {from} as their \
+             source, which vipd never uses for them"
+        );
+        Diagnosis::bad("network", text).fix(
+            "look for a rule of source NAT on the sender (`nft list ruleset`, `iptables -t nat \
+             -S`), and leave the hosts' own addresses out of it",
+        )
+    };
+    rewritten.map(result).collect()
+}
+
+/// The result for adverts from an address that belongs to no known node or router.
+fn unknown_sender(group: &Group, from: IpAddr, are_nodes_known: bool) -> Diagnosis {
+    let (name, vrid) = (&group.name, group.vrid);
+    if !are_nodes_known {
+        let text = format!(
+            "{from} advertises virtual router {vrid} of group {name}. The file does not show \
+             whether that is one of its nodes"
+        );
+        let fix =
+            format!("if no node has {from}, give group {name} a `vrid` that nobody else uses");
+        return Diagnosis::new("vrid", Verdict::Warning, text).fix(fix);
+    }
+    let text = format!(
+        "{from}, which is not in the file, also advertises virtual router {vrid} of group {name}"
+    );
+    Diagnosis::bad("vrid", text).fix(use_another_vrid(name))
+}
+
+fn use_another_vrid(group: &str) -> String {
+    format!(
+        "give group {group} a `vrid` that nobody else uses, or stop the other program (keepalived?)"
+    )
+}
+
 /// Reports routers that advertise the virtual routers of this file, and should not.
 fn foreign_routers(
     config: &Config,
@@ -205,6 +273,9 @@ fn foreign_routers(
         let now = status.and_then(|s| s.groups.iter().find(|g| g.name == *name));
         for router in facts.advertisers.iter().filter(|router| router.vrid == vrid) {
             let from = router.from;
+            if is_virtual(config, from) {
+                continue;
+            }
             let node = config.nodes.iter().position(|n| {
                 n.address == from
                     || n.paths.contains(&from)
@@ -234,27 +305,25 @@ fn foreign_routers(
             let holder = now.and_then(|g| g.active.as_deref());
             let sender = node.map(|node| config.nodes[node].name.as_str());
             // Any node may have this link-local address.
-            let is_link_local = matches!(from, IpAddr::V6(ip) if ip.is_unicast_link_local());
             if is_router
-                || is_link_local
+                || is_link_local(from)
                 || (sender.is_some() && holder.is_none_or(|h| Some(h) == sender))
             {
                 continue;
             }
-            let text = match sender {
-                Some(node) => format!(
-                    "{node} advertises virtual router {vrid} although {} holds group {name}: another \
-                     program on {node} uses the same number",
-                    holder.unwrap_or("nobody")
-                ),
-                None => format!(
-                    "{from}, which is not in the file, also advertises virtual router {vrid} of group \
-                     {name}"
-                ),
+            let Some(node) = sender else {
+                // On another network, only their messages tell from where the nodes advertise.
+                let is_told = status.is_some() && config.has_channel();
+                let are_nodes_known = is_told || !facts.on_other_network.contains(name);
+                results.push(unknown_sender(group, from, are_nodes_known));
+                continue;
             };
-            results.push(Diagnosis::bad("vrid", text).fix(format!(
-                "give group {name} a `vrid` that nobody else uses, or stop the other program (keepalived?)"
-            )));
+            let text = format!(
+                "{node} advertises virtual router {vrid} although {} holds group {name}: another \
+                 program on {node} uses the same number",
+                holder.unwrap_or("nobody")
+            );
+            results.push(Diagnosis::bad("vrid", text).fix(use_another_vrid(name)));
         }
     }
     results
@@ -301,7 +370,7 @@ mod tests {
     use crate::api::condition;
     use crate::config::parse;
     use crate::core::status::{Severity, VotingStatus};
-    use crate::types::{Priority, VrId};
+    use crate::types::Priority;
 
     const FILE: &str = "
         [cluster]\nname = \"lb\"\nsecret = \"/s\"
@@ -388,6 +457,24 @@ mod tests {
             let found = wrong(&facts, Some(&status()));
             assert!(found.len() == 1 && found[0].contains(expected), "{expected}: {found:?}");
         }
+    }
+
+    #[test]
+    fn adverts_from_a_virtual_address_blame_neither_the_firewall_nor_another_router() {
+        for is_here in [false, true] {
+            let advertisers = vec![advert("192.168.34.85", is_here)];
+            let dropped = vec![("hap2".to_owned(), Traffic::Vrrp)];
+            let found = wrong(&Facts { advertisers, dropped, ..healthy() }, Some(&status()));
+            assert!(found.len() == 1 && found[0].contains("as their source"), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_sender_that_may_be_a_node_on_a_second_network_is_not_called_foreign() {
+        let advertisers = vec![advert("10.20.0.133", false)];
+        let facts = Facts { advertisers, on_other_network: vec!["postgres".into()], ..healthy() };
+        assert!(wrong(&facts, None)[0].contains("whether that is one of its nodes"));
+        assert!(wrong(&facts, Some(&status()))[0].contains("which is not in the file"));
     }
 
     #[test]

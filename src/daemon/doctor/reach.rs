@@ -35,7 +35,7 @@ async fn files(config: &Config, status: &Status) -> Vec<Diagnosis> {
              not reach it"
         );
         let fix =
-            format!("let TCP port {port} from the other hosts pass in the firewall of {name}");
+            format!("check that TCP port {port} may pass the firewalls of this host and of {name}");
         Some(Diagnosis::bad("firewall", text).fix(fix))
     };
     join_all(others.map(|voter| test(&voter.name))).await.into_iter().flatten().collect()
@@ -70,8 +70,15 @@ async fn clients(config: &Config, status: &Status) -> Vec<Diagnosis> {
         // A port that the proxy opens only to its own host is not for clients.
         accepts(&status.node).await?;
         let text = format!("this host cannot connect to {at}, which {holder} serves: {why}");
-        let fix = format!("let clients reach TCP port {} in the firewall of {holder}", at.port());
-        Some(Diagnosis::bad("firewall", text).fix(fix))
+        // Silence does not show where packets are lost.
+        let fix = format!(
+            "find out with `ping {}` from here and from a client whether the network carries it: \
+             cable, switch port and VLAN of both hosts. If it does, check that TCP port {} may \
+             pass the firewall of {holder}",
+            at.ip(),
+            at.port()
+        );
+        Some(Diagnosis::bad("network", text).fix(fix))
     };
     join_all(served.map(test)).await.into_iter().flatten().collect()
 }
