@@ -13,7 +13,8 @@ use vipd::config;
 use vipd::import::{self, Import, ImportError, Source};
 use vipd::io::secret;
 
-use super::{Failure, cannot_write, give_to_daemon, init, json, print, stdout_color};
+use super::init::own;
+use super::{Failure, cannot_write, give_to_daemon, json, print, stdout_color};
 
 pub(super) fn import(common: &Common, args: &ImportArgs) -> Result<u8, Failure> {
     let file = args.dir.join("vipd.toml");
@@ -32,9 +33,14 @@ pub(super) fn import(common: &Common, args: &ImportArgs) -> Result<u8, Failure> 
     let dir = std::path::absolute(&args.dir).map_err(|e| Failure::Other(e.to_string()))?;
     let dir_text = dir.display().to_string();
     let made = match import::import(&sources, &dir_text, &included) {
-        Err(ImportError::UnknownAddresses(hosts)) => {
+        Err(ImportError::UnknownAddresses(mut hosts)) => {
+            // This host comes last, because its address depends on those of the others.
+            let me = cli::host_name().unwrap_or_default();
+            hosts.sort_by_key(|(host, _)| *host == me);
             for (host, near) in hosts {
-                let address = find_address(&host, near)?;
+                let others: Vec<_> = sources.iter().filter_map(|source| source.address).collect();
+                let own = (host == me).then(|| own::address_for(near, &others)).flatten();
+                let address = own.map_or_else(|| resolve(&host), Ok)?;
                 let of = sources.iter_mut().filter(|source| source.host == host);
                 of.for_each(|source| source.address = Some(address));
             }
@@ -89,12 +95,8 @@ fn host_of(path: &Path) -> Result<String, Failure> {
     })
 }
 
-/// Finds the address of a host; for this host, the one in the network of `near`.
-fn find_address(host: &str, near: Option<IpAddr>) -> Result<IpAddr, Failure> {
-    let is_here = cli::host_name().is_ok_and(|name| name == host);
-    if let Some(own) = near.filter(|_| is_here).and_then(|near| init::own(near).ok()) {
-        return Ok(own.ip);
-    }
+/// Finds the address of a host by its name.
+fn resolve(host: &str) -> Result<IpAddr, Failure> {
     let all = (host, 0).to_socket_addrs().into_iter().flatten().map(|at| at.ip());
     // Debian resolves a host's own name to 127.0.1.1.
     all.into_iter().find(|ip| !ip.is_loopback()).ok_or_else(|| {

@@ -1,5 +1,8 @@
 //! `vipctl init`: writes the first configuration and its key.
 
+#[path = "init/own.rs"]
+pub(super) mod own;
+
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -8,35 +11,16 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::ifaddrs::getifaddrs;
 use vipd::cli::{self, Common, InitArgs, exit};
 use vipd::config;
 use vipd::daemon::doctor;
 use vipd::io::{adverts, secret};
 
+use self::own::Own;
 use super::{Failure, cannot, cannot_write, give_to_daemon, print, runtime, stdout_color};
 
 /// How long to listen for existing virtual routers.
 const LISTEN: Duration = Duration::from_millis(1200);
-
-/// An address of this host, with its interface and network.
-pub(super) struct Own {
-    interface: String,
-    pub(super) ip: IpAddr,
-    prefix: u32,
-}
-
-impl Own {
-    fn has(&self, other: IpAddr) -> bool {
-        let bits = |ip: IpAddr| match ip {
-            IpAddr::V4(ip) => (u128::from(u32::from(ip)), 32),
-            IpAddr::V6(ip) => (u128::from(ip), 128),
-        };
-        let ((own, width), (other, same)) = (bits(self.ip), bits(other));
-        let rest = width - self.prefix.min(width);
-        width == same && own.checked_shr(rest) == other.checked_shr(rest)
-    }
-}
 
 /// Writes the file and the key on this host, and prints the commands for the other hosts.
 pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
@@ -58,19 +42,22 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
         None => cli::virtual_address(&ask("Address that clients connect to:")?)
             .map_err(Failure::Usage)?,
     };
-    let own = own(address)?;
+    let mine = own::all()?;
+    let clients = own::for_clients(&mine, address)?;
     let me = cli::host_name().map_err(|e| Failure::Other(e.to_string()))?;
     let mut hosts = args.hosts.clone();
     if hosts.is_empty() {
         let question = "The other hosts, as NAME or NAME=ADDRESS, separated by spaces:";
         hosts = ask(question)?.split_whitespace().map(str::to_owned).collect();
     }
-    let hosts = hosts.iter().map(|h| other_host(h, &me, &own)).collect::<Result<Vec<_>, _>>()?;
-    let mut all = vec![(me.clone(), own.ip)];
-    all.extend(hosts.into_iter().filter(|(name, _)| *name != me));
+    let hosts = hosts.iter().filter(|host| **host != me).map(|h| other_host(h, clients, &mine));
+    let mut all = hosts.collect::<Result<Vec<_>, _>>()?;
+    let own = node_address(&all, &me, clients, &mine)?;
+    all.retain(|(name, _)| *name != me);
+    all.push((me.clone(), own.ip));
     // The order decides which node is preferred, so it must not depend on the host that runs this.
     all.sort();
-    let mut text = text(args, address, &own, &all);
+    let mut text = text(args, (address, clients.prefix), own, &all);
     text += &proxy_check(&text)?;
     let name = file.display().to_string();
     let warnings = match config::parse(&text) {
@@ -89,6 +76,14 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     } else {
         writeln!(out, "wrote {name} and {key}\n")
     };
+    if own.interface != clients.interface {
+        let _ = writeln!(
+            out,
+            "The hosts talk to each other on {}, and clients come on {}. Each host puts {address} \
+             on the card that has an address in its network.\n",
+            own.interface, clients.interface
+        );
+    }
     out += &next_steps(&args.dir, &all, &me);
     print(out.as_bytes())?;
     Ok(exit::OK)
@@ -109,40 +104,43 @@ fn ask(question: &str) -> Result<String, Failure> {
     Ok(answer.trim().to_owned())
 }
 
-/// Finds this host's address in the network of the virtual address.
-pub(super) fn own(address: IpAddr) -> Result<Own, Failure> {
-    let all = getifaddrs().map_err(|e| cannot("list the addresses of this host", &e.into()))?;
-    let own = all.filter_map(|a| {
-        let ip_of = |address: nix::sys::socket::SockaddrStorage| {
-            let four = address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
-            four.or_else(|| address.as_sockaddr_in6().map(|a| IpAddr::V6(a.ip())))
-        };
-        let (ip, mask) = (ip_of(a.address?)?, ip_of(a.netmask?)?);
-        let prefix = match mask {
-            IpAddr::V4(mask) => u32::from(mask).leading_ones(),
-            IpAddr::V6(mask) => u128::from(mask).leading_ones(),
-        };
-        Some(Own { interface: a.interface_name, ip, prefix })
-    });
-    let (same, others): (Vec<_>, Vec<_>) = own.partition(|own| own.ip == address);
-    let near = others.into_iter().find(|own| !own.ip.is_loopback() && own.has(address));
-    near.ok_or_else(|| {
-        Failure::Other(if same.is_empty() {
-            format!(
-                "no interface of this host is in the network of {address}. Choose an address in a \
-                 network that `ip address` shows, or give this host an address there"
-            )
-        } else {
-            format!(
-                "{address} is the address of this host itself. Clients need another one, which \
-                 can move between the hosts: a free address of the same network"
-            )
-        })
-    })
+/// The address of this host for the file: the given one, or the one in the network of the others.
+fn node_address<'a>(
+    hosts: &[(String, IpAddr)],
+    me: &str,
+    clients: &'a Own,
+    mine: &'a [Own],
+) -> Result<&'a Own, Failure> {
+    if let Some((_, given)) = hosts.iter().find(|(name, _)| name == me) {
+        return mine.iter().find(|own| own.ip == *given).ok_or_else(|| {
+            Failure::Usage(format!(
+                "this host does not have {given}. Correct it, or leave {me} out"
+            ))
+        });
+    }
+    let others: Vec<_> = hosts.iter().map(|(_, ip)| *ip).collect();
+    if others.iter().all(|ip| clients.has(*ip)) {
+        return Ok(clients);
+    }
+    if let Some(own) = own::beside(mine, &others) {
+        return Ok(own);
+    }
+    // Hosts in no network of this one are behind a router.
+    let near = |ip: &IpAddr| mine.iter().find(|own| own.has(*ip));
+    let mut near = others.iter().filter_map(|ip| Some((ip, near(ip)?)));
+    let Some((first, own)) = near.next() else { return Ok(clients) };
+    match near.find(|(ip, _)| !own.has(**ip)) {
+        None => Ok(own),
+        Some((second, other)) => Err(Failure::Usage(format!(
+            "{first} is in the network of {}, but {second} in another one, on {}. Write each host \
+             as NAME=ADDRESS, with addresses of one network",
+            own.interface, other.interface
+        ))),
+    }
 }
 
 /// Parses another host: its name, and its address if given. Otherwise the name is resolved.
-fn other_host(host: &str, me: &str, own: &Own) -> Result<(String, IpAddr), Failure> {
+fn other_host(host: &str, clients: &Own, mine: &[Own]) -> Result<(String, IpAddr), Failure> {
     if let Some((name, address)) = host.split_once('=') {
         let address = address.parse();
         let address = address.map_err(|_| {
@@ -153,21 +151,24 @@ fn other_host(host: &str, me: &str, own: &Own) -> Result<(String, IpAddr), Failu
         })?;
         return Ok((name.to_owned(), address));
     }
-    if host == me {
-        return Ok((me.to_owned(), own.ip));
-    }
     let all = (host, 0).to_socket_addrs().map(|all| all.map(|a| a.ip()).collect::<Vec<_>>());
-    let near = all.unwrap_or_default().into_iter().find(|ip| own.has(*ip));
+    let all = all.unwrap_or_default();
+    let in_network = |own: &Own| all.iter().copied().find(|ip| own.has(*ip));
+    let near = in_network(clients).or_else(|| mine.iter().find_map(in_network));
     let near = near.ok_or_else(|| {
         Failure::Usage(format!(
-            "{host} has no address in the network of {}. Write {host}=ADDRESS",
-            own.ip
+            "{host} has no address in a network of this host. Write {host}=ADDRESS"
         ))
     })?;
     Ok((host.to_owned(), near))
 }
 
-fn text(args: &InitArgs, address: IpAddr, own: &Own, hosts: &[(String, IpAddr)]) -> String {
+fn text(
+    args: &InitArgs,
+    (address, prefix): (IpAddr, u8),
+    own: &Own,
+    hosts: &[(String, IpAddr)],
+) -> String {
     let InitArgs { cluster, group, dir, .. } = args;
     let mut text = format!(
         "# All hosts have the same file. `vipctl check` explains it.\n\
@@ -180,8 +181,7 @@ fn text(args: &InitArgs, address: IpAddr, own: &Own, hosts: &[(String, IpAddr)])
     let vrid = args.vrid.unwrap_or_else(|| free_vrid(address, own));
     let _ = writeln!(
         text,
-        "\n[[group]]\nname = \"{group}\"\nvrid = {vrid}\naddresses = [\"{address}/{}\"]",
-        own.prefix
+        "\n[[group]]\nname = \"{group}\"\nvrid = {vrid}\naddresses = [\"{address}/{prefix}\"]"
     );
     let unit = args.proxy.clone().or_else(|| {
         let dirs = ["/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"];
