@@ -142,7 +142,44 @@ fn a_host_that_keeps_keepalived_has_its_address_on_each_network() {
         let missing = if expected.is_empty() { vec![10] } else { vec![] };
         assert_eq!(lines(&made, Verdict::Error), missing, "{:?}", made.findings);
         // `dont_track_primary`
-        assert_eq!(lines(&made, Verdict::Note), [if expected.is_empty() { 13 } else { 14 }]);
+        let notes = if expected.is_empty() { vec![13, 10] } else { vec![14] };
+        assert_eq!(lines(&made, Verdict::Note), notes);
+    }
+}
+
+fn notes(made: &Import) -> String {
+    let notes = made.findings.iter().filter(|found| found.verdict == Verdict::Note);
+    notes.map(|found| found.text.as_str()).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn a_card_with_another_name_on_each_host_is_found_by_its_network() {
+    let file = |card: &str| {
+        let more = format!(
+            "virtual_ipaddress {{\n 10.20.0.85/24 dev {card}\n 10.30.0.85/24 dev eth2\n }}\n \
+             virtual_routes {{\n 10.9.0.0/16 via 10.20.0.1 dev {card}\n }}"
+        );
+        instance(100, &more)
+    };
+    let (made, config) = convert(&with_addresses([&file("eth1"), &file("enp4s0")]));
+    assert_eq!(config.groups[0].named_interfaces().collect::<Vec<_>>(), ["eth0", "eth2"]);
+    for part in ["10.20.0.85 is on eth1 or enp4s0", "route to 10.9.0.0/16 is on eth1 or enp4s0"] {
+        assert!(notes(&made).contains(part), "{}", notes(&made));
+    }
+}
+
+#[test]
+fn every_change_of_an_interface_is_named() {
+    let second = |line: &str| instance(100, &format!("virtual_ipaddress {{\n {line}\n }}"));
+    let plain = instance(100, "");
+    let rows = [
+        ([second("10.20.0.85/24"), second("10.20.0.85/24")], "10.20.0.85 on eth0"),
+        ([0, 1].map(|_| second("10.20.0.85/24 dev eth1 no_track")), "no_track"),
+        ([plain.clone(), plain.replace("eth0", "ens3")], "advertises on eth0 or ens3"),
+    ];
+    for ([first, second], part) in rows {
+        let (made, _) = convert(&with_addresses([&first, &second]));
+        assert!(notes(&made).contains(part), "{part}: {}", notes(&made));
     }
 }
 

@@ -627,17 +627,7 @@ impl Instance {
                 notes.converted(setting);
                 for line in &setting.block {
                     match route(line) {
-                        Some(route) => {
-                            if route.contains_key("via") && !route.contains_key("interface") {
-                                let text = format!(
-                                    "{}: uses the interface of the group. Add `interface` if the \
-                                     gateway is on another one",
-                                    line.words.join(" ")
-                                );
-                                notes.changed(&line.at, text);
-                            }
-                            self.routes.push(route);
-                        }
+                        Some(route) => self.routes.push(route),
                         None => notes.not_converted(
                             &line.at,
                             format!("{}: write it as an entry of `routes`", line.words.join(" ")),
@@ -681,6 +671,14 @@ impl Instance {
         notes.converted(setting);
         let advertised = setting.key() == "virtual_ipaddress";
         for line in &setting.block {
+            if line.words.iter().any(|word| word == "no_track") {
+                let text = format!(
+                    "{} no_track: vipd always watches the interface of an address. A host on which \
+                     it has no link gives up the group",
+                    line.key()
+                );
+                notes.changed(&line.at, text);
+            }
             match Address::new(line, advertised) {
                 Some(address) => self.addresses.push(address),
                 None => notes.not_converted(

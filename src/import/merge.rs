@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::checks_and_hooks::track_weight;
 use super::host::{Address, Host, Instance};
+use super::interfaces;
 use super::notes::Notes;
 
 /// A host, with its own address.
@@ -97,9 +98,6 @@ pub(super) fn merge(
     let (first, mut common) = present().next().map(|(node, member)| (node, member.clone()))?;
     for (node, member) in present().skip(1) {
         note_conflicts(&common, first, (node, member), notes);
-        if member.interface != common.interface {
-            common.interface = None;
-        }
         for address in &member.addresses {
             if !common.addresses.iter().any(|known| known.ip == address.ip) {
                 common.addresses.push(address.clone());
@@ -115,8 +113,8 @@ pub(super) fn merge(
             common.name, node.name
         );
         notes.changed(&common.at, text);
-        common.interface = None;
     }
+    interfaces::merge(hosts, members, &mut common, notes);
     check_unicast_network(hosts, members, &mut common, notes);
     let peers = unknown_peers(hosts, members, notes);
     let mut routers: BTreeMap<_, _> = peers.into_iter().map(|ip| (ip, None)).collect();

@@ -7,6 +7,7 @@
 
 mod checks_and_hooks;
 mod host;
+mod interfaces;
 mod merge;
 mod notes;
 mod probe;
