@@ -329,6 +329,22 @@ impl Host {
         self.set_ports("up")
     }
 
+    /// Unplugs the cable of one interface at the switch, or plugs it in again.
+    pub fn set_cable(&self, nic: &str, is_plugged: bool) -> Result {
+        let state = if is_plugged { "up" } else { "down" };
+        self.0.switch.ip(&format!("link set {} {state}\n", self.nic(nic)?.port))
+    }
+
+    /// Makes a deleted interface again, as [`Host::plug`] made it. It gets a new number.
+    pub fn plug_again(&self, nic: &str) -> Result {
+        self.connect(&self.nic(nic)?)
+    }
+
+    fn nic(&self, name: &str) -> Result<Nic> {
+        let nic = self.state().nics.iter().find(|nic| nic.name == name).cloned();
+        nic.ok_or_else(|| Error::Answer { what: name.to_owned(), text: "never plugged".into() })
+    }
+
     /// `ip link set eth0 down` on the host.
     pub fn link_down(&self) -> Result<Stamp> {
         self.ip("link set eth0 down\n")?;

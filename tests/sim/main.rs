@@ -30,6 +30,7 @@ mod kit;
 mod affinity;
 mod client_probe;
 mod cluster;
+mod interfaces;
 mod lease;
 mod traces;
 
