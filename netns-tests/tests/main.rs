@@ -48,6 +48,7 @@ mod restored_address;
 mod routes;
 mod safety_change;
 mod scale;
+mod second_network;
 mod service;
 mod service_fence;
 mod service_join;

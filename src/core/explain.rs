@@ -312,7 +312,9 @@ impl View<'_> {
         let last = own.filter(|_| state.holds).max_by_key(|h| h.at);
         state.rank = last.map(|h| group.ranks_against(h.from, h.priority).1);
         if !state.holds && state.against.is_empty() {
-            state.against.push("a Backup in plain VRRP does not report its state".to_owned());
+            let trouble = self.peer_health.trouble(now, state.node, &group.config.name);
+            let unknown = "a Backup in plain VRRP does not report its state";
+            state.against.push(trouble.map_or(unknown, |(why, _)| why).to_owned());
         }
     }
 }

@@ -36,7 +36,8 @@ use super::snapshot::View;
 use super::stale_sessions::StaleSessions;
 use super::status::Status;
 use super::{
-    EVERY_GROUP, GroupRange, MULTICAST_V4, MULTICAST_V6, moves, presence, range_of, within,
+    EVERY_GROUP, GroupRange, MULTICAST_V4, MULTICAST_V6, interfaces, moves, presence, range_of,
+    within,
 };
 
 /// Verdicts for one group in one step: at most it wins the lease and gives it up again at once.
@@ -386,6 +387,9 @@ impl Node {
         moves::probe_gaps(&mut self.host, now, out);
         self.holders.update(&self.host, &self.fencing, now, &touched, out);
         self.client_probe.follow_holders((&self.host, &self.holders), now, &touched, out);
+        if self.host.interfaces.take_news() {
+            self.peer_health.mark_changed();
+        }
         self.peer_health.save_proxy_failures(&mut self.host, now, &touched, out);
         self.routing.update(&self.host, &touched, out);
         self.kernel.reconcile(&mut self.host, now, &touched, out);
@@ -472,6 +476,7 @@ impl Node {
         all.extend(self.holders.moves(host, now));
         all.extend(self.fencing.turn_entry(host));
         all.extend(presence::source_entries(host));
+        all.extend(host.interfaces.entries());
         for to in host.others() {
             out.extend(
                 all.iter().map(|payload| Action::Send { to, entry: Entry::general(*payload) }),
@@ -563,6 +568,8 @@ impl Node {
         self.operator.receive(&mut self.host, now, from, message, out);
         self.peer_health.receive(&mut self.host, now, from, message);
         self.client_probe.receive(&self.host, now, from, message);
+        presence::record_message(&mut self.host, from);
+        interfaces::receive(&mut self.host, now, from, message);
         self.holders.receive(&self.host, &self.fencing, now, from, message, out);
         let file = self.safety.receive(&self.host, from, &message.head, out);
         if let Some((config, secrets)) = file.filter(|_| !self.is_ending()) {
@@ -587,6 +594,7 @@ impl Node {
             out.push(Action::Heartbeat { to: from });
         }
         self.client_probe.session_started(&self.host, now, from, out);
+        self.host.interfaces.repeat_report();
         self.operator.send_all(&self.host, now, from, out);
         self.holders.tell_unserved(&self.host, now, from, out);
     }

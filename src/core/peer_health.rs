@@ -346,6 +346,9 @@ fn trouble(
     if let Some(since) = group.history.unfit_since() {
         return Some((why::unfit_reason(group), since));
     }
+    if let Some(why) = group.not_ready().filter(|why| host.links.is_link_fault(why)) {
+        return Some((why.to_string(), group.since()));
+    }
     let proxy = group.proxy.as_ref().and_then(why::proxy_down);
     let not_ready = || group.not_ready().map(ToString::to_string);
     let lease = host.lease().filter(|_| group.is_leased() && !group.is_active());

@@ -28,7 +28,15 @@ fn second_address(host: usize) -> KernelAddress {
 }
 
 fn card(index: IfIndex, name: &str, up: bool) -> Link {
-    Link { index, name: name.into(), altnames: Vec::new(), mac: Mac([2; 6]), up, mtu: 1500 }
+    Link {
+        index,
+        name: name.into(),
+        altnames: Vec::new(),
+        mac: Mac([2; 6]),
+        up,
+        has_arp: true,
+        mtu: 1500,
+    }
 }
 
 /// Three hosts that have run for a while. All but `without` have the second card.

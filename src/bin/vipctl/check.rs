@@ -30,6 +30,7 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
         found.extend(more);
     }
     let mut others: Vec<_> = secret_files(&config, &args.file)?;
+    others.extend(interfaces(&config));
     others.extend(config.hooks.iter().filter_map(script));
     others.extend(devices(&config)?);
     others.extend(cut_times(&config)?);
@@ -116,6 +117,15 @@ fn secret_files(config: &config::Config, path: &Path) -> Result<Vec<Finding>, Fa
     let readable = file.and_then(|path| doctor::readable(path, rights));
     let all = doctor::secrets(config, rights).into_iter().chain(readable);
     Ok(all.filter(|look| look.verdict != Verdict::Good).map(diagnosed).collect())
+}
+
+/// Compares the file with the interfaces of this host, if it is one of the nodes.
+fn interfaces(config: &config::Config) -> impl Iterator<Item = Finding> {
+    let found = doctor::interfaces_before_start(config, &cli::host_name().unwrap_or_default());
+    found.into_iter().map(diagnosed).map(|finding| {
+        let verdict = finding.verdict.max(output::Verdict::Note);
+        Finding { verdict, ..finding }
+    })
 }
 
 /// Converts a result of `vipctl doctor`.

@@ -2,6 +2,7 @@
 //! It runs with the rights of the daemon, and sends real packets.
 
 mod host;
+mod interfaces;
 mod network;
 mod proxy_check;
 mod reach;
@@ -17,11 +18,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 pub use host::network as network_settings;
+pub use interfaces::before_start as interfaces_before_start;
 pub use proxy_check::{missing_check, untested_proxy};
 
 use crate::api::client::Client;
 use crate::api::output::{self, Finding};
-use crate::config::{Check, Config, Device, Effect, HookKind, Member, Probe, ProxyKind, Sessions};
+use crate::config::{
+    Check, Config, Device, Effect, Group, HookKind, Member, Probe, ProxyKind, Sessions,
+};
 use crate::core::status::Status;
 use crate::io::check::{ProbeError, Prober};
 use crate::io::fence::times::Times;
@@ -227,7 +231,8 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
     let devices = async { if votes_only { None } else { Some(devices(config, node).await) } };
     let (network, checks, units, devices) = tokio::join!(network, checks, units, devices);
     results.extend(network);
-    if node.is_some() {
+    if let Some(me) = node {
+        results.extend(interfaces::run_tests(config, me, host.status.is_some()));
         results.push(gate(host.gate_dir, config.needs_lease()));
         results.extend(host::run_tests(config, host.status));
         results.extend(untested_proxy(config).await);
@@ -326,7 +331,8 @@ fn units(config: &Config) -> impl Iterator<Item = &str> {
 /// is missing.
 pub(super) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
     let mut found = Vec::new();
-    let mut named: Vec<_> = config.groups.iter().filter_map(|g| g.interface.as_deref()).collect();
+    let mut named: Vec<_> = config.groups.iter().flat_map(Group::named_interfaces).collect();
+    named.sort_unstable();
     named.dedup();
     let is_missing = |name: &&str| nix::net::if_::if_nametoindex(*name).is_err();
     found.extend(named.into_iter().filter(is_missing).map(|name| format!("no interface {name}")));
