@@ -288,6 +288,8 @@ impl ProxySupervisor {
                 ProxyOrder::Start
             }
             (State::Running(_) | State::Starting, false) => ProxyOrder::Stop,
+            // While the host shuts down, only the answer to an order says that the proxy has ended.
+            (State::Stopping, false) if self.order.is_none() => ProxyOrder::Stop,
             (State::Running(_) | State::Starting, true) if self.must_restart => ProxyOrder::Kill,
             (
                 State::Unknown(_)

@@ -154,6 +154,19 @@ fn a_hung_proxy_is_killed_and_restarted_in_place() {
 }
 
 #[test]
+fn vipd_does_not_wait_for_a_proxy_that_a_shutdown_has_stopped() {
+    let mut proxy = proxy(3);
+    proxy.config.run = Run::Active;
+    proxy.handle_event(at(1), &ProxyEvent::Running { pid: 1 });
+    proxy.handle_event(at(2), &ProxyEvent::Stopping);
+    assert_eq!(proxy.next_order(at(2)), None);
+    proxy.set_wanted(false);
+    assert_eq!((proxy.next_order(at(2)), proxy.next_order(at(2))), (Some(ProxyOrder::Stop), None));
+    proxy.handle_event(at(2), &stopped());
+    assert!(proxy.is_settled() && proxy.failure_count() == 0);
+}
+
+#[test]
 fn a_proxy_that_cannot_be_stopped_makes_the_host_unfit() {
     let mut proxy = proxy(3);
     proxy.handle_event(at(1), &ProxyEvent::Running { pid: 1 });
