@@ -7,7 +7,8 @@
 //! A child has its own session; `/dev/null` or a pipe as standard input; default signal handling,
 //! scheduling and umask; no other descriptors; no systemd variables meant for vipd; no capabilities
 //! and no way to gain any. It gets SIGTERM when vipd dies. If vipd may change users, the child has
-//! another user; otherwise it has vipd's user without vipd's capabilities.
+//! another user; otherwise it has vipd's user without vipd's capabilities. It is root only if the
+//! configuration says so.
 //!
 //! Executing a program may block forever if its file system does not answer. Therefore a separate
 //! thread does it, and the child first closes vipd's descriptors: otherwise vipd or its next run
@@ -93,11 +94,18 @@ pub(in crate::io) fn account(user: Option<&str>) -> Result<Option<Account>, Stri
     let name = match user {
         Some(name) => name,
         None if may_change => NOBODY,
+        None if Uid::effective().is_root() => {
+            return Err(format!(
+                "refused: vipd runs as root, but may not change to user {NOBODY}. Give it \
+                 CAP_SETUID and CAP_SETGID, or set `user = \"root\"`"
+            ));
+        }
         None => return Ok(None),
     };
+    let advice = if user.is_none() { ": add it, or name another one with `user`" } else { "" };
     let found = User::from_name(name)
         .map_err(|e| format!("user {name}: {e}"))?
-        .ok_or_else(|| format!("there is no user {name}"))?;
+        .ok_or_else(|| format!("there is no user {name}{advice}"))?;
     if !may_change {
         return if found.uid == Uid::effective() {
             Ok(None)
@@ -205,7 +213,19 @@ pub(in crate::io) async fn spawn(
     if may_be_remote && let Some(spawned) = commands::start(&argv, &options).await? {
         return Ok(spawned.map_child(Child::Remote));
     }
-    spawn_local(argv, account, options).await.map(|spawned| spawned.map_child(Child::Local))
+    let user = account.as_ref().map(|account| account.name.clone());
+    match (spawn_local(argv, account, options).await, user) {
+        (Ok(spawned), _) => Ok(spawned.map_child(Child::Local)),
+        // Root may well be able to run it, for example below /root.
+        (Err(error), Some(user)) if error.kind() == io::ErrorKind::PermissionDenied => {
+            let why = format!(
+                "cannot run it as user {user}: {error}. Let that user run it, or name another one \
+                 with `user`"
+            );
+            Err(io::Error::new(error.kind(), why))
+        }
+        (Err(error), _) => Err(error),
+    }
 }
 
 /// Like [`spawn`], but always as a child of this process.
