@@ -28,6 +28,9 @@ cp ../conf/*.toml ../tests/config/*.toml ../tests/import/*.conf "$seeds"
 # a certificate,
 openssl req -x509 -newkey ed25519 -nodes -subj /CN=pg1 -addext subjectAltName=DNS:pg1 \
     -keyout /dev/null -outform DER -out "$seeds/certificate" 2>/dev/null
+# a list and a request for the root helper,
+cp ../systemd/vipd.allowed "$seeds"
+echo '{"unit":{"name":"haproxy.service","verb":"start"}}' >"$seeds/root"
 # and a table of HAProxy.
 printf '# pxname,svname,status,check_status,type,\nb,s,UP 1/2,"* L4OK",2,\n' >"$seeds/haproxy"
 

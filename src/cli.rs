@@ -68,6 +68,7 @@ Signals:
 
 Files:
   {CONFIG_FILE}   the configuration, the same on every node
+  /etc/vipd/allowed     further units that vipd may start and stop, as lines `unit NAME.service`
   /run/vipd/vipd.sock   the API, used by vipctl
 "
     )
@@ -134,6 +135,10 @@ pub struct Vipd {
     /// vipd-store.socket
     #[arg(long, conflicts_with_all = ["check", "witness", "cleanup", "commands"])]
     pub store: bool,
+    /// Start or stop a unit for another vipd, if /etc/vipd/allowed or /usr/lib/vipd/allowed has it;
+    /// started by vipd-root.socket
+    #[arg(long, conflicts_with_all = ["check", "witness", "cleanup", "commands", "store"])]
+    pub root_helper: bool,
 }
 
 impl Vipd {

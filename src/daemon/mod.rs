@@ -167,6 +167,12 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
         let stored = args.config.first().map_or(Ok(()), |path| io::config_file::serve(path));
         return ExitCode::from(if stored.is_ok() { exit::OK } else { exit::FAILED });
     }
+    if args.root_helper {
+        return match io::root::serve() {
+            Ok(()) => ExitCode::from(exit::OK),
+            Err(error) => fail(exit::FAILED, &format!("cannot serve the request: {error}")),
+        };
+    }
     let started = match startup::begin() {
         Ok(started) => started,
         Err(error) => {

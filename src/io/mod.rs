@@ -39,6 +39,7 @@ pub mod realtime;
 pub mod release;
 pub mod reset_reason;
 pub mod rights;
+pub mod root;
 pub mod secret;
 pub mod sessions;
 pub mod shutdown_delay;

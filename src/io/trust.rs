@@ -1,4 +1,4 @@
-//! Checks that no other user can change a program before vipd runs it.
+//! Checks that no other user can change a program or a list before vipd relies on it.
 
 use std::ffi::OsString;
 use std::fs::{self, Metadata};
@@ -52,16 +52,32 @@ pub enum Flaw {
     Unreadable(#[from] io::Error),
 }
 
-/// Checks a program, all directories above it and all symbolic links on the way: root or one of
+/// Checks a program like [`check_file`], and that it may be executed.
+///
+/// # Errors
+/// See [`Distrust`].
+pub fn check_program(script: &Path, owners: &[u32]) -> Result<(), Distrust> {
+    let path = check_file(script, owners)?;
+    let why = match fs::metadata(&path) {
+        Ok(meta) if meta.mode() & 0o111 != 0 => return Ok(()),
+        Ok(_) => Flaw::NotExecutable,
+        Err(error) => error.into(),
+    };
+    Err(Distrust::Unsafe { path, why })
+}
+
+/// Checks a file, all directories above it and all symbolic links on the way: root or one of
 /// `owners` must own each of them, and nobody else may have write access.
 ///
 /// Directories such as `/tmp`, in which everybody may write, are accepted if they have the sticky
 /// bit: then only the owner can replace a file in them, and that owner is checked as well.
 ///
+/// Returns the path without symbolic links.
+///
 /// # Errors
 /// See [`Distrust`].
-pub fn check_program(script: &Path, owners: &[u32]) -> Result<(), Distrust> {
-    let mut remaining = parts(script);
+pub fn check_file(file: &Path, owners: &[u32]) -> Result<PathBuf, Distrust> {
+    let mut remaining = parts(file);
     let mut at = PathBuf::from("/");
     let mut links = 0;
     let mut is_file = false;
@@ -74,7 +90,7 @@ pub fn check_program(script: &Path, owners: &[u32]) -> Result<(), Distrust> {
         let refuse = |why: Flaw| Distrust::Unsafe { path: at.clone(), why };
         let meta = fs::symlink_metadata(&at).map_err(|e| {
             if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
-                Distrust::Missing(script.to_owned())
+                Distrust::Missing(file.to_owned())
             } else {
                 refuse(e.into())
             }
@@ -99,15 +115,7 @@ pub fn check_program(script: &Path, owners: &[u32]) -> Result<(), Distrust> {
         check_mode(&meta).map_err(refuse)?;
         is_file = meta.is_file();
     }
-    let refuse = |why: Flaw| Distrust::Unsafe { path: at.clone(), why };
-    let meta = fs::metadata(&at).map_err(|e| refuse(e.into()))?;
-    if !is_file {
-        Err(refuse(Flaw::NotAFile))
-    } else if meta.mode() & 0o111 == 0 {
-        Err(refuse(Flaw::NotExecutable))
-    } else {
-        Ok(())
-    }
+    if is_file { Ok(at) } else { Err(Distrust::Unsafe { path: at, why: Flaw::NotAFile }) }
 }
 
 /// The id of a user of this host.

@@ -6,6 +6,7 @@ mod interfaces;
 mod network;
 mod proxy_check;
 mod reach;
+mod systemd;
 mod tls_files;
 
 use std::fmt::Write as _;
@@ -20,6 +21,7 @@ use futures_util::future::join_all;
 pub use host::network as network_settings;
 pub use interfaces::before_start as interfaces_before_start;
 pub use proxy_check::{missing_check, untested_proxy};
+pub use systemd::faults as systemd_faults;
 
 use crate::api::client::Client;
 use crate::api::output::{self, Finding};
@@ -30,7 +32,7 @@ use crate::core::status::Status;
 use crate::io::check::{ProbeError, Prober};
 use crate::io::fence::times::Times;
 use crate::io::fence::{Agents, Outcome, Run};
-use crate::io::proxy::{Unmanageable, may_manage};
+use crate::io::proxy::may_manage;
 use crate::io::rights::{DAEMON, Rights};
 use crate::io::secret::{self, SecretError};
 use crate::io::{clock, sessions, timekeeping};
@@ -40,9 +42,6 @@ const PEERS_LIMIT: Duration = Duration::from_secs(3);
 const PEERS_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a database server may take to answer.
 const SERVER_LIMIT: Duration = Duration::from_secs(5);
-
-/// The rule that lets vipd start and stop HAProxy.
-const POLKIT_RULE: &str = "/usr/share/polkit-1/rules.d/50-vipd.rules";
 
 /// Begins the further lines of a fix, below its first line.
 const FIX_MARGIN: &str = "\n              ";
@@ -227,7 +226,8 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         network::evaluate(config, member, &facts.unwrap_or_default(), host.status)
     };
     let checks = join_all(config.checks.iter().filter(|_| node.is_some()).map(run_check));
-    let units = join_all(units(config).filter(|_| node.is_some()).map(unit_access));
+    let units = systemd::units(config).filter(|_| node.is_some());
+    let units = join_all(units.map(|unit| systemd::unit_access(unit, Verdict::Bad)));
     let devices = async { if votes_only { None } else { Some(devices(config, node).await) } };
     let (network, checks, units, devices) = tokio::join!(network, checks, units, devices);
     results.extend(network);
@@ -241,6 +241,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         results.extend(reach::run_tests(config, status).await);
     }
     results.extend(clock().filter(|_| host.member.is_some()));
+    results.extend(systemd::too_old().await);
     results.extend(units);
     results.extend(checks);
     if let Some(sessions) = config.sessions.as_ref().filter(|_| !votes_only) {
@@ -312,21 +313,6 @@ fn unknown_host(config: &Config, name: &str) -> Diagnosis {
     ))
 }
 
-/// The systemd units of proxies that vipd starts and stops.
-fn units(config: &Config) -> impl Iterator<Item = &str> {
-    let mut units: Vec<_> = config
-        .groups
-        .iter()
-        .filter_map(|group| match &group.proxy.as_ref()?.what {
-            ProxyKind::Unit(unit) => Some(unit.as_str()),
-            ProxyKind::Command { .. } => None,
-        })
-        .collect();
-    units.sort_unstable();
-    units.dedup();
-    units.into_iter()
-}
-
 /// Why the node `me` of `config` could not serve on this host: an interface, an address or a right
 /// is missing.
 pub(super) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
@@ -340,9 +326,11 @@ pub(super) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
     // A host can only bind to an address that it has.
     let own = own.filter(|ip| std::net::UdpSocket::bind((*ip, 0)).is_err());
     found.extend(own.map(|ip| format!("it does not have its address {ip}")));
-    for unit in units(config) {
+    for unit in systemd::units(config) {
         let why = may_manage(unit).await.err();
-        found.extend(why.map(|why| format!("vipd cannot start or stop {unit}: {why}")));
+        found.extend(
+            why.map(|why| format!("vipd cannot start or stop {unit}: {why}; {}", why.remedy(unit))),
+        );
     }
     let is_missing = |program: &&str| Path::new(program).try_exists().is_ok_and(|exists| !exists);
     let missing = programs(config).filter(is_missing);
@@ -365,28 +353,6 @@ fn programs(config: &Config) -> impl Iterator<Item = &str> {
         ProxyKind::Unit(_) => None,
     });
     checks.chain(hooks).chain(proxies).map(String::as_str)
-}
-
-/// Whether vipd may manage a unit. This sends a signal that changes nothing.
-async fn unit_access(unit: &str) -> Diagnosis {
-    let why = match may_manage(unit).await {
-        Ok(()) => {
-            let text = format!("vipd has the right to start and stop {unit}");
-            return Diagnosis::good("proxy", text);
-        }
-        Err(why) => why,
-    };
-    let fix = match why {
-        Unmanageable::Missing => format!("install {unit}, or correct its name in the file"),
-        Unmanageable::Refused(_) if !Path::new(POLKIT_RULE).exists() => {
-            "install the package vipd again, which brings the polkit rule".to_owned()
-        }
-        Unmanageable::Refused(_) => format!(
-            "copy {POLKIT_RULE} to /etc/polkit-1/rules.d/ and add {unit} \
-             there; `systemctl restart polkit`"
-        ),
-    };
-    Diagnosis::bad("proxy", format!("vipd cannot start or stop {unit}: {why}")).fix(fix)
 }
 
 /// Runs a check once, as the daemon would.
@@ -423,7 +389,10 @@ pub fn secrets(config: &Config, rights: Rights) -> Vec<Diagnosis> {
     if rights == Rights::NoSuchUser {
         let text =
             format!("there is no user {DAEMON} on this host, so what it may read is not known");
-        results.push(Diagnosis::new("user", Verdict::Warning, text).fix("`systemd-sysusers`"));
+        results.push(
+            Diagnosis::new("user", Verdict::Warning, text)
+                .fix("`systemd-sysusers`, unless you start vipd by hand as root"),
+        );
     }
     results.extend(config.secret.as_deref().map(|path| match secret::read(path) {
         Err(error @ SecretError::Keys { .. }) => {

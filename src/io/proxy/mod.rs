@@ -10,6 +10,8 @@
 //! | `Kill` | `Stopped` or `Stuck` | 2 × [`GRACE`] and a bit |
 //! | `Watch` | the current state | at once; `Unknown` if it cannot be read |
 //!
+//! An order that goes through the [root helper](super::root) may take its time limit longer.
+//!
 //! Between answers, every change is reported once. `Unwatch` stops the reports but does not touch
 //! the proxy: an earlier `Stop` is still carried out.
 
@@ -32,7 +34,7 @@ use crate::config::{Proxy, ProxyKind};
 use crate::core::event::{ProxyEvent, ProxyOrder};
 use crate::types::GroupId;
 
-pub use unit::{Bus, Unmanageable, may_manage};
+pub use unit::{Bus, Unmanageable, Verb, may_manage};
 
 /// How long an answer may take beyond its limit: for one call to a bus that does not answer, or
 /// until a killed process is gone.

@@ -22,6 +22,8 @@ pub enum Bus {
 
 /// A connection to systemd with all subscriptions for one unit.
 pub(super) struct Session {
+    /// The unit's own name, of which the given one may be an alias.
+    pub(super) id: String,
     pub(super) manager: ManagerProxy<'static>,
     pub(super) properties: PropertiesProxy<'static>,
     pub(super) jobs: JobRemovedStream,
@@ -57,7 +59,7 @@ impl Session {
         // unit only: a full signal queue would also block replies.
         let id = text(&properties.get_all("").await?, "Id");
         let jobs = manager.receive_job_removed_with_args(&[(2, id.as_str())]).await?;
-        Ok(Self { manager, properties, jobs, changes, owner })
+        Ok(Self { id, manager, properties, jobs, changes, owner })
     }
 
     pub(super) async fn read(&self) -> Result<Snapshot, Box<str>> {
@@ -97,8 +99,13 @@ pub(super) fn is_denied(error: &zbus::Error) -> bool {
     }
 }
 
+/// Whether systemd would have sent a signal, but the unit has no process for it.
+pub(super) fn has_no_process(error: &zbus::Error) -> bool {
+    matches!(error, zbus::Error::MethodError(name, ..) if name.ends_with(".NoSuchProcess"))
+}
+
 /// systemd's reason for refusing a request; `None` if it did not answer.
-pub(super) fn refusal(name: &str, error: &zbus::Error) -> Option<Box<str>> {
+pub(super) fn refusal(error: &zbus::Error) -> Option<Box<str>> {
     use zbus::fdo::Error as Fdo;
     if let zbus::Error::MethodError(_, text, _) = error {
         return Some(boxed(text.as_deref().unwrap_or("refused")));
@@ -106,12 +113,6 @@ pub(super) fn refusal(name: &str, error: &zbus::Error) -> Option<Box<str>> {
     let zbus::Error::FDO(error) = error else { return None };
     #[allow(clippy::wildcard_enum_match_arm, reason = "all other errors are answers of systemd")]
     match &**error {
-        Fdo::AccessDenied(_) | Fdo::AuthFailed(_) | Fdo::InteractiveAuthorizationRequired(_) => {
-            Some(boxed(format!(
-                "not authorised to manage {name}: check that vipd's polkit rule is installed and \
-                 contains this unit"
-            )))
-        }
         Fdo::NoReply(_)
         | Fdo::Timeout(_)
         | Fdo::TimedOut(_)
@@ -148,6 +149,14 @@ pub(super) trait Manager {
         unit: &str,
         result: &str,
     ) -> zbus::Result<()>;
+}
+
+#[zbus::proxy(
+    interface = "org.freedesktop.systemd1.Unit",
+    default_service = "org.freedesktop.systemd1"
+)]
+pub(super) trait Unit {
+    fn kill(&self, whom: &str, signal: i32) -> zbus::Result<()>;
 }
 
 /// With an empty interface name, which `zbus::fdo` does not allow, systemd returns the properties

@@ -7,6 +7,7 @@
 //! A pidfd reports the end of the main process before systemd does.
 
 mod bus;
+pub(in crate::io) mod control;
 mod probe;
 mod snapshot;
 
@@ -14,9 +15,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
-use zbus::OwnedObjectPath;
 
-use bus::{ManagerProxy, Session, is_denied, no_systemd, refusal};
+use bus::{Session, no_systemd};
+use control::order;
 use snapshot::{Snapshot, start_failure};
 
 use super::pidfd::{self, Pidfd};
@@ -34,6 +35,7 @@ const SETUP: Duration = Duration::from_secs(5);
 const END_STATUS_WAIT: Duration = Duration::from_millis(50);
 
 pub use bus::Bus;
+pub use control::{Unmanageable, Verb, may_manage};
 pub(in crate::io) use probe::UnitProbe;
 
 /// Handles one unit until the task is retired.
@@ -63,45 +65,6 @@ pub(super) async fn run(bus: Bus, name: String, orders: Orders, report: Report) 
             unit.disconnect(&why).await;
         }
     }
-}
-
-/// Tests whether this process may manage a unit. It sends SIGCONT, which does not affect a running
-/// process.
-///
-/// # Errors
-/// The reason why not.
-pub async fn may_manage(name: &str) -> Result<(), Unmanageable> {
-    let session = Session::open(Bus::System, name.to_owned()).await;
-    let now = session.map_err(Unmanageable::Refused)?.read().await;
-    if now.map_err(Unmanageable::Refused)?.load == "not-found" {
-        return Err(Unmanageable::Missing);
-    }
-    let tried = async {
-        let connection = zbus::connection::Builder::system().method_timeout(GRACE).build().await?;
-        let manager = ManagerProxy::new(&connection).await?;
-        manager.kill_unit(name, "main", libc::SIGCONT).await
-    };
-    match tried.await {
-        Ok(()) => Ok(()),
-        Err(error) if is_denied(&error) => {
-            let why = refusal(name, &error).unwrap_or_else(|| no_systemd(&error));
-            Err(Unmanageable::Refused(why))
-        }
-        // Any other refusal, such as that the unit is stopped, comes after the authorization.
-        Err(error) if refusal(name, &error).is_some() => Ok(()),
-        Err(error) => Err(Unmanageable::Refused(no_systemd(&error))),
-    }
-}
-
-/// Why vipd cannot start and stop a unit.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unmanageable {
-    /// The host does not have it.
-    #[error("there is no such unit on this host")]
-    Missing,
-    /// systemd does not answer or refuses.
-    #[error("{0}")]
-    Refused(Box<str>),
 }
 
 struct Unit {
@@ -136,7 +99,7 @@ enum Stage {
     /// Nothing was requested from systemd yet, or systemd already acts on its own.
     Due,
     /// systemd runs this job.
-    JobRunning(OwnedObjectPath),
+    JobRunning(Option<String>),
     /// The job ended with this result.
     JobEnded(String),
     /// After the time limit, all processes of the unit were killed.
@@ -324,14 +287,11 @@ impl Unit {
                     if now.active == "failed" {
                         // systemd refuses a start after a few failures. vipd has its own limits for
                         // that.
-                        let _ = session.manager.reset_failed_unit(&self.name).await;
+                        let _ = order(&self.bus, session, &self.name, Verb::ResetFailed).await;
                     }
-                    match session.manager.start_unit(&self.name, "replace").await {
+                    match order(&self.bus, session, &self.name, Verb::Start).await? {
                         Ok(job) => *stage = Stage::JobRunning(job),
-                        Err(e) => {
-                            let why = refusal(&self.name, &e).ok_or_else(|| no_systemd(&e))?;
-                            self.answer(ProxyEvent::Failed { why }).await;
-                        }
+                        Err(why) => self.answer(ProxyEvent::Failed { why }).await,
                     }
                 }
                 Stage::JobRunning(_) | Stage::Killed => {}
@@ -358,10 +318,9 @@ impl Unit {
         }
         // If the job ended and the unit still runs, it was started again.
         if matches!(stage, Stage::Due | Stage::JobEnded(_)) {
-            match session.manager.stop_unit(&self.name, "replace").await {
+            match order(&self.bus, session, &self.name, Verb::Stop).await? {
                 Ok(job) => *stage = Stage::JobRunning(job),
-                Err(e) => {
-                    let why = refusal(&self.name, &e).ok_or_else(|| no_systemd(&e))?;
+                Err(why) => {
                     self.answer(ProxyEvent::Stuck { why }).await;
                     return Ok(());
                 }
@@ -375,7 +334,7 @@ impl Unit {
 
     fn job_removed(&mut self, job: &str, result: &str) {
         if let Some(pending) = &mut self.pending
-            && matches!(&pending.stage, Stage::JobRunning(running) if running.as_str() == job)
+            && matches!(&pending.stage, Stage::JobRunning(Some(running)) if running == job)
         {
             pending.stage = Stage::JobEnded(result.to_owned());
         }
@@ -387,10 +346,7 @@ impl Unit {
         if pending.target == Target::Stop && pending.stage != Stage::Killed {
             pending.stage = Stage::Killed;
             pending.limit = Deadline::after(GRACE);
-            let sigkill = rustix::process::Signal::KILL.as_raw();
-            let killed = session.manager.kill_unit(&self.name, "all", sigkill).await;
-            if let Err(e) = killed {
-                let why = refusal(&self.name, &e).ok_or_else(|| no_systemd(&e))?;
+            if let Err(why) = order(&self.bus, session, &self.name, Verb::Kill).await? {
                 tracing::warn!(
                     "{} did not stop in time, and killing it failed: {why}. Clients may still be \
                      connected to it. Run `systemctl kill -s KILL {0}`",
