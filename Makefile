@@ -33,7 +33,7 @@ guide = $(CURDIR)/target/doc/vipd_core/core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release demo lab stack acceptance test test-unit test-netns test-fuzz test-slow storm-lab model storm pictures bench fuzz rustdoc doc lint install deb tar clean
+.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-netns test-fuzz test-slow storm-lab model storm pictures bench fuzz rustdoc doc lint install deb rpm rpmbuild tar clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -54,6 +54,12 @@ build: cargo ## build vipd, vipctl, the demo and the benchmark, without optimisa
 
 release: cargo
 	@$(CARGO) build --locked --release --workspace --bins
+
+# The programs of all packages: they start with an old glibc.
+portable: cargo
+	@python3 -c 'import ensurepip' 2>/dev/null || ! command -v apt-get >/dev/null || scripts/deps.sh python3-venv
+	@CARGO="$(CARGO)" scripts/portable.sh release
+	@scripts/glibc.sh $(BUILD)/vipd $(BUILD)/vipctl
 
 demo: root cargo deps ## show what a client notices when a load balancer fails (root)
 	@$(CARGO) build --locked --workspace --bin vipd --bin vipctl --bin demo
@@ -83,7 +89,7 @@ test-slow: test ## run all tests, with more seeds and longer fuzzing (root)
 	@fuzz/run.sh 60
 	@$(CARGO) test --locked --package netns-tests --test netns -- --ignored --test-threads=1 \
 	    alerts:: package:: watchdog:: two_nodes:: fencing_bmc:: kernels:: stack:: \
-	    clocks:: documents:: service_fence:: losses::
+	    clocks:: documents:: service_fence:: losses:: distributions::
 
 model: cargo ## search the model of the lease further than `cargo test` does, and print a table
 	@VIPD_MODEL=long $(CARGO) test --locked --release --package vipd-core --test model -- \
@@ -137,9 +143,12 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 systemd/vipd-commands.service $(unitdir)/vipd-commands.service
 	install -Dm644 systemd/vipd-store.socket $(unitdir)/vipd-store.socket
 	install -Dm644 systemd/vipd-store@.service $(unitdir)/vipd-store@.service
+	install -Dm644 systemd/vipd-root.socket $(unitdir)/vipd-root.socket
+	install -Dm644 systemd/vipd-root@.service $(unitdir)/vipd-root@.service
 	sed -i 's|=/usr/bin/|=$(PREFIX)/bin/|' $(unitdir)/vipd.service \
 	    $(unitdir)/vipd-cleanup.service $(unitdir)/vipd-witness.service $(unitdir)/vipd-commands.service \
-	    $(unitdir)/vipd-store@.service
+	    $(unitdir)/vipd-store@.service $(unitdir)/vipd-root@.service
+	install -Dm644 systemd/vipd.allowed $(DESTDIR)/usr/lib/vipd/allowed
 	install -Dm644 systemd/vipd.sysusers $(DESTDIR)/usr/lib/sysusers.d/vipd.conf
 	install -Dm644 systemd/50-vipd.rules $(DESTDIR)/usr/share/polkit-1/rules.d/50-vipd.rules
 	install -d $(mandir)/man5 $(mandir)/man8 $(bashdir) $(zshdir) $(fishdir)
@@ -162,10 +171,17 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	$(BUILD)/vipctl schema output >$(DESTDIR)$(PREFIX)/share/vipd/output.schema.json
 	install -d $(confdir)
 
-deb: release ## make a Debian package of the release build, in target/
+deb: portable ## make a Debian package of the release build, in target/
 	@scripts/package.sh deb $(BUILD) target
 
-tar: release ## make an archive of the release build for other distributions, in target/
+rpm: rpmbuild portable ## make an rpm of the release build, in target/
+	@scripts/package.sh rpm $(BUILD) target
+
+rpmbuild:
+	@command -v rpmbuild >/dev/null || { command -v apt-get >/dev/null && scripts/deps.sh rpm; } || { \
+	    echo "make rpm needs rpmbuild: install the package rpm-build, or rpm on Debian" >&2; exit 1; }
+
+tar: portable ## make an archive of the release build for other distributions, in target/
 	@scripts/package.sh tar $(BUILD) target
 
 clean: ## delete everything that cargo built

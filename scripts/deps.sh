@@ -1,12 +1,13 @@
 #!/bin/sh
 # Installs the missing Debian packages that the tests and the demo need. None of their daemons
-# starts, now or at the next boot. --list prints the packages.
+# starts, now or at the next boot. --list prints the packages. With names as arguments, installs only
+# those.
 set -eu
 
 PACKAGES="iproute2 nftables keepalived frr haproxy tshark tcpdump iputils-ping iputils-arping \
 systemd-container debootstrap dbus polkitd procps clang llvm fence-agents openipmi ipmitool \
 python3-venv openssl qemu-system-x86 busybox-static cpio kmod postgresql-15 pgbouncer patroni \
-python3-pysyncobj prometheus chromium fonts-dejavu-core lintian"
+python3-pysyncobj prometheus chromium fonts-dejavu-core lintian rpm"
 # The units that these packages would start at boot.
 UNITS="keepalived.service haproxy.service frr.service nftables.service openipmi.service \
 ipmievd.service postgresql.service pgbouncer.service patroni.service \
@@ -20,6 +21,8 @@ if [ "${1:-}" = --list ]; then
     exit 0
 fi
 
+[ $# -eq 0 ] || PACKAGES=$* UNITS=
+
 installed() {
     [ "$(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null)" = installed ]
 }
@@ -32,7 +35,7 @@ done
 
 if [ "$(id -u)" -ne 0 ]; then
     echo "These packages are missing and need root to install:$missing" >&2
-    echo 'Run:  sudo make deps' >&2
+    echo "Run:  sudo scripts/deps.sh$missing" >&2
     exit 1
 fi
 
@@ -67,7 +70,7 @@ for unit in $UNITS; do
 done
 
 # The tests make their own PostgreSQL clusters.
-if ! installed postgresql-15 && [ ! -e /etc/postgresql-common/createcluster.conf ]; then
+if [ $# -eq 0 ] && ! installed postgresql-15 && [ ! -e /etc/postgresql-common/createcluster.conf ]; then
     mkdir -p /etc/postgresql-common
     echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf
 fi

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes a package of everything that `make install` installs: package.sh deb|tar BUILD OUT. BUILD has
-# the programs.
+# Makes a package of everything that `make install` installs: package.sh deb|rpm|tar BUILD OUT. BUILD
+# has the programs.
 set -eu
 
 kind=$1 build=$2 out=$3
@@ -23,6 +23,32 @@ if [ "$kind" = tar ]; then
     exit
 fi
 
+find "$root/usr/share/man" -type f -exec gzip -9n {} +
+
+if [ "$kind" = rpm ]; then
+    sed -n '/^ / s/^ //p' packaging/control.in >"$stage/DESCRIPTION"
+    sed -e "s/@VERSION@/$version/" -e "s|@ROOT@|$root|" \
+        -e "s/@SUMMARY@/$(sed -n 's/^Description: \(.\)/\u\1/p' packaging/control.in)/" \
+        packaging/vipd.spec.in >"$stage/vipd.spec"
+    for script in postinst prerm postrm; do
+        sed -e 1d -e 's/%/%%/g' "packaging/$script" >"$stage/$script"
+    done
+    for part in DESCRIPTION postinst prerm postrm; do
+        sed -i -e "/^@$part@$/ { r $stage/$part" -e 'd; }' "$stage/vipd.spec"
+    done
+    # Of the directories, only vipd's own belong to the package.
+    find "$root" -mindepth 1 \( -type f -printf '/%P\n' \) -o \
+        \( -path "$root/*/vipd" -o -path "$root/*/vipd/*" \) -printf '%%dir /%P\n' >>"$stage/vipd.spec"
+    # The files stay as they are, and every version of rpm can unpack gzip.
+    rpmbuild --quiet -bb --define "_topdir $stage/rpm" --define "_rpmdir $stage/made" \
+        --define "_dbpath $stage/db" --define '__os_install_post %{nil}' --define 'debug_package %{nil}' \
+        --define '_build_id_links none' --define '_binary_payload w6.gzdio' "$stage/vipd.spec" >&2
+    made=$(find "$stage/made" -name '*.rpm')
+    mv "$made" "$out"
+    echo "$out/${made##*/}"
+    exit
+fi
+
 doc=$root/usr/share/doc/vipd
 rm "$doc/LICENSE-MIT" "$doc/LICENSE-APACHE"
 sed -n '/^Permission/,$ { s/^$/./; s/^/ /; p; }' LICENSE-MIT >"$stage/mit"
@@ -31,11 +57,17 @@ sed -e "/@MIT@/ { r $stage/mit" -e 'd; }' packaging/copyright >"$doc/copyright"
 printf '%s\n\n%s\n\n%s\n' "vipd ($version) unstable; urgency=medium" \
     "  * See CHANGELOG.md for the changes." \
     " -- $(sed -n 's/^Maintainer: //p' packaging/control.in)  $(date -uR -r CHANGELOG.md)" >"$doc/changelog"
-find "$doc/changelog" "$root/usr/share/man" -type f -exec gzip -9n {} +
+gzip -9n "$doc/changelog"
 
 mkdir -p "$root/DEBIAN" "$stage/debian"
-: >"$stage/debian/control"
-depends=$(cd "$stage" && dpkg-shlibdeps -O "$root/usr/bin/vipd" "$root/usr/bin/vipctl" 2>/dev/null)
+if scripts/glibc.sh "$root/usr/bin/vipd" "$root/usr/bin/vipctl" 2>/dev/null; then
+    # dpkg-shlibdeps would ask for a version that has all their symbols where this machine has them.
+    depends="libc6 (>= $(scripts/glibc.sh))"
+else
+    # The programs of the tests.
+    : >"$stage/debian/control"
+    depends=$(cd "$stage" && dpkg-shlibdeps -O "$root/usr/bin/vipd" "$root/usr/bin/vipctl" 2>/dev/null)
+fi
 sed -e "s/@VERSION@/$version/" -e "s/@ARCH@/$(dpkg --print-architecture)/" \
     -e "s/@SIZE@/$(du -sk --exclude=DEBIAN "$root" | cut -f1)/" \
     -e "s/@DEPENDS@/${depends#shlibs:Depends=}/" packaging/control.in >"$root/DEBIAN/control"
@@ -44,5 +76,6 @@ for script in postinst prerm postrm; do
 done
 (cd "$root" && find usr -type f -printf '%P\0' | sort -z | (cd usr && xargs -0 md5sum) |
     sed 's|  |  usr/|') >"$root/DEBIAN/md5sums"
-dpkg-deb --root-owner-group --build "$root" "$out" >/dev/null
+# Ubuntu would take zstd, which Debian 11 cannot unpack.
+DPKG_DEB_COMPRESSOR_TYPE=${DPKG_DEB_COMPRESSOR_TYPE:-xz} dpkg-deb --root-owner-group --build "$root" "$out" >/dev/null
 echo "$out/vipd_${version}_$(dpkg --print-architecture).deb"

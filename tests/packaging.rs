@@ -34,6 +34,7 @@ fn a_package_that_is_installed_again_enables_the_same_services() {
     for (name, text) in [
         ("systemctl", systemctl.as_str()),
         ("systemd-sysusers", "#!/bin/sh\n"),
+        ("deb-systemd-invoke", "#!/bin/sh\n"),
         ("vipd", "#!/bin/sh\n"),
         ("mountpoint", "#!/bin/sh\nexit 1\n"),
     ] {
@@ -62,4 +63,30 @@ fn the_drop_in_for_a_watchdog_loads_its_driver() {
         .output()
         .unwrap();
     assert_eq!(String::from_utf8(output.stdout).unwrap(), "-a iTCO_wdt\n");
+}
+
+#[test]
+fn a_program_that_needs_a_newer_glibc_is_not_packed() {
+    let dir = Dir::new("glibc");
+    let judge = |versions: &[&str]| {
+        let lines = versions.iter().map(|v| format!("echo '  0x10: Name: {v}  Flags: none'\n"));
+        mode(
+            &dir.write("readelf", &format!("#!/bin/sh\n{}", lines.collect::<Vec<_>>().concat())),
+            0o755,
+        );
+        let output = Command::new(format!("{}/scripts/glibc.sh", env!("CARGO_MANIFEST_DIR")))
+            .arg("vipd")
+            .env("PATH", format!("{}:/usr/bin:/bin", dir.0.display()))
+            .output()
+            .unwrap();
+        (output.status.success(), String::from_utf8(output.stderr).unwrap())
+    };
+    assert_eq!(
+        judge(&["GLIBC_2.9", "GLIBC_2.28", "GLIBC_2.2.5", "GCC_4.2.0"]),
+        (true, String::new())
+    );
+    for newer in ["2.34", "2.100", "ABI_DT_RELR"] {
+        let (is_good, why) = judge(&[&format!("GLIBC_{newer}"), "GLIBC_2.9"]);
+        assert!(!is_good && why.contains(&format!("needs glibc {newer}")), "{why}");
+    }
 }
