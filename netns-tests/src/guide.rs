@@ -6,6 +6,9 @@ use std::time::Duration;
 use crate::nspawn::Host;
 use crate::{peer, run};
 
+/// How long it may take to make a package.
+const PACKING: Duration = Duration::from_mins(2);
+
 /// The text of a document, by its path in the repository.
 ///
 /// # Panics
@@ -60,15 +63,50 @@ pub fn block(all: &[(String, String)], info: &str) -> String {
 /// # Panics
 /// If it cannot be made.
 pub fn package(out: &Path) -> PathBuf {
-    let built = peer::vipd::binary("vipd").expect("vipd is built");
-    let built = built.parent().expect("a directory").display().to_string();
-    let script = format!("{}/../scripts/package.sh", env!("CARGO_MANIFEST_DIR"));
-    let out = out.display().to_string();
+    pack("deb", out)
+}
+
+/// Links the programs of the test again, so that they start on older systems, as `make deb` does.
+///
+/// # Panics
+/// If that fails, or they still need a newer glibc.
+pub fn make_portable() {
+    let profile = if cfg!(debug_assertions) { "dev" } else { "release" };
+    run_script("portable.sh", &[profile], Duration::from_mins(30));
+    let built = built();
+    run_script("glibc.sh", &[&format!("{built}/vipd"), &format!("{built}/vipctl")], PACKING);
+}
+
+/// Like [`package`], for any `kind` of `scripts/package.sh`.
+///
+/// # Panics
+/// If it cannot be made.
+pub fn pack(kind: &str, out: &Path) -> PathBuf {
+    run_script("package.sh", &[kind, &built(), &out.display().to_string()], PACKING).into()
+}
+
+/// The directory of the programs that were built for the test.
+fn built() -> String {
+    let vipd = peer::vipd::binary("vipd").expect("vipd is built");
+    vipd.parent().expect("a directory").display().to_string()
+}
+
+/// Runs one of the project's scripts, and returns its output.
+fn run_script(name: &str, arguments: &[&str], limit: Duration) -> String {
+    let script = format!("{}/../scripts/{name}", env!("CARGO_MANIFEST_DIR"));
+    // With the variables that cargo sets for a test, another cargo would build dependencies again.
+    let of_cargo =
+        |name: &String| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let unset: Vec<_> = names.filter(of_cargo).map(|name| format!("--unset={name}")).collect();
+    let mut argv = vec!["env"];
+    argv.extend(unset.iter().map(String::as_str));
     // Compression would only take time.
-    let argv = ["env", "DPKG_DEB_COMPRESSOR_TYPE=none", &script, "deb", &built, &out];
-    let made = run::output(&argv, "", Duration::from_mins(2)).unwrap_or_else(|e| panic!("{e}"));
+    argv.extend(["DPKG_DEB_COMPRESSOR_TYPE=none", &script]);
+    argv.extend(arguments);
+    let made = run::output(&argv, "", limit).unwrap_or_else(|e| panic!("{e}"));
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    PathBuf::from(String::from_utf8_lossy(&made.stdout).trim())
+    String::from_utf8_lossy(&made.stdout).trim().to_owned()
 }
 
 /// Runs `make install` for a host, from outside of it.
@@ -76,13 +114,12 @@ pub fn package(out: &Path) -> PathBuf {
 /// # Panics
 /// If it fails.
 pub fn install(machine: &Host) -> String {
-    let built = peer::vipd::binary("vipd").expect("vipd is built");
     let argv = [
         "make".to_owned(),
         "-C".to_owned(),
         format!("{}/..", env!("CARGO_MANIFEST_DIR")),
         "install".to_owned(),
-        format!("BUILD={}", built.parent().expect("a directory").display()),
+        format!("BUILD={}", built()),
         format!("DESTDIR={}", machine.path("/").display()),
     ];
     let argv: Vec<_> = argv.iter().map(String::as_str).collect();

@@ -21,13 +21,36 @@ use nix::unistd::Pid;
 
 use crate::peer::vipd::binary;
 
-/// The Debian release.
-const SUITE: &str = "bookworm";
-/// Name of the root file system. It changes with the packages.
-const ROOT: &str = "bookworm-2";
-/// Packages beyond the minimum. polkitd needs logind, and `fence_ipmilan` the last three.
-const PACKAGES: &str = "systemd,systemd-sysv,libpam-systemd,dbus,udev,iproute2,procps,haproxy,\
-                        polkitd,kmod,ipmitool,python3-pexpect,python3-pycurl";
+/// A release of Debian, and what its root file system has.
+#[derive(Clone, Copy, Debug)]
+pub struct Release {
+    suite: &'static str,
+    /// Name of the root file system. It changes with the packages.
+    root: &'static str,
+    /// Packages beyond the minimum.
+    packages: &'static str,
+}
+
+/// Debian 11: glibc 2.31, systemd 247, and polkit 0.105, which reads no rules in JavaScript.
+pub const DEBIAN_11: Release = Release {
+    suite: "bullseye",
+    root: "bullseye-1",
+    packages: "systemd,systemd-sysv,libpam-systemd,dbus,iproute2,procps,haproxy,policykit-1,rpm",
+};
+/// The release of most tests. polkitd needs logind, and `fence_ipmilan` the last three packages.
+const DEBIAN_12: Release = Release {
+    suite: "bookworm",
+    root: "bookworm-2",
+    packages: "systemd,systemd-sysv,libpam-systemd,dbus,udev,iproute2,procps,haproxy,\
+               polkitd,kmod,ipmitool,python3-pexpect,python3-pycurl",
+};
+/// Debian 13: systemd 257, and no polkit.
+pub const DEBIAN_13: Release = Release {
+    suite: "trixie",
+    root: "trixie-1",
+    packages: "systemd,systemd-sysv,libpam-systemd,dbus,iproute2,procps,haproxy",
+};
+
 /// The beginning of the names of the hosts' cgroups.
 const CGROUP: &str = "vipd-lab";
 /// How long a host may take to boot or to shut down.
@@ -36,7 +59,7 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 const COMMAND_SECONDS: &str = "180";
 
 /// The files under `systemd/` that a service needs to manage a proxy unit.
-pub const SERVICE: [&str; 12] = [
+pub const SERVICE: [&str; 15] = [
     "vipd.service",
     "vipd-gate.service",
     "vipd-cleanup.service",
@@ -47,6 +70,9 @@ pub const SERVICE: [&str; 12] = [
     "vipd-commands.service",
     "vipd-store.socket",
     "vipd-store@.service",
+    "vipd-root.socket",
+    "vipd-root@.service",
+    "vipd.allowed",
     "vipd.sysusers",
     "50-vipd.rules",
 ];
@@ -139,6 +165,14 @@ impl Rootfs {
     /// # Errors
     /// If `debootstrap` or the file system fails.
     pub fn ensure() -> Result<Self, Error> {
+        Self::ensure_release(DEBIAN_12)
+    }
+
+    /// The same with another release of Debian.
+    ///
+    /// # Errors
+    /// As [`Rootfs::ensure`].
+    pub fn ensure_release(release: Release) -> Result<Self, Error> {
         let base = std::env::var_os("VIPD_NSPAWN_DIR").map_or_else(
             || Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/nspawn"),
             PathBuf::from,
@@ -146,9 +180,9 @@ impl Rootfs {
         io(format!("create {}", base.display()), fs::create_dir_all(&base))?;
         let base = io("find the directory of the hosts", base.canonicalize())?;
         let _one_at_a_time = lock(&base.join("lock"))?;
-        let rootfs = Self { base, name: ROOT };
+        let rootfs = Self { base, name: release.root };
         if !rootfs.path().exists() {
-            rootfs.make()?;
+            rootfs.make(release)?;
         }
         rootfs.remove_leftovers();
         Ok(rootfs)
@@ -201,13 +235,13 @@ impl Rootfs {
         self.base.join(self.name)
     }
 
-    fn make(&self) -> Result<(), Error> {
+    fn make(&self, Release { suite, packages, .. }: Release) -> Result<(), Error> {
         let partial = self.base.join(format!("{}.partial", self.name));
         if partial.exists() {
             io("remove a half-made root", fs::remove_dir_all(&partial))?;
         }
         let mut command = Command::new("debootstrap");
-        command.args(["--variant=minbase", &format!("--include={PACKAGES}"), SUITE]).arg(&partial);
+        command.args(["--variant=minbase", &format!("--include={packages}"), suite]).arg(&partial);
         self.put_in_place(&mut command, &partial, "debootstrap.log")
     }
 
@@ -352,6 +386,7 @@ impl Host {
         files.iter().try_for_each(|name| {
             let installed = match name.rsplit_once('.') {
                 Some((stem, "sysusers")) => format!("/usr/lib/sysusers.d/{stem}.conf"),
+                Some((_, "allowed")) => "/usr/lib/vipd/allowed".to_owned(),
                 Some((_, "rules")) => format!("/usr/share/polkit-1/rules.d/{name}"),
                 _ => format!("/usr/lib/systemd/system/{name}"),
             };
@@ -368,6 +403,28 @@ impl Host {
             let built = io(format!("find {program}"), binary(program).map_err(io::Error::other))?;
             self.copy_in(&built, &format!("/usr/bin/{program}"), 0o755)
         })
+    }
+
+    /// What systemd has against a unit of the package, except that a version before 254 does not
+    /// know `RestartMode=`, which it does not need.
+    ///
+    /// # Panics
+    /// If the unit cannot be loaded.
+    pub fn complaints(&self, unit: &str) -> String {
+        let verify = format!("systemd-analyze verify --man=no /usr/lib/systemd/system/{unit} 2>&1");
+        let printed = self.sh(&verify);
+        printed.split_inclusive('\n').filter(|line| !line.contains("'RestartMode'")).collect()
+    }
+
+    /// Waits until a shell condition holds in the host.
+    ///
+    /// # Panics
+    /// If it does not within half a minute, with the state and the log of vipd.
+    pub fn wait_until(&self, condition: &str) {
+        self.sh(&format!(
+            "for i in $(seq 300); do {condition} && exit 0; sleep 0.1; done; ip -br address; \
+             vipctl status || true; journalctl -u 'vipd*' --no-pager | tail -50; exit 1"
+        ));
     }
 
     /// Shuts the host down in the normal way.

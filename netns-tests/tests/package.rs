@@ -15,8 +15,8 @@ const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 85);
 const PORT: u16 = 5000;
 const SECOND: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(40);
-/// The package is made without Debian's helpers, which call systemd through wrappers, and in the
-/// tests it is not compressed.
+/// The scripts ask systemd for the state of the services, and enable them again, without Debian's
+/// wrappers. In the tests the package is not compressed.
 const ALLOWED: &str = "maintainer-script-calls-systemctl,uses-no-compression-for-control-tarball,\
                        uses-no-compression-for-data-tarball";
 /// Number of upgrades: on a busy machine, a restart may take longer than the gate stays open.
@@ -83,6 +83,19 @@ fn the_package_serves_during_an_upgrade_and_leaves_nothing_after_a_purge() -> Re
     println!("{}", machine.sh("chown root: /etc/vipd/secret; dpkg -i /root/vipd.deb 2>&1"));
     assert_eq!(machine.sh("systemctl show -P MainPID vipd"), pid, "the old program runs on");
     machine.sh("chown vipd: /etc/vipd/secret");
+
+    // The administrator forbids packages to restart and stop services.
+    machine.sh(
+        "printf '#!/bin/sh\\nexit 101\\n' >/usr/sbin/policy-rc.d; chmod 755 /usr/sbin/policy-rc.d",
+    );
+    for step in ["dpkg -i /root/vipd.deb", "dpkg -r vipd"] {
+        machine.sh(step);
+        assert_eq!(machine.sh("systemctl show -P MainPID vipd"), pid, "{step}");
+        machine.sh("mountpoint /run/vipd-bpf");
+        wait_until("an answer through the address", TIMEOUT, answers)?;
+    }
+    machine.sh("rm /usr/sbin/policy-rc.d; dpkg -i /root/vipd.deb; systemctl restart vipd");
+    wait_until("an answer through the address", TIMEOUT, answers)?;
 
     // The first hook or script starts this service, which makes a directory for their files.
     machine.sh("systemctl start vipd-commands.service; test -d /var/lib/vipd-commands");

@@ -56,7 +56,7 @@ fn ready(addresses: &str, proxy: &str) -> Host {
 fn serving(addresses: &str, proxy: &str) -> Host {
     let host = ready(addresses, proxy);
     host.sh("systemctl start vipd.service || { journalctl -u vipd --no-pager; exit 1; }");
-    wait_for(&host, &has_address());
+    host.wait_until(&has_address());
     host
 }
 
@@ -67,15 +67,6 @@ fn has_address() -> String {
 
 fn configure(host: &Host, text: &str) {
     host.write("/etc/vipd/vipd.toml", text.as_bytes(), 0o644).unwrap_or_else(|e| panic!("{e}"));
-}
-
-/// Waits until a shell condition holds in the host.
-fn wait_for(host: &Host, condition: &str) {
-    let script = format!(
-        "for i in $(seq 200); do {condition} && exit 0; sleep 0.05; done; \
-         ip address; journalctl -u vipd --no-pager | tail -50; exit 1"
-    );
-    host.sh(&script);
 }
 
 fn fails(host: &Host, script: &str) -> String {
@@ -107,8 +98,8 @@ fn the_address_is_removed_when_a_killed_service_cannot_start_again() {
     let host = serving(&format!("\"{VIP}/24\""), "");
     host.write("/etc/vipd/vipd.toml", b"no configuration", 0o644).unwrap_or_else(|e| panic!("{e}"));
     host.sh("systemctl kill -s KILL vipd.service");
-    wait_for(&host, "systemctl -q is-failed vipd.service");
-    wait_for(&host, &format!("! {}", has_leftovers()));
+    host.wait_until("systemctl -q is-failed vipd.service");
+    host.wait_until(&format!("! {}", has_leftovers()));
     host.sh("ip -o address | grep -q ' 192.0.2.1/'");
 }
 
@@ -119,16 +110,16 @@ fn a_full_or_read_only_disk_does_not_keep_the_service_from_starting() {
     host.sh("mount -t tmpfs -o size=4k,nr_inodes=1 full /tmp");
     host.sh("mount -t tmpfs -o ro full /var/tmp");
     host.sh("systemctl start vipd.service || { journalctl -u vipd --no-pager; exit 1; }");
-    wait_for(&host, &has_address());
+    host.wait_until(&has_address());
 }
 
 #[test]
 fn a_host_that_gets_its_name_late_serves_without_a_second_start() {
     let host = ready(&format!("\"{VIP}/24\""), "");
     host.sh("hostname localhost; systemctl start --no-block vipd.service");
-    wait_for(&host, "systemctl show -P StatusText vipd.service | grep -q localhost");
+    host.wait_until("systemctl show -P StatusText vipd.service | grep -q localhost");
     host.sh("hostname hap1");
-    wait_for(&host, &has_address());
+    host.wait_until(&has_address());
 }
 
 /// Here the program is missing for a while, but any other requirement of systemd may be.
@@ -144,14 +135,14 @@ fn a_service_that_systemd_gave_up_is_started_again_until_an_operator_stops_it() 
     host.sh("systemctl daemon-reload; mv /usr/bin/vipd /usr/bin/away");
     let fail = "systemctl start vipd.service || true";
     host.sh(fail);
-    wait_for(&host, "systemctl -q is-failed vipd.service");
-    wait_for(&host, "systemctl -q is-active vipd-retry@vipd.timer");
+    host.wait_until("systemctl -q is-failed vipd.service");
+    host.wait_until("systemctl -q is-active vipd-retry@vipd.timer");
     host.sh("mv /usr/bin/away /usr/bin/vipd");
-    wait_for(&host, &has_address());
+    host.wait_until(&has_address());
 
     host.sh("systemctl stop vipd.service; mv /usr/bin/vipd /usr/bin/away");
     host.sh(fail);
-    wait_for(&host, "systemctl -q is-active vipd-retry@vipd.timer");
+    host.wait_until("systemctl -q is-active vipd-retry@vipd.timer");
     host.sh("mv /usr/bin/away /usr/bin/vipd; systemctl stop vipd.service");
     host.sh("! systemctl -q is-active vipd-retry@vipd.timer");
 }
@@ -162,9 +153,9 @@ fn an_address_that_was_added_by_hand_is_removed_after_a_failed_start() {
     host.sh(&format!("ip address add {VIP}/32 dev lo"));
     configure(&host, "no configuration");
     host.sh("systemctl kill -s KILL vipd.service");
-    wait_for(&host, "systemctl -q is-failed vipd.service");
-    wait_for(&host, "! systemctl -q is-active vipd-cleanup.service");
-    wait_for(&host, &format!("! ip -o address show eth0 | grep -q ' {VIP}/'"));
+    host.wait_until("systemctl -q is-failed vipd.service");
+    host.wait_until("! systemctl -q is-active vipd-cleanup.service");
+    host.wait_until(&format!("! ip -o address show eth0 | grep -q ' {VIP}/'"));
     // Another host may have it, so this one must not answer for it.
     host.sh("ip netns add far; ip link set far netns far; ip -n far link set far up");
     host.sh("ip -n far address add 192.0.2.2/24 dev far");
@@ -173,11 +164,11 @@ fn an_address_that_was_added_by_hand_is_removed_after_a_failed_start() {
         let connect = format!("timeout 1 ip netns exec far bash -c 'exec 3<>/dev/tcp/{ip}/9'");
         format!("{connect} 2>&1 | grep -q refused")
     };
-    wait_for(&host, &answers("192.0.2.1"));
+    host.wait_until(&answers("192.0.2.1"));
     fails(&host, &answers(VIP));
     // From now on, it belongs to the administrator.
     host.sh(&format!("ip address add {VIP}/32 dev lo"));
-    wait_for(&host, &answers(VIP));
+    host.wait_until(&answers(VIP));
 }
 
 /// As after a restore of `/etc/passwd`.
@@ -186,7 +177,7 @@ fn vipd_uses_its_gate_after_its_user_id_has_changed() {
     let host = serving(&format!("\"{VIP}/24\""), "");
     host.sh("sed -i 's/^vipd:x:[0-9]*/vipd:x:4242/' /etc/passwd; systemctl restart vipd.service");
     host.sh("test \"$(stat -c %u /run/vipd-bpf/slots)\" = 4242");
-    wait_for(&host, &has_address());
+    host.wait_until(&has_address());
     fails(&host, "vipctl status --all | grep -q gate-missing");
 }
 
@@ -220,11 +211,12 @@ fn the_unit_is_valid_and_has_few_rights() {
         let path = format!("/usr/bin/{program}");
         host.write(&path, b"#!/bin/sh\n", 0o755).unwrap_or_else(|e| panic!("{e}"));
     }
-    let printed =
-        host.sh("systemd-analyze verify --man=no /usr/lib/systemd/system/vipd.service 2>&1");
-    assert_eq!(printed, "");
+    assert_eq!(host.complaints("vipd.service"), "");
     println!("{}", host.sh("systemd-analyze security --no-pager vipd.service | tail -1"));
     host.sh("systemd-analyze security --no-pager --threshold=30 vipd.service");
+    assert_eq!(host.complaints("vipd-root@.service"), "");
+    let limit = host.sh("systemctl show -P LimitMEMLOCK vipd.service");
+    assert_eq!(limit, "infinity", "Linux 5.10 would refuse the maps of the gate");
 }
 
 #[test]
@@ -237,9 +229,7 @@ fn the_drop_in_for_a_watchdog_is_valid_and_adds_few_rights() {
         .unwrap_or_else(|e| panic!("{e}"));
     host.install_programs().unwrap_or_else(|e| panic!("{e}"));
     host.sh("systemctl daemon-reload");
-    let printed =
-        host.sh("systemd-analyze verify --man=no /usr/lib/systemd/system/vipd.service 2>&1");
-    assert_eq!(printed, "");
+    assert_eq!(host.complaints("vipd.service"), "");
     host.sh("systemd-analyze security --no-pager --threshold=35 vipd.service");
     let show = |what: &str| host.sh(&format!("systemctl show -P {what} vipd.service"));
     assert!(show("AmbientCapabilities").contains("cap_sys_boot"));
@@ -253,8 +243,8 @@ fn the_drop_in_for_a_watchdog_is_valid_and_adds_few_rights() {
     let watchdog = "[watchdog]\ndevice = \"/dev/watchdog0\"\n";
     configure(&host, &config(&format!("\"{VIP}/24\""), watchdog));
     host.sh("systemctl start vipd.service");
-    wait_for(&host, "vipctl status | grep -q watchdog-missing");
-    wait_for(&host, &format!("ip -o address | grep -q ' {VIP}/'"));
+    host.wait_until("vipctl status | grep -q watchdog-missing");
+    host.wait_until(&format!("ip -o address | grep -q ' {VIP}/'"));
     host.sh("systemctl stop vipd.service");
 }
 
@@ -288,12 +278,12 @@ fn a_reload_applies_a_good_file_and_a_bad_one_changes_nothing() {
     let pid = main_pid(&host);
     configure(&host, "this is no configuration");
     fails(&host, "systemctl reload vipd.service");
-    wait_for(&host, "systemctl is-active -q vipd.service");
+    host.wait_until("systemctl is-active -q vipd.service");
     host.sh(&format!("ip -o address | grep ' {VIP}/'"));
 
     configure(&host, &config(&format!("\"{VIP}/24\", \"{SECOND_VIP}/24\""), ""));
     host.sh("systemctl reload vipd.service");
-    wait_for(&host, &format!("ip -o address | grep -q ' {SECOND_VIP}/'"));
+    host.wait_until(&format!("ip -o address | grep -q ' {SECOND_VIP}/'"));
     host.sh(&format!("ip -o address | grep ' {VIP}/'"));
     assert_eq!(main_pid(&host), pid, "it is the same process");
 }
@@ -303,10 +293,10 @@ fn systemd_restarts_a_daemon_that_hangs() {
     let host = serving(&format!("\"{VIP}/24\""), "");
     let pid = main_pid(&host);
     host.sh(&format!("kill -STOP {pid}"));
-    wait_for(&host, "test $(systemctl show -P NRestarts vipd.service) = 1");
-    wait_for(&host, "systemctl is-active -q vipd.service");
+    host.wait_until("test $(systemctl show -P NRestarts vipd.service) = 1");
+    host.wait_until("systemctl is-active -q vipd.service");
     assert_ne!(main_pid(&host), pid);
-    wait_for(&host, &format!("ip -o address | grep -q ' {VIP}/'"));
+    host.wait_until(&format!("ip -o address | grep -q ' {VIP}/'"));
 }
 
 #[test]
@@ -322,11 +312,11 @@ fn the_service_is_not_restarted_with_a_bad_configuration() {
 fn haproxy_runs_only_on_the_host_with_the_address() {
     let proxy = r#"proxy = { unit = "haproxy.service", run = "active" }"#;
     let host = serving(&format!("\"{VIP}/24\""), proxy);
-    wait_for(&host, "systemctl is-active -q haproxy.service");
+    host.wait_until("systemctl is-active -q haproxy.service");
     let first = host.sh("systemctl show -P MainPID haproxy.service");
     host.sh("systemctl kill -s KILL haproxy.service");
-    wait_for(&host, &format!("test $(systemctl show -P MainPID haproxy.service) -gt {first}"));
-    wait_for(&host, "systemctl is-active -q haproxy.service");
+    host.wait_until(&format!("test $(systemctl show -P MainPID haproxy.service) -gt {first}"));
+    host.wait_until("systemctl is-active -q haproxy.service");
 
     host.sh("systemctl stop vipd.service");
     assert_ne!(host.sh("systemctl is-active haproxy.service || true"), "active");
@@ -348,11 +338,11 @@ fn hooks_cannot_read_the_secrets_of_vipd_and_are_also_called_at_the_stop() {
     host.write("/etc/vipd/secret", b"secret", 0o600).unwrap_or_else(|e| panic!("{e}"));
     host.sh("chown vipd /etc/vipd/secret");
     // The script is missing: that is reported, and everything else works.
-    wait_for(&host, "vipctl status --json | grep -q '/etc/vipd/notify is not there'");
+    host.wait_until("vipctl status --json | grep -q '/etc/vipd/notify is not there'");
     host.write("/etc/vipd/notify", script.as_bytes(), 0o755).unwrap_or_else(|e| panic!("{e}"));
     host.sh("vipctl hook notify --state backup");
     host.sh("systemctl restart vipd.service");
-    wait_for(&host, &format!("grep -q active {CALLS}"));
+    host.wait_until(&format!("grep -q active {CALLS}"));
     host.sh("systemctl stop vipd.service");
     let expected = ["backup", "active", "stop"]
         .map(|kind| format!("{kind} vipd-commands 0000000000000000 1 1"));
@@ -363,4 +353,92 @@ fn hooks_cannot_read_the_secrets_of_vipd_and_are_also_called_at_the_stop() {
         refused.contains("vipd would refuse to run it: /etc/vipd/notify: everybody"),
         "{refused}"
     );
+}
+
+/// polkit would not even start.
+#[test]
+fn without_polkit_vipd_manages_the_units_on_the_lists_and_no_others() {
+    let proxy = |unit: &str| format!("proxy = {{ unit = \"{unit}\", run = \"active\" }}");
+    let addresses = format!("\"{VIP}/24\"");
+    let host = ready(&addresses, &proxy("haproxy.service"));
+    host.sh("systemctl mask --now polkit.service");
+    host.sh("vipctl check; systemctl start vipd.service");
+    host.wait_until("systemctl is-active -q haproxy.service");
+    host.sh("systemctl stop vipd.service; ! systemctl is-active -q haproxy.service");
+
+    // polkit runs again, but its rule does not have this unit.
+    host.sh("systemctl unmask polkit.service; systemctl stop vipd-root.socket");
+    add_own_unit(&host);
+    configure(&host, &config(&addresses, &proxy("own.service")));
+    let remedy = "add the line `unit own.service` to /etc/vipd/allowed";
+    let refused = fails(&host, "vipctl check >&2");
+    assert!(refused.contains(remedy), "before the first start: {refused}");
+    host.sh("systemctl start vipd.service");
+    host.wait_until("vipctl status | grep -q proxy-failed");
+    for command in ["status", "doctor"] {
+        let printed = fails(&host, &format!("vipctl {command} >&2"));
+        let words: Vec<_> = printed.split_whitespace().collect();
+        assert!(words.join(" ").contains(remedy), "{command}: {printed}");
+    }
+
+    host.sh("echo 'unit own.service' >/etc/vipd/allowed; chown vipd /etc/vipd/allowed");
+    let refused = fails(&host, "vipctl check >&2");
+    assert!(refused.contains("chown root"), "{refused}");
+    host.sh("! systemctl is-active -q own.service");
+    host.sh("chown root /etc/vipd/allowed; vipctl check; vipctl cleanup postgres");
+    host.wait_until("systemctl is-active -q own.service");
+    host.wait_until(&has_address());
+    assert_eq!(host.sh("stat -c '%a %U' /run/vipd-root.sock"), "600 vipd");
+
+    host.sh("systemctl stop vipd-root.socket");
+    let refused = fails(&host, "vipctl check >&2");
+    assert!(refused.contains("systemctl restart vipd-root.socket"), "{refused}");
+}
+
+fn add_own_unit(host: &Host) {
+    let unit = b"[Service]\nExecStart=/bin/sleep infinity\n";
+    host.write("/etc/systemd/system/own.service", unit, 0o644).unwrap_or_else(|e| panic!("{e}"));
+    host.sh("systemctl daemon-reload");
+}
+
+#[test]
+fn a_unit_that_only_a_rule_of_polkit_allows_is_managed() {
+    let host = ready(&format!("\"{VIP}/24\""), r#"proxy = { unit = "own.service" }"#);
+    add_own_unit(&host);
+    host.sh("sed s/varnish/own/ /usr/share/polkit-1/rules.d/50-vipd.rules >/etc/polkit-1/rules.d/50-vipd.rules");
+    host.sh("systemctl restart polkit.service; vipctl check; systemctl start vipd.service");
+    host.wait_until("systemctl is-active -q own.service");
+}
+
+#[test]
+fn check_names_a_systemd_that_is_too_old() {
+    let host = ready(&format!("\"{VIP}/24\""), "");
+    host.sh("vipctl check");
+    let old = b"#!/bin/sh\necho 'systemd 239 (239-82.el8)'\n";
+    host.write("/opt/systemctl", old, 0o755).unwrap_or_else(|e| panic!("{e}"));
+    let refused = fails(&host, "PATH=/opt:$PATH vipctl check >&2");
+    assert!(refused.contains("systemd 239") && refused.contains("fix: upgrade"), "{refused}");
+}
+
+#[test]
+fn started_by_hand_as_root_vipd_runs_a_script_as_nobody_or_says_why_not() {
+    let host = ready(&format!("\"{VIP}/24\""), "[[hook]]\nrun = [\"/opt/scripts/notify\"]\n");
+    let script = b"#!/bin/sh\necho user $(id -un)\n";
+    host.write("/opt/scripts/notify", script, 0o755).unwrap_or_else(|e| panic!("{e}"));
+    let call = |wrapper: &str| {
+        host.sh(&format!("{wrapper} vipd >/tmp/log 2>&1 & echo $! >/tmp/pid"));
+        host.wait_until(&has_address());
+        let printed = host.sh("vipctl hook notify --state backup 2>&1 || true");
+        host.sh("kill $(cat /tmp/pid)");
+        host.wait_until("! kill -0 $(cat /tmp/pid)");
+        printed.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    let printed = call("");
+    assert!(printed.contains("user nobody"), "{printed}");
+    // As in a container that has only the capabilities for the network.
+    let printed = call("setpriv --bounding-set=-setuid,-setgid");
+    assert!(printed.contains("CAP_SETUID") && !printed.contains("user root"), "{printed}");
+    host.sh("chmod 700 /opt/scripts");
+    let printed = call("");
+    assert!(printed.contains("cannot run it as user nobody"), "{printed}");
 }

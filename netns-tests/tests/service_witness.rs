@@ -72,8 +72,7 @@ fn wait_for(host: &nspawn::Host, condition: &str) {
 #[test]
 fn the_witness_unit_is_valid_and_has_hardly_any_rights() {
     let host = machine(None);
-    let unit = "/usr/lib/systemd/system/vipd-witness.service";
-    assert_eq!(host.sh(&format!("systemd-analyze verify --man=no {unit} 2>&1")), "");
+    assert_eq!(host.complaints("vipd-witness.service"), "");
     println!("{}", host.sh("systemd-analyze security --no-pager vipd-witness | tail -1"));
     host.sh("systemd-analyze security --no-pager --threshold=15 vipd-witness.service");
 }

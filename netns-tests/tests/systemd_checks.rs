@@ -147,14 +147,6 @@ unit = "good.service"
 interval = "500ms"
 "#;
 
-/// Waits until a shell condition holds in the host.
-fn wait_for(host: &Host, condition: &str) {
-    host.sh(&format!(
-        "for i in $(seq 200); do {condition} && exit 0; sleep 0.05; done; \
-         ip address; vipctl status; journalctl -u vipd --no-pager | tail -50; exit 1"
-    ));
-}
-
 /// D-Bus is stopped on a host with the packaged service: the unknown states are reported, the proxy
 /// is left alone, and the address stays, because no host is better.
 #[test]
@@ -168,18 +160,18 @@ fn without_d_bus_the_service_reports_that_and_keeps_the_address() {
     host.sh("ip address add 192.0.2.1/24 dev eth0");
     host.sh("systemctl disable haproxy.service; systemctl restart good.service haproxy.service");
     host.sh("systemctl start vipd.service || { journalctl -u vipd --no-pager; exit 1; }");
-    wait_for(&host, "ip -o address | grep -q ' 192.0.2.100/'");
-    wait_for(&host, "vipctl status --all --json | grep -q '\"verdict\": *true'");
+    host.wait_until("ip -o address | grep -q ' 192.0.2.100/'");
+    host.wait_until("vipctl status --all --json | grep -q '\"verdict\": *true'");
     let haproxy = host.sh("systemctl show -P MainPID haproxy.service");
 
     host.sh("systemctl stop dbus.socket dbus.service");
-    wait_for(&host, "vipctl status | grep -q proxy-unknown");
-    wait_for(&host, "vipctl status | grep -q check-unknown");
+    host.wait_until("vipctl status | grep -q proxy-unknown");
+    host.wait_until("vipctl status | grep -q check-unknown");
     println!("{}", host.sh("vipctl explain postgres"));
     host.sh(&format!("sleep 3; kill -0 {haproxy}; ip -o address | grep -q ' 192.0.2.100/'"));
 
     host.sh("systemctl start dbus.socket");
-    wait_for(&host, "! vipctl status | grep -q 'proxy-unknown\\|check-failing'");
+    host.wait_until("! vipctl status | grep -q 'proxy-unknown\\|check-failing'");
     assert_eq!(host.sh("systemctl show -P MainPID haproxy.service"), haproxy, "never touched");
     host.sh("ip -o address | grep -q ' 192.0.2.100/'");
 }
