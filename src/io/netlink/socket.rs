@@ -22,6 +22,12 @@ const DATAGRAM: usize = 64 * 1024;
 const HEADER: usize = 16;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
+/// The flag of a dump that a change has disturbed: entries may be missing.
+const NLM_F_DUMP_INTR: u16 = 0x10;
+/// How often such a dump is requested.
+const DUMP_ATTEMPTS: usize = 20;
+/// How many bytes of a dump are held back, so that it can be repeated.
+const HELD_BACK: usize = 4 << 20;
 
 /// The type, the flags and the payload of a request.
 pub(crate) type Request<'a> = (u16, u16, &'a [u8]);
@@ -79,6 +85,8 @@ pub(crate) struct NetlinkSocket {
     sent: usize,
     /// The receive timeout that is set.
     timeout: Option<Duration>,
+    /// Whether an answer to the last request had [`NLM_F_DUMP_INTR`].
+    is_disturbed: bool,
 }
 
 impl NetlinkSocket {
@@ -102,7 +110,7 @@ impl NetlinkSocket {
         socket.bind(&SocketAddr::new(0, groups))?;
         socket.connect(&SocketAddr::new(0, 0))?;
         let buffer = Vec::with_capacity(DATAGRAM);
-        Ok(Self { socket, buffer, sequence: 0, sent: 0, timeout: None })
+        Ok(Self { socket, buffer, sequence: 0, sent: 0, timeout: None, is_disturbed: false })
     }
 
     /// The socket itself, for its options and its address.
@@ -165,7 +173,38 @@ impl NetlinkSocket {
     }
 
     /// Sends one request. `each` gets the type and payload of each answer before the last one.
+    ///
+    /// A dump that a change has disturbed is repeated, and `each` gets only the last one. If no
+    /// attempt is complete, the error is `ResourceBusy`.
     pub(crate) fn exchange(
+        &mut self,
+        request: Request<'_>,
+        limit: Limit,
+        mut each: impl FnMut(u16, &[u8]),
+    ) -> io::Result<End> {
+        for _ in 0..DUMP_ATTEMPTS {
+            let (mut held, mut bytes) = (Vec::new(), 0);
+            let end = self.exchange_once(request, limit, |kind, payload| {
+                bytes += payload.len();
+                held.push((kind, payload.to_vec()));
+                if bytes > HELD_BACK {
+                    held.drain(..).for_each(|(kind, payload)| each(kind, &payload));
+                }
+            });
+            if !self.is_disturbed || end.is_err() {
+                for (kind, payload) in held {
+                    each(kind, &payload);
+                }
+                return end;
+            }
+            if bytes > HELD_BACK {
+                break;
+            }
+        }
+        Err(io::Error::new(io::ErrorKind::ResourceBusy, "the kernel's list keeps changing"))
+    }
+
+    fn exchange_once(
         &mut self,
         request: Request<'_>,
         limit: Limit,
@@ -193,7 +232,7 @@ impl NetlinkSocket {
     /// Numbers `requests`. From now on, answers to earlier requests are late.
     fn encode<'a>(&mut self, requests: impl IntoIterator<Item = Request<'a>>) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.sent = 0;
+        (self.sent, self.is_disturbed) = (0, false);
         for (kind, flags, payload) in requests {
             self.sequence = self.sequence.wrapping_add(1);
             self.sent += 1;
@@ -225,10 +264,11 @@ impl NetlinkSocket {
                 Limit::Until(deadline) => deadline.since(clock::now()),
                 Limit::PerDatagram { wait, .. } => wait,
             })?;
-            for message in raw_messages(self.receive()?) {
-                if let Some(nth) = index(message.sequence_number())
-                    && let Some(value) = each(nth, message.message_type(), message.payload())
-                {
+            self.receive()?;
+            for message in raw_messages(&self.buffer) {
+                let Some(nth) = index(message.sequence_number()) else { continue };
+                self.is_disturbed |= message.flags() & NLM_F_DUMP_INTR != 0;
+                if let Some(value) = each(nth, message.message_type(), message.payload()) {
                     return Ok(value);
                 }
             }
