@@ -103,6 +103,8 @@ pub(super) struct Shell {
     pub(super) deadlines: Option<Deadlines>,
     /// The state of the gate.
     pub(super) gate: Option<GateStatus>,
+    /// The configuration that the gate knows.
+    gate_config: Option<Arc<Config>>,
     /// The thread that keeps the routes and rules.
     pub(super) router: RoutingHandle,
     /// The watchdog of this host.
@@ -188,6 +190,7 @@ impl Shell {
             close_error_reported: false,
             deadlines: start.deadlines.take(),
             gate: None,
+            gate_config: None,
             router,
             keepalive: Keepalive::default(),
             client_events,
@@ -332,8 +335,18 @@ impl Shell {
         scratch: &mut Scratch,
     ) {
         node.step(now, event, &mut scratch.actions);
+        self.configure_gate(node);
         self.execute(now, node, scratch);
         self.voter.follow_config(node, &self.epoll);
+    }
+
+    /// Tells the gate the node's configuration, if that has changed.
+    fn configure_gate(&mut self, node: &Node) {
+        let config = node.config();
+        let is_known = self.gate_config.as_ref().is_some_and(|known| Arc::ptr_eq(known, config));
+        if !is_known && self.worker.configure_gate(Arc::clone(config), node.me()).is_ok() {
+            self.gate_config = Some(Arc::clone(config));
+        }
     }
 
     /// Handles the events of one source; returns whether there may be more.
@@ -512,7 +525,7 @@ impl Shell {
             // Without an answer the service runtime tries again.
             return;
         }
-        self.deadlines = Some(deadlines);
+        (self.deadlines, self.gate_config) = (Some(deadlines), None);
         self.loans.set_boot(id.0);
         self.plain_groups.set_boot(id.0);
         self.step(now, Event::GateOpened(id), node, scratch);

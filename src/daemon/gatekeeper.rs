@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::config::Group;
+use crate::config::{Config, Group};
 use crate::core::event::KernelAddress;
 use crate::core::lease::OpenGate;
 use crate::core::status::GateStatus;
-use crate::gate::{self, Cover, Deny, Gate, GateError, Mode, Resumed, Slots};
+use crate::gate::{self, Cover, Deny, Gate, GateError, Mode, Resumed, Slots, Uses};
 use crate::io::clock;
 use crate::io::netlink::Requests;
 use crate::io::vote_store::name_hash;
@@ -80,8 +81,17 @@ pub(super) fn open(dir: &Path, groups: &[Group]) -> Result<OpenedGate, GateError
     let deadlines = Deadlines { slots, groups: BTreeMap::new(), left };
     // Each network namespace has its own packet filters. There, each directory has its own rule.
     let deny = filter(dir).ok();
-    let keeper =
-        KernelGate { gate, deny, addresses: BTreeSet::new(), denied: None, verified: None };
+    let keeper = KernelGate {
+        gate,
+        deny,
+        // The rule of the earlier run protects them, until this run has its own list.
+        addresses: addresses.into_keys().collect(),
+        uses: Uses::default(),
+        plain: BTreeSet::new(),
+        wanted: Rule::default(),
+        denied: None,
+        verified: None,
+    };
     Ok(OpenedGate { keeper, deadlines, id, open: found })
 }
 
@@ -92,7 +102,12 @@ pub(super) fn missing(error: &GateError) -> Box<str> {
 
 /// The packet filter rule of the gate in `dir`.
 pub(super) fn filter(dir: &Path) -> Result<Deny, GateError> {
-    Deny::open(&format!("vipd-{:08x}", name_hash(&dir.to_string_lossy()) >> 96))
+    Deny::open(&table_name(dir))
+}
+
+/// The name of the nftables tables of the vipd whose gate is in `dir`.
+pub(super) fn table_name(dir: &Path) -> String {
+    format!("vipd-{:08x}", name_hash(&dir.to_string_lossy()) >> 96)
 }
 
 /// The deadlines of the groups, for the core thread. Setting one is a single write to memory.
@@ -200,10 +215,23 @@ pub(super) struct KernelGate {
     /// Drops packets that did not pass a gate; `None` on a kernel without nftables.
     deny: Option<Deny>,
     addresses: BTreeSet<IpAddr>,
-    /// The addresses that the packet filter knows.
-    denied: Option<BTreeSet<IpAddr>>,
+    uses: Uses,
+    /// The addresses of groups without a lease, which are also served without the gate.
+    plain: BTreeSet<IpAddr>,
+    /// What the packet filter should do, and what it was last told.
+    wanted: Rule,
+    denied: Option<Rule>,
     /// The result of the last check, if it passed.
     verified: Option<GateStatus>,
+}
+
+/// What the packet filter drops.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Rule {
+    /// Packets for these addresses, if they did not pass a gate.
+    addresses: BTreeSet<IpAddr>,
+    /// Packets from them on these interfaces, which have no gate.
+    closed: BTreeSet<IfIndex>,
 }
 
 /// Whether this process cannot open the few files at once that a check of the gate needs.
@@ -214,15 +242,62 @@ fn lacks_descriptors() -> bool {
 }
 
 impl KernelGate {
+    /// Puts the gate on every interface. Returns its state, and the interfaces where that failed,
+    /// each with a sentence.
+    fn attach(&mut self) -> io::Result<(GateStatus, BTreeMap<IfIndex, String>)> {
+        let links = gate::list_links()?;
+        let (mut mode, mut interfaces, mut failed) = ("none", 0, BTreeMap::new());
+        for (index, cover) in self.gate.cover(&links).links {
+            match cover {
+                Cover::Covered(how) => {
+                    mode = if how == Mode::Tcx { "tcx" } else { "clsact" };
+                    interfaces += 1;
+                }
+                Cover::Failed(why) => {
+                    let name = links.iter().find(|l| l.index == index).map_or("", |l| &l.name);
+                    failed.insert(index, format!("the kernel's gate is not on {name}: {why}"));
+                }
+            }
+        }
+        if !failed.is_empty() {
+            // An interface that has just disappeared needs no gate.
+            let left: BTreeSet<_> = gate::list_links()?.iter().map(|link| link.index).collect();
+            failed.retain(|index, _| left.contains(index));
+        }
+        let [dropped_in, dropped_out] = self.gate.drops().unwrap_or_default();
+        Ok((GateStatus { mode: mode.to_owned(), interfaces, dropped_in, dropped_out }, failed))
+    }
+
+    /// Checks the gate, and decides what the packet filter has to drop. The inner error names an
+    /// interface that lacks the gate and cannot be closed instead.
+    fn inspect(&mut self) -> io::Result<Result<GateStatus, String>> {
+        let (status, mut failed) = self.attach()?;
+        let needed = if failed.is_empty() { BTreeSet::new() } else { self.uses.interfaces()? };
+        let closed = failed.keys().copied().collect();
+        let is_fatal = |index: &IfIndex, _: &mut _| self.deny.is_none() || needed.contains(index);
+        let fatal: Vec<_> = failed.extract_if(.., is_fatal).collect();
+        for (_, why) in failed.iter().filter(|(index, _)| !self.wanted.closed.contains(index)) {
+            tracing::warn!("clients cannot reach the addresses by one interface, because {why}");
+        }
+        self.wanted = Rule { addresses: self.addresses.clone(), closed };
+        let Some((_, why)) = fatal.into_iter().next() else { return Ok(Ok(status)) };
+        self.wanted.addresses.retain(|ip| !self.plain.contains(ip));
+        Ok(Err(why))
+    }
+
     /// Updates the packet filter, and checks that no other vipd drops packets for these addresses.
     fn deny(&mut self) -> Result<(), String> {
         let Some(deny) = &mut self.deny else { return Ok(()) };
         let fail = |e| format!("the kernel's packet filter: {e}");
-        if self.denied.as_ref() != Some(&self.addresses) || !deny.is_intact().unwrap_or(false) {
-            deny.set(&self.addresses).map_err(fail)?;
-            self.denied = Some(self.addresses.clone());
+        if self.denied.as_ref() != Some(&self.wanted) || !deny.is_intact().unwrap_or(false) {
+            deny.set_and_close(&self.wanted.addresses, &self.wanted.closed).map_err(fail)?;
+            self.denied = Some(self.wanted.clone());
         }
-        match deny.others(&self.addresses).map_err(fail)?.first_key_value() {
+        let others = match deny.others(&self.addresses) {
+            Err(e) if e.is_busy() => return Ok(()),
+            others => others.map_err(fail)?,
+        };
+        match others.first_key_value() {
             None => Ok(()),
             Some((ip, table)) => Err(format!(
                 "another vipd on this host, or what it left, drops the packets for {ip} (nftables \
@@ -250,40 +325,33 @@ impl Gatekeeper for KernelGate {
         Ok(())
     }
 
+    fn configure(&mut self, config: &Config, me: usize) {
+        self.uses = Uses::of(config, me);
+        let plain = config.groups.iter().filter(|group| !group.safety.is_leased());
+        self.plain = plain.flat_map(|group| &group.addresses).map(|a| a.ip).collect();
+    }
+
     fn cover(&mut self) -> Result<GateStatus, String> {
         // A check that cannot run is no failure. Should an interface lose the gate meanwhile, the
         // packet filter drops its packets; the socket for that is already open.
-        if let Some(status) = self.verified.take()
-            && self.deny.is_some()
-            && lacks_descriptors()
-        {
-            self.deny()?;
-            return Ok(self.verified.insert(status).clone());
-        }
-        self.gate.ensure_pinned().map_err(|e| format!("the kernel's gate: {e}"))?;
-        let links = gate::list_links().map_err(|e| format!("cannot list the interfaces: {e}"))?;
-        let coverage = self.gate.cover(&links);
-        let mut mode = "none";
-        for (index, cover) in &coverage.links {
-            match cover {
-                Cover::Covered(Mode::Tcx) => mode = "tcx",
-                Cover::Covered(Mode::Clsact) => mode = "clsact",
-                // An interface that has just disappeared needs no gate.
-                Cover::Failed(_)
-                    if !gate::list_links().is_ok_and(|l| l.iter().any(|l| l.index == *index)) => {}
-                Cover::Failed(why) => {
-                    let name = links.iter().find(|l| l.index == *index).map(|l| &*l.name);
-                    return Err(format!(
-                        "the kernel's gate is not on {}: {why}",
-                        name.unwrap_or("an interface")
-                    ));
-                }
+        let before = self.verified.take().filter(|_| self.deny.is_some());
+        let found = if before.is_some() && lacks_descriptors() {
+            Err(io::ErrorKind::ResourceBusy.into())
+        } else {
+            self.gate.ensure_pinned().map_err(|e| format!("the kernel's gate: {e}"))?;
+            self.inspect()
+        };
+        let status = match (found, before) {
+            (Ok(status), _) => status,
+            (Err(e), Some(before)) if e.kind() == io::ErrorKind::ResourceBusy => {
+                self.wanted.addresses.clone_from(&self.addresses);
+                Ok(before)
             }
-        }
-        self.deny()?;
-        let [dropped_in, dropped_out] = self.gate.drops().unwrap_or_default();
-        let (mode, interfaces) = (mode.to_owned(), coverage.links.len());
-        Ok(self.verified.insert(GateStatus { mode, interfaces, dropped_in, dropped_out }).clone())
+            (Err(e), _) => return Err(format!("cannot list the interfaces: {e}")),
+        };
+        let denied = self.deny();
+        let status = status?;
+        denied.map(|()| self.verified.insert(status).clone())
     }
 
     fn remove(self: Box<Self>) {

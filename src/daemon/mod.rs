@@ -64,6 +64,7 @@ use crate::core::event::{Resume, Secrets};
 use crate::io::membership::Membership;
 use crate::io::name_list::NameList;
 use crate::io::vote_store;
+use crate::io::worker::Gatekeeper;
 use crate::io::{self, random};
 use crate::types::{GateId, Incarnation};
 use crate::wire::peer::Keyring;
@@ -428,7 +429,10 @@ fn resume_state(
     let config = Arc::clone(&loaded.config);
     let gate = gatekeeper::open(&options.gate_dir, &config.groups);
     let (found, no_gate) = match gate {
-        Ok(found) => (Some(found), None),
+        Ok(mut found) => {
+            found.keeper.configure(&config, loaded.me);
+            (Some(found), None)
+        }
         Err(error) => (None, Some(gatekeeper::missing(&error))),
     };
     let (vote_file, vote_store, votes) = votes(options, found.as_ref().map(|f| f.id), &config)?;
@@ -454,7 +458,7 @@ fn resume_state(
             run: Incarnation(run),
             ..Resume::default()
         },
-        keeper: keeper.map(|k| Box::new(k) as Box<dyn io::worker::Gatekeeper>),
+        keeper: keeper.map(|k| Box::new(k) as Box<dyn Gatekeeper>),
         deadlines,
         no_gate,
         vote_store,

@@ -7,19 +7,40 @@ use std::time::Duration;
 use super::requirements::Platform;
 use crate::types::Instant;
 
+/// A queueing discipline or a filter of another program, which leaves no room for the gate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    /// What it is, and on which interface.
+    pub what: String,
+    /// How both can work together.
+    pub remedy: String,
+}
+
 /// Why the gate cannot be opened or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum GateError {
     /// The directory is not on a BPF file system.
     #[error(
         "{dir} is not on a BPF file system, so the gate would disappear when vipd ends: run \
-         `systemctl restart vipd-gate.service`, or mount one with `mount -t bpf bpf {dir}`; a \
-         container must get one from its host",
+         `systemctl restart vipd-gate.service`, or mount one on the host with `mkdir -p {dir} && \
+         mount -t bpf bpf {dir}`; a container must get one from its host",
         dir = dir.display()
     )]
     NoBpffs {
         /// The directory.
         dir: PathBuf,
+    },
+    /// The kernel refused to mount one.
+    #[error(
+        "cannot mount a BPF file system for the gate at {dir}: {source}; mount one with `mount -t \
+         bpf bpf {dir}`, or name another directory with --gate-dir",
+        dir = dir.display()
+    )]
+    Mount {
+        /// Where it was to be mounted.
+        dir: PathBuf,
+        /// The kernel's error.
+        source: io::Error,
     },
     /// The kernel does not support bpf(2).
     #[error(
@@ -84,6 +105,9 @@ pub enum GateError {
         /// The requested number.
         wanted: usize,
     },
+    /// Another program uses the gate's place on an interface.
+    #[error("{}: {}", .0.what, .0.remedy)]
+    Occupied(Obstacle),
     /// The kernel lacks a feature.
     #[error("cannot {doing}: {source}; {advice}")]
     Unsupported {
@@ -105,6 +129,19 @@ pub enum GateError {
 }
 
 impl GateError {
+    /// The kernel does not know something that `module` provides.
+    pub(super) fn without_module(doing: String, source: io::Error, module: &str) -> Self {
+        let advice = format!(
+            "the kernel lacks the module {module}: install it, and run `modprobe {module}`"
+        );
+        Self::Unsupported { doing, source, advice }
+    }
+
+    /// Whether a list could not be read only because other programs kept changing it.
+    pub fn is_busy(&self) -> bool {
+        matches!(self, Self::Kernel { source, .. } if source.kind() == io::ErrorKind::ResourceBusy)
+    }
+
     /// Chooses the variant for a kernel error.
     pub(super) fn of(doing: impl Into<String>, source: io::Error) -> Self {
         let doing = doing.into();

@@ -4,7 +4,7 @@ use std::io;
 
 use netlink_sys::protocols::NETLINK_ROUTE;
 
-use crate::io::netlink::attributes::{attribute, attributes, u32_value};
+use crate::io::netlink::attributes::{attribute, attributes, text_value, u32_value};
 use crate::io::netlink::socket::NetlinkSocket;
 use crate::types::IfIndex;
 
@@ -37,11 +37,7 @@ impl GateLink {
     pub fn from_message(payload: &[u8]) -> Option<Self> {
         let (family, index) = (payload.first()?, u32_value(payload.get(4..)?)?);
         let rest = payload.get(HEADER..)?;
-        let text = |value: &[u8]| {
-            let text = value.strip_suffix(&[0]).unwrap_or(value);
-            String::from_utf8_lossy(text).into_owned().into_boxed_str()
-        };
-        let name = attribute(rest, IFLA_IFNAME).map(text)?;
+        let name = text_value(attribute(rest, IFLA_IFNAME)?).into();
         let kinds = attribute(rest, IFLA_LINKINFO).into_iter().flat_map(attributes);
         let skip = kinds
             .filter(|(kind, _)| *kind == IFLA_INFO_SLAVE_KIND)

@@ -15,7 +15,8 @@
 //! check [`Coverage`], also later with [`Gate::verify`].
 //!
 //! [`Deny`] drops packets that did not pass a gate: on interfaces that the daemon does not know
-//! yet, and on those from which another program has deleted the gate.
+//! yet, and on those from which another program has deleted the gate. It also closes interfaces
+//! that have no room for the gate, if the groups do not need them ([`Uses`]).
 //!
 //! The gate does not see packet sockets that bypass queueing (`PACKET_QDISC_BYPASS`), XDP, hardware
 //! forwarding, packets that are only routed through a virtual address, and frames that were queued
@@ -26,18 +27,21 @@ mod clsact;
 mod deny;
 mod error;
 mod links;
+mod mount;
 mod object;
 mod pins;
 mod removal;
 mod requirements;
 mod slots;
 mod tcx;
+mod uses;
 
 pub use deny::Deny;
-pub use error::GateError;
+pub use error::{GateError, Obstacle};
 pub use links::{GateLink, list_links};
 pub use removal::remove_all;
 pub use slots::Slots;
+pub use uses::Uses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -72,6 +76,13 @@ pub enum Mode {
     /// By filters of a clsact discipline, which disappear if another program deletes the
     /// discipline.
     Clsact,
+}
+
+impl Mode {
+    /// The best one that this kernel has.
+    fn best() -> Self {
+        if tcx::supported(LOOPBACK) { Self::Tcx } else { Self::Clsact }
+    }
 }
 
 /// The state of the gate that an earlier daemon left.
@@ -127,7 +138,8 @@ pub struct Gate {
     clock: Program,
     mode: Mode,
     filters: Option<Filters>,
-    covered: BTreeSet<IfIndex>,
+    /// The interfaces that need the gate, with their names.
+    covered: BTreeMap<IfIndex, Box<str>>,
 }
 
 impl Gate {
@@ -135,7 +147,7 @@ impl Gate {
     ///
     /// Each daemon and each network namespace needs its own directory: the file names contain
     /// interface indexes of the calling thread's namespace, also in later calls. The directory must
-    /// be on a BPF file system. vipd does not mount one, because it has to stay after the daemon
+    /// be on a BPF file system. Root mounts one there if it would stay after the daemon
     /// ended. `mode` is for tests, and for kernels whose TCX does not work; `None` chooses the best
     /// mode.
     ///
@@ -145,13 +157,13 @@ impl Gate {
     /// The reason, in words for the operator.
     pub fn open(dir: &Path, mode: Option<Mode>) -> Result<(Self, Slots, Resumed), GateError> {
         let object = Object::built_in().map_err(GateError::Object)?;
+        mount::provide(dir)?;
         pins::create_directory(dir)?;
         requirements::make_room();
         let maps = Maps::open(dir, &object)?;
         let memory = maps.slots.memory();
         let slots = Slots::new(memory.map_err(|e| GateError::of("map the deadlines", e))?);
-        let mode =
-            mode.unwrap_or_else(|| if tcx::supported(LOOPBACK) { Mode::Tcx } else { Mode::Clsact });
+        let mode = mode.unwrap_or_else(Mode::best);
         let gate = Self {
             incoming: maps.program(dir, &object, "in")?,
             outgoing: maps.program(dir, &object, "out")?,
@@ -161,7 +173,7 @@ impl Gate {
             maps,
             mode,
             filters: None,
-            covered: BTreeSet::new(),
+            covered: BTreeMap::new(),
         };
         let offset = gate.clock_offset()?;
         if offset > CLOCK_TOLERANCE {
@@ -241,7 +253,8 @@ impl Gate {
                 }
             });
         }
-        self.covered = links.iter().filter(|link| !link.skip).map(|link| link.index).collect();
+        let needed = links.iter().filter(|link| !link.skip);
+        self.covered = needed.map(|link| (link.index, link.name.clone())).collect();
         self.verify()
     }
 
@@ -264,8 +277,8 @@ impl Gate {
     /// [`cover`](Self::cover), and restores it if not.
     pub fn verify(&mut self) -> Coverage {
         let mut coverage = Coverage::default();
-        for index in self.covered.clone() {
-            let cover = match self.cover_both(index) {
+        for (index, name) in self.covered.clone() {
+            let cover = match self.cover_both(index, &name) {
                 Ok(changed) => {
                     if changed {
                         coverage.changed.insert(index);
@@ -333,31 +346,18 @@ impl Gate {
     }
 
     /// Puts the gate on both directions of an interface. Returns whether that was necessary.
-    fn cover_both(&mut self, index: IfIndex) -> Result<bool, GateError> {
+    fn cover_both(&mut self, index: IfIndex, name: &str) -> Result<bool, GateError> {
+        if self.mode == Mode::Clsact {
+            self.filters()?;
+            let Some(filters) = &mut self.filters else { return Ok(false) };
+            return filters.cover([&self.incoming, &self.outgoing], index, name);
+        }
         let mut changed = false;
         for direction in Direction::BOTH {
-            changed |= match self.mode {
-                Mode::Tcx => self.cover_tcx(index, direction)?,
-                Mode::Clsact => self.cover_clsact(index, direction)?,
-            };
+            let spare = || self.maps.load(&self.object, direction.name());
+            changed |= tcx::cover(&self.dir, self.program(direction), spare, index, direction)?;
         }
         Ok(changed)
-    }
-
-    fn cover_tcx(&self, index: IfIndex, direction: Direction) -> Result<bool, GateError> {
-        let spare = || self.maps.load(&self.object, direction.name());
-        tcx::cover(&self.dir, self.program(direction), spare, index, direction)
-    }
-
-    fn cover_clsact(&mut self, index: IfIndex, direction: Direction) -> Result<bool, GateError> {
-        self.filters()?;
-        let program = match direction {
-            Direction::In => &self.incoming,
-            Direction::Out => &self.outgoing,
-        };
-        let Some(filters) = &mut self.filters else { return Ok(false) };
-        let doing = || format!("set a filter ({} of interface {index})", direction.name());
-        filters.cover(program, index, direction).map_err(|e| GateError::of(doing(), e))
     }
 
     fn program(&self, direction: Direction) -> &Program {

@@ -253,9 +253,6 @@ pub(super) fn unpin(path: &Path) -> Result<(), GateError> {
 }
 
 /// Creates the directory `dir`, which must be on a BPF file system.
-///
-/// It does not mount one: in a container, it would disappear together with the daemon. The gate
-/// would then be gone while the addresses stay and answer, even if another host holds them.
 pub(super) fn create_directory(dir: &Path) -> Result<(), GateError> {
     let no_bpffs = || GateError::NoBpffs { dir: dir.to_owned() };
     let existing = dir.ancestors().find(|above| above.exists()).ok_or_else(no_bpffs)?;
@@ -265,7 +262,7 @@ pub(super) fn create_directory(dir: &Path) -> Result<(), GateError> {
     fs::create_dir_all(dir).map_err(|e| GateError::of(format!("make {}", dir.display()), e))
 }
 
-fn is_bpffs(dir: &Path) -> io::Result<bool> {
+pub(super) fn is_bpffs(dir: &Path) -> io::Result<bool> {
     Ok(statfs(dir)?.filesystem_type() == BPF_FS_MAGIC)
 }
 

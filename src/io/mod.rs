@@ -27,6 +27,7 @@ pub mod log;
 pub mod membership;
 pub mod name_list;
 pub mod netlink;
+pub(crate) mod nftables;
 pub mod notify;
 pub mod packet;
 pub mod peer;

@@ -16,6 +16,7 @@ use super::port::{Filters, OpenError, Port};
 use super::realtime::{self, Refused};
 use super::sockdiag::{self, Ended};
 use super::wake::Sender;
+use crate::config::Config;
 use crate::core::event::{Failure, PortSpec, Task};
 use crate::core::status::GateStatus;
 use crate::types::{GroupId, Instant};
@@ -37,6 +38,9 @@ pub trait Gatekeeper: Send {
     /// # Errors
     /// In words: some addresses may not be behind the gate.
     fn guard(&mut self, addresses: &BTreeMap<IpAddr, u16>) -> Result<(), String>;
+
+    /// Tells the next check which interfaces and addresses the node `me` uses.
+    fn configure(&mut self, config: &Config, me: usize);
 
     /// Makes sure that the gate is on every interface.
     ///
@@ -99,6 +103,7 @@ enum Job {
     Close(Box<Port>),
     UseGate(Box<dyn Gatekeeper>),
     Guard(BTreeMap<IpAddr, u16>),
+    Configure(Arc<Config>, usize),
     Cover,
     RemoveGate(mpsc::Sender<()>),
 }
@@ -155,6 +160,14 @@ impl Worker {
     /// The queue is full: nothing was changed.
     pub fn guard(&self, addresses: BTreeMap<IpAddr, u16>) -> Result<(), Overloaded> {
         self.jobs.try_send(Job::Guard(addresses)).map_err(|_| Overloaded)
+    }
+
+    /// Tells the gate the configuration of the node `me`.
+    ///
+    /// # Errors
+    /// The queue is full: nothing was changed.
+    pub fn configure_gate(&self, config: Arc<Config>, me: usize) -> Result<(), Overloaded> {
+        self.jobs.try_send(Job::Configure(config, me)).map_err(|_| Overloaded)
     }
 
     /// Checks the gate now, because an interface appeared or disappeared.
@@ -249,6 +262,12 @@ impl WorkerThread {
                 if let Some(gate) = &mut self.setup.gate {
                     self.unguarded = gate.guard(&addresses).err();
                     self.check_gate();
+                }
+                None
+            }
+            Job::Configure(config, me) => {
+                if let Some(gate) = &mut self.setup.gate {
+                    gate.configure(&config, me);
                 }
                 None
             }

@@ -187,3 +187,36 @@ fn another_vipd_that_blocks_the_same_address_is_named() {
     Deny::open("vipd-third").unwrap().set(&[[10, 0, 0, 1].into()].into()).unwrap();
     assert_eq!(deny.others(&both()).unwrap(), [(VIP6.into(), "vipd-other".to_owned())].into());
 }
+
+/// Switches that snoop on MLD send their queries to the group that also gets the solicitations.
+#[test]
+fn other_packets_to_the_group_of_an_address_are_not_dropped() {
+    let cable = host();
+    let (_gate, slots, slot) = gate(&Pins::new(), None);
+    slots.open_until(slot, clock::boot() + LONG);
+    Deny::open("vipd-test").unwrap().set(&both()).unwrap();
+    let ping = cable.far.run(|| {
+        let arguments = ["-c1", "-w10", "-L", "-I", "2001:db8::8", "ff02::1:ff00:9%v1"];
+        Command::new("ping").args(arguments).output().unwrap()
+    });
+    assert!(ping.status.success(), "{ping:?}");
+}
+
+#[test]
+fn nothing_from_a_virtual_address_leaves_by_a_closed_interface() {
+    let cable = host();
+    ip("addr add 192.0.2.7/24 dev v0");
+    let (_gate, slots, slot) = gate(&Pins::new(), None);
+    slots.open_until(slot, clock::boot() + LONG);
+    let mut deny = Deny::open("vipd-test").unwrap();
+    deny.set_and_close(&both(), &[cable.index].into()).unwrap();
+    assert!(deny.is_intact().unwrap());
+    assert_eq!(reachable(&cable), [false, false]);
+    let neighbours = cable.far.run(|| ip("neigh show dev v1"));
+    assert!(
+        !neighbours.contains("::9 lladdr") && !neighbours.contains(".9 lladdr"),
+        "{neighbours}"
+    );
+    let other = cable.far.run(|| Command::new("ping").args(["-c1", "-w10", "192.0.2.7"]).output());
+    assert!(other.unwrap().status.success(), "the host's own address still answers");
+}

@@ -288,3 +288,29 @@ fn network_namespaces_do_not_share_a_gate() {
     );
     let _: &Far = &cable.far;
 }
+
+#[test]
+fn a_qdisc_or_filter_in_the_place_of_the_gate_is_named_and_not_changed() {
+    let cable = Cable::new();
+    let pins = Pins::new();
+    let (mut gate, ..) = Gate::open(&pins.0, Some(Mode::Clsact)).unwrap();
+    let state =
+        || ["qdisc show dev v0", "filter show dev v0 ingress", "filter show dev v0 egress"].map(tc);
+    for (qdisc, filter, named) in [
+        ("ingress", "parent ffff: pref 7", "v0 has the qdisc `ingress`"),
+        ("clsact", "ingress pref 1", "a `u32` filter has preference 1 on the ingress of v0"),
+        ("clsact", "egress pref 1", "`tc filter del dev v0 egress pref 1`"),
+    ] {
+        tc(&format!("qdisc add dev v0 {qdisc}"));
+        tc(&format!("filter add dev v0 {filter} protocol ip u32 match u32 0 0"));
+        let before = state();
+        let cover = gate.cover(&list_links().unwrap()).links.remove(&cable.index);
+        assert!(matches!(&cover, Some(Cover::Failed(why)) if why.contains(named)), "{cover:?}");
+        assert_eq!(state(), before);
+        tc(&format!("qdisc del dev v0 {qdisc}"));
+    }
+    tc("qdisc add dev v0 clsact");
+    tc("filter add dev v0 ingress pref 2 protocol ip u32 match u32 0 0");
+    tc("filter add dev v0 ingress chain 5 pref 1 protocol ip u32 match u32 0 0");
+    cover(&mut gate);
+}

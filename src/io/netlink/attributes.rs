@@ -54,8 +54,21 @@ pub(crate) fn u32_value(value: &[u8]) -> Option<u32> {
     value.first_chunk().map(|bytes| u32::from_ne_bytes(*bytes))
 }
 
+/// A text, without the zero at its end.
+pub(crate) fn text_value(value: &[u8]) -> String {
+    String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned()
+}
+
+/// The bytes of an address, as in an attribute.
+pub(crate) fn ip_bytes(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}
+
 /// An IPv4 or IPv6 address.
-pub(super) fn ip_value(value: &[u8]) -> Option<IpAddr> {
+pub(in crate::io) fn ip_value(value: &[u8]) -> Option<IpAddr> {
     let four = <[u8; 4]>::try_from(value).map(IpAddr::from);
     four.or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from)).ok()
 }
