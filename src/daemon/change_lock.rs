@@ -88,7 +88,8 @@ impl Service {
             if name == self.node {
                 return None;
             }
-            Some(cluster_files::connect(&in_force.addresses(&name), in_force.keys()).await)
+            let (vrfs, addresses) = (self.files.vrfs(), in_force.addresses(&name));
+            Some(cluster_files::connect(&vrfs, &addresses, in_force.keys()).await)
         };
         let mut nodes: FuturesOrdered<_> = names.into_iter().map(open).collect();
         let mut permit = Permit::default();

@@ -17,7 +17,6 @@ use futures_util::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
@@ -31,9 +30,10 @@ use crate::api::{ApplyRequest, ReloadError};
 use crate::config::{self, Config};
 use crate::core::message::{self, Name, Words};
 use crate::core::status::{Condition, Note};
-use crate::io::transfer::Connection;
+use crate::io::transfer::{self, Connection};
+use crate::io::vrf::Vrfs;
 use crate::io::{clock, config_file, durable, file};
-use crate::types::Instant;
+use crate::types::{IfIndex, Instant};
 use crate::wire::peer::{Keyring, TransferKey};
 
 use super::change_lock::{ChangeLock, Permit};
@@ -113,6 +113,8 @@ impl InForce {
 
 pub(super) struct ClusterFiles {
     in_force: watch::Sender<Arc<InForce>>,
+    /// Where this host's sockets must be.
+    vrfs: watch::Sender<Vrfs>,
     /// The last applied file that this host took.
     last: PathBuf,
     /// The file that an operator applies here, until the hosts have it.
@@ -132,6 +134,7 @@ impl ClusterFiles {
     pub(super) fn new(state_dir: &Path, in_force: InForce) -> Self {
         Self {
             in_force: watch::Sender::new(Arc::new(in_force)),
+            vrfs: watch::Sender::default(),
             last: state_dir.join("applied"),
             begun: state_dir.join("applying"),
             requests: Semaphore::new(REQUESTS),
@@ -145,6 +148,14 @@ impl ClusterFiles {
 
     pub(super) fn set_in_force(&self, in_force: InForce) {
         self.in_force.send_replace(Arc::new(in_force));
+    }
+
+    pub(super) fn set_vrfs(&self, vrfs: Vrfs) {
+        self.vrfs.send_replace(vrfs);
+    }
+
+    pub(super) fn vrfs(&self) -> Vrfs {
+        self.vrfs.borrow().clone()
     }
 
     pub(super) fn in_force(&self) -> Arc<InForce> {
@@ -205,12 +216,13 @@ pub(super) async fn read<T: Send + 'static>(
 
 /// Connects to a host at the first of its addresses that answers.
 pub(super) async fn connect(
+    vrfs: &Vrfs,
     addresses: &[SocketAddr],
     keys: &[TransferKey],
 ) -> io::Result<Connection> {
     let mut failed = io::Error::other("the file has no address of it");
-    for address in addresses {
-        match Connection::open(*address, keys).await {
+    for (path, address) in addresses.iter().enumerate() {
+        match Connection::open_in(vrfs.of_path(path), *address, keys).await {
             Ok(connection) => return Ok(connection),
             Err(error) => failed = error,
         }
@@ -220,12 +232,13 @@ pub(super) async fn connect(
 
 /// Sends a request to a host, and returns its answer.
 async fn ask<T: DeserializeOwned>(
+    vrfs: &Vrfs,
     addresses: &[SocketAddr],
     keys: &[TransferKey],
     request: &Request,
 ) -> Result<T, String> {
     let exchange = async {
-        let mut connection = connect(addresses, keys).await?;
+        let mut connection = connect(vrfs, addresses, keys).await?;
         connection.send(&serde_json::to_vec(request)?).await?;
         let answer = connection.receive(MESSAGE).await?;
         io::Result::Ok(serde_json::from_slice::<Result<T, String>>(&answer)?)
@@ -237,22 +250,25 @@ async fn ask<T: DeserializeOwned>(
 impl Service {
     /// Listens for the other hosts. It never ends.
     pub(super) async fn serve_files(self: Arc<Self>) {
-        let mut in_force = self.files.in_force.subscribe();
+        let (mut in_force, mut vrfs) =
+            (self.files.in_force.subscribe(), self.files.vrfs.subscribe());
         loop {
+            let places = vrfs.borrow_and_update().clone();
             let addresses = in_force.borrow_and_update().addresses(&self.node);
             self.files.report(Name::FilesPortClosed, None);
-            let all = join_all(addresses.iter().map(|address| self.listen(*address)));
+            let all = join_all(addresses.iter().map(|at| self.listen(*at, places.of(at.ip()))));
             let moved = in_force.wait_for(|now| now.addresses(&self.node) != addresses);
             tokio::select! {
                 _ = all, if !addresses.is_empty() => {}
+                Ok(()) = vrfs.changed() => {}
                 moved = moved => if moved.is_err() { return },
             }
         }
     }
 
-    async fn listen(self: &Arc<Self>, address: SocketAddr) {
+    async fn listen(self: &Arc<Self>, address: SocketAddr, vrf: Option<IfIndex>) {
         let listener = loop {
-            match TcpListener::bind(address).await {
+            match transfer::listen(address, vrf) {
                 Ok(listener) => break listener,
                 Err(error) => self.files.report(
                     Name::FilesPortClosed,
@@ -437,7 +453,7 @@ impl Service {
             let file = if name == self.node {
                 Ok(self.look(new.map(str::to_owned)).await)
             } else {
-                ask(&addresses, &in_force.keys, &request).await
+                ask(&self.files.vrfs(), &addresses, &in_force.keys, &request).await
             };
             (name, file)
         };
@@ -566,7 +582,7 @@ impl Service {
                 let request = Request::Take { file: file.clone(), overwrite };
                 let to = addresses.iter().find(|(name, _)| *name == host.name);
                 let to = to.map(|(_, to)| to.as_slice()).unwrap_or_default();
-                match ask(to, &keys, &request).await {
+                match ask(&self.files.vrfs(), to, &keys, &request).await {
                     Ok(taken) => *host = taken,
                     // The connection ends when vipd has stopped there.
                     Err(_) if state == FileState::Leaves => {}
@@ -590,7 +606,9 @@ impl Service {
                 let last = self.files.last().await;
                 if let Some(file) = last.filter(|last| last.hash == in_force.config.file_hash()) {
                     let others = file.moved.iter().filter(|contact| contact.node != self.node);
-                    join_all(others.map(|old| send_until_taken(&in_force, &file, old))).await;
+                    let vrfs = self.files.vrfs();
+                    join_all(others.map(|old| send_until_taken(&vrfs, &in_force, &file, old)))
+                        .await;
                 }
                 std::future::pending::<()>().await;
             };
@@ -718,24 +736,29 @@ impl Service {
     /// The newest applied file of the other hosts, if this one does not have it.
     async fn newest(&self) -> Option<Applied> {
         let last = self.files.last().await.map(|last| last.version());
-        newest(&self.files.in_force(), last, &self.node).await
+        newest(&self.files.vrfs(), &self.files.in_force(), last, &self.node).await
     }
 }
 
 /// The newest applied file that a node other than `me` uses, if it is newer than that version.
-pub(super) async fn newest(in_force: &InForce, than: Option<Version>, me: &str) -> Option<Applied> {
+pub(super) async fn newest(
+    vrfs: &Vrfs,
+    in_force: &InForce,
+    than: Option<Version>,
+    me: &str,
+) -> Option<Applied> {
     let request = Request::Newer { than };
     let others = in_force.config.nodes.iter().filter(|node| node.name != me);
     let others = others.map(|node| in_force.addresses(&node.name));
     let ask = async |addresses: Vec<SocketAddr>| {
-        ask::<Option<Applied>>(&addresses, &in_force.keys, &request).await.ok().flatten()
+        ask::<Option<Applied>>(vrfs, &addresses, &in_force.keys, &request).await.ok().flatten()
     };
     let all = join_all(others.map(ask)).await;
     all.into_iter().flatten().max_by_key(Applied::version)
 }
 
 /// Sends `file` to a node at its `old` addresses, until it has that file.
-async fn send_until_taken(in_force: &InForce, file: &Applied, old: &Contact) {
+async fn send_until_taken(vrfs: &Vrfs, in_force: &InForce, file: &Applied, old: &Contact) {
     let Some(keyring) = &in_force.keyring else { return };
     let (old_keys, new) = (keyring.transfer_keys(&old.cluster), in_force.addresses(&old.node));
     let take = Request::Take { file: file.clone(), overwrite: false };
@@ -743,7 +766,7 @@ async fn send_until_taken(in_force: &InForce, file: &Applied, old: &Contact) {
         loop {
             // A host listens for 3 s after its start before it uses an old record.
             tokio::time::sleep(PAUSE).await;
-            if ask::<FileOfHost>(&old.addresses, &old_keys, &take).await.is_ok() {
+            if ask::<FileOfHost>(vrfs, &old.addresses, &old_keys, &take).await.is_ok() {
                 // If it has refused the file, its status says why.
                 tokio::time::sleep(INTERVAL).await;
             }
@@ -751,7 +774,8 @@ async fn send_until_taken(in_force: &InForce, file: &Applied, old: &Contact) {
     };
     let wait = async {
         loop {
-            let look = ask::<HostFile>(&new, &in_force.keys, &Request::Look { new: None }).await;
+            let look =
+                ask::<HostFile>(vrfs, &new, &in_force.keys, &Request::Look { new: None }).await;
             let has_file =
                 |host: HostFile| host.applied >= Some(file.version()) || host.text == in_force.text;
             if look.is_ok_and(has_file) {

@@ -221,7 +221,8 @@ fn filters(spec: &PortSpec) -> Filters {
 }
 
 /// Runs the core thread until [`Action::Exit`].
-pub(super) fn run(mut shell: Shell, start: Start) {
+/// Returns whether the kernel is left as it is for the next run.
+pub(super) fn run(mut shell: Shell, start: Start) -> bool {
     let now = clock::now();
     if let Err(refused) = realtime::enter(PRIORITY) {
         shell.send_note(Note::new(now, message::Host::NoRealtime(&refused)));
@@ -263,6 +264,7 @@ pub(super) fn run(mut shell: Shell, start: Start) {
     if !shell.keepalive.left {
         shell.worker.remove_gate(REMOVAL_LIMIT);
     }
+    shell.keepalive.left
 }
 
 impl Shell {
@@ -489,6 +491,7 @@ impl Shell {
             Input::Devices(to) => drop(to.send(Devices::of(node))),
             Input::Gate(gate, taken) => self.use_gate(now, *gate, taken, node, scratch),
             Input::GateMissing(why) => self.step(now, Event::Gate(Err(why)), node, scratch),
+            Input::Vrfs(vrfs) => self.voter.set_vrfs(vrfs),
             Input::VoteStore(vote_store) => self.voter.move_votes(vote_store, node),
             Input::Decide(order, to) => {
                 self.step(now, Event::Decide(*order), node, scratch);

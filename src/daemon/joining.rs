@@ -22,6 +22,7 @@ use crate::api::{ApplyReport, ApplyRequest, Invitation, ReloadError};
 use crate::config::edit::Edit;
 use crate::config::{self, Group, Transport};
 use crate::io::transfer::Connection;
+use crate::io::vrf;
 use crate::io::{clock, random};
 use crate::types::Instant;
 use crate::wire::peer::{Keyring, TransferKey};
@@ -268,7 +269,8 @@ impl Joining {
     /// The other host does not answer, or the token is not valid.
     pub async fn begin(token: &Token) -> io::Result<(Self, Welcome, Vec<Zeroizing<Vec<u8>>>)> {
         let fetch = async {
-            let mut connection = Connection::open(token.host, &token.keys()).await?;
+            let vrf = vrf::towards(token.host.ip());
+            let mut connection = Connection::open_in(vrf, token.host, &token.keys()).await?;
             let welcome: Welcome = serde_json::from_slice(&connection.receive(MESSAGE).await?)?;
             let mut secrets = Vec::new();
             for _ in &welcome.secrets {

@@ -15,6 +15,7 @@ use crate::core::lease::record::StoredRecord;
 use crate::core::safety_change::Leased;
 use crate::core::status::{Note, Status};
 use crate::io::vote_store::VoteStore;
+use crate::io::vrf::Vrfs;
 use crate::types::{GroupId, IfIndex, Instant, VoterIx};
 use crate::wire::peer::Keyring;
 
@@ -51,6 +52,8 @@ pub(super) enum Input {
     GateMissing(Box<str>),
     /// A new file for this node's votes, after the one before could not be written.
     VoteStore(VoteStore),
+    /// The VRFs of this node's addresses have changed.
+    Vrfs(Vrfs),
     /// Send this list of client connections to the other nodes.
     Connections(Vec<u8>),
     /// The watchdog was armed, or not; answered when the core thread has it.

@@ -27,6 +27,7 @@ mod file_on_disk;
 mod gatekeeper;
 mod history_files;
 mod hooks;
+mod host_network;
 mod host_shutdown;
 mod instance;
 pub mod joining;
@@ -384,13 +385,16 @@ fn start(
         io::wake::mailbox(event_loop::INBOX).map_err(io_error("the core thread's mailbox"))?;
     let (to_service, outbox) = mpsc::channel(event_loop::OUTBOX);
     let (clients, client_events) = connections::client_events();
-    let shell = Shell::open(&mut start, from_service, (to_service, clients)).map_err(|e| {
+    let mut shell = Shell::open(&mut start, from_service, (to_service, clients)).map_err(|e| {
         if e.kind() == std::io::ErrorKind::PermissionDenied {
             StartError::Capabilities(e)
         } else {
             io_error("kernel sockets")(e)
         }
     })?;
+    let network = host_network::HostNetwork::open(&options.gate_dir);
+    let vrfs = host_network::vrfs(&loaded.config, &node).unwrap_or_default();
+    shell.voter.set_vrfs(vrfs.clone());
     let core = std::thread::Builder::new()
         .name("vipd-core".to_owned())
         .stack_size(event_loop::STACK)
@@ -406,16 +410,21 @@ fn start(
         (inbox, store),
         history,
     ));
+    service.files.set_vrfs(vrfs);
+    runtime.spawn(Arc::clone(&network).follow(Arc::clone(&service)));
     drop(inside);
     let clean = runtime.block_on(service.run(
         (&loaded.warnings, &loaded.config),
         (server, signals),
         (outbox, client_events),
     ));
-    let joined = core.join().is_ok();
+    let left = core.join();
+    if matches!(left, Ok(false)) {
+        network.close();
+    }
     // Do not wait for threads that are blocked in a name lookup.
     runtime.shutdown_background();
-    Ok(clean && joined)
+    Ok(clean && left.is_ok())
 }
 
 /// Collects the state that the previous run left.

@@ -14,6 +14,7 @@ use crate::core::status::{Condition, Note};
 use crate::io::clock;
 use crate::io::peer::{PeerSocket, Received};
 use crate::io::port::Buffers;
+use crate::io::vrf::Vrfs;
 use crate::types::{Incarnation, Instant, VoterIx};
 use crate::wire::peer::record::RecordMessage;
 use crate::wire::peer::{Channel, Datagram, Dropped, Entry, Head, Keyring, Opened, Payload};
@@ -117,6 +118,10 @@ impl PeerChannel {
 
     pub(super) fn set_keys(&mut self, keys: Keyring) {
         self.channel.set_keys(keys);
+    }
+
+    pub(super) fn set_vrfs(&mut self, vrfs: Vrfs) {
+        self.socket.set_vrfs(vrfs);
     }
 
     /// The sockets to wait for, each with its path.

@@ -14,6 +14,7 @@ use crate::core::Node;
 use crate::core::event::{Action, Event};
 use crate::core::status::Status;
 use crate::io::vote_store::VoteStore;
+use crate::io::vrf::Vrfs;
 use crate::types::{Incarnation, Instant};
 use crate::wire::peer::Keyring;
 
@@ -27,6 +28,7 @@ pub(super) struct Voter {
     /// The configuration that the channel follows.
     config: Option<Arc<Config>>,
     keys: Option<Keyring>,
+    vrfs: Vrfs,
     /// Identifies this run of the daemon.
     run: Incarnation,
     /// `None` if the file cannot be written.
@@ -44,7 +46,16 @@ impl Voter {
         votes: Option<VoteStore>,
         outbox: mpsc::Sender<Output>,
     ) -> Self {
-        Self { channel: None, config: None, keys, run, votes, reloads: VecDeque::new(), outbox }
+        let (vrfs, reloads) = (Vrfs::default(), VecDeque::new());
+        Self { channel: None, config: None, keys, vrfs, run, votes, reloads, outbox }
+    }
+
+    /// Keeps the sockets of the channel in these VRFs from now on.
+    pub(super) fn set_vrfs(&mut self, vrfs: Vrfs) {
+        if let Some(channel) = &mut self.channel {
+            channel.set_vrfs(vrfs.clone());
+        }
+        self.vrfs = vrfs;
     }
 
     /// Opens the channel for the voters of the node's configuration, if they have changed.
@@ -74,6 +85,7 @@ impl Voter {
         let keys = self.keys.clone().filter(|_| config.has_channel());
         let Some((keys, me)) = keys.zip(config.find(node.name()).ok()) else { return };
         let channel = self.channel.insert(PeerChannel::open(config, me, keys, self.run));
+        channel.set_vrfs(self.vrfs.clone());
         watch(channel, epoll);
         if let Some(note) = channel.note() {
             // The status reports the same.

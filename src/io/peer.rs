@@ -14,7 +14,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::port::raw::{self, Control};
 use super::port::{Buffers, Sent, TOS, send_all, set_buffer_and_priority};
 use super::raw_udp;
-use crate::types::{Family, VoterIx};
+use super::vrf::{self, Vrfs};
+use crate::types::{Family, IfIndex, VoterIx};
 use crate::wire::peer::MAX_DATAGRAM;
 
 /// Why a socket cannot be opened.
@@ -37,6 +38,7 @@ pub struct PeerSocket {
     voters: Vec<Vec<SocketAddr>>,
     known: BTreeSet<IpAddr>,
     counters: Counters,
+    vrfs: Vrfs,
 }
 
 #[derive(Debug)]
@@ -47,6 +49,8 @@ struct Path {
     raw: Option<Socket>,
     /// The kernel's drop counter at the last read; see [`Counters::overflow`].
     dropped: u32,
+    /// The VRF to which the active socket is bound.
+    vrf: Option<IfIndex>,
 }
 
 /// A datagram from a voter's address. Only the message's seal proves which voter sent it.
@@ -77,7 +81,7 @@ impl Path {
         let is_taken = socket.as_ref().is_err_and(|e| e.source.kind() == io::ErrorKind::AddrInUse);
         // Without the right to open a raw socket, this path must wait for its port.
         let raw = is_taken.then(|| raw_udp::open(address).ok()).flatten();
-        Self { address, socket, raw, dropped: 0 }
+        Self { address, socket, raw, dropped: 0, vrf: None }
     }
 
     fn active_socket(&self) -> Option<&Socket> {
@@ -105,7 +109,25 @@ impl PeerSocket {
     pub fn open(own: &[SocketAddr], voters: Vec<Vec<SocketAddr>>) -> Self {
         let paths = own.iter().map(|address| Path::open(*address)).collect();
         let known = voters.iter().flatten().map(SocketAddr::ip).collect();
-        Self { paths, voters, known, counters: Counters::default() }
+        Self { paths, voters, known, counters: Counters::default(), vrfs: Vrfs::default() }
+    }
+
+    /// Moves each socket into the VRF of its address, also those that are opened later.
+    pub fn set_vrfs(&mut self, vrfs: Vrfs) {
+        self.vrfs = vrfs;
+        self.enter_vrfs();
+    }
+
+    fn enter_vrfs(&mut self) {
+        for path in &mut self.paths {
+            let wanted = self.vrfs.of(path.address.ip());
+            // The kernel refuses only a process that could not send adverts either.
+            if wanted != path.vrf
+                && path.active_socket().is_some_and(|socket| vrf::bind(socket, wanted).is_ok())
+            {
+                path.vrf = wanted;
+            }
+        }
     }
 
     /// Tries again to open missing sockets. Returns whether a path became usable.
@@ -114,12 +136,15 @@ impl PeerSocket {
         for path in self.paths.iter_mut().filter(|path| path.socket.is_err()) {
             let had_raw = path.raw.is_some();
             match socket(path.address) {
-                Ok(socket) => (path.socket, path.raw, path.dropped) = (Ok(socket), None, 0),
+                Ok(socket) => {
+                    (path.socket, path.raw, path.dropped, path.vrf) = (Ok(socket), None, 0, None);
+                }
                 Err(_) if had_raw => continue,
                 Err(_) => *path = Path::open(path.address),
             }
             opened |= path.active_socket().is_some();
         }
+        self.enter_vrfs();
         opened
     }
 
@@ -157,7 +182,7 @@ impl PeerSocket {
         sink: &mut dyn FnMut(Received<'_>),
     ) -> io::Result<usize> {
         let Self { paths, known, counters, .. } = self;
-        let Some(Path { address, socket, raw, dropped }) = paths.get_mut(path) else {
+        let Some(Path { address, socket, raw, dropped, .. }) = paths.get_mut(path) else {
             return Ok(0);
         };
         let is_raw = socket.is_err();

@@ -12,11 +12,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use snow::{Builder, HandshakeState, TransportState};
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
+use super::vrf;
+use crate::types::IfIndex;
 use crate::wire::peer::{KeyId, TransferKey};
 
 /// The time for a connection to be opened, in which the other host proves that it knows the key.
@@ -35,6 +38,8 @@ const TAG: usize = 16;
 /// The first byte of each frame: whether another frame belongs to the same message.
 const LAST: u8 = 0;
 const MORE: u8 = 1;
+/// How many connections may wait to be accepted.
+const BACKLOG: u32 = 128;
 
 /// One end of an encrypted connection.
 #[derive(Debug)]
@@ -47,6 +52,26 @@ pub struct Connection {
 
 fn invalid(why: impl Into<Box<dyn Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+/// A socket for `address`, in a VRF or in the routing table of this process.
+fn socket(address: SocketAddr, vrf: Option<IfIndex>) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if vrf.is_some() {
+        vrf::bind(&SockRef::from(&socket), vrf)?;
+    }
+    Ok(socket)
+}
+
+/// Listens on an address of this host, which may be in a VRF.
+///
+/// # Errors
+/// The host does not have the address, or another program has the port.
+pub fn listen(address: SocketAddr, vrf: Option<IfIndex>) -> io::Result<TcpListener> {
+    let socket = socket(address, vrf)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 fn builder(key: &TransferKey) -> Result<Builder<'_>, snow::Error> {
@@ -101,8 +126,20 @@ impl Connection {
     /// # Errors
     /// It does not answer in time, or knows none of the keys.
     pub async fn open(to: SocketAddr, keys: &[TransferKey]) -> io::Result<Self> {
+        Self::open_in(None, to, keys).await
+    }
+
+    /// The same through a VRF.
+    ///
+    /// # Errors
+    /// See [`open`](Self::open).
+    pub async fn open_in(
+        vrf: Option<IfIndex>,
+        to: SocketAddr,
+        keys: &[TransferKey],
+    ) -> io::Result<Self> {
         for (place, key) in keys.iter().enumerate() {
-            if let Some((stream, noise)) = timeout(HANDSHAKE, Self::begin(to, key)).await?? {
+            if let Some((stream, noise)) = timeout(HANDSHAKE, Self::begin(vrf, to, key)).await?? {
                 let mut connection = Self { stream, noise, key: place };
                 timeout(HANDSHAKE, connection.send(&[])).await??;
                 return Ok(connection);
@@ -113,6 +150,7 @@ impl Connection {
 
     /// `None` if the other end does not know this key.
     async fn begin(
+        vrf: Option<IfIndex>,
         to: SocketAddr,
         key: &TransferKey,
     ) -> io::Result<Option<(TcpStream, TransportState)>> {
@@ -122,7 +160,7 @@ impl Connection {
         let (id, greeting) = opening.split_at_mut(ID);
         id.copy_from_slice(&key.id.0.to_be_bytes());
         noise.write_message(&[], greeting).map_err(invalid)?;
-        let mut stream = TcpStream::connect(to).await?;
+        let mut stream = socket(to, vrf)?.connect(to).await?;
         stream.set_nodelay(true)?;
         write_frame(&mut stream, &opening).await?;
         let Ok(answer) = read_frame(&mut stream, GREETING).await else { return Ok(None) };
@@ -191,8 +229,6 @@ async fn write_frame(stream: &mut TcpStream, frame: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
-
     use super::*;
     use crate::wire::peer::Keyring;
 

@@ -20,6 +20,7 @@ use vipd::daemon::joining::{Joining, Token, Welcome};
 use vipd::io::durable;
 use vipd::io::rights::DAEMON;
 use vipd::io::secret::{self, SecretError};
+use vipd::io::vrf;
 use zeroize::Zeroizing;
 
 use super::decisions::operator;
@@ -161,8 +162,7 @@ fn check_address(file: &str, name: &str) -> Result<(), Failure> {
         )
     })?;
     let own = parsed.0.nodes.iter().find(|node| node.name == name).map(|node| node.address);
-    // A host can only bind to an address that it has.
-    match own.filter(|ip| std::net::UdpSocket::bind((*ip, 0)).is_err()) {
+    match own.filter(|ip| !vrf::is_own(*ip)) {
         Some(ip) => Err(Failure::Other(format!(
             "this host does not have {ip}, the address that was given to `vipctl node`. Ask for \
              another token with the right address"

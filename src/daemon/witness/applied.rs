@@ -13,6 +13,7 @@ use crate::api::files::Applied;
 use crate::config::{self, Config};
 use crate::daemon::cluster_files::{self, InForce};
 use crate::io::durable;
+use crate::io::vrf::Vrfs;
 
 use super::Loaded;
 
@@ -42,7 +43,7 @@ impl AppliedFile {
     /// Fetches a file that the nodes use and this witness does not, and stores it.
     pub(super) async fn fetch(&self, own: &Loaded, in_force: &Arc<Config>) -> Option<Fetched> {
         let nodes = InForce::new(in_force, "", Some(&own.keys));
-        let newest = cluster_files::newest(&nodes, None, own.name()).await;
+        let newest = cluster_files::newest(&Vrfs::default(), &nodes, None, own.name()).await;
         let newest = newest.filter(|file| file.hash != in_force.file_hash())?;
         let (own, path) = (own.clone(), self.0.clone());
         let store = move || {
