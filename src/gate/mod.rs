@@ -34,6 +34,7 @@ mod removal;
 mod requirements;
 mod slots;
 mod tcx;
+mod trial;
 mod uses;
 
 pub use deny::Deny;
@@ -41,6 +42,7 @@ pub use error::{GateError, Obstacle};
 pub use links::{GateLink, list_links};
 pub use removal::remove_all;
 pub use slots::Slots;
+pub use trial::{Flaw, flaws};
 pub use uses::Uses;
 
 use std::collections::{BTreeMap, BTreeSet};

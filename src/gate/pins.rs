@@ -44,6 +44,18 @@ impl Maps {
         })
     }
 
+    /// Creates maps that end with this value.
+    pub(super) fn unpinned(object: &Object) -> Result<Self, GateError> {
+        let new = |name| create_map(&spec(object, name)?);
+        Ok(Self {
+            id: GateId(0),
+            slots: new("slots")?,
+            identity: new("identity")?,
+            addresses: new("addresses")?,
+            drops: new("drops")?,
+        })
+    }
+
     /// Pins the maps in `dir` again if they are missing, for example after an unmount. Returns
     /// whether they were.
     pub(super) fn ensure_pinned(&self, dir: &Path) -> Result<bool, GateError> {

@@ -7,10 +7,12 @@ use vipd::api::output::{self, Finding, Findings};
 use vipd::cli::{self, CheckArgs, Common, STATE_DIR, exit};
 use vipd::config::{self, Diagnostic, Member, Severity};
 use vipd::daemon::doctor::{self, Diagnosis, Verdict};
+use vipd::gate::{self, Flaw, Obstacle, Uses};
 use vipd::io::fence;
 use vipd::io::fence::times::Times;
 use vipd::io::rights::Rights;
 use vipd::io::trust::{self, Distrust};
+use vipd::io::vrf;
 
 use super::{Failure, file, json, print_text, runtime, stdout_color, take_rights};
 
@@ -29,8 +31,9 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
         findings.extend(more.iter().map(|d| pointed(d, &name, &text)));
         found.extend(more);
     }
-    let mut others: Vec<_> = secret_files(&config, &args.file)?;
+    let mut others = kernel(&config, args.node.as_deref());
     others.extend(interfaces(&config));
+    others.extend(secret_files(&config, &args.file)?);
     others.extend(config.hooks.iter().filter_map(script));
     others.extend(devices(&config)?);
     others.extend(cut_times(&config)?);
@@ -101,6 +104,42 @@ fn pointed(found: &Diagnostic, name: &str, text: &str) -> Finding {
 
 fn plain(about: String, verdict: output::Verdict, text: String) -> Finding {
     Finding { about, verdict, text, fix: None, line: None, column: None }
+}
+
+/// Tries the kernel's gate, if this host is a node: by its name, or as `node` by its address. It
+/// needs root's rights, which the later checks give up.
+fn kernel(config: &config::Config, node: Option<&str>) -> Vec<Finding> {
+    let index = |name: &str| match config.find(name) {
+        Ok(Member::Node(me)) => Some(me),
+        Ok(Member::Witness(_)) | Err(_) => None,
+    };
+    let named = node.and_then(index).filter(|me| vrf::is_own(config.nodes[*me].address));
+    let Some(me) = named.or_else(|| index(&cli::host_name().ok()?)) else { return Vec::new() };
+    let finding = |verdict, text| plain("kernel".to_owned(), verdict, text);
+    if !nix::unistd::geteuid().is_root() {
+        let text = "only root can check whether this host's kernel accepts the gate";
+        return vec![finding(output::Verdict::Note, text.to_owned())];
+    }
+    let (verdict, effect) = if config.needs_lease() {
+        (output::Verdict::Error, "this host would not serve groups with a lease")
+    } else {
+        (output::Verdict::Warning, "this host would go on answering if vipd is killed")
+    };
+    let describe = |flaw| match flaw {
+        Flaw::Kernel(why) => finding(verdict, format!("{effect}: {why}")),
+        Flaw::Blocked(Obstacle { what, remedy }) => {
+            Finding { fix: Some(remedy), ..finding(verdict, format!("{effect}: {what}")) }
+        }
+        Flaw::Closed(Obstacle { what, remedy }) => {
+            let text = format!("clients could not reach the addresses by one interface: {what}");
+            Finding { fix: Some(remedy), ..finding(output::Verdict::Warning, text) }
+        }
+        Flaw::NoPacketFilter(why) => finding(
+            output::Verdict::Warning,
+            format!("an interface that appears while vipd is dead would have no gate: {why}"),
+        ),
+    };
+    gate::flaws(&Uses::of(config, me)).into_iter().map(describe).collect()
 }
 
 /// Checks the files of keys and passwords, if this host is in the configuration. From here on, all
