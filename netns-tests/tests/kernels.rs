@@ -1,5 +1,6 @@
 //! vipd on the kernels of Debian 11, 12 and 13, in emulated machines: three hosts with the rights of
-//! the shipped unit, and the tests of the gate.
+//! the shipped unit, also with bonds, VLANs, VRFs and other programs' qdiscs; and the tests of the
+//! gate.
 //!
 //! Emulation is slow, so tests that measure time are skipped.
 
@@ -8,7 +9,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use netns_tests::qemu::{Cluster, Machine, Network, Release, VIP, tools};
+use netns_tests::qemu::{Cluster, HOSTS, Machine, Network, Release, VIP, tools};
 use netns_tests::{Error, Result};
 
 /// Time limit for all tests of the gate.
@@ -114,4 +115,251 @@ fn three_hosts_serve_with_the_rights_of_the_unit_on_debian_12() -> Result {
 #[ignore = "takes minutes"]
 fn three_hosts_serve_with_the_rights_of_the_unit_on_debian_13() -> Result {
     platform("unit-13", Release::Trixie)
+}
+
+/// Runs commands of `tc` on a host.
+fn tc(cluster: &mut Cluster, host: &str, commands: &str) -> Result<String> {
+    cluster.machine.write("/run/batch", commands)?;
+    cluster.run(host, "/usr/bin/tc -batch /run/batch")
+}
+
+/// The hosts also have source NAT, which needs other modules on these kernels.
+fn vlan_on_bond(cluster: &mut Cluster) -> Result {
+    cluster.connect(Network::VlanOnBond)?;
+    let nat = format!(
+        "add table ip nat\nadd chain ip nat out {{ type nat hook postrouting priority 100; }}\n\
+         add rule ip nat out oif lan snat to {VIP}"
+    );
+    cluster.machine.write("/run/nat", &nat)?;
+    for host in HOSTS {
+        cluster.run(host, "nft -f /run/nat")?;
+        // Below the VLAN, so the gate needs no room there.
+        tc(cluster, host, "qdisc add dev bond0 ingress")?;
+    }
+    cluster.start(&Cluster::config("lease"))?;
+    survive_a_frozen_holder(cluster)?;
+    cluster.stop()?;
+    assert_eq!(cluster.run("hap1", "nft list tables")?.trim(), "table ip nat");
+    cluster.disconnect()
+}
+
+fn vrf(cluster: &mut Cluster) -> Result {
+    cluster.connect(Network::Vrf)?;
+    // One host enters its VRF only after vipd has started.
+    cluster.ip("hap3", "link set lan nomaster")?;
+    let config = Cluster::config("lease");
+    cluster.start(&config)?;
+    cluster.wait_served(None)?;
+    cluster.ip("hap3", "link set lan master blue\naddr replace fd00:34::12/64 dev lan nodad")?;
+    survive_a_frozen_holder(cluster)?;
+    cluster.machine.write("/run/new.toml", &format!("{config}# applied"))?;
+    cluster.wait("the new file on every host", |cluster| {
+        cluster.ctl("hap1", "apply --yes /run/new.toml")?;
+        Ok(cluster.machine.run("cat /run/hap?/vipd.toml")?.matches("# applied").count() == 3)
+    })?;
+    cluster.stop()?;
+    cluster.disconnect()?;
+
+    cluster.connect(Network::Vrf)?;
+    cluster.start(&Cluster::config("vrrp"))?;
+    let holder = cluster.wait_served(None)?;
+    for host in HOSTS.into_iter().filter(|host| *host != holder) {
+        cluster.wait("adverts of the holder", |cluster| {
+            Ok(cluster.ctl(host, "events")?.1.contains(&format!("now on {holder}")))
+        })?;
+    }
+    cluster.stop()?;
+    cluster.disconnect()
+}
+
+/// Traffic shaping of incoming packets, and a filter that wants to run first.
+fn foreign_rules(interface: &str) -> [String; 2] {
+    let shaping = "u32 match u32 0 0 action mirred egress redirect dev ifb0";
+    [
+        format!(
+            "qdisc add dev {interface} ingress\n\
+             filter add dev {interface} parent ffff: protocol ip {shaping}"
+        ),
+        format!(
+            "qdisc add dev {interface} clsact\n\
+             filter add dev {interface} ingress pref 1 protocol ip u32 match ip dport 9 0xffff"
+        ),
+    ]
+}
+
+/// The qdiscs and filters of other programs on an interface.
+fn foreign_state(cluster: &mut Cluster, host: &str, interface: &str) -> Result<Vec<String>> {
+    let show = format!("qdisc show dev {interface}\nfilter show dev {interface} ingress");
+    let shown = tc(cluster, host, &show)?;
+    // A list of BPF filters has a line of its own.
+    Ok(shown.lines().filter(|line| !line.contains(" bpf ")).map(str::to_owned).collect())
+}
+
+/// On interfaces that the group does not need, other programs' rules cost nothing.
+fn foreign_rules_elsewhere(cluster: &mut Cluster) -> Result {
+    cluster.connect(Network::Flat)?;
+    let mut before = Vec::new();
+    for (n, host) in HOSTS.into_iter().enumerate() {
+        cluster.run(host, "sysctl -qw net.ipv4.conf.all.arp_ignore=1")?;
+        let second = format!("link set eth1 up\naddr add 10.9.0.1{n}/24 dev eth1");
+        cluster.ip(host, &format!("link add ifb0 up type ifb\n{second}"))?;
+        tc(cluster, host, &foreign_rules("eth1")[n % 2])?;
+        before.push(foreign_state(cluster, host, "eth1")?);
+    }
+    cluster.ip("client", "link set eth1 up\naddr add 10.9.0.9/24 dev eth1")?;
+    cluster.start(&Cluster::config("lease"))?;
+    let holder = cluster.wait_served(None)?;
+    // A frozen holder cannot send from the address there either. Its own address still works.
+    cluster.signal(holder, "STOP")?;
+    cluster.wait_served(Some(holder))?;
+    cluster.run(holder, "ping -c1 -W5 10.9.0.9")?;
+    let count =
+        "add table ip seen\nadd chain ip seen in { type filter hook prerouting priority 0; }";
+    cluster
+        .machine
+        .write("/run/count", &format!("{count}\nadd rule ip seen in ip saddr {VIP} counter"))?;
+    cluster.run("client", "nft -f /run/count")?;
+    assert!(cluster.run(holder, &format!("ping -c1 -W1 -I {VIP} 10.9.0.9")).is_err());
+    let seen = cluster.run("client", "nft list table ip seen")?;
+    assert!(seen.contains("packets 0 "), "{seen}");
+    cluster.signal(holder, "CONT")?;
+    assert_eq!(cluster.rounds()?.1, 0);
+    cluster.stop()?;
+    for (host, before) in HOSTS.into_iter().zip(before) {
+        assert_eq!(foreign_state(cluster, host, "eth1")?, before);
+    }
+    cluster.disconnect()
+}
+
+/// On the group's interface they take a host out if the kernel has no TCX. The message says how
+/// both can work together.
+fn foreign_rules_on_the_interface(cluster: &mut Cluster, has_tcx: bool) -> Result {
+    cluster.connect(Network::Flat)?;
+    let config = Cluster::config("lease");
+    cluster.machine.write("/etc/vipd.toml", &config)?;
+    let names =
+        ["lan has the qdisc `ingress`", "`u32` filter has preference 1 on the ingress of lan"];
+    let mut before = Vec::new();
+    for (n, host) in HOSTS.into_iter().enumerate() {
+        cluster.ip(host, "link add ifb0 up type ifb")?;
+        tc(cluster, host, &foreign_rules("lan")[n % 2])?;
+        before.push(foreign_state(cluster, host, "lan")?);
+        let (status, printed) = cluster.ctl(host, "check /etc/vipd.toml")?;
+        assert_eq!(
+            (status == "0", printed.contains(names[n % 2])),
+            (has_tcx, !has_tcx),
+            "{printed}"
+        );
+    }
+    cluster.start(&config)?;
+    if !has_tcx {
+        for (host, name) in HOSTS.into_iter().zip(names) {
+            cluster.wait(name, |cluster| Ok(cluster.ctl(host, "events")?.1.contains(name)))?;
+        }
+        assert_eq!(foreign_state(cluster, "hap1", "lan")?, before[0]);
+        let remedy = "qdisc del dev lan ingress\nqdisc add dev lan clsact\nfilter add dev lan ingress \
+                      pref 2 protocol ip u32 match u32 0 0 action mirred egress redirect dev ifb0";
+        tc(cluster, "hap1", remedy)?;
+    }
+    let holder = cluster.wait_served(None)?;
+    assert!(has_tcx || holder == "hap1", "{holder}");
+    cluster.stop()?;
+    for n in [1, 2] {
+        assert_eq!(foreign_state(cluster, HOSTS[n], "lan")?, before[n]);
+    }
+    // Without a lease, a host serves also where the gate has no room.
+    cluster.disconnect()?;
+    cluster.connect(Network::Flat)?;
+    for host in HOSTS {
+        tc(cluster, host, "qdisc add dev lan ingress")?;
+    }
+    cluster.start(&Cluster::config("vrrp"))?;
+    cluster.wait_served(None)?;
+    cluster.stop()?;
+    cluster.disconnect()
+}
+
+fn interfaces(name: &str, release: Release) -> Result {
+    let mut cluster = boot(name, release)?;
+    vlan_on_bond(&mut cluster)?;
+    vrf(&mut cluster)
+}
+
+fn qdiscs(name: &str, release: Release) -> Result {
+    let mut cluster = boot(name, release)?;
+    foreign_rules_elsewhere(&mut cluster)?;
+    foreign_rules_on_the_interface(&mut cluster, release == Release::Trixie)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn hosts_serve_on_bonds_vlans_and_vrfs_on_debian_11() -> Result {
+    interfaces("interfaces-11", Release::Bullseye)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn hosts_serve_on_bonds_vlans_and_vrfs_on_debian_12() -> Result {
+    interfaces("interfaces-12", Release::Bookworm)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn hosts_serve_on_bonds_vlans_and_vrfs_on_debian_13() -> Result {
+    interfaces("interfaces-13", Release::Trixie)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn other_qdiscs_and_filters_are_respected_on_debian_11() -> Result {
+    qdiscs("qdiscs-11", Release::Bullseye)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn other_qdiscs_and_filters_are_respected_on_debian_12() -> Result {
+    qdiscs("qdiscs-12", Release::Bookworm)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn other_qdiscs_and_filters_are_respected_on_debian_13() -> Result {
+    qdiscs("qdiscs-13", Release::Trixie)
+}
+
+/// The machine itself is the host `hap1`, without systemd. Linux 5.10 also counts the gate as locked
+/// memory.
+#[test]
+fn root_can_check_a_host_and_start_vipd_by_hand() -> Result {
+    let mut cluster = boot("by-hand", Release::Bullseye)?;
+    let config = "[cluster]\nname = \"lb\"\n[[node]]\nname = \"hap1\"\naddress = \"192.0.2.1\"\n\
+                  [[group]]\nname = \"web\"\nvrid = 85\naddresses = [\"192.0.2.85/24\"]\n\
+                  interval = \"1s\"";
+    cluster.machine.write("/etc/vipd.toml", config)?;
+    let mut logs = |launcher: &str, text: &str| {
+        let vipd = "vipd --config /etc/vipd.toml >/run/log 2>&1 </dev/null";
+        cluster.machine.run(&format!("rm -f /run/log; {launcher} {vipd} & vipd=$!"))?;
+        cluster.wait(text, |cluster| Ok(cluster.machine.run("cat /run/log")?.contains(text)))?;
+        cluster.machine.run("kill $vipd; wait $vipd; cat /proc/mounts")
+    };
+    // This mount would end with vipd.
+    logs("unshare -m", "mount -t bpf bpf /run/vipd-bpf")?;
+    let limited = "/usr/bin/prlimit --memlock=65536 /usr/bin/setpriv --bounding-set=-sys_resource";
+    logs(limited, "limited to 64 KiB here: set LimitMEMLOCK=infinity")?;
+    let mounts = logs("", "gate-ready")?;
+    assert_eq!(mounts.matches(" /run/vipd-bpf bpf ").count(), 1, "{mounts}");
+
+    let machine = &mut cluster.machine;
+    let state = "/usr/bin/tc qdisc show; nft list ruleset; ls /run/vipd-bpf";
+    machine.run("/usr/bin/tc qdisc del dev lo clsact")?;
+    let before = machine.run(state)?;
+    let printed = machine.run("vipctl check /etc/vipd.toml")?;
+    assert!(!printed.contains("this host would"), "{printed}");
+    assert_eq!(machine.run(state)?, before);
+    // The kernel removes the namespace of the check, and its filters, a moment later.
+    cluster
+        .wait("an unused module", |cluster| cluster.machine.run("rmmod cls_bpf").map(|_| true))?;
+    let printed = cluster.machine.run("vipctl check /etc/vipd.toml")?;
+    assert!(printed.contains("run `modprobe cls_bpf`"), "{printed}");
+    Ok(())
 }

@@ -142,7 +142,7 @@ impl Cluster {
                 "mkdir -p {dir}/gate && mount -t bpf -o mode=0700 vipd {dir}/gate"
             ))?;
             self.machine.write(&format!("{dir}/vipd.toml"), config)?;
-            self.machine.run(&format!("chown -R {} {dir}", unit::ID))?;
+            self.machine.run(&format!("chown -R {0}:{0} {dir}", unit::ID))?;
             self.machine.run(&format!(
                 "/usr/bin/ip netns exec {name} {} vipd --config {dir}/vipd.toml --node {name} \
                  --runtime-dir {dir}/run --state-dir {dir}/state --gate-dir {dir}/gate \
@@ -166,7 +166,8 @@ impl Cluster {
             done(self)
         });
         let Err(error) = waited else { return Ok(()) };
-        let logs = self.machine.try_run(&format!("tail -n 25 /run/*/log; uniq -c {ROUNDS}"))?.1;
+        let logs =
+            self.machine.try_run(&format!("tail -n 25 /run/log /run/*/log; uniq -c {ROUNDS}"))?.1;
         Err(Error::Answer { what: what.to_owned(), text: format!("{error}\n{logs}") })
     }
 
