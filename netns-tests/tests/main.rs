@@ -13,6 +13,7 @@ mod client_probe;
 mod clocks;
 mod connections;
 mod decisions;
+mod distributions;
 mod documents;
 mod drill;
 mod fence_agents;

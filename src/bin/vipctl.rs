@@ -613,8 +613,8 @@ fn give_to_daemon(file: &Path) -> Result<(), Failure> {
     })?;
     if result == Rights::NoSuchUser {
         let warning = format!(
-            "warning: vipd cannot read {name}, because this host has no user {DAEMON}. Run \
-             `systemd-sysusers`, then `chown {DAEMON} {name}`\n"
+            "warning: only root can read {name}, because this host has no user {DAEMON}. Unless you \
+             start vipd by hand as root, run `systemd-sysusers`, then `chown {DAEMON} {name}`\n"
         );
         // A closed stderr is no reason to fail: the file is complete.
         let _ = io::stderr().write_all(warning.as_bytes());

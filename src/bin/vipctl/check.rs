@@ -31,9 +31,12 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
         findings.extend(more.iter().map(|d| pointed(d, &name, &text)));
         found.extend(more);
     }
-    let mut others = kernel(&config, args.node.as_deref());
-    others.extend(interfaces(&config));
+    let host = this_host(&config, args.node.as_deref());
+    let mut others = kernel(&config, &host);
+    others.extend(interfaces(&config, &host));
     others.extend(secret_files(&config, &args.file)?);
+    let systemd = runtime()?.block_on(doctor::systemd_faults(&config, &host));
+    others.extend(systemd.into_iter().map(diagnosed));
     others.extend(config.hooks.iter().filter_map(script));
     others.extend(devices(&config)?);
     others.extend(cut_times(&config)?);
@@ -106,15 +109,18 @@ fn plain(about: String, verdict: output::Verdict, text: String) -> Finding {
     Finding { about, verdict, text, fix: None, line: None, column: None }
 }
 
-/// Tries the kernel's gate, if this host is a node: by its name, or as `node` by its address. It
-/// needs root's rights, which the later checks give up.
-fn kernel(config: &config::Config, node: Option<&str>) -> Vec<Finding> {
-    let index = |name: &str| match config.find(name) {
-        Ok(Member::Node(me)) => Some(me),
-        Ok(Member::Witness(_)) | Err(_) => None,
-    };
-    let named = node.and_then(index).filter(|me| vrf::is_own(config.nodes[*me].address));
-    let Some(me) = named.or_else(|| index(&cli::host_name().ok()?)) else { return Vec::new() };
+/// The name under which this host is compared with the file: `node` if it has that one's address,
+/// otherwise its own.
+fn this_host(config: &config::Config, node: Option<&str>) -> String {
+    let named = config.voters().find(|voter| Some(voter.name) == node);
+    let here = named.filter(|voter| voter.addresses().any(vrf::is_own));
+    here.map_or_else(|| cli::host_name().unwrap_or_default(), |voter| voter.name.to_owned())
+}
+
+/// Tries the kernel's gate, if this host is a node. It needs root's rights, which the later checks
+/// give up.
+fn kernel(config: &config::Config, host: &str) -> Vec<Finding> {
+    let Ok(Member::Node(me)) = config.find(host) else { return Vec::new() };
     let finding = |verdict, text| plain("kernel".to_owned(), verdict, text);
     if !nix::unistd::geteuid().is_root() {
         let text = "only root can check whether this host's kernel accepts the gate";
@@ -159,8 +165,8 @@ fn secret_files(config: &config::Config, path: &Path) -> Result<Vec<Finding>, Fa
 }
 
 /// Compares the file with the interfaces of this host, if it is one of the nodes.
-fn interfaces(config: &config::Config) -> impl Iterator<Item = Finding> {
-    let found = doctor::interfaces_before_start(config, &cli::host_name().unwrap_or_default());
+fn interfaces(config: &config::Config, host: &str) -> impl Iterator<Item = Finding> + use<> {
+    let found = doctor::interfaces_before_start(config, host);
     found.into_iter().map(diagnosed).map(|finding| {
         let verdict = finding.verdict.max(output::Verdict::Note);
         Finding { verdict, ..finding }
