@@ -22,6 +22,8 @@ use crate::io::file;
 const USUAL: &str = "/sys/fs/bpf";
 /// The inode of the machine's own namespace of processes (`PROC_PID_INIT_INO`).
 const MACHINE_PROCESSES: u64 = 0xefff_fffc;
+/// The inode of its own namespace of mounts, on kernels where that is fixed (`MNT_NS_INIT_INO`).
+const MACHINE_MOUNTS: u64 = 0xefff_fff8;
 /// The longest list of mounts that is read.
 const MOUNTS: u64 = 16 << 20;
 
@@ -45,7 +47,7 @@ pub(super) fn provide(dir: &Path) -> Result<(), GateError> {
     mounted().map_err(|source| GateError::Mount { dir: at.to_owned(), source })
 }
 
-/// Whether this thread shares its mounts with the first process of the machine.
+/// Whether this thread has the mounts of the machine, as its first process does.
 fn has_mounts_of_machine() -> bool {
     // Each mount has a number that no other namespace uses.
     let mounts = |of: &str| -> BTreeSet<String> {
@@ -53,6 +55,9 @@ fn has_mounts_of_machine() -> bool {
         let list = list.unwrap_or_default();
         list.lines().filter_map(|line| Some(line.split_once(' ')?.0.to_owned())).collect()
     };
-    fs::metadata("/proc/self/ns/pid").is_ok_and(|processes| processes.ino() == MACHINE_PROCESSES)
-        && !mounts("1").is_disjoint(&mounts("thread-self"))
+    let is_in = |kind: &str, inode| {
+        fs::metadata(format!("/proc/thread-self/ns/{kind}")).is_ok_and(|ns| ns.ino() == inode)
+    };
+    is_in("mnt", MACHINE_MOUNTS)
+        || (is_in("pid", MACHINE_PROCESSES) && !mounts("1").is_disjoint(&mounts("thread-self")))
 }
