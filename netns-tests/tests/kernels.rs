@@ -330,6 +330,7 @@ fn other_qdiscs_and_filters_are_respected_on_debian_13() -> Result {
 /// The machine itself is the host `hap1`, without systemd. Linux 5.10 also counts the gate as locked
 /// memory.
 #[test]
+#[ignore = "needs the kernel of Debian 11"]
 fn root_can_check_a_host_and_start_vipd_by_hand() -> Result {
     let mut cluster = boot("by-hand", Release::Bullseye)?;
     let config = "[cluster]\nname = \"lb\"\n[[node]]\nname = \"hap1\"\naddress = \"192.0.2.1\"\n\
