@@ -37,6 +37,7 @@ mod losses;
 mod make_lab;
 mod metrics;
 mod missing_resources;
+mod nat;
 mod operation;
 mod package;
 mod partition;

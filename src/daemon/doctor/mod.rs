@@ -10,7 +10,7 @@ mod systemd;
 mod tls_files;
 
 use std::fmt::Write as _;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -300,9 +300,7 @@ async fn cut_times(
 /// The result for a host that is not in the file.
 fn unknown_host(config: &Config, name: &str) -> Diagnosis {
     let names: Vec<_> = config.voters().map(|voter| voter.name).collect();
-    // A host can only bind to an address that it has.
-    let is_here = |ip: IpAddr| std::net::UdpSocket::bind((ip, 0)).is_ok();
-    let own = config.voters().find(|voter| voter.addresses().any(is_here));
+    let own = config.voters().find(|voter| voter.addresses().any(crate::io::vrf::is_own));
     let text = format!(
         "this host is called {name}, but the file has only {}: vipd does not start here",
         names.join(", ")
@@ -323,8 +321,7 @@ pub(super) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
     let is_missing = |name: &&str| nix::net::if_::if_nametoindex(*name).is_err();
     found.extend(named.into_iter().filter(is_missing).map(|name| format!("no interface {name}")));
     let own = config.nodes.get(me).map(|node| node.address);
-    // A host can only bind to an address that it has.
-    let own = own.filter(|ip| std::net::UdpSocket::bind((*ip, 0)).is_err());
+    let own = own.filter(|ip| !crate::io::vrf::is_own(*ip));
     found.extend(own.map(|ip| format!("it does not have its address {ip}")));
     for unit in systemd::units(config) {
         let why = may_manage(unit).await.err();
