@@ -157,7 +157,9 @@ fn a_rule_on_all_hosts_tries_each_of_them_once_at_most() {
     for safety in SAFETIES {
         let mut world = started(2, safety);
         // Each host has answered before, so each can be judged.
-        [1, 2, 0].into_iter().for_each(|host| hand_to(&mut world, host));
+        for host in [1, 2, 0] {
+            hand_to(&mut world, host);
+        }
         let moves = world.moves();
         world.clients_network.firewalls = [Drops::Addresses; 3];
         world.run(20 * S);
