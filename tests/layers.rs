@@ -60,7 +60,18 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "core::decisions",
         ],
     ),
-    ("gate", &["types", "io::clock", "io::netlink::attributes", "io::netlink::socket"]),
+    (
+        "gate",
+        &[
+            "types",
+            "io::clock",
+            "io::file",
+            "io::netlink::attributes",
+            "io::netlink::socket",
+            "io::nftables",
+            "io::release",
+        ],
+    ),
     ("cli", &["types", "config"]),
     (
         "api",

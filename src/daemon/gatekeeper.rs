@@ -7,11 +7,12 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use super::Uses;
 use crate::config::{Config, Group};
 use crate::core::event::KernelAddress;
 use crate::core::lease::OpenGate;
 use crate::core::status::GateStatus;
-use crate::gate::{self, Cover, Deny, Gate, GateError, Mode, Resumed, Slots, Uses};
+use crate::gate::{self, Cover, Deny, Gate, GateError, Mode, Resumed, Slots};
 use crate::io::clock;
 use crate::io::netlink::Requests;
 use crate::io::vote_store::name_hash;

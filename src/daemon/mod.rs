@@ -44,6 +44,7 @@ mod stale_sessions;
 mod startup;
 mod store;
 mod token;
+mod uses;
 mod vote_file;
 mod voter;
 mod watchdog;
@@ -75,6 +76,7 @@ use event_loop::Shell;
 pub use instance::InstanceError;
 use membership_file::MembershipFile;
 use service::LoadError;
+pub use uses::Uses;
 use vote_file::VoteFile;
 
 /// The command-line options of a node.

@@ -16,7 +16,7 @@
 //!
 //! [`Deny`] drops packets that did not pass a gate: on interfaces that the daemon does not know
 //! yet, and on those from which another program has deleted the gate. It also closes interfaces
-//! that have no room for the gate, if the groups do not need them ([`Uses`]).
+//! that have no room for the gate, if the groups do not need them.
 //!
 //! The gate does not see packet sockets that bypass queueing (`PACKET_QDISC_BYPASS`), XDP, hardware
 //! forwarding, packets that are only routed through a virtual address, and frames that were queued
@@ -35,7 +35,6 @@ mod requirements;
 mod slots;
 mod tcx;
 mod trial;
-mod uses;
 
 pub use deny::Deny;
 pub use error::{GateError, Obstacle};
@@ -43,7 +42,6 @@ pub use links::{GateLink, list_links};
 pub use removal::remove_all;
 pub use slots::Slots;
 pub use trial::{Flaw, flaws};
-pub use uses::Uses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

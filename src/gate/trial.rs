@@ -1,6 +1,7 @@
 //! Finds out before the first start whether the gate can work on this host, and changes nothing
 //! there: the programs are attached only in a network namespace that ends with the trial.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use nix::sched::{CloneFlags, unshare};
@@ -10,7 +11,8 @@ use super::bpf::{Direction, Link};
 use super::clsact::Filters;
 use super::object::Object;
 use super::pins::Maps;
-use super::{Deny, GateError, LOOPBACK, Mode, Obstacle, Uses, list_links, requirements};
+use super::{Deny, GateError, LOOPBACK, Mode, Obstacle, list_links, requirements};
+use crate::types::IfIndex;
 
 /// The capabilities of the packaged unit that matter here. With more, the verifier allows more.
 const CAPABILITIES: CapabilitySet = CapabilitySet::NET_ADMIN.union(CapabilitySet::BPF);
@@ -28,9 +30,9 @@ pub enum Flaw {
     Closed(Obstacle),
 }
 
-/// Tries the gate with the rights of the packaged daemon; needs root. What cannot be tried is no
-/// flaw.
-pub fn flaws(uses: &Uses) -> Vec<Flaw> {
+/// Tries the gate with the rights of the packaged daemon; needs root. `needed` are the
+/// interfaces that the groups need. What cannot be tried is no flaw.
+pub fn flaws(needed: &BTreeSet<IfIndex>) -> Vec<Flaw> {
     // Namespaces and capabilities belong to a thread.
     let trial = std::thread::Builder::new().spawn(try_kernel).ok();
     match trial.and_then(|trial| trial.join().ok()) {
@@ -40,7 +42,7 @@ pub fn flaws(uses: &Uses) -> Vec<Flaw> {
             no_filter.map(Flaw::NoPacketFilter).into_iter().collect()
         }
         Some(Ok((Mode::Clsact, no_filter))) => {
-            let mut all = obstacles(uses, no_filter.is_none()).unwrap_or_default();
+            let mut all = obstacles(needed, no_filter.is_none()).unwrap_or_default();
             all.extend(no_filter.map(Flaw::NoPacketFilter));
             all
         }
@@ -81,8 +83,8 @@ fn try_kernel() -> Result<(Mode, Option<GateError>), GateError> {
 }
 
 /// The interfaces without room for the gate. Only a packet filter `can_close` them.
-fn obstacles(uses: &Uses, can_close: bool) -> std::io::Result<Vec<Flaw>> {
-    let (mut filters, needed) = (Filters::open(Path::new(""))?, uses.interfaces()?);
+fn obstacles(needed: &BTreeSet<IfIndex>, can_close: bool) -> std::io::Result<Vec<Flaw>> {
+    let mut filters = Filters::open(Path::new(""))?;
     let links = list_links()?.into_iter().filter(|link| !link.skip);
     let flaws = links.filter_map(|link| {
         let obstacle = filters.obstacle(link.index, &link.name).ok()??;

@@ -6,8 +6,9 @@ use jiff::Timestamp;
 use vipd::api::output::{self, Finding, Findings};
 use vipd::cli::{self, CheckArgs, Common, STATE_DIR, exit};
 use vipd::config::{self, Diagnostic, Member, Severity};
+use vipd::daemon::Uses;
 use vipd::daemon::doctor::{self, Diagnosis, Verdict};
-use vipd::gate::{self, Flaw, Obstacle, Uses};
+use vipd::gate::{self, Flaw, Obstacle};
 use vipd::io::fence;
 use vipd::io::fence::times::Times;
 use vipd::io::rights::Rights;
@@ -145,7 +146,8 @@ fn kernel(config: &config::Config, host: &str) -> Vec<Finding> {
             format!("an interface that appears while vipd is dead would have no gate: {why}"),
         ),
     };
-    gate::flaws(&Uses::of(config, me)).into_iter().map(describe).collect()
+    let needed = Uses::of(config, me).interfaces().unwrap_or_default();
+    gate::flaws(&needed).into_iter().map(describe).collect()
 }
 
 /// Checks the files of keys and passwords, if this host is in the configuration. From here on, all
