@@ -18,7 +18,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::attributes::Bytes;
 use super::parse::{Body, body};
-use super::socket::{End, Limit, NetlinkSocket, set_receive_buffer};
+use super::socket::{End, Limit, NetlinkSocket, keeps_changing, set_receive_buffer};
 use super::{PROTO, payload};
 use crate::config::Net;
 use crate::core::event::{AddressSpec, Event, Failure, KernelAddress, Link};
@@ -240,7 +240,24 @@ impl Requests {
         if errno > 0 { Err(io::Error::from_raw_os_error(errno)) } else { Ok(found) }
     }
 
+    /// A list of several datagrams counts only if the next one is the same: the kernel marks it as
+    /// disturbed only a moment after it has removed an address.
     fn list_until(&mut self, deadline: Instant) -> io::Result<Vec<KernelAddress>> {
+        /// So many addresses fit into the smallest datagram.
+        const SHORT: usize = 24;
+        const ATTEMPTS: usize = 10;
+        let mut before = Vec::new();
+        for _ in 0..ATTEMPTS {
+            let found = self.list_once(deadline)?;
+            if found.len() <= SHORT || found == before {
+                return Ok(found);
+            }
+            before = found;
+        }
+        Err(keeps_changing())
+    }
+
+    fn list_once(&mut self, deadline: Instant) -> io::Result<Vec<KernelAddress>> {
         let all = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         let mut found = Vec::new();
         let errno = self.dump(&all, deadline, |body| {

@@ -201,7 +201,7 @@ impl NetlinkSocket {
                 break;
             }
         }
-        Err(io::Error::new(io::ErrorKind::ResourceBusy, "the kernel's list keeps changing"))
+        Err(keeps_changing())
     }
 
     fn exchange_once(
@@ -327,6 +327,11 @@ pub(super) fn raw_messages(mut datagram: &[u8]) -> impl Iterator<Item = NetlinkB
         datagram = datagram.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some(message)
     })
+}
+
+/// The error for a list that was disturbed at every attempt.
+pub(super) fn keeps_changing() -> io::Error {
+    io::Error::new(io::ErrorKind::ResourceBusy, "the kernel's list keeps changing")
 }
 
 #[cfg(test)]
