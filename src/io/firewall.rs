@@ -13,7 +13,7 @@ use socket2::{Domain, InterfaceIndexOrAddress, Protocol, Socket, Type};
 use super::{clock, random};
 
 /// 224.0.0.18 (RFC 9568 §5.1.1.2).
-const GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
+pub(super) const GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 const VRRP: u8 = 112;
 const UDP: u8 = 17;
 /// How often to try; a busy socket may lose a packet.

@@ -125,6 +125,10 @@ impl Exemption {
                 }
             }
         }
+        // The packets with which `vipctl doctor` tests the firewall.
+        let to_routers = Field::Network(16, 4).is(&super::firewall::GROUP.octets());
+        let keep = Field::Network(12, 4).becomes_source(IPV4);
+        table.rule("own", &[&Field::Family.is(&[IPV4]), &to_routers, &keep]);
         self.table.replace([table])
     }
 }
