@@ -20,8 +20,9 @@ const SAFETIES: [&str; 2] = ["safety = 'lease'\n", "safety = 'vrrp'\n"];
 
 /// Three hosts that have run for a while. The first has the highest priority, and holds the group.
 fn started_with(seed: u64, group: &str, prepare: impl Fn(&mut World)) -> World {
-    let node =
-        |n| format!("[[node]]\nname = 'lb{n}'\naddress = '192.0.2.{n}'\npriority = {}\n", 200 - n);
+    let node = |n| {
+        format!("[[node]]\nname = 'lb{n}'\naddress = '192.0.2.{n}'\npriority = {}\n", 250 - 50 * n)
+    };
     let text = format!(
         "cluster = {{ name = 'c', secret = '/s' }}\n{}[[group]]\nname = 'lb'\nvrid = 1\n{group}",
         [1, 2, 3].map(node).concat()

@@ -10,7 +10,7 @@ use super::standing::Situation;
 use crate::core::decisions::name_hash;
 use crate::core::host::Host;
 use crate::core::kernel::Kernel;
-use crate::types::{GroupId, IfIndex, Instant, is_link_local};
+use crate::types::{Family, GroupId, IfIndex, Instant, is_link_local};
 use crate::wire::peer::client_probe::Presence;
 
 /// How many own addresses of an interface are considered as sources.
@@ -52,12 +52,17 @@ pub(super) fn plan(
     interfaces: &BTreeMap<IfIndex, IpAddr>,
 ) {
     networks.retain(|index, _| interfaces.contains_key(index));
-    let node = host.config().nodes[host.me().index()].address;
+    let me = &host.config().nodes[host.me().index()];
+    let (node, is_of_node) = (me.address, |ip| me.address_of(Family::of(ip)) == Some(ip));
     for (&index, &key) in interfaces {
         let own =
             host.links.on(index).filter(|a| !a.ours && kernel.group_of_address(a.ip).is_none());
         let network = networks.entry(index).or_insert_with(|| Network::new(now, index, key, node));
-        network.configure(key, node, own.take(MAX_OWN).copied().collect());
+        let mut own: Vec<_> = own.copied().collect();
+        // The other hosts know the node's address, and so may their firewalls.
+        own.sort_by_key(|address| !is_of_node(address.ip));
+        own.truncate(MAX_OWN);
+        network.configure(key, node, own);
     }
 }
 
