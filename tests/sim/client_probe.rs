@@ -146,11 +146,30 @@ fn a_switch_that_fails_for_all_moves_nothing() {
         world.run(LIMIT);
         assert!((0..3).all(|host| alarm(&world, host).is_some()));
         world.run_random(20 * S);
+        // Its ports do not all forward at the same moment.
+        world.clients_network.blocked = [true, false, false];
+        world.run_random(S);
         world.clients_network.blocked = [false; 3];
         world.run(5 * S);
         assert_eq!(world.moves(), moves, "seed {seed}");
         assert_quiet(&world);
     }
+}
+
+#[test]
+fn addresses_that_were_lost_in_an_earlier_round_are_asked_anew() {
+    let addresses: Vec<_> = (10..90).map(|n| format!("192.0.2.{n}/24")).collect();
+    let mut world = started_with(1, &format!("addresses = {addresses:?}\n"), |world| {
+        world.clients_network.asks[2] = false;
+    });
+    world.run(10 * S);
+    decide(&mut world, About::maintenance(None), true);
+    world.clients_network.blocked[0] = true;
+    world.run(30 * S);
+    world.clients_network.blocked[0] = false;
+    world.run(LIMIT);
+    decide(&mut world, About::maintenance(None), false);
+    assert_stays(&mut world, 30 * S);
 }
 
 #[test]

@@ -40,6 +40,11 @@ struct Questions {
     echo: Question,
     tcp: Question,
     rounds: u32,
+    /// Counts the attempts in a row during which a third machine answered. After a failure of the
+    /// whole switch, the holder gets as many as after any other fault.
+    witnessed: Question,
+    /// The last finding was that an answer is missing.
+    is_silent: bool,
 }
 
 #[derive(Debug, Default)]
@@ -63,16 +68,29 @@ impl WatchedAddress {
         self.asked = Questions::default();
     }
 
+    /// The address was not asked for in the last round. What was lost then may be back by now.
+    pub(super) fn forget_losses(&mut self) {
+        if self.asked.is_silent {
+            self.holder_changed();
+        }
+    }
+
     /// Whether a question is to be repeated soon.
     pub(super) fn is_open(&self) -> bool {
         let Questions { neighbour, echo, tcp, .. } = self.asked;
-        [neighbour, echo, tcp].into_iter().any(Question::is_open)
+        [neighbour, echo, tcp].into_iter().any(Question::is_open) || self.is_confirming()
     }
 
     /// Whether a question had to be repeated, and is not given up yet.
     pub(super) fn is_in_doubt(&self) -> bool {
         let Questions { neighbour, echo, tcp, .. } = self.asked;
         [neighbour, echo, tcp].into_iter().any(|question| question.is_open() && question.is_late())
+            || self.is_confirming()
+    }
+
+    /// Whether an answer is missing, and a third machine has only just begun to answer.
+    fn is_confirming(&self) -> bool {
+        self.asked.is_silent && self.asked.witnessed.is_open()
     }
 
     /// Whether the holder answers ARP or neighbour discovery, and no holder has ever answered more.
@@ -92,12 +110,16 @@ impl WatchedAddress {
         is_round: bool,
         out: &mut Vec<Action>,
     ) {
-        let is_silent = self.asked.neighbour.is_answered() && network.answers_ping(target);
-        let is_worthwhile =
-            self.asked.rounds.is_multiple_of(RARELY) || (is_silent && !self.any(Proven::ip));
+        let is_round = is_round || self.is_confirming();
+        let is_worthwhile = self.asked.rounds.is_multiple_of(RARELY) || self.asked.is_silent;
         let (echoes, connects) = (self.any(|p| p.echo), self.any(|p| p.tcp));
-        let Questions { mac, neighbour, echo, tcp, rounds } = &mut self.asked;
+        let Questions { mac, neighbour, echo, tcp, rounds, witnessed, .. } = &mut self.asked;
         *rounds = rounds.wrapping_add(is_round.into());
+        if network.has_third_machine(target.holder, *mac) {
+            witnessed.ask();
+        } else {
+            *witnessed = Question::default();
+        }
         if is_round || neighbour.is_open() {
             neighbour.ask();
             // Another card may have the address now, and answers only a question to all.
@@ -151,20 +173,20 @@ impl WatchedAddress {
         }
     }
 
-    /// Whether the address answers, and how far the questions get. `has_third_machine` says whether
-    /// this host reaches a machine other than the one with this hardware address.
-    pub(super) fn finding(
-        &self,
-        target: Target,
-        network: &Network,
-        has_third_machine: impl Fn(Option<Mac>) -> bool,
-    ) -> (Finding, Reach) {
-        let Questions { mac, neighbour, echo, tcp, .. } = self.asked;
+    /// Whether the address answers, and how far the questions get.
+    pub(super) fn judge(&mut self, target: Target, network: &Network) -> (Finding, Reach) {
+        let (finding, reach) = self.finding(target, network);
+        self.asked.is_silent = finding.is_silent();
+        (finding, reach)
+    }
+
+    fn finding(&self, target: Target, network: &Network) -> (Finding, Reach) {
+        let Questions { neighbour, echo, tcp, witnessed, .. } = self.asked;
         let proven = self.proven.get(&target.holder).copied().unwrap_or_default();
-        let silent = |has_answered: bool| match (has_answered, has_third_machine(mac)) {
-            (true, true) => Finding::Lost,
-            (_, false) => Finding::Alone,
-            (false, true) => Finding::NeverAnswered,
+        let silent = |has_answered: bool| match has_answered {
+            true if witnessed.is_lost() => Finding::Lost,
+            false if witnessed.is_lost() || witnessed.is_open() => Finding::NeverAnswered,
+            true | false => Finding::Alone,
         };
         if neighbour.is_lost() {
             (silent(proven.neighbour), Reach::Nothing)

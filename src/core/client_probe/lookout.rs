@@ -99,7 +99,11 @@ impl Lookout {
             .iter()
             .enumerate()
             .filter(|(place, (ip, _))| *place == 0 || in_turn(*place) || kept.contains(ip));
-        self.sample = chosen.map(|(_, address)| *address).collect();
+        let chosen: Vec<_> = chosen.map(|(_, address)| *address).collect();
+        for (ip, _) in chosen.iter().filter(|address| !self.sample.contains(address)) {
+            self.addresses.entry(*ip).and_modify(WatchedAddress::forget_losses);
+        }
+        self.sample = chosen;
         self.next = (self.next + size - 1) % others;
     }
 
@@ -132,8 +136,7 @@ impl Lookout {
             if address.lacks_ip() && (address.is_in_doubt() || network.answers_ping(target)) {
                 network.ping_holder(now, target, out);
             }
-            let has_third_machine = |mac| network.has_third_machine(now, holder, mac);
-            let (finding, reach) = address.finding(target, network, has_third_machine);
+            let (finding, reach) = address.judge(target, network);
             if finding > worst.0 || (finding == worst.0 && reach < worst.1) {
                 worst = (finding, reach, if finding.is_silent() { ip } else { first });
             }

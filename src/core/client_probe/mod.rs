@@ -114,7 +114,7 @@ impl ClientProbe {
                         group.lookout.answer(&self.networks, (ifindex, ip), answer, out);
                     }
                 } else if let Some(network) = self.networks.get_mut(&ifindex) {
-                    self.has_news |= network.answer(now, ip, answer);
+                    self.has_news |= network.answer(ip, answer);
                 }
             }
             ProbeEvent::Neighbours(ifindex, found) => {

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::address::Target;
-use super::question::{INTERVAL, Question, RETRY};
+use super::question::{Question, RETRY};
 use crate::config::Net;
 use crate::core::event::{Action, KernelAddress};
 use crate::types::{Family, IfIndex, Instant, Mac, is_link_local};
@@ -24,24 +24,14 @@ struct Machine {
     name: Option<u64>,
     mac: Option<Mac>,
     neighbour: Question,
-    /// Since when it has answered without an interruption.
-    since: Instant,
     echo: Question,
     echo_asked_at: Instant,
 }
 
 impl Machine {
     fn new(ip: IpAddr, name: Option<u64>) -> Self {
-        let (question, never) = (Question::default(), Instant::BOOT);
-        Self {
-            ip,
-            name,
-            mac: None,
-            neighbour: question,
-            since: never,
-            echo: question,
-            echo_asked_at: never,
-        }
+        let (neighbour, echo) = (Question::default(), Question::default());
+        Self { ip, name, mac: None, neighbour, echo, echo_asked_at: Instant::BOOT }
     }
 
     fn is_reached(&self) -> bool {
@@ -220,14 +210,11 @@ impl Network {
     }
 
     /// Takes an answer of another machine. Returns whether that is news.
-    pub(super) fn answer(&mut self, now: Instant, ip: IpAddr, answer: Answer) -> bool {
+    pub(super) fn answer(&mut self, ip: IpAddr, answer: Answer) -> bool {
         let Some(machine) = self.machines.iter_mut().find(|m| m.ip == ip) else { return false };
         match answer {
             Answer::Neighbour(mac) => {
                 let is_news = !machine.is_reached();
-                if is_news {
-                    machine.since = now;
-                }
                 machine.mac = Some(mac);
                 machine.neighbour.answer();
                 is_news
@@ -248,10 +235,9 @@ impl Network {
         })
     }
 
-    /// Whether a machine other than the holder has answered while the holder was asked in vain.
-    pub(super) fn has_third_machine(&self, now: Instant, holder: u64, mac: Option<Mac>) -> bool {
-        let is_third = |m: &&Machine| m.name != Some(holder) && m.mac != mac;
-        self.machines.iter().filter(is_third).any(|m| m.is_reached() && now >= m.since + INTERVAL)
+    /// Whether a machine answers that is not the holder, which has this hardware address.
+    pub(super) fn has_third_machine(&self, holder: u64, mac: Option<Mac>) -> bool {
+        self.machines.iter().any(|m| m.name != Some(holder) && m.mac != mac && m.is_reached())
     }
 
     /// Whether the host with this name answers; `None` if this host cannot ask it.
