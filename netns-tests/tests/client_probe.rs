@@ -144,6 +144,27 @@ fn the_address_leaves_a_firewall_that_closes_only_the_port_of_the_service() -> R
     scene.hands_over(holder, |host| firewall(host, rule), "answers ping, but not TCP port 5000")
 }
 
+/// The adverts for IPv6 come from link-local addresses, which the file does not name.
+#[test]
+fn with_plain_vrrp_a_group_with_ipv6_leaves_an_unfit_holder_too() -> Result {
+    let also = format!("addresses = [\"{FOUR}/24\", ");
+    for (label, addresses, interface) in [
+        ("both", &*also, ""),
+        ("six", "addresses = [", ""),
+        ("apart", &also, "interface = \"eth1\"\n"),
+    ] {
+        let mut scene = Scene::new(label, SIX, true)?;
+        scene.config = scene.config.replace("addresses = [", addresses);
+        scene.config =
+            scene.config.replace("safety = \"lease\"", "safety = \"vrrp\"\ninterval = \"300ms\"");
+        scene.config = scene.config.replace("lease = \"1s\"\n", "");
+        let holder = scene.start(interface)?;
+        let rule = format!("icmpv6 type nd-neighbor-solicit accept; {ADD} ip6 daddr {SIX} drop");
+        scene.hands_over(holder, |host| firewall(host, &rule), "neither ping nor TCP")?;
+    }
+    Ok(())
+}
+
 #[test]
 fn cards_without_addresses_of_their_own_are_watched_too() -> Result {
     let mut scene = Scene::new("bare", FOUR, false)?;

@@ -15,7 +15,7 @@ use super::interfaces::Interfaces;
 use super::lease::Lease;
 use super::links::{Links, NotReady};
 use super::presence::{self, Peer};
-use super::status::{PeerKind, Role};
+use super::status::Role;
 use super::{GroupRange, within};
 
 /// This host in its cluster.
@@ -278,20 +278,27 @@ impl Host {
             .flat_map(|(_, n)| families.iter().filter_map(|f| n.address_of(*f)))
             .chain(config.routers.iter().map(|r| r.address))
             .collect();
-        let scores = self.config.has_scores(&config.name);
         let rival = |(ix, n): (usize, &config::Node)| {
-            let priority = *config.priorities.get(ix)?;
-            let all = families.iter().filter_map(|f| n.address_of(*f));
-            Some(all.map(|ip| (ip, scores.then_some(priority))).collect::<Vec<_>>())
+            let priority = rival_priority(&self.config, &config, ix);
+            let all =
+                families.iter().filter_map(|f| n.address_of(*f)).chain(n.paths.iter().copied());
+            all.map(|ip| (ip, priority)).collect::<Vec<_>>()
         };
         Settings {
             checks: self.config.checks_of(&config.name).cloned().collect(),
-            rivals: nodes.clone().filter_map(rival).flatten().collect(),
+            rivals: nodes.clone().flat_map(rival).collect(),
             priority: config.priorities.get(self.me.index()).copied().unwrap_or(Priority::DEFAULT),
             password: secrets.0.get(ix).copied().flatten(),
             destinations,
             node_index: self.me.0.into(),
             config,
+        }
+    }
+
+    /// Another node has reported that it advertises from `ip`.
+    pub(super) fn add_rival(&mut self, node: VoterIx, ip: IpAddr) {
+        for group in self.groups.values_mut() {
+            group.add_rival(ip, rival_priority(&self.config, &group.config, node.index()));
         }
     }
 
@@ -408,6 +415,11 @@ impl Host {
     }
 }
 
+/// The configured priority of a node, if checks can lower the one that it advertises by points.
+fn rival_priority(config: &Config, group: &config::Group, node: usize) -> Option<Priority> {
+    group.priorities.get(node).copied().filter(|_| config.has_scores(&group.name))
+}
+
 /// Takes the actions of a step, and gives access to data of the node.
 pub(crate) struct Out<'a> {
     pub(super) actions: &'a mut Vec<Action>,
@@ -430,11 +442,6 @@ impl Out<'_> {
     /// Whether this is the address of a configured node or router.
     pub(super) fn knows(&self, ip: IpAddr) -> bool {
         self.peers.iter().any(|p| p.has_address(ip))
-    }
-
-    /// Whether this is the address of another vipd node.
-    pub(super) fn is_node(&self, ip: IpAddr) -> bool {
-        self.peers.iter().any(|p| p.has_address(ip) && p.kind == PeerKind::Node)
     }
 
     /// The name and address of a node or router, or only the address if it is unknown.

@@ -103,7 +103,7 @@ impl Peer {
     /// The addresses from which it advertises on other networks.
     pub(crate) fn further_addresses(&self) -> Vec<IpAddr> {
         let all: BTreeSet<_> = self.paths.iter().chain(&self.sources).copied().collect();
-        all.into_iter().collect()
+        all.into_iter().filter(|ip| !is_link_local(*ip)).collect()
     }
 
     /// Whether this is its hardware address.
@@ -195,7 +195,7 @@ pub(super) fn probe_peers(host: &mut Host, now: Instant, out: &mut Vec<Action>) 
 }
 
 /// The addresses from which this node advertises and that the configuration does not name: those
-/// on other networks than its own address.
+/// on other networks than its own address, and link-local ones.
 pub(super) fn source_entries(host: &Host) -> impl Iterator<Item = Payload> {
     let own = &host.config().nodes[host.me().index()];
     let is_named = |ip: &IpAddr| {
@@ -205,7 +205,7 @@ pub(super) fn source_entries(host: &Host) -> impl Iterator<Item = Payload> {
         let port = group.port().and_then(|port| host.links.port(port));
         group.config.families().filter_map(move |family| port?.source(family))
     });
-    let all: BTreeSet<_> = sources.filter(|ip| !is_named(ip) && !is_link_local(*ip)).collect();
+    let all: BTreeSet<_> = sources.filter(|ip| !is_named(ip)).collect();
     all.into_iter().take(MAX_SOURCES).map(Payload::AdvertSource)
 }
 
@@ -214,6 +214,7 @@ pub(super) fn record_source(host: &mut Host, from: VoterIx, ip: IpAddr) {
     let Some(name) = host.config().nodes.get(from.index()).map(|node| node.name.clone()) else {
         return;
     };
+    host.add_rival(from, ip);
     let Some(peer) = host.peers.iter_mut().find(|peer| peer.name == name) else { return };
     if peer.has_address(ip) {
         return;
@@ -245,7 +246,7 @@ pub(super) fn note_foreign_router(
     out: &mut Vec<Action>,
 ) {
     let is_node = |p: &Peer| p.kind == PeerKind::Node && p.has_address(from);
-    // A node's link-local address is not known, so it cannot be recognised.
+    // Without a channel, a node's link-local address is not known.
     if is_link_local(from) || host.peers.iter().any(is_node) || awaits_sources(host, now) {
         return;
     }

@@ -29,10 +29,12 @@ impl Group {
         let successor = election.successor_of(now, from);
         election.record_advert(now, from, advert);
         if let Some(successor) = successor
-            && advert.priority == Priority::RELEASE
+            && advert.priority <= Priority::LEAST
+            && advert.priority < successor.priority
             && is_backup
         {
-            // The successor's advert arrived before the priority 0 of the previous router.
+            // The successor's advert arrived before the last one of the previous router, which has
+            // stopped or is unfit.
             election.heard = Some(successor);
             return;
         }
@@ -59,7 +61,7 @@ impl Group {
         let (own, theirs) = self.ranks_against(from, advert.priority);
         let is_release = advert.priority == Priority::RELEASE;
         if !self.is_leased() {
-            let holder = Some(theirs).filter(|_| !is_release && out.is_node(from));
+            let holder = Some(theirs).filter(|_| !is_release && self.rival(from).is_some());
             self.recheck_if_better(now, holder, out);
         }
         let (policy, is_confirmed) = (self.takeover_policy(), self.health.is_confirmed());
@@ -166,7 +168,7 @@ impl Group {
     ) -> bool {
         let advertised = |priority| Rank::reported(priority, priority);
         let (own, theirs) = (advertised(self.effective_priority()), advertised(advert.priority));
-        let is_rival = self.rivals.iter().any(|(ip, _)| *ip == from);
+        let is_rival = self.rival(from).is_some();
         if !is_rival || Election::compare(own, source, from, theirs) != Rival::Better {
             return false;
         }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::config::Run;
-use crate::types::{Instant, Priority};
+use crate::types::{Instant, Priority, is_link_local};
 
 use super::super::check::CheckResult;
 use super::super::event::Action;
@@ -15,6 +15,9 @@ use super::super::reason::Reason;
 use super::super::takeover::{Advantage, TakeoverPolicy};
 use super::super::{Out, why};
 use super::{AfterRelease, Group, State};
+
+/// How many addresses of other nodes are remembered.
+const MAX_RIVALS: usize = 512;
 
 impl Group {
     /// Whether this host can serve the group.
@@ -76,10 +79,32 @@ impl Group {
         self.rank().effective()
     }
 
+    /// The entry of [`Group::rivals`] for the sender of an advert, if that is a node.
+    ///
+    /// Without a `secret`, nodes cannot tell each other their link-local addresses. Such a sender is
+    /// a node unless the file names it as a router: the one that advertises the other family.
+    pub(super) fn rival(&self, from: IpAddr) -> Option<(IpAddr, Option<Priority>)> {
+        let known = |ip: IpAddr| self.rivals.iter().find(|(of, _)| *of == ip).copied();
+        let is_router = |ip: IpAddr| self.config.routers.iter().any(|router| router.address == ip);
+        known(from).or_else(|| {
+            let mut heard = self.elections.iter().filter_map(|e| Some(e.heard?.from));
+            let other = heard.find(IpAddr::is_ipv4);
+            let is_node = is_link_local(from) && !is_router(from) && !other.is_some_and(is_router);
+            is_node.then(|| other.and_then(known).unwrap_or((from, None)))
+        })
+    }
+
+    /// A node advertises from an address that the file does not name.
+    pub(crate) fn add_rival(&mut self, ip: IpAddr, priority: Option<Priority>) {
+        if self.rivals.len() < MAX_RIVALS && self.rivals.iter().all(|(known, _)| *known != ip) {
+            self.rivals.push((ip, priority));
+        }
+    }
+
     /// The ranks of this host and of the sender of an advert. Of another vendor's router only the
     /// advertised priority is known, and it knows only ours.
     pub(crate) fn ranks_against(&self, from: IpAddr, priority: Priority) -> (Rank, Rank) {
-        match self.rivals.iter().find(|(ip, _)| *ip == from) {
+        match self.rival(from) {
             Some((_, configured)) => {
                 let configured = configured.filter(|_| !self.disputes.is_established(from));
                 let theirs = Rank::reported(configured.unwrap_or(priority), priority);

@@ -130,9 +130,11 @@ impl Group {
     /// Whether the sender may be configured with the priority of this node. Failing checks can make
     /// different priorities equal for a while.
     fn has_priority_of(&self, from: IpAddr) -> bool {
-        let known = self.rivals.iter().find(|(ip, _)| *ip == from);
         self.effective_priority() == self.priority
-            && known.and_then(|(_, priority)| *priority).is_none_or(|of| of == self.priority)
+            && self
+                .rival(from)
+                .and_then(|(_, priority)| priority)
+                .is_none_or(|of| of == self.priority)
     }
 
     /// A packet with our own source address that this node did not send.
