@@ -119,7 +119,7 @@ fn a_backup_with_a_blocked_port_moves_nothing_and_is_not_next() {
     for seed in 0..10 {
         let mut world = started(seed, "");
         world.clients_network.blocked[1] = true;
-        assert_stays(&mut world, LIMIT);
+        assert_stays(&mut world, 5 * S / 2);
         for host in 0..3 {
             let (severity, text) = alarm(&world, host).unwrap();
             assert!(severity == Severity::Warn && text.contains("does not answer lb2:"), "{text}");
@@ -127,6 +127,8 @@ fn a_backup_with_a_blocked_port_moves_nothing_and_is_not_next() {
         let probe = world.group(0).probes.swap_remove(0);
         assert!(!probe.judges && probe.found.contains("no third machine"), "{probe:?}");
         assert_stays(&mut world, 5 * S);
+        assert!((0..3).all(|host| alarm(&world, host).is_none()), "the holder is not blamed");
+        assert!(world.condition(0, "peer-unfit").unwrap().contains("no other machine answers"));
         world.inject(Fault::Stop(0));
         assert_eq!(moves_away(&mut world, 0), 2);
         world.run(2 * S);

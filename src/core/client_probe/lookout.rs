@@ -116,7 +116,7 @@ impl Lookout {
         &mut self,
         now: Instant,
         networks: &mut Networks,
-        is_round: bool,
+        (is_round, is_cut_off): (bool, bool),
         out: &mut Vec<Action>,
     ) -> bool {
         (self.asked_at, self.has_news) = (now, false);
@@ -142,6 +142,8 @@ impl Lookout {
             }
         }
         let (finding, reach, address) = worst;
+        let finding =
+            if is_cut_off && finding == Finding::Alone { Finding::CutOff } else { finding };
         let sighting = Sighting { group: self.group, holder, finding, reach, address };
         let is_new = self.sighting.is_none_or(|(before, _)| before != sighting);
         if is_new {

@@ -311,7 +311,8 @@ impl ClientProbe {
             lookout.choose(&layout::addresses(host, id).collect::<Vec<_>>(), size, &suspects);
         }
         let was_silent = lookout.own(host, now).is_some_and(|own| own.sighting.finding.is_silent());
-        let is_new = lookout.ask(now, &mut self.networks, is_round, out);
+        let is_new =
+            lookout.ask(now, &mut self.networks, (is_round, probe.standing.is_cut_off()), out);
         let (Some(holder), Some(own)) = (holder, lookout.own(host, now)) else { return };
         let is_silent = own.sighting.finding.is_silent();
         if is_round || is_new || is_silent {

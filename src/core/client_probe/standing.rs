@@ -52,6 +52,11 @@ pub(super) struct Standing {
 }
 
 impl Standing {
+    /// Whether this host reaches nobody on a network on which other nodes do.
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.cut_off.is_some()
+    }
+
     /// An operator says that this host is repaired.
     pub(super) fn forgive(&mut self) {
         (self.fault, self.last_fault, self.is_in_doubt) = (None, None, false);

@@ -112,7 +112,11 @@ fn doubt(finding: Finding, holder: &str) -> Option<String> {
     match finding {
         Finding::NeverAnswered => Some(format!("{holder} has never answered that")),
         Finding::Alone => Some("no third machine answers on that network".to_owned()),
-        Finding::CannotAsk | Finding::Waiting | Finding::Answered | Finding::Lost => None,
+        Finding::CannotAsk
+        | Finding::CutOff
+        | Finding::Waiting
+        | Finding::Answered
+        | Finding::Lost => None,
     }
 }
 
@@ -153,6 +157,7 @@ pub(crate) fn sighting(seen: Sighting, holder: &str, port: Option<u16>) -> Strin
         (Finding::CannotAsk, _) => {
             "cannot judge: its interface is missing, is down or does not use ARP".to_owned()
         }
+        (Finding::CutOff, _) => "cannot judge: it is cut off from the clients' network".to_owned(),
         (Finding::Waiting, _) => "cannot judge yet: it waits for the first answers".to_owned(),
         (Finding::Answered, Reach::Port) => format!("{holder} answers {neighbour} and {tcp}"),
         (Finding::Answered, Reach::Ip) => {

@@ -47,6 +47,8 @@ pub struct Sighting {
 pub enum Finding {
     /// The backup cannot ask: its interface is missing, is down, or has no ARP.
     CannotAsk,
+    /// The backup reaches nobody on that network, while other nodes do.
+    CutOff,
     /// The first questions are under way.
     Waiting,
     /// It answers.
@@ -60,8 +62,9 @@ pub enum Finding {
 }
 
 impl Finding {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::CannotAsk,
+        Self::CutOff,
         Self::Waiting,
         Self::Answered,
         Self::NeverAnswered,
