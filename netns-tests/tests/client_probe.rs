@@ -165,6 +165,27 @@ fn with_plain_vrrp_a_group_with_ipv6_leaves_an_unfit_holder_too() -> Result {
     Ok(())
 }
 
+/// No check shows the port of the service, so the backups have to find it.
+#[test]
+fn a_new_firewall_that_lets_only_the_service_pass_moves_nothing() -> Result {
+    let mut scene = Scene::new("strict", FOUR, true)?;
+    let holder = scene.start("")?;
+    let rules = format!(
+        "ip saddr {{ 10.20.0.132-10.20.0.134 }} tcp dport {PORT} tcp flags syn counter; \
+         {ADD} iifname eth1 tcp dport {PORT} accept; {ADD} iifname eth1 meta nfproto ipv4 drop"
+    );
+    let host = scene.cluster.hosts[holder].clone();
+    firewall(&host, &rules)?;
+    wait_until("four rounds of both backups", LIMIT, || {
+        let listed = printed(&host.run(&["nft", "list table inet own"])?);
+        let count = listed.split("packets ").nth(1).and_then(|rest| rest.split(' ').next());
+        Ok(count.and_then(|count| count.parse().ok()).is_some_and(|count: u32| count >= 8))
+    })?;
+    assert_eq!(scene.client.timeline().holders().len(), 1);
+    assert_eq!(scene.wait_status(holder, "OK postgres")?, Some(0));
+    Ok(())
+}
+
 #[test]
 fn cards_without_addresses_of_their_own_are_watched_too() -> Result {
     let mut scene = Scene::new("bare", FOUR, false)?;

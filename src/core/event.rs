@@ -126,6 +126,8 @@ pub enum ProbeEvent {
     },
     /// The result of an [`Action::ListNeighbours`].
     Neighbours(IfIndex, Vec<IpAddr>),
+    /// The result of an [`Action::ListPorts`].
+    Ports(Vec<u16>),
 }
 
 /// The state of the watchdog.
@@ -384,6 +386,9 @@ pub enum Action {
     /// List some machines that this host has talked to on an interface. Answered by
     /// [`ProbeEvent::Neighbours`], unless that fails.
     ListNeighbours(IfIndex),
+    /// List some TCP ports that this host offers to others. Answered by [`ProbeEvent::Ports`], unless
+    /// that fails.
+    ListPorts,
     /// Send the kernel a request that may take long. Answered by [`Event::Done`].
     Kernel(Task),
     /// Start, stop or watch a proxy. Answered by [`Event::Proxy`].

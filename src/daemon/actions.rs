@@ -85,6 +85,7 @@ impl Shell {
             }
             Action::ProbeIp(ifindex, packet) => self.probe_ip(ifindex, &packet, node),
             Action::ListNeighbours(index) => self.send(Output::ListNeighbours(index)),
+            Action::ListPorts => self.send(Output::ListPorts),
             Action::Kernel(Task::ClosePort(index)) => self.close(index),
             Action::Kernel(task) => self.ask_kernel(now, task, node, scratch),
             Action::Proxy(group, order) => {

@@ -1,10 +1,12 @@
 //! Sends the questions of the client probe, and hands its answers to the core.
 
+use std::io;
 use std::os::fd::AsFd as _;
+use std::time::Duration;
 
 use crate::core::event::{Event, ProbeEvent};
 use crate::io::client_probe::Answers;
-use crate::io::{netlink, wake};
+use crate::io::{netlink, sockdiag, wake};
 use crate::types::{IfIndex, Instant};
 use crate::wire::client_probe::Packet;
 
@@ -58,11 +60,25 @@ impl Shell {
     }
 }
 
-/// Reads the kernel's neighbour table for the core. If that fails, the core asks again.
-pub(super) fn list_neighbours(index: IfIndex, inbox: wake::Sender<Input>) {
+/// Reads the kernel's neighbour table for the core.
+pub(super) fn list_neighbours(index: IfIndex, inbox: &wake::Sender<Input>) {
+    tell(inbox, move || Ok(ProbeEvent::Neighbours(index, netlink::neighbours(index)?)));
+}
+
+/// Lists the open ports of this host for the core.
+pub(super) fn list_ports(inbox: &wake::Sender<Input>) {
+    tell(inbox, || sockdiag::listening_ports(Duration::from_secs(1)).map(ProbeEvent::Ports));
+}
+
+/// Sends the core what `read` finds. If that fails, the core asks again.
+fn tell(
+    inbox: &wake::Sender<Input>,
+    read: impl FnOnce() -> io::Result<ProbeEvent> + Send + 'static,
+) {
+    let inbox = inbox.clone();
     tokio::task::spawn_blocking(move || {
-        if let Ok(found) = netlink::neighbours(index) {
-            let _ = inbox.try_send(Input::Neighbours(index, found));
+        if let Ok(event) = read() {
+            let _ = inbox.try_send(Input::ClientProbe(event));
         }
     });
 }

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::config::Config;
 use crate::core;
-use crate::core::event::{Action, Event, Failure, PortSpec, ProbeEvent, Resume, Secrets, Task};
+use crate::core::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task};
 use crate::core::message;
 use crate::core::status::{GateStatus, Note};
 use crate::io::client_probe::Answers;
@@ -477,10 +477,7 @@ impl Shell {
                 self.step(now, event, node, scratch);
                 self.open_client_probe(now, node, scratch);
             }
-            Input::Neighbours(index, found) => {
-                let event = Event::ClientProbe(ProbeEvent::Neighbours(index, found));
-                self.step(now, event, node, scratch);
-            }
+            Input::ClientProbe(event) => self.step(now, Event::ClientProbe(event), node, scratch),
             Input::Move(group, to) => self.step(now, Event::Move(group, to), node, scratch),
             Input::Drill(group) => self.step(now, Event::Drill(group), node, scratch),
             Input::Connections(list) => {

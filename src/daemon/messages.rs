@@ -9,7 +9,7 @@ use crate::config::{self, Config};
 use crate::core::check::CheckResult;
 use crate::core::decisions::Order;
 use crate::core::event::{
-    AllDecisions, FenceEvent, Power, ProxyEvent, ProxyFailures, ProxyOrder, Secrets,
+    AllDecisions, FenceEvent, Power, ProbeEvent, ProxyEvent, ProxyFailures, ProxyOrder, Secrets,
 };
 use crate::core::lease::record::StoredRecord;
 use crate::core::safety_change::Leased;
@@ -36,8 +36,8 @@ pub(super) enum Input {
     /// An operator tests a takeover: the holder of this group falls silent.
     Drill(Box<str>),
     CheckResult(CheckResult),
-    /// Machines that this host has talked to on an interface.
-    Neighbours(IfIndex, Vec<IpAddr>),
+    /// What the client probe has asked for.
+    ClientProbe(ProbeEvent),
     /// An operator's order about the fencing of a node, or the outcome of an order to a device.
     Fence(FenceEvent),
     /// An operator decides something. The answer is everything that is decided then.
@@ -93,8 +93,10 @@ pub(super) enum Output {
         check_gateway: Option<IpAddr>,
     },
     RunChecksNow(Vec<Box<str>>),
-    /// Answer with [`Input::Neighbours`].
+    /// Answer with [`Input::ClientProbe`].
     ListNeighbours(IfIndex),
+    /// The same.
+    ListPorts,
     /// End the sessions on these servers that come from the addresses of a failed node.
     EndSessions {
         node: String,

@@ -35,6 +35,7 @@ use crate::types::{GateId, GroupId, Instant, VoterIx};
 use crate::wire::peer::Keyring;
 
 use super::checks::Checks;
+use super::client_probe;
 use super::clocks;
 use super::cluster_files::{ClusterFiles, InForce};
 use super::connections::{ClientConnections, ClientEvent};
@@ -416,9 +417,8 @@ impl Service {
                 Output::SaveDecisions(all) => drop(self.decisions.save(all)),
                 Output::SaveLeased(groups) => self.history.save_leased(groups),
                 Output::SaveProxyFailures(all) => self.history.save_failures(all),
-                Output::ListNeighbours(index) => {
-                    super::client_probe::list_neighbours(index, self.inbox.clone());
-                }
+                Output::ListNeighbours(index) => client_probe::list_neighbours(index, &self.inbox),
+                Output::ListPorts => client_probe::list_ports(&self.inbox),
                 Output::RunChecksNow(checks) => self.checks.run_now(&checks),
                 Output::EndSessions { node, from, on } => {
                     let this = Arc::clone(self);

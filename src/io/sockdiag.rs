@@ -1,5 +1,6 @@
 //! Lists TCP connections to virtual addresses, and closes those to addresses that this host has
 //! released. Their clients now talk to the new holder, so the sockets here would stay open forever.
+//! It also lists the ports on which this host listens.
 //!
 //! The messages are those of the kernel's `sock_diag` (`include/uapi/linux/inet_diag.h`).
 
@@ -73,6 +74,27 @@ pub fn connections(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Conn
         return Err(io::ErrorKind::TimedOut.into());
     }
     Ok(found.iter().filter_map(SocketId::client).collect())
+}
+
+/// The lowest TCP ports on which programs listen, except on the loopback address.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn listening_ports(limit: Duration) -> io::Result<Vec<u16>> {
+    const MOST: usize = 16;
+    let (mut sock_diag, mut ports) = (SockDiag::open(limit)?, BTreeSet::new());
+    for family in [libc::AF_INET, libc::AF_INET6] {
+        let request = request_head(family, 1 << LISTEN, &[0; ID]);
+        sock_diag.exchange(
+            (BY_FAMILY, NLM_F_DUMP, &request),
+            clock::now() + limit,
+            |_, message| {
+                let local = SocketId::read(message).map(|socket| socket.local());
+                ports.extend(local.filter(|at| !at.ip().is_loopback()).map(|at| at.port()));
+            },
+        )?;
+    }
+    Ok(ports.into_iter().take(MOST).collect())
 }
 
 /// Closes every connection to `addresses`, as far as possible within `limit`.

@@ -44,10 +44,10 @@ pub enum Answer {
     Neighbour(Mac),
     /// With an echo reply.
     Echo,
-    /// It would accept the connection.
-    Accepted,
-    /// It refuses the connection: no program listens on the port.
-    Refused,
+    /// It would accept a connection to this port.
+    Accepted(u16),
+    /// It refuses the connection: no program listens on this port.
+    Refused(u16),
 }
 
 impl Packet {
@@ -94,9 +94,10 @@ pub fn parse(frame: &[u8], cookie: Cookie) -> Option<(IpAddr, Answer)> {
     let answer = match (protocol, payload.first()?) {
         (ICMP, 0) | (ICMPV6, 129) if word(4)? == cookie.0 => Answer::Echo,
         (TCP, _) if word(8)? == cookie.0.wrapping_add(1) => {
+            let port = u16::from_be_bytes(*payload.first_chunk()?);
             match payload.get(13)? & (SYN | RST | ACK) {
-                flags if flags == SYN | ACK => Answer::Accepted,
-                flags if flags == RST | ACK => Answer::Refused,
+                flags if flags == SYN | ACK => Answer::Accepted(port),
+                flags if flags == RST | ACK => Answer::Refused(port),
                 _ => return None,
             }
         }
@@ -174,7 +175,11 @@ mod tests {
 
             let mut segment = frame(addresses, Some(5000));
             segment[start + 8..start + 12].copy_from_slice(&[1, 2, 3, 5]);
-            let rows = [(0x12, Some(Answer::Accepted)), (0x14, Some(Answer::Refused)), (ACK, None)];
+            let rows = [
+                (0x12, Some(Answer::Accepted(112))),
+                (0x14, Some(Answer::Refused(112))),
+                (ACK, None),
+            ];
             for (flags, expected) in rows {
                 segment[start + 13] = flags;
                 assert_eq!(parse(&segment, COOKIE), expected.map(|answer| (from, answer)));

@@ -12,6 +12,9 @@ use super::world::World;
 const CLIENT: (IpAddr, Mac) =
     (IpAddr::V4(Ipv4Addr::new(192, 0, 2, 200)), Mac([2, 0, 0, 0, 0, 200]));
 
+/// The open ports of every host; the last one is that of the service.
+const LISTENING: [u16; 8] = [22, 25, 53, 111, 179, 1936, 2049, 5000];
+
 /// What the firewall of a host drops.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Drops {
@@ -23,6 +26,8 @@ pub(crate) enum Drops {
     Address(IpAddr),
     Ping,
     Tcp,
+    /// All but the port of the service.
+    Others,
     /// Ping and TCP, also for its own address, but only from the other hosts.
     Everything,
 }
@@ -54,6 +59,7 @@ impl World {
                     Vec::from_iter(knows.then_some(CLIENT.0)),
                 ));
             }
+            Action::ListPorts => return Some(ProbeEvent::Ports(LISTENING.to_vec())),
             Action::Probe { ifindex, target, .. } => (ifindex, target, None),
             Action::ProbeIp(ifindex, packet) => (ifindex, packet.target, Some(packet)),
             _ => return None,
@@ -82,12 +88,13 @@ impl World {
             Drops::Address(ip) => packet.target == ip,
             Drops::Ping => packet.port.is_none(),
             Drops::Tcp => packet.port.is_some(),
+            Drops::Others => packet.port != Some(5000),
             Drops::Everything => true,
         };
         let answer = match packet.port {
             None => Answer::Echo,
-            Some(5000) => Answer::Accepted,
-            Some(_) => Answer::Refused,
+            Some(port) if LISTENING.contains(&port) => Answer::Accepted(port),
+            Some(port) => Answer::Refused(port),
         };
         (!is_dropped && packet.mac == self.hosts[owner].mac).then_some(answer)
     }

@@ -352,6 +352,7 @@ impl Scene {
                 | Action::Probe { .. }
                 | Action::ProbeIp(..)
                 | Action::ListNeighbours(_)
+                | Action::ListPorts
                 | Action::Kernel(_)
                 | Action::Proxy(..)
                 | Action::GuardAddresses(_)

@@ -223,7 +223,13 @@ fn a_strict_firewall_raises_no_alarm_and_gets_few_packets() {
 
 #[test]
 fn a_new_rule_that_leaves_the_service_alone_moves_nothing() {
-    for (drops, keys) in [(Drops::Ping, CHECK), (Drops::Ping, ""), (Drops::Tcp, "")] {
+    for (drops, keys) in [
+        (Drops::Ping, CHECK),
+        (Drops::Ping, ""),
+        (Drops::Tcp, ""),
+        (Drops::Others, CHECK),
+        (Drops::Others, ""),
+    ] {
         let mut world = started(5, keys);
         world.clients_network.firewalls[0] = drops;
         assert_stays(&mut world, 30 * S);

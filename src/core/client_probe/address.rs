@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::network::Network;
+use super::ports::Ports;
 use super::question::Question;
 use crate::core::event::Action;
 use crate::types::Mac;
@@ -40,6 +41,8 @@ struct Questions {
     echo: Question,
     tcp: Question,
     rounds: u32,
+    /// How often further ports were tried.
+    turn: usize,
     /// Counts the attempts in a row during which a third machine answered. After a failure of the
     /// whole switch, the holder gets as many as after any other fault.
     witnessed: Question,
@@ -57,9 +60,9 @@ pub(super) struct WatchedAddress {
 
 /// The address that is asked for, and who should answer.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Target {
+pub(super) struct Target<'a> {
     pub(super) ip: IpAddr,
-    pub(super) port: u16,
+    pub(super) ports: &'a Ports,
     pub(super) holder: u64,
 }
 
@@ -105,7 +108,7 @@ impl WatchedAddress {
     /// Asks all questions in a round, and between the rounds those that are open.
     pub(super) fn ask(
         &mut self,
-        target: Target,
+        target: Target<'_>,
         network: &Network,
         is_round: bool,
         out: &mut Vec<Action>,
@@ -113,7 +116,7 @@ impl WatchedAddress {
         let is_round = is_round || self.is_confirming();
         let is_worthwhile = self.asked.rounds.is_multiple_of(RARELY) || self.asked.is_silent;
         let (echoes, connects) = (self.any(|p| p.echo), self.any(|p| p.tcp));
-        let Questions { mac, neighbour, echo, tcp, rounds, witnessed, .. } = &mut self.asked;
+        let Questions { mac, neighbour, echo, tcp, rounds, turn, witnessed, .. } = &mut self.asked;
         *rounds = rounds.wrapping_add(is_round.into());
         if network.has_third_machine(target.holder, *mac) {
             witnessed.ask();
@@ -126,12 +129,19 @@ impl WatchedAddress {
             out.extend(network.solicit(target.ip, mac.filter(|_| !neighbour.is_late())));
         }
         let Some(mac) = *mac else { return };
-        for (question, port, is_proven) in
-            [(echo, None, echoes), (tcp, Some(target.port), connects)]
-        {
-            if question.is_open() || (is_round && (is_proven || is_worthwhile)) {
-                question.ask();
-                out.extend(network.packet(target.ip, mac, port));
+        let is_due = |question: &Question, is_proven: bool| {
+            question.is_open() || (is_round && (is_proven || is_worthwhile))
+        };
+        if is_due(echo, echoes) {
+            echo.ask();
+            out.extend(network.packet(target.ip, mac, None));
+        }
+        if is_due(tcp, connects) {
+            tcp.ask();
+            *turn = turn.wrapping_add(1);
+            let further = target.ports.further(*turn).filter(|_| tcp.is_late());
+            for port in further.chain([target.ports.first()]) {
+                out.extend(network.packet(target.ip, mac, Some(port)));
             }
         }
     }
@@ -139,7 +149,7 @@ impl WatchedAddress {
     /// Takes an answer. Returns whether that is news.
     pub(super) fn answer(
         &mut self,
-        target: Target,
+        target: Target<'_>,
         network: &Network,
         answer: Answer,
         out: &mut Vec<Action>,
@@ -153,7 +163,7 @@ impl WatchedAddress {
                 proven.neighbour = true;
                 if asked.mac.replace(mac).is_none() {
                     for (question, port) in
-                        [(&mut asked.echo, None), (&mut asked.tcp, Some(target.port))]
+                        [(&mut asked.echo, None), (&mut asked.tcp, Some(target.ports.first()))]
                     {
                         question.ask();
                         out.extend(network.packet(target.ip, mac, port));
@@ -165,22 +175,22 @@ impl WatchedAddress {
                 proven.echo = true;
                 asked.echo.answer()
             }
-            Answer::Accepted | Answer::Refused => {
+            Answer::Accepted(_) | Answer::Refused(_) => {
                 proven.tcp = true;
-                proven.accepted |= answer == Answer::Accepted;
+                proven.accepted |= target.ports.service().map(Answer::Accepted) == Some(answer);
                 asked.tcp.answer()
             }
         }
     }
 
     /// Whether the address answers, and how far the questions get.
-    pub(super) fn judge(&mut self, target: Target, network: &Network) -> (Finding, Reach) {
+    pub(super) fn judge(&mut self, target: Target<'_>, network: &Network) -> (Finding, Reach) {
         let (finding, reach) = self.finding(target, network);
         self.asked.is_silent = finding.is_silent();
         (finding, reach)
     }
 
-    fn finding(&self, target: Target, network: &Network) -> (Finding, Reach) {
+    fn finding(&self, target: Target<'_>, network: &Network) -> (Finding, Reach) {
         let Questions { neighbour, echo, tcp, witnessed, .. } = self.asked;
         let proven = self.proven.get(&target.holder).copied().unwrap_or_default();
         let silent = |has_answered: bool| match has_answered {

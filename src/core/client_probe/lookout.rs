@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::Networks;
 use super::address::{Target, WatchedAddress};
+use super::ports::Ports;
 use super::question::RETRY;
 use super::reports::Seen;
 use crate::core::event::Action;
@@ -13,15 +14,11 @@ use crate::types::{IfIndex, Instant};
 use crate::wire::client_probe::Answer;
 use crate::wire::peer::client_probe::{Finding, Reach, Sighting};
 
-/// The port for a SYN if no check shows that of the service: `discard`. A refusal is an answer, too.
-const ANY_PORT: u16 = 9;
-
 #[derive(Debug)]
 pub(super) struct Lookout {
     /// The hash of the group's name.
     group: u64,
-    /// The port of the service.
-    port: Option<u16>,
+    ports: Ports,
     /// The hash of the holder's name, if that is another host.
     holder: Option<u64>,
     /// The first address of the group.
@@ -42,7 +39,7 @@ impl Lookout {
     pub(super) fn new(group: u64, port: Option<u16>) -> Self {
         Self {
             group,
-            port,
+            ports: Ports::new(port),
             holder: None,
             first: None,
             addresses: BTreeMap::new(),
@@ -59,7 +56,7 @@ impl Lookout {
     }
 
     pub(super) fn port(&self) -> Option<u16> {
-        self.port
+        self.ports.service()
     }
 
     /// What this host has found.
@@ -69,8 +66,11 @@ impl Lookout {
 
     /// Takes the settings of a new file.
     pub(super) fn configure(&mut self, port: Option<u16>, has: impl Fn(&IpAddr) -> bool) {
-        let is_same_port = std::mem::replace(&mut self.port, port) == port;
-        self.addresses.retain(|ip, _| is_same_port && has(ip));
+        if self.ports.service() != port {
+            self.ports = Ports::new(port);
+            self.addresses.clear();
+        }
+        self.addresses.retain(|ip, _| has(ip));
         self.sample.clear();
     }
 
@@ -107,8 +107,14 @@ impl Lookout {
         self.next = (self.next + size - 1) % others;
     }
 
-    fn target(&self, ip: IpAddr) -> Option<Target> {
-        Some(Target { ip, port: self.port.unwrap_or(ANY_PORT), holder: self.holder? })
+    /// Whether another port might answer where the usual one does not.
+    pub(super) fn needs_ports(&self) -> bool {
+        let mut asked = self.sample.iter().filter_map(|(ip, _)| self.addresses.get(ip));
+        self.ports.service().is_none() && asked.any(WatchedAddress::is_in_doubt)
+    }
+
+    pub(super) fn set_listening(&mut self, ports: &[u16]) {
+        self.ports.set_listening(ports);
     }
 
     /// Asks for the sample, and judges the answers so far. Returns whether the finding has changed.
@@ -124,10 +130,11 @@ impl Lookout {
         let mut worst = (Finding::CannotAsk, Reach::Nothing, first);
         for &(ip, index) in &self.sample {
             let network = networks.get_mut(&index).filter(|network| network.can_ask(ip));
-            let (Some(target), Some(network)) = (self.target(ip), network) else {
+            let Some(network) = network else {
                 self.addresses.entry(ip).and_modify(WatchedAddress::holder_changed);
                 continue;
             };
+            let target = Target { ip, ports: &self.ports, holder };
             let address = self.addresses.entry(ip).or_default();
             address.ask(target, network, is_round, out);
             if address.is_in_doubt() {
@@ -167,10 +174,14 @@ impl Lookout {
         if matches!(answer, Answer::Neighbour(_)) && index != asked_on {
             return;
         }
-        if let Some(target) = self.target(ip)
+        if let Answer::Accepted(port) | Answer::Refused(port) = answer {
+            self.ports.answered(port);
+        }
+        if let Some(holder) = self.holder
             && let Some(network) = networks.get(&asked_on)
             && let Some(address) = self.addresses.get_mut(&ip)
         {
+            let target = Target { ip, ports: &self.ports, holder };
             self.has_news |= address.answer(target, network, answer, out);
         }
     }

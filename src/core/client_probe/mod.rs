@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `question` | counts attempts and answers |
 //! | `address` | the questions for one address, and when a backup can judge |
+//! | `ports` | the TCP ports that are tried |
 //! | `lookout` | the sample of a group's addresses |
 //! | `network` | which other machines answer on an interface |
 //! | `layout` | which networks there are, and where this host stands on them |
@@ -22,6 +23,7 @@ mod address;
 mod layout;
 mod lookout;
 mod network;
+mod ports;
 mod question;
 mod reports;
 mod standing;
@@ -84,6 +86,8 @@ pub(super) struct ClientProbe {
     /// What the other nodes were told last about each network.
     presences: Vec<Presence>,
     round_at: Instant,
+    /// When the open ports of this host may be listed again.
+    list_ports_at: Instant,
     /// A report or an answer may have changed the networks or the standing of this host.
     has_news: bool,
     due: Option<Instant>,
@@ -116,6 +120,9 @@ impl ClientProbe {
                 } else if let Some(network) = self.networks.get_mut(&ifindex) {
                     self.has_news |= network.answer(ip, answer);
                 }
+            }
+            ProbeEvent::Ports(ports) => {
+                self.groups.values_mut().for_each(|group| group.lookout.set_listening(&ports));
             }
             ProbeEvent::Neighbours(ifindex, found) => {
                 let found = found.into_iter().filter(|ip| kernel.group_of_address(*ip).is_none());
@@ -313,6 +320,10 @@ impl ClientProbe {
         let was_silent = lookout.own(host, now).is_some_and(|own| own.sighting.finding.is_silent());
         let is_new =
             lookout.ask(now, &mut self.networks, (is_round, probe.standing.is_cut_off()), out);
+        if lookout.needs_ports() && now >= self.list_ports_at {
+            self.list_ports_at = now + INTERVAL;
+            out.push(Action::ListPorts);
+        }
         let (Some(holder), Some(own)) = (holder, lookout.own(host, now)) else { return };
         let is_silent = own.sighting.finding.is_silent();
         if is_round || is_new || is_silent {

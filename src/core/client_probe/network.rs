@@ -197,7 +197,7 @@ impl Network {
     }
 
     /// Pings the holder at its own address, to find out whether its firewall lets any ping pass.
-    pub(super) fn ping_holder(&mut self, now: Instant, target: Target, out: &mut Vec<Action>) {
+    pub(super) fn ping_holder(&mut self, now: Instant, target: Target<'_>, out: &mut Vec<Action>) {
         let holder = self.machines.iter_mut().find(|machine| machine.name == Some(target.holder));
         let Some(holder) = holder.filter(|holder| now >= holder.echo_asked_at + RETRY) else {
             return;
@@ -220,14 +220,14 @@ impl Network {
                 is_news
             }
             Answer::Echo => machine.echo.answer(),
-            Answer::Accepted | Answer::Refused => false,
+            Answer::Accepted(_) | Answer::Refused(_) => false,
         }
     }
 
     // ---- findings ----
 
     /// Whether the holder answers ping at an own address of the same family.
-    pub(super) fn answers_ping(&self, target: Target) -> bool {
+    pub(super) fn answers_ping(&self, target: Target<'_>) -> bool {
         self.machines.iter().any(|machine| {
             machine.name == Some(target.holder)
                 && Family::of(machine.ip) == Family::of(target.ip)
