@@ -4,7 +4,7 @@
 //! host has an address of its own in that network. If there is none, it is the group's interface,
 //! unless the network is known to belong to another one: then the host cannot serve.
 //!
-//! The result for an address is the interface in its slot, on backups too. [`survey`] applies the
+//! The result for an address is the interface in its slot, on backups too. [`survey()`] applies the
 //! same rules before vipd runs.
 
 mod own;

@@ -32,10 +32,12 @@ pub fn before_start(config: &Config, name: &str) -> Vec<Diagnosis> {
     })
 }
 
-/// The results for `vipctl doctor`. A vipd that runs reports by itself why it cannot serve.
+/// The results for `vipctl doctor`. A vipd that runs reports by itself that an interface is down.
 pub(super) fn run_tests(config: &Config, me: usize, is_running: bool) -> Vec<Diagnosis> {
     results(config, Some(me), |finding| match finding {
-        Finding::Unusable | Finding::Down => (!is_running).then_some(Verdict::Bad),
+        // The file may be another one than vipd has loaded.
+        Finding::Unusable => Some(Verdict::Bad),
+        Finding::Down => (!is_running).then_some(Verdict::Bad),
         Finding::Doubtful => Some(Verdict::Warning),
         // The address of the host has a test of its own.
         Finding::NoAddress | Finding::Guessed => None,
