@@ -212,16 +212,16 @@ fn foreign_rules_elsewhere(cluster: &mut Cluster) -> Result {
     // A frozen holder cannot send from the address there either. Its own address still works.
     cluster.signal(holder, "STOP")?;
     cluster.wait_served(Some(holder))?;
-    cluster.run(holder, "ping -c1 -W5 10.9.0.9")?;
-    let count =
-        "add table ip seen\nadd chain ip seen in { type filter hook prerouting priority 0; }";
-    cluster
-        .machine
-        .write("/run/count", &format!("{count}\nadd rule ip seen in ip saddr {VIP} counter"))?;
-    cluster.run("client", "nft -f /run/count")?;
+    let record = "add table ip seen\n\
+                  add set ip seen senders { type ipv4_addr; flags dynamic; }\n\
+                  add chain ip seen in { type filter hook prerouting priority 0; }\n\
+                  add rule ip seen in iif eth1 add @senders { ip saddr }";
+    cluster.machine.write("/run/record", record)?;
+    cluster.run("client", "nft -f /run/record")?;
     assert!(cluster.run(holder, &format!("ping -c1 -W1 -I {VIP} 10.9.0.9")).is_err());
+    cluster.run(holder, "ping -c1 -W5 10.9.0.9")?;
     let seen = cluster.run("client", "nft list table ip seen")?;
-    assert!(seen.contains("packets 0 "), "{seen}");
+    assert!(seen.contains("10.9.0.1") && !seen.contains(VIP), "{seen}");
     cluster.signal(holder, "CONT")?;
     assert_eq!(cluster.rounds()?.1, 0);
     cluster.stop()?;
