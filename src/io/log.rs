@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::Layer;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, Layer};
 
 use super::clock;
 use crate::types::Instant;
@@ -113,13 +114,13 @@ pub fn init(filter: &str) -> Result<Flush, LogError> {
     Ok(Flush { lines, done })
 }
 
-fn parse(given: &str) -> Result<EnvFilter, LogError> {
-    let directives = match given.parse::<tracing_subscriber::filter::LevelFilter>() {
+fn parse(given: &str) -> Result<Targets, LogError> {
+    let directives = match given.parse::<LevelFilter>() {
         Ok(level) => format!("warn,vipd={level}"),
-        Err(_) => given.to_owned(),
+        // `Targets` would take an empty directive for the level "error".
+        Err(_) => given.split(',').filter(|one| !one.is_empty()).collect::<Vec<_>>().join(","),
     };
-    EnvFilter::try_new(directives)
-        .map_err(|source| LogError::Filter { given: given.to_owned(), source })
+    directives.parse().map_err(|source| LogError::Filter { given: given.to_owned(), source })
 }
 
 /// Whether systemd connected stderr to the journal: `JOURNAL_STREAM` is its device and inode.
@@ -305,6 +306,17 @@ mod tests {
         fields.put("group", "postgres".into());
         fields.put("file.name", "a b".into());
         fields
+    }
+
+    #[test]
+    fn a_level_is_for_vipd_and_directives_are_for_what_they_name() {
+        let logs = |filter, target, level| parse(filter).unwrap().would_enable(target, &level);
+        assert!(logs("debug", "vipd::daemon", Level::DEBUG));
+        assert!(!logs("debug", "zbus", Level::INFO));
+        assert!(logs("info,vipd::io=trace,", "vipd::io::peer", Level::TRACE));
+        assert!(logs("info,vipd::io=trace,", "zbus", Level::INFO));
+        assert!(!logs("info,vipd::io=trace,", "vipd::daemon", Level::DEBUG));
+        assert!(parse("vipd=loud").is_err());
     }
 
     #[test]

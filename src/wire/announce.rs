@@ -4,12 +4,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use pnet_packet::Packet;
-use pnet_packet::arp::{ArpHardwareTypes, ArpOperations, ArpPacket};
-use pnet_packet::ethernet::{EtherTypes, EthernetPacket};
-use pnet_packet::ip::IpNextHeaderProtocols;
-use pnet_packet::ipv6::Ipv6Packet;
-
 use super::checksum::{fold, pseudo_header, sum};
 use super::ip::ICMPV6;
 use crate::types::Mac;
@@ -18,6 +12,13 @@ use crate::types::Mac;
 pub type ArpFrame = [u8; 60];
 /// A neighbour solicitation or advertisement with one option.
 pub type NdFrame = [u8; 86];
+
+/// What precedes the operation in an ARP frame, after the two Ethernet addresses: the type ARP,
+/// hardware Ethernet, protocol IPv4, and the lengths of their addresses (RFC 826).
+const ARP_FOR_IPV4: [u8; 8] = [0x08, 0x06, 0, 1, 0x08, 0, 6, 4];
+/// ARP operations.
+const REQUEST: [u8; 2] = [0, 1];
+const REPLY: [u8; 2] = [0, 2];
 
 /// The hop limit of neighbour discovery. It proves that no router forwarded the packet (RFC 4861
 /// §3.1).
@@ -54,10 +55,8 @@ pub fn arp_probe(
 }
 
 fn arp_request(to: Mac, mac: Mac, sender: Ipv4Addr, target_mac: Mac, target: Ipv4Addr) -> ArpFrame {
-    // EtherType ARP; hardware Ethernet, protocol IPv4, their address lengths, a request.
-    let fixed = [0x08, 0x06, 0, 1, 0x08, 0, 6, 4, 0, 1];
     let (sender, target) = (sender.octets(), target.octets());
-    concat(&[&to.0, &mac.0, &fixed, &mac.0, &sender, &target_mac.0, &target])
+    concat(&[&to.0, &mac.0, &ARP_FOR_IPV4, &REQUEST, &mac.0, &sender, &target_mac.0, &target])
 }
 
 /// Announces to all nodes that `ip` is at `mac`: a neighbour advertisement from `ip` itself with
@@ -154,23 +153,17 @@ pub enum Kind {
 /// The claim in an ARP frame; `None` for anything else, for a damaged frame, and for one without a
 /// claim (the sender address of an RFC 5227 probe is zero).
 pub fn parse_arp(frame: &[u8]) -> Option<Neighbour> {
-    let ethernet = EthernetPacket::new(frame)?;
-    if ethernet.get_ethertype() != EtherTypes::Arp {
-        return None;
-    }
-    let arp = ArpPacket::new(ethernet.payload())?;
-    let formats = (arp.get_hardware_type(), arp.get_protocol_type());
-    let lengths = (arp.get_hw_addr_len(), arp.get_proto_addr_len());
-    if formats != (ArpHardwareTypes::Ethernet, EtherTypes::Ipv4) || lengths != (6, 4) {
-        return None;
-    }
-    let kind = match arp.get_operation() {
-        ArpOperations::Request => Kind::Request,
-        ArpOperations::Reply => Kind::Reply,
+    let arp = frame.get(12..)?.strip_prefix(&ARP_FOR_IPV4)?;
+    let (&operation, rest) = arp.split_first_chunk()?;
+    let (&mac, rest) = rest.split_first_chunk()?;
+    let (&ip, rest) = rest.split_first_chunk::<4>()?;
+    let _target: &[u8; 10] = rest.first_chunk()?;
+    let kind = match operation {
+        REQUEST => Kind::Request,
+        REPLY => Kind::Reply,
         _ => return None,
     };
-    let ip = arp.get_sender_proto_addr();
-    let mac = Mac(arp.get_sender_hw_addr().octets());
+    let (ip, mac) = (Ipv4Addr::from(ip), Mac(mac));
     (!ip.is_unspecified()).then_some(Neighbour { ip: ip.into(), mac, kind })
 }
 
@@ -181,20 +174,17 @@ pub fn parse_arp(frame: &[u8]) -> Option<Neighbour> {
 /// solicitation without a claim (duplicate address detection, no option). An advertisement without
 /// the option claims the address for its Ethernet source. IPv6 extension headers are not followed.
 pub fn parse_nd(frame: &[u8]) -> Option<Neighbour> {
-    let ethernet = EthernetPacket::new(frame)?;
-    if ethernet.get_ethertype() != EtherTypes::Ipv6 {
+    let (&sender, rest) = frame.get(6..)?.split_first_chunk()?;
+    let (&[0x86, 0xdd, 0x60..=0x6f, _, _, _, high, low, ICMPV6, HOPS], rest) =
+        rest.split_first_chunk()?
+    else {
         return None;
-    }
-    let ip = Ipv6Packet::new(ethernet.payload())?;
-    let message = ip.payload();
-    let whole = message.len() == usize::from(ip.get_payload_length());
-    let ours = ip.get_version() == 6 && ip.get_next_header() == IpNextHeaderProtocols::Icmpv6;
-    let (src, dst) = (ip.get_source(), ip.get_destination());
-    if !whole
-        || !ours
-        || ip.get_hop_limit() != HOPS
-        || fold(icmpv6_sum(src, dst, message)) != 0xffff
-    {
+    };
+    let (&src, rest) = rest.split_first_chunk::<16>()?;
+    let (&dst, rest) = rest.split_first_chunk::<16>()?;
+    let (src, dst) = (Ipv6Addr::from(src), Ipv6Addr::from(dst));
+    let message = rest.get(..usize::from(u16::from_be_bytes([high, low])))?;
+    if fold(icmpv6_sum(src, dst, message)) != 0xffff {
         return None;
     }
     let (&[kind, 0, _, _, flags, _, _, _], rest) = message.split_first_chunk()? else {
@@ -208,10 +198,7 @@ pub fn parse_nd(frame: &[u8]) -> Option<Neighbour> {
     }
     let (ip, mac, kind) = match kind {
         SOLICITATION => (src, link_layer.source?, Kind::Request),
-        ADVERTISEMENT => {
-            let sender = Mac(ethernet.get_source().octets());
-            (target, link_layer.target.unwrap_or(sender), Kind::Reply)
-        }
+        ADVERTISEMENT => (target, link_layer.target.unwrap_or(Mac(sender)), Kind::Reply),
         _ => return None,
     };
     (!ip.is_unspecified()).then_some(Neighbour { ip: ip.into(), mac, kind })
