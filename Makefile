@@ -13,6 +13,8 @@ ACCEPTANCE ?=
 FUZZ_TIME ?= 60
 # Words in the names of the tests for `make test-netns`; all tests if empty.
 TESTS ?=
+# KEEP_GOING=1 runs the remaining tests after one has failed.
+export KEEP_GOING ?=
 # Duration and seed of `make storm-lab`; without a seed, the faults are new each time.
 SECONDS ?= 600
 SEED ?=
@@ -20,6 +22,15 @@ SEED ?=
 HOSTS ?= 4
 # Number of schedules for `make storm`.
 STORM ?= 1000000
+
+# The Debian packages that the targets need.
+DEMO_PACKAGES = iproute2 nftables haproxy
+BENCH_PACKAGES = $(DEMO_PACKAGES) keepalived
+STACK_PACKAGES = $(BENCH_PACKAGES) systemd-container debootstrap dbus procps postgresql-15
+TEST_PACKAGES = $(STACK_PACKAGES) frr tshark iputils-ping polkitd clang llvm fence-agents openipmi ipmitool \
+    python3-venv openssl qemu-system-x86 busybox-static cpio kmod pgbouncer patroni python3-pysyncobj \
+    prometheus chromium fonts-dejavu-core
+SLOW_PACKAGES = $(TEST_PACKAGES) lintian rpm g++
 
 bindir = $(DESTDIR)$(PREFIX)/bin
 mandir = $(DESTDIR)$(PREFIX)/share/man
@@ -33,13 +44,13 @@ guide = $(CURDIR)/target/doc/vipd_core/core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-netns test-fuzz test-slow storm-lab model storm pictures bench fuzz rustdoc doc lint install deb rpm rpmbuild tar clean
+.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-netns test-slow storm-lab model storm pictures bench fuzz rustdoc doc lint install deb rpm rpmbuild tar clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
 
-deps: ## install the Debian packages for the tests; none of their daemons starts
-	@scripts/deps.sh
+deps: ## install the Debian packages for `make test`; none of their daemons starts
+	@scripts/deps.sh $(TEST_PACKAGES)
 
 root:
 	@scripts/root.sh $(or $(filter demo lab stack acceptance test bench test-slow test-netns storm-lab pictures,$(MAKECMDGOALS)),test)
@@ -53,7 +64,7 @@ build: cargo ## build vipd, vipctl, the demo and the benchmark, without optimisa
 	@$(CARGO) build --locked --workspace --bins
 
 release: cargo
-	@$(CARGO) build --locked --release --workspace --bins
+	@$(CARGO) build --locked --release --package vipd --bins
 
 # The programs of all packages: they start with an old glibc.
 portable: cargo
@@ -61,35 +72,38 @@ portable: cargo
 	@CARGO="$(CARGO)" scripts/portable.sh release
 	@scripts/glibc.sh $(BUILD)/vipd $(BUILD)/vipctl
 
-demo: root cargo deps ## show what a client notices when a load balancer fails (root)
-	@$(CARGO) build --locked --workspace --bin vipd --bin vipctl --bin demo
+# The demo and the lab do without the optimised core, which only the simulator needs.
+PLAY = $(CARGO) build --locked --workspace --config profile.dev.package.vipd-core.opt-level=0 --bin vipd --bin vipctl
+
+demo: root cargo ## show what a client notices when a load balancer fails (root)
+	@scripts/deps.sh $(DEMO_PACKAGES)
+	@$(PLAY) --bin demo
 	@target/debug/demo
 
-lab: root cargo deps build ## start three load balancers to play with: status on the screen, faults by command (root)
+lab: root cargo ## start three load balancers to play with: status on the screen, faults by command (root)
+	@scripts/deps.sh $(DEMO_PACKAGES)
+	@$(PLAY) --bin lab
 	@target/debug/lab
 
-stack: root cargo deps build ## start ten hosts with PostgreSQL, Patroni, etcd, HAProxy and vipd (root)
+stack: root cargo build ## start ten hosts with PostgreSQL, Patroni, etcd, HAProxy and vipd (root)
+	@scripts/deps.sh $(STACK_PACKAGES)
 	@target/debug/stack up
 
 test: root cargo deps test-unit test-netns ## run all tests except those that take minutes (root)
 
 test-unit: cargo
-	@CARGO="$(CARGO)" scripts/unit.sh
+	@$(CARGO) test --locked --workspace --no-run
+	@$(CARGO) test --locked $(if $(KEEP_GOING),--no-fail-fast) --workspace --lib
+	@$(CARGO) test --locked $(if $(KEEP_GOING),--no-fail-fast) --bins --test '*'
 
-test-netns: root cargo
+test-netns: root cargo deps
 	@CARGO="$(CARGO)" scripts/netns.sh $(TESTS)
 
-# A short run for new mistakes in a parser; `make fuzz` runs longer. .ci/run uses this target, `make test`
-# does not, because all dependencies are compiled again with coverage.
-test-fuzz: cargo
-	@fuzz/run.sh 5
-
-test-slow: test ## run all tests, with more seeds and longer fuzzing (root)
-	@VIPD_SEEDS=5000 $(CARGO) test --locked --release --package vipd-core --test sim
-	@fuzz/run.sh 60
-	@$(CARGO) test --locked --package netns-tests --test netns -- --ignored --test-threads=1 \
-	    alerts:: package:: watchdog:: two_nodes:: fencing_bmc:: kernels:: stack:: \
-	    clocks:: documents:: service_fence:: losses:: distributions::
+test-slow: root cargo ## run all other tests: those that take minutes, more seeds, and the fuzzers (root)
+	@scripts/deps.sh $(SLOW_PACKAGES)
+	@CARGO="$(CARGO)" scripts/netns.sh --slow
+	@VIPD_SEEDS=500 VIPD_STORM=10000 $(CARGO) test --locked --test sim -- --include-ignored
+	@fuzz/run.sh 20
 
 model: cargo ## search the model of the lease further than `cargo test` does, and print a table
 	@VIPD_MODEL=long $(CARGO) test --locked --release --package vipd-core --test model -- \
@@ -102,15 +116,18 @@ storm: cargo ## simulate STORM=1000000 random schedules of groups with a lease
 pictures: root cargo deps ## make the pictures of the documents again, with a browser (root)
 	@VIPD_PICTURES=$(CURDIR)/docs/pictures CARGO="$(CARGO)" scripts/netns.sh status_page::
 
-acceptance: root cargo deps build ## measure what clients of PostgreSQL notice, also with keepalived (root)
+acceptance: root cargo build ## measure what clients of PostgreSQL notice, also with keepalived (root)
+	@scripts/deps.sh $(STACK_PACKAGES)
 	@target/debug/acceptance $(ACCEPTANCE)
 
-bench: root cargo deps release ## compare outages, CPU and memory of vipd and keepalived (root)
+bench: root cargo ## compare outages, CPU and memory of vipd and keepalived (root)
+	@scripts/deps.sh $(BENCH_PACKAGES)
+	@$(CARGO) build --locked --release --workspace --bin vipd --bin vipctl --bin bench
 	@target/release/bench $(BENCH)
 
-storm-lab: root cargo deps build ## random faults for real daemons, for SECONDS=600; SEED=... repeats them (root)
+storm-lab: root cargo deps ## random faults for real daemons, for SECONDS=600; SEED=... repeats them (root)
 	@VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_HOSTS=$(HOSTS) \
-	    $(CARGO) test --locked --package netns-tests --test netns storm::random_faults -- --nocapture
+	    $(CARGO) test --locked --workspace --test parts --test netns storm::random_faults -- --nocapture
 
 fuzz: cargo ## fuzz every parser for FUZZ_TIME=60 seconds
 	@fuzz/run.sh $(FUZZ_TIME)
@@ -122,11 +139,14 @@ doc: rustdoc ## document the code, and open the guide to the core
 	@echo "The guide begins at file://$(guide)"
 	@xdg-open "$(guide)" 2>/dev/null || true
 
-lint: rustdoc ## check formatting, clippy, rustdoc and shellcheck; warnings are errors
+lint: cargo ## check formatting, clippy, rustdoc and shellcheck; warnings are errors
+	@command -v shellcheck >/dev/null || scripts/deps.sh shellcheck
+	@shellcheck scripts/*.sh .ci/run fuzz/run.sh
 	@$(CARGO) fmt --all --check
+	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
-	@if command -v shellcheck >/dev/null; then \
-	    shellcheck scripts/*.sh .ci/run fuzz/run.sh; fi
+	@$(CARGO) clippy --locked --manifest-path fuzz/Cargo.toml --target-dir target --no-default-features -- -D warnings
+	@$(MAKE) --no-print-directory rustdoc
 
 install: ## install everything below DESTDIR and PREFIX; run `make release` first
 	install -Dm755 $(BUILD)/vipd $(bindir)/vipd

@@ -1,38 +1,35 @@
 #!/bin/sh
-# Installs the missing Debian packages that the tests and the demo need. None of their daemons
-# starts, now or at the next boot. --list prints the packages. With names as arguments, installs only
-# those.
+# Installs those of the given Debian packages that are missing: deps.sh PACKAGE...
+# It never removes a package, and none of the new daemons starts, now or at the next boot.
 set -eu
+cd "$(dirname "$0")/.."
 
-PACKAGES="iproute2 nftables keepalived frr haproxy tshark tcpdump iputils-ping iputils-arping \
-systemd-container debootstrap dbus polkitd procps clang llvm fence-agents openipmi ipmitool \
-python3-venv openssl qemu-system-x86 busybox-static cpio kmod postgresql-15 pgbouncer patroni \
-python3-pysyncobj prometheus chromium fonts-dejavu-core lintian rpm"
-# The units that these packages would start at boot.
-UNITS="keepalived.service haproxy.service frr.service nftables.service openipmi.service \
-ipmievd.service postgresql.service pgbouncer.service patroni.service \
-prometheus.service prometheus-node-exporter.service"
+# The units that packages would start at boot, each after its package.
+UNITS="keepalived:keepalived haproxy:haproxy frr:frr nftables:nftables openipmi:openipmi \
+ipmitool:ipmievd postgresql-15:postgresql pgbouncer:pgbouncer patroni:patroni prometheus:prometheus"
+# Debian's QEMU cannot be installed beside parts of another version, such as qemu-utils from the
+# backports. Then it is unpacked here, where the tests look, too.
+QEMU=qemu-system-x86
+QEMU_DIR=target/qemu/emulator
 POLICY=/usr/sbin/policy-rc.d
 SAVED=$POLICY.before-vipd
 MARK="# vipd: no daemon starts while the packages for its tests are installed"
-
-if [ "${1:-}" = --list ]; then
-    echo "$PACKAGES"
-    exit 0
-fi
-
-[ $# -eq 0 ] || PACKAGES=$* UNITS=
 
 installed() {
     [ "$(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null)" = installed ]
 }
 
 missing=
-for package in $PACKAGES; do
+for package; do
+    [ "$package" != $QEMU ] || [ ! -d $QEMU_DIR ] || continue
     installed "$package" || missing="$missing $package"
 done
 [ -n "$missing" ] || exit 0
 
+if ! command -v apt-get >/dev/null; then
+    echo "This system has no apt-get. Make sure that it has the programs of these Debian packages:$missing" >&2
+    exit 0
+fi
 if [ "$(id -u)" -ne 0 ]; then
     echo "These packages are missing and need root to install:$missing" >&2
     echo "Run:  sudo scripts/deps.sh$missing" >&2
@@ -62,23 +59,65 @@ chmod 755 "$POLICY"
 
 # Units of packages that were installed before stay as they are.
 new_units=
-for unit in $UNITS; do
-    package="${unit%.service}"
-    [ "$package" != ipmievd ] || package=ipmitool
-    [ "$package" != postgresql ] || package=postgresql-15
-    installed "$package" || new_units="$new_units $unit"
+for pair in $UNITS; do
+    case "$missing " in *" ${pair%:*} "*) new_units="$new_units ${pair#*:}.service" ;; esac
 done
 
 # The tests make their own PostgreSQL clusters.
-if [ $# -eq 0 ] && ! installed postgresql-15 && [ ! -e /etc/postgresql-common/createcluster.conf ]; then
-    mkdir -p /etc/postgresql-common
-    echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf
-fi
+case "$missing " in *" postgresql-15 "*)
+    if [ ! -e /etc/postgresql-common/createcluster.conf ]; then
+        mkdir -p /etc/postgresql-common
+        echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf
+    fi
+    ;;
+esac
+
+# The packages that apt would install (Inst) or remove (Remv): planned ACTION PACKAGE...
+planned() {
+    action=$1
+    shift
+    LC_ALL=C apt-get install --simulate --no-install-recommends "$@" 2>/dev/null |
+        sed -n "s/^$action \([^ ]*\).*/\1/p" | tr '\n' ' '
+}
+
+unpack_qemu() {
+    rm -rf $QEMU_DIR.partial
+    mkdir -p $QEMU_DIR.partial/usr/share
+    (
+        cd $QEMU_DIR.partial
+        apt-get download -q -o APT::Sandbox::User=root "$@"
+        for file in *.deb; do dpkg -x "$file" . && rm "$file"; done
+        # QEMU looks for its firmware relative to itself.
+        ln -s /usr/share/seabios usr/share/seabios
+    ) || return 1
+    mv $QEMU_DIR.partial $QEMU_DIR
+}
+
+# shellcheck disable=SC2086 # lists of words
+install() {
+    wanted=
+    unpacked=
+    for package in $missing; do
+        if [ "$package" != $QEMU ] || [ -z "$(planned Remv $QEMU)" ]; then
+            wanted="$wanted $package"
+            continue
+        fi
+        for part in $(planned Inst $QEMU); do
+            case $part in qemu-*) unpacked="$unpacked $part" ;; *) wanted="$wanted $part" ;; esac
+        done
+    done
+    removed=$(planned Remv $wanted)
+    if [ -n "$removed" ]; then
+        echo "Nothing was installed: to install$wanted, apt would remove ${removed% }." >&2
+        echo "Resolve that conflict yourself, or use another machine." >&2
+        exit 1
+    fi
+    apt-get install -y -q --no-install-recommends --no-remove $wanted || return 1
+    [ -z "$unpacked" ] || unpack_qemu $unpacked
+}
 
 echo "Installing:$missing"
 export DEBIAN_FRONTEND=noninteractive
-# shellcheck disable=SC2086 # a list of words
-install() { apt-get install -y -q --no-install-recommends $missing; }
 if ! install; then
     apt-get update -q
     install

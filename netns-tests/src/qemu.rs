@@ -60,6 +60,7 @@ impl Machine {
         let initrd = image::initrd(&dir, &kernel, watchdog, programs)?;
         let memory = if programs.is_empty() { "512" } else { "1024" };
         let process = Command::new("qemu-system-x86_64")
+            .env("PATH", image::search_path())
             .args(["-accel", "tcg", "-m", memory, "-nodefaults", "-no-user-config"])
             .args(["-display", "none", "-nic", "none"])
             .args(["-device", "i6300esb", "-action", "watchdog=reset"])

@@ -17,6 +17,8 @@ use crate::{Error, Result, run};
 const PACKAGE: &str = "linux-image-amd64";
 /// The mirror that `debootstrap` also uses.
 const MIRROR: &str = "http://deb.debian.org/debian";
+/// Where downloads are kept.
+const CACHE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/qemu");
 /// Time limit for a download.
 const DOWNLOAD: Duration = Duration::from_mins(5);
 /// Modules that the machine loads, in this order, each after its dependencies.
@@ -113,10 +115,15 @@ impl Kernel {
     }
 }
 
+/// Where to look for QEMU: `scripts/deps.sh` only unpacks it if it conflicts with another package.
+pub(super) fn search_path() -> String {
+    format!("{}:{CACHE}/emulator/usr/bin", std::env::var("PATH").unwrap_or_default())
+}
+
 /// Finds the kernel of a release below `target/qemu`, or gets it from a mirror.
 pub(super) fn kernel(release: Release) -> Result<Kernel> {
-    let base = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/qemu");
-    fs::create_dir_all(&base).map_err(Error::io("make target/qemu"))?;
+    let base = Path::new(CACHE);
+    fs::create_dir_all(base).map_err(Error::io("make target/qemu"))?;
     let lock = File::create(base.join("lock")).map_err(Error::io("make a lock"))?;
     let _one_at_a_time = Flock::lock(lock, FlockArg::LockExclusive)
         .map_err(|(_, errno)| Error::errno("lock target/qemu")(errno))?;
