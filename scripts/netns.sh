@@ -1,50 +1,63 @@
 #!/bin/sh
 # Runs the tests on real kernels, each in a process and in network namespaces of its own. JOBS of
-# them run at a time; then those that measure time or need both processors run one by one. A test
-# that fails is repeated alone, and the summary names it.
+# them run at a time; then those that measure time or need both processors run one by one.
 #
-#     scripts/netns.sh [WORD...]    only the tests whose "module::name" contains one of the words
+# No test is repeated. The first failure ends the run, unless KEEP_GOING is set. The log of a failed
+# test is printed, and stays in target/test-logs.
+#
+#     scripts/netns.sh [--slow] [WORD...]
+#
+#     --slow    the tests with #[ignore], instead of the others
+#     WORD      only the tests whose "module::name" contains one of the words
 set -u
 cd "$(dirname "$0")/.." || exit 1
 CARGO=${CARGO:-cargo}
-JOBS=${JOBS:-6}
 
 # Beginnings of names. ALONE: tests that measure time or load. FIRST: the longest of the others.
-ALONE="connections::many_clients scale:: storm:: safety_change::a_third hostile:: service_lease:: partition::clients
-    blind_spots_host::a_killed_proxy lease::a_killed_vipd_that_is_started
-    fencing_bmc::a_lost_holder_is_switched_off package:: fencing_failures::a_killed_fencing_node"
+ALONE="connections::many_clients scale:: storm:: hostile:: service_lease:: partition::clients
+    blind_spots_host::a_killed_proxy package:: stack:: watchdog::"
 FIRST="kernels:: documents:: two_nodes:: fence_agents::redfish"
+# Only other tests, or this script, start a test with this in its name.
+HELPER=::helper_
 
 if [ "${1:-}" = --one ]; then
-    # --one DIRECTORY EXECUTABLE NAME
+    # --one DIRECTORY EXECUTABLE SECONDS NAME
+    [ -n "${KEEP_GOING:-}" ] || ! grep -q ^FAILED "$2/results" || exit 0
     from=$(date +%s)
-    if (cd netns-tests && timeout -k 10 400 "$3" --exact "$4" --nocapture) >"$2/$4.log" 2>&1; then result=ok; else
+    if (cd netns-tests && VIPD_LAB_LOGS=1 timeout -k 10 "$4" "$3" --include-ignored --exact "$5" --nocapture) \
+        >"$2/$5.log" 2>&1; then
+        result=ok
+        rm "$2/$5.log"
+    else
+        [ $? -ne 124 ] || echo "ended after $4 seconds" >>"$2/$5.log"
         result=FAILED
     fi
-    printf '%s %d %s\n' "$result" $(($(date +%s) - from)) "$4" | tee -a "$2/results"
+    printf '%s %d %s\n' "$result" $(($(date +%s) - from)) "$5" | tee -a "$2/results"
     exit 0
 fi
 
-dir=$(mktemp -d) || exit 1
-trap 'rm -rf "$dir"' EXIT
+if [ "${1:-}" = --slow ]; then
+    shift
+    wanted=-x JOBS=${JOBS:-3} seconds=1800
+else
+    wanted=-vx JOBS=${JOBS:-6} seconds=400
+fi
+
+mkdir -p target/test-logs || exit 1
+dir=$(mktemp -d "$PWD/target/test-logs/$(date +%Y%m%d-%H%M%S).XXX") || exit 1
+trap 'grep -q ^FAILED "$dir/results" || rm -rf "$dir"' EXIT
 trap 'exit 130' INT TERM HUP
 : >"$dir/results"
 
 # Builds all packages, like `make test`: with other features, every dependency is compiled again.
-"$CARGO" test --locked --workspace --no-run 2>"$dir/build" || {
-    cat "$dir/build" >&2
-    exit 1
-}
-program=$PWD/$(sed -n 's/^ *Executable .*(\(.*\/netns-[0-9a-f]*\))$/\1/p' "$dir/build")
+"$CARGO" test --locked --workspace --test parts --test netns --no-run --message-format json-render-diagnostics \
+    >"$dir/build" || exit 1
+program=$(sed -n 's/.*"executable":"\([^"]*\/netns-[0-9a-f]*\)".*/\1/p' "$dir/build")
 "$program" --list --format terse --ignored >"$dir/ignored" &&
     "$program" --list --format terse >"$dir/all" || exit 1
-grep -vxFf "$dir/ignored" "$dir/all" | sed -n 's/: test$//p' >"$dir/tests"
-if [ $# -gt 0 ]; then
-    printf '%s\n' "$@" >"$dir/words"
-    grep -Ff "$dir/words" "$dir/tests" >"$dir/some"
-    mv "$dir/some" "$dir/tests"
-fi
-[ -s "$dir/tests" ] || {
+printf '%s\n' "${@:-::}" >"$dir/words"
+grep "$wanted" -Ff "$dir/ignored" "$dir/all" | sed -n 's/: test$//p' | grep -vF "$HELPER" |
+    grep -Ff "$dir/words" >"$dir/tests" || {
     echo "no test name contains: $*" >&2
     exit 1
 }
@@ -59,38 +72,28 @@ select_tests() {
 # shellcheck disable=SC2086 # lists of words
 {
     select_tests $ALONE >"$dir/alone"
-    select_tests $FIRST >"$dir/parallel"
+    select_tests $FIRST | grep -vxFf "$dir/alone" >"$dir/parallel"
     select_tests -v $ALONE $FIRST >>"$dir/parallel"
 }
 
 run() { # JOBS <TESTS
-    xargs -r -n1 -P "$1" scripts/netns.sh --one "$dir" "$program"
+    xargs -r -n1 -P "$1" scripts/netns.sh --one "$dir" "$program" "$seconds"
 }
 # Hosts with systemd share a root file system. To make it takes minutes, once.
-"$program" --exact lab::the_root_file_system_of_hosts_is_made --ignored >"$dir/root" 2>&1 || {
+"$program" --exact lab::helper_makes_the_root_file_system_of_hosts --ignored >"$dir/root" 2>&1 || {
     cat "$dir/root"
     exit 1
 }
 run "$JOBS" <"$dir/parallel"
 run 1 <"$dir/alone"
-sed -n 's/^FAILED [0-9]* //p' "$dir/results" >"$dir/failed"
-
-: >"$dir/passed_alone"
-while read -r name; do
-    echo "repeated alone: $name"
-    mv "$dir/$name.log" "$dir/$name.first"
-    sed -i "/^FAILED [0-9]* $name\$/d" "$dir/results"
-    echo "$name" | run 1
-    grep -q "^ok [0-9]* $name\$" "$dir/results" && echo "$name" >>"$dir/passed_alone"
-done <"$dir/failed"
 
 sed -n 's/^FAILED [0-9]* //p' "$dir/results" | while read -r name; do
     printf '\n---- %s\n' "$name"
     cat "$dir/$name.log"
 done
-printf '\n%d tests passed, %d failed\n' "$(grep -c ^ok "$dir/results")" "$(grep -c ^FAILED "$dir/results")"
-if [ -s "$dir/passed_alone" ]; then
-    echo "failed at first, and passed when repeated alone:"
-    sed 's/^/    /' "$dir/passed_alone"
-fi
-! grep -q ^FAILED "$dir/results"
+all=$(grep -c . "$dir/tests")
+passed=$(grep -c ^ok "$dir/results")
+failed=$(grep -c ^FAILED "$dir/results")
+printf '\n%d tests passed, %d failed, %d did not run\n' "$passed" "$failed" $((all - passed - failed))
+sed -n "s|^FAILED [0-9]* \(.*\)|FAILED \1: see ${dir#"$PWD"/}/\1.log|p" "$dir/results"
+[ "$passed" -eq "$all" ]

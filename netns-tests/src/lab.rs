@@ -72,7 +72,8 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        // A test that returns an error does not panic.
+        if std::thread::panicking() || std::env::var_os("VIPD_LAB_LOGS").is_some() {
             print_logs(self.dir());
         }
         for host in self.hosts() {
@@ -166,7 +167,7 @@ fn has_cleanup(prefix: &str) -> bool {
     })
 }
 
-/// Prints the end of every log, for a failed test.
+/// Prints the end of every log, for a test that failed or may have.
 fn print_logs(dir: &Path) {
     let Ok(hosts) = std::fs::read_dir(dir) else { return };
     for file in hosts.flatten().filter_map(|h| std::fs::read_dir(h.path()).ok()).flatten().flatten()
@@ -175,7 +176,7 @@ fn print_logs(dir: &Path) {
         if path.extension().is_some_and(|e| e == "log") {
             let text = std::fs::read_to_string(&path).unwrap_or_default();
             let lines: Vec<&str> = text.lines().collect();
-            let tail = &lines[lines.len().saturating_sub(40)..];
+            let tail = &lines[lines.len().saturating_sub(80)..];
             eprintln!("--- {}\n{}", path.display(), tail.join("\n"));
         }
     }

@@ -376,7 +376,7 @@ fn keepalived_accepts_a_forged_advert_and_a_flood_has_the_requested_rate() -> Re
 /// The next test starts this in another process. Otherwise it does nothing.
 #[test]
 #[ignore = "a helper of a_lab_is_removed_when_its_process_is_killed"]
-fn keeps_a_lab_open() -> Result {
+fn helper_keeps_a_lab_open() -> Result {
     if std::env::var_os("KEEP_A_LAB_OPEN").is_none() {
         return Ok(());
     }
@@ -390,7 +390,7 @@ fn keeps_a_lab_open() -> Result {
 
 #[test]
 #[ignore = "scripts/netns.sh runs it first: the others need its result"]
-fn the_root_file_system_of_hosts_is_made() {
+fn helper_makes_the_root_file_system_of_hosts() {
     netns_tests::nspawn::Rootfs::ensure().expect("a root file system");
 }
 
@@ -398,7 +398,7 @@ fn the_root_file_system_of_hosts_is_made() {
 fn a_lab_is_removed_when_its_process_is_killed() -> Result {
     for signal in ["INT", "TERM", "KILL"] {
         let mut child = Command::new(std::env::current_exe().expect("this program exists"))
-            .args(["--exact", "lab::keeps_a_lab_open", "--ignored", "--nocapture"])
+            .args(["--exact", "lab::helper_keeps_a_lab_open", "--ignored", "--nocapture"])
             .env("KEEP_A_LAB_OPEN", "1")
             .stdout(Stdio::piped())
             .spawn()

@@ -277,13 +277,13 @@ fn the_death_of_a_proxy_is_noticed_before_systemd_has_stopped_its_unit() {
         .and_then(|()| host.copy_in(&std::env::current_exe().unwrap(), "/usr/local/bin/t", 0o755))
         .unwrap_or_else(|e| panic!("{e}"));
     host.sh(
-        "systemctl daemon-reload; /usr/local/bin/t --ignored --exact systemd_proxies::the_death_of_a_proxy_is_noticed_inside_its_host 1>&2",
+        "systemctl daemon-reload; /usr/local/bin/t --ignored --exact systemd_proxies::helper_notices_the_death_of_a_proxy_inside_its_host 1>&2",
     );
 }
 
 #[tokio::test]
 #[ignore = "runs inside a host, see the test above"]
-async fn the_death_of_a_proxy_is_noticed_inside_its_host() {
+async fn helper_notices_the_death_of_a_proxy_inside_its_host() {
     let (tx, mut events) = mpsc::channel(16);
     let mut supervisor = Supervisor::new(tx);
     supervisor.order(GroupId(1), &proxy("slow-end.service"), ProxyOrder::Start);
