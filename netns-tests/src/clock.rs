@@ -78,7 +78,8 @@ pub fn wait_until(
     within: Duration,
     mut done: impl FnMut() -> crate::Result<bool>,
 ) -> crate::Result<Stamp> {
-    let deadline = Instant::now() + within * TIMEOUT_FACTOR;
+    let begin = Instant::now();
+    let deadline = begin + within * TIMEOUT_FACTOR;
     loop {
         let answer = done();
         if answer.as_ref().is_ok_and(|done| *done) {
@@ -91,7 +92,8 @@ pub fn wait_until(
                 within: within * TIMEOUT_FACTOR,
             });
         }
-        pause(Duration::from_millis(2));
+        // Most questions start a program. Asked without a pause, they would make the machine busy.
+        pause((begin.elapsed() / 8).clamp(Duration::from_millis(2), Duration::from_millis(100)));
     }
 }
 

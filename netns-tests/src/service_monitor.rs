@@ -11,7 +11,7 @@ use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::clock::{Stamp, TIMEOUT_FACTOR, pause};
+use crate::clock::{Stamp, TIMEOUT_FACTOR, pause, wait_until};
 use crate::forge::udp_frame;
 use crate::frame::Frame;
 use crate::host::Host;
@@ -134,6 +134,27 @@ impl ServiceMonitor {
             report.outages(NOTICEABLE)
         );
         Err(bad("the serving host", &text))
+    }
+
+    /// Asserts that the host called `holder`, and no other, has answered every request from `from`
+    /// until now.
+    ///
+    /// # Panics
+    /// If not. The message says whether two hosts served at once.
+    #[track_caller]
+    pub fn assert_undisturbed(&self, what: &str, holder: &str, from: Stamp) {
+        let until = Stamp::now();
+        // A host answers in order. If no later answer comes, the assertions say what is missing.
+        let _ = wait_until("a later answer", Duration::from_secs(5), || {
+            Ok(self.report(until).availability() > 0.0)
+        });
+        let report = self.report(from);
+        assert_eq!(report.overlaps(), [], "{what}: TWO HOSTS SERVED AT ONCE");
+        let periods = report.service_periods();
+        assert_eq!(report.hosts(), [holder.to_owned()].into(), "{what}: {periods:?}");
+        let lost = report.lost_before(until);
+        eprintln!("{what}: {lost} of {} lost", report.asked());
+        assert_eq!(lost, 0, "{what}: {:?}", report.outages(Duration::ZERO));
     }
 
     fn lock(&self) -> MutexGuard<'_, Log> {

@@ -108,7 +108,7 @@ enum Undo {
 impl Storm {
     /// Makes the hosts, and starts the daemons of three of them.
     pub fn new(label: &str, kind: Kind, seed: u64) -> Result<Self> {
-        let mut cluster = ThreeNodes::new(label, kind)?;
+        let mut cluster = ThreeNodes::new(label, kind)?.with_lease(None);
         cluster.add_host()?;
         let disks = |host| Ok(Disks { runtime: Disk::runtime(host)?, state: Disk::state(host)? });
         let disks = cluster.hosts.iter().map(disks).collect::<Result<_>>()?;

@@ -26,6 +26,12 @@ pub const VRID: u8 = 85;
 /// The key of the cluster.
 pub const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
+/// The lease of tests that measure no time. It outlasts a pause of a busy machine, and is the
+/// longest one with which a restart and a boot take as long as with the default.
+pub const BUSY_LEASE: Duration = Duration::from_millis(600);
+/// The lease of tests in which a daemon must start before its lease ends.
+pub const RESTART_LEASE: Duration = Duration::from_secs(3);
+
 /// How the holder is elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -76,6 +82,8 @@ pub struct ThreeNodes {
     pub hosts: Vec<Host>,
     /// A client on the same link.
     pub client: Host,
+    /// The lease in [`ThreeNodes::config`]: [`BUSY_LEASE`] at first, `None` for the default.
+    pub lease: Option<Duration>,
     kind: Kind,
     /// The network; dropped last.
     pub lab: Lab,
@@ -91,9 +99,17 @@ impl ThreeNodes {
         kept.and_then(|()| std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)))
             .map_err(Error::io("write a secret"))?;
         let (daemons, hosts) = (Vec::new(), Vec::new());
-        let mut cluster = Self { daemons, watch: Watch::new(), hosts, client, kind, lab };
+        let lease = matches!(kind, Kind::Lease | Kind::TwoPaths).then_some(BUSY_LEASE);
+        let mut cluster = Self { daemons, watch: Watch::new(), hosts, client, lease, kind, lab };
         (0..3).try_for_each(|_| cluster.add_host())?;
         Ok(cluster)
+    }
+
+    /// The same with another lease; `None` is the default.
+    #[must_use]
+    pub fn with_lease(mut self, lease: Option<Duration>) -> Self {
+        self.lease = lease;
+        self
     }
 
     /// Makes one more host. Only the first three are in [`ThreeNodes::config`].
@@ -110,7 +126,7 @@ impl ThreeNodes {
         Ok(())
     }
 
-    /// The same with all daemons started; one host holds the address.
+    /// Makes the hosts, and starts all daemons; one host holds the address.
     pub fn started(label: &str, kind: Kind) -> Result<Self> {
         let mut cluster = Self::new(label, kind)?;
         cluster.start_all(&cluster.config())?;
@@ -128,6 +144,9 @@ impl ThreeNodes {
         let secret = self.lab.dir().join("secret");
         let safety = if self.kind == Kind::Vrrp { "vrrp" } else { "lease" };
         let mut text = format!("[cluster]\nname = \"lb\"\nsecret = \"{}\"\n", secret.display());
+        if let Some(lease) = self.lease {
+            text += &format!("lease = \"{}ms\"\n", lease.as_millis());
+        }
         for n in nodes.iter().map(|n| n + 1) {
             text +=
                 &format!("\n[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.13{}\"\n", n + 1);

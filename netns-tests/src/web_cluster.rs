@@ -38,7 +38,7 @@ impl WebCluster {
     /// Makes the hosts, and starts the web servers.
     pub fn new(label: &str, safety: Safety) -> Result<Self> {
         let kind = if safety == Safety::Lease { Kind::Lease } else { Kind::Vrrp };
-        let nodes = ThreeNodes::new(label, kind)?;
+        let nodes = ThreeNodes::new(label, kind)?.with_lease(None);
         let (mut backends, mut servers) = (Vec::new(), Vec::new());
         for (name, number) in [("web1", 10), ("web2", 11)] {
             let address = Ipv4Addr::new(192, 168, 34, number);

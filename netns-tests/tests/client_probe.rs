@@ -32,7 +32,7 @@ struct Scene {
 impl Scene {
     /// The hosts without daemons. They have addresses of their own on `eth1` if `is_numbered`.
     fn new(label: &str, vip: &str, is_numbered: bool) -> Result<Self> {
-        let cluster = ThreeNodes::new(label, Kind::Lease)?;
+        let cluster = ThreeNodes::new(label, Kind::Lease)?.with_lease(Some(Duration::from_secs(1)));
         for (n, host) in (2..).zip(&cluster.hosts) {
             let own = [format!("10.20.0.13{n}/24"), format!("fd00:20::13{n}/64")];
             let own: Vec<_> = own.iter().map(String::as_str).filter(|_| is_numbered).collect();
@@ -50,8 +50,7 @@ impl Scene {
         Ok(Self {
             client: HttpProbe::start(&cluster.client, target, every, timeout)?,
             _servers: servers.collect::<Result<_>>()?,
-            // A busy machine must not move the address.
-            config: config.replace("[cluster]\n", "[cluster]\nlease = \"1s\"\n"),
+            config,
             cluster,
         })
     }
@@ -157,7 +156,7 @@ fn with_plain_vrrp_a_group_with_ipv6_leaves_an_unfit_holder_too() -> Result {
         scene.config = scene.config.replace("addresses = [", addresses);
         scene.config =
             scene.config.replace("safety = \"lease\"", "safety = \"vrrp\"\ninterval = \"300ms\"");
-        scene.config = scene.config.replace("lease = \"1s\"\n", "");
+        scene.config = scene.config.replace("lease = \"1000ms\"\n", "");
         let holder = scene.start(interface)?;
         let rule = format!("icmpv6 type nd-neighbor-solicit accept; {ADD} ip6 daddr {SIX} drop");
         scene.hands_over(holder, |host| firewall(host, &rule), "neither ping nor TCP")?;

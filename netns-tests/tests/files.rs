@@ -174,7 +174,7 @@ fn a_host_that_was_away_gets_a_file_with_other_addresses_another_port_or_another
 fn hosts_move_to_a_new_network_by_hand_and_clients_notice_nothing() -> Result {
     let mut cluster = started("network")?;
     let monitor = cluster.monitor(2 * MS)?;
-    monitor.wait_single(SECOND, FOLLOW)?;
+    let holder = monitor.wait_single(SECOND, FOLLOW)?;
     let from = Stamp::now();
     add_network(&cluster)?;
     let both = (132..135).fold(cluster.config(), |file, n| {
@@ -190,8 +190,7 @@ fn hosts_move_to_a_new_network_by_hand_and_clients_notice_nothing() -> Result {
             wait_until("more requests", FOLLOW, || Ok(monitor.report(now).asked() > 400))?;
         }
     }
-    let report = monitor.report(from);
-    assert_eq!((report.lost_before(Stamp::now().before(100 * MS)), report.hosts().len()), (0, 1));
+    monitor.assert_undisturbed("another network", &holder, from);
     for n in 0..3 {
         cluster.hosts[n].ip(&format!("address del 192.168.34.{}/24 dev eth0\n", 132 + n))?;
     }

@@ -36,7 +36,7 @@ impl Cluster {
         std::fs::set_permissions(&key, PermissionsExt::from_mode(0o600))
             .expect("a file of the lab");
         let mut tables = vec![format!(
-            "cluster = {{ name = \"lb\", secret = \"{}\" }}\n\
+            "cluster = {{ name = \"lb\", secret = \"{}\", lease = \"600ms\" }}\n\
              [[group]]\nname = \"{GROUP}\"\nvrid = {VRID}\naddresses = [\"{VIP}/24\"]\n",
             key.display()
         )];

@@ -5,7 +5,7 @@ use std::time::Duration;
 use netns_tests::cluster::{Cluster, NODES, conditions, events, wait_condition, wait_event};
 use netns_tests::peer::keepalived;
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::three_nodes::{Kind, ThreeNodes};
+use netns_tests::three_nodes::{Kind, RESTART_LEASE, ThreeNodes};
 use netns_tests::{Host, Result, pause, run, wait_until};
 use nix::sys::signal::Signal;
 
@@ -344,10 +344,8 @@ fn wait_leased(cluster: &ThreeNodes, on: &[usize], within: Duration) -> Result {
 
 #[test]
 fn with_a_lease_the_routes_follow_the_holder_and_survive_a_restart() -> Result {
-    let mut cluster = ThreeNodes::new("routes-lease", Kind::Lease)?;
-    // Long enough for a start on a busy machine.
-    let long = "[cluster]\nlease = \"1s\"\n";
-    let config = cluster.config().replace("[cluster]\n", long) + LEASED;
+    let mut cluster = ThreeNodes::new("routes-lease", Kind::Lease)?.with_lease(Some(RESTART_LEASE));
+    let config = cluster.config() + LEASED;
     cluster.start_all(&config)?;
     let first = cluster.wait_holder(10 * SECOND)?;
     wait_leased(&cluster, &[first], 2 * SECOND)?;
@@ -359,7 +357,7 @@ fn with_a_lease_the_routes_follow_the_holder_and_survive_a_restart() -> Result {
     cluster.start_with(first, &config)?;
     cluster.vipd(first).wait_role(GROUP, "active", 5 * SECOND)?;
     // Longer than the rest of the old lease.
-    pause(1200 * Duration::from_millis(1));
+    pause(RESTART_LEASE);
     assert_eq!(cluster.wait_holder(SECOND)?, first);
     wait_leased(&cluster, &[first], SECOND)?;
     assert_eq!(monitor.log(), "", "nothing was touched");

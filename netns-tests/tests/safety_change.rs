@@ -1,15 +1,13 @@
 //! A group changes between plain VRRP, a lease, and a lease with fencing, as when a third host comes
 //! or goes. Clients notice nothing.
 
-#![allow(clippy::print_stdout, reason = "prints the figures")]
-
 use std::fs;
 use std::time::Duration;
 
 use netns_tests::cluster::{conditions, wait_condition};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
-use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
-use netns_tests::{Result, ServiceMonitor, Stamp, wait_until};
+use netns_tests::three_nodes::{BUSY_LEASE, GROUP, Kind, RESTART_LEASE, ThreeNodes};
+use netns_tests::{Result, ServiceMonitor, Stamp, pause, wait_until};
 use nix::sys::signal::Signal;
 
 use crate::common::{MS, SECOND};
@@ -36,9 +34,10 @@ struct Rig {
 }
 
 impl Rig {
-    fn start(label: &str, edit: impl Fn(String) -> String) -> Result<Self> {
-        let mut cluster = ThreeNodes::new(label, Kind::Lease)?;
-        let file = |nodes| edit(cluster.config_of(nodes).replace("safety = \"lease\"\n", ""));
+    fn start(label: &str, interval: &str, lease: Duration) -> Result<Self> {
+        let mut cluster = ThreeNodes::new(label, Kind::Lease)?.with_lease(Some(lease));
+        let interval = format!("interval = \"{interval}\"");
+        let file = |nodes| cluster.config_of(nodes).replace("safety = \"lease\"", &interval);
         let (two, three) = (file(&[0, 1]), file(&[0, 1, 2]));
         (0..2).try_for_each(|n| cluster.start_with(n, &two))?;
         let monitor = cluster.monitor(2 * MS)?;
@@ -90,6 +89,8 @@ impl Rig {
     }
 
     fn assert_undisturbed(&self, what: &str) -> Result {
+        // The function below watches for as long as a short lease lasts.
+        pause(self.cluster.lease.unwrap_or_default().saturating_sub(SECOND));
         assert_undisturbed(what, &self.monitor, self.cluster.hosts[self.holder].name(), self.began)
     }
 }
@@ -109,11 +110,7 @@ fn wait_safety(cluster: &mut ThreeNodes, hosts: &[usize], safety: &str) -> Resul
 fn assert_undisturbed(what: &str, monitor: &ServiceMonitor, holder: &str, from: Stamp) -> Result {
     let now = Stamp::now();
     wait_until("more requests", LIMIT, || Ok(monitor.report(now).asked() > 750))?;
-    let report = monitor.report(from);
-    let lost = report.lost_before(Stamp::now().before(100 * MS));
-    println!("{what}: {lost} of {} lost", report.asked());
-    assert_eq!(report.hosts(), [holder.to_owned()].into(), "{what}");
-    assert_eq!(lost, 0, "{what}: {:?}", report.outages(Duration::ZERO));
+    monitor.assert_undisturbed(what, holder, from);
     Ok(())
 }
 
@@ -129,25 +126,32 @@ fn two_hosts_become_three_and_two_again(rig: &mut Rig, by: By) -> Result {
 
 #[test]
 fn a_third_host_comes_and_goes_by_apply() -> Result {
-    two_hosts_become_three_and_two_again(&mut Rig::start("byapply", |file| file)?, By::Apply)
+    two_hosts_become_three_and_two_again(
+        &mut Rig::start("byapply", "400ms", BUSY_LEASE)?,
+        By::Apply,
+    )
 }
 
 #[test]
 fn a_third_host_comes_and_goes_by_reloads() -> Result {
-    two_hosts_become_three_and_two_again(&mut Rig::start("byreload", |file| file)?, By::Reload)
+    two_hosts_become_three_and_two_again(
+        &mut Rig::start("byreload", "400ms", BUSY_LEASE)?,
+        By::Reload,
+    )
 }
 
 #[test]
 fn a_third_host_comes_and_goes_by_restarts() -> Result {
-    // Long enough for a start on a busy machine.
-    let slow = |file: String| file + "interval = \"400ms\"\n";
-    two_hosts_become_three_and_two_again(&mut Rig::start("byrestart", slow)?, By::Restart)
+    two_hosts_become_three_and_two_again(
+        &mut Rig::start("byrestart", "1s", RESTART_LEASE)?,
+        By::Restart,
+    )
 }
 
 /// VRRP had opened the gate for three seconds.
 #[test]
 fn once_the_lease_has_begun_two_hosts_never_serve() -> Result {
-    let mut rig = Rig::start("begun", |file| file + "interval = \"1s\"\n")?;
+    let mut rig = Rig::start("begun", "1s", BUSY_LEASE)?;
     let (three, other) = (rig.three.clone(), 1 - rig.holder);
     rig.cluster.start_with(2, &three)?;
     wait_condition(rig.cluster.vipd(2), "voter-silent", LIMIT)?;
@@ -169,7 +173,7 @@ fn once_the_lease_has_begun_two_hosts_never_serve() -> Result {
 /// The other two hosts are a majority by the record of the last lease.
 #[test]
 fn no_lease_begins_while_the_holder_has_the_file_with_plain_vrrp() -> Result {
-    let mut rig = Rig::start("oldfile", |file| file + "interval = \"400ms\"\n")?;
+    let mut rig = Rig::start("oldfile", "400ms", BUSY_LEASE)?;
     let (three, other) = (rig.three.clone(), 1 - rig.holder);
     rig.add_third(By::Reload, other)?;
     rig.remove_third(By::Reload, other)?;

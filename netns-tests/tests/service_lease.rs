@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use netns_tests::nspawn;
 use netns_tests::session::{Activity, Database, Session};
+use netns_tests::three_nodes::RESTART_LEASE;
 use netns_tests::{Host, Lab, Probe, Result, ServiceMonitor, Stamp, Watch, pause};
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 85);
@@ -26,12 +27,14 @@ fn vip() -> IpAddr {
     VIP.into()
 }
 
-fn config() -> String {
+fn config(lease: Option<Duration>) -> String {
+    let lease =
+        lease.map_or_else(String::new, |term| format!("lease = \"{}ms\"\n", term.as_millis()));
     let node =
         |n: u8| format!("[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.{}\"\n", 131 + n);
     let nodes: String = (1..=3).map(node).collect();
     format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"/etc/vipd/secret\"\n{nodes}\n\
+        "[cluster]\nname = \"lb\"\nsecret = \"/etc/vipd/secret\"\n{lease}{nodes}\n\
          [[group]]\nname = \"postgres\"\nvrid = 85\naddresses = [\"{VIP}/24\"]\n"
     )
 }
@@ -47,7 +50,8 @@ struct ServiceCluster {
 }
 
 impl ServiceCluster {
-    fn start(label: &str) -> Result<Self> {
+    /// Without `lease`, they have the default.
+    fn start(label: &str, lease: Option<Duration>) -> Result<Self> {
         let lab = Lab::new(label)?;
         let watch = Watch::new();
         let (mut hosts, mut machines) = (Vec::new(), Vec::new());
@@ -56,7 +60,7 @@ impl ServiceCluster {
             let host = lab.host(&name, &[&format!("192.168.34.{}/24", 131 + n)])?;
             host.echo(PORT)?;
             watch.follow(&host)?;
-            machines.push(machine(&name, host.namespace()));
+            machines.push(machine(&name, host.namespace(), &config(lease)));
             hosts.push(host);
         }
         let client = lab.host("client", &["192.168.34.10/24"])?;
@@ -129,12 +133,12 @@ fn print_logs(machines: &[nspawn::Host]) {
     }
 }
 
-fn machine(name: &str, namespace: &str) -> nspawn::Host {
+fn machine(name: &str, namespace: &str, config: &str) -> nspawn::Host {
     let netns = format!("/run/netns/{namespace}");
     let host = nspawn::Host::boot(name, Some(&netns)).unwrap_or_else(|e| panic!("{e}"));
     host.install(&FILES).unwrap_or_else(|e| panic!("{e}"));
     host.install_programs().unwrap_or_else(|e| panic!("{e}"));
-    host.write("/etc/vipd/vipd.toml", config().as_bytes(), 0o644)
+    host.write("/etc/vipd/vipd.toml", config.as_bytes(), 0o644)
         .and_then(|()| host.write("/etc/vipd/secret", KEY.as_bytes(), 0o640))
         .unwrap_or_else(|e| panic!("{e}"));
     host.sh("systemctl disable --now haproxy.service; systemd-sysusers; systemctl daemon-reload");
@@ -142,31 +146,26 @@ fn machine(name: &str, namespace: &str) -> nspawn::Host {
     host
 }
 
-/// On a busy machine, a restart may take longer than the lease, and moves the address like a crash.
-/// That must be the exception.
 #[test]
 fn clients_do_not_notice_a_restart() -> Result {
-    let cluster = ServiceCluster::start("restart")?;
-    let mut unseen = 0;
-    for turn in 1..=5 {
-        let holder = cluster.holder();
-        let began = cluster.mark();
+    let cluster = ServiceCluster::start("restart", Some(RESTART_LEASE))?;
+    let holder = cluster.holder();
+    let from = Stamp::now();
+    for _ in 0..3 {
         holder.sh("systemctl restart vipd.service");
-        pause(2 * SECOND);
+        pause(RESTART_LEASE);
         println!("{}: {}", holder.name(), phases(holder));
-        let (lost, _) = cluster.loss(&format!("restart {turn}"), began);
-        unseen += u32::from(lost <= 1 && cluster.holder().name() == holder.name());
     }
     print_logs(&cluster.machines);
+    cluster.monitor.assert_undisturbed("three restarts", holder.name(), from);
     cluster.assert_never_two();
     assert_eq!(cluster.watch.holders_now(vip()).len(), 1);
-    assert!(unseen >= 3, "{unseen} of 5 restarts cost clients nothing");
     Ok(())
 }
 
 #[test]
 fn a_stop_moves_the_address_and_resets_open_connections() -> Result {
-    let cluster = ServiceCluster::start("stop")?;
+    let cluster = ServiceCluster::start("stop", None)?;
     let before = cluster.holder().name().to_owned();
     let serve = |host: &Host| Database::start(host, DATABASE);
     let _databases: Vec<_> = cluster.hosts.iter().map(serve).collect::<Result<_>>()?;
@@ -189,7 +188,7 @@ fn a_stop_moves_the_address_and_resets_open_connections() -> Result {
 
 #[test]
 fn after_a_crash_the_address_is_served_again_within_a_second() -> Result {
-    let cluster = ServiceCluster::start("crash")?;
+    let cluster = ServiceCluster::start("crash", None)?;
     let before = cluster.holder().name().to_owned();
     let from = cluster.mark();
     cluster.holder().sh("systemctl kill -s KILL vipd.service");

@@ -37,6 +37,7 @@ fn config(lab: &Lab, n: usize, names: [&str; 2], first: u8) -> String {
 name = "lb{n}"
 secret = "{}"
 port = {}
+lease = "600ms"
 
 [[node]]
 name = "{}"
