@@ -8,7 +8,7 @@
 )]
 
 use netns_tests::cluster::printed;
-use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster};
+use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, PEERS_KNOWN};
 use netns_tests::freezer::Unkillable;
 use netns_tests::peer::bmc::Fault;
 use netns_tests::three_nodes::GROUP;
@@ -100,6 +100,26 @@ fn a_killed_fencing_node_leaves_no_agent_and_the_power_is_switched_once() -> Res
     pause(2 * SECOND);
     assert_eq!(rig.power_changes(holder), [false, true], "once off, once on");
     wait_until("the end of all agents", 5 * SECOND, || Ok(agents(&host).is_empty()))?;
+    Ok(())
+}
+
+/// The third host finds it off, and therefore switches nothing.
+#[test]
+fn a_node_that_was_killed_after_the_power_cut_switches_the_host_on() -> Result {
+    let mut rig = FencedCluster::new("late", 3, "lease+fence", "attempts = 1", "")?;
+    // The agent waits after the cut, so that the node does not learn of it.
+    rig.config = rig.config.replace("power-wait = 0", "power-wait = 3");
+    (0..3).try_for_each(|n| rig.start(n))?;
+    let (holder, monitor) = rig.wait_serving(PEERS_KNOWN)?;
+    let (from, others) = (rig.cluster.hosts[holder].cut()?, rig.others(holder));
+    let started = rig.wait_event(&others, "fence-started", 10 * SECOND)?;
+    let fencer = rig.number(&started.node);
+    rig.wait_power_changes(holder, &[false], 10 * SECOND)?;
+    rig.cluster.kill(fencer);
+    rig.start(fencer)?;
+    rig.wait_power_changes(holder, &[false, true], 20 * SECOND)?;
+    monitor.wait_single(SECOND / 2, 20 * SECOND)?;
+    assert_eq!(monitor.report(from).overlaps(), []);
     Ok(())
 }
 

@@ -149,8 +149,10 @@ impl Fencing {
             let used = if *tried { all.clone() } else { Vec::new() };
             let still_off = *off && host.config().fencing.action == FenceAction::Reboot;
             let to_switch_on = if still_off { all } else { Vec::new() };
-            self.targets.entry(node).or_default().restore_history(now, fenced, used, to_switch_on);
+            let target = self.targets.entry(node).or_default();
+            target.restore_history(now, fenced, used, to_switch_on);
             if *unfinished {
+                target.restore_interruption();
                 out.push(Action::note(now, message::Fencing::Unfinished.of(name)));
             }
         }
@@ -549,6 +551,8 @@ impl Fencing {
             }
         }
         for node in fenced {
+            let action = host.config().fencing.action;
+            self.targets.entry(node).and_modify(|target| target.heard_off(action));
             let heard = message::Fencing::HeardOff { by: &host.voter_name(from) };
             out.push(Action::note(now, heard.of(&host.voter_name(node))));
         }

@@ -255,6 +255,8 @@ pub struct Target {
     stays_off: bool,
     /// Whether an earlier run switched the node off and did not switch it on again.
     switch_on_pending: bool,
+    /// Whether an earlier run ended while it used the devices.
+    was_interrupted: bool,
     /// When the devices are next asked whether the node has power.
     query_at: Option<Instant>,
     /// The grants that were unresolved when they were last asked.
@@ -612,6 +614,21 @@ impl Target {
         self.used = used.into_iter().rev().map(|device| (device, false)).collect();
         self.switch_on_pending = !to_switch_on.is_empty();
         self.to_switch_on = to_switch_on;
+    }
+
+    /// The earlier run ended while it used the devices.
+    pub fn restore_interruption(&mut self) {
+        self.was_interrupted = true;
+    }
+
+    /// Another node knows that the node is off. If it only found it so, it leaves it off; so a
+    /// fencing that was interrupted here must still switch it on.
+    pub fn heard_off(&mut self, action: FenceAction) {
+        let is_owed = std::mem::take(&mut self.was_interrupted) && self.phase == Phase::Idle;
+        if is_owed && action == FenceAction::Reboot && !self.used.is_empty() {
+            self.to_switch_on = self.used.drain(..).rev().map(|(device, _)| device).collect();
+            self.switch_on_pending = true;
+        }
     }
 
     /// An operator has confirmed on another host that the node is off, and may be working on it. So
@@ -993,6 +1010,29 @@ mod tests {
         let mut out = Vec::new();
         bench.target.power_reported(at(2), true, bench.action, &mut out);
         assert_eq!(out, [found(0, Proof::Found), FenceEffect::On(DeviceIx(0))]);
+    }
+
+    #[test]
+    fn an_interrupted_fencing_switches_on_a_node_that_another_one_found_off() {
+        for (is_interrupted, is_confirmed, action, switches) in [
+            (true, false, FenceAction::Reboot, true),
+            (true, false, FenceAction::Off, false),
+            (true, true, FenceAction::Reboot, false),
+            (false, false, FenceAction::Reboot, false),
+        ] {
+            let mut bench = Bench { action, ..Bench::new(1) };
+            bench.target.restore_history(at(0), &[], vec![DeviceIx(0)], vec![]);
+            if is_interrupted {
+                bench.target.restore_interruption();
+            }
+            if is_confirmed {
+                bench.target.leave_off();
+            }
+            bench.target.heard_off(action);
+            assert_eq!(bench.see(1, None, false, false), [], "it needs the permission");
+            let on = bench.see(2, None, false, true) == [FenceEffect::On(DeviceIx(0))];
+            assert_eq!(on, switches, "{is_interrupted} {is_confirmed} {action:?}");
+        }
     }
 
     #[test]
