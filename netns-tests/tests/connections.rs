@@ -21,7 +21,7 @@ use netns_tests::peer::keepalived::{self, Instance};
 use netns_tests::peer::vipd::binary;
 use netns_tests::session::{Activity, Database, Session, wait_all_ended};
 use netns_tests::stats::Summary;
-use netns_tests::three_nodes::{Daemon, ECHO, GROUP, Kind, ThreeNodes, VIP};
+use netns_tests::three_nodes::{BUSY_LEASE, Daemon, ECHO, GROUP, Kind, ThreeNodes, VIP};
 use netns_tests::usage::cpu_percent;
 use netns_tests::{
     Capture, Error, Frame, Host, Probe, Proc, Result, Stamp, paint, pause, wait_until,
@@ -55,7 +55,11 @@ struct Stack {
 
 impl Stack {
     fn start(label: &str, kind: Kind) -> Result<Self> {
-        let mut cluster = ThreeNodes::new(label, kind)?;
+        Self::with_lease(label, kind, Some(BUSY_LEASE))
+    }
+
+    fn with_lease(label: &str, kind: Kind, lease: Option<Duration>) -> Result<Self> {
+        let mut cluster = ThreeNodes::new(label, kind)?.with_lease(lease);
         for (n, host) in cluster.hosts.iter().enumerate() {
             host.ip(&format!("addr add fd00:34::13{}/64 dev eth0 nodad\n", n + 2))?;
         }
@@ -216,7 +220,8 @@ fn run(kind: Kind, fault: Fault, ip: IpAddr) -> Result<Seen> {
         Fault::Move => "planned move",
         Fault::PowerLoss => "power loss",
     };
-    let mut stack = Stack::start(&format!("clients-{name}-{}", what.replace(' ', "-")), kind)?;
+    let label = format!("clients-{name}-{}", what.replace(' ', "-"));
+    let mut stack = Stack::with_lease(&label, kind, None)?;
     let holder = stack.cluster.wait_holder(SECOND)?;
     let sessions = stack.clients(ip)?;
     if kind == Kind::Keepalived {

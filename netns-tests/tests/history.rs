@@ -81,10 +81,14 @@ fn a_holder_that_dies_at_once_is_in_the_history() -> Result {
     wait_cause(&mut cluster, &[0, 1, 2], first, "free")?;
     cluster.power_loss(first)?;
     let second = cluster.wait_holder_but(Some(first), 5 * SECOND)?;
+    let (rest, name) = (3 - first - second, cluster.hosts[second].name().to_owned());
+    // The voters learn with its first renewal that it has won.
+    wait_until("the first renewal", 5 * SECOND, || {
+        Ok(cluster.vipd(rest).status()?["groups"][0]["active"] == name)
+    })?;
     // It has no time to find out the cause of its own takeover.
     cluster.power_loss(second)?;
     cluster.power_on(first)?;
-    let rest = 3 - first - second;
     let last = cluster.wait_holder_but(Some(second), 20 * SECOND)?;
     wait_cause(&mut cluster, &[rest], last, "host-silent")?;
     let names: Vec<_> = [first, second, last].map(|n| cluster.hosts[n].name().to_owned()).into();

@@ -95,9 +95,12 @@ fn a_holder_that_is_killed_while_it_fences_the_other_node_fences_it_once() -> Re
     rig.vipd(holder).process.kill()?;
     rig.vipd(holder).process.wait(5 * SECOND)?;
     rig.start(holder)?;
-    rig.wait_power_changes(victim, &[false], 10 * SECOND)?;
+    wait_until("the cut", 10 * SECOND, || Ok(!rig.power_changes(victim).is_empty()))?;
     pause(WAIT_AFTER_CUT);
-    assert_eq!([0, 1].map(|n| rig.power_changes(n).len()).iter().sum::<usize>(), 1, "never both");
+    assert_eq!(rig.power_changes(holder), [false; 0], "never both");
+    // It may be on again by now.
+    let changes = rig.power_changes(victim);
+    assert!([false, true].starts_with(&changes), "once: {changes:?}");
     let report = monitor.report(at);
     println!("no host served for {:.1?}", report.longest_outage());
     assert_eq!((report.overlaps().len(), report.hosts().len()), (0, 1));
@@ -201,7 +204,11 @@ fn a_holder_that_is_cut_off_does_not_fence_the_healthy_node() -> Result {
     }
     rig.start(0)?;
     rig.start(1)?;
-    let (holder, monitor) = rig.wait_serving(SECOND)?;
+    let (first, monitor) = rig.wait_serving(SECOND)?;
+    // The second node has its turn after 30 s; the first one would have to wait for a minute.
+    let holder = 0;
+    rig.cluster.ctl(first, &["move", GROUP, "hap1"])?;
+    assert_eq!(monitor.wait_single(SECOND, 10 * SECOND)?, "hap1");
     // Its switch port is dead, and its carrier is up.
     let port = rig.cluster.hosts[holder].cut_first()?;
     let power_changes = rig.wait_power_changes(holder, &[false, true], 20 * SECOND)?;

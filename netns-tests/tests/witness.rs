@@ -77,8 +77,12 @@ struct Site {
 
 /// Two running nodes, and the host of the witness, which does not run yet.
 fn site(label: &str) -> Result<Site> {
+    site_with(label, "600ms")
+}
+
+fn site_with(label: &str, lease: &str) -> Result<Site> {
     let lab = Lab::new(label)?;
-    let config = config(&lab, 0, ["hap1", "hap2"], 132);
+    let config = config(&lab, 0, ["hap1", "hap2"], 132).replace("600ms", lease);
     let watch = Watch::new();
     let mut hosts = Vec::new();
     for (name, address) in [("hap1", 132), ("hap2", 133)] {
@@ -267,7 +271,8 @@ fn a_witness_is_listed_with_its_file_and_reports_its_removal() -> Result {
 
 #[test]
 fn the_holder_gets_a_longer_lease_before_a_witness_that_it_needs_ends() -> Result {
-    let site = site("witness6")?;
+    // Shorter than the lease for a restart.
+    let site = site_with("witness6", "200ms")?;
     let witness = Witness::start(&site.tie, &[&site.config])?;
     let name = holder(&site.watch, 0, &site.hosts)?.name().to_owned();
     let n = usize::from(site.hosts[1].name() == name);
