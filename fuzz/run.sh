@@ -18,10 +18,10 @@ cargo build --locked --release --target "$host" --bins
 seeds=corpus/golden
 mkdir -p "$seeds"
 n=0
-for hex in $(grep -o '_hex": "[0-9a-f]*"' ../tests/golden/vrrp.json | cut -d'"' -f3); do
-    printf '%b' "$(sed 's/../\\x&/g' <<<"$hex")" >"$seeds/$n"
+while read -r escaped; do
+    printf '%b' "$escaped" >"$seeds/$n"
     n=$((n + 1))
-done
+done < <(grep -o '_hex": "[0-9a-f]*"' ../tests/golden/vrrp.json | cut -d'"' -f3 | sed 's/../\\x&/g')
 [ "$n" -gt 0 ]
 # every configuration file, valid or broken,
 cp ../conf/*.toml ../tests/config/*.toml ../tests/import/*.conf "$seeds"

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Runs the tests on real kernels, each in a process and in network namespaces of its own. JOBS of
-# them run at a time; then those that measure time or need both processors run one by one.
+# Runs the tests on real kernels, each in a process and in network namespaces of its own. Up to
+# JOBS of them run at a time, as far as the processors have room; then those that measure time or
+# need both processors run one by one.
 #
 # No test is repeated. The first failure ends the run, unless KEEP_GOING is set. The log of a failed
 # test is printed, and stays in target/test-logs.
@@ -15,32 +16,53 @@ CARGO=${CARGO:-cargo}
 
 # Beginnings of names. ALONE: tests that measure time or load. FIRST: the longest of the others.
 ALONE="connections::many_clients scale:: storm:: hostile:: service_lease:: partition::clients
-    blind_spots_host::a_killed_proxy package:: stack:: watchdog::"
+    blind_spots_host::a_killed_proxy lease::a_killed_vipd_can_keep
+    package:: stack:: watchdog::"
 FIRST="kernels:: documents:: two_nodes:: fence_agents::redfish"
 # Only other tests, or this script, start a test with this in its name.
 HELPER=::helper_
 
+# Waits until a processor is idle half of the time, or no other test runs. On a machine that has
+# no time left, fence agents and health checks miss their timeouts, as they should.
+wait_for_room() { # DIRECTORY
+    while [ -n "$(ls "$1/running")" ]; do
+        read -r _ _ _ _ before _ </proc/stat
+        sleep 0.3
+        read -r _ _ _ _ after _ </proc/stat
+        # In hundredths of a second.
+        [ $((after - before)) -lt 15 ] || break
+    done
+}
+
 if [ "${1:-}" = --one ]; then
     # --one DIRECTORY EXECUTABLE SECONDS NAME
-    [ -n "${KEEP_GOING:-}" ] || ! grep -q ^FAILED "$2/results" || exit 0
+    has_ended() { [ -z "${KEEP_GOING:-}" ] && grep -q ^FAILED "$1/results"; }
+    (
+        flock 9
+        has_ended "$2" || wait_for_room "$2"
+        ! has_ended "$2" && : >"$2/running/$5"
+    ) 9>"$2/lock" || exit 0
     from=$(date +%s)
-    if (cd netns-tests && VIPD_LAB_LOGS=1 timeout -k 10 "$4" "$3" --include-ignored --exact "$5" --nocapture) \
-        >"$2/$5.log" 2>&1; then
+    # Linux shares the processors among sessions first, and systemd starts each service in a new one.
+    # So a test gets a session, too. Otherwise a host that boots starves the proxies of other tests.
+    if (cd netns-tests && VIPD_LAB_LOGS=1 setsid --wait \
+        timeout -k 10 "$4" "$3" --include-ignored --exact "$5" --nocapture) >"$2/$5.log" 2>&1; then
         result=ok
         rm "$2/$5.log"
     else
         [ $? -ne 124 ] || echo "ended after $4 seconds" >>"$2/$5.log"
         result=FAILED
     fi
+    rm "$2/running/$5"
     printf '%s %d %s\n' "$result" $(($(date +%s) - from)) "$5" | tee -a "$2/results"
     exit 0
 fi
 
 if [ "${1:-}" = --slow ]; then
     shift
-    wanted=-x JOBS=${JOBS:-3} seconds=1800
+    wanted=-x JOBS=${JOBS:-6} seconds=1800
 else
-    wanted=-vx JOBS=${JOBS:-6} seconds=400
+    wanted=-vx JOBS=${JOBS:-10} seconds=400
 fi
 
 mkdir -p target/test-logs || exit 1
@@ -48,6 +70,7 @@ dir=$(mktemp -d "$PWD/target/test-logs/$(date +%Y%m%d-%H%M%S).XXX") || exit 1
 trap 'grep -q ^FAILED "$dir/results" || rm -rf "$dir"' EXIT
 trap 'exit 130' INT TERM HUP
 : >"$dir/results"
+mkdir "$dir/running"
 
 # Builds all packages, like `make test`: with other features, every dependency is compiled again.
 "$CARGO" test --locked --workspace --test parts --test netns --no-run --message-format json-render-diagnostics \

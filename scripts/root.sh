@@ -10,7 +10,7 @@ EOF
     exit 1
 fi
 if ! ip=$(command -v ip) || [ -z "$ip" ]; then
-    exit 0 # `make deps` installs it next
+    exit 0 # make installs it next
 fi
 name=vipd-root-check-$$
 if ! "$ip" netns add "$name" 2>/dev/null; then

@@ -479,7 +479,7 @@ fn faults_injected_on_purpose_are_noticed() {
 
 /// `make storm`: runs `VIPD_STORM` schedules of all scenes in turn.
 #[test]
-#[ignore = "long; run it with `make storm`"]
+#[ignore = "long: make storm, make test-slow"]
 fn storm() {
     let count = number("VIPD_STORM").unwrap_or(1_000_000);
     let from = number("VIPD_STORM_FROM").unwrap_or(0);
