@@ -41,6 +41,7 @@ use super::doctor;
 use super::event_loop::Input;
 use super::joining::{self, Valid};
 use super::service::{CONFIG_FILE, Service, unusable_secrets};
+use super::state_dir::{APPLIED, APPLYING, REMOVED};
 
 /// The longest message. JSON makes a text longer, and a host may send two of them.
 const MESSAGE: usize = 32 << 20;
@@ -135,8 +136,8 @@ impl ClusterFiles {
         Self {
             in_force: watch::Sender::new(Arc::new(in_force)),
             vrfs: watch::Sender::default(),
-            last: state_dir.join("applied"),
-            begun: state_dir.join("applying"),
+            last: APPLIED.path(state_dir),
+            begun: APPLYING.path(state_dir),
             requests: Semaphore::new(REQUESTS),
             lock: ChangeLock::default(),
             applying: Mutex::default(),
@@ -180,7 +181,7 @@ impl ClusterFiles {
 
     async fn end(&self) {
         let path = self.begun.clone();
-        let _ = read(move || file::remove(&path)).await;
+        let _ = read(move || APPLYING.protect(&path).and_then(|()| file::remove(&path))).await;
     }
 
     /// Sets or ends a problem.
@@ -196,15 +197,19 @@ impl ClusterFiles {
     }
 }
 
-/// Reads the record of an applied file. A damaged one counts as none.
+/// Reads the record of an applied file. One with a flaw counts as none.
 async fn stored(path: &Path) -> Option<Applied> {
     let path = path.to_owned();
-    read(move || Ok(serde_json::from_str(&file::read_text(&path, file::STATE)?)?)).await
+    read(move || Ok(crate::io::stored::read(&path))).await.flatten()
 }
 
 async fn store(path: &Path, file: &Applied) {
     let (path, record) = (path.to_owned(), serde_json::to_vec(file));
-    let _ = read(move || durable::replace(&path, 0o600, &record?)).await;
+    let _ = read(move || {
+        APPLIED.protect(&path)?;
+        durable::replace(&path, 0o600, &record?)
+    })
+    .await;
 }
 
 /// Works with files in another thread; `None` if that fails or takes too long.
@@ -408,7 +413,11 @@ impl Service {
             store(&self.files.last, file).await;
             let (path, name) = (self.options.removal_path(), self.options.node.clone());
             // Without it, the next start only reports that the file lacks this host.
-            let _ = read(move || durable::replace(&path, 0o600, name.as_bytes())).await;
+            let _ = read(move || {
+                REMOVED.protect(&path)?;
+                durable::replace(&path, 0o600, name.as_bytes())
+            })
+            .await;
             self.stop("an applied file without this host");
             // The connection ends with this run, which tells the other host that it has stopped.
             std::future::pending::<()>().await;

@@ -13,13 +13,14 @@ use crate::core::decisions::Decision;
 use crate::core::event::{AllDecisions, Resume};
 use crate::core::message;
 use crate::core::status::Condition;
-use crate::io::decisions::DecisionFile;
+use crate::io::decisions::{self, DecisionFile};
 use crate::io::{clock, lock, wake};
 use crate::types::Instant;
 
 use super::event_loop::Input;
 use super::requests;
 use super::service::Service;
+use super::state_dir::StateDir;
 use super::store::{Saving, Store};
 
 /// How long the API waits for the disk.
@@ -45,10 +46,19 @@ pub(super) fn utc() -> u64 {
 
 impl DecisionStore {
     /// Opens the store in `dir`, and adds what it has to `resume`.
-    pub(super) fn open(dir: &Path, config: &Config, resume: &mut Resume) -> Arc<Self> {
+    pub(super) fn open(
+        dir: &Path,
+        state: &StateDir,
+        config: &Config,
+        resume: &mut Resume,
+    ) -> Arc<Self> {
         let file = DecisionFile::new(dir);
-        let unreadable;
-        (resume.decisions, unreadable) = file.read(utc());
+        let path = decisions::FILE.path(dir);
+        let mut unreadable = state.trouble(&path);
+        match file.read(utc()) {
+            Ok(all) => resume.decisions = all,
+            Err(error) => unreadable = Some(format!("{}: {error}", path.display())),
+        }
         let write = move |(at, all): &(u64, Vec<Decision>)| file.write(*at, all);
         Arc::new(Self {
             decisions: Store::latest("the decisions of operators", write),

@@ -11,9 +11,10 @@ use crate::core::status::Condition;
 use crate::io::events::Record;
 use crate::io::failures::{FailureFile, Moment};
 use crate::io::history::{self, History};
-use crate::io::{clock, durable};
+use crate::io::{clock, durable, stored};
 
 use super::decisions::utc;
+use super::state_dir::LEASED;
 use super::store::Store;
 
 /// Events that may wait for the disk.
@@ -42,9 +43,12 @@ impl HistoryFiles {
         resume.failures = file.read(&now(&boot));
         let write = move |(at, all): &(Moment, Vec<ProxyFailures>)| file.write(at, all);
         let failures = Store::latest("the failures of proxies", write);
-        let path = dir.join("leased");
-        resume.leased = durable::read_json(&path).unwrap_or_default();
-        let write = move |groups: &Leased| durable::replace_json(&path, [groups]);
+        let path = LEASED.path(dir);
+        resume.leased = stored::read(&path).unwrap_or_default();
+        let write = move |groups: &Leased| {
+            LEASED.protect(&path)?;
+            durable::replace_json(&path, [groups])
+        };
         let leased = Store::latest("which groups have a lease", write);
         (Self { events, failures, leased, boot }, past)
     }

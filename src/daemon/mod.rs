@@ -42,6 +42,7 @@ mod service;
 mod shell_status;
 mod stale_sessions;
 mod startup;
+pub mod state_dir;
 mod store;
 mod token;
 mod uses;
@@ -76,6 +77,7 @@ use event_loop::Shell;
 pub use instance::InstanceError;
 use membership_file::MembershipFile;
 use service::LoadError;
+use state_dir::StateDir;
 pub use uses::Uses;
 use vote_file::VoteFile;
 
@@ -108,7 +110,7 @@ impl Options {
 
     /// The file with the name of this node, once an applied file has removed it.
     fn removal_path(&self) -> PathBuf {
-        self.state_dir.join("removed")
+        state_dir::REMOVED.path(&self.state_dir)
     }
 }
 
@@ -373,14 +375,15 @@ fn start(
     let names = [(loaded.config.cluster.as_str(), node.as_str())];
     let instance = instance::Instance::claim(&options.runtime_dir, &names)?;
     let outdated = options.runtime_dir.join("record-outdated");
-    let (membership_file, membership) =
-        MembershipFile::open(&options.state_dir, options.cache_dir.as_deref(), outdated)?;
+    let (dir, cache_dir) = (&options.state_dir, options.cache_dir.as_deref());
+    let state = StateDir::open(dir, cache_dir, state_dir::NODE);
+    let (membership_file, membership) = MembershipFile::open(dir, cache_dir, outdated)?;
     let written = instance.store_addresses(&loaded.config);
     let orphans =
         cleanup::leftover_addresses((&loaded.config.cluster, &node), &options.gate_dir, &written);
-    let (mut start, vote_file) = resume_state(options, loaded, orphans, &membership)?;
-    let store = DecisionStore::open(&options.state_dir, &loaded.config, &mut start.resume);
-    let history = history_files::HistoryFiles::open(&options.state_dir, &mut start.resume);
+    let (mut start, vote_file) = resume_state(options, loaded, orphans, &membership, &state)?;
+    let store = DecisionStore::open(dir, &state, &loaded.config, &mut start.resume);
+    let history = history_files::HistoryFiles::open(dir, &mut start.resume);
     start.recorder = recorder(options, loaded)?;
     let server = Server::bind(&options.socket, Access::of_this_host());
     let (inbox, from_service) =
@@ -403,7 +406,7 @@ fn start(
         .spawn(move || event_loop::run(shell, start))
         .map_err(io_error("the core thread"))?;
     // This kills fence agents that an earlier run left. The core thread runs meanwhile.
-    let files = (membership_file, vote_file);
+    let files = (state, membership_file, vote_file);
     let service = Arc::new(service::Service::new(
         options.clone(),
         instance,
@@ -436,6 +439,7 @@ fn resume_state(
     loaded: &Loaded,
     orphans: BTreeSet<IpAddr>,
     membership: &Membership,
+    state: &Arc<StateDir>,
 ) -> Result<(event_loop::Start, Option<VoteFile>), StartError> {
     let config = Arc::clone(&loaded.config);
     let gate = gatekeeper::open(&options.gate_dir, &config.groups);
@@ -453,6 +457,7 @@ fn resume_state(
     let (loans, plain_groups) = (list("borrowed"), list("plain"));
     let run = random::bits().map_err(io_error("random bits"))?;
     let (keeper, deadlines) = found.map(|f| (f.keeper, f.deadlines)).unzip();
+    let state = Arc::clone(state);
     let start = event_loop::Start {
         me: loaded.me,
         secrets: loaded.secrets.clone(),
@@ -481,6 +486,7 @@ fn resume_state(
         lease_trace: io::lease_trace::LeaseTrace::open(
             options.state_dir.clone(),
             config.nodes[loaded.me].name.clone(),
+            move || state.open_trace(),
         )
         .map_err(io_error("the thread of the lease trace"))?,
         config,

@@ -51,6 +51,7 @@ use super::joining::Tokens;
 use super::membership_file::MembershipFile;
 use super::requests::{self, ANSWER, RELOAD};
 use super::startup::{SignalRequest, Signals};
+use super::state_dir::StateDir;
 use super::vote_file::VoteFile;
 use super::{Loaded, Options, gatekeeper, stale_sessions, watchdog};
 
@@ -199,6 +200,7 @@ pub(super) struct Service {
     pub(super) options: Options,
     pub(super) node: String,
     instance: Instance,
+    state: Arc<StateDir>,
     membership_file: Arc<MembershipFile>,
     /// Empty while there is no gate, to which votes are bound.
     vote_file: OnceLock<VoteFile>,
@@ -235,7 +237,7 @@ impl Service {
     pub(super) fn new(
         options: Options,
         instance: Instance,
-        (membership_file, vote_file): (Arc<MembershipFile>, Option<VoteFile>),
+        (state, membership_file, vote_file): (Arc<StateDir>, Arc<MembershipFile>, Option<VoteFile>),
         (node, loaded): (&str, &Loaded),
         (inbox, decisions): (wake::Sender<Input>, Arc<DecisionStore>),
         (history, past): (HistoryFiles, Vec<events::Record>),
@@ -256,6 +258,7 @@ impl Service {
             node: node.to_owned(),
             options,
             instance,
+            state,
             membership_file,
             vote_file: vote_file.map_or_else(OnceLock::new, OnceLock::from),
             checks: Checks::new(inbox.clone()),
@@ -323,7 +326,7 @@ impl Service {
         let shutdown = tokio::spawn(Arc::clone(&self).stop_before_host());
         let this = Arc::clone(&self);
         let file = tokio::spawn(async move {
-            tokio::join!(this.file.watch(), this.membership_file.watch_disk());
+            tokio::join!(this.file.watch(), this.membership_file.watch_disk(), this.state.watch());
         });
         let files = tokio::spawn(Arc::clone(&self).serve_files());
         let newer = tokio::spawn(Arc::clone(&self).follow_files());
@@ -377,6 +380,7 @@ impl Service {
         status.conditions.extend(conditions);
         status.conditions.extend(self.decisions.conditions());
         status.conditions.extend(self.membership_file.conditions());
+        status.conditions.extend(self.state.conditions());
         status.conditions.extend(self.history.conditions());
         status.conditions.extend(self.listen_error());
         status.conditions.extend(self.files.conditions());

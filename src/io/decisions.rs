@@ -1,15 +1,22 @@
 //! Keeps the decisions of operators over a reboot, one per line in a file that is always replaced
 //! as a whole.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{durable, file};
+use super::durable;
+use super::stored::{self, Shape, StoredFile};
 use crate::core::decisions::{Decision, MAX_DECISIONS};
+
+/// The file `decisions`.
+pub const FILE: StoredFile = StoredFile {
+    name: "decisions",
+    shape: Shape::Lines { most: MAX_DECISIONS },
+    check: stored::json::<Line>,
+};
 
 /// The file of decisions.
 #[derive(Clone, Debug)]
@@ -29,30 +36,19 @@ struct Line {
 impl DecisionFile {
     /// The file in directory `dir`.
     pub fn new(dir: &Path) -> Self {
-        Self { path: dir.join("decisions") }
+        Self { path: FILE.path(dir) }
     }
 
-    /// Reads the decisions as of `now`, in milliseconds since 1970 (UTC). Also returns what is
-    /// wrong with the file, if anything: damaged lines are skipped, and a copy of the file is kept.
-    pub fn read(&self, now: u64) -> (Vec<Decision>, Option<String>) {
-        let (good, bad) = match durable::read_lines::<Line>(&self.path) {
-            Ok(read) => read,
-            Err(error) => return (Vec::new(), Some(format!("{}: {error}", self.path.display()))),
-        };
-        let trouble = (bad > 0 || good.len() > MAX_DECISIONS).then(|| {
-            // Only for inspection, so a failure does not matter.
-            let _ = fs::copy(&self.path, self.path.with_extension("bad"));
-            format!(
-                "{}: {bad} of {} lines are damaged and were skipped",
-                self.path.display(),
-                good.len() + bad
-            )
-        });
-        (good.into_iter().take(MAX_DECISIONS).map(|line| line.decision(now)).collect(), trouble)
+    /// Reads the decisions as of `now`, in milliseconds since 1970 (UTC).
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn read(&self, now: u64) -> io::Result<Vec<Decision>> {
+        let lines = stored::read_lines::<Line>(&self.path)?;
+        Ok(lines.into_iter().take(MAX_DECISIONS).map(|line| line.decision(now)).collect())
     }
 
-    /// Replaces all decisions. They are on disk when this returns. An old file that cannot be read
-    /// is kept for inspection.
+    /// Replaces all decisions. They are on disk when this returns.
     ///
     /// # Errors
     /// The disk failed.
@@ -63,9 +59,7 @@ impl DecisionFile {
             let until = left.map(|left| now.saturating_add(left));
             Line { until, decision: decision.clone() }
         });
-        if file::open(&self.path).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
-            let _ = fs::rename(&self.path, self.path.with_extension("bad"));
-        }
+        FILE.protect(&self.path)?;
         durable::replace_json(&self.path, lines)
     }
 }
@@ -81,6 +75,8 @@ impl Line {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::core::decisions::{About, Text};
     use crate::types::VoterIx;
@@ -102,20 +98,20 @@ mod tests {
     fn decisions_are_read_again_with_less_time_left() {
         let dir = dir("decisions");
         let file = DecisionFile::new(&dir);
-        assert_eq!(file.read(0), (Vec::new(), None));
+        assert_eq!(file.read(0).unwrap(), []);
         let ban = About::ban("web", "hap2");
         let all = [decision(About::standby("hap1"), None), decision(ban.clone(), Some(HOUR))];
         file.write(1_000_000, &all).unwrap();
         let later = [all[0].clone(), decision(ban.clone(), Some(HOUR / 4))];
-        assert_eq!(file.read(1_000_000 + 2_700_000), (later.to_vec(), None));
+        assert_eq!(file.read(1_000_000 + 2_700_000).unwrap(), later);
         let over = [all[0].clone(), decision(ban, Some(Duration::ZERO))];
-        assert_eq!(file.read(1_000_000_000).0, over);
-        assert_eq!(file.read(0).0, all, "a clock that was set back adds nothing");
+        assert_eq!(file.read(1_000_000_000).unwrap(), over);
+        assert_eq!(file.read(0).unwrap(), all, "a clock that was set back adds nothing");
         fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]
-    fn damaged_lines_are_reported_and_the_others_are_used() {
+    fn damaged_lines_are_kept_and_the_others_are_used() {
         let dir = dir("decisions-broken");
         let file = DecisionFile::new(&dir);
         let all = [decision(About::standby("hap1"), None)];
@@ -123,9 +119,8 @@ mod tests {
         let mut bytes = fs::read(dir.join("decisions")).unwrap();
         bytes.extend(b"{\"until\":nonsense");
         fs::write(dir.join("decisions"), &bytes).unwrap();
-        let (read, trouble) = file.read(0);
-        assert_eq!(read, all);
-        assert!(trouble.unwrap().contains("1 of 2 lines"));
+        assert_eq!(file.read(0).unwrap(), all);
+        file.write(0, &all).unwrap();
         assert_eq!(fs::read(dir.join("decisions.bad")).unwrap(), bytes);
         fs::remove_dir_all(&dir).unwrap();
     }
@@ -136,10 +131,10 @@ mod tests {
         let file = DecisionFile::new(&dir);
         // Root may read every file, so a directory stands for a file of another user.
         fs::create_dir_all(dir.join("decisions/old")).unwrap();
-        assert!(file.read(0).1.is_some());
+        assert!(file.read(0).is_err());
         let all = [decision(About::standby("hap1"), None)];
         file.write(0, &all).unwrap();
-        assert_eq!(file.read(0), (all.to_vec(), None));
+        assert_eq!(file.read(0).unwrap(), all);
         assert!(dir.join("decisions.bad/old").exists());
         fs::remove_dir_all(&dir).unwrap();
     }
@@ -152,7 +147,7 @@ mod tests {
         file.write(0, &all).unwrap();
         fs::create_dir_all(dir.join("decisions.new/full")).unwrap();
         assert!(file.write(0, &[]).is_err());
-        assert_eq!(file.read(0), (all.to_vec(), None));
+        assert_eq!(file.read(0).unwrap(), all);
         fs::remove_dir_all(&dir).unwrap();
     }
 }

@@ -1,7 +1,7 @@
 //! Replaces small files as a whole: after a crash, a file has either its old or its new content.
 
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use super::file;
 
 /// The size of a reserve. It takes one block on every file system, like the file that it replaces,
 /// so the block of that file is enough for the next reserve.
-const RESERVE: usize = 512;
+pub(super) const RESERVE: usize = 512;
 
 /// Replaces the file at `path`. The new content is on disk when this returns.
 ///
@@ -41,26 +41,9 @@ pub(super) fn json_lines(values: impl IntoIterator<Item: Serialize>) -> io::Resu
     Ok(text)
 }
 
-/// Reads a file with one value; `None` if it is missing or damaged.
+/// Reads a file of the runtime directory; `None` if it is missing or damaged.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
     serde_json::from_slice(&file::read(path, file::STATE).ok()?).ok()
-}
-
-/// Reads a file with one value on each line. Also returns how many lines are damaged. A missing
-/// file has no lines.
-///
-/// # Errors
-/// The file cannot be read.
-pub fn read_lines<T: DeserializeOwned>(path: &Path) -> io::Result<(Vec<T>, usize)> {
-    let mut bytes = Vec::new();
-    match file::open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
-        opened => opened?.take(file::STATE).read_to_end(&mut bytes)?,
-    };
-    let lines = || bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    let good: Vec<_> = lines().filter_map(|line| serde_json::from_slice(line).ok()).collect();
-    let damaged = lines().count() - good.len();
-    Ok((good, damaged))
 }
 
 /// Like [`replace`], for a content that names its own file: see [`identity`].

@@ -12,8 +12,16 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::durable;
+use super::stored::{self, Shape, StoredFile};
 use crate::core::event::{MAX_FAILURES, ProxyFailures};
 use crate::types::Instant;
+
+/// The file `failures`.
+pub const FILE: StoredFile = StoredFile {
+    name: "failures",
+    shape: Shape::Lines { most: usize::MAX },
+    check: stored::json::<Line>,
+};
 
 /// The file of failures.
 #[derive(Clone, Debug)]
@@ -46,27 +54,12 @@ struct Line {
 impl FailureFile {
     /// The file in directory `dir`.
     pub fn new(dir: &Path) -> Self {
-        Self { path: dir.join("failures") }
+        Self { path: FILE.path(dir) }
     }
 
-    /// Reads the failures as of `now`. Skips damaged lines: forgotten failures do little harm.
+    /// Reads the failures as of `now`.
     pub fn read(&self, now: &Moment) -> Vec<ProxyFailures> {
-        let path = self.path.display();
-        let read = durable::read_lines::<Line>(&self.path);
-        let (lines, damaged) = read
-            .inspect_err(|error| {
-                tracing::warn!(
-                    "cannot read {path}: {error}. Clients notice nothing, but vipd forgets \
-                     earlier failures of a proxy. Check the owner of the file, and the disk"
-                );
-            })
-            .unwrap_or_default();
-        if damaged > 0 {
-            tracing::warn!(
-                "{path}: skipped damaged lines, so failures of a proxy are forgotten. Clients \
-                 notice nothing. If this repeats, check the disk"
-            );
-        }
+        let lines = stored::read_lines::<Line>(&self.path).unwrap_or_default();
         lines.into_iter().map(|line| line.failures(now)).collect()
     }
 
@@ -75,6 +68,7 @@ impl FailureFile {
     /// # Errors
     /// The disk failed.
     pub fn write(&self, now: &Moment, all: &[ProxyFailures]) -> io::Result<()> {
+        FILE.protect(&self.path)?;
         durable::replace_json(&self.path, all.iter().map(|failures| Line::of(now, failures)))
     }
 }

@@ -2,16 +2,15 @@
 //! events, which are kept longer.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
 
+use super::durable;
 use super::events::Record;
-use super::{durable, file};
+use super::stored::{self, Shape, StoredFile};
 use crate::core::event::PastFencing;
 use crate::core::status::{Name, PastMove};
 
@@ -20,9 +19,18 @@ pub const FENCING_EVENTS: usize = 256;
 const EVENTS: usize = 2048;
 const HOUR: Duration = Duration::from_hours(1);
 
+/// The file `events`.
+pub const EVENTS_FILE: StoredFile =
+    StoredFile { name: "events", shape: Shape::Log, check: stored::json::<Record> };
+/// The file `fencing`. The limit of fencings and the duty to switch a host on again rest on it, so
+/// even a cut line is damage.
+pub const FENCING_FILE: StoredFile =
+    StoredFile { name: "fencing", shape: Shape::Lines { most: usize::MAX }, ..EVENTS_FILE };
+
 /// A file with one event per line.
 #[derive(Debug)]
 pub struct History {
+    file: StoredFile,
     path: PathBuf,
     lines: usize,
     /// How many lines are left when the file is shortened.
@@ -32,20 +40,20 @@ pub struct History {
 impl History {
     /// Opens the fencing events in directory `dir` and returns them, oldest first.
     pub fn open_fencing(dir: &Path) -> (Self, Vec<Record>) {
-        Self::read(dir.join("fencing"), FENCING_EVENTS)
+        Self::read(dir, FENCING_FILE, FENCING_EVENTS)
     }
 
     /// Opens the events of all kinds in directory `dir` and returns them, oldest first.
     pub fn open_events(dir: &Path) -> (Self, Vec<Record>) {
-        Self::read(dir.join("events"), EVENTS)
+        Self::read(dir, EVENTS_FILE, EVENTS)
     }
 
-    /// Reads a file. Skips damaged lines, such as the last one after a power failure.
-    fn read(path: PathBuf, kept: usize) -> (Self, Vec<Record>) {
-        let (mut known, _) = durable::read_lines(&path).unwrap_or_default();
+    fn read(dir: &Path, file: StoredFile, kept: usize) -> (Self, Vec<Record>) {
+        let path = file.path(dir);
+        let mut known = stored::read_lines(&path).unwrap_or_default();
         let lines = known.len();
         known.drain(..lines.saturating_sub(kept));
-        (Self { path, lines, kept }, known)
+        (Self { file, path, lines, kept }, known)
     }
 
     /// Adds several events. They are on disk when this returns.
@@ -56,8 +64,7 @@ impl History {
         if self.lines >= 2 * self.kept {
             self.shorten()?;
         }
-        let mut options = fs::OpenOptions::new();
-        let mut file = file::open_or_create(&self.path, options.append(true).mode(0o600))?;
+        let mut file = stored::open_to_append(&self.path)?;
         // The leading newline ends a damaged last line.
         let lines = [vec![b'\n'], durable::json_lines(records)?];
         let length = file.metadata()?.len();
@@ -72,7 +79,8 @@ impl History {
 
     /// Keeps only the latest events in the file.
     fn shorten(&mut self) -> io::Result<()> {
-        let (mut kept, _) = durable::read_lines::<Record>(&self.path)?;
+        self.file.protect(&self.path)?;
+        let mut kept = stored::read_lines::<Record>(&self.path)?;
         kept.drain(..kept.len().saturating_sub(self.kept));
         durable::replace_json(&self.path, &kept)?;
         self.lines = kept.len();
@@ -137,6 +145,8 @@ pub fn last_moves(events: &[Record]) -> Vec<PastMove> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::core::status::{Note, Severity};
     use crate::types::Instant;

@@ -3,20 +3,21 @@
 //! A thread of its own writes them. While the disk is full or hangs, entries are dropped: the service
 //! does not depend on them.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use super::stored::{self, Shape, StoredFile};
 use super::{clock, file};
 use crate::core::audit::{Entry, Line};
 use crate::types::GateId;
 
-/// The name of the current file.
-const FILE: &str = "leases";
-/// The name of the file before it.
-const OLDER_FILE: &str = "leases.1";
+/// The current file.
+pub const FILE: StoredFile =
+    StoredFile { name: "leases", shape: Shape::Log, check: stored::json::<Line> };
+/// The file before it.
+pub const OLDER_FILE: StoredFile = StoredFile { name: "leases.1", ..FILE };
 /// A file of this size becomes the older one.
 const FULL: u64 = 4 << 20;
 /// No trace is longer.
@@ -29,15 +30,22 @@ const WAITING: usize = 1024;
 pub struct LeaseTrace(SyncSender<(GateId, Vec<Entry>)>);
 
 impl LeaseTrace {
-    /// Starts the thread, which writes to the directory `dir`.
+    /// Starts the thread, which calls `prepare` and then writes to the directory `dir`.
     ///
     /// # Errors
     /// No thread can be made.
-    pub fn open(dir: PathBuf, node: String) -> io::Result<Self> {
+    pub fn open(
+        dir: PathBuf,
+        node: String,
+        prepare: impl FnOnce() + Send + 'static,
+    ) -> io::Result<Self> {
         let (sender, queue) = sync_channel(WAITING);
         let thread =
             std::thread::Builder::new().name("vipd-leases".to_owned()).stack_size(256 << 10);
-        thread.spawn(move || write_all(&dir, &node, &queue))?;
+        thread.spawn(move || {
+            prepare();
+            write_all(&dir, &node, &queue);
+        })?;
         Ok(Self(sender))
     }
 
@@ -67,11 +75,12 @@ fn append(dir: &Path, lines: impl Iterator<Item = Line>) -> io::Result<()> {
         text.push(b'\n');
         serde_json::to_writer(&mut text, &line)?;
     }
-    let path = dir.join(FILE);
-    let mut file = file::open_or_create(&path, File::options().append(true).mode(0o600))?;
+    let (path, older) = (FILE.path(dir), OLDER_FILE.path(dir));
+    let mut file = stored::open_to_append(&path)?;
     file.write_all(&text)?;
     if file.metadata()?.len() >= FULL {
-        fs::rename(path, dir.join(OLDER_FILE))?;
+        OLDER_FILE.protect(&older)?;
+        fs::rename(path, older)?;
     }
     Ok(())
 }
@@ -81,8 +90,8 @@ fn append(dir: &Path, lines: impl Iterator<Item = Line>) -> io::Result<()> {
 /// # Errors
 /// A file cannot be read, or there is none.
 pub fn read(dir: &Path) -> io::Result<Vec<u8>> {
-    match [OLDER_FILE, FILE].map(|name| file::read_no_link(&dir.join(name), LONGEST)) {
-        [Ok(older), Ok(current)] => Ok([older, current].concat()),
+    match [OLDER_FILE, FILE].map(|one| file::read_no_link(&one.path(dir), LONGEST)) {
+        [Ok(older), Ok(current)] => Ok([older, current].join(&b'\n')),
         [Err(error), other] | [other, Err(error)] if error.kind() == io::ErrorKind::NotFound => {
             other
         }
@@ -90,9 +99,9 @@ pub fn read(dir: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The lines of a trace. Lines that a crash or a full disk has cut are left out.
+/// The lines of a trace. Those with a flaw are left out: the status of their node reports them.
 pub fn parse(trace: &[u8]) -> impl Iterator<Item = Line> {
-    trace.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok())
+    stored::parse_lines(trace)
 }
 
 #[cfg(test)]
@@ -103,9 +112,9 @@ mod tests {
     fn a_link_in_the_place_of_the_trace_is_not_followed() {
         let dir = std::env::temp_dir().join(format!("vipd-trace-link-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        fs::write(dir.join(FILE), "a trace").unwrap();
+        fs::write(FILE.path(&dir), "a trace").unwrap();
         assert!(read(&dir).is_ok());
-        std::os::unix::fs::symlink("/etc/passwd", dir.join(OLDER_FILE)).unwrap();
+        std::os::unix::fs::symlink("/etc/passwd", OLDER_FILE.path(&dir)).unwrap();
         assert!(read(&dir).is_err());
         fs::remove_dir_all(&dir).unwrap();
     }

@@ -16,10 +16,27 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::stored::{self, Flaw, Shape, StoredFile, copies, directory};
 use super::{durable, file, random};
 use crate::core::lease::record::StoredRecord;
 
 /// The file `record`.
+pub const RECORD: StoredFile =
+    StoredFile { name: "record", shape: Shape::Whole, check: stored::json::<Content> };
+/// The file `voter`, and the second one in the cache directory.
+pub const VOTER: StoredFile = StoredFile {
+    name: "voter",
+    shape: Shape::Whole,
+    check: |bytes| stored::text(bytes, |text| text.parse::<u64>().is_ok()),
+};
+/// The file `reserve`: see [`MembershipRecord::keep_reserve`].
+pub const RESERVE: StoredFile = StoredFile {
+    name: "reserve",
+    shape: Shape::Whole,
+    check: |bytes| stored::text(bytes, |text| text == "\n".repeat(durable::RESERVE)),
+};
+
+/// The record of one state directory.
 #[derive(Clone, Debug)]
 pub struct MembershipRecord {
     path: PathBuf,
@@ -57,9 +74,9 @@ impl Membership {
 
 /// The content of the file.
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Content<'a> {
-    host: &'a str,
-    identity: &'a str,
+struct Content {
+    host: String,
+    identity: String,
     membership: Membership,
 }
 
@@ -72,58 +89,66 @@ impl MembershipRecord {
         create_dir(dir)?;
         let host = file::read_text(Path::new("/etc/machine-id"), file::STATE);
         let host = host.unwrap_or_default().trim().to_owned();
-        // Several state directories can share a cache directory.
-        let name = format!("voter{}", dir.to_string_lossy().replace('/', "-"));
-        let second = cache_dir.map(|cache| cache.join(name));
-        let voter_files = second.into_iter().chain([dir.join("voter")]).collect();
-        Ok(Self { path: dir.join("record"), host, voter_files, current: Arc::default() })
+        let second = cache_dir.map(|cache| second_voter_file(dir, cache));
+        let voter_files = second.into_iter().chain([VOTER.path(dir)]).collect();
+        Ok(Self { path: RECORD.path(dir), host, voter_files, current: Arc::default() })
     }
 
-    /// The stored content. If there is none, or it was written by another host or restored from a
-    /// copy, this host is a new voter without a record.
+    /// The stored content. If there is none, or it was written by another host, restored from a
+    /// copy or left in a [directory] of another format, this host is a new voter without a record.
     ///
     /// # Errors
     /// The kernel gives no random number.
     pub fn read(&self) -> io::Result<Membership> {
-        let is_outdated = self.forget_after_earlier_version();
-        if let Some(stored) = self.stored().filter(|_| !is_outdated) {
+        if directory::is_foreign(self.dir()) {
+            return Membership::new_voter();
+        }
+        if let Some(stored) = self.stored() {
             self.open_current();
             return Ok(stored);
         }
+        self.report_unused();
         Membership::new_voter()
     }
 
-    /// The first version of vipd kept its state in the file `confirmed`. If that is there, it has run
-    /// on this host since the last start of a later version, and may have voted or lent its vote. So
-    /// the content counts as lost. The state of the first version is removed, for the same reason.
-    fn forget_after_earlier_version(&self) -> bool {
-        let earlier = self.path.with_file_name("confirmed");
-        if !earlier.exists() {
-            return false;
+    /// Says why a readable record does not count. A file `voter` that contradicts it is kept, unless
+    /// it only shows that the whole directory was moved back.
+    fn report_unused(&self) {
+        let Some(Content { membership, .. }) = stored::read(&self.path) else { return };
+        tracing::warn!(
+            "{} was restored from a backup, comes from another host, or is older than the file \
+             `voter`. This host votes after the others have added it again. Nothing needs to be done",
+            self.path.display()
+        );
+        if self.own().is_some() {
+            let digits = membership.record.disk.to_string();
+            let is_cut =
+                |path: &Path| read_voter(path).is_some_and(|n| digits.starts_with(&n.to_string()));
+            let others = self.other_voters(&membership);
+            for path in others.filter(|path| path.parent() == Some(self.dir()) || is_cut(path)) {
+                let bytes = file::read(path, file::STATE);
+                // The warning above remains if this fails.
+                let _ = bytes.and_then(|bytes| copies::keep(path, Flaw::Damaged, Some(&bytes)));
+            }
         }
-        // If only the second file were gone after a crash, the outdated content would count.
-        let removed = file::remove(&self.path)
-            .and_then(|()| fs::File::open(self.dir())?.sync_all())
-            .and_then(|()| file::remove(&earlier));
-        if let Err(error) = removed {
-            tracing::warn!(
-                "cannot remove {}, a file of an earlier version: {error}. While it exists, this \
-                 host forgets at each start which hosts vote. Repair the disk, and restart vipd",
-                earlier.display()
-            );
-        }
-        true
     }
 
-    /// The content of the file, if it is the one that this host wrote.
+    /// The content of the file, if it is the last one that this host wrote.
     fn stored(&self) -> Option<Membership> {
-        let text = file::read_text(&self.path, file::STATE).ok()?;
-        let content: Content<'_> = serde_json::from_str(&text).ok()?;
+        self.own().filter(|own| self.other_voters(own).next().is_none())
+    }
+
+    /// The content of the file, if this host wrote this very file.
+    fn own(&self) -> Option<Membership> {
+        let content: Content = stored::read(&self.path)?;
         let identity = durable::identity(&file::open(&self.path).ok()?).ok()?;
-        let is_own = (content.host, content.identity) == (&self.host, &identity);
-        let mut last = self.voter_files.iter().filter_map(|path| read_voter(path));
-        let is_last = last.all(|disk| disk == content.membership.record.disk);
-        (is_own && is_last).then_some(content.membership)
+        (content.host == self.host && content.identity == identity).then_some(content.membership)
+    }
+
+    /// The files that name another voter than `membership`.
+    fn other_voters(&self, membership: &Membership) -> impl Iterator<Item = &PathBuf> {
+        let own = membership.record.disk;
+        self.voter_files.iter().filter(move |path| read_voter(path).is_some_and(|disk| disk != own))
     }
 
     /// Whether the files on the disk are those of this voter. Another program may have removed them,
@@ -163,6 +188,7 @@ impl MembershipRecord {
     /// # Errors
     /// The disk failed. The file has its old or its new content.
     pub fn store(&self, membership: &Membership) -> io::Result<()> {
+        RECORD.protect(&self.path)?;
         self.voter_files.iter().try_for_each(|path| write_voter(path, membership.record.disk))?;
         durable::replace_with(&self.path, 0o600, |identity| self.text(identity, membership))?;
         self.empty_replaced();
@@ -199,6 +225,7 @@ impl MembershipRecord {
     /// Like [`store`](Self::store). If the disk is full, this uses the reserve.
     fn store_with_reserve(&self, membership: &Membership) -> io::Result<()> {
         self.store(membership).or_else(|error| {
+            RECORD.protect(&self.path)?;
             let text = |identity: &str| self.text(identity, membership);
             durable::replace_with_reserve(&self.path, &self.reserve(), text).map_err(|_| error)?;
             self.empty_replaced();
@@ -207,19 +234,22 @@ impl MembershipRecord {
     }
 
     fn text(&self, identity: &str, membership: &Membership) -> Vec<u8> {
-        let content = Content { host: &self.host, identity, membership: membership.clone() };
+        let (host, identity) = (self.host.clone(), identity.to_owned());
+        let content = Content { host, identity, membership: membership.clone() };
         serde_json::to_vec(&content).unwrap_or_default()
     }
 
     /// Keeps room on the disk for the next loan: without it, a stop in order could end the service
     /// on the last other node. This also tests whether the disk can be written, and makes a
-    /// directory again that was removed.
+    /// directory again that was removed, with the number of its format.
     ///
     /// # Errors
     /// The disk failed. An earlier reserve is still there.
     pub fn keep_reserve(&self) -> io::Result<()> {
         create_dir(self.dir())?;
-        durable::keep_reserve(&self.reserve())
+        RESERVE.protect(&self.reserve())?;
+        durable::keep_reserve(&self.reserve())?;
+        directory::mark(self.dir())
     }
 
     /// The state directory.
@@ -228,8 +258,14 @@ impl MembershipRecord {
     }
 
     fn reserve(&self) -> PathBuf {
-        self.path.with_file_name("reserve")
+        RESERVE.path(self.dir())
     }
+}
+
+/// The file in `cache_dir` that names the last voter of the state directory `dir`. Several state
+/// directories can share a cache directory.
+pub fn second_voter_file(dir: &Path, cache_dir: &Path) -> PathBuf {
+    cache_dir.join(format!("voter{}", dir.to_string_lossy().replace('/', "-")))
 }
 
 fn create_dir(dir: &Path) -> io::Result<()> {
@@ -246,7 +282,8 @@ fn write_voter(path: &Path, disk: u64) -> io::Result<()> {
     if read_voter(path) == Some(disk) {
         return Ok(());
     }
-    let written = durable::replace(path, 0o600, disk.to_string().as_bytes());
+    let write = |()| durable::replace(path, 0o600, disk.to_string().as_bytes());
+    let written = VOTER.protect(path).and_then(write);
     if written.is_err() && read_voter(path).is_some() {
         let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
         file::remove(path).and_then(|()| durable::sync_directory(path)).map_err(named)?;
@@ -364,9 +401,10 @@ mod tests {
         let new = file.read().unwrap();
         file.store(&promised(&new, 6)).unwrap();
         assert_eq!(file.read().unwrap(), promised(&new, 6));
-        fs::write(&earlier, "1-2 3 240000 240000 hap1\n").unwrap();
+        fs::write(&earlier, "- 240000 240000\n").unwrap();
         let read = file.read().unwrap();
         assert_ne!(read.record.disk, new.record.disk);
+        file.store(&read).unwrap();
         assert_eq!((read.record.record, read.lent), (None, None));
         assert!(!earlier.exists(), "after a return to it, the first version must ask all hosts");
         fs::remove_dir_all(&dir).unwrap();

@@ -46,6 +46,7 @@ pub mod secret;
 pub mod sessions;
 pub mod shutdown_delay;
 pub mod sockdiag;
+pub mod stored;
 pub mod systemd_job;
 pub mod tickle;
 pub mod timekeeping;

@@ -3,10 +3,19 @@
 use std::path::Path;
 use std::{fs, io};
 
+use super::stored::{self, Shape, StoredFile};
 use super::{clock, durable, file};
 
-/// The largest file that is read; vipd writes no larger one.
-const MAX_SIZE: u64 = 4096;
+/// The file `reset`: three lines with the boot, the time and the reason.
+pub const FILE: StoredFile = StoredFile {
+    name: "reset",
+    shape: Shape::Whole,
+    check: |bytes| stored::text(bytes, |text| fields(text).is_some()),
+};
+
+fn fields(text: &str) -> Option<[&str; 3]> {
+    text.strip_suffix('\n')?.split('\n').collect::<Vec<_>>().try_into().ok()
+}
 
 fn boot() -> String {
     // Without a boot id, all boots look the same and nothing is reported. That is better than
@@ -21,15 +30,16 @@ fn boot() -> String {
 pub fn write(dir: &Path, when: &str, why: &str) -> io::Result<()> {
     let line = |text: &str| text.replace('\n', " ");
     let text = format!("{}\n{}\n{}\n", boot(), line(when), line(why));
-    durable::replace(&dir.join("reset"), 0o600, text.as_bytes())
+    let path = FILE.path(dir);
+    FILE.protect(&path)?;
+    durable::replace(&path, 0o600, text.as_bytes())
 }
 
 /// When and why an earlier boot of this host was reset by vipd, if it was. Removes the file.
 pub fn take(dir: &Path) -> Option<(String, String)> {
-    let path = dir.join("reset");
-    let text = file::read_text(&path, MAX_SIZE).ok()?;
-    let mut lines = text.lines();
-    let (of, when, why) = (lines.next()?, lines.next()?, lines.next()?);
+    let path = FILE.path(dir);
+    let text = file::read_text(&path, file::STATE).ok()?;
+    let [of, when, why] = fields(&text)?;
     if of == boot() {
         return None;
     }

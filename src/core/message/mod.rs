@@ -14,6 +14,7 @@ mod group;
 mod health;
 mod name;
 mod network;
+mod stored;
 mod voting;
 
 pub(crate) use client_probe::{Outcome, Probe, client_fault, cut_off, no_sighting, sighting};
@@ -23,6 +24,7 @@ pub(crate) use group::{Group, Lifecycle, Operator};
 pub(crate) use health::{Check, Fitness, LeftAlone, Proxy, ProxyState};
 pub use name::Name;
 pub(crate) use network::{Address, Advert, Dropped, Neighbour, Route};
+pub use stored::{Purpose, Stored, Unused};
 pub(crate) use voting::{Gate, Majority, NoMajority, OldSafety, Silent, Unheard, Unserved, Voter};
 
 use super::event::Action;

@@ -12,8 +12,9 @@ use jiff::Timestamp;
 use crate::api::files::Applied;
 use crate::config::{self, Config};
 use crate::daemon::cluster_files::{self, InForce};
-use crate::io::durable;
+use crate::daemon::state_dir::APPLIED_ON_WITNESS;
 use crate::io::vrf::Vrfs;
+use crate::io::{durable, stored};
 
 use super::Loaded;
 
@@ -31,12 +32,12 @@ pub(super) enum Fetched {
 
 impl AppliedFile {
     pub(super) fn new(state_dir: &Path) -> Self {
-        Self(state_dir.join("applied"))
+        Self(APPLIED_ON_WITNESS.path(state_dir))
     }
 
     /// The stored file, if it counts instead of `own`.
     pub(super) fn read(&self, own: &Loaded) -> Option<Loaded> {
-        let applied = durable::read_json(&self.0)?;
+        let applied = stored::read(&self.0)?;
         instead_of(own, &applied).filter(|_| is_later(own, &applied))
     }
 
@@ -48,7 +49,7 @@ impl AppliedFile {
         let (own, path) = (own.clone(), self.0.clone());
         let store = move || {
             // A node that was away may still use an earlier one.
-            let stored = durable::read_json::<Applied>(&path);
+            let stored = stored::read::<Applied>(&path);
             let is_current = stored.is_none_or(|stored| stored.version() <= newest.version());
             let counts =
                 is_later(&own, &newest) || newest.replaces.contains(&own.config.file_hash());
@@ -59,7 +60,7 @@ impl AppliedFile {
                 return Ok(Some(Fetched::RemovedBy(newest.by)));
             }
             let loaded = instead_of(&own, &newest);
-            if loaded.is_some() {
+            if loaded.is_some() && APPLIED_ON_WITNESS.protect(&path).is_ok() {
                 // If this fails, the next run fetches the file again.
                 let _ = durable::replace_json(&path, [Applied { at: Timestamp::now(), ..newest }]);
             }

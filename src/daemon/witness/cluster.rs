@@ -20,6 +20,7 @@ use crate::daemon::event_loop::{BUDGET, INBOX, OUTBOX, READY};
 use crate::daemon::file_on_disk::{FileOnDisk, Version};
 use crate::daemon::membership_file::MembershipFile;
 use crate::daemon::messages::{Input, NewConfig, Output};
+use crate::daemon::state_dir::{self, StateDir};
 use crate::daemon::token::Token;
 use crate::daemon::vote_file::VoteFile;
 use crate::daemon::voter::Voter;
@@ -45,6 +46,7 @@ pub(super) struct Cluster {
     pub(super) file: FileOnDisk,
     pub(super) inbox: wake::Sender<Input>,
     outbox: Mutex<mpsc::Receiver<Output>>,
+    state: Arc<StateDir>,
     membership: Arc<MembershipFile>,
     vote_file: VoteFile,
     applied: AppliedFile,
@@ -63,6 +65,7 @@ impl Cluster {
         let name = loaded.config.cluster.clone();
         let file = FileOnDisk::new(&loaded.path, Version::new(&loaded.config, Some(&loaded.keys)));
         let dir = options.state_dir.join(&name);
+        let state = StateDir::open(&dir, options.cache_dir.as_deref(), state_dir::WITNESS);
         let applied = AppliedFile::new(&dir);
         let Loaded { config, me, keys, .. } =
             applied.read(&loaded).unwrap_or_else(|| loaded.clone());
@@ -84,8 +87,18 @@ impl Cluster {
         let core = CoreThread { node, actions, voter, notes };
         let (inbox, thread) = core.spawn().map_err(io_error("the core thread"))?;
         let (outbox, removed) = (Mutex::new(outbox), std::sync::Mutex::default());
-        let this =
-            Self { name, file, inbox, outbox, membership, vote_file, applied, files, removed };
+        let this = Self {
+            name,
+            file,
+            inbox,
+            outbox,
+            state,
+            membership,
+            vote_file,
+            applied,
+            files,
+            removed,
+        };
         Ok((this, thread))
     }
 
@@ -106,6 +119,7 @@ impl Cluster {
             () = orders => {}
             () = self.file.watch() => {}
             () = self.follow_nodes() => {}
+            () = self.state.watch() => {}
             () = self.membership.watch_disk() => {}
             () = self.vote_file.retry(&self.inbox) => {}
         }
@@ -180,6 +194,7 @@ impl Cluster {
         }
         status.conditions.extend(self.vote_file.condition());
         status.conditions.extend(self.membership.conditions());
+        status.conditions.extend(self.state.conditions());
         status.conditions.extend(self.file.condition());
         Ok(status)
     }

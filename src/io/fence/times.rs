@@ -9,9 +9,17 @@ use std::time::Duration;
 use super::{Agents, Metadata};
 use crate::config::{Config, Device, POWER_TIMEOUT, Safety};
 use crate::io::durable;
+use crate::io::stored::{self, Shape, StoredFile};
 
 /// How often a device is asked until the power is known to be off: status, off, status.
 const REQUESTS: u32 = 3;
+
+/// The file `fence-times`.
+pub const FILE: StoredFile = StoredFile {
+    name: "fence-times",
+    shape: Shape::Whole,
+    check: stored::json::<BTreeMap<String, u64>>,
+};
 
 /// The measured times. Those of real power cuts are kept in the state directory.
 #[derive(Clone, Debug, Default)]
@@ -37,8 +45,8 @@ pub struct Estimate {
 impl Times {
     /// Reads the times from directory `dir`.
     pub fn open(dir: &Path) -> Self {
-        let path = dir.join("fence-times");
-        let cuts = durable::read_json(&path).unwrap_or_default();
+        let path = FILE.path(dir);
+        let cuts = stored::read(&path).unwrap_or_default();
         Self { path, cuts, answers: BTreeMap::new() }
     }
 
@@ -55,6 +63,7 @@ impl Times {
     /// # Errors
     /// The disk failed.
     pub fn write(&self) -> io::Result<()> {
+        FILE.protect(&self.path)?;
         durable::replace(&self.path, 0o640, &serde_json::to_vec(&self.cuts)?)
     }
 
