@@ -25,6 +25,8 @@ done < <(grep -o '_hex": "[0-9a-f]*"' ../tests/golden/vrrp.json | cut -d'"' -f3 
 [ "$n" -gt 0 ]
 # every configuration file, valid or broken,
 cp ../conf/*.toml ../tests/config/*.toml ../tests/import/*.conf "$seeds"
+# the state directories of earlier releases,
+for file in ../tests/stored/*/node/*; do cp "$file" "$seeds/$(tr -d ./ <<<"$file")"; done
 # a certificate,
 openssl req -x509 -newkey ed25519 -nodes -subj /CN=pg1 -addext subjectAltName=DNS:pg1 \
     -keyout /dev/null -outform DER -out "$seeds/certificate" 2>/dev/null
