@@ -27,6 +27,7 @@ mod peer;
 mod proxy_command;
 mod reload;
 mod rfc9568;
+mod stored;
 mod vipctl;
 mod web;
 mod wire;

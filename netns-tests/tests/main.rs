@@ -61,6 +61,7 @@ mod sessions;
 mod signals;
 mod stack;
 mod status_page;
+mod stored;
 mod storm;
 mod systemd_checks;
 mod systemd_proxies;
