@@ -17,6 +17,13 @@ use clap_complete::engine::ArgValueCandidates;
 use clap_complete::env::Shells;
 use clap_mangen::Man;
 
+/// The version of both programs.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The commit from which they were built, as a short hash, or `unknown`.
+pub const COMMIT: &str = env!("VIPD_COMMIT");
+/// Both, as `--version` prints them after the name of the program.
+pub const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("VIPD_COMMIT"), ")");
+
 /// The exit statuses of both programs.
 pub mod exit {
     /// Success; for `status`: everything is in order.
@@ -90,7 +97,7 @@ Exit status:
 /// finds its own entry by its host name.
 #[allow(clippy::struct_excessive_bools, reason = "each is an option of its own")]
 #[derive(Clone, Debug, Parser)]
-#[command(name = "vipd", version, after_long_help = vipd_exit(), max_term_width = 100)]
+#[command(name = "vipd", version = BUILD, after_long_help = vipd_exit(), max_term_width = 100)]
 pub struct Vipd {
     /// Configuration file; a witness of several clusters needs the option once for each
     #[arg(short, long, value_name = "FILE", default_value = CONFIG_FILE)]
@@ -188,7 +195,7 @@ pub fn host_name() -> io::Result<String> {
 
 /// Shows and controls vipd
 #[derive(Clone, Debug, Parser)]
-#[command(name = "vipctl", version, after_long_help = VIPCTL_EXIT, max_term_width = 100)]
+#[command(name = "vipctl", version = BUILD, after_long_help = VIPCTL_EXIT, max_term_width = 100)]
 #[command(subcommand_required = true, arg_required_else_help = true)]
 pub struct Vipctl {
     /// Options of all commands.

@@ -5,7 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use vipd::types::{Incarnation, Instant, NameId, VoterIx};
 use vipd::wire::peer::connections::ConnectionList;
-use vipd::wire::peer::{Channel, Dropped, Keyring, MAX_DATAGRAM, Opened, codec, record};
+use vipd::wire::peer::{Channel, Dropped, Keyring, MAX_DATAGRAM, Opened, build, codec, record};
 
 const KEY: &[u8] = b"000102030405060708090a0b0c0d0e0f";
 
@@ -26,6 +26,11 @@ fuzz_target!(|bytes: &[u8]| {
         let mut again = Vec::new();
         record::encode(&message, &mut again);
         assert_eq!(record::decode(&again).as_ref(), Ok(&message));
+    }
+    if let Ok(message) = build::decode(bytes) {
+        let mut again = Vec::new();
+        build::encode(&message, &mut again);
+        assert_eq!(build::decode(&again), Ok(message));
     }
     if let Ok(ring) = Keyring::parse(bytes) {
         assert!((1..=Keyring::MOST).contains(&ring.ids().count()));

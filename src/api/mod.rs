@@ -198,6 +198,9 @@ pub struct ErrorBody {
 pub struct Health {
     /// The daemon's version.
     pub version: String,
+    /// The commit from which it was built, as a short hash, or `unknown`. Version 0.1.0 names none.
+    #[serde(default)]
+    pub commit: Option<String>,
 }
 
 /// A condition for tests, about the host `about` unless that is empty.

@@ -150,7 +150,10 @@ async fn status<B: Backend>(State(shared): State<Shared<B>>) -> Result<Response,
 
 async fn health<B: Backend>(State(shared): State<Shared<B>>) -> Result<Json<Health>, Problem> {
     shared.backend.status().await?;
-    Ok(Json(Health { version: env!("CARGO_PKG_VERSION").to_owned() }))
+    Ok(Json(Health {
+        version: crate::cli::VERSION.to_owned(),
+        commit: Some(crate::cli::COMMIT.to_owned()),
+    }))
 }
 
 #[derive(Deserialize)]

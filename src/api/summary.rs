@@ -143,6 +143,13 @@ pub struct Host {
     /// Whether its configuration is the same as on the host that answered; null if that is not
     /// known.
     pub same_file: Option<bool>,
+    /// The version of vipd that runs there, such as `0.2.0`; null if that is not known.
+    #[serde(default)]
+    pub version: Option<String>,
+    /// The commit from which that was built, as a short hash, or `unknown`. Null without a version,
+    /// and for version 0.1.0, which names none.
+    #[serde(default)]
+    pub commit: Option<String>,
 }
 
 /// The state of a host.
@@ -472,6 +479,7 @@ fn host(
     let is_gone = state.is_gone();
     let proxies = all.iter().filter(|_| !is_gone).filter_map(|(_, s)| s.proxy.as_deref());
     checks.retain(|_| !is_gone);
+    let build = status.build(name).filter(|_| !is_gone);
     Host {
         name: name.to_owned(),
         state,
@@ -487,6 +495,8 @@ fn host(
         checks_passing: checks.iter().filter(|(_, verdict)| *verdict == Some(true)).count(),
         checks: checks.len(),
         same_file: voter.filter(|v| v.alive).and_then(|v| v.same_configuration),
+        version: build.map(|(version, _)| version.to_owned()),
+        commit: build.and_then(|(_, commit)| commit.map(str::to_owned)),
     }
 }
 

@@ -88,6 +88,9 @@ impl View<'_> {
             hooks: Vec::new(),
             connections: Vec::new(),
             further: Vec::new(),
+            version: None,
+            commit: None,
+            builds: Vec::new(),
         }
     }
 

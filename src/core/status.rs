@@ -60,9 +60,43 @@ pub struct Status {
     /// On a witness: the other clusters in which it votes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub further: Vec<Status>,
+    /// The version of this daemon, such as `0.2.0`. Only 0.1.0 leaves this key out.
+    #[serde(default = "silent_version")]
+    pub version: Option<String>,
+    /// The commit from which it was built, as a short hash, or `unknown`.
+    #[serde(default)]
+    pub commit: Option<String>,
+    /// What the other nodes and witnesses ran when they were last heard.
+    #[serde(default)]
+    pub builds: Vec<BuildStatus>,
+}
+
+#[allow(clippy::unnecessary_wraps, reason = "the default of an optional field")]
+fn silent_version() -> Option<String> {
+    Some(crate::wire::peer::build::SILENT_VERSION.to_owned())
+}
+
+/// The build of vipd on another host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildStatus {
+    /// The node or witness.
+    pub host: String,
+    /// Its version.
+    pub version: String,
+    /// Its commit, as a short hash, or `unknown`; `None` for version 0.1.0, which names none.
+    pub commit: Option<String>,
 }
 
 impl Status {
+    /// The version and the commit that a host runs, as far as they are known.
+    pub fn build(&self, host: &str) -> Option<(&str, Option<&str>)> {
+        if host == self.node {
+            return Some((self.version.as_deref()?, self.commit.as_deref()));
+        }
+        let build = self.builds.iter().find(|build| build.host == host)?;
+        Some((&build.version, build.commit.as_deref()))
+    }
+
     /// The maintenance decision for a group, or for all groups.
     pub fn maintenance(&self, group: &str) -> Option<&DecisionStatus> {
         self.decisions.iter().find(|decision| {

@@ -12,6 +12,7 @@
 //! killed vipd may leave behind.
 
 mod actions;
+mod builds;
 mod change_lock;
 mod checks;
 mod cleanup;
@@ -327,6 +328,7 @@ fn run_logged(args: &cli::Vipd, run: impl FnOnce() -> Result<bool, StartError>) 
         Ok(flush) => flush,
         Err(error) => return fail(exit::FAILED, &error.to_string()),
     };
+    tracing::info!("vipd {} is starting", cli::BUILD);
     let code = match run() {
         Ok(clean) => ExitCode::from(if clean { exit::OK } else { exit::FAILED }),
         Err(error) => {

@@ -10,7 +10,7 @@ use crate::config::{Config, Member};
 use crate::core::event::Event;
 use crate::core::message::{self, Words};
 use crate::core::refused::Mismatch;
-use crate::core::status::{Condition, Note};
+use crate::core::status::{BuildStatus, Condition, Note};
 use crate::io::clock;
 use crate::io::peer::{PeerSocket, Received};
 use crate::io::port::Buffers;
@@ -19,6 +19,7 @@ use crate::types::{Incarnation, Instant, VoterIx};
 use crate::wire::peer::record::RecordMessage;
 use crate::wire::peer::{Channel, Datagram, Dropped, Entry, Head, Keyring, Opened, Payload};
 
+use super::builds::Builds;
 use super::connections::ClientEvent;
 use super::event_loop::BUDGET;
 use super::requests::backoff;
@@ -32,6 +33,7 @@ pub(super) struct PeerChannel {
     sealed: Vec<u8>,
     answers: Vec<Datagram>,
     voters: Vec<VoterState>,
+    builds: Builds,
     missing: Option<Missing>,
     /// There are new sockets that are not watched yet.
     pub(super) opened: bool,
@@ -103,6 +105,7 @@ impl PeerChannel {
                     refused: None,
                 })
                 .collect(),
+            builds: Builds::new(config),
             missing,
             opened: true,
         }
@@ -211,11 +214,15 @@ impl PeerChannel {
         each: &mut dyn FnMut(Instant, Event<'static>),
         aside: &mut dyn FnMut(ClientEvent),
     ) -> usize {
-        let Self { channel, socket, dropped, answers, voters, .. } = self;
+        let Self { channel, socket, dropped, answers, voters, builds, .. } = self;
         let taken = socket.receive(path, buffers, BUDGET, &mut |received| {
             let Received { path, bytes, from } = received;
             let now = clock::now();
-            match channel.open(now, path, bytes, answers) {
+            let opened = channel.open(now, path, bytes, answers);
+            if let Ok(opened) = &opened {
+                answers.extend(builds.answer(channel, now, opened));
+            }
+            match opened {
                 Ok(Opened::Data { from, message }) => each(now, Event::Peer(from, message)),
                 Ok(Opened::Record { from, message }) => {
                     each(now, Event::Record(from, Box::new(message)));
@@ -228,7 +235,7 @@ impl PeerChannel {
                     each(now, Event::PeerUp(from));
                 }
                 Ok(Opened::DuplicateName { from }) => each(now, Event::DuplicatePeer(from)),
-                Ok(Opened::Control) => {}
+                Ok(Opened::Control | Opened::Build { .. }) => {}
                 Err(why) => {
                     let ix = Dropped::ALL.iter().position(|d| *d == why).unwrap_or(0);
                     dropped[ix] += 1;
@@ -262,7 +269,7 @@ impl PeerChannel {
 
     fn answer(&mut self) {
         for Datagram { to, bytes } in self.answers.drain(..) {
-            // A lost handshake is repeated.
+            // A lost handshake is repeated, and so is a question for the build.
             let _ = self.socket.send(&[(to, bytes.as_slice())]);
         }
     }
@@ -275,6 +282,11 @@ impl PeerChannel {
     /// The condition for missing sockets.
     pub(super) fn condition(&self) -> Option<Condition> {
         Some(Condition::new(self.missing.as_ref()?.since, self.trouble()?))
+    }
+
+    /// The builds of the other voters, as far as they are known.
+    pub(super) fn builds(&self) -> Vec<BuildStatus> {
+        self.builds.status()
     }
 
     pub(super) fn dropped(&self) -> impl Iterator<Item = (&'static str, u64)> {

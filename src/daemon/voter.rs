@@ -9,6 +9,7 @@ use nix::errno::Errno;
 use nix::sys::epoll::Epoll;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::cli;
 use crate::config::Config;
 use crate::core::Node;
 use crate::core::event::{Action, Event};
@@ -181,9 +182,12 @@ impl Voter {
         Event::Reload(new.config, new.secrets)
     }
 
-    /// Adds the counters and the problems of the channel.
+    /// Adds the builds of all hosts, and the counters and the problems of the channel.
     pub(super) fn complete(&self, status: &mut Status) {
+        status.version = Some(cli::VERSION.to_owned());
+        status.commit = Some(cli::COMMIT.to_owned());
         let Some(channel) = &self.channel else { return };
+        status.builds = channel.builds();
         status.dropped.extend(channel.dropped().map(|(why, n)| (format!("voters-{why}"), n)));
         status.conditions.extend(channel.condition());
     }

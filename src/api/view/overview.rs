@@ -220,6 +220,7 @@ fn hosts(page: &mut Page, summary: &Summary, view: &View) {
     let any_proxy = summary.hosts.iter().any(|h| h.proxy.is_some());
     let any_check = summary.hosts.iter().any(|h| h.checks > 0);
     let any_file = summary.hosts.iter().any(|h| h.same_file.is_some());
+    let any_version = summary.hosts.iter().any(|h| h.version.is_some());
     let row = |host: &Host| {
         let (words, tone) = state_text(host, several, view);
         let mut cells = vec![cell(&host.name, Tone::Head), cell(words, tone)];
@@ -238,12 +239,16 @@ fn hosts(page: &mut Page, summary: &Summary, view: &View) {
                 None => cell("-", Tone::Dim),
             });
         }
+        if any_version {
+            cells.push(version_cell(host));
+        }
         Row { cells, ..Row::default() }
     };
     let mut heads = vec!["HOST", "STATE"];
     heads.extend(any_proxy.then_some("PROXY"));
     heads.extend(any_check.then_some("CHECKS"));
     heads.extend(any_file.then_some("FILE"));
+    heads.extend(any_version.then_some("VERSION"));
     let rows: Vec<Row> = summary.hosts.iter().map(row).collect();
     let text = table(&heads, &rows, view.width, view.color);
     let kinds =
@@ -300,6 +305,14 @@ fn state_text(host: &Host, several: bool, view: &View) -> (String, Tone) {
         HostState::Off => ("switched off".to_owned(), Tone::Warn),
         HostState::Votes => ("witness".to_owned(), Tone::Plain),
         HostState::Unknown => ("unknown".to_owned(), Tone::Dim),
+    }
+}
+
+fn version_cell(host: &Host) -> super::text::Cell {
+    match (&host.version, &host.commit) {
+        (Some(version), Some(commit)) => cell(format!("{version} ({commit})"), Tone::Plain),
+        (Some(version), None) => cell(version, Tone::Plain),
+        (None, _) => cell("-", Tone::Dim),
     }
 }
 

@@ -83,6 +83,18 @@ fn degraded() -> Summary {
 }
 
 #[test]
+fn during_an_upgrade_each_host_has_its_version() {
+    let mut summary = healthy();
+    summary.hosts[0].version = Some("0.2.0".into());
+    summary.hosts[0].commit = Some("1a2b3c4".into());
+    summary.hosts[1].version = Some("0.1.0".into());
+    let text = overview(&summary, &view(24));
+    let ends: Vec<_> = text.lines().filter_map(|line| line.split_once(" same ")).collect();
+    let ends: Vec<_> = ends.iter().map(|(_, end)| end.trim()).collect();
+    assert_eq!(ends, ["0.2.0 (1a2b3c4)", "0.1.0", "-"], "{text}");
+}
+
+#[test]
 fn a_failed_proxy_concerns_only_its_own_group() {
     let mut summary = healthy();
     summary.hosts[0].proxy = Some("failed".into());

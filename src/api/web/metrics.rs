@@ -184,11 +184,12 @@ pub fn text(
 
 fn host(sheet: &mut MetricSheet, status: &Status, now: Now) {
     let build = labels([
-        ("version", env!("CARGO_PKG_VERSION")),
+        ("version", crate::cli::VERSION),
+        ("commit", crate::cli::COMMIT),
         ("cluster", &status.cluster),
         ("host", &status.node),
     ]);
-    sheet.gauges("vipd_build_info", "The running version; always 1", [(build, 1.0)]);
+    sheet.gauges("vipd_build_info", "The running version and its commit; always 1", [(build, 1.0)]);
     let started = now.at(status.started).as_duration().as_secs_f64();
     let help = "The start time of vipd, in seconds since 1970";
     sheet.gauges("vipd_start_time_seconds", help, [(labels([]), started)]);

@@ -3,6 +3,7 @@
 //! Only a host with a key can send messages. Nobody else can change, forge, repeat or reflect them.
 //! They are not encrypted. `link.rs` explains the handshake.
 
+use super::build::{self, BuildMessage};
 use super::datagram::{Header, Kind, ROOM, unreadable};
 use super::keys::{Cluster, Keyring, Nonce, Seal};
 use super::link::{Link, PATHS};
@@ -46,6 +47,13 @@ pub enum Opened {
         from: VoterIx,
         /// The message.
         message: RecordMessage,
+    },
+    /// Which version of vipd the sender runs.
+    Build {
+        /// The sender.
+        from: VoterIx,
+        /// The message.
+        message: BuildMessage,
     },
     /// A part of the handshake.
     Control,
@@ -195,6 +203,20 @@ impl Channel {
     ) -> Option<()> {
         self.seal_with(Some(Kind::Record), to, out, |out| {
             record::encode(message, out);
+            Some(())
+        })
+    }
+
+    /// Appends to `out` a datagram for `to` that names this voter's build. `None` if there is no
+    /// session.
+    pub fn seal_build(
+        &mut self,
+        to: VoterIx,
+        message: &BuildMessage,
+        out: &mut Vec<u8>,
+    ) -> Option<()> {
+        self.seal_with(Some(Kind::Build), to, out, |out| {
+            build::encode(message, out);
             Some(())
         })
     }

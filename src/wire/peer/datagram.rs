@@ -37,6 +37,8 @@ pub(super) enum Kind {
     Connections = 5,
     /// A message about the record in a session.
     Record = 6,
+    /// The version of the sender, in a session.
+    Build = 7,
 }
 
 /// The header.
@@ -72,6 +74,7 @@ impl Header {
             4 => Some(Kind::Data),
             5 => Some(Kind::Connections),
             6 => Some(Kind::Record),
+            7 => Some(Kind::Build),
             _ => None,
         };
         let (key, rest) = rest.split_first_chunk()?;

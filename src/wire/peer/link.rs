@@ -21,7 +21,7 @@ use super::codec::{self, Malformed};
 use super::datagram::{self, Echo, Handshake, Header, Kind};
 use super::keys::{End, KeyId, Nonce, Seal};
 use super::session::Session;
-use super::{Dropped, record};
+use super::{Dropped, build, record};
 use crate::types::{Incarnation, Instant, NameId, VoterIx};
 
 /// The pause after the first handshake. It doubles each time.
@@ -250,7 +250,10 @@ impl Link {
                     }
                 }
             }
-            kind @ (None | Some(Kind::Ready | Kind::Data | Kind::Connections | Kind::Record)) => {
+            kind @ (None
+            | Some(
+                Kind::Ready | Kind::Data | Kind::Connections | Kind::Record | Kind::Build,
+            )) => {
                 let opened = self.open_in_session(now, path, kind, header, datagram);
                 let is_foreign = matches!(opened, Err(Dropped::NoSession | Dropped::UnknownKey));
                 if is_foreign && self.unsolicited.take(now, UNSOLICITED) {
@@ -300,6 +303,10 @@ impl Link {
                 Err(Malformed::Kind(_)) => Ok(Opened::Control),
                 Err(_) => Err(Dropped::Malformed),
             },
+            Some(Kind::Build) => {
+                let message = build::decode(body).map_err(|_| Dropped::Malformed)?;
+                Ok(Opened::Build { from: self.peer, message })
+            }
             Some(Kind::Data) => {
                 let mut message = codec::decode(body).map_err(|_| Dropped::Malformed)?;
                 message.renumber(&numbers);

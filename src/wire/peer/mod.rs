@@ -13,7 +13,9 @@
 //! * [`record`]: who votes.
 //! * [`channel`]: authenticates datagrams, and drops old and repeated ones.
 //! * [`connections`]: lists of client connections, in datagrams of their own.
+//! * [`build`]: which version of vipd a voter runs, also in datagrams of its own.
 
+pub mod build;
 pub mod channel;
 pub mod client_probe;
 pub mod codec;
