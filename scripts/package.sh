@@ -12,6 +12,7 @@ root=$stage/root
 umask 022
 
 make --silent install BUILD="$build" DESTDIR="$root" >/dev/null
+install -Dm755 packaging/move-members "$root/usr/lib/vipd/move-members"
 strip --strip-unneeded "$root/usr/bin/vipd" "$root/usr/bin/vipctl"
 mkdir -p "$out"
 

@@ -28,8 +28,10 @@ type Package = (&'static str, &'static str);
 const DEB: Package = ("deb", "dpkg -i /root/package");
 /// The database of Debian's rpm knows nothing of what dpkg has installed.
 const RPM: Package = ("rpm", "rpm -U --nodeps --replacepkgs /root/package");
-const TAR: Package =
-    ("tar", "tar -C / -xf /root/package; systemd-sysusers; systemctl daemon-reload");
+const TAR: Package = (
+    "tar",
+    "tar -C / -xf /root/package; systemd-sysusers; /usr/lib/vipd/move-members; systemctl daemon-reload",
+);
 
 /// The lease outlasts a restart of vipd, also on a busy machine. Only vipd starts the proxy.
 fn config() -> String {
@@ -135,11 +137,18 @@ fn install(rootfs: &Rootfs, lab: &Lab, host: &Host, (kind, command): Package) ->
     );
     let drop_in = "/etc/systemd/system/haproxy.service.d/vipd.conf";
     let booted = Machine::boot_from(rootfs, host.name(), Some(&netns)).and_then(|machine| {
-        machine.copy_in(&guide::pack(kind, lab.dir()), "/root/package", 0o644)?;
+        let package = guide::pack(kind, lab.dir());
+        let name = package.file_name().unwrap_or_default().to_string_lossy();
+        assert!(name.contains(vipd::cli::VERSION), "{name}");
+        machine.copy_in(&package, "/root/package", 0o644)?;
         machine.write("/etc/haproxy/haproxy.cfg", haproxy.as_bytes(), 0o644)?;
         machine.write(drop_in, b"[Service]\nRestart=no\n", 0o644)?;
         machine.sh("systemctl disable --now haproxy");
+        // As after the first builds of vipd, which had one group for everything.
+        machine.sh("systemd-sysusers --inline 'u vipd -'; useradd -G vipd alice");
         machine.sh(command);
+        let groups = machine.sh("id -nG alice | xargs -n1 | sort | xargs");
+        assert_eq!(groups, "alice vipd-monitor vipd-operator", "{kind}");
         machine.write("/etc/vipd/vipd.toml", config().as_bytes(), 0o644)?;
         machine.write("/etc/vipd/secret", KEY.as_bytes(), 0o600)?;
         machine.write("/etc/vipd/notify", HOOK.as_bytes(), 0o755)?;

@@ -112,6 +112,46 @@ fn the_package_serves_during_an_upgrade_and_leaves_nothing_after_a_purge() -> Re
     Ok(())
 }
 
+/// The first builds had no package, and gave `vipctl` to the members of the group `vipd`.
+#[test]
+fn the_package_moves_people_out_of_the_group_that_can_read_the_key() -> Result {
+    let lab = Lab::new("members")?;
+    let host = lab.host("hap1", &["192.168.34.132/24"])?;
+    let netns = format!("/run/netns/{}", host.namespace());
+    let machine = Machine::boot("hap1", Some(&netns)).unwrap_or_else(|e| panic!("{e}"));
+    let copied = machine.copy_in(&guide::package(lab.dir()), "/root/vipd.deb", 0o644);
+    copied.unwrap_or_else(|e| panic!("{e}"));
+    machine.sh(
+        "systemd-sysusers --inline 'u vipd -'; useradd -G vipd,adm alice; useradd -g vipd bob; \
+                useradd -r -G vipd nagios; useradd carol",
+    );
+
+    let said = machine.sh("dpkg -i /root/vipd.deb 2>&1");
+    for words in ["alice has left the group vipd", "usermod -g GROUP bob", "gpasswd -d nagios vipd"]
+    {
+        assert!(said.contains(words), "{said}");
+    }
+    let groups = |user: &str| machine.sh(&format!("id -nG {user} | xargs -n1 | sort | xargs"));
+    assert_eq!(groups("alice"), "adm alice vipd-monitor vipd-operator");
+    assert_eq!(groups("carol"), "carol");
+    assert_eq!(machine.sh("dpkg-query -W -f '${Version}' vipd"), vipd::cli::VERSION);
+
+    machine.sh("vipctl init --address 192.168.34.85 hap2=192.168.34.133; \
+                chown root:vipd /etc/vipd/secret; chmod 640 /etc/vipd/secret; systemctl start vipd");
+    machine.wait_until("runuser -u alice -- vipctl status --json | grep -q hap2");
+    for user in ["alice", "bob", "nagios"] {
+        machine.sh(&format!("runuser -u {user} -- vipctl reload"));
+    }
+    machine.sh("runuser -u alice -- test ! -r /etc/vipd/secret");
+    assert!(machine.sh("runuser -u carol -- vipctl reload 2>&1 || true").contains("no permission"));
+
+    machine.sh("usermod -g users bob; gpasswd -d nagios vipd");
+    let before = machine.sh("cat /etc/group");
+    assert_eq!(machine.sh("/usr/lib/vipd/move-members 2>&1"), "");
+    assert_eq!(machine.sh("cat /etc/group"), before);
+    Ok(())
+}
+
 #[test]
 #[ignore = "takes long with the others: make test-slow"]
 fn lintian_finds_no_error_in_the_package() -> Result {
