@@ -218,7 +218,7 @@ fn repair(why: Mismatch, nodes: &str, has_majority: bool, config: &Config) -> St
             secret.display()
         ),
         (Mismatch::Version, _) => {
-            "Install the same version on all hosts, one right after the other".to_owned()
+            "Give the remaining hosts the same version, all at the same moment".to_owned()
         }
         (Mismatch::Key, None) | (Mismatch::File, _) => {
             "Install the same file on all hosts, and run `vipctl reload`".to_owned()
