@@ -1,6 +1,6 @@
 # Adapts the links of the documents for the installation, where all documents are in one directory and the
 # examples below it. Links to files that are not installed become plain text.
 s/\]\(docs\//](/g
-s/\]\((\.\.\/)?README\.md/](README.md/g
+s/\]\((\.\.\/)?(README|CHANGELOG)\.md/](\2.md/g
 s/\]\((\.\.\/)?conf\/([a-z-]+\.toml)\)/](examples\/\2)/g
 s/\[([^]]*)\]\((\.\.\/)?(src|tests|netns-tests|fuzz|systemd|conf|ARCHITECTURE|CONTRIBUTING)[^)]*\)/\1/g
