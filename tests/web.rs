@@ -156,6 +156,8 @@ fn prometheus_accepts_the_metrics() {
         web.ready().await;
         let (code, text) = get(PORT, "/metrics").await;
         assert_eq!(code, 200, "{text}");
+        let build = format!("version=\"{}\",commit=\"{}\"", vipd::cli::VERSION, vipd::cli::COMMIT);
+        assert_line(&text, &format!("vipd_build_info{{{build},cluster=\"lb\",host=\"hap1\"}} 1.0"));
         assert_line(&text, "vipd_serving{group=\"postgres\"} 1.0");
         assert_line(&text, "vipd_serving{group=\"web\"} 0.0");
         assert_line(&text, "vipd_takeovers_total{group=\"postgres\"} 1");

@@ -67,6 +67,8 @@ mod systemd_checks;
 mod systemd_proxies;
 mod two_nodes;
 mod unicast;
+mod upgrade;
+mod versions;
 mod watchdog;
 mod webhook;
 mod wire;
