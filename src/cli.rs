@@ -396,7 +396,7 @@ pub enum Command {
         /// The trace file
         file: PathBuf,
     },
-    /// Print the JSON schema of the configuration file, or of the output of `--json`
+    /// Print the JSON schema of the configuration file, of the output of `--json`, or of the status
     Schema {
         /// What the schema describes
         #[arg(value_enum, default_value_t)]
@@ -577,6 +577,8 @@ pub enum Shape {
     Config,
     /// The output of `vipctl --json`.
     Output,
+    /// The answer to `GET /v1/status`.
+    Status,
 }
 
 /// One of the two programs.

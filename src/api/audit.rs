@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::summary::FORMAT;
@@ -15,7 +14,8 @@ use crate::core::audit::{self, Audit, Broken, Entry, Line, Noted, Period};
 const SHOWN: usize = 15;
 
 /// What the lease traces of the nodes show.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct AuditReport {
     /// The version of this format: 1.
@@ -33,7 +33,8 @@ pub struct AuditReport {
 }
 
 /// A time in which the gate of a node was open.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct HeldLease {
     /// The node.
@@ -51,7 +52,8 @@ pub struct HeldLease {
 }
 
 /// A broken rule.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Violation {
     /// `two-gates`, `two-votes` or `epoch`.

@@ -7,6 +7,7 @@ use crate::types::Instant;
 
 /// The connections to a group, as known to the node that answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Connections {
     /// The group.

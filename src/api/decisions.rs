@@ -37,6 +37,7 @@ pub struct DecisionRequest {
 
 /// The result of a decision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct DecisionReport {
     /// What is in force now.

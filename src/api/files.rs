@@ -149,7 +149,8 @@ pub fn hash(text: &str) -> Option<u64> {
 }
 
 /// The state of a host's file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum FileState {
     /// `vipctl config`: the same as on the host that was asked.
@@ -171,7 +172,8 @@ pub enum FileState {
 }
 
 /// A host with its file, as `vipctl config` and `vipctl apply` show it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct FileOfHost {
     /// The name of the host.
@@ -201,6 +203,7 @@ pub struct ApplyRequest {
 
 /// What a new host needs to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Invitation {
     /// The name of the new host.
@@ -214,6 +217,7 @@ pub struct Invitation {
 
 /// What a new file changes, and what became of it on each host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct ApplyReport {
     /// [`Config::file_hash`] of the file that was in force.

@@ -139,6 +139,7 @@ pub use moving::MoveReport;
 
 /// The result of a hook that an operator called.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct HookReport {
     /// The name of the hook.
@@ -165,6 +166,7 @@ pub enum Unavailable {
 
 /// What a reload changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct ReloadReport {
     /// One line for each difference; empty if the file has the same meaning as before.
@@ -186,6 +188,7 @@ pub enum ReloadError {
 
 /// The body of every answer that is not 200.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ErrorBody {
     /// The kind of error, for programs: `unavailable`, `refused`, `bad-request`, `not-found`, ...
     pub error: String,
@@ -195,6 +198,7 @@ pub struct ErrorBody {
 
 /// The answer to `GET /v1/health`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Health {
     /// The daemon's version.
     pub version: String,

@@ -8,6 +8,7 @@ use crate::core::status::{GroupStatus, Status};
 
 /// The result of a move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct MoveReport {
     /// The group.

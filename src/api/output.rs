@@ -1,13 +1,12 @@
-//! The types that `vipctl --json` prints. `vipctl schema output` makes its schema from them, with
+//! The types that `vipctl --json` prints. `conf/output.schema.json` is made from them, with
 //! their comments as descriptions. Times are wall-clock times.
 
 use std::time::Duration;
 
 use jiff::Timestamp;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::summary::{FORMAT, Level, Now, Summary};
+use super::summary::{FORMAT, Level, Now};
 use super::{
     ApplyReport, DecisionReport, FileOfHost, HookReport, Invitation, MoveReport, ReloadReport,
 };
@@ -15,11 +14,12 @@ use crate::core::status::{Cause, GroupStatus, HookCall, HookStatus, Move, Status
 use crate::io::events::Record;
 
 /// The output of each command with `--json`.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[cfg(feature = "schema")]
+#[derive(Debug, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub struct Outputs {
     /// `vipctl status`. With `--watch`: one line for each snapshot.
-    pub status: Summary,
+    pub status: super::summary::Summary,
     /// `vipctl explain GROUP`.
     pub explain: Explanation,
     /// `vipctl events` and `vipctl fence history`: one line for each event.
@@ -48,13 +48,9 @@ pub struct Outputs {
     pub hooks: Hooks,
 }
 
-/// The schema of [`Outputs`], as text.
-pub fn schema() -> String {
-    format!("{:#}\n", serde_json::Value::from(schemars::schema_for!(Outputs)))
-}
-
 /// Why each host holds a group or does not hold it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Explanation {
     /// The version of this format: 1.
@@ -76,7 +72,8 @@ pub struct Explanation {
 }
 
 /// A host as a candidate for a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Candidate {
     /// The name of the host.
@@ -119,7 +116,8 @@ impl Explanation {
 }
 
 /// An event.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Event {
     /// The version of this format: 1.
@@ -147,7 +145,8 @@ pub struct Event {
 }
 
 /// A move of a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Moved {
     /// The new holder.
@@ -161,7 +160,7 @@ pub struct Moved {
     /// The cause: `host-silent`, `daemon-silent`, `fenced`, `stopped`, `unfit`, `health`,
     /// `ordered`, `forbidden`, `preferred`, `placement`, `lease-lost`, `given-up`, `reconfigured`,
     /// `free`, `resumed`, `restart-failed`, `unknown`.
-    #[schemars(with = "String")]
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub cause: Cause,
     /// Details, such as the failed check or the operator's reason. May be empty.
     pub detail: String,
@@ -196,7 +195,8 @@ impl From<&Record> for Event {
 }
 
 /// The result of `vipctl move`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Handover {
     /// The version of this format: 1.
@@ -222,7 +222,8 @@ impl Handover {
 }
 
 /// The result of a drill.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Drill {
     /// The version of this format: 1.
@@ -254,7 +255,8 @@ impl Drill {
 }
 
 /// The result of an operator's decision.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Decision {
     /// The version of this format: 1.
@@ -281,7 +283,8 @@ impl Decision {
 }
 
 /// The result of a reload.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Reload {
     /// The version of this format: 1.
@@ -303,7 +306,8 @@ impl Reload {
 }
 
 /// Which host has which configuration file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Files {
     /// The version of this format: 1.
@@ -322,7 +326,8 @@ impl Files {
 }
 
 /// What a new file changes, and what became of it on each host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Apply {
     /// The version of this format: 1.
@@ -346,7 +351,8 @@ impl Apply {
 }
 
 /// What a new host needs to join the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Invite {
     /// The version of this format: 1.
@@ -368,7 +374,8 @@ impl Invite {
 }
 
 /// The result of examining a file or a host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Findings {
     /// The version of this format: 1.
@@ -382,7 +389,8 @@ pub struct Findings {
 }
 
 /// One finding.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Finding {
     /// What was examined: for a file its name, else a word.
@@ -400,9 +408,8 @@ pub struct Finding {
 }
 
 /// How good or bad a finding is.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
     /// In order.
@@ -424,7 +431,8 @@ impl Findings {
 }
 
 /// The result of `vipctl hook NAME`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct HookResult {
     /// The version of this format: 1.
@@ -453,7 +461,8 @@ impl HookResult {
 }
 
 /// All hooks and their latest calls.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Hooks {
     /// The version of this format: 1.
@@ -465,7 +474,8 @@ pub struct Hooks {
 }
 
 /// A hook and its latest call.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Hook {
     /// The name of the hook.

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::causes::causes;
@@ -23,7 +22,8 @@ pub const FORMAT: u32 = 1;
 const STARTUP: Duration = Duration::from_secs(5);
 
 /// Who serves each group, how each host is, and what is wrong: `vipctl status --json`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub struct Summary {
@@ -49,14 +49,16 @@ pub struct Summary {
     /// With `--all`: everything that this host knows, in the format of `GET /v1/status`. Its times
     /// are nanoseconds on the host's boot clock, where `now` is the moment of `time`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<serde_json::Map<String, serde_json::Value>>")]
+    #[cfg_attr(
+        feature = "schema",
+        schemars(with = "Option<serde_json::Map<String, serde_json::Value>>")
+    )]
     pub detail: Option<Box<Status>>,
 }
 
 /// A state for monitoring. `vipctl status` exits with 0, 1 or 2 respectively.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
@@ -70,7 +72,8 @@ pub enum State {
 }
 
 /// A group of addresses that move together.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub struct Group {
@@ -117,7 +120,8 @@ pub struct Group {
 }
 
 /// A host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub struct Host {
@@ -153,7 +157,8 @@ pub struct Host {
 }
 
 /// The state of a host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub enum HostState {
@@ -196,7 +201,8 @@ impl HostState {
 }
 
 /// Something that is wrong or good to know.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "kebab-case")]
 pub struct Problem {
@@ -217,9 +223,8 @@ pub struct Problem {
 }
 
 /// How serious something is.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(test, derive(Default))]
 #[serde(rename_all = "lowercase")]
 pub enum Level {

@@ -37,7 +37,7 @@ use serde::Serialize;
 use vipd::api::FenceOrder;
 use vipd::api::client::{Client, ClientError};
 use vipd::api::draining;
-use vipd::api::output::{self, Event, Findings, Handover, HookResult, Hooks, Reload};
+use vipd::api::output::{Event, Findings, Handover, HookResult, Hooks, Reload};
 use vipd::api::summary::{State, Summary};
 use vipd::api::view::{self, View};
 use vipd::cli::{
@@ -187,8 +187,9 @@ fn run(args: &Vipctl) -> Result<u8, Failure> {
         Command::Keygen(args) => keygen(args),
         Command::Schema { of } => {
             let schema = match of {
-                Shape::Config => config::schema(),
-                Shape::Output => output::schema(),
+                Shape::Config => include_str!("../../conf/vipd.schema.json"),
+                Shape::Output => include_str!("../../conf/output.schema.json"),
+                Shape::Status => include_str!("../../conf/status.schema.json"),
             };
             print(schema.as_bytes()).map(|()| exit::OK)
         }

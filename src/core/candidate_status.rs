@@ -7,6 +7,7 @@ use crate::types::{Instant, Priority};
 /// How a node ranks as a candidate for a group, as seen by this node.
 #[allow(clippy::struct_excessive_bools, reason = "each is a key of the JSON")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct CandidateStatus {
     /// The name of the node.
@@ -46,6 +47,7 @@ pub struct CandidateStatus {
 
 /// The result of a check on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct NodeCheck {
     /// The name of the check.

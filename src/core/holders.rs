@@ -42,6 +42,7 @@ const MAX_REPEATED_MOVES: usize = 24;
 
 /// The last move of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Move {
     /// The node that holds it now.

@@ -18,6 +18,7 @@ pub use crate::wire::peer::moved::Cause;
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Status {
     /// The cluster's name.
@@ -108,6 +109,7 @@ impl Status {
 
 /// The TCP connections to a group, as far as this node knows them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct ConnectionsStatus {
     /// The group.
@@ -122,6 +124,7 @@ pub struct ConnectionsStatus {
 
 /// A decision of an operator that is in force.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct DecisionStatus {
     /// `standby`, `ban` or `maintenance`.
@@ -144,6 +147,7 @@ pub struct DecisionStatus {
 
 /// The state of the fencing of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct FencingStatus {
     /// The node.
@@ -169,6 +173,7 @@ pub struct FencingStatus {
 
 /// A device that can cut the power of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct DeviceStatus {
     /// The level. The lowest level is tried first, and all its devices must succeed.
@@ -181,6 +186,7 @@ pub struct DeviceStatus {
 
 /// The answer of a fence device to a status request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Answer {
     /// The time of the request.
@@ -195,6 +201,7 @@ pub struct Answer {
 
 /// Another node, or a router of another vendor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct PeerStatus {
     /// Its name.
@@ -231,6 +238,7 @@ impl PeerStatus {
 
 /// The kind of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum PeerKind {
     /// A vipd node of the configuration.
@@ -241,6 +249,7 @@ pub enum PeerKind {
 
 /// One group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct GroupStatus {
     /// Its name.
@@ -314,6 +323,7 @@ pub struct GroupStatus {
 
 /// A route or a policy rule of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct RoutingStatus {
     /// The arguments that `ip` would take.
@@ -328,6 +338,7 @@ pub struct RoutingStatus {
 
 /// Whether the kernel has a route or a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum RoutingState {
     /// It is not needed here, or not yet.
@@ -342,6 +353,7 @@ pub enum RoutingState {
 
 /// A check of a group on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct CheckStatus {
     /// Its name.
@@ -373,6 +385,7 @@ pub struct CheckStatus {
 
 /// The voters and the terms of the leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct VotingStatus {
     /// The voters, in the order of the configuration.
@@ -412,6 +425,7 @@ pub struct VotingStatus {
 
 /// The votes of one set of voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Majority {
     /// The voters whose votes this node can get now.
     pub present: Vec<String>,
@@ -422,6 +436,7 @@ pub struct Majority {
 /// A voter, as seen by this node.
 #[allow(clippy::struct_excessive_bools, reason = "facts that are independent of each other")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct VoterStatus {
     /// Its name.
@@ -461,6 +476,7 @@ pub struct VoterStatus {
 
 /// The lease of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct LeaseStatus {
     /// The holder, as far as this node knows.
@@ -484,6 +500,7 @@ pub struct LeaseStatus {
 
 /// The vote of one voter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct VoteStatus {
     /// The voter.
@@ -500,6 +517,7 @@ pub struct VoteStatus {
 
 /// The kernel's gate, which blocks traffic of virtual addresses that this node may not serve.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct GateStatus {
     /// How it is attached: `tcx` or `clsact`.
@@ -515,6 +533,7 @@ pub struct GateStatus {
 /// The watchdog, which resets the host if vipd stops writing to it.
 #[allow(clippy::struct_excessive_bools, reason = "facts that are independent of each other")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct WatchdogStatus {
     /// Its device.
@@ -537,6 +556,7 @@ pub struct WatchdogStatus {
 
 /// The role of a node in a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// Not participating: starting, stopped, or a fault given in `why`.
@@ -554,6 +574,7 @@ pub enum Role {
 
 /// One virtual address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct AddressStatus {
     /// `192.168.34.85/24`.
@@ -568,6 +589,7 @@ pub struct AddressStatus {
 
 /// Whether this host has an address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum AddressState {
     /// Not on this host.
@@ -585,6 +607,7 @@ pub enum AddressState {
 
 /// The election of one family.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct ElectionStatus {
     /// The family.
@@ -599,6 +622,7 @@ pub struct ElectionStatus {
 
 /// The last accepted advert.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Heard {
     /// The source address.
@@ -611,6 +635,7 @@ pub struct Heard {
 
 /// The proxy of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct ProxyStatus {
     /// The unit, such as `haproxy.service`, or the path of the program.
@@ -632,6 +657,7 @@ pub struct ProxyStatus {
 
 /// The severity, as a log level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Details for troubleshooting.
@@ -646,6 +672,7 @@ pub enum Severity {
 
 /// A lasting state that is reported, such as `foreign-router` or `address-contended`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Condition {
     /// The name, which `docs/operations.md` explains.
@@ -663,6 +690,7 @@ pub struct Condition {
 
 /// A single event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Note {
     /// The time since the boot.
@@ -685,6 +713,7 @@ pub struct Note {
 
 /// A hook and the results of its calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct HookStatus {
     /// Its name.
@@ -703,6 +732,7 @@ pub struct HookStatus {
 
 /// One call of a hook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct HookCall {
     /// When it ended.

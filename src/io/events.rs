@@ -79,6 +79,7 @@ impl Limiter {
 
 /// An event with its position in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Record {
     /// One more than the id of the event before.
     ///
@@ -107,6 +108,7 @@ pub struct EventQuery<'a> {
 
 /// Some events, and where to continue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Page {
     /// Oldest first.

@@ -32,7 +32,7 @@ use crate::core::status::{GroupStatus, Role, Status};
 use crate::io::clock;
 use crate::types::Instant;
 use metrics::Takeovers;
-use status_page::StatusPage;
+pub use status_page::StatusPage;
 
 /// The maximum number of connections. A further one replaces the oldest, which had enough time.
 const CONNECTIONS: usize = 64;

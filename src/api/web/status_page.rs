@@ -14,8 +14,9 @@ const MOVES: usize = 12;
 
 /// The answer to `GET /status.json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
-pub(super) struct StatusPage {
+pub struct StatusPage {
     #[serde(flatten)]
     summary: Summary,
     leases: Vec<Lease>,
@@ -27,6 +28,7 @@ pub(super) struct StatusPage {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 struct Lease {
     group: String,
@@ -36,6 +38,7 @@ struct Lease {
 
 /// A check that fails or whose result is not known.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct Check {
     host: String,
     name: String,
@@ -43,6 +46,7 @@ struct Check {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 struct Decision {
     topic: String,
@@ -55,6 +59,7 @@ struct Decision {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct Fencing {
     host: String,
     state: String,

@@ -14,6 +14,7 @@ use crate::wire::peer::client_probe::Finding;
 
 /// What a backup finds when it asks for the addresses of a group, as a client does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct ProbeStatus {
     /// The backup.

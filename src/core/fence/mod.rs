@@ -45,6 +45,7 @@ pub fn sole_supplies(devices: &[Device]) -> impl Iterator<Item = DeviceIx> {
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum FenceReason {
     /// It is unreachable and may still hold an address.

@@ -10,6 +10,7 @@ macro_rules! names {
         /// The name of a note or a condition. Programs decide by it, and `docs/operations.md` has a
         /// heading for each.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(with = "String"))]
         #[serde(from = "String", into = "String")]
         pub enum Name {
             $(#[doc = concat!("`", $name, "`")] $variant,)*

@@ -39,6 +39,7 @@ const HAS_END: u8 = 2;
     serde::Serialize,
     serde::Deserialize,
 )]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Topic {
     /// A node holds no group and takes none over.
