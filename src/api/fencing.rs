@@ -87,6 +87,7 @@ mod tests {
         let device = DeviceStatus { level: 1, agent: "fence_dummy".to_owned(), answer: None };
         let of = |place, node: &str, devices| FencingStatus {
             place: VoterIx(place),
+            heard: false,
             node: node.to_owned(),
             state: "idle".to_owned(),
             why: None,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::renamed::Penalty;
 use crate::types::{Instant, Priority};
 
 /// How a node ranks as a candidate for a group, as seen by this node.
@@ -25,6 +26,8 @@ pub struct CandidateStatus {
     /// unknown.
     pub priority: Option<Priority>,
     /// The penalty for failing checks; `None` also if the node is unfit.
+    #[serde(flatten, serialize_with = "Penalty::write", deserialize_with = "Penalty::read")]
+    #[cfg_attr(feature = "schema", schemars(with = "Penalty<Option<u8>>"))]
     pub penalty: Option<u8>,
     /// The state of its proxy, such as `running` or `stopped`; `None` if unknown.
     #[serde(default)]

@@ -599,6 +599,7 @@ impl Fencing {
                 FencingStatus {
                     node: config.name.clone(),
                     place: node,
+                    heard: is_heard(host, now, node),
                     state: state.to_owned(),
                     why,
                     since,
@@ -748,6 +749,7 @@ fn unnamed_borrower(host: &Host, loan: &Loan) -> Option<FencingStatus> {
     Some(FencingStatus {
         node,
         place,
+        heard: false,
         state,
         why: None,
         since: None,

@@ -104,6 +104,7 @@ pub mod rank;
 mod reason;
 mod receive;
 pub mod refused;
+mod renamed;
 pub mod routing;
 pub mod safety_change;
 mod self_fence;

@@ -1,7 +1,8 @@
 //! The data behind `vipctl status` and `vipctl events`. It is also the JSON of the API.
 //!
 //! The code that reports a part of the status names every field, so that the compiler finds a
-//! missing one. The witness and the tests start from the defaults.
+//! missing one. The witness and the tests start from the defaults. The comments are the
+//! descriptions in `conf/status.schema.json`.
 
 use std::net::IpAddr;
 
@@ -13,6 +14,7 @@ use super::decisions::Topic;
 use super::fence::FenceReason;
 pub use super::holders::{Move, PastMove};
 pub use super::message::Name;
+use super::renamed::{Candidates, Epoch};
 use crate::types::{Family, Instant, Priority, Version, VoterIx, VrId};
 pub use crate::wire::peer::moved::Cause;
 
@@ -154,6 +156,9 @@ pub struct FencingStatus {
     pub node: String,
     /// Its index in the configuration.
     pub place: VoterIx,
+    /// Whether this node receives messages from it.
+    #[serde(default)]
+    pub heard: bool,
     /// `idle`, `waiting`, `asking`, `fencing`, `off`, `failed`, `limited`.
     pub state: String,
     /// The reason for the fencing.
@@ -306,7 +311,8 @@ pub struct GroupStatus {
     #[serde(default)]
     pub recovering: Option<(Instant, u32)>,
     /// How each node ranks as a candidate for the group.
-    #[serde(default)]
+    #[serde(flatten, serialize_with = "Candidates::write", deserialize_with = "Candidates::read")]
+    #[cfg_attr(feature = "schema", schemars(with = "Candidates<Vec<CandidateStatus>>"))]
     pub candidates: Vec<CandidateStatus>,
     /// What would happen if the holder failed now, as text.
     #[serde(default)]
@@ -486,6 +492,8 @@ pub struct LeaseStatus {
     /// How much longer the holder may hold the group by its last report, in microseconds.
     pub left_us: Option<u64>,
     /// A number that rises with every new holder. It can be used as a fencing token.
+    #[serde(flatten, serialize_with = "Epoch::write", deserialize_with = "Epoch::read")]
+    #[cfg_attr(feature = "schema", schemars(with = "Epoch<u64>"))]
     pub epoch: u64,
     /// Whether a node with a higher priority takes the group from a healthy holder.
     pub preempt: bool,
