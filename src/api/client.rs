@@ -209,12 +209,18 @@ impl Client {
     /// See [`ClientError`]; an impossible decision is an `Answer`.
     pub async fn decide(&self, asked: &DecisionRequest) -> Result<DecisionReport, ClientError> {
         let DecisionRequest { topic, on, node, group, for_ms, why, by, force } = asked;
-        let mut path = format!("/v1/decisions?topic={}&on={on}&force={force}", topic.name());
+        let mut query = format!("topic={}&on={on}&force={force}", topic.name());
         for (key, value) in [("node", node), ("group", group), ("why", why), ("by", by)] {
-            path.extend(value.iter().map(|value| format!("&{key}={}", percent(value))));
+            query.extend(value.iter().map(|value| format!("&{key}={}", percent(value))));
         }
-        path.extend(for_ms.map(|ms| format!("&for-ms={ms}")));
-        self.ask(Method::POST, &path, LIMIT).await
+        query.extend(for_ms.map(|ms| format!("&for-ms={ms}")));
+        match self.ask(Method::POST, &format!("/v1/decisions?{query}"), LIMIT).await {
+            // The first release has only the earlier name of the route.
+            Err(ClientError::Answer { status: StatusCode::NOT_FOUND, .. }) => {
+                self.ask(Method::POST, &format!("/v1/will?{query}"), LIMIT).await
+            }
+            answer => answer,
+        }
     }
 
     /// All events about fencing, oldest first.

@@ -65,6 +65,8 @@ pub(super) fn router<B: Backend>(shared: Shared<B>) -> Router {
         .route("/v1/drill", post(drill::<B>))
         .route("/v1/connections", get(connections::<B>))
         .route("/v1/decisions", post(decide::<B>))
+        // The earlier name of /v1/decisions.
+        .route("/v1/will", post(decide::<B>))
         .route("/v1/fence", post(fence::<B>))
         .route("/v1/fence/history", get(fence_history::<B>))
         .route("/v1/hook", post(hook::<B>))
