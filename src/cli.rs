@@ -71,7 +71,8 @@ Signals:
   SIGQUIT          exit and leave the addresses in place; the next vipd continues with them if it
                    starts before they expire; acts as SIGTERM if a proxy is run as a command
   SIGHUP           reload the configuration; an invalid file changes nothing
-  SIGUSR1, SIGUSR2 ignored
+  SIGUSR1          ignored
+  SIGUSR2          acts as SIGQUIT; a witness ignores it
 
 Files:
   {CONFIG_FILE}   the configuration, the same on every node

@@ -180,7 +180,7 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
             Err(error) => fail(exit::FAILED, &format!("cannot serve the request: {error}")),
         };
     }
-    let started = match startup::begin() {
+    let started = match startup::begin(!args.witness && !args.commands) {
         Ok(started) => started,
         Err(error) => {
             return fail(

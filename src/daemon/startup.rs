@@ -45,18 +45,23 @@ pub(super) struct Signals {
     int: Signal,
     quit: Signal,
     hup: Signal,
-    /// Signals that print the state of keepalived. Without a handler they would end vipd.
-    _ignored: [Signal; 2],
+    usr2: Signal,
+    /// Whether SIGUSR2 acts as SIGQUIT. A process without addresses ignores it.
+    usr2_leaves: bool,
+    /// Prints the state of keepalived. Without a handler it would end vipd.
+    _usr1: Signal,
 }
 
 impl Signals {
-    fn listen() -> io::Result<Self> {
+    fn listen(is_node: bool) -> io::Result<Self> {
         Ok(Self {
             term: signal(SignalKind::terminate())?,
             int: signal(SignalKind::interrupt())?,
             quit: signal(SignalKind::quit())?,
             hup: signal(SignalKind::hangup())?,
-            _ignored: [signal(SignalKind::user_defined1())?, signal(SignalKind::user_defined2())?],
+            usr2: signal(SignalKind::user_defined2())?,
+            usr2_leaves: is_node,
+            _usr1: signal(SignalKind::user_defined1())?,
         })
     }
 
@@ -66,13 +71,14 @@ impl Signals {
             _ = self.term.recv() => SignalRequest::Stop("SIGTERM"),
             _ = self.int.recv() => SignalRequest::Stop("SIGINT"),
             _ = self.quit.recv() => SignalRequest::Leave("SIGQUIT"),
+            _ = self.usr2.recv(), if self.usr2_leaves => SignalRequest::Leave("SIGUSR2"),
             _ = self.hup.recv() => SignalRequest::Reload,
         }
     }
 }
 
 /// The runtime of everything but the core thread, and the signals.
-pub(super) fn begin() -> io::Result<(Runtime, Signals)> {
+pub(super) fn begin(is_node: bool) -> io::Result<(Runtime, Signals)> {
     proxy::raise_descriptor_limit();
     // If the host can make no thread, this fails with an error; tokio would panic later.
     std::thread::Builder::new().spawn(|| {})?.join().map_err(|_| io::ErrorKind::Other)?;
@@ -82,7 +88,7 @@ pub(super) fn begin() -> io::Result<(Runtime, Signals)> {
         .build()?;
     let signals = {
         let _inside = runtime.enter();
-        Signals::listen()?
+        Signals::listen(is_node)?
     };
     for _ in 0..THREADS {
         drop(runtime.spawn_blocking(|| nix::poll::poll(&mut [], BUSY_MS)));
