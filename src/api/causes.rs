@@ -6,7 +6,7 @@ use crate::core::status::{Condition, Name, Severity};
 /// Causes come before their consequences. A condition that is not listed is always reported on its
 /// own.
 const CAUSES: &[(Name, &[Name])] = &[
-    (Name::VoteLent, &[Name::NobodyServes, Name::VoterSilent, Name::NoMajority]),
+    (Name::VoteLent, &[Name::NobodyServes, Name::InDoubt, Name::VoterSilent, Name::NoMajority]),
     (Name::DecidesAlone, &[Name::VoterSilent, Name::PeerUnreachable]),
     (Name::SelfFencing, &[Name::AddressStuck, Name::ProxyStuck]),
     (
@@ -30,7 +30,10 @@ const CAUSES: &[(Name, &[Name])] = &[
         &[Name::VoterSilent, Name::NoMajority, Name::Unsettled, Name::ReloadWaits],
     ),
     (Name::VoterRefused, &[Name::NoMajority, Name::Unsettled, Name::ReloadWaits]),
-    (Name::VotersUnknown, &[Name::NobodyServes, Name::ReloadWaits, Name::ConfigurationDiffers]),
+    (
+        Name::VotersUnknown,
+        &[Name::NobodyServes, Name::InDoubt, Name::ReloadWaits, Name::ConfigurationDiffers],
+    ),
     (Name::Twin, &[Name::DuplicateNode]),
     (Name::FileNotTaken, &[Name::ConfigurationDiffers, Name::FileNotLoaded]),
     (
@@ -68,6 +71,7 @@ const CAUSES: &[(Name, &[Name])] = &[
     (Name::FailedOften, &[Name::KeptTogether]),
     (Name::Unfit, &[Name::FailedOften, Name::KeptTogether]),
     (Name::ForeignRouter, &[Name::Rival, Name::AddressListDiffers, Name::IntervalDiffers]),
+    (Name::NobodyServes, &[Name::InDoubt]),
 ];
 
 /// The consequences of a host without a working interface.

@@ -19,12 +19,16 @@ impl View<'_> {
         let groups = FilePlace::all()
             .zip(self.host.order())
             .filter_map(|(place, id)| Some((place, self.host.groups().get(id)?)));
-        let unserved = groups.filter_map(|(place, group)| {
-            let since = self.unserved_since(now, place, group)?;
+        let (mut unserved, mut in_doubt) = (Vec::new(), Vec::<Condition>::new());
+        for (place, group) in groups {
+            let Some(since) = self.unserved_since(now, place, group) else { continue };
             let why = self.why_unserved(now, place, group);
-            Some(Condition::new(since, why.of(&group.config.name, now)))
-        });
-        unserved.collect()
+            let node = why.node_in_doubt().map(|words| Condition::new(since, words));
+            in_doubt.extend(node.filter(|new| in_doubt.iter().all(|c| c.about != new.about)));
+            unserved.push(Condition::new(since, why.of(&group.config.name, now)));
+        }
+        unserved.extend(in_doubt);
+        unserved
     }
 
     /// Since when no host serves a group, as far as known here. `None` if an operator's decision is

@@ -153,6 +153,8 @@ names! {
     GateMissing = "gate-missing",
     GateReady = "gate-ready",
     ClockDiffers = "clock-differs",
+    // No longer raised, but older hosts and stored events have it.
+    ClockWrong = "clock-wrong",
     Twin = "twin",
     FileRefused = "file-refused",
     Leaving = "leaving",
@@ -179,6 +181,7 @@ names! {
     FenceUnfinished = "fence-unfinished",
     FenceFoundOff = "fence-found-off",
     FenceReset = "fence-reset",
+    InDoubt = "in-doubt",
     DeviceFailed = "device-failed",
     DeviceAnswers = "device-answers",
     // The watchdog

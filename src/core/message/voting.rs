@@ -431,6 +431,16 @@ pub(crate) enum Unserved<'a> {
 }
 
 impl Unserved<'_> {
+    /// The node that blocks the group, if nothing is under way to fence it.
+    pub(crate) fn node_in_doubt(&self) -> Option<Words> {
+        let Self::Blocked { node, fencing: None | Some(Phase::Idle), .. } = self else {
+            return None;
+        };
+        let what = format!("{node} is unreachable and may still serve, and is not being fenced");
+        let effect = "No other host may take over";
+        Some(error(Name::InDoubt, what, effect, confirm_off(node)).about(node.as_str()))
+    }
+
     pub(crate) fn of(self, group: &str, now: Instant) -> Words {
         let seconds = |at: &Instant| at.since(now).as_secs() + 1;
         let (why, step) = match self {
