@@ -6,7 +6,7 @@
 
 pub(crate) mod checks;
 mod fence;
-mod files;
+pub(crate) mod files;
 mod lease;
 mod properties;
 mod values;

@@ -18,7 +18,7 @@ fn read(path: impl AsRef<Path>) -> String {
 
 /// Whether the file has this content. With `VIPD_BLESS` set, writes the content to the file
 /// instead.
-fn is_file(path: impl AsRef<Path>, content: &str) -> bool {
+pub(crate) fn is_file(path: impl AsRef<Path>, content: &str) -> bool {
     let path = root().join(path);
     if std::env::var_os("VIPD_BLESS").is_some() {
         fs::write(&path, content).expect("the checkout is writable");

@@ -9,11 +9,13 @@ use jiff::Timestamp;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use vipd::api::access::Access;
+use vipd::api::files::FileState;
 use vipd::api::server::Server;
 use vipd::api::{
-    Backend, Connections, DecisionReport, DecisionRequest, FenceOrder, HookReport, MoveReport,
-    ReloadError, ReloadReport, Unavailable,
+    ApplyReport, ApplyRequest, Backend, Connections, DecisionReport, DecisionRequest, FenceOrder,
+    FileOfHost, HookReport, Invitation, MoveReport, ReloadError, ReloadReport, Unavailable,
 };
+use vipd::config::edit::Edit;
 use vipd::core::decisions::Topic;
 use vipd::core::status::{
     AddressState, AddressStatus, Condition, GroupStatus, HookCall, Note, Role, Severity, Status,
@@ -111,9 +113,25 @@ impl Backend for Fake {
         self.reload.lock().unwrap().clone()
     }
 
+    async fn files(&self) -> Result<Vec<FileOfHost>, ReloadError> {
+        Ok(vec![file_of("hap1", FileState::Same), file_of("hap2", FileState::Differs)])
+    }
+
+    async fn apply(&self, _: ApplyRequest, _file: String) -> Result<ApplyReport, ReloadError> {
+        Ok(ApplyReport { hosts: vec![file_of("hap1", FileState::Takes)], ..ApplyReport::default() })
+    }
+
+    async fn invite(&self, edit: Edit, _by: Option<String>) -> Result<Invitation, ReloadError> {
+        Ok(Invitation { name: edit.name().into(), token: "a-token".into(), costs: Vec::new() })
+    }
+
     fn events(&self) -> &EventLog {
         &self.events
     }
+}
+
+fn file_of(name: &str, state: FileState) -> FileOfHost {
+    FileOfHost { name: name.into(), state, details: Vec::new(), text: Some(String::new()) }
 }
 
 pub(crate) struct Daemon {
