@@ -16,6 +16,7 @@ mod gate;
 mod gate_object;
 mod hooks;
 mod import;
+mod interfaces;
 mod io_dumps;
 mod io_netlink;
 mod io_peer;

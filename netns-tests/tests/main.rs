@@ -28,6 +28,7 @@ mod history;
 mod hooks;
 mod hostile;
 mod import;
+mod in_doubt;
 mod keepalived;
 mod kernels;
 mod lab;
