@@ -308,7 +308,11 @@ impl ClientProbe {
         let (Some(probe), Some(group)) = (self.groups.get_mut(&id), host.groups().get(&id)) else {
             return;
         };
-        let holder = host.active_node(now, group).filter(|holder| holder != host.name());
+        // A holder with another file may not have the addresses of this one.
+        let other_list = group.anomalies.list.recent(now);
+        let adverts = 4 * group.config.interval.duration();
+        let differs = other_list.is_some_and(|seen| now <= seen.last + adverts);
+        let holder = host.active_node(now, group).filter(|name| name != host.name() && !differs);
         let (hash, lookout) = (holder.as_deref().map(name_hash), &mut probe.lookout);
         let is_round = probe.round_at.take_if(|at| now >= *at).is_some() | lookout.set_holder(hash);
         if let Some(hash) = hash.filter(|_| is_round) {
