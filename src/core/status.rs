@@ -81,6 +81,7 @@ fn silent_version() -> Option<String> {
 
 /// The build of vipd on another host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BuildStatus {
     /// The node or witness.
     pub host: String,
