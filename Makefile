@@ -44,7 +44,7 @@ guide = $(CURDIR)/target/doc/vipd_core/core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-netns test-slow storm-lab model storm pictures bench fuzz rustdoc doc lint install deb rpm rpmbuild tar clean
+.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-netns test-slow storm-lab sim model storm pictures bench fuzz rustdoc doc lint install deb rpm rpmbuild tar clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -99,18 +99,25 @@ test-unit: cargo
 test-netns: root cargo deps
 	@CARGO="$(CARGO)" scripts/netns.sh $(TESTS)
 
-test-slow: root cargo ## run all other tests: those that take minutes, more seeds, and the fuzzers (root)
+test-slow: root cargo ## run all other tests: those that take minutes, a short storm, and the fuzzers (root)
 	@scripts/deps.sh $(SLOW_PACKAGES)
+	@CARGO="$(CARGO)" scripts/old-package.sh 8abf4a6 >/dev/null
 	@CARGO="$(CARGO)" scripts/netns.sh --slow
-	@VIPD_SEEDS=500 VIPD_STORM=10000 $(CARGO) test --locked --test sim -- --include-ignored
-	@fuzz/run.sh 20
+	@VIPD_STORM=5000 $(CARGO) test --locked --test sim -- --ignored
+	@fuzz/run.sh 15
+
+# Unlike the programs, these searches spend all their time in the core.
+FAST = --release --config profile.release.opt-level=3
+
+sim: cargo ## run the simulator with many more seeds than `cargo test` does
+	@VIPD_SEEDS=5000 $(CARGO) test --locked $(FAST) --package vipd-core --test sim
 
 model: cargo ## search the model of the lease further than `cargo test` does, and print a table
-	@VIPD_MODEL=long $(CARGO) test --locked --release --package vipd-core --test model -- \
+	@VIPD_MODEL=long $(CARGO) test --locked $(FAST) --package vipd-core --test model -- \
 	    --nocapture --test-threads=1
 
 storm: cargo ## simulate STORM=1000000 random schedules of groups with a lease
-	@VIPD_STORM=$(STORM) $(CARGO) test --locked --release --package vipd-core --test sim -- \
+	@VIPD_STORM=$(STORM) $(CARGO) test --locked $(FAST) --package vipd-core --test sim -- \
 	    --ignored --exact --nocapture lease::storm::storm
 
 pictures: root cargo deps ## make the pictures of the documents again, with a browser (root)
@@ -141,7 +148,7 @@ doc: rustdoc ## document the code, and open the guide to the core
 
 lint: cargo ## check formatting, clippy, rustdoc and shellcheck; warnings are errors
 	@command -v shellcheck >/dev/null || scripts/deps.sh shellcheck
-	@shellcheck scripts/*.sh .ci/run fuzz/run.sh
+	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh packaging/move-members packaging/post* packaging/prerm
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
@@ -189,6 +196,7 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	sed -E -i -f scripts/installed-links.sed $(docdir)/*.md
 	install -Dm644 conf/vipd.schema.json $(DESTDIR)$(PREFIX)/share/vipd/vipd.schema.json
 	$(BUILD)/vipctl schema output >$(DESTDIR)$(PREFIX)/share/vipd/output.schema.json
+	$(BUILD)/vipctl schema status >$(DESTDIR)$(PREFIX)/share/vipd/status.schema.json
 	install -d $(confdir)
 
 deb: portable ## make a Debian package of the release build, in target/

@@ -38,10 +38,11 @@ printf '# pxname,svname,status,check_status,type,\nb,s,UP 1/2,"* L4OK",2,\n' >"$
 
 for source in fuzz_targets/*.rs; do
     target=$(basename "$source" .rs)
-    # This target needs at least a minute, so it runs only with `make fuzz`.
-    if [ "$target" = core ] && [ "$seconds" -lt 60 ]; then continue; fi
+    time=$seconds
+    # This target needs at least a minute.
+    if [ "$target" = core ] && [ "$time" -lt 60 ]; then time=60; fi
     mkdir -p "corpus/$target" "artifacts/$target"
-    echo "== $target, ${seconds} s"
-    "target/$host/release/$target" -max_total_time="$seconds" -timeout=5 -max_len=8192 \
+    echo "== $target, $time s"
+    "target/$host/release/$target" -max_total_time="$time" -timeout=5 -max_len=8192 \
         -print_final_stats=1 -artifact_prefix="artifacts/$target/" "corpus/$target" "$seeds"
 done

@@ -61,7 +61,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// The seeds of a test. `SIM_SEED` selects one, and `SIM_COUNT` the number of seeds. Without them,
-/// `make test-slow` (which sets `VIPD_SEEDS`) runs all `count` seeds, and other runs an eighth.
+/// `make sim` (which sets `VIPD_SEEDS`) runs all `count` seeds, and other runs an eighth.
 fn seeds(count: u64) -> std::ops::Range<u64> {
     let everyday = if number("VIPD_SEEDS").is_some() { count } else { count.div_ceil(8) };
     let count = number("SIM_COUNT").unwrap_or(everyday);
