@@ -204,6 +204,9 @@ fn install(machine: &Machine, release: &Release) {
     machine.sh("apt-get install --yes --allow-downgrades --no-install-recommends /root/vipd.deb");
     let version = machine.sh("dpkg-query --show --showformat '${Version}' vipd");
     assert_eq!(version, release.version);
+    let orphans =
+        "systemctl list-units --no-legend --state=active 'vipd*' | grep not-found || true";
+    assert_eq!(machine.sh(orphans), "", "units that run without their files");
 }
 
 /// Fails unless every request so far gets its answer.
