@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use netns_tests::cluster::printed;
-use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
-use netns_tests::{Result, wait_until};
+use netns_tests::three_nodes::{BUSY_LEASE, GROUP, Kind, ThreeNodes};
+use netns_tests::{Result, pause, wait_until};
 use serde_json::Value;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -82,12 +82,13 @@ fn a_holder_that_dies_at_once_is_in_the_history() -> Result {
     cluster.power_loss(first)?;
     let second = cluster.wait_holder_but(Some(first), 5 * SECOND)?;
     let (rest, name) = (3 - first - second, cluster.hosts[second].name().to_owned());
-    // The voters learn with its first renewal that it has won.
-    wait_until("the first renewal", 5 * SECOND, || {
-        Ok(cluster.vipd(rest).status()?["groups"][0]["active"] == name)
+    wait_until("the report of the new holder", 5 * SECOND, || {
+        Ok(cluster.vipd(rest).status()?["groups"][0]["lease"]["holder"] == name)
     })?;
     // It has no time to find out the cause of its own takeover.
     cluster.power_loss(second)?;
+    // Like any real boot, this takes longer than the second after which a gap counts as an outage.
+    pause(BUSY_LEASE + SECOND);
     cluster.power_on(first)?;
     let last = cluster.wait_holder_but(Some(second), 20 * SECOND)?;
     wait_cause(&mut cluster, &[rest], last, "host-silent")?;

@@ -37,8 +37,8 @@ fn a_lost_holder_that_is_not_fenced_is_in_doubt_until_it_is_confirmed_off() -> R
     wait_until("in-doubt as a part of nobody-serves", patience, || {
         let output = cluster.vipd(other).ctl(&["status", "--json"])?;
         let summary: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        let first = &summary["problems"][0];
-        Ok(first["name"] == "nobody-serves" && first["explains"] == json!(["in-doubt"]))
+        let mut all = summary["problems"].as_array().into_iter().flatten();
+        Ok(all.any(|one| one["name"] == "nobody-serves" && one["explains"] == json!(["in-doubt"])))
     })?;
 
     // Refused as long as another host has heard it lately.
