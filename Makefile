@@ -28,7 +28,7 @@ DEMO_PACKAGES = iproute2 nftables haproxy
 BENCH_PACKAGES = $(DEMO_PACKAGES) keepalived
 STACK_PACKAGES = $(BENCH_PACKAGES) systemd-container debootstrap dbus procps postgresql-15
 TEST_PACKAGES = $(STACK_PACKAGES) frr tshark iputils-ping polkitd clang llvm fence-agents openipmi ipmitool \
-    python3-venv openssl qemu-system-x86 busybox-static cpio kmod pgbouncer patroni python3-pysyncobj \
+    python3-venv openssl qemu-system-x86 busybox-static cpio kmod e2fsprogs pgbouncer patroni python3-pysyncobj \
     prometheus chromium fonts-dejavu-core
 SLOW_PACKAGES = $(TEST_PACKAGES) lintian rpm g++
 

@@ -73,7 +73,10 @@ fn events(machine: &mut Machine) -> Result<Vec<(String, String)>> {
 
 fn assert_event(machine: &mut Machine, kind: &str, words: &str) -> Result {
     let all = events(machine)?;
-    assert!(all.iter().any(|(k, text)| k == kind && text.contains(words)), "{kind}: {all:?}");
+    if !all.iter().any(|(k, text)| k == kind && text.contains(words)) {
+        let log = machine.try_run("cat /run/log; ls -li /state/vipd; dmesg | tail")?.1;
+        panic!("no event {kind} about {words:?}: {all:?}\n{log}");
+    }
     Ok(())
 }
 

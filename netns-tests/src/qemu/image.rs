@@ -27,7 +27,7 @@ const MODULES: [&str; 12] = [
     "dummy",
     "virtio_pci",
     "virtio_blk",
-    "minix",
+    "ext4",
     "sch_ingress",
     "cls_bpf",
     "veth",
@@ -86,7 +86,7 @@ mount -t tmpfs cgroup /sys/fs/cgroup
 mkdir /sys/fs/cgroup/freezer
 mount -t cgroup -o freezer cgroup /sys/fs/cgroup/freezer
 while read -r module parameters; do insmod /modules/$module $parameters; done </modules/list
-mount -t minix /dev/vda /state
+mount -t ext4 /dev/vda /state
 hostname hap1
 ip link set lo up
 ip link add eth0 type dummy
@@ -198,12 +198,12 @@ fn only(dir: &Path) -> Result<String> {
     Ok(first.file_name().to_string_lossy().into_owned())
 }
 
-/// An empty disk.
+/// An empty disk. Its file system has a journal, because tests reset the machine.
 pub(super) fn disk(dir: &Path) -> Result<PathBuf> {
     let path = dir.join("state.img");
     let file = File::create(&path).map_err(Error::io("make a disk"))?;
-    file.set_len(1 << 20).map_err(Error::io("make a disk"))?;
-    run::stdout(&["mkfs.minix", &path.display().to_string()])?;
+    file.set_len(8 << 20).map_err(Error::io("make a disk"))?;
+    run::stdout(&["mkfs.ext4", "-q", &path.display().to_string()])?;
     Ok(path)
 }
 
