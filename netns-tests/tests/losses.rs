@@ -92,13 +92,16 @@ impl Cluster {
     }
 
     fn wait_voters(&self, count: usize) -> Result {
-        let holder = self.vipd(self.holder()?);
-        let agreed = wait_until(&format!("{count} voters"), LIMIT, || {
-            let without = holder.status()?["voting"]["without-vote"].as_array().map(Vec::len);
-            Ok(without == Some(self.hosts.len() - count))
-        });
-        // While the client sees this holder for a second, the change is completed.
-        agreed.and_then(|_| self.holder()).map(drop)
+        let has_changed = |n: &usize| {
+            let voting = self.vipd(*n).status().unwrap_or_default()["voting"].take();
+            let length = |key: &str| voting[key].as_array().map(Vec::len);
+            // During a change, the new voters are listed already, but the old majority is needed, too.
+            length("without-vote") == Some(self.hosts.len() - count)
+                && length("majorities") == Some(1)
+        };
+        let running = self.running();
+        wait_until(&format!("{count} voters"), LIMIT, || Ok(running.iter().all(has_changed)))?;
+        self.holder().map(drop)
     }
 
     fn crash(&mut self, n: usize) -> Result {
