@@ -24,7 +24,7 @@ use netns_tests::stats::Summary;
 use netns_tests::three_nodes::{BUSY_LEASE, Daemon, ECHO, GROUP, Kind, ThreeNodes, VIP};
 use netns_tests::usage::cpu_percent;
 use netns_tests::{
-    Capture, Error, Frame, Host, Probe, Proc, Result, Stamp, paint, pause, wait_until,
+    Capture, Error, Frame, Gap, Host, Probe, Proc, Result, Stamp, paint, pause, wait_until,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -240,7 +240,10 @@ fn run(kind: Kind, fault: Fault, ip: IpAddr) -> Result<Seen> {
     let new = stack.cluster.wait_holder_but(Some(holder), 10 * SECOND)?;
     // This long is enough to see whether they are reset.
     let _ = wait_all_ended(&sessions, WATCHED);
-    let gap = probe.timeline().outage_after(at);
+    // The longest gap may be another one: a move takes less time than a pause of a busy machine.
+    let (gaps, successor) = (probe.timeline().gaps(), stack.cluster.hosts[new].name());
+    let is_move = |gap: &Gap| gap.to >= at && gap.after.as_deref() == Some(successor);
+    let gap = gaps.into_iter().find(is_move).expect("the new holder answers");
     let hung = |s: &Session| (s.activity, s.end().map(|end| end.at.since(at)));
     let seen = Seen {
         what: format!("{name}, {what}{family}"),
