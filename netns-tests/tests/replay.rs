@@ -35,6 +35,11 @@ fn the_replay_of_a_trace_has_the_same_result() -> Result {
         all.iter().position(|v| v.role(GROUP).is_ok_and(|role| role == "active"))
     };
     wait_until("a holder", 5 * SECOND, || Ok(holder(&[&one, &two, &three]).is_some()))?;
+    // Only a holder has adverts in its trace.
+    wait_until("the address on hap1", 5 * SECOND, || {
+        one.ctl(&["move", GROUP, "hap1"])?;
+        Ok(holder(&[&one]).is_some())
+    })?;
     // Another host fails, the configuration changes, and a cable is unplugged.
     hosts[2].power_loss()?;
     pause(SECOND);
