@@ -16,8 +16,9 @@ CARGO=${CARGO:-cargo}
 
 # Beginnings of names. ALONE: tests that measure time or load. FIRST: the longest of the others.
 ALONE="connections::many_clients scale:: storm:: service_lease:: partition::clients package:: stack:: watchdog::
-    hostile::a_flood hostile::a_few hostile::the_answers hostile::broken_adverts
-    blind_spots_host::a_killed_proxy lease::a_killed_vipd_can_keep"
+    hostile::a_flood hostile::a_few hostile::the_answers
+    blind_spots_host::a_killed_proxy lease::a_killed_vipd_can_keep drill:: wire::every_packet
+    wire::priority_0 restored_address::a_deleted_address_is_back_within blind_spots::the_address_leaves_a_hung"
 FIRST="kernels:: documents:: two_nodes:: fence_agents::redfish"
 # Only other tests, or this script, start a test with this in its name.
 HELPER=::helper_
@@ -46,8 +47,10 @@ if [ "${1:-}" = --one ]; then
     # Linux shares the processors among sessions first, and systemd starts each service in a new one.
     # So a test gets a session, too. Otherwise a host that boots starves the proxies of other tests.
     # It also gets its own list of network namespaces: ip complains about half-made ones of others.
+    # Ctrl-C does not reach that session, so the test is told when this script ends.
     # shellcheck disable=SC2016 # for the inner shell
-    if (cd netns-tests && VIPD_LAB_LOGS=1 setsid --wait unshare --mount --propagation private \
+    if (cd netns-tests && VIPD_LAB_LOGS=1 exec setpriv --pdeathsig TERM setsid --wait \
+        unshare --mount --propagation private \
         sh -c 'mkdir -p /run/netns && mount -t tmpfs netns /run/netns && exec "$@"' sh \
         timeout -k 10 "$4" "$3" --include-ignored --exact "$5" --nocapture) >"$2/$5.log" 2>&1; then
         result=ok
