@@ -10,7 +10,7 @@ use crate::clock::{Stamp, wait_until};
 use crate::frame::Frame;
 use crate::host::Host;
 use crate::packet_socket::{PacketSocket, Receives};
-use crate::worker::Worker;
+use crate::worker::{CLIENT_PRIORITY, Worker};
 use crate::{Error, Result, run};
 
 /// The frames seen on an interface since the capture was started, with the time stamps of the
@@ -32,7 +32,7 @@ impl Capture {
         let socket = PacketSocket::open(host.namespace(), nic, Receives::All)?;
         let frames = Arc::<Mutex<Vec<Frame>>>::default();
         let kept = Arc::clone(&frames);
-        let worker = Worker::start("capture", move |stop| {
+        let worker = Worker::start_realtime("capture", CLIENT_PRIORITY, move |stop| {
             let mut buffer = vec![0; 1 << 16];
             while stop.wait([&socket].map(std::os::fd::AsFd::as_fd), None).is_some() {
                 while let Some(frame) = socket.receive(&mut buffer) {

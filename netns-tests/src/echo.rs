@@ -12,14 +12,12 @@ use nix::sys::socket::{
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::netns::run_in;
-use crate::worker::{Stop, Worker};
+use crate::worker::{CLIENT_PRIORITY, Stop, Worker};
 use crate::{Error, Result};
 
 /// Room for the requests of some seconds. Otherwise a busy machine loses requests, and that would
 /// count as an outage of vipd.
 const BUFFER: usize = 8 << 20;
-/// Real-time priority: below the daemons and the client, and above all other programs.
-const PRIORITY: i32 = 39;
 
 /// Answers each datagram with its first 16 bytes and the host's name.
 #[derive(Debug)]
@@ -31,9 +29,7 @@ impl Echo {
     pub(crate) fn start(namespace: &str, name: &str, port: u16) -> Result<Self> {
         let (v4, v6) = run_in(namespace, || Ok((socket_v4(port)?, socket_v6(port)?)))?;
         let name = name.to_owned();
-        let worker = Worker::start("echo", move |stop| {
-            // Without this right, a late answer can look like a lost one.
-            let _ = vipd::io::realtime::enter(PRIORITY);
+        let worker = Worker::start_realtime("echo", CLIENT_PRIORITY - 1, move |stop| {
             serve(&stop, &v4, &v6, &name);
         })?;
         Ok(Self { _worker: worker })

@@ -17,11 +17,8 @@ use crate::clock::{Stamp, wait_until};
 use crate::host::Host;
 use crate::netns::run_in;
 use crate::timeline::{Answer, Timeline};
-use crate::worker::{Stop, Worker};
+use crate::worker::{CLIENT_PRIORITY, Stop, Worker};
 use crate::{Error, Result};
-
-/// Real-time priority: below the daemons, which are measured, and above all other programs.
-const PRIORITY: i32 = 40;
 
 /// Sends datagrams at a fixed interval; hosts with [`Host::echo`] answer with their name.
 #[derive(Debug)]
@@ -45,9 +42,7 @@ impl Probe {
         let socket = run_in(client.namespace(), || socket(target))?;
         let seen = Arc::<Seen>::default();
         let kept = Arc::clone(&seen);
-        let worker = Worker::start("probe", move |stop| {
-            // Without this right, a pause of the client can look like an outage.
-            let _ = vipd::io::realtime::enter(PRIORITY);
+        let worker = Worker::start_realtime("probe", CLIENT_PRIORITY, move |stop| {
             ask(&stop, &socket, target, every, &kept);
         })?;
         Ok(Self { from, seen, _worker: worker })

@@ -17,7 +17,7 @@ use crate::frame::Frame;
 use crate::host::Host;
 use crate::netns::run_in;
 use crate::packet_socket::{PacketSocket, Receives};
-use crate::worker::{Stop, Worker};
+use crate::worker::{CLIENT_PRIORITY, Stop, Worker};
 use crate::{Error, Result};
 
 mod report;
@@ -30,8 +30,6 @@ const NOTICEABLE: Duration = Duration::from_millis(50);
 const ARP_EVERY: u32 = 16;
 /// Port for the answers. It is bound, so that the client does not refuse them.
 const PORT: u16 = 40_007;
-/// Real-time priority: below the daemons, which are measured, and above all other programs.
-const PRIORITY: i32 = 40;
 /// Beginning of the hardware address that ARP answers go to; the number of the round follows.
 const ANSWERS_TO: [u8; 2] = [0x02, 0xce];
 /// Sender of the ARP requests: a hardware address that no host has.
@@ -87,9 +85,7 @@ impl ServiceMonitor {
         let socket = PacketSocket::open(client.namespace(), "eth0", Receives::Others)?;
         let log = Arc::<Mutex<Log>>::default();
         let kept = Arc::clone(&log);
-        let worker = Worker::start("monitor", move |stop| {
-            // Without this right the results are less precise, but still correct.
-            let _ = vipd::io::realtime::enter(PRIORITY);
+        let worker = Worker::start_realtime("monitor", CLIENT_PRIORITY, move |stop| {
             ask(&stop, &socket, &requests, every, &kept);
         })?;
         let names = hosts.iter().map(|host| host.name().to_owned()).collect();
@@ -143,7 +139,7 @@ impl ServiceMonitor {
     /// If not. The message says whether two hosts served at once.
     #[track_caller]
     pub fn assert_undisturbed(&self, what: &str, holder: &str, from: Stamp) {
-        let until = Stamp::now();
+        let until = Stamp::now().max(from);
         // A host answers in order. If no later answer comes, the assertions say what is missing.
         let _ = wait_until("a later answer", Duration::from_secs(5), || {
             Ok(self.report(until).availability() > 0.0)

@@ -32,7 +32,8 @@ pub struct AddressEvent {
     pub mark: u8,
 }
 
-/// The real-time priority at which the kernel's messages are read.
+/// The real-time priority at which the kernel's messages are read: above the daemons, or the time
+/// stamps are late.
 const PRIORITY: i32 = 90;
 
 /// Records the addresses of hosts.
@@ -64,10 +65,7 @@ impl Watch {
             });
         }
         let events = Arc::clone(&self.events);
-        let worker = Worker::start("watch", move |stop| {
-            // This thread must run before the real-time daemons, or its time stamps are late.
-            // Without this right they are.
-            let _ = vipd::io::realtime::enter(PRIORITY);
+        let worker = Worker::start_realtime("watch", PRIORITY, move |stop| {
             let mut buffer = vec![0; 1 << 16];
             while stop.wait([socket.as_fd()], None).is_some() {
                 while let Ok(n) = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) {

@@ -10,6 +10,10 @@ use nix::sys::time::TimeSpec;
 
 use crate::{Error, Result};
 
+/// The real-time priority of clients: below the daemons, which are measured, and above
+/// all other programs.
+pub(crate) const CLIENT_PRIORITY: i32 = 40;
+
 /// The handle of the owner: dropping it ends the thread and waits for it.
 #[derive(Debug)]
 pub(crate) struct Worker {
@@ -28,6 +32,19 @@ impl Worker {
             .spawn(move || f(Stop(reader)))
             .map_err(Error::io("start a thread"))?;
         Ok(Self { alive: Some(writer), thread: Some(thread) })
+    }
+
+    /// The same at a real-time priority, so that a busy machine does not delay what the thread
+    /// measures. Without the right to that priority, the results are less precise.
+    pub(crate) fn start_realtime(
+        name: &str,
+        priority: i32,
+        f: impl FnOnce(Stop) + Send + 'static,
+    ) -> Result<Self> {
+        Self::start(name, move |stop| {
+            let _ = vipd::io::realtime::enter(priority);
+            f(stop);
+        })
     }
 }
 
