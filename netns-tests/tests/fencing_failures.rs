@@ -14,7 +14,7 @@ use netns_tests::peer::bmc::Fault;
 use netns_tests::three_nodes::GROUP;
 use netns_tests::{Host, Result, Stamp, pause, wait_until};
 
-use crate::common::{MS, SECOND};
+use crate::common::SECOND;
 
 /// A proxy that runs only on the holder.
 const PROXY: &str = "[group.proxy]\ncommand = [\"/bin/sleep\", \"100000\"]\nrun = \"active\"\n\
@@ -71,17 +71,14 @@ fn a_host_whose_proxy_cannot_be_stopped_is_fenced_by_the_others() -> Result {
 fn a_killed_fencing_node_leaves_no_agent_and_the_power_is_switched_once() -> Result {
     let (mut rig, holder, monitor) =
         FencedCluster::started("killed", 3, "lease+fence", "attempts = 1", "")?;
-    rig.fault(Fault::Slow(1200 * MS));
+    rig.fault(Fault::Slow(3 * SECOND));
     let others = rig.others(holder);
     let cut = rig.cluster.hosts[holder].cut()?;
     let started = rig.wait_event(&others, "fence-started", 10 * SECOND)?;
     let fencer = rig.number(&started.node);
     let host = rig.cluster.hosts[fencer].clone();
-    wait_until("an agent that waits for the power", 5 * SECOND, || {
-        Ok(agents(&host).iter().any(|line| line.contains("ipmilan")))
-    })?;
-    // The controller has the order, and the power is still on.
-    pause(300 * MS);
+    rig.bmcs[holder].wait_order(false)?;
+    assert!(agents(&host).iter().any(|line| line.contains("ipmilan")), "it waits for the power");
     assert_eq!(rig.power_history(holder), []);
     rig.vipd(fencer).process.kill()?;
     rig.vipd(fencer).process.wait(5 * SECOND)?;
@@ -132,9 +129,7 @@ fn a_restarted_node_switches_on_the_host_that_it_had_fenced() -> Result {
     let (from, others) = (rig.cluster.hosts[holder].cut()?, rig.others(holder));
     let done = rig.wait_event(&others, "fence-done", 10 * SECOND)?;
     let fencer = rig.number(&done.node);
-    let host = rig.cluster.hosts[fencer].clone();
-    wait_until("an agent that waits for the power", 5 * SECOND, || Ok(!agents(&host).is_empty()))?;
-    pause(500 * MS);
+    rig.bmcs[holder].wait_order(true)?;
     rig.vipd(fencer).process.kill()?;
     rig.vipd(fencer).process.wait(5 * SECOND)?;
     rig.fault(Fault::None);

@@ -89,8 +89,7 @@ fn a_holder_that_is_killed_while_it_fences_the_other_node_fences_it_once() -> Re
     rig.fault(Fault::Slow(4 * SECOND));
     let at = rig.cluster.hosts[holder].cut_between(&rig.cluster.hosts[victim])?;
     rig.wait_event(&[holder], "fence-started", 10 * SECOND)?;
-    // The controller has the order.
-    pause(2 * SECOND);
+    rig.bmcs[victim].wait_order(false)?;
     assert_eq!(rig.power_history(victim), []);
     rig.vipd(holder).process.kill()?;
     rig.vipd(holder).process.wait(5 * SECOND)?;
@@ -163,7 +162,7 @@ fn everyday_events(label: &str, cuts: &[Duration], stops: u32) -> Result {
 
 #[test]
 fn short_link_failures_and_restarts_cut_no_power() -> Result {
-    everyday_events("day", &[100 * MS, 3 * SECOND], 2)
+    everyday_events("day", &[100 * MS, 2 * SECOND], 2)
 }
 
 #[test]

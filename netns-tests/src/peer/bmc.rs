@@ -108,6 +108,13 @@ impl Bmc {
         switch.ordered = None;
     }
 
+    /// Waits until the controller was ordered to switch the power `on`, or off. Only the last order
+    /// since [`Bmc::set`] counts.
+    pub fn wait_order(&self, on: bool) -> Result<Stamp> {
+        let what = format!("the order to switch {}", if on { "on" } else { "off" });
+        wait_until(&what, Duration::from_secs(10), || Ok(self.switch().ordered == Some(on)))
+    }
+
     /// When the power of the host was really switched, and whether to on.
     pub fn history(&self) -> Vec<(Stamp, bool)> {
         self.switch().history.clone()
