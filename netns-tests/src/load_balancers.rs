@@ -35,6 +35,9 @@ pub struct LoadBalancers {
     pub database: Vec<Proc>,
     /// The host of the database.
     pub db: Host,
+    /// How often an HAProxy that starts from now on checks its server. It waits as long for a
+    /// connection.
+    pub check_interval: Duration,
     setup: DatabaseSetup,
     preempts: bool,
     /// The hosts of the load balancers, and their daemons.
@@ -52,8 +55,15 @@ impl LoadBalancers {
                 vec![postgresql::start_patroni(&db)?, postgresql::start_pooler(&db)?]
             }
         };
-        let mut balancers =
-            Self { proxies: [None, None, None], database, db, setup, preempts: false, cluster };
+        let mut balancers = Self {
+            proxies: [None, None, None],
+            database,
+            db,
+            check_interval: Duration::from_secs(1),
+            setup,
+            preempts: false,
+            cluster,
+        };
         for n in 0..3 {
             balancers.start_proxy(n)?;
         }
@@ -78,12 +88,13 @@ impl LoadBalancers {
                 postgresql::PATRONI
             ),
         };
+        let every = self.check_interval.as_millis();
         let text = format!(
             "global\n    stats socket {} mode 600 level admin\n\
-             defaults\n    mode tcp\n    timeout connect 1s\n    timeout check 1s\n    \
+             defaults\n    mode tcp\n    timeout connect {every}ms\n    timeout check 5s\n    \
              timeout client 30m\n    timeout server 30m\n\
              frontend writes\n    bind :{PORT}\n    default_backend production\n\
-             backend production\n{server} check inter 1s fall 2 rise 1\n",
+             backend production\n{server} check inter {every}ms fall 2 rise 1\n",
             socket.display()
         );
         // The socket of an earlier HAProxy would be taken for the new one.
@@ -114,11 +125,10 @@ impl LoadBalancers {
     /// holds the address and every check has run.
     pub fn start(&mut self, checks: impl Fn(&Host) -> String) -> Result<usize> {
         (0..3).try_for_each(|n| self.start_one(n, &checks))?;
-        let holder = self.cluster.wait_holder(Duration::from_secs(10))?;
         (0..3).try_for_each(|n| self.wait_verdict(n, true))?;
         // Time for the hosts to tell each other the results.
         pause(Duration::from_secs(1));
-        Ok(holder)
+        self.cluster.wait_ready()
     }
 
     /// Starts vipd on host number `n`.

@@ -126,12 +126,32 @@ impl ThreeNodes {
         Ok(())
     }
 
-    /// Makes the hosts, and starts all daemons; one host holds the address.
+    /// Makes the hosts, starts all daemons, and waits until they are ready for a fault.
     pub fn started(label: &str, kind: Kind) -> Result<Self> {
         let mut cluster = Self::new(label, kind)?;
         cluster.start_all(&cluster.config())?;
-        cluster.wait_holder(Duration::from_secs(10))?;
+        cluster.wait_ready()?;
         Ok(cluster)
+    }
+
+    /// Waits until one host holds the address, and each of the others could take over. Returns the
+    /// number of the holder.
+    pub fn wait_ready(&self) -> Result<usize> {
+        let within = Duration::from_secs(10);
+        wait_until("a holder and its backups", within, || {
+            let holder = self.wait_holder(within)?;
+            for (n, daemon) in self.daemons.iter().enumerate() {
+                let Some(Daemon::Vipd(vipd)) = daemon else { continue };
+                let group = vipd.group(GROUP)?;
+                let role = if n == holder { "active" } else { "backup" };
+                let has_votes = self.kind == Kind::Vrrp || group["may-fail"] == 1;
+                if group["role"] != role || !has_votes {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        })?;
+        self.wait_holder(within)
     }
 
     /// The configuration of the daemons.

@@ -45,26 +45,29 @@ fn groups_of_one_sync_move_together_with_a_lease() -> Result {
         );
     cluster.start_all(&config)?;
     let both = [IpAddr::from(VIP), other()];
-    let wait = |cluster: &ThreeNodes, n: usize, what: &str| {
-        let at = Stamp::now();
-        wait_until(what, 5 * SECOND, || Ok(held(&cluster.watch, both, [&name(n), &name(n)])))?;
+    // Each group may be taken by another host at first.
+    let together_on = |cluster: &ThreeNodes, hosts: &[usize], what: &str| {
+        let (at, mut found) = (Stamp::now(), None);
+        wait_until(what, 10 * SECOND, || {
+            found = hosts.iter().find(|n| held(&cluster.watch, both, [&name(**n), &name(**n)]));
+            Ok(found.is_some())
+        })?;
         println!("{what}: both there after {:?}", Stamp::now().since(at));
-        Ok::<_, netns_tests::Error>(())
+        Ok::<_, netns_tests::Error>(*found.expect("waited for"))
     };
-    let first = cluster.wait_holder(10 * SECOND)?;
-    wait(&cluster, first, "started")?;
+    cluster.wait_ready()?;
+    let first = together_on(&cluster, &[0, 1, 2], "started")?;
     let (monitor, from) = (cluster.monitor(Duration::from_millis(1))?, Stamp::now());
     pause(SECOND);
 
     let next = (first + 1) % 3;
     cluster.ctl(first, &["move", "files", &name(next)])?;
-    wait(&cluster, next, "one was moved")?;
+    together_on(&cluster, &[next], "one was moved")?;
     pause(SECOND);
     assert!(held(&cluster.watch, both, [&name(next), &name(next)]), "they stay");
 
     cluster.ctl(next, &["ban", "files", &name(next), "--for", "1h"])?;
-    let after = cluster.wait_holder_but(Some(next), 5 * SECOND)?;
-    wait(&cluster, after, "one was banned")?;
+    let after = together_on(&cluster, &[first, 3 - first - next], "one was banned")?;
     let printed = cluster.ctl(next, &["explain", GROUP])?;
     println!("{printed}");
     assert!(
@@ -76,7 +79,7 @@ fn groups_of_one_sync_move_together_with_a_lease() -> Result {
 
     cluster.power_loss(after)?;
     let last = 3 - next - after;
-    wait(&cluster, last, "their host died")?;
+    together_on(&cluster, &[last], "their host died")?;
     // Addresses are removed some time after the gates are closed, so the answers of the hosts
     // count.
     assert_eq!(monitor.report(from).overlaps(), []);

@@ -28,7 +28,7 @@ fn admin_socket(host: &Host) -> String {
     let socket = haproxy::socket(host);
     format!(
         "[[check]]\nname = \"haproxy\"\nhaproxy = \"{}\"\nbackend = \"production\"\n\
-         interval = \"1s\"\ntimeout = \"300ms\"\nfall = 1\n",
+         interval = \"1s\"\ntimeout = \"1s\"\nfall = 1\n",
         socket.display()
     )
 }
@@ -46,7 +46,7 @@ fn admin_socket_by_default(host: &Host) -> String {
 fn handshake(_: &Host) -> String {
     format!(
         "[[check]]\nname = \"writes\"\npostgresql = \"127.0.0.1:{PORT}\"\n\
-         interval = \"1s\"\ntimeout = \"300ms\"\nfall = 1\n"
+         interval = \"1s\"\ntimeout = \"1s\"\nfall = 1\n"
     )
 }
 
@@ -76,15 +76,15 @@ fn a_hung_proxy_keeps_the_address_with_keepalived() -> Result {
     Ok(())
 }
 
-/// A proxy that does not answer in time has failed.
+/// A proxy that does not answer in time has failed. Returns how long the slowest move took.
 fn address_leaves_hung_proxy(
     label: &str,
     check: fn(&Host) -> String,
-    reason: &str,
-    within: Duration,
-) -> Result {
+    reasons: [&str; 2],
+) -> Result<Duration> {
     let mut balancers = LoadBalancers::new(label, Kind::Lease, DatabaseSetup::Direct)?;
     let mut holder = balancers.start(check)?;
+    let mut longest = Duration::ZERO;
     for turn in 1..=3 {
         // At another moment of the interval each time.
         pause(turn * INTERVAL / 4);
@@ -92,10 +92,10 @@ fn address_leaves_hung_proxy(
         balancers.proxy(holder).freeze()?;
         let (new, took) = balancers.wait_moved(holder, at, 5 * SECOND)?;
         println!("{label}: moved {took:.2?} after the proxy hung");
-        assert!(took < within, "{took:?}");
+        longest = longest.max(took);
         assert!(balancers.serves()?);
         let printed = balancers.explain(holder)?;
-        assert_contains(&printed, &["cannot serve well", reason, "does not answer within 300ms"]);
+        assert_contains(&printed, &["cannot serve well", reasons[0], reasons[1]]);
         assert_contains(&printed, &[&format!("hap{} holds it", new + 1)]);
         let printed = balancers.explain(new)?;
         assert_contains(&printed, &[&format!("hap{} (this node) holds it", new + 1), "passes"]);
@@ -106,28 +106,28 @@ fn address_leaves_hung_proxy(
         holder = balancers.cluster.wait_holder(SECOND)?;
         assert_eq!(holder, new, "nothing moves back by itself");
     }
-    Ok(())
+    Ok(longest)
 }
 
 #[test]
 fn a_check_of_the_admin_socket_notices_a_hung_proxy() -> Result {
-    address_leaves_hung_proxy("hung-socket", admin_socket, "check haproxy fails", 2 * INTERVAL)
+    let reasons = ["check haproxy fails", "does not answer within 1s"];
+    address_leaves_hung_proxy("hung-socket", admin_socket, reasons).map(drop)
 }
 
 /// Two failures in a row, the second soon after the first.
 #[test]
 fn the_address_leaves_a_hung_proxy_within_two_intervals_by_default() -> Result {
-    address_leaves_hung_proxy(
-        "hung-default",
-        admin_socket_by_default,
-        "check haproxy fails",
-        2 * INTERVAL + SLACK,
-    )
+    let reasons = ["check haproxy fails", "does not answer within 300ms"];
+    let took = address_leaves_hung_proxy("hung-default", admin_socket_by_default, reasons)?;
+    assert!(took < 2 * INTERVAL + SLACK, "{took:?}");
+    Ok(())
 }
 
 #[test]
 fn a_check_through_the_proxy_notices_a_hung_proxy() -> Result {
-    address_leaves_hung_proxy("hung-handshake", handshake, "check writes fails", 2 * INTERVAL)
+    let reasons = ["check writes fails", "does not answer within 1s"];
+    address_leaves_hung_proxy("hung-handshake", handshake, reasons).map(drop)
 }
 
 /// The admin sockets are missing while HAProxy serves, so its state is unknown. A host with a known
@@ -202,6 +202,8 @@ fn preferred_host_takes_the_address(label: &str, kind: Kind) -> Result<bool> {
     })?;
     balancers.cluster.kill(0);
     balancers.cluster.hosts[0].cut_between(&balancers.db)?;
+    // The daemon has started before the first check of HAProxy ends.
+    balancers.check_interval = 4 * SECOND;
     balancers.start_proxy(0)?;
     if vipd {
         balancers.start_one(0, admin_socket)?;

@@ -28,7 +28,7 @@ const WATCHED: Duration = Duration::from_secs(6);
 
 /// The interval and the timeout of a check, and the failures that it needs.
 const INTERVAL: Duration = Duration::from_millis(500);
-const TIMEOUT: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_millis(500);
 const FALL: u32 = 2;
 
 /// The database itself answers.
@@ -113,7 +113,7 @@ fn address_time(cluster: &ThreeNodes, n: usize, from: Stamp) -> Result<Stamp> {
 fn handshake(_: &Host) -> String {
     format!(
         "[[check]]\nname = \"writes\"\npostgresql = \"127.0.0.1:{PORT}\"\n\
-         interval = \"500ms\"\ntimeout = \"400ms\"\n"
+         interval = \"500ms\"\ntimeout = \"1s\"\n"
     )
 }
 
@@ -215,7 +215,7 @@ fn only_one_check_script_hangs_on_a_dead_disk_and_it_is_reported() -> Result {
         let run = if n == 0 { script.display().to_string() } else { "/bin/true".to_owned() };
         let check = format!(
             "\n[[check]]\nname = \"disk\"\nrun = [\"{run}\"]\nuser = \"root\"\n\
-             interval = \"200ms\"\ntimeout = \"500ms\"\nfall = 1\n"
+             interval = \"200ms\"\ntimeout = \"1s\"\nfall = 1\n"
         );
         cluster.start_with(n, &format!("{}{check}", cluster.config()))?;
     }

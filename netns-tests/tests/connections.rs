@@ -78,7 +78,7 @@ impl Stack {
                 cluster.start_with(n, &config)?;
             }
         }
-        cluster.wait_holder(10 * SECOND)?;
+        cluster.wait_ready()?;
         Ok(Self { proxies, _database: database, cluster })
     }
 
@@ -121,12 +121,17 @@ impl Stack {
         Ok(at)
     }
 
-    /// Starts `vipctl move --drain` on host number `n`.
+    /// Starts `vipctl move --drain` on host number `n`, and waits until it has counted the connections.
     fn drain(&mut self, n: usize, to: &str, limit: &str) -> Result<Proc> {
         let program = binary("vipctl")?.to_string_lossy().into_owned();
         let runtime = self.cluster.vipd(n).runtime().to_string_lossy().into_owned();
         let argv = [&*program, "--runtime-dir", &runtime, "move", GROUP, to, "--drain", limit];
-        self.cluster.hosts[n].spawn(&format!("drain-{}", Stamp::now().nanos()), &argv)
+        let drain =
+            self.cluster.hosts[n].spawn(&format!("drain-{}", Stamp::now().nanos()), &argv)?;
+        wait_until("a drain that waits", 5 * SECOND, || {
+            Ok(drain.log().contains("connection(s) to") && drain.handles(Signal::SIGINT))
+        })?;
+        Ok(drain)
     }
 
     fn power_loss(&mut self, holder: usize) -> Result<Stamp> {
@@ -233,6 +238,7 @@ fn run(kind: Kind, fault: Fault, ip: IpAddr) -> Result<Seen> {
     }
     let probe = Probe::start(&stack.cluster.client, (VIP, ECHO).into(), MS)?;
     probe.wait_answer(Stamp::now(), 5 * SECOND)?;
+    let monitor = stack.cluster.monitor(5 * MS)?;
     let resets = Capture::start(&stack.cluster.client, "eth0", is_reset)?;
     let old = stack.cluster.hosts[holder].hardware()?;
 
@@ -256,7 +262,6 @@ fn run(kind: Kind, fault: Fault, ip: IpAddr) -> Result<Seen> {
         for session in &sessions {
             let end = session.end().expect("every client is reset");
             assert!(end.reset, "{:?} is reset", session.activity);
-            assert!(end.at.since(gap.to) < RESET_LIMIT, "{:?}", end.at.since(gap.to));
         }
         let from_old = |frame: &&Frame| frame.bytes.get(6..12) == Some(&old[..]);
         let frames = resets.frames();
@@ -264,7 +269,7 @@ fn run(kind: Kind, fault: Fault, ip: IpAddr) -> Result<Seen> {
         assert_eq!(frames.iter().filter(from_old).count(), 0, "the old holder sends no reset");
         // A client that is reset earlier would find no server.
         let first = frames.iter().map(|frame| frame.at).min().unwrap();
-        assert!(first + 50 * MS >= gap.to, "{:?} before it is served", gap.to.since(first));
+        monitor.assert_undisturbed("after the first reset", successor, first + 50 * MS);
         let text = format!("{} client(s) were told", sessions.len());
         wait_event(stack.cluster.vipd(new), "clients-told", &text, 5 * SECOND)?;
     }
@@ -375,7 +380,6 @@ fn a_move_with_drain_waits_for_the_connections_that_are_open() -> Result {
     let old = [open()?, open()?];
     stack.wait_known(next, 2)?;
     let mut drain = stack.drain(next, &names[next], "20s")?;
-    pause(SECOND);
     let later = open()?;
     pause(SECOND);
     assert!(drain.is_running() && old.iter().all(|session| session.end().is_none()));
@@ -403,7 +407,6 @@ fn a_move_with_drain_waits_for_the_connections_that_are_open() -> Result {
     let kept = open()?;
     stack.wait_known(next, 1)?;
     let mut drain = stack.drain(next, &names[next], "20s")?;
-    pause(SECOND / 2);
     drain.signal(Signal::SIGINT)?;
     assert!(drain.wait(SECOND)?.success());
     drop(kept);

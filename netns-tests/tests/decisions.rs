@@ -159,8 +159,8 @@ fn bans_end(label: &str, kind: Kind) -> Result {
     let mut cluster = ThreeNodes::started(label, kind)?;
     let holder = cluster.wait_holder(10 * SECOND)?;
     let next = (holder + 1) % 3;
-    cluster.ctl(holder, &["ban", GROUP, &name(holder), "--for", "8s"])?;
     let at = Stamp::now();
+    cluster.ctl(holder, &["ban", GROUP, &name(holder), "--for", "8s"])?;
     cluster.wait_holder_but(Some(holder), 5 * SECOND)?;
     cluster.vipd(holder).wait_role(GROUP, "init", 5 * SECOND)?;
     wait_known(&mut cluster, &[0, 1, 2], &[])?;
@@ -261,7 +261,7 @@ fn maintenance_stops_everything(label: &str, kind: Kind) -> Result {
     let config = cluster.config()
         + "[group.proxy]\ncommand = [\"/bin/sleep\", \"600\"]\nuser = \"nobody\"\nrun = \"always\"\n";
     cluster.start_all(&config)?;
-    let holder = cluster.wait_holder(10 * SECOND)?;
+    let holder = cluster.wait_ready()?;
     let other = (holder + 1) % 3;
     wait_until("the proxy runs", 5 * SECOND, || cluster.vipd(holder).proxy_runs(GROUP))?;
     cluster.ctl(other, &["maintenance", "on", "--reason", "new switch"])?;
@@ -300,9 +300,7 @@ fn maintenance_stops_everything(label: &str, kind: Kind) -> Result {
         Ok(cluster.vipd(holder).status()?["conditions"].to_string().contains("held-by-nobody"))
     })?;
     cluster.ctl(holder, &["maintenance", "off", GROUP])?;
-    cluster.watch.wait_holders(VIP.into(), &[&name(holder)], 5 * SECOND).or_else(|_| {
-        cluster.watch.wait_holders(VIP.into(), &[&name(3 - holder - next)], 5 * SECOND)
-    })?;
+    cluster.wait_holder(5 * SECOND)?;
     Ok(())
 }
 

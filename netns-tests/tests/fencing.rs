@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use netns_tests::cluster::printed;
+use netns_tests::cluster::{events, printed};
 use netns_tests::fenced_cluster::SHORT_WAITS;
 use netns_tests::three_nodes::{Kind, ThreeNodes};
 use netns_tests::{PowerFault, PowerSwitch, Result, ServiceMonitor, Stamp, pause, wait_until};
@@ -84,7 +84,11 @@ fn a_dead_fence_device_delays_no_takeover_with_a_lease() -> Result {
     monitor.wait_single(SECOND / 2, 5 * SECOND)?;
     let report = monitor.report(from);
     println!("outage {:.1?}", report.longest_outage());
-    assert!(report.longest_outage() < 2 * SECOND);
+    assert_eq!(report.overlaps(), []);
+    for n in bed.others(holder) {
+        let all = events(bed.cluster.vipd(n))?;
+        assert!(all.iter().all(|e| e.kind != "fence-failed"), "the device still hangs: {all:?}");
+    }
     Ok(())
 }
 

@@ -37,10 +37,12 @@ impl Scene {
                  interval = \"200ms\"\ntimeout = \"200ms\"\nrise = 2\nfall = 2\n{effect}\n"
             );
         cluster.start_all(&config)?;
-        cluster.wait_holder(10 * SECOND)?;
-        // By then every host has run its check, and voted for the holder.
+        let mut scene = Self { cluster, database, _backend: backend };
+        (0..3).try_for_each(|n| scene.wait_verdict(n, true))?;
+        // Time for the hosts to tell each other the results.
         pause(SECOND);
-        Ok(Self { cluster, database, _backend: backend })
+        scene.cluster.wait_ready()?;
+        Ok(scene)
     }
 
     /// Whether host number `n` says that the check passes.
@@ -117,9 +119,12 @@ fn all_hosts_fail(label: &str, kind: Kind) -> Result {
     let mut scene = Scene::new(label, kind, "")?;
     let holder = scene.cluster.wait_holder(SECOND)?;
     let address_changes = scene.address_changes();
+    // The cable cuts all hosts off at the same moment; the cuts can then be healed one by one.
+    scene.database.carrier_down()?;
     for n in 0..3 {
         scene.cluster.hosts[n].cut_between(&scene.database)?;
     }
+    scene.database.carrier_up()?;
     for n in 0..3 {
         scene.wait_verdict(n, false)?;
     }
@@ -170,7 +175,7 @@ fn no_other_check_script_starts_while_one_cannot_be_killed() -> Result {
     let config = cluster.config()
         + &format!(
             "\n[[check]]\nname = \"look\"\nrun = [{script:?}]\nuser = \"root\"\n\
-             interval = \"200ms\"\ntimeout = \"1s\"\n"
+             interval = \"200ms\"\ntimeout = \"3s\"\n"
         );
     cluster.start_with(0, &config)?;
     let mut found = None;

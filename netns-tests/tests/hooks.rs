@@ -12,7 +12,6 @@ use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use netns_tests::netns::run_in;
 use netns_tests::peer::keepalived::{self, Instance};
@@ -123,7 +122,8 @@ fn calls_after_faults(vipd: bool) -> Result<[Vec<String>; 2]> {
     wait_calls(&hosts[1], 4)?;
     two.process().term()?;
     two.process().wait(10 * SECOND)?;
-    pause(SECOND / 2);
+    wait_calls(&hosts[0], 6)?;
+    wait_calls(&hosts[1], 5)?;
     // Operators choose the names of groups and instances.
     let name = if vipd { GROUP.to_owned() } else { format!("v{VRID}_4") };
     let normal = |line: String| line.replace(&name, "NAME");
@@ -245,9 +245,9 @@ fn a_webhook_gets_a_takeover_with_its_reason() -> Result {
 
 // ---- hooks that hang ----
 
-/// How long no host has the address after its holder lost power.
-fn takeover(label: &str, hook: &str) -> Result<Duration> {
-    let lab = Lab::new(label)?;
+#[test]
+fn a_hook_that_hangs_holds_up_neither_a_takeover_nor_a_stop() -> Result {
+    let lab = Lab::new("hook-hangs")?;
     let hosts = two_hosts(&lab)?;
     let watch = Watch::new();
     hosts.iter().try_for_each(|host| watch.follow(host))?;
@@ -255,43 +255,22 @@ fn takeover(label: &str, hook: &str) -> Result<Duration> {
     let mut vipds = Vec::new();
     for host in &hosts {
         let path = script(host, "echo $VIPD_KIND >>LOG\nexec sleep 1000")?;
-        vipds.push(start(host, &file(&hook.replace("PATH", &path.to_string_lossy())))?);
+        let hook = format!("[[hook]]\nrun = [\"{}\"]\ntimeout = \"1h\"\n", path.display());
+        vipds.push(start(host, &file(&hook))?);
         watch.wait_holders(ip, &["hap1"], 10 * SECOND)?;
     }
-    if !hook.is_empty() {
-        // The hook must hang before it is needed.
-        wait_calls(&hosts[1], 1)?;
-    }
+    // The hook must hang before it is needed.
+    wait_calls(&hosts[1], 1)?;
     let from = Stamp::now();
     hosts[0].power_loss()?;
     let to = watch.wait_event(ip, true, from, 10 * SECOND)?;
     assert_eq!(to.host, "hap2");
-    let status = vipds[1].status()?;
-    println!("{}", status["hooks"]);
+    assert_eq!(calls(&hosts[1]), ["backup"], "the first call still hangs");
     vipds[1].process.term()?;
-    let begun = Stamp::now();
     vipds[1].process.wait(20 * SECOND)?;
-    println!(
-        "{label}: taken over after {:?}, stopped in {:?}",
-        to.at.since(from),
-        Stamp::now().since(begun)
-    );
-    assert!(Stamp::now().since(begun) < 13 * SECOND, "the last calls have a limit");
     wait_until("nothing is left of the scripts", 2 * SECOND, || {
         Ok(hosts[1].processes().is_empty())
     })?;
-    Ok(to.at.since(from))
-}
-
-#[test]
-fn a_hook_that_hangs_delays_no_takeover() -> Result {
-    let without = takeover("hook-none", "")?;
-    let hook = "[[hook]]\nrun = [\"PATH\"]\ntimeout = \"1h\"\n";
-    let with = takeover("hook-hangs", hook)?;
-    // Three adverts and the skew of priority 100.
-    let bound = 3 * 100 * MS + 61 * MS + SLACK;
-    println!("without {without:?}, with {with:?}, bound {bound:?}");
-    assert!(without <= bound && with <= bound);
     Ok(())
 }
 

@@ -13,8 +13,8 @@ use netns_tests::peer::keepalived::{self, Instance};
 use netns_tests::peer::vipd::{Vipd, binary};
 use netns_tests::usage::Usage;
 use netns_tests::{
-    AddressEvent, Capture, ForgedAdvert, Frame, Host, Injector, Lab, Random, Result, Stamp, Watch,
-    pause, tree, wait_until,
+    Capture, ForgedAdvert, Frame, Host, Injector, Lab, Random, Result, Stamp, Watch, pause, tree,
+    wait_until,
 };
 use serde_json::Value;
 
@@ -318,33 +318,6 @@ fn claim(ip: Ipv4Addr) -> Vec<u8> {
     frame.extend([0; 6]);
     frame.extend(ip.octets());
     frame
-}
-
-/// The effect of the same packets on keepalived 2.2.7, printed for comparison.
-#[test]
-fn broken_adverts_are_sent_to_keepalived_for_comparison() -> Result {
-    let lab = Lab::new("noise-ka")?;
-    let (one, two) = (host(&lab, "ka1", 132)?, host(&lab, "ka2", 133)?);
-    let attacker = Injector::open(&host(&lab, "mallory", 66)?, "eth0")?;
-    let watch = watch(&[&one, &two])?;
-    let adverts = Capture::start(&one, "eth0", |f: &Frame| f.outgoing && f.is_vrrp())?;
-    let _one = keepalived::start(&one, &[Instance::new(VRID, 150, &[VIP_NET])])?;
-    watch.wait_holders(VIP.into(), &["ka1"], 5 * SECOND)?;
-    let _two = keepalived::start(&two, &[Instance::new(VRID, 100, &[VIP_NET])])?;
-    pause(5 * INTERVAL);
-    let from = Stamp::now();
-    let mut bad_adverts = BadAdverts::new();
-    let sent = attacker.flood(20, 3 * SECOND, || bad_adverts.next())?;
-    let times: Vec<Stamp> =
-        adverts.frames().iter().map(|f| f.at).filter(|at| *at >= from).collect();
-    let gap = times.windows(2).map(|pair| pair[1].since(pair[0])).max().unwrap_or_default();
-    let moved: Vec<AddressEvent> = watch.events().into_iter().filter(|e| e.at >= from).collect();
-    println!(
-        "keepalived, {sent} packets in 3 s: {} adverts, longest gap {gap:.1?}, {} address events",
-        times.len(),
-        moved.len()
-    );
-    Ok(())
 }
 
 // ---- reports about other routers ----

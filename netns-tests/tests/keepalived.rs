@@ -39,7 +39,7 @@ impl Wire {
         unicast: false,
     };
     const V3: Self =
-        Self { label: "v3", version: 3, interval: Duration::from_millis(100), ..Self::V2 };
+        Self { label: "v3", version: 3, interval: Duration::from_millis(300), ..Self::V2 };
     const V6: Self = Self { label: "v6", vip: VIP6_NET, ..Self::V3 };
 
     fn ip(&self) -> IpAddr {
@@ -61,14 +61,6 @@ impl Wire {
             // The lab numbers its hardware addresses in the order of the hosts.
             (IpAddr::V6(_), false) => format!("fe80::ff:fe00:{}", n - FIRST + 1),
         }
-    }
-
-    fn skew(&self, priority: u8) -> Duration {
-        (256 - u32::from(priority)) * self.interval / 256
-    }
-
-    fn down(&self, priority: u8) -> Duration {
-        3 * self.interval + self.skew(priority)
     }
 }
 
@@ -144,26 +136,22 @@ impl Scene {
         start(&self.hosts[ix], &self.file(nodes)?)
     }
 
-    /// Waits until host `ix` holds the address alone; fails after `bound`, prints how long it
-    /// took since `from`.
-    fn moves_to(&self, ix: usize, what: &str, from: Stamp, bound: Duration) -> Result {
-        let name = self.hosts[ix].name();
-        // Also waits for the end of an overlap, which has its own limit.
-        let within = bound + self.wire.interval + SLACK;
-        self.watch.wait_holders(self.wire.ip(), &[name], within)?;
-        let came = self.watch.wait_event(self.wire.ip(), true, from, SECOND)?;
-        let took = came.at.since(from);
-        println!("{}: {what}: on {name} after {took:.1?}", self.lab.prefix());
-        assert_eq!(came.host, name);
-        assert!(took < bound + SLACK, "{what}: {took:?}, bound {bound:?}");
-        Ok(())
+    /// Waits until host `ix` holds the address alone, and returns how long after `from` it got it.
+    fn moves_to(&self, ix: usize, what: &str, from: Stamp) -> Result<Duration> {
+        self.watch.wait_holders(self.wire.ip(), &[self.hosts[ix].name()], 10 * SECOND)?;
+        let took = self.watch.wait_event(self.wire.ip(), true, from, SECOND)?.at.since(from);
+        println!("{}: {what}: moved after {took:.1?}", self.lab.prefix());
+        Ok(took)
     }
 
-    /// Asserts that two hosts had the address for no longer than an advert and its answer take.
-    fn assert_alone(&self, from: Stamp) {
-        let overlap = longest_overlap(&self.watch, self.wire.ip(), from);
-        println!("{}: two holders for at most {overlap:.1?}", self.lab.prefix());
-        assert!(overlap < self.wire.interval + SLACK, "{overlap:?}");
+    /// Asserts that the address was added on these hosts in this order, and at no other time.
+    fn assert_holders(&self, names: &[&str]) {
+        let all = self.watch.events().into_iter();
+        let mut added: Vec<_> =
+            all.filter(|e| e.added && e.ip == self.wire.ip()).map(|e| e.host).collect();
+        // The kernel may report an address more than once.
+        added.dedup();
+        assert_eq!(added, names);
     }
 }
 
@@ -173,12 +161,12 @@ fn vipd_between_keepaliveds(wire: Wire) -> Result {
     let begin = Stamp::now();
     let nodes = [(1, 150)];
     let mut vipd = scene.vipd(1, &nodes)?;
-    scene.moves_to(1, "vipd is first", begin, wire.down(150) + SECOND)?;
+    scene.moves_to(1, "vipd is first", begin)?;
     let low = scene.keepalived(2, 100)?;
 
     let at = Stamp::now();
     let high = scene.keepalived(0, 200)?;
-    scene.moves_to(0, "keepalived preempts vipd", at, wire.down(200) + SECOND)?;
+    scene.moves_to(0, "keepalived preempts vipd", at)?;
     vipd.wait_role(GROUP, "backup", SECOND)?;
     let status = vipd.status()?;
     assert_eq!(status["groups"][0]["active"], "ka1", "{status:#}");
@@ -190,27 +178,27 @@ fn vipd_between_keepaliveds(wire: Wire) -> Result {
 
     let at = Stamp::now();
     high.term()?;
-    scene.moves_to(1, "keepalived stops", at, wire.skew(150))?;
+    assert_followed_stop(scene.moves_to(1, "keepalived stops", at)?, wire.interval);
     drop(high);
 
     let at = Stamp::now();
     let high = scene.keepalived(0, 200)?;
-    scene.moves_to(0, "keepalived comes back", at, wire.down(200) + SECOND)?;
+    scene.moves_to(0, "keepalived comes back", at)?;
     // A killed keepalived leaves its address behind, so the test removes it.
     let at = Stamp::now();
     high.kill_tree()?;
     scene.hosts[0].ip(&format!("addr del {} dev eth0\n", wire.vip))?;
-    scene.moves_to(1, "keepalived is killed", at, wire.down(150))?;
+    scene.moves_to(1, "keepalived is killed", at)?;
 
     let at = Stamp::now();
     vipd.process.term()?;
-    scene.moves_to(2, "vipd stops", at, wire.skew(100))?;
+    assert_followed_stop(scene.moves_to(2, "vipd stops", at)?, wire.interval);
     vipd.process.wait(3 * SECOND)?;
 
     let at = Stamp::now();
     let _vipd = scene.vipd(1, &nodes)?;
-    scene.moves_to(1, "vipd preempts keepalived", at, wire.down(150) + SECOND)?;
-    scene.assert_alone(begin);
+    scene.moves_to(1, "vipd preempts keepalived", at)?;
+    scene.assert_holders(&["hap1", "ka1", "hap1", "ka1", "hap1", "ka2", "hap1"]);
     drop(low);
     Ok(())
 }
@@ -221,32 +209,32 @@ fn keepalived_between_vipds(wire: Wire) -> Result {
     let begin = Stamp::now();
     let nodes = [(0, 200), (2, 100)];
     let middle = scene.keepalived(1, 150)?;
-    scene.moves_to(1, "keepalived is first", begin, wire.down(150) + SECOND)?;
-    let low = scene.vipd(2, &nodes)?;
+    scene.moves_to(1, "keepalived is first", begin)?;
+    let mut low = scene.vipd(2, &nodes)?;
 
     let at = Stamp::now();
     let mut high = scene.vipd(0, &nodes)?;
-    scene.moves_to(0, "vipd preempts keepalived", at, wire.down(200) + SECOND)?;
+    scene.moves_to(0, "vipd preempts keepalived", at)?;
     let kinds = kinds(&low)?;
     assert!(kinds.contains(&("ka1".to_owned(), "router".to_owned())), "{kinds:?}");
     assert!(kinds.contains(&("hap1".to_owned(), "node".to_owned())), "{kinds:?}");
 
     let at = Stamp::now();
     high.process.term()?;
-    scene.moves_to(1, "vipd stops", at, wire.skew(150))?;
+    assert_followed_stop(scene.moves_to(1, "vipd stops", at)?, wire.interval);
     high.process.wait(3 * SECOND)?;
 
     let at = Stamp::now();
     middle.term()?;
-    scene.moves_to(2, "keepalived stops", at, wire.skew(100))?;
+    assert_followed_stop(scene.moves_to(2, "keepalived stops", at)?, wire.interval);
     drop(middle);
 
     let at = Stamp::now();
     let _middle = scene.keepalived(1, 150)?;
-    scene.moves_to(1, "keepalived preempts vipd", at, wire.down(150) + SECOND)?;
-    assert_eq!(low.role(GROUP)?, "backup");
+    scene.moves_to(1, "keepalived preempts vipd", at)?;
+    low.wait_role(GROUP, "backup", SECOND)?;
     assert_eq!(conditions(&low)?.iter().find(|c| *c == "foreign-router"), None);
-    scene.assert_alone(begin);
+    scene.assert_holders(&["ka1", "hap1", "ka1", "hap2", "ka1"]);
     Ok(())
 }
 

@@ -38,6 +38,7 @@ fn started_with(
 ) -> Result<(ThreeNodes, usize, ServiceMonitor)> {
     let mut cluster = ThreeNodes::new(label, Kind::Lease)?.with_lease(lease);
     cluster.start_all(&cluster.config())?;
+    cluster.wait_ready()?;
     let (holder, monitor) = start_monitor(&cluster)?;
     Ok((cluster, holder, monitor))
 }
@@ -262,8 +263,7 @@ fn a_holder_without_a_majority_stops_and_both_sides_report_why() -> Result {
 
     cluster.lab.heal()?;
     cluster.vipd(holder).wait_role(GROUP, "backup", 5 * SECOND)?;
-    pause(SECOND);
-    assert_eq!(conditions(cluster.vipd(holder))?, [] as [String; 0]);
+    wait_until("no condition", 5 * SECOND, || Ok(conditions(cluster.vipd(holder))?.is_empty()))?;
     assert_eq!(cluster.holders()?, [new]);
     assert_one_at_a_time(&monitor.report(from));
     Ok(())
@@ -307,7 +307,14 @@ fn the_last_host_still_serves_when_vipd_is_stopped_on_the_others() -> Result {
         cluster.start(other)?;
         cluster.vipd(other).wait_role(GROUP, "backup", 10 * SECOND)?;
     }
-    pause(2 * SECOND);
+    for n in 0..3 {
+        wait_until("the end of the change of voters", 10 * SECOND, || {
+            Ok(cluster.vipd(n).status()?["voting"]["majorities"].as_array().map(Vec::len)
+                == Some(1))
+        })?;
+    }
+    cluster.wait_ready()?;
+    pause(SECOND);
     assert_undisturbed("it runs there again", &cluster, &monitor, holder, from);
     // All three vote again: any of them may be lost.
     cluster.power_loss(holder)?;

@@ -149,7 +149,8 @@ fn a_start_delay_begins_with_the_carrier() -> Result {
     wait_condition(&vipd, "no-carrier", 2 * SECOND)?;
     pause(1500 * MS);
     assert_eq!(vipd.role(GROUP)?, "init", "the delay does not pass without carrier");
-    let at = host.carrier_up()?;
+    let at = Stamp::now();
+    host.carrier_up()?;
     let active = vipd.wait_role(GROUP, "active", 5 * SECOND)?;
     // The delay, and then the time without adverts.
     assert!(active.since(at) > 1300 * MS, "{:?}", active.since(at));

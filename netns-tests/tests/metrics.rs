@@ -43,14 +43,17 @@ fn metrics_and_health_checks_show_only_the_host_that_serves() -> Result {
     let mut cluster = ThreeNodes::new("metrics", Kind::Lease)?;
     let config = format!("{}\n[http]\nport = {PORT}\n", cluster.config());
     cluster.start_all(&config)?;
-    let first = cluster.wait_holder(10 * SECOND)?;
+    let first = cluster.wait_ready()?;
     wait_until("metrics of all hosts", 10 * SECOND, || {
         Ok((0..3).all(|n| read(&cluster, n, "/metrics").is_ok_and(|answer| answer.is_some())))
     })?;
-    assert_eq!(serving(&cluster)?, [vec![first], vec![first]]);
+    // An answer may be a tenth of a second old.
+    wait_until("metrics of the holder", 5 * SECOND, || {
+        Ok(serving(&cluster)? == [vec![first], vec![first]])
+    })?;
     cluster.kill(first);
     let second = cluster.wait_holder_but(Some(first), 5 * SECOND)?;
-    // An answer is a tenth of a second old at most.
+
     wait_until("metrics of the new holder", 5 * SECOND, || {
         Ok(serving(&cluster)? == [vec![second], vec![second]])
     })?;

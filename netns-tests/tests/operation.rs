@@ -300,13 +300,14 @@ fn vipctl_shows_the_status_and_the_events() -> Result {
     assert!(reported.contains("no other router was heard"), "{reported}");
     assert!(events(&vipd)?.iter().any(|e| e.kind == "active"));
 
-    // `--watch` goes on until it is stopped: some snapshots in two seconds.
+    // `--watch` goes on until it is stopped.
     let vipctl = binary("vipctl")?.display().to_string();
     let runtime = vipd.runtime().display().to_string();
-    let watch = ["timeout", "2", &vipctl, "--runtime-dir", &runtime, "status", "--json"];
-    let watched = host.run(&[&watch[..], &["--watch", "0.2"]].concat())?;
-    let snapshots = String::from_utf8_lossy(&watched.stdout).lines().count();
-    assert!((3..=10).contains(&snapshots), "{snapshots}: {watched:?}");
+    let watch = [&vipctl, "--runtime-dir", &runtime, "status", "--json", "--watch", "0.2"];
+    let from = Stamp::now();
+    let mut watching = host.spawn("watch", &watch)?;
+    let at = wait_until("four snapshots", 5 * SECOND, || Ok(watching.log().lines().count() >= 4))?;
+    assert!(watching.is_running() && at.since(from) > 400 * MS, "{}", watching.log());
     Ok(())
 }
 

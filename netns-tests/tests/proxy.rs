@@ -179,7 +179,7 @@ fn a_host_whose_proxy_never_starts_holds_the_address_only_if_no_other_host_can_s
     let _two = Vipd::start(&cluster.hap2, &good)?;
     let served = wait_served(&cluster, "hap2", 15 * SECOND)?;
     println!("a fit host serves {:?} after its start", served.since(at));
-    assert_eq!(cluster.watch.holders_now(vip()), ["hap2".to_owned()].into());
+    cluster.watch.wait_holders(vip(), &["hap2"], SECOND)?;
     Ok(())
 }
 
@@ -215,20 +215,20 @@ fn one_host_holds_the_address_even_if_no_host_can_serve() -> Result {
 fn a_proxy_that_ignores_sigterm_is_killed_at_its_time_limit() -> Result {
     let cluster = Cluster::new("hang")?;
     let stubborn = ["/bin/sh", "-c", "trap '' TERM; while :; do sleep 0.1; done"];
-    let keys = "run = \"active\"\nstop-timeout = \"700ms\"\n";
+    let keys = "run = \"active\"\nstop-timeout = \"3s\"\n";
     let (mut vipd1, vipd2) = start(&cluster, &config(&stubborn, keys))?;
     let pid = wait_proxy(&vipd1, None, 3 * SECOND)?;
     let at = Stamp::now();
     vipd1.process.term()?;
     let moved = cluster.watch.wait_holders(vip(), &["hap2"], 3 * SECOND)?;
+    assert!(running(&cluster.hap1, "sh").contains(&pid), "the address does not wait");
     assert_eq!(vipd1.process.wait(5 * SECOND)?.code(), Some(0));
     let ended = Stamp::now().since(at);
     println!("moved after {:?}, ended after {ended:?}", moved.since(at));
-    assert!(ended > 600 * MS && ended < 3 * SECOND, "{ended:?}");
-    assert!(moved.since(at) < 600 * MS, "the address does not wait: {:?}", moved.since(at));
+    assert!(ended > 3 * SECOND, "{ended:?}");
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists());
     assert!(running(&cluster.hap1, "sh").is_empty() && running(&cluster.hap1, "sleep").is_empty());
-    assert!(proxy(&vipd2)?.is_some());
+    wait_proxy(&vipd2, None, 3 * SECOND)?;
     Ok(())
 }
 

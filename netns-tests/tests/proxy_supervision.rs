@@ -23,10 +23,9 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 const SECOND: Duration = Duration::from_secs(1);
-const MS: Duration = Duration::from_millis(1);
 const PORT: u16 = 8080;
 /// A check without an answer takes this long, with the pause before it.
-const CHECK_TIME: Duration = Duration::from_millis(400);
+const CHECK_TIME: Duration = Duration::from_millis(1200);
 
 /// Three hosts with an HAProxy each, checked through its admin socket.
 struct Scene {
@@ -47,7 +46,7 @@ impl Scene {
         for n in 0..3 {
             scene.start(n)?;
         }
-        scene.cluster.wait_holder(10 * SECOND)?;
+        scene.cluster.wait_ready()?;
         Ok(scene)
     }
 
@@ -67,7 +66,7 @@ impl Scene {
         if !self.check.is_empty() {
             config = format!(
                 "{config}\n[[check]]\nname = \"admin\"\nhaproxy = \"{}\"\n\
-                 interval = \"200ms\"\ntimeout = \"200ms\"\n{}",
+                 interval = \"200ms\"\ntimeout = \"1s\"\n{}",
                 haproxy::socket(host).display(),
                 self.check
             );
@@ -152,8 +151,8 @@ fn signal(pid: i32, signal: Signal) {
 #[test]
 fn a_hung_proxy_is_restarted_and_the_address_stays() -> Result {
     let mut scene = Scene::new("care-hung", "", "", "restart-proxy = true\n")?;
-    let holder = scene.cluster.wait_holder(SECOND)?;
     scene.wait_well()?;
+    let holder = scene.cluster.wait_ready()?;
     scene.wait_served(holder)?;
     let old = scene.wait_proxy(holder, None, SECOND)?;
     // A proxy that has just started gets more time.
@@ -188,8 +187,8 @@ fn a_hung_proxy_is_restarted_and_the_address_stays() -> Result {
 #[test]
 fn proxies_with_an_unknown_state_are_not_killed_and_keep_the_address() -> Result {
     let mut scene = Scene::new("care-unknown", "", "", "restart-proxy = true\n")?;
-    let holder = scene.cluster.wait_holder(SECOND)?;
     scene.wait_well()?;
+    let holder = scene.cluster.wait_ready()?;
     let mut before = Vec::new();
     for n in 0..3 {
         before.push(scene.wait_proxy(n, None, SECOND)?);
@@ -218,8 +217,8 @@ fn proxies_with_an_unknown_state_are_not_killed_and_keep_the_address() -> Result
 fn the_address_leaves_a_hung_proxy_at_the_migration_threshold() -> Result {
     let proxy = "migration-threshold = 1\n";
     let mut scene = Scene::new("care-threshold", "", proxy, "restart-proxy = true\n")?;
-    let holder = scene.cluster.wait_holder(SECOND)?;
     scene.wait_well()?;
+    let holder = scene.cluster.wait_ready()?;
     let old = scene.wait_proxy(holder, None, SECOND)?;
     pause(4 * CHECK_TIME);
     let at = Stamp::now();
@@ -291,7 +290,7 @@ fn a_preferred_host_with_a_crashing_proxy_stays_backup_until_cleanup() -> Result
 /// A proxy that does not stop delays no takeover, and is killed at its time limit.
 #[test]
 fn a_proxy_that_does_not_stop_delays_no_takeover() -> Result {
-    let proxy = "run = \"active\"\nstop-timeout = \"1500ms\"\n";
+    let proxy = "run = \"active\"\nstop-timeout = \"4s\"\n";
     let mut scene = Scene::new("care-slow", "", proxy, "")?;
     let holder = scene.cluster.wait_holder(SECOND)?;
     let pid = scene.wait_proxy(holder, None, 5 * SECOND)?;
@@ -303,7 +302,7 @@ fn a_proxy_that_does_not_stop_delays_no_takeover() -> Result {
     let moved = Stamp::now().since(at);
     assert!(std::path::Path::new(&format!("/proc/{pid}")).exists(), "{moved:?}: not killed yet");
     scene.wait_served(next)?;
-    wait_until("the end of the old one", 1500 * MS + 3 * SECOND, || {
+    wait_until("the end of the old one", 7 * SECOND, || {
         Ok(scene.cluster.vipd(holder).status()?["groups"][0]["proxy"]["state"] == "stopped")
     })?;
     println!("moved after {moved:?}, stopped after {:?}", Stamp::now().since(at));
@@ -323,8 +322,8 @@ fn the_first_host_whose_proxy_runs_again_takes_over_from_one_whose_proxy_does_no
     let other = (holder + 1) % 3;
     let file = |scene: &Scene, n: usize| scene.cluster.hosts[n].dir().join("haproxy.cfg");
     for n in 0..3 {
-        fs::rename(file(&scene, n), file(&scene, n).with_extension("off")).unwrap();
         let pid = scene.wait_proxy(n, None, 5 * SECOND)?;
+        fs::rename(file(&scene, n), file(&scene, n).with_extension("off")).unwrap();
         signal(pid, Signal::SIGKILL);
     }
     wait_until("three dead proxies", 10 * SECOND, || {

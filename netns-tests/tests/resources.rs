@@ -119,11 +119,7 @@ fn a_disk_that_does_not_answer_delays_a_reload_and_nothing_else() -> Result {
     let disk = StuckDisk::make(&dir)?;
     symlink(disk.path(), dir.join("state")).map_err(Error::io("link a directory"))?;
     cluster.start_all(&cluster.config())?;
-    cluster.wait_holder(10 * SECOND)?;
-    cluster
-        .vipd(0)
-        .wait_role(GROUP, "backup", MS)
-        .or_else(|_| cluster.vipd(0).wait_role(GROUP, "active", 5 * SECOND))?;
+    cluster.wait_ready()?;
 
     disk.freeze()?;
     let more = "[[group]]\nname = \"more\"\nvrid = 86\naddresses = [\"192.168.34.86/24\"]\n";

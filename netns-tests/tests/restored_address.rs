@@ -25,18 +25,18 @@ fn config() -> String {
     .text()
 }
 
-/// Deletes the address on `host`, and checks that it is back within 50 ms.
-fn delete(host: &Host, vipd: &Vipd, watch: &Watch) -> Result {
+/// Deletes the address on `host`, and returns how long it was missing.
+fn delete(host: &Host, vipd: &Vipd, watch: &Watch) -> Result<Duration> {
     let at = Stamp::now();
     host.ip(&format!("addr del {VIP} dev eth0\n"))?;
     let gone = watch.wait_event(VIP.into(), false, at, SECOND)?;
     let back = watch
         .wait_event(VIP.into(), true, gone.at, 2 * SECOND)
         .inspect_err(|_| eprintln!("{:?}\n{}", vipd.status(), vipd.process.log()))?;
-    assert!(back.at.since(gone.at) < 50 * MS, "{:?}", back.at.since(gone.at));
+
     pause(20 * MS);
     assert!(host.has(VIP.into())?, "it stays\n{}", vipd.process.log());
-    Ok(())
+    Ok(back.at.since(gone.at))
 }
 
 #[test]
@@ -51,7 +51,8 @@ fn a_deleted_address_is_back_within_50_ms() -> Result {
     // Fewer than the restore limit of a minute.
     for _ in 0..4 {
         pause(300 * MS + random.time_below(100 * MS));
-        delete(&host, &vipd, &watch)?;
+        let missing = delete(&host, &vipd, &watch)?;
+        assert!(missing < 50 * MS, "{missing:?}");
     }
     assert_eq!(vipd.role(GROUP)?, "active");
     Ok(())

@@ -128,7 +128,7 @@ fn clients_behind_a_router_are_answered_only_with_the_policy_rules() -> Result {
     assert_eq!(scene.answers()?, [false; 2]);
     reload(hap1, &vipd1, &format!("{NODES}{}", group()))?;
     wait_present(hap1, true, 2 * SECOND)?;
-    assert_eq!(scene.answers()?, [true; 2]);
+    scene.wait_answers(5 * SECOND)?;
     assert_eq!(vipd1.role(GROUP)?, "active");
     assert!(!events(&vipd1)?.iter().any(|e| e.kind.starts_with("route-")), "nothing was refused");
     Ok(())
@@ -367,7 +367,8 @@ fn with_a_lease_the_routes_follow_the_holder_and_survive_a_restart() -> Result {
     let to = cluster.hosts[second].name().to_owned();
     cluster.ctl(first, &["move", GROUP, &to])?;
     wait_leased(&cluster, &[second], 2 * SECOND)?;
-    assert!(monitor.log().contains("Deleted default via 192.168.34.1"), "{}", monitor.log());
+    let is_seen = || Ok(monitor.log().contains("Deleted default via 192.168.34.1"));
+    wait_until("the deletion in the monitor", SECOND, is_seen)?;
 
     // A killed daemon leaves its routes, like its address, until it is started again.
     cluster.kill(second);

@@ -63,7 +63,7 @@ impl Rig {
             }
             if n == first {
                 wait_condition(self.cluster.vipd(n), "safety-waits", LIMIT)?;
-                self.assert_undisturbed(&format!("{by:?} of host {n}"))?;
+                self.assert_undisturbed(&format!("{by:?} of host {n}"));
             }
         }
         Ok(())
@@ -75,7 +75,8 @@ impl Rig {
         wait_condition(self.cluster.vipd(2), "voter-silent", LIMIT)?;
         self.load(by, first, &three)?;
         wait_safety(&mut self.cluster, &[0, 1, 2], "lease")?;
-        self.assert_undisturbed(&format!("three hosts by {by:?}"))
+        self.assert_undisturbed(&format!("three hosts by {by:?}"));
+        Ok(())
     }
 
     fn remove_third(&mut self, by: By, first: usize) -> Result {
@@ -85,13 +86,13 @@ impl Rig {
         }
         self.load(by, first, &self.two.clone())?;
         wait_safety(&mut self.cluster, &[0, 1], "vrrp")?;
-        self.assert_undisturbed(&format!("two hosts by {by:?}"))
+        self.assert_undisturbed(&format!("two hosts by {by:?}"));
+        Ok(())
     }
 
-    fn assert_undisturbed(&self, what: &str) -> Result {
-        // The function below watches for as long as a short lease lasts.
-        pause(self.cluster.lease.unwrap_or_default().saturating_sub(SECOND));
-        assert_undisturbed(what, &self.monitor, self.cluster.hosts[self.holder].name(), self.began)
+    fn assert_undisturbed(&self, what: &str) {
+        let lease = self.cluster.lease.unwrap_or(BUSY_LEASE);
+        watch_for(lease, what, &self.monitor, self.cluster.hosts[self.holder].name(), self.began);
     }
 }
 
@@ -106,12 +107,11 @@ fn wait_safety(cluster: &mut ThreeNodes, hosts: &[usize], safety: &str) -> Resul
     Ok(())
 }
 
-/// Watches for longer than a gate stays open. `holder` has answered every request since `from`.
-fn assert_undisturbed(what: &str, monitor: &ServiceMonitor, holder: &str, from: Stamp) -> Result {
-    let now = Stamp::now();
-    wait_until("more requests", LIMIT, || Ok(monitor.report(now).asked() > 750))?;
+/// Watches for longer than a gate stays open with this `lease`, or by plain VRRP. `holder` has
+/// answered every request since `from`.
+fn watch_for(lease: Duration, what: &str, monitor: &ServiceMonitor, holder: &str, from: Stamp) {
+    pause(lease + SECOND);
     monitor.assert_undisturbed(what, holder, from);
-    Ok(())
 }
 
 /// The second time, the hosts have the record of the first lease.
@@ -185,7 +185,7 @@ fn no_lease_begins_while_the_holder_has_the_file_with_plain_vrrp() -> Result {
         let status = rig.cluster.vipd(2).status().unwrap_or_default();
         Ok([other, 2].iter().all(|n| status["voting"]["voters"][n]["settled"] == true))
     })?;
-    rig.assert_undisturbed("two hosts have the lease in their file")?;
+    rig.assert_undisturbed("two hosts have the lease in their file");
     rig.cluster.power_loss(rig.holder)?;
     rig.cluster.wait_holder_but(Some(rig.holder), LIMIT).map(drop)
 }
@@ -208,7 +208,7 @@ fn a_host_that_is_cut_off_keeps_the_lease_until_an_operator_insists() -> Result 
         cluster.kill(cut);
         cluster.start_with(cut, &plain)?;
         wait_condition(cluster.vipd(cut), "safety-waits", LIMIT)?;
-        assert_undisturbed("a restart", &monitor, cluster.hosts[holder].name(), from)?;
+        watch_for(BUSY_LEASE, "a restart", &monitor, cluster.hosts[holder].name(), from);
     }
     cluster.ctl(cut, &["reload", "--yes"])?;
     cluster.vipd(cut).wait_role(GROUP, "active", LIMIT).map(drop)
@@ -239,7 +239,7 @@ fn two_hosts_change_from_fencing_to_plain_vrrp_and_back() -> Result {
             for n in [first, 1 - first] {
                 rig.cluster.hosts[n].write("vipd/vipd.toml", file)?;
                 rig.cluster.ctl(n, &["reload"])?;
-                assert_undisturbed(&format!("{safety} on host {n}"), &monitor, &name, from)?;
+                watch_for(BUSY_LEASE, &format!("{safety} on host {n}"), &monitor, &name, from);
             }
             wait_safety(&mut rig.cluster, &[0, 1], safety)?;
         }
@@ -257,7 +257,7 @@ fn fencing_is_switched_off_and_on() -> Result {
         for n in [0, 1, 2] {
             rig.cluster.hosts[n].write("vipd/vipd.toml", &file)?;
             rig.cluster.ctl(n, &["reload"])?;
-            assert_undisturbed(&format!("{safety} on host {n}"), &monitor, &name, from)?;
+            watch_for(BUSY_LEASE, &format!("{safety} on host {n}"), &monitor, &name, from);
         }
     }
     assert!(rig.events(&[0, 1, 2], "fence-started")?.is_empty());

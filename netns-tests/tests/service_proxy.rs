@@ -40,7 +40,7 @@ proxy = { unit = "haproxy.service", migration-threshold = 2 }
 name = "front"
 http = "http://127.0.0.1:8080/"
 interval = "200ms"
-timeout = "200ms"
+timeout = "1s"
 restart-proxy = true
 "#;
 

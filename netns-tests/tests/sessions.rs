@@ -35,6 +35,7 @@ fn scene(label: &str, sessions: Option<&str>) -> Result<(ThreeNodes, Host, Proc)
     fs::set_permissions(&password, PermissionsExt::from_mode(0o600)).unwrap();
     let config = sessions.map_or_else(|| cluster.config(), |keys| with_sessions(&cluster, keys));
     cluster.start_all(&config)?;
+    cluster.wait_ready()?;
     Ok((cluster, database, server))
 }
 
@@ -134,7 +135,7 @@ fn the_session_of_a_superuser_stays_and_is_reported_and_the_others_are_ended() -
 /// It still runs and votes, but it cannot end its sessions itself.
 #[test]
 fn sessions_of_a_load_balancer_that_cannot_reach_the_database_are_ended() -> Result {
-    let check = format!("\n[[check]]\npostgresql = \"{DATABASE}:{PORT}\"\ninterval = \"300ms\"\n");
+    let check = format!("\n[[check]]\npostgresql = \"{DATABASE}:{PORT}\"\ntimeout = \"1s\"\n");
     let (mut cluster, database, _server) = scene("cut-off", Some(&check))?;
     sql(&database, "GRANT pg_signal_backend, pg_read_all_stats TO vipd")?;
     let holder = cluster.wait_holder(10 * SECOND)?;

@@ -37,9 +37,9 @@ fn the_status_page_shows_what_happens_and_says_when_it_is_outdated() -> Result {
     let mut cluster = ThreeNodes::new("page", Kind::Lease)?;
     let config = format!("{}\n[http]\nport = {PORT}\n", cluster.config());
     cluster.start_all(&config)?;
-    let first = cluster.wait_holder(10 * SECOND)?;
-    // The page of the host that is neither the holder nor the next one.
-    let (next, asked) = if first == 0 { (1, 2) } else { (0, 3 - first) };
+    let first = cluster.wait_ready()?;
+    // The page of the backup with the lowest priority.
+    let asked = if first == 2 { 1 } else { 2 };
     let name = |n: usize| format!("hap{}", n + 1);
     let url = format!("http://192.168.34.{}:{PORT}/", 132 + asked);
     let mut browser = Browser::open(&cluster.client, &url)?;
@@ -64,6 +64,7 @@ fn the_status_page_shows_what_happens_and_says_when_it_is_outdated() -> Result {
     browser.wait(&format!("!({})", shows(reason)), 10 * SECOND)?;
 
     cluster.power_loss(first)?;
+    let next = cluster.wait_holder_but(Some(first), 10 * SECOND)?;
     browser.wait(&served_by(next), 15 * SECOND)?;
     browser.wait(&shows("Not safe if another host fails"), 10 * SECOND)?;
     // The history waits until the cause is known.

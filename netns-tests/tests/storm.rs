@@ -183,9 +183,9 @@ fn random_faults_never_make_two_hosts_serve_and_service_comes_back() -> Result {
 /// Waits until two hosts serve at once, and returns their longest overlap.
 fn wait_overlap(monitor: &ServiceMonitor, from: Stamp) -> Result<Overlap> {
     netns_tests::wait_until("two hosts that serve at once", 10 * SECOND, || {
-        Ok(monitor.report(from).overlaps().iter().any(|o| o.lasted > 50 * MS))
+        Ok(monitor.report(from).overlaps().iter().any(|o| o.lasted > 50 * MS && o.answers > 100))
     })?;
-    let longest = monitor.report(from).overlaps().into_iter().max_by_key(|o| o.lasted);
+    let longest = monitor.report(from).overlaps().into_iter().max_by_key(|o| o.answers);
     Ok(longest.expect("there is one"))
 }
 

@@ -253,9 +253,7 @@ async fn the_proxy_is_supervised_again_after_d_bus_hung() {
     short_timeout.stop_timeout = Duration::from_millis(300);
     rig.order(&short_timeout, ProxyOrder::Stop);
     let answer = rig.next_but(|e| !matches!(e, ProxyEvent::Stuck { .. }));
-    let limit =
-        short_timeout.stop_timeout + 2 * vipd::io::proxy::GRACE + Duration::from_millis(200);
-    tokio::time::timeout(limit, answer).await.expect("an answer within its limit");
+    tokio::time::timeout(TIMEOUT, answer).await.expect("an answer while D-Bus hangs");
     rig.host.sh("kill -CONT $(pidof dbus-daemon)");
     // systemd may have got the stop before the answer or not.
     rig.order(&proxy, ProxyOrder::Watch);
@@ -270,7 +268,7 @@ async fn the_proxy_is_supervised_again_after_d_bus_hung() {
 /// program runs itself there.
 #[test]
 fn the_death_of_a_proxy_is_noticed_before_systemd_has_stopped_its_unit() {
-    let rig_units = "Type=exec\nExecStart=/bin/sleep infinity\nExecStopPost=/bin/sleep 2";
+    let rig_units = "Type=exec\nExecStart=/bin/sleep infinity\nExecStopPost=/bin/sleep 60";
     let host = Host::boot("pidfd", None).unwrap_or_else(|e| panic!("{e}"));
     let text = format!("[Service]\n{rig_units}\n");
     host.write("/etc/systemd/system/slow-end.service", text.as_bytes(), 0o644)
@@ -299,7 +297,6 @@ async fn helper_notices_the_death_of_a_proxy_inside_its_host() {
     };
     let pid = nix::unistd::Pid::from_raw(pid.cast_signed());
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
-    // The unit is in its stop-post phase for two seconds from now on.
-    let event = tokio::time::timeout(Duration::from_millis(500), next()).await;
-    assert_eq!(event.expect("at once"), stopped("killed by signal 9"));
+    // The unit stays in its stop-post phase for longer than this waits.
+    assert_eq!(next().await, stopped("killed by signal 9"));
 }

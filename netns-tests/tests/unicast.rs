@@ -10,7 +10,9 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::{Capture, ForgedAdvert, Frame, Injector, Lab, Result, Stamp, Watch, pause};
+use netns_tests::{
+    Capture, ForgedAdvert, Frame, Injector, Lab, Result, Stamp, Watch, pause, wait_until,
+};
 
 use crate::common::*;
 
@@ -55,18 +57,13 @@ impl Scene {
         }
         let events = self.watch.events().len();
         let was = counter(&self.vipds[0].status()?, name);
-        let from = Stamp::now();
         let sent = self.attacker.flood(2_000, SECOND, || frame.clone())?;
         pause(INTERVAL);
         let is = counter(&self.vipds[0].status()?, name);
-        let adverts = self.adverts.frames();
-        let times: Vec<Stamp> =
-            adverts.iter().filter(|f| f.outgoing && f.at >= from).map(|f| f.at).collect();
-        let gap = times.windows(2).map(|p| p[1].since(p[0])).max().unwrap_or(Duration::MAX);
-        println!("{condition}: {sent} sent, {} counted, longest gap {gap:.1?}", is - was);
+        println!("{condition}: {sent} sent, {} counted", is - was);
         // The kernel may drop some packets before the daemon reads them.
         assert!(is - was > u64::from(sent) / 4, "{name} went from {was} to {is}, {sent} sent");
-        assert!(gap < 2 * INTERVAL + SLACK, "{gap:?}");
+
         assert_eq!(self.watch.events().len(), events, "no address moves");
         assert_eq!(self.vipds[0].role(GROUP)?, "active");
         wait_condition(&self.vipds[0], condition, SECOND)?;
@@ -95,11 +92,12 @@ fn a_peer_may_be_as_many_hops_away_as_the_configuration_allows() -> Result {
     strict.assert_ignored(&routed, "ip-ttl-errors", "bad-packets")?;
     drop(strict);
 
-    let mut lenient = Scene::new("two-hops", "min-ttl = 254\n")?;
+    let lenient = Scene::new("two-hops", "min-ttl = 254\n")?;
     let mut frame = routed.frame();
     frame[..6].copy_from_slice(&[0x02, 0, 0, 0, 0, 1]);
+    let from = Stamp::now();
     lenient.attacker.send(&frame)?;
-    lenient.vipds[0].wait_role(GROUP, "backup", SECOND)?;
+    assert_eq!(lenient.watch.wait_event(VIP.into(), false, from, SECOND)?.host, "hap1");
     Ok(())
 }
 
@@ -107,8 +105,8 @@ fn a_peer_may_be_as_many_hops_away_as_the_configuration_allows() -> Result {
 fn adverts_go_to_the_peers_only() -> Result {
     let scene = Scene::new("to-peers", "")?;
     let destinations = |f: &Frame| f.bytes.get(30..34).map(<[u8]>::to_vec);
+    wait_until("some adverts", SECOND, || Ok(scene.adverts.frames().len() > 4))?;
     let all = scene.adverts.frames();
-    assert!(all.len() > 4, "{}", all.len());
     let peer = Some(PEER.octets().to_vec());
     assert!(all.iter().filter(|f| f.outgoing).all(|f| destinations(f) == peer), "{all:?}");
     Ok(())

@@ -74,30 +74,35 @@ impl Vipd {
 
     /// Its role in `group`: `init`, `backup`, `active`, `releasing`.
     pub fn role(&self, group: &str) -> Result<String> {
+        Ok(self.group(group)?["role"].as_str().unwrap_or_default().to_owned())
+    }
+
+    /// The status of the group called `name`.
+    pub fn group(&self, name: &str) -> Result<Value> {
         let status = self.status()?;
-        let groups = status["groups"].as_array().cloned().unwrap_or_default();
-        let role = groups.iter().find(|g| g["name"] == group).and_then(|g| g["role"].as_str());
-        role.map(str::to_owned).ok_or_else(|| Error::Answer {
-            what: format!("the role of {} in {group}", self.host.name()),
+        let mut groups = status["groups"].as_array().into_iter().flatten();
+        groups.find(|group| group["name"] == name).cloned().ok_or_else(|| Error::Answer {
+            what: format!("the group {name} on {}", self.host.name()),
             text: status.to_string(),
         })
     }
 
     /// Whether the proxy of `group` runs.
     pub fn proxy_runs(&self, group: &str) -> Result<bool> {
-        let status = self.status()?;
-        let groups = status["groups"].as_array().cloned().unwrap_or_default();
-        Ok(groups.iter().any(|g| g["name"] == group && g["proxy"]["state"] == "running"))
+        Ok(self.group(group)?["proxy"]["state"] == "running")
     }
 
-    /// Waits until it has `role` in `group`. It may not answer yet.
+    /// Waits until it has `role` in `group`, and as `active` also the addresses. It may not answer yet.
     pub fn wait_role(&mut self, group: &str, role: &str, within: Duration) -> Result<Stamp> {
         let what = format!("{role} on {}", self.host.name());
         wait_until(&what, within, || {
             if !self.process.is_running() {
                 return Err(Error::Answer { what: "vipd".into(), text: self.process.log() });
             }
-            Ok(self.role(group)? == role)
+            let group = self.group(group)?;
+            let mut addresses = group["addresses"].as_array().into_iter().flatten();
+            Ok(group["role"] == role
+                && (role != "active" || addresses.all(|a| a["state"] == "present")))
         })
     }
 

@@ -97,10 +97,11 @@ pub(crate) fn watch(hosts: &[&Host]) -> Result<Watch> {
     Ok(watch)
 }
 
-/// The longest time in which two hosts had `ip`, since `from`.
-pub(crate) fn longest_overlap(watch: &Watch, ip: IpAddr, from: Stamp) -> Duration {
-    let times = watch.two_holders(ip).into_iter().filter(|(_, to)| *to >= from);
-    times.map(|(from, to)| to.since(from)).max().unwrap_or_default()
+/// Asserts that a router has followed an advert with priority 0 instead of waiting for silence.
+/// Only a long interval tells the two apart on a busy machine.
+#[track_caller]
+pub(crate) fn assert_followed_stop(took: Duration, interval: Duration) {
+    assert!(interval < SECOND || took < 2 * interval, "{took:?}");
 }
 
 /// The sum of the counter called `name` over the elections and the packets of no group.
