@@ -16,7 +16,7 @@ CARGO=${CARGO:-cargo}
 
 # Beginnings of names. ALONE: tests that measure time or load. FIRST: the longest of the others.
 ALONE="connections::many_clients scale:: storm:: service_lease:: partition::clients package:: stack:: watchdog::
-    hostile::a_flood hostile::a_few hostile::the_answers
+    clocks:: hostile::a_flood hostile::a_few hostile::the_answers
     blind_spots_host::a_killed_proxy lease::a_killed_vipd_can_keep drill:: wire::every_packet
     wire::priority_0 restored_address::a_deleted_address_is_back_within blind_spots::the_address_leaves_a_hung"
 FIRST="kernels:: documents:: two_nodes:: fence_agents::redfish"

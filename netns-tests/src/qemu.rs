@@ -28,7 +28,7 @@ use qmp::Qmp;
 /// How long it may take to boot: four seconds on an idle machine.
 const BOOT: Duration = Duration::from_mins(5);
 /// How long a command in it may take: a tenth of a second on an idle machine.
-const COMMAND: Duration = Duration::from_mins(1);
+const COMMAND: Duration = Duration::from_mins(3);
 
 /// The machine. It is killed when this is dropped.
 #[derive(Debug)]
