@@ -103,7 +103,7 @@ test-slow: root cargo ## run all other tests: those that take minutes, a short s
 	@scripts/deps.sh $(SLOW_PACKAGES)
 	@CARGO="$(CARGO)" scripts/old-package.sh 8abf4a6 >/dev/null
 	@CARGO="$(CARGO)" scripts/netns.sh --slow
-	@VIPD_STORM=5000 $(CARGO) test --locked --test sim -- --ignored
+	@VIPD_STORM=5000 $(CARGO) test --locked --bins --test '*' -- --ignored --exact lease::storm::storm
 	@fuzz/run.sh 15
 
 # Unlike the programs, these searches spend all their time in the core.
