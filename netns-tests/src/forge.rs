@@ -34,11 +34,12 @@ impl Injector {
         let mut sent = 0;
         while Stamp::now().since(start) < during {
             let due = Stamp::now().since(start).as_secs_f64() * f64::from(per_second);
-            while f64::from(sent) <= due {
-                self.send(&frame())?;
-                sent += 1;
+            if f64::from(sent) > due {
+                pause(Duration::from_micros(500));
+                continue;
             }
-            pause(Duration::from_micros(500));
+            self.send(&frame())?;
+            sent += 1;
         }
         Ok(sent)
     }

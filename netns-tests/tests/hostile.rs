@@ -133,7 +133,7 @@ struct Scene {
 
 /// The effects of an attack.
 struct Seen {
-    /// How long the flood took. On a busy machine, that is longer than it should.
+    /// How long the flood took.
     took: Duration,
     longest_gap: Duration,
     adverts: usize,
@@ -224,8 +224,8 @@ impl Scene {
 }
 
 impl Seen {
-    fn assert_cheap(&self, during: Duration) {
-        let lines = usize::try_from(during.as_secs()).unwrap_or(usize::MAX) + 5;
+    fn assert_cheap(&self) {
+        let lines = usize::try_from(self.took.as_secs()).unwrap_or(usize::MAX) + 5;
         for i in [0, 1] {
             assert!(self.cpu[i] < 60.0, "{:?}", self.cpu);
             assert!(self.grown_kib[i] <= 1024, "{:?}", self.grown_kib);
@@ -250,7 +250,7 @@ fn a_few_broken_adverts_move_nothing() -> Result {
     let mut bad_adverts = BadAdverts::new();
     let seen = scene.measure("noise", |m| m.flood(20, DURING, || bad_adverts.next()))?;
     assert!(seen.longest_gap < INTERVAL * 3 / 2, "{:?}", seen.longest_gap);
-    seen.assert_cheap(DURING);
+    seen.assert_cheap();
     for (_, name) in &ERRORS {
         seen.assert_counted(name);
     }
@@ -263,7 +263,7 @@ fn a_flood_of_broken_adverts_moves_nothing() -> Result {
     let mut bad_adverts = BadAdverts::new();
     let seen = scene.measure("flood", |m| m.flood(20_000, DURING, || bad_adverts.next()))?;
     assert!(seen.longest_gap < 2 * INTERVAL + SLACK, "{:?}", seen.longest_gap);
-    seen.assert_cheap(DURING);
+    seen.assert_cheap();
     for (_, name) in &ERRORS {
         seen.assert_counted(name);
     }
@@ -294,9 +294,9 @@ fn the_answers_to_a_flood_of_valid_packets_are_limited() -> Result {
     let seconds = usize::try_from(seen.took.as_secs()).unwrap_or(0) + 1;
     assert!(seen.adverts < 2 * 110 * seconds + 100, "{}", seen.adverts);
     assert!(seen.longest_gap < 2 * INTERVAL + SLACK, "{:?}", seen.longest_gap);
-    // A line a second for each kind of anomaly.
+    // A line a second for each of the five kinds of anomaly.
     for lines in seen.log_lines {
-        assert!(lines < 3 * 8, "{:?}", seen.log_lines);
+        assert!(lines <= 5 * (seconds + 1), "{:?}", seen.log_lines);
     }
     assert!(seen.cpu.iter().all(|cpu| *cpu < 60.0), "{:?}", seen.cpu);
     assert!(seen.grown_kib.iter().all(|grown| *grown <= 1024), "{:?}", seen.grown_kib);
