@@ -11,8 +11,9 @@ use crate::service_monitor::ServiceMonitor;
 use crate::three_nodes::{Kind, ThreeNodes};
 use crate::{Error, Host, Result};
 
-/// Short timeouts for a fence agent: the controllers of the lab answer at once.
-pub const FAST_DEVICE: &str = "power-timeout = 2, attempts = 1";
+/// Short timeouts for a fence agent: the controllers of the lab switch at once. `power-timeout` also
+/// limits each run of ipmitool, which takes seconds on a busy machine.
+pub const FAST_DEVICE: &str = "power-timeout = 5, attempts = 1";
 /// After this time, three nodes know each other well enough to fence each other.
 pub const PEERS_KNOWN: Duration = Duration::from_millis(3500);
 /// Shorter waits than the default, to keep the tests short.

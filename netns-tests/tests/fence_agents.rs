@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use crate::common::{MS, SECOND};
+use netns_tests::fenced_cluster::FAST_DEVICE;
 use netns_tests::peer::bmc::{Bmc, Fault, USER};
 use netns_tests::peer::redfish::Redfish;
 use netns_tests::{Error, Host, Lab, Result, netns, pause, wait_until};
@@ -132,7 +133,7 @@ fn the_power_of_the_host_follows_the_fence_agent() -> Result {
 #[test]
 fn a_power_switch_that_is_stuck_is_reported_as_a_failure() -> Result {
     let rig = Rig::new("stuck")?;
-    let device = rig.device("power-timeout = 2, attempts = 1");
+    let device = rig.device(FAST_DEVICE);
     rig.bmc.set(Fault::StuckOn);
     let off = rig.off(&device)?;
     assert!(why(&off).contains("Timed out waiting to power OFF"), "{off:?}");
