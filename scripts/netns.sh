@@ -24,14 +24,16 @@ FIRST="kernels:: documents:: two_nodes:: fence_agents::redfish"
 HELPER=::helper_
 
 # Waits until a processor is idle half of the time, or no other test runs. On a machine that has
-# no time left, fence agents and health checks miss their timeouts, as they should.
+# no time left, fence agents and health checks miss their timeouts, as they should. Programs under
+# `nice` give way, so their time counts as idle.
 wait_for_room() { # DIRECTORY
     while [ -n "$(ls "$1/running")" ]; do
-        read -r _ _ _ _ before _ </proc/stat
+        read -r _ _ nice _ idle _ </proc/stat
+        before=$((nice + idle))
         sleep 0.3
-        read -r _ _ _ _ after _ </proc/stat
+        read -r _ _ nice _ idle _ </proc/stat
         # In hundredths of a second.
-        [ $((after - before)) -lt 15 ] || break
+        [ $((nice + idle - before)) -lt 15 ] || break
     done
 }
 
