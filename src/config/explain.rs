@@ -83,6 +83,9 @@ impl Config {
             )
         });
         out.push(format!("  voters        {}", voters.join(", ")));
+        if let Some(timeout) = self.voter_timeout.filter(|_| voters.len() > 2) {
+            out.push(format!("  silent host   keeps its vote for {}", show(timeout)));
+        }
         out.push(format!(
             "  renewal       every {}; {} in a row may be lost",
             show(lease.renew),

@@ -102,8 +102,8 @@ pub struct Config {
     pub port: u16,
     /// The terms of the majority lease.
     pub lease: Lease,
-    /// Whether silent hosts keep their votes.
-    pub fixed_voters: bool,
+    /// How long a silent host keeps its vote; `None` with `voters = "fixed"`.
+    pub voter_timeout: Option<std::time::Duration>,
     /// The hosts that run vipd, in the order of the file.
     pub nodes: Vec<Node>,
     /// Hosts that only vote, in the order of the file.

@@ -161,6 +161,9 @@ pub struct Resume {
     /// The voters whose votes an earlier run of this boot had borrowed.
     #[serde(default)]
     pub borrowed: Vec<String>,
+    /// What earlier runs of this boot have learned about the other hosts.
+    #[serde(default)]
+    pub memory: BootMemory,
     /// The groups that had a lease in the last run.
     #[serde(default)]
     pub leased: Leased,
@@ -195,6 +198,14 @@ impl Resume {
                     group.addresses.iter().any(|a| open.addresses.contains(&a.ip))
                 })
     }
+}
+
+/// What a host has learned about the others since its boot. A restart of vipd does not forget it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct BootMemory {
+    /// Whether it has heard a majority of its file, or the others were off.
+    pub has_met_majority: bool,
 }
 
 /// All decisions of operators.
@@ -432,6 +443,8 @@ pub enum Action {
     /// Save whose votes this node has borrowed so that it survives this process, before it tells
     /// anybody. Done before the next action.
     SaveBorrowedVotes(Voters),
+    /// Store this for the next run in this boot.
+    SaveBootMemory(BootMemory),
     /// Save the safety that the groups have on this node.
     SaveSafety {
         /// The groups with a lease. This must survive a reboot.

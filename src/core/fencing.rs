@@ -706,7 +706,10 @@ fn is_heard(host: &Host, now: Instant, node: VoterIx) -> bool {
 /// and do not wait for its votes to end.
 pub(super) fn announce_stop(host: &Host, out: &mut Vec<Action>) {
     let send = |to| Action::Send { to, entry: Entry::general(Payload::Stopped) };
-    out.extend(host.others().map(send));
+    let witnesses =
+        VoterIx::all().take(host.config().voters().count()).skip(host.config().nodes.len());
+    let witnesses = witnesses.filter(|witness| host.lease().is_some() && *witness != host.me());
+    out.extend(host.others().chain(witnesses).map(send));
 }
 
 /// Logs an effect, and sends it to the other nodes for their logs. It is not repeated if it gets lost.

@@ -67,7 +67,11 @@ impl GroupLeases {
         let lent = start.lent.as_deref().map(|name| host.voter_ix(name));
         let borrowed = start.borrowed.iter().filter_map(|name| host.voter_ix(name));
         lease.resume_loans(now, lent, borrowed.fold(Voters::NONE, Voters::with));
-        lease.listen_first(now);
+        // A run of vipd 0.1.0 stores only what it needs to serve on.
+        let mut places = FilePlace::all().take(host.config().groups.len());
+        let has_served = places.any(|place| lease.held_until(now, place).is_some())
+            || !start.borrowed.is_empty();
+        lease.listen_first(now, start.memory.has_met_majority || has_served);
         lease.set_config_hashes(now, host.config());
         lease.set_affinity(affinity.maps());
         lease.start(now, out);

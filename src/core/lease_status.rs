@@ -92,7 +92,7 @@ impl<'a> LeaseView<'a> {
 
     /// Whether this voter hears a majority.
     fn has_majority(&self, now: Instant) -> bool {
-        self.lease.reaches_majority(now)
+        self.lease.reaches_majority(now) && !self.lease.must_meet_majority()
     }
 
     /// Why this voter does not hear those called `names`.
@@ -133,7 +133,10 @@ impl<'a> LeaseView<'a> {
         let lease = self.lease;
         // One of two nodes needs no majority while the other one is stopped or fenced.
         let is_alone = lease.silent_voters(now).any(|voter| lease.is_fenced(voter));
+        // Nor does it need one to keep a group.
+        let holds = lease.strict_groups().any(|group| lease.held_until(now, group).is_some());
         if is_alone
+            || lease.is_pair() && holds
             || !lease.is_settled()
             || lease.reaches_majority(now) && !lease.needs_confirmation(now)
         {
@@ -142,6 +145,9 @@ impl<'a> LeaseView<'a> {
         let silent: Vec<_> = lease.silent_voters(now).map(|voter| self.name(voter)).collect();
         let unheard = self.unheard(now, &silent);
         Some(match lease.sole_decider() {
+            _ if lease.reaches_majority(now) && lease.must_meet_majority() => {
+                NoMajority::MustHearMajority(unheard)
+            }
             _ if lease.reaches_majority(now) => NoMajority::MustHearAll(unheard),
             Some(host) => NoMajority::SoleVoterSilent(self.name(host), unheard),
             None => NoMajority::TooFew {
@@ -337,6 +343,7 @@ impl<'a> LeaseView<'a> {
             !self.lease.is_alive(now, *voter) && self.refusal(now, *voter).is_none()
         });
         let silent: Vec<_> = silent.map(|(_, name, e)| (name, *e)).collect();
+        let is_witness = |name: &str| self.config.node_ix(name).is_none();
         // A host that decides alone has lost the others one by one.
         let is_cut_off = silent.len() == all.len()
             && !self.has_majority(now)
@@ -350,7 +357,7 @@ impl<'a> LeaseView<'a> {
         }
         let describe = |(node, peer): (&String, &Peer)| {
             let fact = if peer.is_stopped() {
-                Silent::Stopped(node)
+                Silent::Stopped { node, is_witness: is_witness(node) }
             } else if self.is_new(peer) {
                 Silent::NeverHeard { node, port: self.config.port }
             } else {

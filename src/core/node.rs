@@ -12,7 +12,9 @@ use crate::wire::peer::{Entry, Head, Message};
 use super::affinity::Affinity;
 use super::check::CheckResult;
 use super::client_probe::ClientProbe;
-use super::event::{Action, AllDecisions, Event, Failure, FenceEvent, Resume, Secrets, Task};
+use super::event::{
+    Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, Resume, Secrets, Task,
+};
 use super::fence::FenceEffect;
 use super::fencing::{self, Fencing};
 use super::gate_state::GateState;
@@ -64,6 +66,8 @@ pub struct Node {
     safety: SafetyChange,
     affinity: Affinity,
     stale_sessions: StaleSessions,
+    /// What is stored for the next run in this boot.
+    memory: BootMemory,
 }
 
 impl Node {
@@ -98,6 +102,7 @@ impl Node {
             safety,
             affinity: Affinity::default(),
             stale_sessions: StaleSessions::default(),
+            memory: start.memory,
         };
         let host = &mut node.host;
         if host.is_witness() {
@@ -251,10 +256,11 @@ impl Node {
 
     /// When to call [`Node::step`] with [`Event::Tick`] if nothing else happens.
     pub fn deadline(&self) -> Option<Instant> {
-        if self.host.is_witness() {
-            return self.leases.deadline(&self.host);
-        }
         let host = &self.host;
+        let loan = self.loan.deadline().filter(|_| !self.lifecycle.has_exited());
+        if host.is_witness() {
+            return self.leases.deadline(host).into_iter().chain(loan).min();
+        }
         [
             host.groups().values().flat_map(|g| [g.due(), g.gap.deadline()]).flatten().min(),
             host.links.deadline(),
@@ -269,7 +275,7 @@ impl Node {
             self.leases.deadline(host),
             self.stale_sessions.deadline(),
             self.holders.deadline(),
-            self.loan.deadline().filter(|_| !self.lifecycle.has_exited()),
+            loan,
         ]
         .into_iter()
         .flatten()
@@ -398,7 +404,21 @@ impl Node {
         for group in self.host.groups_mut(&touched) {
             group.update_due();
         }
+        self.save_memory(out);
         self.lifecycle.finish_restart(&self.host, now, out);
+        self.finish_stop(now, out);
+    }
+
+    fn save_memory(&mut self, out: &mut Vec<Action>) {
+        let has_met_majority = self.host.lease().is_some_and(Lease::has_met_majority);
+        let memory = BootMemory { has_met_majority };
+        if std::mem::replace(&mut self.memory, memory) != memory {
+            out.push(Action::SaveBootMemory(memory));
+        }
+    }
+
+    /// Ends a daemon that is stopping, once no other host needs its vote.
+    fn finish_stop(&mut self, now: Instant, out: &mut Vec<Action>) {
         if self.lifecycle.may_exit(&self.host) && !self.loan.lend_vote(&mut self.host, now, out) {
             fencing::announce_stop(&self.host, out);
             self.lifecycle.exit(out);
@@ -603,6 +623,8 @@ impl Node {
     /// is on every interface.
     fn on_gate_opened(&mut self, now: Instant, gate: GateId, out: &mut Vec<Action>) {
         self.gate.opened(&mut self.host, now, gate, out);
+        // It is stored again, for the next run that finds this gate.
+        self.memory = BootMemory::default();
         self.kernel.guard_anew(&self.host, out);
         // Clients of a plain VRRP router must not wait for its next advert.
         self.host.each_group(out, |group, out| {
@@ -745,6 +767,7 @@ impl Node {
             Event::Restart => lease.renew_for_restart(now, out),
             Event::Peer(from, message) => {
                 lease.receive(now, from, &message, out);
+                self.loan.receive(from, &message);
                 self.client_probe.receive(&self.host, now, from, &message);
             }
             Event::Record(from, message) => lease.receive_record(now, from, *message, out),
@@ -757,7 +780,10 @@ impl Node {
             }
             Event::PeerRefused(from, why) => self.refused.add(now, from, why),
             Event::Reload(config, secrets) => self.reload(now, config, &secrets, out),
+            Event::Stop => self.lifecycle.stop(&mut self.host, now, out),
+            Event::LoanSaved(kept) => self.loan.on_saved(&mut self.host, now, kept),
             _ => {}
         }
+        self.finish_stop(now, out);
     }
 }

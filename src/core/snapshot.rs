@@ -62,7 +62,9 @@ impl View<'_> {
     /// The current state of this node.
     pub(super) fn status(&self, now: Instant) -> Status {
         if let Some(view) = self.lease_view().filter(|_| self.host.is_witness()) {
-            return witness::witness_status(self.host, now, view);
+            let mut status = witness::witness_status(self.host, now, view);
+            status.conditions.extend(self.loan.conditions(self.host, now));
+            return status;
         }
         Status {
             cluster: self.host.config().cluster.clone(),

@@ -38,7 +38,9 @@ impl View<'_> {
         // If the silent voters are a majority, they may serve the group.
         let silent =
             lease.silent_voters(now).filter(|voter| !lease.peers()[voter.index()].is_stopped());
-        if lease.is_majority(silent.fold(Voters::NONE, Voters::with)) {
+        if lease.is_majority(silent.fold(Voters::NONE, Voters::with))
+            || lease.must_meet_majority() && lease.reaches_majority(now)
+        {
             return None;
         }
         let held = lease.held_until(now, place).is_some()

@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use crate::core::event::{Action, Event, Failure, FenceEvent, Power, ProxyEvent, Task};
+use crate::core::event::{Action, BootMemory, Event, Failure, FenceEvent, Power, ProxyEvent, Task};
 use crate::core::message;
 use crate::core::safety_change::Leased;
 use crate::core::status::Note;
@@ -53,6 +53,16 @@ impl Shell {
                 "cannot store the votes that stopped hosts gave to this one: {error}. Clients \
                  notice nothing now, but after a restart of vipd this host could not serve alone. \
                  Make room in /run, and start vipd on the other hosts before you restart it here"
+            );
+        }
+    }
+
+    fn store_memory(&self, memory: BootMemory) {
+        let line = serde_json::to_string(&memory).unwrap_or_default();
+        if let Err(error) = self.memory.write(&[&line]) {
+            tracing::error!(
+                "cannot store which hosts this one has heard: {error}. Clients notice nothing now, \
+                 but a restart of vipd may count as a boot. Let vipd write to /run/vipd"
             );
         }
     }
@@ -118,6 +128,7 @@ impl Shell {
             }
             Action::SaveLoan(to) => self.send(Output::SaveLoan(to)),
             Action::SaveBorrowedVotes(voters) => self.store_loans(voters, node),
+            Action::SaveBootMemory(memory) => self.store_memory(memory),
             Action::SaveSafety { leased, plain } => self.store_safety(leased, &plain),
             Action::SaveProxyFailures(all) => self.send(Output::SaveProxyFailures(all)),
             Action::SaveDecisions(all) => self.send(Output::SaveDecisions(all)),

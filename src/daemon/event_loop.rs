@@ -116,6 +116,8 @@ pub(super) struct Shell {
     pub(super) loans: NameList,
     /// The groups with plain VRRP.
     pub(super) plain_groups: NameList,
+    /// What this boot has learned about the other hosts, as one line of JSON.
+    pub(super) memory: NameList,
 }
 
 pub(super) struct Start {
@@ -131,6 +133,8 @@ pub(super) struct Start {
     pub(super) loans: NameList,
     /// The groups with plain VRRP.
     pub(super) plain_groups: NameList,
+    /// What this boot has learned about the other hosts, as one line of JSON.
+    pub(super) memory: NameList,
     pub(super) keys: Option<Keyring>,
     /// The file with the routes and rules that an earlier run may have left.
     pub(super) leftovers: PathBuf,
@@ -197,6 +201,7 @@ impl Shell {
             voter,
             loans: start.loans.clone(),
             plain_groups: start.plain_groups.clone(),
+            memory: start.memory.clone(),
         };
         Token::Timer.watch(&shell.epoll, shell.timer.as_fd())?;
         Token::Kernel.watch(&shell.epoll, shell.kernel.as_fd())?;
@@ -528,6 +533,7 @@ impl Shell {
         (self.deadlines, self.gate_config) = (Some(deadlines), None);
         self.loans.set_boot(id.0);
         self.plain_groups.set_boot(id.0);
+        self.memory.set_boot(id.0);
         self.step(now, Event::GateOpened(id), node, scratch);
         // The service runtime may be gone.
         let _ = taken.send(());

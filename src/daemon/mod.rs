@@ -456,7 +456,8 @@ fn resume_state(
     let (id, open) = found.as_ref().map(|f| (f.id, f.open.clone())).unzip();
     let boot = id.unwrap_or_default().0;
     let list = |name| NameList::new(options.runtime_dir.join(name), boot);
-    let (loans, plain_groups) = (list("borrowed"), list("plain"));
+    let (loans, plain_groups, memory) = (list("borrowed"), list("plain"), list("heard"));
+    let known = memory.read().first().and_then(|line| serde_json::from_str(line).ok());
     let run = random::bits().map_err(io_error("random bits"))?;
     let (keeper, deadlines) = found.map(|f| (f.keeper, f.deadlines)).unzip();
     let state = Arc::clone(state);
@@ -471,6 +472,7 @@ fn resume_state(
             record: membership.record.clone(),
             lent: membership.lent.clone(),
             borrowed: loans.read(),
+            memory: known.unwrap_or_default(),
             plain: plain_groups.read(),
             fenced: io::history::past_fencings(&options.state_dir),
             run: Incarnation(run),
@@ -482,6 +484,7 @@ fn resume_state(
         vote_store,
         loans,
         plain_groups,
+        memory,
         keys: loaded.keys.clone(),
         leftovers: options.runtime_dir.join("routing"),
         recorder: None,

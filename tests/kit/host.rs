@@ -7,7 +7,7 @@ use std::sync::Arc;
 use vipd::config::Config;
 use vipd::core::Node;
 use vipd::core::event::{
-    Action, Event, KernelAddress, Link, ProxyEvent, ProxyOrder, Resume, Secrets, Task,
+    Action, BootMemory, Event, KernelAddress, Link, ProxyEvent, ProxyOrder, Resume, Secrets, Task,
 };
 use vipd::core::lease::record::StoredRecord;
 use vipd::core::lease::{AddressList, OpenGate, StoredVote, without_holders};
@@ -36,6 +36,8 @@ pub(crate) struct Stored {
     pub(crate) lent: Option<String>,
     /// The voters whose votes this host has borrowed. Lost with the host.
     pub(crate) borrowed: Vec<String>,
+    /// What it has learned about the other hosts. Lost with the host, and by a stop of vipd.
+    pub(crate) memory: BootMemory,
     /// The groups with a lease.
     pub(crate) leased: Leased,
     /// The groups with plain VRRP. Lost with the host.
@@ -165,6 +167,7 @@ impl Host {
             record: self.stored.record.clone(),
             lent: self.stored.lent.clone(),
             borrowed: self.stored.borrowed.clone(),
+            memory: self.stored.memory,
             leased: self.stored.leased.clone(),
             plain: self.stored.plain.clone(),
             run,
@@ -216,6 +219,7 @@ impl Host {
         self.gate.0 += 1000;
         self.stored.votes = None;
         self.stored.borrowed.clear();
+        self.stored.memory = BootMemory::default();
         self.stored.plain.clear();
     }
 
@@ -241,6 +245,7 @@ impl Host {
                 let names = voter_names(daemon.config());
                 self.stored.borrowed = voters.iter().map(|v| names[v.index()].clone()).collect();
             }
+            Action::SaveBootMemory(memory) => self.stored.memory = memory,
             Action::SaveSafety { leased, plain } => {
                 (self.stored.leased, self.stored.plain) = (leased, plain);
             }

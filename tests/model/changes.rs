@@ -6,11 +6,13 @@
 //! is no time: a gate closes at any moment or never, and its votes last until then. So this also
 //! covers strict votes.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use stateright::{Model, Property};
 use vipd::core::lease::record::{Agreement, Output, StoredRecord};
-use vipd::types::{NameId, VoterIx, Voters};
+use vipd::core::lease::{Lease, Setup};
+use vipd::types::{Digest, Incarnation, Instant, NameId, VoterIx, Voters};
 use vipd::wire::peer::record::{LeaseTimes, Record, VoterId};
 
 use super::mutants::Mutant;
@@ -68,6 +70,8 @@ pub(crate) enum Event {
     Confirm(Voters),
     Boot(VoterIx),
     StopListening(VoterIx),
+    /// A host that was confirmed off boots, hears nobody, and asks for its own vote.
+    BootAlone(VoterIx),
 }
 
 fn name(host: VoterIx) -> NameId {
@@ -80,6 +84,28 @@ fn ids(hosts: Voters) -> BTreeSet<VoterId> {
 
 fn names(hosts: Voters) -> Vec<NameId> {
     hosts.iter().map(name).collect()
+}
+
+/// What the lease of a host says that has just booted, and has heard nobody.
+fn must_meet_majority(me: VoterIx, has_met_majority: bool) -> bool {
+    let setup = Setup {
+        me,
+        names: names(ALL),
+        terms: vipd::config::Lease::of(Duration::from_millis(220)),
+        digest: Digest(1),
+        voter_timeout: None,
+        gate: None,
+        record: StoredRecord::default(),
+        nodes: ALL.count(),
+        lists: BTreeMap::new(),
+        group_ids: Vec::new(),
+        run: Incarnation(0),
+        remembers: false,
+        priorities: BTreeMap::new(),
+    };
+    let mut lease = Lease::new(Instant::BOOT, &setup);
+    lease.listen_first(Instant::BOOT, has_met_majority);
+    lease.must_meet_majority()
 }
 
 impl World {
@@ -175,6 +201,18 @@ impl Scene {
         }
     }
 
+    /// The shipped lease decides whether the host serves, long after it has stopped listening.
+    fn boot_alone(&self, world: &mut World, host: VoterIx) {
+        let record = &world.records[host.index()];
+        let own = Voters::NONE.with(host);
+        if record.quorum(&names(ALL)).has(own)
+            && world.gates.iter().all(|gate| !gate.voters.has(host))
+            && !must_meet_majority(host, self.mutant == Some(Mutant::ServeAloneAfterBoot))
+        {
+            world.gates.push(Gate { voters: own, record: world.version(host) });
+        }
+    }
+
     /// A host that was off must reach all hosts that run. It waits for the gates of other eras.
     fn may_stop_listening(&self, world: &World, host: VoterIx) -> bool {
         let era = world.version(host).0;
@@ -203,6 +241,7 @@ impl Model for Scene {
         let sets = || (1..=ALL.0).map(Voters);
         events.push(Event::Close);
         events.extend(world.off.iter().map(Event::Boot));
+        events.extend(world.off.iter().map(Event::BootAlone));
         let listened = world.listening.iter().filter(|host| self.may_stop_listening(world, *host));
         events.extend(listened.map(Event::StopListening));
         if world.confirmations > 0 {
@@ -242,6 +281,7 @@ impl Model for Scene {
                 (world.off, world.listening) =
                     (world.off.without(host), world.listening.with(host));
             }
+            Event::BootAlone(host) => self.boot_alone(&mut world, host),
             Event::StopListening(host) => world.listening = world.listening.without(host),
         }
         (world != *last).then_some(world)

@@ -261,7 +261,7 @@ impl Scene {
     fn setup(&self, host: u8, file: usize) -> Setup {
         let text = &self.files[file];
         Setup {
-            fixed_voters: true,
+            voter_timeout: None,
             me: text.index(host).unwrap_or(VoterIx(0)),
             names: text.voters.iter().map(|host| name(*host)).collect(),
             terms: text.terms(),
@@ -344,6 +344,7 @@ impl Scene {
                 | Action::SaveDecisions(_)
                 | Action::SaveLoan(_)
                 | Action::SaveBorrowedVotes(_)
+                | Action::SaveBootMemory(_)
                 | Action::SaveSafety { .. }
                 | Action::SaveProxyFailures(_)
                 | Action::Heartbeat { .. }

@@ -35,6 +35,7 @@ pub(crate) enum Mutant {
     ConfirmAtOnce,
     VoteAfterBoot,
     IgnoreOtherEras,
+    ServeAloneAfterBoot,
     FalseFenceReport,
     VoteExpires,
     ProofForNode,
@@ -296,7 +297,7 @@ fn change_rows() -> [Row; 3] {
     .map(|(mutant, behaviour)| change_row(mutant, "H9", behaviour, &changes::any_changes(3)))
 }
 
-fn confirmation_rows() -> [Row; 3] {
+fn confirmation_rows() -> [Row; 4] {
     [
         (Mutant::ConfirmAtOnce, "an era begins while votes of the hosts that are off still last"),
         (
@@ -304,6 +305,10 @@ fn confirmation_rows() -> [Row; 3] {
             "a host that was confirmed off votes before it has heard the others",
         ),
         (Mutant::IgnoreOtherEras, "a host that returns votes while a gate of another era is open"),
+        (
+            Mutant::ServeAloneAfterBoot,
+            "a host that has booted serves by its own vote, and has heard no majority",
+        ),
     ]
     .map(|(mutant, behaviour)| change_row(mutant, "O3", behaviour, &changes::confirmations(2, 1)))
 }

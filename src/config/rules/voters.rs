@@ -13,6 +13,8 @@ use crate::types::{Family, is_link_local};
 const LEAST: usize = 3;
 /// More voters would need more messages without adding safety.
 const MOST: usize = 16;
+/// A host that is silent for fewer terms of the lease may only be busy.
+const TERMS_OF_SILENCE: u32 = 4;
 /// The alternative to a lease.
 pub(super) const INSTEAD: &str = "write `safety = \"vrrp\"`, but then two nodes may serve the \
                                   addresses if the network between them fails";
@@ -32,6 +34,7 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
         found.push(d.help("remove witnesses: three or five voters are enough for most clusters"));
     }
     paths(file, found);
+    voter_timeout(file, found);
     match lease {
         Some(group) => {
             secret(file, group, found);
@@ -47,6 +50,25 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
     {
         let d = term.error("votes would expire before the holder stops serving");
         found.push(d.help(format!("write `lease = \"{}\"`", show(Lease::default().term))));
+    }
+}
+
+fn voter_timeout(file: &FileKeys, found: &mut Vec<Diagnostic>) {
+    let Some(cluster) = &file.cluster else { return };
+    let Some(timeout) = cluster.voter_timeout.given() else { return };
+    let term = cluster.lease.get().unwrap_or(Lease::default().term);
+    if timeout.value < TERMS_OF_SILENCE * term {
+        let d = timeout
+            .error("`voter-timeout` must be at least four times `lease`")
+            .label(format!("the shortest is {}", show(TERMS_OF_SILENCE * term)))
+            .help("write a time that is longer than a reboot, such as `voter-timeout = \"15m\"`");
+        found.push(d);
+    } else if cluster.voters.is("fixed") {
+        let d = timeout
+            .warning("`voter-timeout` has no effect")
+            .label("with `voters = \"fixed\"`, no host loses its vote")
+            .help("remove one of the two keys");
+        found.push(d);
     }
 }
 

@@ -21,10 +21,15 @@ table! {
         /// How long a holder may serve after its last renewal. It renews four times in that time.
         /// After a holder has failed, its addresses are unavailable for about as long.
         lease: Field<Duration> = key("lease", time(100, 10_000)).default("220ms");
-        /// "dynamic": a host that is silent for 10 s has no vote until it returns, so the holder
-        /// serves on while the others fail one by one. "fixed": a majority of all hosts must run.
+        /// "dynamic": a host that is silent for `voter-timeout` has no vote until it returns, and
+        /// hosts that stop lend their votes, so the last host serves on. "fixed": any majority of
+        /// all hosts serves, and nothing less.
         voters: Field<String> =
             key("voters", Choice(&["dynamic", "fixed"])).default("dynamic").example("fixed");
+        /// How long a silent host keeps its vote: longer than a reboot, and at least four times
+        /// `lease`. Of three hosts, any two serve until then, and afterwards the holder decides alone.
+        voter_timeout: Field<Duration> =
+            key("voter-timeout", time(1, 30 * 86_400_000)).default("15m");
     }
 }
 

@@ -116,7 +116,7 @@ impl FileKeys {
             secret: cluster.secret.get(),
             port: cluster.port.value(),
             lease: Lease::of(cluster.lease.value()),
-            fixed_voters: cluster.voters.is("fixed"),
+            voter_timeout: (!cluster.voters.is("fixed")).then(|| cluster.voter_timeout.value()),
             nodes: nodes.map(|(node, priority)| node.build(priority)).collect::<Option<_>>()?,
             witnesses: self.witnesses.iter().map(WitnessKeys::build).collect::<Option<_>>()?,
             groups: groups.map(|(g, (all, safety))| g.build(all, safety)).collect::<Option<_>>()?,

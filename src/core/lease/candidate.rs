@@ -319,7 +319,7 @@ mod tests {
             names: NameId::numbered(1),
             terms: config::Lease::of(Duration::from_millis(200)),
             digest,
-            fixed_voters: true,
+            voter_timeout: None,
             gate: Some(GateId(7)),
             record: StoredRecord::default(),
             nodes: 1,

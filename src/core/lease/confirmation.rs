@@ -1,22 +1,16 @@
 //! Hosts without a majority begin a new era once all silent hosts are confirmed to be off.
 //!
-//! The hosts that were off still have their old record, in which they may be a majority. So a host
-//! that starts listens for a newer record before it votes.
+//! The hosts that were off still have their old record, in which they may be a majority. `boot` has
+//! the rules that keep them from using it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::types::{Digest, Instant, NameId, VoterIx, Voters};
-use crate::wire::peer::record::{Record, Step};
+use crate::types::{Instant, NameId, VoterIx, Voters};
+use crate::wire::peer::record::Step;
 
 use super::super::event::Action;
-use super::record::Told;
-use super::{Grant, Lease};
-
-/// How long a host that starts listens at most. A session with a running host begins sooner.
-const LISTENING: Duration = Duration::from_secs(3);
-/// Nobody confirms a host as off whose daemon was away for no longer than this.
-const SHORT_ABSENCE: Duration = Duration::from_secs(1);
+use super::Lease;
 
 /// The hosts that are confirmed to be off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -27,81 +21,14 @@ pub(super) struct Confirmations {
     reported: BTreeMap<NameId, Instant>,
 }
 
-/// Whether this host still waits for a record that the others began without it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) enum Listening {
-    #[default]
-    No,
-    Until(Instant),
-    /// Until it has heard the others, or they are confirmed to be off.
-    WithoutLimit,
-}
-
 impl Lease {
-    /// Call this after the start of a daemon, when its votes are restored.
-    pub fn listen_first(&mut self, now: Instant) {
-        let is_recent = |grant: Grant| now < grant.until + SHORT_ABSENCE;
-        let was_running = self.voters().filter_map(|(_, voter)| voter.last_grant()).any(is_recent);
-        if was_running || self.peers.len() <= 2 {
-            return;
-        }
-        // Nodes without a vote may have gone on while this one was off. It must not fence them.
-        let may_be_fenced = self.has_strict_groups()
-            && self.is_settled()
-            && !self.votes_stored
-            && self.other_nodes().iter().any(|node| !self.quorum.voters().has(node));
-        self.listening =
-            if may_be_fenced { Listening::WithoutLimit } else { Listening::Until(now + LISTENING) };
-    }
-
-    pub(super) fn is_listening(&self, now: Instant) -> bool {
-        match self.listening {
-            Listening::No => false,
-            Listening::Until(until) => now < until,
-            Listening::WithoutLimit => true,
-        }
-    }
-
-    /// Stops listening when the record is known to be the latest: a host that votes has the same, or
-    /// all hosts have that are not off.
-    pub(super) fn update_listening(&mut self, now: Instant) {
-        if !self.is_listening(now) {
-            return;
-        }
-        // A host that is about to begin an era may leave this record at any moment.
-        let stays = |told: &Told| told.founding == Digest(0) || !self.is_settled();
-        // Whether a host votes; `None` unless it has the same record.
-        let votes = |host: VoterIx| {
-            let told = self.agreement.told(self.names[host.index()])?;
-            let head = self.peers[host.index()].head()?;
-            (self.is_alive(now, host) && told.record == self.digest && stays(told))
-                .then_some(head.votes)
-        };
-        let off = self.confirmed_off(now);
-        // A host without a vote may have just taken the record from this one.
-        let knows = |host| self.has_vote(host) || self.listening != Listening::WithoutLimit;
-        if self.other_voters().any(|host| votes(host) == Some(true) && knows(host)) {
-            self.listening = Listening::No;
-        } else if self.other_voters().all(|host| votes(host).is_some() || off.has(host)) {
-            self.listening = Listening::No;
-            self.wait_for_gates_of_other_eras(now);
-        }
-    }
-
-    /// Some hosts may have had another era until now, with a gate that is still open.
-    fn wait_for_gates_of_other_eras(&mut self, now: Instant) {
-        if self.record().is_some_and(Record::follows_confirmation) {
-            self.quiet_until = self.quiet_until.max(now + self.longest_vote());
-        }
-    }
-
     /// Whether this host can only serve after silent hosts have returned or are confirmed to be off.
     pub fn needs_confirmation(&self, now: Instant) -> bool {
         let borrows_enough = self.borrowed() != Voters::NONE && self.reaches_majority(now);
         if self.is_pair() || borrows_enough || self.silent_voters(now).next().is_none() {
             return false;
         }
-        !self.quorum.has(self.present_voters(now)) || self.listening == Listening::WithoutLimit
+        !self.quorum.has(self.present_voters(now)) || self.waits_for_others()
     }
 
     /// The voters that are heard. One that has lost its disk is none, although the record has its name.
@@ -171,7 +98,7 @@ impl Lease {
         }
     }
 
-    fn is_confirmed(&self, now: Instant, host: VoterIx) -> bool {
+    pub(super) fn is_confirmed(&self, now: Instant, host: VoterIx) -> bool {
         let Confirmations { own, reported } = &self.confirmations;
         let name = self.names[host.index()];
         self.is_gone(now, host)

@@ -176,7 +176,7 @@ mod tests {
                 names: NameId::numbered(5),
                 terms: config::Lease::of(Duration::from_millis(200)),
                 digest,
-                fixed_voters: true,
+                voter_timeout: None,
                 gate: Some(GateId(7)),
                 record: StoredRecord::default(),
                 nodes: 5,

@@ -152,8 +152,10 @@ impl Lease {
             self.is_alive(now, *voter) && peer.has_digest(self.digest)
         };
         let left = self.other_voters().filter(votes).fold(Voters::NONE, Voters::with);
-        let can_lend =
-            self.agreement.is_voter() && self.is_voting(now) && !self.has_strict_groups();
+        let can_lend = self.voter_timeout.is_some()
+            && self.agreement.is_voter()
+            && self.is_voting(now)
+            && !self.has_strict_groups();
         if !can_lend || left == Voters::NONE || self.quorum.has(left) {
             return Borrower::Nobody;
         }

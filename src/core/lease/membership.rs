@@ -92,7 +92,7 @@ impl Lease {
         self.regroup(now, setup, &change.kept, out);
         (self.file_times, self.file_voters) = (setup.terms.into(), setup.digest);
         (self.me, self.nodes, self.names) = (setup.me, setup.nodes, setup.names.clone());
-        self.fixed_voters = setup.fixed_voters;
+        self.voter_timeout = setup.voter_timeout;
         if change.voters {
             self.renumber(setup, change, out);
         }
@@ -120,6 +120,7 @@ impl Lease {
             self.peers[is.index()] = before[was.index()].renumbered();
         }
         self.heard_since_start = Voters::NONE.with(self.me);
+        self.boot.renumber();
         self.update_quorum();
         self.save_all_votes(out);
     }
@@ -213,7 +214,7 @@ impl Lease {
 
     /// Begins the first record of an era, or tells the others that this host is ready for it.
     fn begin_era(&mut self, now: Instant, out: &mut Vec<Action>) {
-        self.update_listening(now);
+        self.update_boot(now);
         let (off, name) = (self.confirmed_off(now), |voter: VoterIx| self.names[voter.index()]);
         let others: Vec<_> = self.other_voters().filter(|v| !off.has(*v)).map(name).collect();
         let off: Vec<_> = off.iter().map(name).collect();

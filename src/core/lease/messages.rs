@@ -56,7 +56,9 @@ impl Lease {
         peer.update_deaf_since(now, self.me);
         self.heard_since_start = self.heard_since_start.with(from);
         self.receive_from_borrower(now, from, out);
-        self.update_listening(now);
+        let was_alone = self.must_meet_majority();
+        self.update_boot(now);
+        let known = known && was_alone == self.must_meet_majority();
         // A vote counts only between hosts with the same record.
         let same = message.head.active == self.digest;
         if fresh {

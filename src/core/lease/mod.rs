@@ -15,6 +15,7 @@
 //! | `membership` | when a change of that is proposed, and what it changes here |
 //! | `voter_choice` | which hosts should vote |
 //! | `confirmation` | service without a majority, when all other hosts are off |
+//! | `boot` | what a host must hear after its boot before it votes and serves |
 //! | `messages` | handling of each message |
 //! | `reports` | the state that voters report to each other |
 //! | `peers` | the other voters: reachability, configuration, clock |
@@ -38,6 +39,7 @@
 
 mod address_change;
 mod anti_affinity;
+mod boot;
 mod candidate;
 mod confirmation;
 mod deadlines;
@@ -115,13 +117,13 @@ pub struct Lease {
     /// Then all votes have ended that this voter granted under earlier records.
     ready_at: Instant,
     proposing: membership::Proposing,
-    /// Whether silent hosts keep their votes.
-    fixed_voters: bool,
+    /// How long a silent host keeps its vote; `None` if votes are neither lost nor lent.
+    voter_timeout: Option<Duration>,
     is_stopping: bool,
     /// After longer terms for the restart of another voter: from then on, they are normal again.
     normal_terms_from: Option<Instant>,
     confirmations: confirmation::Confirmations,
-    listening: confirmation::Listening,
+    boot: boot::Boot,
     /// After how long this host's watchdog resets it; `None` while it is not armed.
     watchdog: Option<Duration>,
     peers: Vec<Peer>,
@@ -181,11 +183,11 @@ impl Lease {
             quiet_until: if setup.remembers { now } else { now + quiet },
             ready_at: now,
             proposing: membership::Proposing::default(),
-            fixed_voters: setup.fixed_voters,
+            voter_timeout: setup.voter_timeout,
             is_stopping: false,
             normal_terms_from: None,
             confirmations: confirmation::Confirmations::default(),
-            listening: confirmation::Listening::No,
+            boot: boot::Boot::default(),
             watchdog: None,
             peers: vec![Peer::default(); setup.names.len()],
             group_leases: BTreeMap::new(),
@@ -630,7 +632,8 @@ impl Lease {
     ) -> Option<Verdict> {
         let group = group.into();
         let rank = candidate.rank.with_conflicts(self.own_conflicts(now, group));
-        let candidate = self.apply_drill(now, group, Candidate { rank, ..candidate });
+        let able = candidate.able && !(group.place().is_some() && self.must_meet_majority());
+        let candidate = self.apply_drill(now, group, Candidate { able, rank, ..candidate });
         self.group_leases.get_mut(&group)?.set_candidate(now, candidate);
         let verdict = self.evaluate(now, group, out);
         self.report_change(now, group, out);

@@ -7,6 +7,7 @@ use crate::types::{
 use crate::wire::peer::record::{Record, VoterId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use super::record::StoredRecord;
 use super::{AddressList, Grant, Voter};
@@ -47,8 +48,8 @@ pub struct Setup {
     pub terms: config::Lease,
     /// A hash of these voters and times.
     pub digest: Digest,
-    /// Whether silent hosts keep their votes.
-    pub fixed_voters: bool,
+    /// How long a silent host keeps its vote; `None` if votes are neither lost nor lent.
+    pub voter_timeout: Option<Duration>,
     /// This node's gate; `None` for a witness.
     pub gate: Option<GateId>,
     /// What an earlier run stored about the record.
@@ -89,7 +90,7 @@ impl Setup {
             names: config.voters().map(|voter| voter.id()).collect(),
             terms: config.lease,
             digest: config.digest(),
-            fixed_voters: config.fixed_voters,
+            voter_timeout: config.voter_timeout,
             gate: None,
             record: StoredRecord::default(),
             nodes: config.nodes.len(),

@@ -282,6 +282,8 @@ impl Lease {
             self.proofs.fenced = self.proofs.fenced.with(node);
         }
         self.host_ended(now, node, ids, out);
+        self.boot.fenced(node);
+        self.update_boot(now);
         for id in ids {
             for to in self.other_voters().filter(|to| *to != node) {
                 let payload = Payload::Fenced { node, id: *id };

@@ -1,19 +1,16 @@
 //! Which hosts should vote. Nothing here matters for safety: `record` makes any change safe.
 //!
-//! A host that stays silent loses its vote, so that the others have a majority after a further loss.
-//! Two voters would both be needed, so of the last two hosts only the one that serves has a vote.
+//! A host that stays silent for `voter-timeout` loses its vote, so that the others have a majority
+//! after a further loss. Two voters would both be needed, so of the last two hosts only the one that
+//! serves has a vote.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use crate::types::{Instant, VoterIx, Voters};
 use crate::wire::peer::record::{Record, VoterId};
 
 use super::Lease;
-
-/// A host loses its vote after a majority has not heard it for this long.
-const DROP_AFTER: Duration = Duration::from_secs(10);
 
 impl Lease {
     /// Notes since when each host is silent. Without a majority that time does not count, because
@@ -61,21 +58,30 @@ impl Lease {
         self.quorum.voters().iter().find(|voter| self.quorum.has(Voters::NONE.with(*voter)))
     }
 
-    /// A witness leaves this to the nodes, because its file need not have their groups.
+    /// A witness leaves this to the nodes, because its file need not have their groups. But only it
+    /// knows of its own stop.
     fn drops_voters(&self) -> bool {
-        !self.fixed_voters && self.me.index() < self.nodes
+        let stops = self.is_stopping && self.has_strict_groups();
+        self.voter_timeout.is_some() && (self.me.index() < self.nodes || stops)
     }
 
     fn loses_vote(&self, now: Instant, voter: VoterIx) -> bool {
+        let Some(timeout) = self.voter_timeout.filter(|_| self.drops_voters()) else {
+            return false;
+        };
         let peer = &self.peers[voter.index()];
-        self.drops_voters()
-            && if peer.is_stopped() && self.has_strict_groups() {
-                // Only the stop of a voter stays a proof, see `report_stopped_nodes`. But strict votes
-                // are not lent, so it loses its vote before this host's stop would end the majority.
-                self.is_stopping && !self.quorum.has(self.heard(now).without(self.me))
-            } else {
-                peer.missing_since().is_some_and(|since| now >= since + DROP_AFTER)
+        if self.has_strict_groups() {
+            // Strict votes are not lent, so the hosts that are gone lose theirs before this host's
+            // stop would end the majority.
+            if self.is_stopping && !self.quorum.has(self.heard(now).without(self.me)) {
+                return peer.is_stopped() || peer.missing_since().is_some();
             }
+            // Only the stop of a voter stays a proof, see `report_stopped_nodes`.
+            if peer.is_stopped() && voter.index() < self.nodes {
+                return false;
+            }
+        }
+        peer.missing_since().is_some_and(|since| now >= since + timeout)
     }
 
     /// This daemon has released its groups, and is about to stop.

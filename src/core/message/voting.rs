@@ -44,7 +44,7 @@ pub(crate) enum Silent<'a> {
     AllNeverHeard,
     Host(&'a str),
     NeverHeard { node: &'a str, port: u16 },
-    Stopped(&'a str),
+    Stopped { node: &'a str, is_witness: bool },
     OnlyDaemon(&'a str),
 }
 
@@ -77,11 +77,14 @@ impl From<Silent<'_>> for Words {
                     "Start vipd there. If it runs, check that no firewall drops UDP port {port}"
                 ),
             ),
-            Silent::Stopped(node) => one(
-                node,
-                format!("vipd was stopped on {node}"),
-                "Run `systemctl start vipd` there. If that fails, `journalctl -u vipd` says why",
-            ),
+            Silent::Stopped { node, is_witness } => {
+                let unit = if is_witness { "vipd-witness" } else { "vipd" };
+                let step = format!(
+                    "Run `systemctl start {unit}` there. If that fails, `journalctl -u {unit}` says \
+                     why"
+                );
+                one(node, format!("vipd was stopped on {node}"), &step)
+            }
             Silent::OnlyDaemon(node) => one(
                 node,
                 format!("the host {node} answers, but vipd on it does not"),
@@ -213,10 +216,17 @@ fn refused(nodes: &[&str], why: Mismatch, has_majority: bool, config: &Config) -
 fn repair(why: Mismatch, nodes: &str, has_majority: bool, config: &Config) -> String {
     let wrong = if has_majority { nodes } else { "the others" };
     match (why, &config.secret) {
-        (Mismatch::Key, Some(secret)) => format!(
-            "Copy {} from a host that works to {wrong}, and run `systemctl reload vipd` there",
-            secret.display()
-        ),
+        (Mismatch::Key, Some(secret)) => {
+            let is_witness = config.witnesses.iter().any(|witness| witness.name == nodes);
+            let reload = match (has_majority, is_witness) {
+                (true, true) => "`systemctl reload vipd-witness` there",
+                (false, _) if !config.witnesses.is_empty() => {
+                    "`systemctl reload vipd` there (`vipd-witness` on a witness)"
+                }
+                (_, _) => "`systemctl reload vipd` there",
+            };
+            format!("Copy {} from a host that works to {wrong}, and run {reload}", secret.display())
+        }
         (Mismatch::Version, _) => {
             "Give the remaining hosts the same version, all at the same moment".to_owned()
         }
@@ -266,6 +276,7 @@ impl Unheard<'_> {
 pub(crate) enum NoMajority<'a> {
     Unsettled(Unheard<'a>),
     UnknownVoters { count: usize },
+    MustHearMajority(Unheard<'a>),
     MustHearAll(Unheard<'a>),
     SoleVoterSilent(String, Unheard<'a>),
     TooFew { reached: usize, voters: usize, needed: usize, unheard: Unheard<'a> },
@@ -290,6 +301,12 @@ impl NoMajority<'_> {
                  voters-unknown`"
                     .to_owned(),
             ),
+            Self::MustHearMajority(unheard) => (
+                "since its start, this host has not heard a majority of the hosts in its file, which \
+                 may have gone on without it"
+                    .to_owned(),
+                unheard.steps(),
+            ),
             Self::MustHearAll(unheard) => (
                 "after a restart or a lost disk, this host must first hear all others".to_owned(),
                 unheard.steps(),
@@ -312,7 +329,8 @@ impl From<NoMajority<'_>> for Words {
         let (name, effect) = match fact {
             NoMajority::Unsettled(_) => (Name::Unsettled, "Until then this host cannot serve"),
             NoMajority::UnknownVoters { .. } => (Name::VotersUnknown, "This host cannot serve"),
-            NoMajority::MustHearAll(_)
+            NoMajority::MustHearMajority(_)
+            | NoMajority::MustHearAll(_)
             | NoMajority::SoleVoterSilent(..)
             | NoMajority::TooFew { .. } => (
                 Name::NoMajority,

@@ -27,6 +27,7 @@ use crate::daemon::voter::Voter;
 use crate::daemon::{StartError, cluster_files, io_error, requests};
 use crate::io::clock::{self, Timer};
 use crate::io::events::EventLog;
+use crate::io::membership::Membership;
 use crate::io::port::Buffers;
 use crate::io::{lock, random, wake};
 use crate::types::{Incarnation, Instant};
@@ -79,12 +80,13 @@ impl Cluster {
         let (vote_file, vote_store, earlier) = VoteFile::resume(path.clone(), boot, &config)
             .map_err(|source| StartError::Votes { path, source })?;
         let run = Incarnation(random::bits().map_err(io_error("random bits"))?);
-        let resume = Resume { votes: earlier, record: stored.record, run, ..Resume::default() };
+        let Membership { record, lent } = stored;
+        let resume = Resume { votes: earlier, record, lent, run, ..Resume::default() };
         let (me, mut actions) = (config.voter_ix(Member::Witness(me)).index(), Vec::new());
         let node = Node::new(clock::now(), config, me, &Secrets::default(), &resume, &mut actions);
         let (notes, outbox) = mpsc::channel(OUTBOX);
         let voter = Voter::new(Some(keys), run, vote_store, notes.clone());
-        let core = CoreThread { node, actions, voter, notes };
+        let core = CoreThread { node, actions, voter, notes, phase: Phase::Voting };
         let (inbox, thread) = core.spawn().map_err(io_error("the core thread"))?;
         let (outbox, removed) = (Mutex::new(outbox), std::sync::Mutex::default());
         let this = Self {
@@ -109,6 +111,10 @@ impl Cluster {
             while let Some(output) = outbox.recv().await {
                 if let Output::SaveRecord(number, state) = output {
                     self.membership.store(number, *state, &self.inbox);
+                } else if let Output::SaveLoan(Some(to)) = output {
+                    self.membership.lend(to, &self.inbox);
+                } else if let Output::SaveLoan(None) = output {
+                    self.membership.end_loan();
                 } else if let Output::Note(mut note) = output {
                     note.text = format!("cluster {}: {}", self.name, note.text);
                     events.append(Timestamp::now(), note);
@@ -206,6 +212,20 @@ struct CoreThread {
     actions: Vec<Action>,
     voter: Voter,
     notes: mpsc::Sender<Output>,
+    phase: Phase,
+}
+
+/// How far the end of a core thread has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Voting,
+    /// Holders renew their leases until then. After a stop, the witness then lends its vote if needed.
+    LastVotes {
+        until: Instant,
+        is_stop: bool,
+    },
+    Stopping,
+    Ended,
 }
 
 impl CoreThread {
@@ -218,29 +238,31 @@ impl CoreThread {
         Ok((sender, thread.spawn(move || self.run(&epoll, timer, &inbox))?))
     }
 
-    /// Runs until [`Input::Stop`].
+    /// Runs until [`Input::Stop`] or [`Input::Restart`].
     fn run(mut self, epoll: &Epoll, mut timer: Timer, inbox: &wake::Receiver<Input>) {
-        let (mut now, mut buffers, mut end) = (clock::now(), Buffers::default(), None);
+        let (mut now, mut buffers) = (clock::now(), Buffers::default());
         self.voter.follow_config(&self.node, epoll);
-        while end.is_none_or(|end| now < end) {
+        while self.phase != Phase::Ended {
             self.step(now, Event::Tick);
             self.voter.tick(now, epoll);
+            let last_votes = self.end_last_votes(now);
+            if self.phase == Phase::Ended {
+                break;
+            }
+            let deadlines = [self.node.deadline(), self.voter.deadline(), last_votes];
             // If this fails, the last deadline stays armed.
-            let _ = timer.arm(
-                [self.node.deadline(), self.voter.deadline(), end].into_iter().flatten().min(),
-            );
+            let _ = timer.arm(deadlines.into_iter().flatten().min());
             let mut ready = [EpollEvent::empty(); READY];
             // An interrupted wait is simply repeated.
             let count = epoll.wait(&mut ready, EpollTimeout::NONE).unwrap_or(0);
             now = clock::now();
             for token in ready.iter().take(count).filter_map(|e| Token::from_bits(e.data())) {
-                if token == Token::Timer {
+                if self.phase == Phase::Ended {
+                    break;
+                } else if token == Token::Timer {
                     timer.clear();
                 } else if token == Token::Inbox {
-                    inbox.drain(BUDGET, &mut |input| {
-                        end = end.or(matches!(input, Input::Stop).then_some(now + LAST_VOTES));
-                        self.handle_request(now, input, epoll);
-                    });
+                    inbox.drain(BUDGET, &mut |input| self.handle_request(now, input, epoll));
                 } else if let (Token::Peers(path), Some(channel)) = (token, &mut self.voter.channel)
                 {
                     let mut step = |at, event: Event<'_>| {
@@ -255,6 +277,21 @@ impl CoreThread {
         }
     }
 
+    /// Goes on when the time for the last votes is over. Until then, returns that time.
+    fn end_last_votes(&mut self, now: Instant) -> Option<Instant> {
+        let Phase::LastVotes { until, is_stop } = self.phase else { return None };
+        if now < until {
+            return Some(until);
+        }
+        if is_stop {
+            self.phase = Phase::Stopping;
+            self.step(now, Event::Stop);
+        } else {
+            self.phase = Phase::Ended;
+        }
+        None
+    }
+
     #[allow(clippy::wildcard_enum_match_arm, reason = "all other requests are about groups")]
     fn handle_request(&mut self, now: Instant, input: Input, epoll: &Epoll) {
         match input {
@@ -264,8 +301,13 @@ impl CoreThread {
                 // The requester may be gone.
                 drop(to.send(status));
             }
-            // A witness cannot tell a stop from a restart.
-            Input::Stop => self.step(now, Event::Restart),
+            // A witness cannot tell whether systemd starts it again after a stop.
+            Input::Stop | Input::Restart if self.phase == Phase::Voting => {
+                let is_stop = matches!(input, Input::Stop);
+                self.phase = Phase::LastVotes { until: now + LAST_VOTES, is_stop };
+                self.step(now, Event::Restart);
+            }
+            Input::LoanSaved(is_saved) => self.step(now, Event::LoanSaved(is_saved)),
             Input::Ping(to) => drop(to.send(now)),
             Input::Reload(new, to) => {
                 let event = self.voter.begin_reload(*new, to, &self.node);
@@ -291,6 +333,11 @@ impl CoreThread {
             if let Action::Note(note) = action {
                 // The status reports the same.
                 let _ = self.notes.try_send(Output::Note(note));
+            } else if let Action::SaveLoan(to) = action {
+                // If this is lost, nothing is lent, or the next run asks the borrower again.
+                let _ = self.notes.try_send(Output::SaveLoan(to));
+            } else if let Action::Exit { .. } = action {
+                self.phase = Phase::Ended;
             } else {
                 self.voter.execute(action);
             }

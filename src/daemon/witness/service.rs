@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use futures_util::future::{select_all, try_join_all};
+use futures_util::future::{join_all, select_all, try_join_all};
 use jiff::Timestamp;
 use tokio::sync::oneshot;
 
@@ -82,15 +82,16 @@ struct Threads(Vec<(wake::Sender<Input>, JoinHandle<()>)>);
 impl Drop for Threads {
     fn drop(&mut self) {
         for (inbox, thread) in self.0.drain(..) {
-            // These fail only if the thread has panicked, which is in the log.
-            let _ = (inbox.send(Input::Stop), thread.join());
+            // These fail only if the thread has ended. A panic is in the log.
+            let _ = (inbox.send(Input::Restart), thread.join());
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    Clean,
+    /// A signal, and whether it was one to stop.
+    Signal { is_stop: bool },
     /// A file was repaired.
     Again,
     /// A core thread has panicked.
@@ -119,10 +120,18 @@ impl Service {
         tokio::spawn(clocks::watch(|| true, report));
         let clusters = self.clusters.iter().map(|cluster| Box::pin(cluster.serve(&self.events)));
         let end = tokio::select! {
-            () = self.handle_signals(signals) => End::Clean,
+            is_stop = self.handle_signals(signals) => End::Signal { is_stop },
             () = self.repaired() => End::Again,
             _ = select_all(clusters) => End::Failed,
         };
+        if end == (End::Signal { is_stop: true }) {
+            // To lend its vote, a core thread needs the disk.
+            let stop = async |cluster: &Cluster| {
+                requests::send(&cluster.inbox, Input::Stop).await;
+                cluster.serve(&self.events).await;
+            };
+            join_all(self.clusters.iter().map(stop)).await;
+        }
         drop(stop_server);
         let _ = tokio::time::timeout(ANSWER, api).await;
         end
@@ -152,15 +161,21 @@ impl Service {
         );
     }
 
-    /// Handles signals until one tells the witness to stop.
-    async fn handle_signals(self: &Arc<Self>, mut signals: Signals) {
-        while signals.next().await == SignalRequest::Reload {
+    /// Handles signals until one ends the witness. Returns false if it announces a restart.
+    async fn handle_signals(self: &Arc<Self>, mut signals: Signals) -> bool {
+        let is_stop = loop {
+            match signals.next().await {
+                SignalRequest::Reload => {}
+                SignalRequest::Stop(_) => break true,
+                SignalRequest::Leave(_) => break false,
+            }
             // Do not wait here: the disk may not answer. The log shows the outcome.
             let service = Arc::clone(self);
             drop(tokio::spawn(async move { service.reload(false).await }));
-        }
+        };
         tracing::info!("this witness is stopping, so its clusters have one voter less");
         notify::stopping("stopping");
+        is_stop
     }
 
     /// Reloads the files that are valid.

@@ -33,11 +33,11 @@ pub(crate) fn shape(scene: Scene, random: &mut Random) -> Shape {
     }
 }
 
-fn running(world: &World) -> Vec<usize> {
+pub(crate) fn running(world: &World) -> Vec<usize> {
     (0..world.hosts.len()).filter(|host| world.hosts[*host].daemon.is_some()).collect()
 }
 
-fn expect_holder(world: &mut World, limit: Real, when: &str) -> usize {
+pub(crate) fn expect_holder(world: &mut World, limit: Real, when: &str) -> usize {
     if !world.run_until(limit, |w| w.holder().is_some()) {
         world.fail(format!("I21: nobody serves after {when}"));
     }
@@ -62,7 +62,7 @@ fn all_return(world: &mut World, holder: usize) {
 }
 
 /// Confirms on a node that runs that all silent hosts are off.
-fn confirm_silent(world: &mut World) {
+pub(crate) fn confirm_silent(world: &mut World) {
     let running = running(world);
     let nodes: Vec<_> = running.iter().copied().filter(|host| *host < world.shape.nodes).collect();
     // Two operators may do it at once.

@@ -10,6 +10,7 @@
 #![allow(clippy::cast_precision_loss, reason = "the numbers are only printed")]
 
 mod affinity;
+mod any_two;
 mod checks;
 mod faults;
 mod fences;

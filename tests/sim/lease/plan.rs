@@ -82,6 +82,12 @@ pub(crate) enum Mutant {
     ConfirmRunningHost,
     /// Hosts that were confirmed off return, and stop listening before they hear the holder.
     ReturnUnheard,
+    /// A host that has booted believes that it has heard a majority of its file.
+    MetMajorityAtBoot,
+    /// A silent host loses its vote sooner than a reboot takes.
+    ShortVoterTimeout,
+    /// A witness that stops does not lend its vote.
+    WitnessJustEnds,
     /// The gate lets an address pass as soon as the file assigns it to a group that is held.
     UncoveredAddress,
 }
@@ -133,6 +139,8 @@ pub(crate) struct Shape {
     /// Whether every host runs a check.
     pub(crate) checks: bool,
     pub(crate) affinity: Affinity,
+    /// How long a silent host keeps its vote; `None` for fixed voters.
+    pub(crate) voter_timeout: Option<Duration>,
 }
 
 impl Shape {
@@ -160,6 +168,8 @@ impl Shape {
             watchdog: false,
             checks: false,
             affinity: Affinity::None,
+            // Short, so that schedules of some seconds see hosts lose their votes.
+            voter_timeout: Some(Duration::from_secs(10)),
         }
     }
 
@@ -257,7 +267,12 @@ impl Shape {
         self.edited_config("")
     }
 
-    /// The same with further lines at the end of the file.
+    /// What the file itself says, with the defaults of all other keys.
+    pub(crate) fn config_of_file(&self) -> Config {
+        parse(&self.toml())
+    }
+
+    /// As [`config`](Self::config), with further lines at the end of the file.
     pub(crate) fn edited_config(&self, lines: &str) -> Config {
         thread_local! {
             static READ: RefCell<BTreeMap<String, Config>> = const { RefCell::new(BTreeMap::new()) };
@@ -266,6 +281,7 @@ impl Shape {
             read.entry(self.toml() + lines).or_insert_with_key(|text| parse(text)).clone()
         });
         config.lease = Lease::of(Duration::from_millis(self.term));
+        config.voter_timeout = self.voter_timeout;
         for (ix, group) in config.groups.iter_mut().enumerate() {
             group.safety = if ix < self.strict { Safety::LeaseFence } else { Safety::Lease };
         }

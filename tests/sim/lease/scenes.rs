@@ -8,6 +8,7 @@ use vipd::core::event::Event;
 use vipd::types::VoterIx;
 
 use super::affinity;
+use super::any_two;
 use super::checks;
 use super::faults::KINDS;
 use super::fences;
@@ -123,10 +124,16 @@ pub(crate) enum Scene {
     FencedStops,
     /// Groups change between plain VRRP and a lease.
     SafetyChanges,
+    /// Three hosts stop, crash and boot in one of all orders, sooner than they lose their votes.
+    EveryOrder,
+    /// The witness and the node that does not serve are shut down.
+    WitnessStops,
+    /// A host whose old record gives it the only vote boots, and hears nobody.
+    LoneBoot,
 }
 
 /// The scenes that must pass. The others violate an assumption of the lease.
-pub(crate) const SAFE_SCENES: [Scene; 49] = [
+pub(crate) const SAFE_SCENES: [Scene; 52] = [
     Scene::RandomFaults,
     Scene::PowerLoss,
     Scene::Unreachable,
@@ -176,6 +183,9 @@ pub(crate) const SAFE_SCENES: [Scene; 49] = [
     Scene::ReturnWithoutHolder,
     Scene::FencedStops,
     Scene::SafetyChanges,
+    Scene::EveryOrder,
+    Scene::WitnessStops,
+    Scene::LoneBoot,
 ];
 
 /// The result of a schedule.
@@ -227,6 +237,9 @@ fn shape(scene: Scene, seed: u64) -> Shape {
         | Scene::FencedStops
         | Scene::ReturnWithoutHolder => losses::shape(scene, &mut random),
         Scene::SafetyChanges => super::safety::shape(&mut random),
+        Scene::EveryOrder | Scene::WitnessStops | Scene::LoneBoot => {
+            any_two::shape(scene, seed, &mut random)
+        }
         Scene::FencedHostReplaced => {
             Shape { nodes: 4, strict: 1, levels: vec![1], ..Shape::three() }
         }
@@ -254,6 +267,9 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
         Scene::RandomFaults | Scene::SyncFaults | Scene::SpreadFaults => {
             random_faults(&mut world, &mut kinds);
         }
+        Scene::EveryOrder => any_two::every_order(&mut world, seed),
+        Scene::WitnessStops => any_two::witness_stops(&mut world),
+        Scene::LoneBoot => any_two::lone_boot(&mut world),
         Scene::SyncFailure => affinity::sync_failure(&mut world),
         Scene::SyncMove => affinity::sync_move(&mut world),
         Scene::SpreadReturn => affinity::spread_return(&mut world),

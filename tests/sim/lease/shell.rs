@@ -1,7 +1,7 @@
 //! Carries out the actions of a daemon in their order, and simulates the kernel.
 
 use vipd::config::Lease;
-use vipd::core::event::{Action, Event, Failure, ProxyOrder, Task};
+use vipd::core::event::{Action, BootMemory, Event, Failure, ProxyOrder, Task};
 use vipd::types::{Family, GateId, GroupId, Instant, Priority, VoterIx};
 use vipd::wire::peer::{Message, Payload};
 use vipd::wire::vrrp::Meta;
@@ -110,6 +110,9 @@ impl World {
             Action::Exit { left } => {
                 self.note(host, || "ends".to_owned());
                 self.kill(host);
+                if !left {
+                    self.hosts[host].stored.memory = BootMemory::default();
+                }
                 if !left && self.shape.strict > 0 {
                     // The kernel's gate is removed, and the next run makes another one.
                     self.hosts[host].gate = GateId(self.hosts[host].gate.0 + 1000);

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use super::any_two;
 use super::faults::KINDS;
 use super::plan::{MS, Mutant};
 use super::power::FenceCount;
@@ -135,6 +136,15 @@ fn check_scene(scene: Scene, count: u64) {
     print_line(&describe(&sum, began));
 }
 
+/// One of the schedules must end with a violation that begins with a text in `wanted`.
+fn assert_noticed(mutant: Mutant, scene: Scene, seeds: &std::ops::Range<u64>, wanted: &[&str]) {
+    let (sum, found) = search(|_| scene, seeds, mutant, wanted);
+    let Some((seed, what)) = found else {
+        panic!("{mutant:?} was not noticed in {} schedules of {scene:?}", sum.schedules);
+    };
+    print_line(&format!("{mutant:?}: {scene:?}, seed {seed}: {what}"));
+}
+
 #[allow(clippy::print_stdout, reason = "the test harness shows it with --nocapture")]
 fn print_line(text: &str) {
     println!("{text}");
@@ -210,6 +220,35 @@ fn the_last_host_serves_after_the_others_were_stopped() {
 #[test]
 fn losses_one_by_one_leave_the_last_node_serving() {
     check_scene(Scene::OneByOne, 160);
+}
+
+/// `make sim` plays all orders.
+#[test]
+fn any_two_of_three_hosts_serve_in_every_order_of_stops_crashes_and_boots() {
+    let all = number("VIPD_SEEDS").is_some();
+    check_scene(Scene::EveryOrder, if all { any_two::ORDERS * any_two::KINDS } else { 960 });
+}
+
+#[test]
+fn the_holder_serves_on_after_the_other_node_and_the_witness_were_stopped() {
+    check_scene(Scene::WitnessStops, 160);
+}
+
+#[test]
+fn a_host_that_boots_alone_does_not_serve_by_its_old_record() {
+    check_scene(Scene::LoneBoot, 160);
+}
+
+/// Without each of the rules for hosts that leave and return, the oracle must notice a violation.
+#[test]
+fn breaking_a_rule_for_hosts_that_leave_and_return_is_noticed() {
+    for (mutant, scene, wanted) in [
+        (Mutant::ShortVoterTimeout, Scene::EveryOrder, "I22:"),
+        (Mutant::WitnessJustEnds, Scene::WitnessStops, "I19:"),
+        (Mutant::MetMajorityAtBoot, Scene::LoneBoot, "I"),
+    ] {
+        assert_noticed(mutant, scene, &(0..2000), &[wanted]);
+    }
 }
 
 #[test]
@@ -371,11 +410,7 @@ fn breaking_any_rule_of_fencing_is_noticed() {
         (Mutant::NoWatchdogReset, Scene::WatchdogReset, "F12:"),
         (Mutant::ConfirmRunningHost, Scene::WrongConfirmation, "I1:"),
     ] {
-        let (sum, found) = search(|_| scene, &(0..2000), mutant, &[wanted]);
-        let Some((seed, what)) = found else {
-            panic!("{mutant:?} was not noticed in {} schedules of {scene:?}", sum.schedules);
-        };
-        print_line(&format!("{mutant:?}: {scene:?}, seed {seed}: {what}"));
+        assert_noticed(mutant, scene, &(0..2000), &[wanted]);
     }
 }
 
@@ -464,16 +499,8 @@ fn faults_injected_on_purpose_are_noticed() {
         // Few schedules show these. To begin with one that did saves a minute.
         let is_rare = matches!(mutant, Mutant::OutdatedVoteFile | Mutant::VotesKnownTooEarly);
         let first = if is_rare { 216 } else { 0 };
-        let (sum, found) = search(
-            |_| scene,
-            &(first..5000),
-            mutant,
-            &["I1:", "I2,", "I3,", "I6:", "I10:", "I19:", "V8:"],
-        );
-        let Some((seed, what)) = found else {
-            panic!("{mutant:?} was not noticed in {} schedules of {scene:?}", sum.schedules);
-        };
-        print_line(&format!("{mutant:?}: {scene:?}, seed {seed}: {what}"));
+        let wanted = ["I1:", "I2,", "I3,", "I6:", "I10:", "I19:", "V8:"];
+        assert_noticed(mutant, scene, &(first..5000), &wanted);
     }
 }
 

@@ -114,6 +114,9 @@ impl World {
             config.lease.vote = config.lease.term.saturating_sub(Duration::from_millis(60));
             config.lease.quiet = config.lease.vote;
         }
+        if mutant == Mutant::ShortVoterTimeout {
+            config.voter_timeout = Some(Duration::from_secs(1));
+        }
         if mutant == Mutant::ShortRestart {
             config.lease.quiet = config.lease.vote;
         }
@@ -648,6 +651,7 @@ impl World {
         let mut resume = this.resume(now, this.boot.local(self.now), &config, run);
         resume.votes = stored.votes_for(&config);
         resume.lent.take_if(|_| self.mutant == Mutant::ForgottenLoan);
+        resume.memory.has_met_majority |= self.mutant == Mutant::MetMajorityAtBoot;
         // The next run must not continue a gate that should have been closed.
         resume.open.retain(|group, _| !this.stuck_gates.contains(group));
         let me = config.voter_ix(member).index();
