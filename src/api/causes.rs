@@ -103,7 +103,8 @@ fn position(name: &Name) -> usize {
     CAUSES.iter().position(|(cause, _)| cause == name).unwrap_or(CAUSES.len())
 }
 
-/// Merges conditions, each with its group, into causes. The most severe cause comes first.
+/// Merges conditions, each with its group, into causes. The most severe cause comes first, and of
+/// the errors the one that says that nobody serves.
 pub(super) fn causes<'a>(
     all: impl Iterator<Item = (Option<&'a str>, &'a Condition)>,
 ) -> Vec<Cause<'a>> {
@@ -145,7 +146,8 @@ pub(super) fn causes<'a>(
             causes.push(cause);
         }
     }
-    causes.sort_by_key(|cause| std::cmp::Reverse(cause.severity));
+    let is_outage = |cause: &Cause<'_>| cause.condition.name == Name::NobodyServes;
+    causes.sort_by_key(|cause| std::cmp::Reverse((cause.severity, is_outage(cause))));
     causes
 }
 
@@ -201,6 +203,13 @@ mod tests {
         }
         let all = causes(silent.iter().map(|c| (None, c)));
         assert!(all.len() == 2 && all.iter().all(|c| c.severity == Severity::Warn), "{all:?}");
+    }
+
+    #[test]
+    fn that_nobody_serves_is_the_first_error() {
+        let names = ["device-failed", "fence-failed", "no-majority", "nobody-serves"];
+        let all = names.map(|name| condition(name, Severity::Error, ""));
+        assert_eq!(causes(all.iter().map(|c| (None, c)))[0].condition.name, Name::NobodyServes);
     }
 
     #[test]

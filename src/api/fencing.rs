@@ -92,6 +92,7 @@ mod tests {
             state: "idle".to_owned(),
             why: None,
             since: None,
+            switched_on: None,
             text: None,
             next: None,
             agent: None,

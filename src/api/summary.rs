@@ -20,6 +20,8 @@ pub const FORMAT: u32 = 1;
 
 /// A daemon that runs longer than this has heard who serves.
 const STARTUP: Duration = Duration::from_secs(5);
+/// A host that is silent for longer after it was switched on has failed to boot.
+const BOOT: Duration = Duration::from_mins(10);
 
 /// Who serves each group, how each host is, and what is wrong: `vipctl status --json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,6 +188,8 @@ pub enum HostState {
     Stopped,
     /// It was fenced: its power is off.
     Off,
+    /// It was fenced and switched on again, and has not answered yet.
+    Booting,
     /// It is a witness: it votes and never serves.
     Votes,
     /// Nothing is known: with plain VRRP, a backup sends nothing.
@@ -196,7 +200,7 @@ pub enum HostState {
 impl HostState {
     /// Whether the host is down or unreachable, so that its last report is out of date.
     pub const fn is_gone(self) -> bool {
-        matches!(self, Self::Silent | Self::Refused | Self::Stopped | Self::Off)
+        matches!(self, Self::Silent | Self::Refused | Self::Stopped | Self::Off | Self::Booting)
     }
 }
 
@@ -541,9 +545,13 @@ fn state(
         })
     };
     let is_cut_off = name == status.node && status.conditions.iter().any(bars);
+    let fencing = status.fencing.iter().find(|f| f.node == name);
+    let switched_on = fencing.filter(|f| !f.heard).and_then(|f| f.switched_on);
     if all.iter().any(|(_, s)| s.holds) {
         HostState::Serves
-    } else if status.fencing.iter().any(|f| f.node == name && f.state == "off") {
+    } else if switched_on.is_some_and(|at| status.now < at + BOOT) {
+        HostState::Booting
+    } else if fencing.is_some_and(|f| f.state == "off") && switched_on.is_none() {
         HostState::Off
     } else if let Some(voter) = voter.filter(|v| !v.alive) {
         match (voter.refused, voter.stopped) {

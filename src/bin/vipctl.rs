@@ -452,7 +452,8 @@ async fn cut(common: &Common, node: &str, yes: bool) -> Result<u8, Failure> {
         };
         for record in page.events.iter().filter(about) {
             print_text(common, &view::event(record, &zone, color))?;
-            if matches!(record.note.kind, Name::FenceDone | Name::FenceFoundOff) {
+            if matches!(record.note.kind, Name::FenceDone | Name::FenceFoundOff | Name::FenceHeard)
+            {
                 return Ok(exit::OK);
             }
             if matches!(record.note.kind, Name::FenceFailed | Name::FenceRefused) {

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use crate::config::{self, Config};
 use crate::types::{
-    AddressIx, DeviceIx, Family, GateId, GroupId, IfIndex, Incarnation, Instant, Mac, Priority,
-    VoterIx, Voters,
+    AddressIx, DeviceIx, Family, GateId, GroupId, IfIndex, Incarnation, Instant, Mac, NameId,
+    Priority, VoterIx, Voters,
 };
 use crate::wire::client_probe::{Answer, Packet};
+use crate::wire::peer::power::PowerGoal;
 use crate::wire::peer::record::RecordMessage;
 use crate::wire::peer::{Entry, Message};
 use crate::wire::vrrp::Meta;
@@ -173,6 +174,9 @@ pub struct Resume {
     /// What this node did to the power of others.
     #[serde(default)]
     pub fenced: Vec<PastFencing>,
+    /// What is to become of the power of others.
+    #[serde(default)]
+    pub power: Vec<NodePower>,
     /// Identifies this run.
     #[serde(default)]
     pub run: Incarnation,
@@ -206,6 +210,22 @@ impl Resume {
 pub struct BootMemory {
     /// Whether it has heard a majority of its file, or the others were off.
     pub has_met_majority: bool,
+    /// Only for two nodes: the other one, if it was heard.
+    pub other_node: Option<Contact>,
+}
+
+/// What one of two nodes needs to know to fence the other one in its own turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Contact {
+    /// The other node.
+    pub node: NameId,
+    /// The length of the turns.
+    pub turn: Duration,
+    /// Since when it is silent.
+    pub silent_since: Option<Instant>,
+    /// Whether it was off or stopped since it was last heard.
+    pub was_off: bool,
 }
 
 /// All decisions of operators.
@@ -228,14 +248,19 @@ pub struct PastFencing {
     pub node: String,
     /// How long ago each verified fencing was.
     pub fenced: Vec<Duration>,
-    /// Whether the node was not switched on again.
-    pub off: bool,
     /// Whether the run ended during a fencing, so its result is unknown.
     pub unfinished: bool,
-    /// Whether devices were used to switch it off. They may have done so although they reported a
-    /// failure.
-    #[serde(default)]
-    pub tried: bool,
+}
+
+/// What this node stores about the power of another one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct NodePower {
+    /// The other node.
+    pub node: String,
+    /// What is to become of its power.
+    pub goal: PowerGoal,
+    /// Its devices that said "off" while it ran, and have not said "on" since.
+    pub broken: Vec<DeviceIx>,
 }
 
 /// The highest number of failures counted for a proxy.
@@ -347,6 +372,17 @@ pub enum FenceEvent {
         /// The explanation.
         text: Box<str>,
     },
+    /// The regular check of a device found out whether a node has power.
+    DeviceChecked {
+        /// The name of the node.
+        node: String,
+        /// The index of the device.
+        device: DeviceIx,
+        /// When the device was asked.
+        asked: Instant,
+        /// Its answer.
+        is_on: bool,
+    },
     /// How long a device may take to switch another node off.
     DeviceTime(Duration),
 }
@@ -445,6 +481,8 @@ pub enum Action {
     SaveBorrowedVotes(Voters),
     /// Store this for the next run in this boot.
     SaveBootMemory(BootMemory),
+    /// Store this on disk, in place of all that was stored about the power of other nodes.
+    SavePower(Vec<NodePower>),
     /// Save the safety that the groups have on this node.
     SaveSafety {
         /// The groups with a lease. This must survive a reboot.

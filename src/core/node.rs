@@ -112,7 +112,7 @@ impl Node {
         host.start_groups(now, secrets, start, out);
         node.affinity.load(host);
         node.leases.start(host, &node.affinity, now, start, out);
-        node.fencing.restore(host, now, &start.fenced, out);
+        node.fencing.restore(host, now, start, out);
         node.operator.restore(host, now, &start.decisions);
         node.peer_health.restore_proxy_failures(host, now, &start.failures);
         node.holders.restore(host, now, &start.moves);
@@ -411,7 +411,7 @@ impl Node {
 
     fn save_memory(&mut self, out: &mut Vec<Action>) {
         let has_met_majority = self.host.lease().is_some_and(Lease::has_met_majority);
-        let memory = BootMemory { has_met_majority };
+        let memory = BootMemory { has_met_majority, other_node: self.fencing.other_node() };
         if std::mem::replace(&mut self.memory, memory) != memory {
             out.push(Action::SaveBootMemory(memory));
         }
@@ -495,6 +495,7 @@ impl Node {
         let Some(mut all) = self.peer_health.report_if_due(host, &self.gate, now) else { return };
         all.extend(self.holders.moves(host, now));
         all.extend(self.fencing.turn_entry(host));
+        all.extend(self.fencing.goal_entries(host));
         all.extend(presence::source_entries(host));
         all.extend(host.interfaces.entries());
         for to in host.others() {
@@ -532,6 +533,7 @@ impl Node {
             self.apply_fence_effects(now, node, &effects, out);
         }
         self.fencing.update_deadlines(&self.host, now);
+        self.fencing.save_power(&self.host, out);
     }
 
     fn apply_fence_effects(
@@ -616,6 +618,8 @@ impl Node {
         self.client_probe.session_started(&self.host, now, from, out);
         self.host.interfaces.repeat_report();
         self.operator.send_all(&self.host, now, from, out);
+        let goals = self.fencing.goal_entries(&self.host).map(Entry::general);
+        out.extend(goals.map(|entry| Action::Send { to: from, entry }));
         self.holders.tell_unserved(&self.host, now, from, out);
     }
 

@@ -166,6 +166,9 @@ pub struct FencingStatus {
     pub why: Option<FenceReason>,
     /// Since when it is in this state.
     pub since: Option<Instant>,
+    /// When it was switched on again after a fencing, if it was not heard since.
+    #[serde(default)]
+    pub switched_on: Option<Instant>,
     /// The error of the last device that failed.
     pub text: Option<String>,
     /// When the next attempt starts.

@@ -7,6 +7,7 @@ use crate::types::{FilePlace, Instant, VoterIx, Voters};
 
 use super::fencing;
 use super::group::Group;
+use super::lease::Lease;
 use super::message::Unserved;
 use super::snapshot::View;
 use super::status::Condition;
@@ -93,6 +94,9 @@ impl View<'_> {
             return Unserved::Blocked {
                 node: self.host.voter_name(lost),
                 fencing: self.fencing.phase(lost),
+                fenced_by: fencing::fencer(self.host, now, lost).map(|by| self.host.voter_name(by)),
+                needs_order: self.host.lease().is_some_and(Lease::is_pair)
+                    && !self.fencing.has_heard(self.host, lost),
                 has_device: node.is_some_and(|node| !node.fence.is_empty()),
                 reset: self.fencing.reset_by(self.host, lost),
             };

@@ -130,6 +130,7 @@ impl Shell {
             Action::SaveBorrowedVotes(voters) => self.store_loans(voters, node),
             Action::SaveBootMemory(memory) => self.store_memory(memory),
             Action::SaveSafety { leased, plain } => self.store_safety(leased, &plain),
+            Action::SavePower(all) => self.send(Output::SavePower(all)),
             Action::SaveProxyFailures(all) => self.send(Output::SaveProxyFailures(all)),
             Action::SaveDecisions(all) => self.send(Output::SaveDecisions(all)),
             Action::Note(written) => self.send_note(written),

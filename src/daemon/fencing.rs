@@ -7,21 +7,23 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use jiff::Timestamp;
 use tokio::sync::Notify;
 
 use crate::api::client::STATUS_LIMIT;
 use crate::api::fencing::{FenceOrder, check_fence};
 use crate::api::{ReloadError, Unavailable};
 use crate::config::Device;
-use crate::core::event::{FenceEvent, Power};
+use crate::core::event::{FenceEvent, NodePower, Power};
 use crate::core::fence::FenceReason;
 use crate::core::message::{self, Name};
 use crate::core::status::{Answer, Condition, Note, Status};
 use crate::io::events::Record;
 use crate::io::fence::times::Times;
-use crate::io::fence::{Agents, Outcome, Verb};
+use crate::io::fence::{Agents, Outcome, Verb, power};
 use crate::io::history::{FENCING_EVENTS, History};
 use crate::io::{clock, gateway, lock};
+use crate::types::DeviceIx;
 
 use super::event_loop::Input;
 use super::recorder::Node;
@@ -64,6 +66,7 @@ pub(super) struct Fencing {
     /// How long the devices take.
     times: Mutex<Times>,
     times_file: Arc<Store<Times>>,
+    power_file: Arc<Store<Vec<NodePower>>>,
 }
 
 impl Fencing {
@@ -78,6 +81,8 @@ impl Fencing {
             );
         }
         let (mut file, history) = History::open_fencing(state_dir);
+        let dir = state_dir.to_owned();
+        let save_power = move |all: &Vec<NodePower>| power::write(&dir, Timestamp::now(), all);
         Self {
             agents,
             history: Mutex::new(history),
@@ -87,6 +92,7 @@ impl Fencing {
             changed: Notify::new(),
             times: Mutex::new(Times::open(state_dir)),
             times_file: Store::latest("how long fence devices take", Times::write),
+            power_file: Store::latest("which hosts must be switched on", save_power),
         }
     }
 
@@ -110,6 +116,10 @@ impl Fencing {
         let excess = history.len().saturating_sub(FENCING_EVENTS);
         history.drain(..excess);
         self.file.save(record.clone());
+    }
+
+    pub(super) fn save_power(&self, all: Vec<NodePower>) {
+        self.power_file.save(all);
     }
 
     pub(super) fn history(&self) -> Vec<Record> {
@@ -174,7 +184,7 @@ impl Service {
                     .off_verified(&device, &victim, async || !this.has_returned(&victim).await)
                     .await
             } else {
-                (agents.run(&device, Verb::On, &victim).await, true)
+                agents.on_unless_on(&device, &victim).await
             };
             *lock(&this.fencing.switching) -= 1;
             let took = done.took;
@@ -255,17 +265,23 @@ impl Service {
             return;
         }
         for (node, all) in &devices.nodes {
-            for (place, device) in all.iter().enumerate() {
+            for (index, device) in DeviceIx::all().zip(all) {
                 if *lock(&self.fencing.switching) > 0 {
                     return;
                 }
+                let asked = clock::now();
                 let run = self.fencing.agents.probe(device, node).await;
+                if matches!(run.outcome, Outcome::On | Outcome::Off) {
+                    let (node, is_on) = (node.clone(), run.outcome == Outcome::On);
+                    let event = FenceEvent::DeviceChecked { node, device: index, asked, is_on };
+                    requests::send(&self.inbox, Input::Fence(event)).await;
+                }
                 let good = run.outcome.is_good();
                 if good {
                     lock(&self.fencing.times).record_answer(node, device, run.took);
                 }
                 let text = describe(&run.outcome);
-                let key = (node.clone(), place);
+                let key = (node.clone(), index.index());
                 let now = clock::now();
                 let before = lock(&self.fencing.answers).get(&key).cloned();
                 let since = before.as_ref().filter(|b| b.good == good).map_or(now, |b| b.since);

@@ -9,7 +9,8 @@ use crate::config::{self, Config};
 use crate::core::check::CheckResult;
 use crate::core::decisions::Order;
 use crate::core::event::{
-    AllDecisions, FenceEvent, Power, ProbeEvent, ProxyEvent, ProxyFailures, ProxyOrder, Secrets,
+    AllDecisions, FenceEvent, NodePower, Power, ProbeEvent, ProxyEvent, ProxyFailures, ProxyOrder,
+    Secrets,
 };
 use crate::core::lease::record::StoredRecord;
 use crate::core::safety_change::Leased;
@@ -111,6 +112,8 @@ pub(super) enum Output {
     SaveLeased(Leased),
     /// What operators have decided has changed. If this is lost, the next change includes it.
     SaveDecisions(AllDecisions),
+    /// What is to become of the power of other nodes has changed. They store it, too.
+    SavePower(Vec<NodePower>),
     /// The failures of proxies have changed. If this is lost, the next change includes it.
     SaveProxyFailures(Vec<ProxyFailures>),
     /// This host must be reset: reboot it if `reboots` is set.

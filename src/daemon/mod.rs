@@ -475,6 +475,7 @@ fn resume_state(
             memory: known.unwrap_or_default(),
             plain: plain_groups.read(),
             fenced: io::history::past_fencings(&options.state_dir),
+            power: io::fence::power::read(&options.state_dir, jiff::Timestamp::now()),
             run: Incarnation(run),
             ..Resume::default()
         },

@@ -420,6 +420,7 @@ impl Service {
                 }
                 Output::SaveDecisions(all) => drop(self.decisions.save(all)),
                 Output::SaveLeased(groups) => self.history.save_leased(groups),
+                Output::SavePower(all) => self.fencing.save_power(all),
                 Output::SaveProxyFailures(all) => self.history.save_failures(all),
                 Output::ListNeighbours(index) => client_probe::list_neighbours(index, &self.inbox),
                 Output::ListPorts => client_probe::list_ports(&self.inbox),

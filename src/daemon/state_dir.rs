@@ -56,6 +56,7 @@ pub const NODE: &[(StoredFile, Purpose)] = &[
     (decisions::FILE, Purpose::Decisions),
     (history::EVENTS_FILE, Purpose::Events),
     (history::FENCING_FILE, Purpose::Fencing),
+    (fence::power::FILE, Purpose::Power),
     (fence::times::FILE, Purpose::FenceTimes),
     (failures::FILE, Purpose::Failures),
     (LEASED, Purpose::Leased),

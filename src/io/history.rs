@@ -22,8 +22,7 @@ const HOUR: Duration = Duration::from_hours(1);
 /// The file `events`.
 pub const EVENTS_FILE: StoredFile =
     StoredFile { name: "events", shape: Shape::Log, check: stored::json::<Record> };
-/// The file `fencing`. The limit of fencings and the duty to switch a host on again rest on it, so
-/// even a cut line is damage.
+/// The file `fencing`. The limit of fencings rests on it, so even a cut line is damage.
 pub const FENCING_FILE: StoredFile =
     StoredFile { name: "fencing", shape: Shape::Lines { most: usize::MAX }, ..EVENTS_FILE };
 
@@ -93,38 +92,48 @@ pub fn past_fencings(dir: &Path) -> Vec<PastFencing> {
     recent(&History::open_fencing(dir).1, Timestamp::now())
 }
 
-fn recent(records: &[Record], now: Timestamp) -> Vec<PastFencing> {
-    let mut all: BTreeMap<&str, PastFencing> = BTreeMap::new();
-    for Record { wall, note, .. } in records {
-        let Some(node) = note.about.as_deref() else { continue };
+/// The events of the last hour that are about a node: its name, their kind, and their age.
+fn of_last_hour(
+    records: &[Record],
+    now: Timestamp,
+) -> impl Iterator<Item = (&str, &Name, Duration)> {
+    records.iter().filter_map(move |Record { wall, note, .. }| {
         // After the clock was set back, an event may be in the future: it counts as new.
         let ago = Duration::try_from(now.duration_since(*wall)).unwrap_or_default();
-        if ago >= HOUR {
-            continue;
-        }
+        Some((note.about.as_deref()?, &note.kind, ago)).filter(|_| ago < HOUR)
+    })
+}
+
+fn recent(records: &[Record], now: Timestamp) -> Vec<PastFencing> {
+    let mut all: BTreeMap<&str, PastFencing> = BTreeMap::new();
+    for (node, kind, ago) in of_last_hour(records, now) {
         let past = all.entry(node).or_default();
-        #[expect(clippy::wildcard_enum_match_arm, reason = "few events change the power")]
-        match note.kind {
-            Name::FenceStarted => (past.unfinished, past.tried) = (true, true),
-            Name::FenceDone => {
-                past.fenced.push(ago);
-                (past.off, past.unfinished, past.tried) = (true, false, false);
-            }
-            // Another device may have reported a failure and cut the power nevertheless.
-            Name::FenceFoundOff => {
-                past.off |= std::mem::take(&mut past.tried);
-                past.unfinished = false;
-            }
-            Name::FenceFailed | Name::FenceHeard | Name::FenceReset => past.unfinished = false,
-            Name::FenceConfirmed | Name::FenceReturned => {
-                (past.off, past.unfinished, past.tried) = (false, false, false);
-            }
-            Name::FenceSwitchedOn | Name::FenceStaysOff => past.off = false,
+        past.fenced.extend((*kind == Name::FenceDone).then_some(ago));
+        #[expect(clippy::wildcard_enum_match_arm, reason = "few events begin or end a fencing")]
+        match kind {
+            Name::FenceStarted => past.unfinished = true,
+            Name::FenceDone
+            | Name::FenceFoundOff
+            | Name::FenceFailed
+            | Name::FenceHeard
+            | Name::FenceReset
+            | Name::FenceConfirmed
+            | Name::FenceReturned => past.unfinished = false,
             _ => {}
         }
     }
     let named = all.into_iter().map(|(node, past)| PastFencing { node: node.to_owned(), ..past });
     named.collect()
+}
+
+/// The nodes that the history in `dir` shows as switched off within the last hour, and nothing since.
+pub fn left_off(dir: &Path, now: Timestamp) -> Vec<String> {
+    let (_, records) = History::open_fencing(dir);
+    let is_own = |kind: &Name| ![Name::FenceTold, Name::FenceHeard].contains(kind);
+    let events = of_last_hour(&records, now).filter(|(_, kind, _)| is_own(kind));
+    let last: BTreeMap<_, _> = events.map(|(node, kind, _)| (node, kind)).collect();
+    let off = last.into_iter().filter(|(_, kind)| **kind == Name::FenceDone);
+    off.map(|(node, _)| node.to_owned()).collect()
 }
 
 /// The last move of each group in these events.
@@ -192,28 +201,40 @@ mod tests {
             event.note.about = Some("hap1".to_owned());
             event
         };
-        // Events, number of fencings, then: is off, unfinished, devices tried.
-        let rows: [(&[&str], usize, [bool; 3]); 9] = [
-            (&["fence-started"], 0, [false, true, true]),
-            (&DONE, 1, [true, false, false]),
-            (&["fence-started", "fence-failed"], 0, [false, false, true]),
-            (&["fence-started", "fence-failed", "fence-found-off"], 0, [true, false, false]),
-            (&["fence-found-off"], 0, [false; 3]),
-            (&["fence-started", "fence-returned"], 0, [false; 3]),
-            (&["fence-done", "fence-switched-on", "fence-started"], 1, [false, true, true]),
-            (&["fence-done", "fence-stays-off"], 1, [false; 3]),
-            (&["fence-done", "fence-returned", "fence-done"], 2, [true, false, false]),
+        // Events, number of fencings, and whether the last one is unfinished.
+        let rows: [(&[&str], usize, bool); 6] = [
+            (&["fence-started"], 0, true),
+            (&DONE, 1, false),
+            (&["fence-started", "fence-failed"], 0, false),
+            (&["fence-started", "fence-returned"], 0, false),
+            (&["fence-done", "fence-switched-on", "fence-started"], 1, true),
+            (&["fence-done", "fence-returned", "fence-done"], 2, false),
         ];
-        for (kinds, times, [off, unfinished, tried]) in rows {
+        for (kinds, times, unfinished) in rows {
             let records: Vec<_> = kinds.iter().map(|kind| event(10, kind)).collect();
             let fenced = vec![Duration::from_mins(10); times];
-            let node = "hap1".to_owned();
-            let past = [PastFencing { node, fenced, off, unfinished, tried }];
+            let past = [PastFencing { node: "hap1".to_owned(), fenced, unfinished }];
             assert_eq!(recent(&records, now), past, "{kinds:?}");
         }
         assert_eq!(recent(&DONE.map(|kind| event(60, kind)), now), []);
         let early = recent(&DONE.map(|kind| event(-5, kind)), now);
         assert_eq!(early[0].fenced, [Duration::ZERO]);
+    }
+
+    #[test]
+    fn a_node_that_was_fenced_and_not_switched_on_is_found() {
+        let dir = std::env::temp_dir().join(format!("vipd-history-off-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        let (mut history, mut event) = (History::open_fencing(&dir).0, record(1));
+        event.note.about = Some("hap1".to_owned());
+        for (kind, is_off) in
+            [("fence-done", true), ("fence-told", true), ("fence-switched-on", false)]
+        {
+            event.note.kind = kind.into();
+            history.add_all(&[event.clone()]).unwrap();
+            assert_eq!(left_off(&dir, event.wall) == ["hap1"], is_off, "{kind}");
+        }
+        fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]

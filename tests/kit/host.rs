@@ -7,7 +7,8 @@ use std::sync::Arc;
 use vipd::config::Config;
 use vipd::core::Node;
 use vipd::core::event::{
-    Action, BootMemory, Event, KernelAddress, Link, ProxyEvent, ProxyOrder, Resume, Secrets, Task,
+    Action, BootMemory, Event, KernelAddress, Link, NodePower, ProxyEvent, ProxyOrder, Resume,
+    Secrets, Task,
 };
 use vipd::core::lease::record::StoredRecord;
 use vipd::core::lease::{AddressList, OpenGate, StoredVote, without_holders};
@@ -38,6 +39,8 @@ pub(crate) struct Stored {
     pub(crate) borrowed: Vec<String>,
     /// What it has learned about the other hosts. Lost with the host, and by a stop of vipd.
     pub(crate) memory: BootMemory,
+    /// What is to become of the power of the other hosts.
+    pub(crate) power: Vec<NodePower>,
     /// The groups with a lease.
     pub(crate) leased: Leased,
     /// The groups with plain VRRP. Lost with the host.
@@ -168,6 +171,7 @@ impl Host {
             lent: self.stored.lent.clone(),
             borrowed: self.stored.borrowed.clone(),
             memory: self.stored.memory,
+            power: self.stored.power.clone(),
             leased: self.stored.leased.clone(),
             plain: self.stored.plain.clone(),
             run,
@@ -246,6 +250,7 @@ impl Host {
                 self.stored.borrowed = voters.iter().map(|v| names[v.index()].clone()).collect();
             }
             Action::SaveBootMemory(memory) => self.stored.memory = memory,
+            Action::SavePower(all) => self.stored.power = all,
             Action::SaveSafety { leased, plain } => {
                 (self.stored.leased, self.stored.plain) = (leased, plain);
             }

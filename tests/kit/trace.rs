@@ -98,6 +98,7 @@ fn describe(node: Option<&Node>, action: &Action) -> Option<String> {
         Action::SaveLoan(to) => format!("save-loan {}", text(to)),
         Action::SaveBorrowedVotes(voters) => format!("save-borrowed {}", text(voters)),
         Action::SaveBootMemory(memory) => format!("save-memory {}", text(memory)),
+        Action::SavePower(all) => format!("save-power {}", text(all)),
         Action::SaveSafety { leased, plain } => format!("save-safety {}", text(&(leased, plain))),
         Action::SaveRecord { number, state } => format!("save-record {number} {}", text(state)),
         Action::SaveDecisions(decisions) => format!("save-decisions {}", text(&decisions.all)),

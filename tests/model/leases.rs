@@ -238,6 +238,7 @@ impl Scene {
             | Payload::ClientProbe(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
+            | Payload::PowerGoal { .. }
             | Payload::DecisionsHash { .. }
             | Payload::ProxyHealth(_)
             | Payload::CheckHealth(_)
@@ -345,6 +346,7 @@ impl Scene {
                 | Action::SaveLoan(_)
                 | Action::SaveBorrowedVotes(_)
                 | Action::SaveBootMemory(_)
+                | Action::SavePower(_)
                 | Action::SaveSafety { .. }
                 | Action::SaveProxyFailures(_)
                 | Action::Heartbeat { .. }

@@ -335,6 +335,7 @@ impl Scene {
             | Payload::ClientProbe(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
+            | Payload::PowerGoal { .. }
             | Payload::DecisionsHash { .. }
             | Payload::ProxyHealth(_)
             | Payload::CheckHealth(_)

@@ -159,7 +159,7 @@ fn a_start_finds_no_flaw_in_the_files_of_a_release_and_changes_none() {
         assert!(files(&dir.path) == expected, "{of} was changed");
     }
     // These need a later release, 4 MB of leases, and a host that vipd may reset.
-    seen.extend(["format", "leases.1", "reset"].map(str::to_owned));
+    seen.extend(["format", "power", "leases.1", "reset"].map(str::to_owned));
     assert_eq!(seen, NODE.iter().map(|(file, _)| file.name.to_owned()).collect());
 }
 

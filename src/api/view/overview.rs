@@ -265,6 +265,7 @@ fn hosts(page: &mut Page, summary: &Summary, view: &View) {
             | HostState::Silent
             | HostState::Refused
             | HostState::Stopped
+            | HostState::Booting
             | HostState::Off => LineKind::Warning,
         }));
     for (kind, line) in kinds.zip(text.lines()) {
@@ -303,6 +304,7 @@ fn state_text(host: &Host, several: bool, view: &View) -> (String, Tone) {
         HostState::Refused => ("REFUSED".to_owned(), Tone::Bad),
         HostState::Stopped => ("vipd is stopped".to_owned(), Tone::Warn),
         HostState::Off => ("switched off".to_owned(), Tone::Warn),
+        HostState::Booting => ("booting".to_owned(), Tone::Warn),
         HostState::Votes => ("witness".to_owned(), Tone::Plain),
         HostState::Unknown => ("unknown".to_owned(), Tone::Dim),
     }

@@ -129,6 +129,14 @@ fn device(device: &DeviceKeys, found: &mut Vec<Diagnostic>) {
         found.push(d);
     }
 
+    let missing = device.parameter(&["missing_as_off"]);
+    if let Some(at) = missing.filter(|d| TRUE.contains(&d.value.to_lowercase().as_str())) {
+        let d = at
+            .warning("a host that the device does not know counts as off")
+            .label("a virtual machine that was renamed or migrated may still serve")
+            .help("remove it");
+        found.push(d);
+    }
     if device.is("fence_sbd") {
         let d = Diagnostic::error(device.at.clone(), "SBD with a shared disk is not supported")
             .label("its agent needs a shared disk and root")

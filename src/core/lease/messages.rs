@@ -170,6 +170,7 @@ impl Lease {
             | Payload::ClientProbe(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
+            | Payload::PowerGoal { .. }
             | Payload::DecisionsHash { .. } => {}
         }
     }

@@ -306,6 +306,11 @@ impl Lease {
         self.me
     }
 
+    /// Identifies a voter of the file by its name.
+    pub fn name_of(&self, voter: VoterIx) -> NameId {
+        self.names.get(voter.index()).copied().unwrap_or_default()
+    }
+
     /// The gate that this node's leases are bound to; `None` for a witness.
     pub fn gate(&self) -> Option<GateId> {
         self.gate

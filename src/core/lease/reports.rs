@@ -76,6 +76,7 @@ impl Lease {
             | Payload::ClientProbe(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
+            | Payload::PowerGoal { .. }
             | Payload::DecisionsHash { .. } => false,
             Payload::Report(report) => {
                 let known = self.peers.get(from.index());

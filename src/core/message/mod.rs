@@ -125,6 +125,10 @@ impl Action {
     }
 }
 
+/// What is wrong with a fence device whose "off" is not believed.
+pub(crate) const FALSE_OFF: &str = "it said \"off\" while the host was running, so its \"off\" \
+                                    proves nothing until it has said \"on\"";
+
 const HARMLESS: &str = "This does not affect clients";
 const OTHER_TAKES_OVER: &str = "Another host takes over if it can";
 const APPLY_FILE: &str =

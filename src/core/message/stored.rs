@@ -15,6 +15,7 @@ pub enum Purpose {
     Decisions,
     Events,
     Fencing,
+    Power,
     FenceTimes,
     Failures,
     Leased,
@@ -44,9 +45,9 @@ impl Purpose {
             }
             Self::Events => "Clients notice nothing, but `vipctl events` may lack some events",
             Self::Fencing => {
-                "vipd may have forgotten a power cut: it may fence a host more often than \
-                 allowed, or leave one switched off"
+                "vipd may have forgotten a power cut, and may fence a host more often than allowed"
             }
+            Self::Power => "Unless another host knows it, a fenced host may be left switched off",
             Self::FenceTimes => {
                 "Until vipd has measured the fence devices again, a takeover with fencing may \
                  take longer"

@@ -439,6 +439,10 @@ pub(crate) enum Unserved<'a> {
     Blocked {
         node: String,
         fencing: Option<&'a Phase>,
+        /// The other node that fences it.
+        fenced_by: Option<String>,
+        /// Whether vipd does not fence it by itself.
+        needs_order: bool,
         has_device: bool,
         reset: Option<Instant>,
     },
@@ -451,7 +455,8 @@ pub(crate) enum Unserved<'a> {
 impl Unserved<'_> {
     /// The node that blocks the group, if nothing is under way to fence it.
     pub(crate) fn node_in_doubt(&self) -> Option<Words> {
-        let Self::Blocked { node, fencing: None | Some(Phase::Idle), .. } = self else {
+        let Self::Blocked { node, fencing: None | Some(Phase::Idle), fenced_by: None, .. } = self
+        else {
             return None;
         };
         let what = format!("{node} is unreachable and may still serve, and is not being fenced");
@@ -467,7 +472,7 @@ impl Unserved<'_> {
                 why.unwrap_or_else(|| "no host can take it now".to_owned()),
                 format!("`vipctl explain {group}` shows the reason for each host"),
             ),
-            Self::Blocked { node, fencing, has_device, reset } => {
+            Self::Blocked { node, fencing, fenced_by, needs_order, has_device, reset } => {
                 let mut why = vec![format!("{node} is unreachable and may still hold it")];
                 why.extend(fencing.and_then(|phase| match phase {
                     Phase::Delayed { until, .. } if *until > now && has_device => Some(format!(
@@ -486,6 +491,13 @@ impl Unserved<'_> {
                     Phase::Down { .. } => Some("It is off, and another host takes over".to_owned()),
                     Phase::Asking { .. } | Phase::Delayed { .. } | Phase::Idle => None,
                 }));
+                why.extend(fenced_by.map(|by| format!("{by} is powering it off")));
+                if needs_order {
+                    why.push(format!(
+                        "vipd has not heard it since its own start, so it does not fence it. If it \
+                         has power, run `vipctl fence {node}`"
+                    ));
+                }
                 why.extend(reset.filter(|at| *at > now).map(|at| {
                     format!(
                         "Its watchdog resets it within {} s, and then another host takes over",

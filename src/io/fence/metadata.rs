@@ -71,6 +71,15 @@ impl Metadata {
         self.actions.iter().any(|a| a.name == "on" && a.automatic)
     }
 
+    /// Whether `value` switches off an option that is off by default. It must be left out: many
+    /// agents only test whether an option is there, so that `0` would switch it on.
+    pub fn is_off_unless_given(&self, name: &str, value: &str) -> bool {
+        let is_false = |text: &str| ["0", "no", "off", "false"].contains(&&*text.to_lowercase());
+        let option = self.parameter(name).filter(|parameter| parameter.kind == Kind::Bool);
+        is_false(value)
+            && option.is_some_and(|option| option.default.as_deref().is_none_or(is_false))
+    }
+
     /// Finds a parameter by its name, with `_` or `-`.
     pub fn parameter(&self, name: &str) -> Option<&Parameter> {
         let name = normalize(name);

@@ -8,6 +8,7 @@ mod agent;
 pub mod check;
 pub mod metadata;
 mod ping;
+pub mod power;
 mod processes;
 pub(super) mod secrets;
 pub mod times;
@@ -239,6 +240,17 @@ impl Agents {
         (run, switches)
     }
 
+    /// Turns the power on. Returns the run, and whether the power may have been off until then.
+    pub async fn on_unless_on(&self, device: &Device, victim: &str) -> (Run, bool) {
+        if self.metadata(device).await.is_ok_and(|m| m.has("status")) {
+            let before = self.run(device, Verb::Status, victim).await;
+            if before.outcome == Outcome::On {
+                return (before, false);
+            }
+        }
+        (self.run(device, Verb::On, victim).await, true)
+    }
+
     /// The metadata of `device`'s agent, cached until the agent's file changes.
     ///
     /// # Errors
@@ -297,11 +309,14 @@ impl Agents {
             sources.iter().map(secrets::read).collect::<Result<Vec<_>, _>>()
         });
         let secrets = secrets.await??;
-        let host = match device.parameter(&["port", "plug"]) {
-            Some(_) => None,
-            None => self.metadata(device).await.ok().and_then(|m| m.host_argument()),
-        };
-        let input = agent::input(device, verb, victim, host, &secrets)?;
+        let metadata = self.metadata(device).await.ok();
+        let host = metadata.as_ref().and_then(Metadata::host_argument);
+        let host = host.filter(|_| device.parameter(&["port", "plug"]).is_none());
+        let mut device = device.clone();
+        if let Some(metadata) = &metadata {
+            device.parameters.retain(|(name, value)| !metadata.is_off_unless_given(name, value));
+        }
+        let input = agent::input(&device, verb, victim, host, &secrets)?;
         let hidden: Vec<_> = secrets.iter().map(|s| &s.value).collect();
         let result = agent::execute(&path, &self.new_tag(), input, device.timeout, agent::TAIL)
             .await

@@ -49,6 +49,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::power::{PowerGoal, Wanted};
 use super::{
     Addresses, Denial, Entry, Head, Message, Payload, Report, Unresolved, client_probe, decisions,
     health, moved,
@@ -93,6 +94,7 @@ const ADVERT_SOURCE: u8 = 24;
 const CONFIRMED_OFF: u8 = 25;
 const RESTARTING: u8 = 26;
 const CLIENT_PROBE: u8 = 27;
+const POWER_GOAL: u8 = 28;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -187,6 +189,11 @@ pub fn encode(head: &Head, entries: &[Entry], room: usize, out: &mut Vec<u8>) ->
     Some(count.into())
 }
 
+fn put_power_goal(node: VoterIx, goal: PowerGoal, out: &mut Vec<u8>) {
+    out.extend([POWER_GOAL, node.0, goal.wanted as u8]);
+    out.extend(goal.number.to_be_bytes());
+}
+
 fn put_head(head: &Head, out: &mut Vec<u8>) {
     let Head { active, next, file, votes, heard, clock, gate, watchdog } = *head;
     let votes = if votes { VOTES } else { 0 };
@@ -258,6 +265,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
             decisions::put_text(&text, out);
         }
         Payload::ConfirmedOff { node } => out.extend([CONFIRMED_OFF, node.0]),
+        Payload::PowerGoal { node, goal } => put_power_goal(node, goal, out),
         Payload::FencingTurn { length } => out.extend([FENCING_TURN].iter().chain(&micros(length))),
         Payload::AdvertSource(ip) => put_advert_source(&ip, out),
         Payload::DecisionsHash { hash } => {
@@ -556,6 +564,11 @@ impl Input<'_> {
                 Payload::FencingNote { node, text: decisions::text(self, length)? }
             }
             CONFIRMED_OFF => Payload::ConfirmedOff { node: self.voter()? },
+            POWER_GOAL => {
+                let (node, code) = (self.voter()?, self.u8()?);
+                let wanted = *Wanted::ALL.get(usize::from(code)).ok_or(Malformed::Flags(code))?;
+                Payload::PowerGoal { node, goal: PowerGoal { wanted, number: self.u64()? } }
+            }
             FENCING_TURN => Payload::FencingTurn { length: self.time()? },
             ADVERT_SOURCE => Payload::AdvertSource(self.ip()?),
             DECISIONS_HASH => Payload::DecisionsHash { hash: self.u64()? },
@@ -763,6 +776,9 @@ mod tests {
             any::<u64>().prop_map(|hash| Payload::DecisionsHash { hash }),
             time().prop_map(|length| Payload::FencingTurn { length }),
             voter().prop_map(|node| Payload::ConfirmedOff { node }),
+            (voter(), any::<u64>(), 0..Wanted::ALL.len()).prop_map(|(node, number, wanted)| {
+                Payload::PowerGoal { node, goal: PowerGoal { number, wanted: Wanted::ALL[wanted] } }
+            }),
             any::<IpAddr>().prop_map(Payload::AdvertSource),
             client_probe::tests::probe_report().prop_map(Payload::ClientProbe),
             failed().prop_map(Payload::ProxyHealth),

@@ -27,6 +27,7 @@ pub mod keys;
 mod link;
 pub mod moved;
 mod numbers;
+pub mod power;
 pub mod record;
 mod session;
 
@@ -177,6 +178,13 @@ pub enum Payload {
     ConfirmedOff {
         /// The node.
         node: VoterIx,
+    },
+    /// What is to become of the power of a node. About no group; vipd 0.1.0 skips it.
+    PowerGoal {
+        /// The node.
+        node: VoterIx,
+        /// The newest goal that the sender knows.
+        goal: power::PowerGoal,
     },
     /// An address from which the sender advertises, and that is not in the configuration: a group
     /// can be on another network than the node's own address. About no group.

@@ -25,6 +25,7 @@ impl Message {
                 Payload::Release { successor: Some(voter), .. }
                 | Payload::Fenced { node: voter, .. }
                 | Payload::ConfirmedOff { node: voter }
+                | Payload::PowerGoal { node: voter, .. }
                 | Payload::FencingNote { node: voter, .. }
                 | Payload::Move { to: voter }
                 | Payload::Deny {

@@ -222,6 +222,7 @@ pub(crate) struct Machine {
     pub(crate) since: Real,
     /// When this run last heard each voter.
     pub(crate) last_heard: BTreeMap<usize, Real>,
+    pub(crate) heard_in_this_boot: BTreeSet<usize>,
 }
 
 impl Deref for Machine {
@@ -272,6 +273,7 @@ impl Machine {
             check: None,
             since: 0,
             last_heard: BTreeMap::new(),
+            heard_in_this_boot: BTreeSet::new(),
         }
     }
 

@@ -7,6 +7,7 @@ use vipd::config::{Device, FenceAction, Fencing};
 use vipd::core::event::{Event, FenceEvent, Power};
 use vipd::core::fence::FenceReason;
 use vipd::types::{DeviceIx, VoterIx};
+use vipd::wire::peer::power::Wanted;
 
 use super::host::Arrival;
 use super::plan::{MS, Mutant, Real, Shape, nanos};
@@ -300,7 +301,8 @@ impl World {
         }
         let last_heard = &self.hosts[host].last_heard;
         let waited = now >= status.started + config.fencing.startup_wait;
-        if !last_heard.contains_key(&voter) && (pair || !waited) {
+        let in_this_boot = pair && self.hosts[host].heard_in_this_boot.contains(&voter);
+        if !last_heard.contains_key(&voter) && !in_this_boot && (pair || !waited) {
             return self.fail(format!("F4: {by} fences {whom} soon after its start"));
         }
         let fresh = self.hosts[voter].since + 3_500 * MS > self.now;
@@ -405,7 +407,10 @@ impl World {
             let by = self.grid.outlets[host].iter().filter(|o| !o.on).find_map(|o| o.off_by);
             let alive =
                 by.is_some_and(|(by, incarnation)| self.hosts[by].incarnation == incarnation);
-            if alive && !self.shape.stays_off {
+            let mut goals = self.hosts.iter().flat_map(|other| &other.stored.power);
+            let is_confirmed =
+                goals.any(|of| of.node == self.names[host] && of.goal.wanted == Wanted::Off);
+            if alive && !self.shape.stays_off && !is_confirmed {
                 let name = self.names[host].clone();
                 return self.fail(format!("F6: {name} was powered off and stays off"));
             }

@@ -422,6 +422,7 @@ impl World {
         }
         session.heard = now;
         this.last_heard.insert(voter, now);
+        this.heard_in_this_boot.insert(voter);
         if self.mutant == Mutant::AssumeAllConnected && self.holder() == Some(host) {
             message.head.heard = vipd::types::Voters::first(self.names.len());
         }
@@ -576,6 +577,7 @@ impl World {
         this.stuck_gates.clear();
         this.refuses_addresses = false;
         this.lose_memory();
+        this.heard_in_this_boot.clear();
         self.random.draw(2);
         self.oracle.votes_lost(host);
         self.plan_wake(host);

@@ -1,16 +1,19 @@
 //! Which nodes are fenced, and what follows: connects the lease, the groups and the fence devices.
 
+mod answers;
+mod memory;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::{Config, Device, FenceAction, POWER_TIMEOUT, Safety, Subject, When};
+use crate::config::{Config, Device, POWER_TIMEOUT, Safety, Subject, When};
 use crate::types::{DeviceIx, FilePlace, Instant, Priority, VoterIx, Voters};
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::{Entry, Message, Payload};
 
-use super::event::{Action, FenceEvent, PastFencing, Power};
+use super::event::{Action, Contact, FenceEvent, NodePower, Power};
 use super::fence::{
-    FenceEffect, FenceInput, FenceReason, FenceRequest, Phase, PowerPoll, Target, Turns,
+    FenceEffect, FenceInput, FenceReason, FenceRequest, Phase, PowerPoll, Target, Trust, Turns,
     sole_supplies,
 };
 use super::group::Group;
@@ -36,12 +39,26 @@ const OPERATOR_CONFIRMATION: Duration = Duration::from_mins(2);
 /// How long the answers of the devices count. The hosts that run need a moment to agree.
 const DEVICE_CONFIRMATION: Duration = Duration::from_secs(2);
 
+/// One use of a device.
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    node: VoterIx,
+    device: DeviceIx,
+    power: Power,
+    began: Instant,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Fencing {
     poll: PowerPoll,
     targets: BTreeMap<VoterIx, Target>,
-    /// The devices in use, by run number: the node, the index of the device, and what it does.
-    runs: BTreeMap<u64, (VoterIx, DeviceIx, Power)>,
+    trust: BTreeMap<VoterIx, Trust>,
+    /// The devices in use, by run number.
+    runs: BTreeMap<u64, Run>,
+    /// What is stored about the power of the nodes.
+    saved: Vec<NodePower>,
+    /// Only for two nodes: what this boot knows of the other one.
+    contact: Option<Contact>,
     last_run: u64,
     /// Nodes that an operator ordered to be fenced.
     orders: BTreeSet<VoterIx>,
@@ -96,18 +113,23 @@ impl Fencing {
                 self.device_time = Some(time);
                 None
             }
+            FenceEvent::DeviceChecked { ref node, device, asked, is_on } => {
+                let node = host.node_ix(Some(node))?;
+                self.take_answer(host, now, (node, device), (!is_on).then_some(asked), out);
+                None
+            }
             FenceEvent::DeviceFinished { run, ref result } => {
+                let result = self.believed_result(host, now, run, result.clone(), out);
                 self.finish_run(run, |target, used, effects| {
-                    target.device_finished(now, used, result.clone(), action, effects);
+                    target.device_finished(now, used, result, action, effects);
                 })
             }
             FenceEvent::PowerReported { run, off } => {
+                let off = off && self.believes_off(host, now, run, out);
                 if off && let Some(nodes) = self.poll.reported_off(run) {
                     all_silent_nodes_are_off(host, now, nodes, out);
                 }
-                self.finish_run(run, |target, _, effects| {
-                    target.power_reported(now, off, action, effects);
-                })
+                self.finish_run(run, |target, _, effects| target.power_reported(now, off, effects))
             }
             FenceEvent::CutOff { run, ref text } => self.finish_run(run, |target, _, effects| {
                 target.host_cut_off(now, text, action, effects);
@@ -120,7 +142,7 @@ impl Fencing {
         run: u64,
         act: impl FnOnce(&mut Target, (DeviceIx, Power), &mut Vec<FenceEffect>),
     ) -> Option<(VoterIx, Vec<FenceEffect>)> {
-        let (node, device, power) = self.runs.remove(&run)?;
+        let Run { node, device, power, .. } = self.runs.remove(&run)?;
         let mut effects = Vec::new();
         if let Some(target) = self.targets.get_mut(&node) {
             act(target, (device, power), &mut effects);
@@ -128,51 +150,17 @@ impl Fencing {
         Some((node, effects))
     }
 
-    /// Takes over the fencings of an earlier run. They count towards the limit, and a node that is
-    /// still off because that run ended too early is switched on.
-    pub(super) fn restore(
-        &mut self,
-        host: &Host,
-        now: Instant,
-        past: &[PastFencing],
-        out: &mut Vec<Action>,
-    ) {
-        for PastFencing { node: name, fenced, off, unfinished, tried } in past {
-            let place = host.node_ix(Some(name));
-            let place = place.filter(|place| *place != host.me());
-            let Some(node) = place else { continue };
-            // The level that was used is unknown. The devices of the highest level come first, as
-            // they supply the others.
-            let mut all: Vec<_> = DeviceIx::all().zip(devices(host, node)).collect();
-            all.sort_by_key(|(_, device)| std::cmp::Reverse(device.level));
-            let all: Vec<_> = all.into_iter().map(|(place, _)| place).collect();
-            let used = if *tried { all.clone() } else { Vec::new() };
-            let still_off = *off && host.config().fencing.action == FenceAction::Reboot;
-            let to_switch_on = if still_off { all } else { Vec::new() };
-            let target = self.targets.entry(node).or_default();
-            target.restore_history(now, fenced, used, to_switch_on);
-            if *unfinished {
-                target.restore_interruption();
-                out.push(Action::note(now, message::Fencing::Unfinished.of(name)));
-            }
-        }
-    }
-
     /// Applies the node numbers of a new configuration.
     pub(super) fn renumber(&mut self, host: &Host, was: &Config) {
         let place = |node| host.config().renumber(was, node);
-        let Fencing { targets, runs, orders, silent_since, poll, .. } = self;
+        let Fencing { targets, trust, runs, orders, silent_since, poll, .. } = self;
         silent_since.clear();
         *poll = PowerPoll::default();
         let old = std::mem::take(targets);
         targets.extend(old.into_iter().filter_map(|(node, target)| Some((place(node)?, target))));
-        let old = std::mem::take(runs);
-        let moved = old.into_iter();
-        runs.extend(
-            moved.filter_map(|(run, (node, device, power))| {
-                Some((run, (place(node)?, device, power)))
-            }),
-        );
+        let old = std::mem::take(trust);
+        trust.extend(old.into_iter().filter_map(|(node, trust)| Some((place(node)?, trust))));
+        runs.retain(|_, run| place(run.node).inspect(|node| run.node = *node).is_some());
         *orders = std::mem::take(orders).into_iter().filter_map(place).collect();
     }
 
@@ -219,7 +207,7 @@ impl Fencing {
         }
         let devices = |node| sole_supplies(devices(host, node)).map(move |device| (node, device));
         for (node, device) in silent().flat_map(devices).collect::<Vec<_>>() {
-            self.use_device(host, node, device, Power::Query, out);
+            self.use_device(host, Run { node, device, power: Power::Query, began: now }, out);
             self.poll.asked(self.last_run, node);
         }
     }
@@ -271,11 +259,12 @@ impl Fencing {
             majority && lease.is_gone(now, node)
         });
         if lost {
-            let turn = self.own_turn(host).max(self.peer_turn);
+            let turn = self.turn(host, node);
             self.silent_since.entry(node).or_insert((now, turn));
         } else {
             self.silent_since.remove(&node);
         }
+        self.update_contact(host, node);
     }
 
     /// How long the turns of two nodes must be for the devices that this one uses.
@@ -321,6 +310,7 @@ impl Fencing {
         out: &mut Vec<Action>,
     ) -> Vec<FenceEffect> {
         self.update_silence(host, now, node);
+        self.update_trust(host, now, node, out);
         let known = self.targets.contains_key(&node);
         if !self.can_be_fenced(host, node) && !known {
             return Vec::new();
@@ -337,6 +327,11 @@ impl Fencing {
         let input = FenceInput {
             request,
             heard: host.lease().and_then(|lease| lease.heard_at(node)),
+            may_boot: !is_heard(host, now, node)
+                && host
+                    .lease()
+                    .is_none_or(|lease| !lease.unresolved_nodes(now).contains_key(&node)),
+            is_fenced_elsewhere: fencer(host, now, node).is_some(),
             may_fence,
             devices: devices(host, node),
             action: fencing.action,
@@ -352,7 +347,7 @@ impl Fencing {
 
     /// Whether this node may fence `node` now. Normally it needs the fencing lease of that node,
     /// which a majority grants. Without a majority an operator's order is enough. Each of two nodes
-    /// may fence the other if it has heard it before; otherwise both would fence each other again
+    /// may fence the other if it has heard it since its boot; otherwise both would fence each other again
     /// and again.
     fn may_fence(
         &mut self,
@@ -367,11 +362,12 @@ impl Fencing {
         if lease.is_pair() {
             let target = self.targets.get(&node);
             let must_switch_on = target.is_some_and(Target::must_switch_on);
-            return is_ordered || must_switch_on || lease.was_heard(node);
+            return is_ordered || must_switch_on && request.is_none() || self.has_heard(host, node);
         }
-        let alone = !lease.reaches_majority(now) && is_ordered;
-        let group_lease = LeaseKey::Fence(node);
         let target = self.targets.get(&node);
+        let repeats = request.is_none() && target.is_some_and(Target::repeats_switching_on);
+        let alone = !lease.reaches_majority(now) && (is_ordered || repeats);
+        let group_lease = LeaseKey::Fence(node);
         let candidate = Candidate {
             able: target.is_some_and(Target::needs_permission) && !alone,
             keeps: target.is_some_and(Target::is_device_in_use),
@@ -448,9 +444,13 @@ impl Fencing {
         if network_check_fails(host) || !(serves || is_blocked(host, now)) {
             return None;
         }
-        if !lease.was_heard(node) {
+        if !self.has_heard(host, node) {
             // It is not fenced, but its devices are asked whether it has power.
             return (!serves).then_some(Duration::ZERO);
+        }
+        if serves && self.contact.is_some_and(|contact| contact.was_off) {
+            // An earlier run has fenced it, and it may still be booting.
+            return None;
         }
         Some(self.next_turn(host, now, node).since(now))
     }
@@ -470,11 +470,12 @@ impl Fencing {
         effect: &FenceEffect,
         out: &mut Vec<Action>,
     ) {
+        let run = |device, power| Run { node, device, power, began: now };
         match effect {
-            FenceEffect::Off(device) => self.use_device(host, node, *device, Power::Off, out),
-            FenceEffect::On(device) => self.use_device(host, node, *device, Power::On, out),
+            FenceEffect::Off(device) => self.use_device(host, run(*device, Power::Off), out),
+            FenceEffect::On(device) => self.use_device(host, run(*device, Power::On), out),
             FenceEffect::QueryPower(device) => {
-                self.use_device(host, node, *device, Power::Query, out);
+                self.use_device(host, run(*device, Power::Query), out);
             }
             FenceEffect::Down { grants, .. } => {
                 self.orders.remove(&node);
@@ -493,25 +494,18 @@ impl Fencing {
         }
     }
 
-    fn use_device(
-        &mut self,
-        host: &Host,
-        node: VoterIx,
-        device: DeviceIx,
-        power: Power,
-        out: &mut Vec<Action>,
-    ) {
+    fn use_device(&mut self, host: &Host, new: Run, out: &mut Vec<Action>) {
         self.last_run += 1;
-        let run = self.last_run;
+        let (run, Run { node, device, power, .. }) = (self.last_run, new);
         if power == Power::Off {
             // A result of an earlier run proves nothing about this one.
-            self.runs.retain(|_, (of, ..)| *of != node);
+            self.runs.retain(|_, known| known.node != node);
         }
         if power == Power::Query {
             // The earlier question is still unanswered: this one replaces it.
-            self.runs.retain(|_, known| *known != (node, device, power));
+            self.runs.retain(|_, run| (run.node, run.device, run.power) != (node, device, power));
         }
-        self.runs.insert(run, (node, device, power));
+        self.runs.insert(run, new);
         let pair = host.lease().is_some_and(Lease::is_pair);
         let check_gateway = pair && !self.orders.contains(&node);
         out.push(Action::Fence { run, node, device, power, check_gateway });
@@ -531,8 +525,15 @@ impl Fencing {
             if let Payload::FencingTurn { length } = entry.payload {
                 self.peer_turn = length;
             }
-            if let Payload::ConfirmedOff { node } = entry.payload {
-                self.targets.entry(node).and_modify(Target::leave_off);
+            if let Payload::ConfirmedOff { node } = entry.payload
+                && let Some(target) = self.shared_target(host, node)
+            {
+                target.leave_off(now);
+            }
+            if let Payload::PowerGoal { node, goal } = entry.payload
+                && let Some(target) = self.shared_target(host, node)
+            {
+                target.adopt_goal(now, goal);
             }
             if let Payload::Fenced { node, id } = entry.payload
                 && host.lease().is_some_and(|lease| !lease.has_proof(node, id))
@@ -551,8 +552,10 @@ impl Fencing {
             }
         }
         for node in fenced {
-            let action = host.config().fencing.action;
-            self.targets.entry(node).and_modify(|target| target.heard_off(action));
+            // An order that waits for the permission is carried out by that.
+            if !self.targets.get(&node).is_some_and(Target::is_device_in_use) {
+                self.orders.remove(&node);
+            }
             let heard = message::Fencing::HeardOff { by: &host.voter_name(from) };
             out.push(Action::note(now, heard.of(&host.voter_name(node))));
         }
@@ -565,6 +568,7 @@ impl Fencing {
             let name = host.voter_name(*node);
             all.extend(message::fence_phase(now, &name, target.phase()));
         }
+        all.extend(self.broken_devices(host).map(|words| Condition::new(host.started(), words)));
         all
     }
 
@@ -580,7 +584,8 @@ impl Fencing {
         let idle = Target::default();
         nodes
             .map(|(node, config)| {
-                let phase = self.targets.get(&node).unwrap_or(&idle).phase();
+                let target = self.targets.get(&node).unwrap_or(&idle);
+                let phase = target.phase();
                 let (state, since, why, text) = why::fence_phase(phase);
                 let (next, device) = match phase {
                     Phase::Failed { again, .. } => (Some(*again), None),
@@ -603,6 +608,7 @@ impl Fencing {
                     state: state.to_owned(),
                     why,
                     since,
+                    switched_on: target.switched_on_at(),
                     text,
                     next,
                     agent: device.map(|d| d.agent.clone()),
@@ -738,6 +744,11 @@ pub(super) fn blocking_node(host: &Host, now: Instant, place: FilePlace) -> Opti
     others.find(|node| suspects.contains_key(node))
 }
 
+/// The other node that has the permission to fence `node`.
+pub(super) fn fencer(host: &Host, now: Instant, node: VoterIx) -> Option<VoterIx> {
+    host.lease()?.holder(now, LeaseKey::Fence(node)).map(|(by, _)| by)
+}
+
 /// Whether an unresolved grant prevents a takeover by this node.
 fn is_blocked(host: &Host, now: Instant) -> bool {
     let Some(lease) = host.lease() else { return false };
@@ -756,6 +767,7 @@ fn unnamed_borrower(host: &Host, loan: &Loan) -> Option<FencingStatus> {
         state,
         why: None,
         since: None,
+        switched_on: None,
         text: None,
         next: None,
         agent: None,
