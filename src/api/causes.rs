@@ -6,6 +6,10 @@ use crate::core::status::{Condition, Name, Severity};
 /// Causes come before their consequences. A condition that is not listed is always reported on its
 /// own.
 const CAUSES: &[(Name, &[Name])] = &[
+    (
+        Name::HostRemoved,
+        &[Name::VoterRefused, Name::VoterSilent, Name::NoMajority, Name::Unsettled, Name::VoteLent],
+    ),
     (Name::VoteLent, &[Name::NobodyServes, Name::InDoubt, Name::VoterSilent, Name::NoMajority]),
     (Name::DecidesAlone, &[Name::VoterSilent, Name::PeerUnreachable]),
     (Name::SelfFencing, &[Name::AddressStuck, Name::ProxyStuck]),

@@ -232,6 +232,20 @@ pub struct ApplyReport {
 }
 
 impl ApplyReport {
+    /// All hosts that run take a file, or none. Returns whether one would keep its edited file; the
+    /// report then says that the others keep theirs, too.
+    pub fn call_off_if_edited(&mut self) -> bool {
+        let Some(edited) = self.hosts.iter().find(|host| host.state == FileState::Edited) else {
+            return false;
+        };
+        let why = format!("nothing was changed, because {} would keep its file", edited.name);
+        for host in self.hosts.iter_mut().filter(|host| host.state != FileState::Edited) {
+            (host.state, host.details) = (FileState::Failed, vec![why.clone()]);
+        }
+        self.costs.clear();
+        true
+    }
+
     /// Whether a host keeps its old file although it answers.
     pub fn has_failed(&self) -> bool {
         self.hosts.iter().any(|host| matches!(host.state, FileState::Failed | FileState::Edited))
@@ -520,8 +534,14 @@ pub fn costs(old: &Config, new: &Config) -> Vec<String> {
             ));
         }
         if was.needs_restart(is) {
+            // With plain VRRP, a router that starts waits for three adverts and a bit.
+            let pause = is.interval.duration() * 7 / 2;
+            let pause = match (pause.as_millis() + 500) / 1000 {
+                seconds @ 2.. if is.safety == Safety::Vrrp => format!("{seconds} seconds"),
+                _ => "a second".to_owned(),
+            };
             costs.push(format!(
-                "{} restarts: its connections are cut, and clients get no answer for about a second",
+                "{} restarts: its connections are cut, and clients get no answer for about {pause}",
                 is.name
             ));
         }

@@ -89,9 +89,30 @@ pub struct BuildStatus {
     pub version: String,
     /// Its commit, as a short hash, or `unknown`; `None` for version 0.1.0, which names none.
     pub commit: Option<String>,
+    /// When its last message arrived.
+    #[serde(default)]
+    pub heard: Option<Instant>,
 }
 
 impl Status {
+    /// When the last message or advert of another host arrived.
+    pub fn last_heard(&self, host: &str) -> Option<Instant> {
+        let messages = self.builds.iter().filter(|of| of.host == host).map(|of| of.heard);
+        let adverts = self.peers.iter().filter(|of| of.name == host).map(|of| of.last_advert);
+        let voters = self.voting.iter().flat_map(|voting| &voting.voters);
+        let votes = voters.filter(|of| of.name == host).map(|of| of.heard);
+        messages.chain(adverts).chain(votes).flatten().max()
+    }
+
+    /// Whether another host was heard so recently that it may still run. Without a lease, hosts send
+    /// a message every two seconds.
+    pub fn has_just_heard(&self, host: &str) -> bool {
+        self.last_heard(host).is_some_and(|at| self.now < at + Self::SILENCE)
+    }
+
+    /// A host that runs is not silent for longer than this.
+    pub const SILENCE: std::time::Duration = std::time::Duration::from_secs(3);
+
     /// The version and the commit that a host runs, as far as they are known.
     pub fn build(&self, host: &str) -> Option<(&str, Option<&str>)> {
         if host == self.node {

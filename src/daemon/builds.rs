@@ -8,12 +8,18 @@ use crate::wire::peer::build::{Build, BuildMessage, PeerBuild};
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::{Channel, Datagram, Opened};
 
-/// The name and the build of each voter. The place of this voter is not used.
-pub(super) struct Builds(Vec<(String, PeerBuild)>);
+/// The name and the build of each voter, and when it was last heard. The place of this voter is not
+/// used.
+pub(super) struct Builds(Vec<(String, PeerBuild, Option<Instant>)>);
 
 impl Builds {
     pub(super) fn new(config: &Config) -> Self {
-        Self(config.voters().map(|voter| (voter.name.to_owned(), PeerBuild::default())).collect())
+        Self(
+            config
+                .voters()
+                .map(|voter| (voter.name.to_owned(), PeerBuild::default(), None))
+                .collect(),
+        )
     }
 
     /// Learns from a datagram. Returns the question or the answer that its sender must get.
@@ -28,7 +34,8 @@ impl Builds {
         else {
             return None;
         };
-        let (_, peer) = self.0.get_mut(from.index())?;
+        let (_, peer, heard) = self.0.get_mut(from.index())?;
+        *heard = Some(now);
         let asks = if let Opened::Build { message, .. } = opened {
             peer.told(message.build);
             message.asks.then_some(false)?
@@ -46,10 +53,10 @@ impl Builds {
     }
 
     pub(super) fn status(&self) -> Vec<BuildStatus> {
-        let status = |(host, peer): &(String, PeerBuild)| {
+        let status = |(host, peer, heard): &(String, PeerBuild, Option<Instant>)| {
             let (version, commit) = peer.known()?;
             let (host, version) = (host.clone(), version.to_owned());
-            Some(BuildStatus { host, version, commit: commit.map(str::to_owned) })
+            Some(BuildStatus { host, version, commit: commit.map(str::to_owned), heard: *heard })
         };
         self.0.iter().filter_map(status).collect()
     }

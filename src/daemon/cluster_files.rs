@@ -29,7 +29,7 @@ use crate::api::summary::Now;
 use crate::api::{ApplyRequest, ReloadError};
 use crate::config::{self, Config};
 use crate::core::message::{self, Name, Words};
-use crate::core::status::{Condition, Note};
+use crate::core::status::{Condition, Note, Status};
 use crate::io::transfer::{self, Connection};
 use crate::io::vrf::Vrfs;
 use crate::io::{clock, config_file, durable, file};
@@ -553,7 +553,7 @@ impl Service {
             text,
             moved: files::moved(&in_force.config, &new, last.as_ref(), &hosts),
         };
-        let status = self.ask(Input::Status).await?;
+        let status = self.status_if_all_that_run_answer(&hosts, &new).await?;
         let plan = Plan {
             old: &in_force.config,
             new: &new,
@@ -563,13 +563,42 @@ impl Service {
             overwrite: asked.overwrite,
         };
         let mut report = plan.report(&file).map_err(ReloadError::Refused)?;
-        if !asked.dry_run {
+        if !asked.dry_run && !report.call_off_if_edited() {
             let _sending = self.files.applying.lock().await;
             self.files.begin(&file).await;
             self.send(&new, &file, asked.overwrite, &mut report.hosts).await;
             self.files.end().await;
         }
         Ok(report)
+    }
+
+    /// The status of this host. Refuses the file `new` if a host that runs has not answered: it would
+    /// go on with the old one, and might serve beside the others.
+    async fn status_if_all_that_run_answer(
+        &self,
+        hosts: &[Answer],
+        new: &Config,
+    ) -> Result<Status, ReloadError> {
+        let first = self.ask(Input::Status).await?;
+        let silent = hosts.iter().filter_map(|(name, file)| Some((name, file.as_ref().err()?)));
+        let silent: Vec<_> = silent.collect();
+        let mut status = first.clone();
+        loop {
+            // Only a later message tells it from a host that has just failed.
+            let runs = |(name, _): &&(&String, &String)| status.last_heard(name) > Some(first.now);
+            if let Some((name, why)) = silent.iter().find(runs) {
+                let port = new.port;
+                return Err(ReloadError::Refused(format!(
+                    "{name} runs, but does not take the file on TCP port {port}: {why}. Nothing was \
+                     changed. Let that port pass the firewalls of all hosts; `vipctl doctor` tests it"
+                )));
+            }
+            if !silent.iter().any(|(name, _)| status.has_just_heard(name)) {
+                return Ok(status);
+            }
+            tokio::time::sleep(Status::SILENCE / 10).await;
+            status = self.ask(Input::Status).await?;
+        }
     }
 
     /// Sends an applied file to the hosts that take it. Those that leave go first: they hand over
@@ -595,7 +624,11 @@ impl Service {
                     Ok(taken) => *host = taken,
                     // The connection ends when vipd has stopped there.
                     Err(_) if state == FileState::Leaves => {}
-                    Err(why) => (host.state, host.details) = (FileState::NoAnswer, vec![why]),
+                    Err(why) => {
+                        let next = "it answered before; `vipctl config` shows which file it has";
+                        (host.state, host.details) =
+                            (FileState::Failed, vec![why, next.to_owned()]);
+                    }
                 }
             };
             // A host that leaves and does not answer has details.
@@ -638,8 +671,24 @@ impl Service {
         loop {
             let problem = self.follow().await;
             self.files.report(Name::FileNotTaken, problem);
+            self.files.report(Name::HostRemoved, self.removal().await);
             tokio::time::sleep(INTERVAL).await;
         }
+    }
+
+    /// A host that hears no other one asks them whether their files still have it.
+    async fn removal(&self) -> Option<Words> {
+        let voting = self.ask(Input::Status).await.ok()?.voting?;
+        if voting.voters.iter().any(|voter| voter.alive && !voter.me) {
+            return None;
+        }
+        let hosts = self.look_everywhere(&self.files.in_force().config, None).await;
+        let lacks_me = |file: &HostFile| {
+            config::parse(&file.text).is_ok_and(|(config, _)| config.find(&self.node).is_err())
+        };
+        let those = hosts.iter().filter(|(_, file)| file.as_ref().is_ok_and(lacks_me));
+        let names: Vec<_> = those.map(|(name, _)| name.as_str()).collect();
+        (!names.is_empty()).then(|| message::Applied::NotInFileOf(&names).into())
     }
 
     /// Takes the newest applied file: the one of another host, or of an interrupted `vipctl apply`
@@ -773,7 +822,6 @@ async fn send_until_taken(vrfs: &Vrfs, in_force: &InForce, file: &Applied, old: 
     let take = Request::Take { file: file.clone(), overwrite: false };
     let send = async {
         loop {
-            // A host listens for 3 s after its start before it uses an old record.
             tokio::time::sleep(PAUSE).await;
             if ask::<FileOfHost>(vrfs, &old.addresses, &old_keys, &take).await.is_ok() {
                 // If it has refused the file, its status says why.

@@ -306,6 +306,7 @@ pub enum Applied<'a> {
     Reverted { by: &'a str },
     EditedHere { by: &'a str },
     Failed { by: &'a str, why: &'a [String] },
+    NotInFileOf(&'a [&'a str]),
     WitnessRemoved { by: &'a str },
 }
 
@@ -337,6 +338,13 @@ impl From<Applied<'_>> for Words {
             Applied::Failed { by, why } => {
                 not_taken(by, &why.join("; "), "Repair that; vipd tries again every 10 seconds")
             }
+            Applied::NotInFileOf(hosts) => error(
+                Name::HostRemoved,
+                format!("the file of {} does not have this host", hosts.join(" and ")),
+                "They go on without it",
+                "If it was removed, run `systemctl disable --now vipd` here. Otherwise give them \
+                 the file of this host",
+            ),
             Applied::WitnessRemoved { by } => warn(
                 Name::WitnessRemoved,
                 format!("{by} removed this witness from the file"),

@@ -125,6 +125,7 @@ names! {
     CannotRestart = "cannot-restart",
     FileNotTaken = "file-not-taken",
     FileTaken = "file-taken",
+    HostRemoved = "host-removed",
     WitnessRemoved = "witness-removed",
     FilesPortClosed = "files-port-closed",
     HttpUnavailable = "http-unavailable",

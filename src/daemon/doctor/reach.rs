@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Diagnosis;
-use crate::config::Config;
+use crate::config::{Config, Node};
 use crate::core::status::Status;
 use crate::types::is_link_local;
 
@@ -25,11 +25,12 @@ pub(super) async fn run_tests(config: &Config, status: &Status) -> Vec<Diagnosis
 /// Whether the hosts on which vipd runs accept configuration files.
 async fn files(config: &Config, status: &Status) -> Vec<Diagnosis> {
     let port = config.port;
-    let voters = status.voting.iter().flat_map(|voting| &voting.voters);
-    let others = voters.filter(|voter| voter.alive && !voter.me && !voter.witness);
-    let test = async |name: &str| {
-        let address = config.nodes.iter().find(|node| node.name == name)?.address;
-        let why = connect(SocketAddr::new(address, port)).await.err()?;
+    let runs = |node: &&Node| match &status.voting {
+        Some(voting) => voting.voters.iter().any(|v| v.name == node.name && v.alive && !v.me),
+        None => config.has_channel() && status.has_just_heard(&node.name),
+    };
+    let test = async |Node { name, address, .. }: &Node| {
+        let why = connect(SocketAddr::new(*address, port)).await.err()?;
         let text = format!(
             "this host cannot connect to TCP port {port} of {name}: {why}. So `vipctl apply` does \
              not reach it"
@@ -38,7 +39,7 @@ async fn files(config: &Config, status: &Status) -> Vec<Diagnosis> {
             format!("check that TCP port {port} may pass the firewalls of this host and of {name}");
         Some(Diagnosis::bad("firewall", text).fix(fix))
     };
-    join_all(others.map(|voter| test(&voter.name))).await.into_iter().flatten().collect()
+    join_all(config.nodes.iter().filter(runs).map(test)).await.into_iter().flatten().collect()
 }
 
 /// Whether clients reach the proxies on the hosts that serve. The ports are those of the checks that
