@@ -69,7 +69,8 @@ pub enum State {
     Ok,
     /// Every address is served, but something needs attention.
     Warning,
-    /// At least one address is not served, or clients get errors there, as far as this host knows.
+    /// At least one address is not served, is served twice, or clients get errors there, as far as
+    /// this host knows.
     NotServed,
 }
 
@@ -87,6 +88,9 @@ pub struct Group {
     pub state: State,
     /// The host that serves it; null if no host does, or if that is not known.
     pub holder: Option<String>,
+    /// Another machine that serves it, too: its name, or "another machine". Null if none is known.
+    #[serde(default)]
+    pub second_holder: Option<String>,
     /// The state of its proxy on that host; null if it has none or if that is not known.
     #[serde(default)]
     pub proxy: Option<String>,
@@ -391,6 +395,14 @@ fn failing_check(group: &GroupStatus) -> Option<String> {
     failing.next().map(|check| check.name.clone())
 }
 
+/// The machine that answers or advertises for a group that this host serves.
+fn second_holder(group: &GroupStatus) -> Option<String> {
+    let shows_one = |c: &&Condition| matches!(c.name, Name::TwoHolders | Name::AddressConflict);
+    let mut found = group.conditions.iter().filter(shows_one).peekable();
+    found.peek()?;
+    Some(found.find_map(|c| c.about.clone()).unwrap_or_else(|| "another machine".to_owned()))
+}
+
 /// The backups that get no answer, unless another one does and the group is not `broken`.
 fn unanswered(group: &GroupStatus, broken: bool) -> Vec<String> {
     let is_answered = !broken && group.probes.iter().any(|probe| probe.answered == Some(true));
@@ -415,7 +427,9 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
     let is_lost =
         |c: &Condition| c.name == Name::AddressUnanswered && c.severity == Severity::Error;
     let broken = broken || group.conditions.iter().any(is_lost);
-    let state = if group.active.is_none() || broken || failing_check.is_some() {
+    let second_holder = second_holder(group);
+    let is_wrong = broken || failing_check.is_some() || second_holder.is_some();
+    let state = if group.active.is_none() || is_wrong {
         State::NotServed
     } else if unfit || exposed {
         State::Warning
@@ -432,6 +446,7 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
             .collect(),
         state,
         holder: group.active.clone(),
+        second_holder,
         proxy,
         failing_check,
         unanswered: unanswered(group, broken),

@@ -153,6 +153,11 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
             format!("{name} is NOT SERVED, as far as {node} knows")
         };
     };
+    if let Some(second) = &group.second_holder {
+        return format!(
+            "{name} is SERVED BY TWO HOSTS: {holder} and {second}. Clients reach either of them"
+        );
+    }
     let since =
         group.since.map_or_else(String::new, |at| format!(" (since {})", clock(at, &view.now)));
     if let Some(proxy) = group.proxy.as_deref().filter(|proxy| refuses_clients(proxy)) {
