@@ -13,6 +13,10 @@ use vipd::core::decisions::{About, Topic};
 
 use super::{Failure, confirmed, json_line, print};
 
+const MAINTENANCE_WARNING: &str = "\
+    Until `vipctl maintenance off`, nobody takes over if the holder fails. After a reboot of the\n\
+    holder nobody serves, not even that host. To work on one host, use `vipctl standby` instead.\n";
+
 pub(super) async fn decide(common: &Common, command: &DecisionCommand) -> Result<u8, Failure> {
     let client = Client::new(common.socket());
     let (mut asked, yes) = asked(command);
@@ -42,6 +46,9 @@ pub(super) async fn decide(common: &Common, command: &DecisionCommand) -> Result
         view::decided(&report)
     };
     print(text.as_bytes())?;
+    if asked.on && asked.topic == Topic::Maintenance && !common.json {
+        print(MAINTENANCE_WARNING.as_bytes())?;
+    }
     // A decision that a restart may lose counts as a failure.
     Ok(if report.not_kept.is_some() { exit::FAILED } else { exit::OK })
 }
