@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::diag::{Diagnostic, Span};
-use super::{Check, Config, Effect, Group, Run, Subject};
+use super::{Check, Config, Effect, Group, Probe, Run, Subject};
 
 impl Config {
     /// The HAProxy configurations to check with [`haproxy`], each with the addresses that may be
@@ -31,16 +31,45 @@ impl Config {
     /// The groups with a proxy that no check connects to. If it hangs, its host keeps the
     /// addresses.
     pub fn untested_proxies(&self) -> impl Iterator<Item = &Group> {
-        let tests = |check: &Check| {
+        let with_proxy = self.groups.iter().filter(|group| group.proxy.is_some());
+        with_proxy.filter(|group| self.proxy_checks(group).next().is_none())
+    }
+
+    /// The groups whose proxy only `tcp` checks test. The kernel accepts their connections even while
+    /// the proxy hangs.
+    pub fn proxies_tested_by_tcp(&self) -> impl Iterator<Item = &Group> {
+        let is_tcp = |check: &Check| matches!(check.what, Probe::Tcp(_));
+        self.groups.iter().filter(move |group| {
+            let checks = || self.proxy_checks(group);
+            group.proxy.is_some() && checks().next().is_some() && checks().all(is_tcp)
+        })
+    }
+
+    /// Whether a check tests the network of its host.
+    pub fn has_network_check(&self) -> bool {
+        self.checks.iter().any(|check| matches!(check.what.subject(), Subject::Network(_)))
+    }
+
+    fn proxy_checks<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a Check> {
+        self.checks_of(&group.name).filter(|check| {
             (check.effect != Effect::Warn || check.restart_proxy)
                 && matches!(
                     check.what.subject(),
                     Subject::Service(_) | Subject::Database { via_proxy: true }
                 )
-        };
-        let with_proxy = self.groups.iter().filter(|group| group.proxy.is_some());
-        with_proxy.filter(move |group| !self.checks_of(&group.name).any(tests))
+        })
     }
+}
+
+/// The first socket file on which HAProxy takes commands, by its configuration.
+pub fn haproxy_socket(text: &str) -> Option<String> {
+    text.lines().find_map(|line| {
+        let words: Vec<_> = words(line, 0).into_iter().map(|(_, word)| word).collect();
+        let ["stats", "socket", path, ..] = words.as_slice() else { return None };
+        let path = path.strip_prefix("unix@").unwrap_or(path);
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
+        (path.starts_with('/') && path.chars().all(is_plain)).then(|| path.to_owned())
+    })
 }
 
 /// The first port of this host on which clients reach HAProxy, by its configuration. Ports of the

@@ -32,6 +32,11 @@ pub async fn unreachable(own: IpAddr) -> Option<Ipv4Addr> {
     silent
 }
 
+/// Whether the interface with the address `own` has a default gateway that can be asked.
+pub fn exists(own: IpAddr) -> bool {
+    !gateways_near(own).is_empty()
+}
+
 fn gateways_near(own: IpAddr) -> Vec<Ipv4Addr> {
     let mut all = getifaddrs().into_iter().flatten();
     let interface = all.find(|a| {

@@ -41,9 +41,8 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
     others.extend(config.hooks.iter().filter_map(script));
     others.extend(devices(&config)?);
     others.extend(cut_times(&config)?);
-    if config.untested_proxies().next().is_some() {
-        others.extend(runtime()?.block_on(doctor::untested_proxy(&config)).map(diagnosed));
-    }
+    others.extend(runtime()?.block_on(doctor::untested_proxy(&config)).map(diagnosed));
+    others.extend(doctor::blind_pair(&config, &host).map(diagnosed));
     out.extend(others.iter().map(|finding| finding_text(finding, color)));
     let worst = others.iter().map(|finding| finding.verdict).max();
     let errors = worst == Some(output::Verdict::Error);

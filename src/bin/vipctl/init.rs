@@ -199,7 +199,7 @@ fn proxy_check(text: &str) -> Result<String, Failure> {
     // Mistakes are shown later.
     let Ok((config, _)) = config::parse(text) else { return Ok(String::new()) };
     let lines = runtime()?.block_on(doctor::missing_check(&config));
-    let why = "vipd notices by itself that the proxy has ended. The check is for one that hangs.";
+    let why = "vipd notices by itself that the proxy has ended. A check tests that it works.";
     Ok(lines.map_or_else(String::new, |lines| format!("\n# {why}\n{lines}")))
 }
 

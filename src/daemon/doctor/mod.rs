@@ -4,6 +4,7 @@
 mod host;
 mod interfaces;
 mod network;
+mod pair;
 mod proxy_check;
 mod reach;
 mod systemd;
@@ -20,6 +21,7 @@ use futures_util::future::join_all;
 
 pub use host::network as network_settings;
 pub use interfaces::before_start as interfaces_before_start;
+pub use pair::blind_pair;
 pub use proxy_check::{missing_check, untested_proxy};
 pub use systemd::faults as systemd_faults;
 
@@ -236,6 +238,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         results.push(gate(host.gate_dir, config.needs_lease()));
         results.extend(host::run_tests(config, host.status));
         results.extend(untested_proxy(config).await);
+        results.extend(blind_pair(config, host.name));
     }
     if let Some(status) = host.status.filter(|_| host.member.is_some()) {
         results.extend(reach::run_tests(config, status).await);

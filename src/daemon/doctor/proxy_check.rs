@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::{Diagnosis, Verdict};
-use crate::config::{Config, Http, Postgresql, Probe, lint};
+use crate::config::{Config, Group, Http, Postgresql, Probe, lint};
 use crate::io::check::Prober;
 use crate::io::file;
 
@@ -16,15 +16,19 @@ const PORT: u16 = 80;
 
 /// A warning if a proxy could hang and go on holding the address.
 pub async fn untested_proxy(config: &Config) -> Option<Diagnosis> {
-    let names: Vec<_> = config.untested_proxies().map(|group| group.name.as_str()).collect();
+    let mut groups: Vec<_> = config.untested_proxies().collect();
+    let mut tests = "no check tests";
+    if groups.is_empty() {
+        (groups, tests) = (config.proxies_tested_by_tcp().collect(), "only `tcp` checks test");
+    }
+    let lines = check_of(config, groups.first()?).await?;
+    let names: Vec<_> = groups.iter().map(|group| group.name.as_str()).collect();
     let text = format!(
-        "no check tests the proxy of {}: if it hangs, its host keeps the address, and clients get \
-         no answer",
+        "{tests} the proxy of {}: if it hangs, its host keeps the address, and clients get no answer",
         names.join(" and ")
     );
-    let lines = missing_check(config).await?;
     let fix = format!(
-        "add a check of the port that clients use to the file on all hosts, and reload:\n{}",
+        "add a check of what clients do to the file on all hosts, and reload:\n{}",
         lines.trim_end()
     );
     Some(Diagnosis::new("check", Verdict::Warning, text).fix(fix))
@@ -33,13 +37,15 @@ pub async fn untested_proxy(config: &Config) -> Option<Diagnosis> {
 /// The lines of a check for the first proxy that no check tests; `None` if there is none. If the
 /// proxy runs on this host, it passes the check.
 pub async fn missing_check(config: &Config) -> Option<String> {
-    let group = config.untested_proxies().next()?;
+    check_of(config, config.untested_proxies().next()?).await
+}
+
+async fn check_of(config: &Config, group: &Group) -> Option<String> {
     let haproxy = group.proxy.as_ref()?.config.as_deref();
     let text = haproxy.and_then(|path| file::read_text(path, file::STATE).ok());
     let port = text.as_deref().and_then(lint::haproxy_port);
-    // The socket of HAProxy needs a right that vipd does not have at first.
-    let has_only_socket = haproxy.is_some() && port.is_none();
-    let check = working_check(port.unwrap_or(PORT), has_only_socket).await;
+    let socket = text.as_deref().and_then(lint::haproxy_socket);
+    let check = working_check(port.unwrap_or(PORT), socket).await;
     let mut lines = format!("[[check]]\n{check}\n");
     if config.groups.len() > 1 {
         let _ = writeln!(lines, "groups = [\"{}\"]", group.name);
@@ -47,8 +53,8 @@ pub async fn missing_check(config: &Config) -> Option<String> {
     Some(lines)
 }
 
-/// The check that says most about what answers on this port.
-async fn working_check(port: u16, has_only_socket: bool) -> String {
+/// The check that says most about what answers on this port, or else one of the `socket` of HAProxy.
+async fn working_check(port: u16, socket: Option<String>) -> String {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let answers = async |probe: Probe| Prober::new(&probe).probe(LIMIT).await.is_ok();
     let url = format!("http://{address}/");
@@ -60,10 +66,11 @@ async fn working_check(port: u16, has_only_socket: bool) -> String {
     {
         return format!("postgresql = \"{address}\"");
     }
-    if has_only_socket && !answers(Probe::Tcp(address)).await {
-        return "# Let vipd use this socket, on every host: `usermod -a -G haproxy vipd`, then\n\
-                # `systemctl restart vipd`.\nhaproxy = \"/run/haproxy/admin.sock\""
-            .to_owned();
+    if let Some(socket) = socket {
+        return format!(
+            "# If vipd may not use this socket: `usermod -a -G haproxy vipd`, then\n\
+             # `systemctl restart vipd`.\nhaproxy = \"{socket}\""
+        );
     }
     format!(
         "# Fails if the proxy accepts no connections. To notice one that hangs, too, test what\n\
