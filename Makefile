@@ -172,7 +172,7 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 systemd/vipd-store@.service $(unitdir)/vipd-store@.service
 	install -Dm644 systemd/vipd-root.socket $(unitdir)/vipd-root.socket
 	install -Dm644 systemd/vipd-root@.service $(unitdir)/vipd-root@.service
-	sed -i 's|=/usr/bin/|=$(PREFIX)/bin/|' $(unitdir)/vipd.service \
+	sed -i -e 's|=/usr/bin/|=$(PREFIX)/bin/|' -e 's|+/usr/bin/vipd|+$(PREFIX)/bin/vipd|' $(unitdir)/vipd.service \
 	    $(unitdir)/vipd-cleanup.service $(unitdir)/vipd-witness.service $(unitdir)/vipd-commands.service \
 	    $(unitdir)/vipd-store@.service $(unitdir)/vipd-root@.service
 	install -Dm644 systemd/vipd.allowed $(DESTDIR)/usr/lib/vipd/allowed

@@ -147,6 +147,10 @@ pub struct Vipd {
     /// started by vipd-root.socket
     #[arg(long, conflicts_with_all = ["check", "witness", "cleanup", "commands", "store"])]
     pub root_helper: bool,
+    /// Copy the keys in /etc/vipd that only their owner may read to where the services can read them;
+    /// run as root before each start and reload
+    #[arg(long, conflicts_with_all = ["check", "witness", "cleanup", "commands", "store", "root_helper"])]
+    pub copy_keys: bool,
 }
 
 impl Vipd {

@@ -502,6 +502,8 @@ async fn hook(common: &Common, args: &HookArgs) -> Result<u8, Failure> {
 }
 
 async fn reload(common: &Common, yes: bool) -> Result<u8, Failure> {
+    // vipd reports a key that it cannot read.
+    let _ = vipd::io::key_copies::refresh();
     let report = match Client::new(common.socket()).reload(yes).await {
         Err(ClientError::Answer { body, .. }) if body.error == "refused" => {
             let e = body.detail;
@@ -541,6 +543,8 @@ fn file(path: &Path) -> Result<(String, String), Failure> {
 }
 
 fn take_rights() -> Result<Rights, Failure> {
+    // The checks report a key that they cannot read.
+    let _ = vipd::io::key_copies::refresh();
     rights::become_daemon().map_err(|e| {
         Failure::Other(format!(
             "cannot run the checks as user {DAEMON}: {e}\nCheck `id {DAEMON}`, and that this \

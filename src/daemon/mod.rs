@@ -156,6 +156,19 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
     if args.cleanup {
         return clean_up(args);
     }
+    if args.copy_keys || args.check {
+        // A check reports a key that it cannot read.
+        match io::key_copies::refresh() {
+            Err(error) if args.copy_keys => {
+                return fail(
+                    exit::FAILED,
+                    &format!("cannot copy the keys for the service: {error}"),
+                );
+            }
+            Ok(()) if args.copy_keys => return ExitCode::from(exit::OK),
+            Ok(()) | Err(_) => {}
+        }
+    }
     // Root can read files that the service cannot.
     let become_service =
         if args.witness { io::rights::become_witness } else { io::rights::become_daemon };

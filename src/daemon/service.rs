@@ -183,7 +183,14 @@ pub(super) fn private(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
         let why = format!("every user can read it (mode {mode:03o}): run `chmod o=` for it");
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
-    file::read(path, longest)
+    file::read(&crate::io::key_copies::readable(path), longest).map_err(|error| {
+        if error.kind() != io::ErrorKind::PermissionDenied {
+            return error;
+        }
+        let shown = path.display();
+        let why = format!("{error}. Run `chgrp vipd {shown}; chmod 640 {shown}`");
+        io::Error::new(error.kind(), why)
+    })
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

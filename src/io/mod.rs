@@ -22,6 +22,7 @@ pub mod gateway;
 pub mod history;
 pub mod hook;
 mod http;
+pub mod key_copies;
 pub mod lease_trace;
 pub mod log;
 pub mod membership;

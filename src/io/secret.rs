@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use rustix::rand::{GetRandomFlags, getrandom};
 use zeroize::Zeroizing;
 
-use super::durable;
+use super::{durable, key_copies};
 use crate::wire::peer::{KeyError, KeyId, Keyring};
 
 /// The size of a new key in bytes.
@@ -160,7 +160,7 @@ fn discard(path: &Path) {
 
 /// The content and the mode of a file.
 fn text(path: &Path) -> Result<(Zeroizing<Vec<u8>>, u32), SecretError> {
-    let file = File::open(path).at(path)?;
+    let file = File::open(key_copies::readable(path)).at(path)?;
     let metadata = file.metadata().at(path)?;
     // Allocate all at once: a growing vector would leave copies of the keys in memory.
     let length = usize::try_from(metadata.len().min(MAX_SIZE)).unwrap_or(0);

@@ -21,6 +21,11 @@ fn complete(test: &str, kind: &str) -> Dir {
         dir.write("applying", dir.read("applied"));
         dir.write("leases.1", dir.read("leases"));
         dir.write("removed", "hap1");
+        let goal = r#""goal":{"number":1,"wanted":"off"},"broken":[0]"#;
+        dir.write(
+            "power",
+            format!(r#"{{"node":"hap2",{goal},"written":"2026-01-01T00:00:00Z"}}"#) + "\n",
+        );
         dir.write("reset", "another boot\nwhen\nwhy\n");
     }
     dir

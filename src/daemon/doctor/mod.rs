@@ -34,6 +34,7 @@ use crate::core::status::Status;
 use crate::io::check::{ProbeError, Prober};
 use crate::io::fence::times::Times;
 use crate::io::fence::{Agents, Outcome, Run};
+use crate::io::key_copies;
 use crate::io::proxy::may_manage;
 use crate::io::rights::{DAEMON, Rights};
 use crate::io::secret::{self, SecretError};
@@ -197,8 +198,10 @@ fn witness(config: &Config) -> Vec<Diagnosis> {
     let key = config.secret.as_deref().map(|path| {
         let shown = path.display();
         match std::fs::metadata(path).map(|about| about.permissions().mode() & 0o040 != 0) {
-            Ok(true) => Diagnosis::good("secret", shown.to_string()),
-            Ok(false) => {
+            Ok(is_shared) if is_shared || key_copies::copy_of(path).is_some() => {
+                Diagnosis::good("secret", shown.to_string())
+            }
+            Ok(_) => {
                 let text =
                     format!("{shown}: the witness runs in the group {DAEMON} and must read it");
                 Diagnosis::bad("secret", text)
@@ -461,7 +464,7 @@ fn secret_file(
         Ok(false) => Diagnosis::good(name, shown.to_string()),
         Err(why) if path.exists() => {
             Diagnosis::bad(name, format!("{why}; vipd runs as user {DAEMON} and must read it"))
-                .fix(format!("`chown {DAEMON} {shown}; chmod 0600 {shown}`"))
+                .fix(format!("`chgrp {DAEMON} {shown}; chmod 640 {shown}`"))
         }
         Err(why) if name == "secret" => Diagnosis::bad(name, why).fix(format!(
             "copy it from another host, or make the first one: `vipctl keygen {shown}`"
