@@ -53,10 +53,11 @@ impl Group {
     /// The role that VRRP gives this host while the group awaits its lease.
     fn plain_role(&self) -> Option<PlainRole> {
         let holder = PlainRole::Holder(GATE_INTERVALS * self.config.interval.duration());
-        self.awaited.and(match self.state() {
-            State::Active => Some(holder),
-            State::Init { .. } => self.resumed_until.map(|_| holder),
-            State::Backup | State::Releasing { .. } => Some(PlainRole::Backup),
+        self.awaited.map(|_| match self.state() {
+            State::Active => holder,
+            State::Init { .. } if self.resumed_until.is_some() => holder,
+            // Also while it starts: its vote could let another host serve beside the holder.
+            State::Init { .. } | State::Backup | State::Releasing { .. } => PlainRole::Backup,
         })
     }
 
