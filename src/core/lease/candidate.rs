@@ -80,27 +80,26 @@ impl Lease {
     }
 
     /// Renews every held lease for as long as a restart of this daemon may take. Other holders do the
-    /// same if they need this vote.
+    /// same: they may need this vote, as further voters may restart at the same time.
     pub fn renew_for_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
         self.normal_terms_from = None;
         self.request_long_terms(now, out);
-        if self.needed_grants(now).next().is_some() {
+        if self.grants_to_others(now).next().is_some() {
             let entry = Entry::general(Payload::Restarting);
             out.extend(self.other_voters().map(|to| Action::Send { to, entry }));
         }
     }
 
-    /// A voter that the majority needs is about to restart.
+    /// Another voter is about to restart.
     pub(super) fn renew_for_other_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
         self.normal_terms_from = Some(now + self.terms.renew);
         self.request_long_terms(now, out);
     }
 
-    /// The votes that this voter has granted to other nodes, if they have no majority without it.
-    fn needed_grants(&self, now: Instant) -> impl Iterator<Item = Grant> {
-        let is_needed = !self.quorum.has(self.voting_hosts(now).without(self.me));
+    /// The votes that this voter has granted to other nodes.
+    fn grants_to_others(&self, now: Instant) -> impl Iterator<Item = Grant> {
         let grants = self.voters().filter_map(move |(_, voter)| voter.grant(now));
-        grants.filter(move |grant| is_needed && grant.to != self.me)
+        grants.filter(move |grant| grant.to != self.me)
     }
 
     fn request_long_terms(&mut self, now: Instant, out: &mut Vec<Action>) {
@@ -120,7 +119,7 @@ impl Lease {
         let mut held = self.group_leases.values().filter(|lease| lease.is_held(since));
         let until = since + self.terms.restart;
         held.all(|lease| lease.holder.until() >= until)
-            && self.needed_grants(since).all(|grant| grant.until >= until)
+            && self.grants_to_others(since).all(|grant| grant.until >= until)
     }
 
     /// Sends the addresses of a list to a voter that does not know it, and repeats the request.

@@ -399,6 +399,9 @@ fn restarted(world: &mut World) {
     if (world.shape.nodes, world.shape.witnesses) == (3, 0) && world.random.chance(30) {
         return restarted_beside_a_dead_host(world, holder);
     }
+    if world.random.chance(40) {
+        return all_restarted(world, holder);
+    }
     let soon = if world.random.chance(50) {
         // The daemon asks for more time before it ends. The next run may take almost as long to
         // start.
@@ -414,6 +417,21 @@ fn restarted(world: &mut World) {
     if gone || world.oracle.opened != opened {
         world.fail("the group moved while its holder was restarted");
     }
+}
+
+/// Configuration management restarts vipd on all hosts, in any order, within some milliseconds.
+fn all_restarted(world: &mut World, holder: usize) {
+    world.run(1000 * MS);
+    let mut hosts: Vec<_> = (0..world.hosts.len()).collect();
+    while !hosts.is_empty() {
+        let host = hosts.swap_remove(world.random.below(hosts.len()));
+        world.deliver(host, Event::Restart);
+        let soon = world.random.between(100, 400) * MS;
+        world.schedule(host, soon, Arrival::Start);
+        let pause = world.random.draw(20 * MS);
+        serves_on(world, holder, pause, "all hosts restart");
+    }
+    serves_on(world, holder, 1500 * MS, "all hosts restart");
 }
 
 /// The holder needs the vote of the host that restarts. Afterwards a failover is as fast as before.
