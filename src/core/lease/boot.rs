@@ -32,7 +32,7 @@ enum Listening {
     #[default]
     No,
     Until(Instant),
-    /// Until it has heard the others, or they are confirmed to be off.
+    /// Until it has heard the other nodes, or the silent hosts are confirmed to be off.
     WithoutLimit,
 }
 
@@ -124,11 +124,14 @@ impl Lease {
         }
         let votes = |host| self.votes_with_same_record(now, host);
         let off = self.confirmed_off(now);
+        let has_limit = self.boot.listening != Listening::WithoutLimit;
         // A host without a vote may have just taken the record from this one.
-        let knows = |host| self.has_vote(host) || self.boot.listening != Listening::WithoutLimit;
+        let knows = |host| self.has_vote(host) || has_limit;
+        // The wait without a limit is for the nodes: a witness cannot have gone on without one.
+        let mut needed = self.other_voters().filter(|host| has_limit || host.index() < self.nodes);
         if self.other_voters().any(|host| votes(host) == Some(true) && knows(host)) {
             self.boot.listening = Listening::No;
-        } else if self.other_voters().all(|host| votes(host).is_some() || off.has(host)) {
+        } else if needed.all(|host| votes(host).is_some() || off.has(host)) {
             self.boot.listening = Listening::No;
             self.wait_for_gates_of_other_eras(now);
         }

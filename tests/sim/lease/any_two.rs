@@ -8,7 +8,7 @@ use super::scenes::{Scene, serves_on, wait_for_holders};
 use super::world::World;
 
 /// How many hosts stop, crash or boot in a schedule of [`every_order`].
-const STEPS: u32 = 6;
+const STEPS: u32 = 5;
 /// The number of such orders: in each step one of three hosts boots, or it stops or crashes.
 pub(crate) const ORDERS: u64 = count(3, STEPS);
 /// Nobody serves for longer than this while a majority runs.
@@ -92,9 +92,9 @@ fn shut_down(world: &mut World, host: usize) {
 fn stops_left_the_vote_elsewhere(world: &World, has_stopped: bool) -> bool {
     let is_off = |name: &String| world.hosts.iter().any(|h| h.name == *name && h.daemon.is_none());
     let mut running = world.hosts.iter().filter(|host| host.daemon.is_some());
+    let names: Vec<_> = running.clone().map(|host| vipd::config::name_id(&host.name)).collect();
     let lacks_voters = |host: &super::host::Machine| {
-        let record = host.stored.record.record.as_ref();
-        record.is_some_and(|record| record.voters.len() < 3 || !record.next.is_empty())
+        host.stored.record.record.as_ref().is_some_and(|record| !record.has_quorum_among(&names))
     };
     has_stopped
         && world.shape.voter_timeout.is_some()

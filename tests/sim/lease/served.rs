@@ -130,7 +130,8 @@ pub(crate) fn cannot_win(world: &mut World) {
     if !world.preferred_holds() {
         return world.fail("the preferred node does not hold the group");
     }
-    world.power_off(0);
+    // After a boot, it would not even be a candidate.
+    world.kill(0);
     world.run(1000 * MS);
     let reaches = world.random.between(1, world.hosts.len() as u64 - 1);
     let one_way = world.random.chance(50);
@@ -141,7 +142,7 @@ pub(crate) fn cannot_win(world: &mut World) {
         }
     }
     let opened = world.oracle.opened;
-    world.schedule(0, 0, Arrival::PowerOn);
+    world.schedule(0, 0, Arrival::Start);
     world.run(4000 * MS);
     if world.oracle.opened != opened {
         world.fail("I19: the group was handed to a node that cannot win it");

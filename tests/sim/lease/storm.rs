@@ -244,8 +244,8 @@ fn a_host_that_boots_alone_does_not_serve_by_its_old_record() {
 fn breaking_a_rule_for_hosts_that_leave_and_return_is_noticed() {
     for (mutant, scene, wanted) in [
         (Mutant::ShortVoterTimeout, Scene::EveryOrder, "I22:"),
-        (Mutant::WitnessJustEnds, Scene::WitnessStops, "I19:"),
-        (Mutant::MetMajorityAtBoot, Scene::LoneBoot, "I"),
+        (Mutant::WitnessJustEnds, Scene::WitnessStops, "I20:"),
+        (Mutant::MetMajorityAtBoot, Scene::LoneBoot, "I1:"),
     ] {
         assert_noticed(mutant, scene, &(0..2000), &[wanted]);
     }
