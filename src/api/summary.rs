@@ -108,7 +108,8 @@ pub struct Group {
     /// How many more hosts can fail, whichever they are, without an outage of this group; null if
     /// that is not known.
     pub may_fail: Option<usize>,
-    /// The host that has the only vote. If it fails, nobody serves until it is back or confirmed off.
+    /// The host that has the only vote. If it fails, nobody serves until it and another host run, or
+    /// the silent hosts are confirmed to be off.
     #[serde(default)]
     pub decides_alone: Option<String>,
     /// Whether that host decides with votes that stopped hosts have lent it. After a boot it no longer
@@ -562,7 +563,8 @@ fn state(
     let is_cut_off = name == status.node && status.conditions.iter().any(bars);
     let fencing = status.fencing.iter().find(|f| f.node == name);
     let switched_on = fencing.filter(|f| !f.heard).and_then(|f| f.switched_on);
-    if all.iter().any(|(_, s)| s.holds) {
+    let is_second = |group: &GroupStatus| second_holder(group).as_deref() == Some(name);
+    if all.iter().any(|(group, s)| s.holds || is_second(group)) {
         HostState::Serves
     } else if switched_on.is_some_and(|at| status.now < at + BOOT) {
         HostState::Booting

@@ -102,3 +102,17 @@ fn the_groups_the_problems_and_the_whole_have_the_same_level() {
     status.conditions = vec![problem];
     assert_eq!(levels(&status), (State::Warning, vec![State::Warning, State::Warning]));
 }
+
+#[test]
+fn a_second_holder_is_as_bad_as_none() {
+    for (name, about, second) in
+        [("two-holders", "", "another machine"), ("address-conflict", "hap2", "hap2")]
+    {
+        let mut status = status("disqualify", [true; 2]);
+        status.groups[0].conditions.push(condition(name, Severity::Error, about));
+        let summary = Summary::new(&status, Timestamp::UNIX_EPOCH, None).unwrap();
+        assert_eq!(summary.worst(), State::NotServed, "{name}");
+        assert_eq!(summary.groups[0].second_holder.as_deref(), Some(second));
+        assert_eq!(summary.hosts[1].state == HostState::Serves, second == "hap2");
+    }
+}

@@ -427,7 +427,9 @@ impl<'a> LeaseView<'a> {
         for voter in lease.heard(now).iter().filter(|voter| lease.has_vote(*voter)) {
             let (name, peer) = (self.name(voter), &lease.peers()[voter.index()]);
             let since = peer.started().unwrap_or(started);
-            let is_quiet = peer.head().is_some_and(|h| h.active == lease.digest() && !h.votes);
+            // A vote that is lent has its own condition.
+            let is_quiet = peer.head().is_some_and(|h| h.active == lease.digest() && !h.votes)
+                && lease.loans(now).all(|(by, _)| by != voter);
             if without_disk.has(voter) {
                 if now >= since + USUAL_ADMISSION {
                     found.push(Condition::new(since, message::Majority::NotAdded(&name)));

@@ -195,18 +195,9 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
 fn safety_text(group: &Group) -> String {
     match (group.maintenance, group.may_fail) {
         (true, _) => ". Maintenance: NO OTHER HOST TAKES OVER if it fails".to_owned(),
-        (false, _)
-            if let Some(host) = &group.decides_alone
-                && group.has_borrowed_votes =>
-        {
-            format!(
-                ". {host} ALONE DECIDES: if it fails, nobody serves until it and another host are back, \
-             or you confirm that the silent hosts are off"
-            )
-        }
         (false, _) if let Some(host) = &group.decides_alone => format!(
-            ". {host} ALONE DECIDES: if it fails, nobody serves until it is back or you confirm that \
-             it is off"
+            ". {host} ALONE DECIDES: if it fails, nobody serves until it and another host run, or you \
+             confirm that the silent hosts are off"
         ),
         (false, None) if !group.routers.is_empty() => format!(
             ". Routers without vipd take part as well: {}. vipd does not know whether they can take \

@@ -90,13 +90,15 @@ impl From<Neighbour<'_>> for Words {
             ),
             Neighbour::Conflict { ip, mac, node } => {
                 let who = node.map_or_else(|| mac.to_string(), |node| format!("{node} ({mac})"));
-                error(
-                    Name::AddressConflict,
-                    format!("{who} also answers for {ip}"),
-                    "Some clients reach it instead of this host",
-                    "Remove the address there, and from the configuration of its network",
-                )
-                .about(node)
+                let step = if node.is_some() {
+                    "If vipd there serves it, the hosts do not hear each other: run `vipctl doctor`, \
+                     and check the firewalls. Otherwise remove the address there"
+                } else {
+                    "Remove the address there, and from the configuration of its network"
+                };
+                let effect = "Some clients reach it instead of this host";
+                error(Name::AddressConflict, format!("{who} also answers for {ip}"), effect, step)
+                    .about(node)
             }
         }
     }

@@ -423,8 +423,8 @@ impl From<Majority<'_>> for Words {
                     Name::DecidesAlone,
                     format!("vipd does not answer on {missing}, so {me} decides alone"),
                     format!(
-                        "If {me} fails, no host takes over until it is back, or until you confirm \
-                         that it is off"
+                        "If {me} fails, nobody serves until it and another host run, or until you \
+                         confirm that the silent hosts are off"
                     ),
                     format!("Start vipd on {missing}"),
                 )

@@ -30,6 +30,7 @@ use crate::api::output::{self, Finding};
 use crate::config::{
     Check, Config, Device, Effect, Group, HookKind, Member, Probe, ProxyKind, Sessions,
 };
+use crate::core::fence::sole_supplies;
 use crate::core::status::Status;
 use crate::io::check::{ProbeError, Prober};
 use crate::io::fence::times::Times;
@@ -155,12 +156,15 @@ pub struct Answer {
     pub run: Run,
     /// Whether the device is that of this host, which is on.
     pub is_here: bool,
+    /// Whether vipd hears the node, which has no other power supply.
+    pub is_heard: bool,
 }
 
 impl Answer {
     /// Whether the device works.
     pub fn verdict(&self) -> Verdict {
-        if !self.run.outcome.is_good() || (self.is_here && self.run.outcome == Outcome::Off) {
+        let is_on = self.is_here || self.is_heard;
+        if !self.run.outcome.is_good() || (is_on && self.run.outcome == Outcome::Off) {
             Verdict::Bad
         } else {
             Verdict::Good
@@ -182,6 +186,12 @@ impl Answer {
         match &self.run.outcome {
             Outcome::Off if self.is_here => {
                 "says that this host is off, so it is the device of another host".to_owned()
+            }
+            Outcome::Off if self.is_heard => {
+                format!(
+                    "says that {} is off, but it runs: check the device's name for it",
+                    self.node
+                )
             }
             Outcome::Done | Outcome::On | Outcome::Off => String::new(),
             Outcome::Failed { why } => why.clone(),
@@ -233,7 +243,8 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
     let checks = join_all(config.checks.iter().filter(|_| node.is_some()).map(run_check));
     let units = systemd::units(config).filter(|_| node.is_some());
     let units = join_all(units.map(|unit| systemd::unit_access(unit, Verdict::Bad)));
-    let devices = async { if votes_only { None } else { Some(devices(config, node).await) } };
+    let devices =
+        async { if votes_only { None } else { Some(devices(config, node, host.status).await) } };
     let (network, checks, units, devices) = tokio::join!(network, checks, units, devices);
     results.extend(network);
     if let Some(me) = node {
@@ -504,7 +515,7 @@ fn clock() -> Option<Diagnosis> {
 }
 
 /// Asks every device for its status, all at the same time. Each has its own time limit.
-async fn devices(config: &Config, host: Option<usize>) -> Vec<Answer> {
+async fn devices(config: &Config, host: Option<usize>, status: Option<&Status>) -> Vec<Answer> {
     let agents = Agents::new(Path::new(&format!("vipctl doctor {}", std::process::id())));
     let all = config.nodes.iter().enumerate().flat_map(|(i, node)| {
         let mut devices: Vec<&Device> = node.fence.iter().collect();
@@ -513,6 +524,10 @@ async fn devices(config: &Config, host: Option<usize>) -> Vec<Answer> {
     });
     let asked = all.map(|(i, node, device)| {
         let agents = &agents;
+        let mut voters = status.iter().flat_map(|s| &s.voting).flat_map(|voting| &voting.voters);
+        let all = &config.nodes[i].fence;
+        let is_heard = voters.any(|voter| voter.name == node && voter.alive)
+            && sole_supplies(all).any(|sole| all[sole.index()] == *device);
         async move {
             Answer {
                 node: node.to_owned(),
@@ -520,6 +535,7 @@ async fn devices(config: &Config, host: Option<usize>) -> Vec<Answer> {
                 agent: device.agent.clone(),
                 run: agents.probe(device, node).await,
                 is_here: host == Some(i),
+                is_heard,
             }
         }
     });
@@ -613,7 +629,21 @@ mod tests {
 
     fn answer(node: &str, outcome: Outcome, is_here: bool) -> Answer {
         let run = Run { outcome, output: String::new(), took: Duration::from_millis(84) };
-        Answer { node: node.to_owned(), level: 1, agent: "fence_x".to_owned(), run, is_here }
+        Answer {
+            node: node.to_owned(),
+            level: 1,
+            agent: "fence_x".to_owned(),
+            run,
+            is_here,
+            is_heard: false,
+        }
+    }
+
+    #[test]
+    fn a_device_that_says_off_for_a_node_that_is_heard_is_an_error() {
+        let off = answer("hap2", Outcome::Off, false);
+        assert_eq!(off.verdict(), Verdict::Good);
+        assert_eq!(Answer { is_heard: true, ..off }.verdict(), Verdict::Bad);
     }
 
     #[test]
