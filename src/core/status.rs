@@ -100,8 +100,8 @@ impl Status {
         let messages = self.builds.iter().filter(|of| of.host == host).map(|of| of.heard);
         let adverts = self.peers.iter().filter(|of| of.name == host).map(|of| of.last_advert);
         let voters = self.voting.iter().flat_map(|voting| &voting.voters);
-        let votes = voters.filter(|of| of.name == host).map(|of| of.heard);
-        messages.chain(adverts).chain(votes).flatten().max()
+        let of_lease = voters.filter(|of| of.name == host).map(|of| of.heard);
+        messages.chain(adverts).chain(of_lease).flatten().max()
     }
 
     /// Whether another host was heard so recently that it may still run. Without a lease, hosts send

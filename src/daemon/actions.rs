@@ -5,7 +5,9 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use crate::core::event::{Action, BootMemory, Event, Failure, FenceEvent, Power, ProxyEvent, Task};
+use crate::core::event::{
+    Action, BootMemory, Event, Failure, FenceEvent, Power, ProxyEvent, ProxyOrder, Task,
+};
 use crate::core::message;
 use crate::core::safety_change::Leased;
 use crate::core::status::Note;
@@ -57,6 +59,20 @@ impl Shell {
         }
     }
 
+    fn order_proxy(
+        &self,
+        now: Instant,
+        (group, order): (GroupId, ProxyOrder),
+        node: &mut Node,
+        scratch: &mut Scratch,
+    ) {
+        let Some(proxy) = node.proxy(group).cloned() else { return };
+        if self.outbox.try_send(Output::Proxy(group, Box::new(proxy), order)).is_err() {
+            let why = "vipd is overloaded; check the host's load".into();
+            node.step(now, Event::Proxy(group, ProxyEvent::Failed { why }), &mut scratch.actions);
+        }
+    }
+
     fn store_memory(&self, memory: BootMemory) {
         let line = serde_json::to_string(&memory).unwrap_or_default();
         if let Err(error) = self.memory.write(&[&line]) {
@@ -98,15 +114,7 @@ impl Shell {
             Action::ListPorts => self.send(Output::ListPorts),
             Action::Kernel(Task::ClosePort(index)) => self.close(index),
             Action::Kernel(task) => self.ask_kernel(now, task, node, scratch),
-            Action::Proxy(group, order) => {
-                let Some(proxy) = node.proxy(group).cloned() else { return };
-                let order = Output::Proxy(group, Box::new(proxy), order);
-                if self.outbox.try_send(order).is_err() {
-                    let why = "vipd is overloaded; check the host's load".into();
-                    let failed = Event::Proxy(group, ProxyEvent::Failed { why });
-                    node.step(now, failed, &mut scratch.actions);
-                }
-            }
+            Action::Proxy(group, order) => self.order_proxy(now, (group, order), node, scratch),
             Action::Fence { run, node: place, device, power, check_gateway } => {
                 self.fence(now, run, (place, device), (power, check_gateway), node, scratch);
             }

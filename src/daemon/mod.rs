@@ -156,32 +156,18 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
     if args.cleanup {
         return clean_up(args);
     }
-    if args.copy_keys || args.check {
-        // A check reports a key that it cannot read.
-        match io::key_copies::refresh() {
-            Err(error) if args.copy_keys => {
-                return fail(
-                    exit::FAILED,
-                    &format!("cannot copy the keys for the service: {error}"),
-                );
+    if args.copy_keys {
+        return match io::key_copies::refresh() {
+            Ok(()) => ExitCode::from(exit::OK),
+            Err(error) => {
+                fail(exit::FAILED, &format!("cannot copy the keys in /etc/vipd: {error}"))
             }
-            Ok(()) if args.copy_keys => return ExitCode::from(exit::OK),
-            Ok(()) | Err(_) => {}
-        }
+        };
     }
-    // Root can read files that the service cannot.
-    let become_service =
-        if args.witness { io::rights::become_witness } else { io::rights::become_daemon };
     if args.check
-        && let Err(error) = become_service()
+        && let Err(why) = take_rights_of_service(args.witness)
     {
-        return fail(
-            exit::FAILED,
-            &format!(
-                "cannot check with the rights of the service: {error}. Run the check as root with \
-                 CAP_SETUID and CAP_SETGID"
-            ),
-        );
+        return fail(exit::FAILED, &why);
     }
     if args.store {
         let stored = args.config.first().map_or(Ok(()), |path| io::config_file::serve(path));
@@ -228,6 +214,19 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
         Ok(((options, loaded), started)) => run_logged(args, || start(&options, &loaded, started)),
         Err(code) => code,
     }
+}
+
+/// For a check: root can read files that the service cannot.
+fn take_rights_of_service(is_witness: bool) -> Result<io::rights::Rights, String> {
+    // The check reports a key that it cannot read.
+    let _ = io::key_copies::refresh();
+    let taken = if is_witness { io::rights::become_witness() } else { io::rights::become_daemon() };
+    taken.map_err(|error| {
+        format!(
+            "cannot check with the rights of the service: {error}. Run the check as root with \
+             CAP_SETUID and CAP_SETGID"
+        )
+    })
 }
 
 /// The name of this node. The host may get its name only after vipd has started.

@@ -98,7 +98,7 @@ mod tests {
             durable::replace(&originals.join(name), mode, text.as_bytes()).unwrap();
             share(&originals.join(name), group, mode).unwrap();
         };
-        let copied = || {
+        let refreshed = || {
             refresh_in(&originals, &copies, group).unwrap();
             let all = fs::read_dir(&copies).unwrap();
             all.map(|copy| fs::read_to_string(copy.unwrap().path()).unwrap()).collect::<Vec<_>>()
@@ -108,9 +108,9 @@ mod tests {
         write("shared", &new, 0o640);
         write("public", &new, 0o604);
         write("password", "no key", 0o600);
-        assert_eq!(copied(), [old]);
+        assert_eq!(refreshed(), [old]);
         write("secret", &new, 0o400);
-        assert_eq!(copied(), [new]);
+        assert_eq!(refreshed(), [new]);
         fs::remove_dir_all(&dir).unwrap();
     }
 }

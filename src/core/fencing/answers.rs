@@ -29,7 +29,7 @@ impl Fencing {
         match asked {
             Some(asked) => trust.said_off(now, device, asked),
             None if trust.said_on(device) => {
-                out.push(Action::note(now, words(host, node, device, true)))
+                out.push(Action::note(now, words(host, node, device, true)));
             }
             None => {}
         }

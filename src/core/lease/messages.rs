@@ -148,9 +148,7 @@ impl Lease {
                 self.order_move(now, group, *to);
             }),
             Payload::ListQuery => self.send_list(list, from, out),
-            Payload::Addresses(received) => {
-                self.add_addresses(now, list, received);
-            }
+            Payload::Addresses(received) => _ = self.add_addresses(now, list, received),
             Payload::Unresolved(held) => self.answer_unresolved(now, (list, from), held, out),
             Payload::Lend => self.borrow(from, out),
             Payload::Restarting => self.renew_for_other_restart(now, out),

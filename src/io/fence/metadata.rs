@@ -178,6 +178,22 @@ fn normalize(name: &str) -> String {
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_false_option_is_left_out_unless_its_default_is_true() {
+        let xml = r#"<resource-agent name="x"><parameters>
+            <parameter name="missing_as_off"><content type="boolean"/></parameter>
+            <parameter name="lanplus"><content type="boolean" default="1"/></parameter>
+            <parameter name="power_wait"><content type="second"/></parameter>
+            </parameters><actions><action name="off"/></actions></resource-agent>"#;
+        let agent = parse(xml).unwrap();
+        assert!(
+            ["0", "false", "No"].iter().all(|no| agent.is_off_unless_given("missing_as_off", no))
+        );
+        for (name, value) in [("missing_as_off", "1"), ("lanplus", "0"), ("power_wait", "0")] {
+            assert!(!agent.is_off_unless_given(name, value), "{name}");
+        }
+    }
+
     const AGENT: &str = r#"<?xml version="1.0" ?>
 <resource-agent name="fence_x" shortdesc="x &amp; y">
 <parameters>
