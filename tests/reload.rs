@@ -85,6 +85,7 @@ const ROWS: &[Row] = &[
     ("cluster.secret", &[], "/etc/vipd/secret=>/etc/vipd/key", ""),
     ("cluster.port", &[], "#cluster=>port = 9000", ""),
     ("cluster.voters", &[], "#cluster=>voters = \"fixed\"", ""),
+    ("cluster.voter-timeout", &[], "#cluster=>voter-timeout = \"1h\"", ""),
     ("cluster.lease", &[], "#cluster=>lease = \"500ms\"", ""),
     ("node", &[], "#witness=>[[node]]\nname = \"hap4\"\naddress = \"192.0.2.14\"", "+ node hap4"),
     ("node.name", &[], "name = \"hap2\"=>name = \"hap9\"", "+ node hap9"),

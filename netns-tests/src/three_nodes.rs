@@ -32,6 +32,9 @@ pub const BUSY_LEASE: Duration = Duration::from_millis(600);
 /// The lease of tests in which a daemon must start before its lease ends.
 pub const RESTART_LEASE: Duration = Duration::from_secs(3);
 
+/// The `voter-timeout` of tests that wait until a silent host has lost its vote.
+pub const SHORT_VOTER_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How the holder is elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -84,6 +87,7 @@ pub struct ThreeNodes {
     pub client: Host,
     /// The lease in [`ThreeNodes::config`]: [`BUSY_LEASE`] at first, `None` for the default.
     pub lease: Option<Duration>,
+    voter_timeout: Option<Duration>,
     kind: Kind,
     /// The network; dropped last.
     pub lab: Lab,
@@ -100,7 +104,16 @@ impl ThreeNodes {
             .map_err(Error::io("write a secret"))?;
         let (daemons, hosts) = (Vec::new(), Vec::new());
         let lease = matches!(kind, Kind::Lease | Kind::TwoPaths).then_some(BUSY_LEASE);
-        let mut cluster = Self { daemons, watch: Watch::new(), hosts, client, lease, kind, lab };
+        let mut cluster = Self {
+            daemons,
+            watch: Watch::new(),
+            hosts,
+            client,
+            lease,
+            voter_timeout: None,
+            kind,
+            lab,
+        };
         (0..3).try_for_each(|_| cluster.add_host())?;
         Ok(cluster)
     }
@@ -109,6 +122,13 @@ impl ThreeNodes {
     #[must_use]
     pub fn with_lease(mut self, lease: Option<Duration>) -> Self {
         self.lease = lease;
+        self
+    }
+
+    /// The same with [`SHORT_VOTER_TIMEOUT`].
+    #[must_use]
+    pub fn with_short_voter_timeout(mut self) -> Self {
+        self.voter_timeout = Some(SHORT_VOTER_TIMEOUT);
         self
     }
 
@@ -166,6 +186,9 @@ impl ThreeNodes {
         let mut text = format!("[cluster]\nname = \"lb\"\nsecret = \"{}\"\n", secret.display());
         if let Some(lease) = self.lease {
             text += &format!("lease = \"{}ms\"\n", lease.as_millis());
+        }
+        if let Some(timeout) = self.voter_timeout {
+            text += &format!("voter-timeout = \"{}s\"\n", timeout.as_secs());
         }
         for n in nodes.iter().map(|n| n + 1) {
             text +=

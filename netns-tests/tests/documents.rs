@@ -179,18 +179,26 @@ fn the_commands_of_the_readme_make_three_new_hosts_serve_an_address() -> Result 
             assert!(is_fine || !text.contains("vipctl check"), "{printed}");
         }
     }
-    for machine in &scene.machines {
-        assert_eq!(machine.sh("stat -c '%U %a' /etc/vipd/secret"), "vipd 600");
-    }
-    // A key that root can read, but vipd cannot, is found before it matters.
+    // A key that only root can read is used, and stays as it is.
     let first = &scene.machines[0];
-    first.sh("chown root /etc/vipd/secret");
+    first.sh("chown root:root /etc/vipd/secret; systemctl restart vipd");
+    first.sh("vipctl keygen /etc/vipd/secret --add; systemctl reload vipd");
+    first.sh("sed -i 1d /etc/vipd/secret; vipctl reload");
+    scene.wait_well(0)?;
+    assert_eq!(first.sh("stat -c '%U:%G %a' /etc/vipd/secret"), "root:root 600");
+    // In another directory, it is found before it matters.
+    first.sh("install -m 600 /etc/vipd/secret /etc/key");
+    first.sh(&format!("sed s,/etc/vipd/secret,/etc/key, {FILE} >/etc/other.toml"));
     for command in ["check", "doctor"] {
-        let seen = first.run(["/usr/bin/vipctl", command]).unwrap_or_else(|e| panic!("{e}"));
-        assert!(!seen.status.success(), "{command}: {}", String::from_utf8_lossy(&seen.stdout));
+        let seen = first.run(["/usr/bin/vipctl", command, "/etc/other.toml"]);
+        let seen = seen.unwrap_or_else(|e| panic!("{e}"));
+        let text = String::from_utf8_lossy(&seen.stdout);
+        assert!(
+            !seen.status.success() && text.contains("chgrp vipd /etc/key"),
+            "{command}: {text}"
+        );
     }
     // vipd may use the admin socket of Debian's HAProxy after the command in the documents.
-    first.sh("chown vipd /etc/vipd/secret");
     for machine in &scene.machines {
         let check = "[[check]]\nhaproxy = \"/run/haproxy/admin.sock\"";
         machine.sh(&format!("echo '{check}' >>{FILE}; vipctl reload"));

@@ -276,8 +276,8 @@ fn the_faults_of_a_controller_are_reported_to_the_operator() -> Result {
     assert!(done && text.contains("verified off"), "{text}");
     rig.bmcs[victim].set(Fault::StuckOff);
     assert_eq!(rig.power_changes(victim), [false]);
-    // The attempts to switch it on after the failures above may have such events, too.
-    wait_until("the event that it stays off", 15 * SECOND, || {
+    // After three attempts.
+    wait_until("the event that it stays off", 60 * SECOND, || {
         let all = rig.events(&[other], "fence-stays-off")?;
         Ok(all.iter().any(|stays| stays.text.contains("Timed out waiting to power ON")))
     })?;

@@ -1,5 +1,5 @@
-//! Fencing after other faults: a proxy that cannot be stopped, and a vipd that is killed while its
-//! agent works.
+//! Fencing after other faults: a proxy that cannot be stopped, a vipd that is killed while it fences,
+//! and controllers that fail for a while or say "off" for a host that runs.
 
 #![allow(
     clippy::disallowed_methods,
@@ -7,8 +7,8 @@
     reason = "the lab measures and waits in real time, and prints the figures"
 )]
 
-use netns_tests::cluster::printed;
-use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, PEERS_KNOWN};
+use netns_tests::cluster::{printed, wait_condition};
+use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, PEERS_KNOWN, SHORT_WAITS};
 use netns_tests::freezer::Unkillable;
 use netns_tests::peer::bmc::Fault;
 use netns_tests::three_nodes::GROUP;
@@ -121,7 +121,7 @@ fn a_node_that_was_killed_after_the_power_cut_switches_the_host_on() -> Result {
 }
 
 #[test]
-fn a_restarted_node_switches_on_the_host_that_it_had_fenced() -> Result {
+fn a_fenced_host_is_switched_on_after_a_restart_of_the_node_that_had_fenced_it() -> Result {
     // The device never reports that the power is on, so the agent goes on working.
     let keys = "attempts = 1, power-timeout = 20";
     let (mut rig, holder, monitor) = FencedCluster::started("owed", 3, "lease+fence", keys, "")?;
@@ -134,20 +134,100 @@ fn a_restarted_node_switches_on_the_host_that_it_had_fenced() -> Result {
     rig.vipd(fencer).process.wait(5 * SECOND)?;
     rig.fault(Fault::None);
     pause(SECOND);
-    assert_eq!(rig.power_changes(holder), [false], "the other node does not switch it on");
+    assert_eq!(rig.power_changes(holder), [false], "the other node has no majority");
     let again = Stamp::now();
     rig.start(fencer)?;
     let on = rig.wait_power_changes(holder, &[false, true], 15 * SECOND)?;
     println!("on {:.1?} after the start", on.since(again));
-    let events = rig.wait_event(&[fencer], "fence-switched-on", 5 * SECOND)?;
+    let events = rig.wait_event(&others, "fence-switched-on", 5 * SECOND)?;
     assert!(events.text.contains(&rig.name(holder)), "{events:?}");
     // After another restart, nothing is left to do.
-    let history = printed(&rig.vipd(fencer).ctl(&["fence", "history"])?);
+    let by = rig.number(&events.node);
+    let history = printed(&rig.vipd(by).ctl(&["fence", "history"])?);
     assert!(history.contains("is switched on again"), "{history}");
     rig.cluster.kill(fencer);
     rig.start(fencer)?;
     monitor.wait_single(2 * SECOND, 10 * SECOND)?;
     assert_eq!(rig.power_changes(holder), [false, true]);
+    assert_eq!(monitor.report(from).overlaps(), []);
+    Ok(())
+}
+
+#[test]
+fn a_host_is_switched_on_although_the_first_run_of_the_agent_fails() -> Result {
+    let (mut rig, holder, _monitor) =
+        FencedCluster::started("onagain", 3, "lease+fence", FAST_DEVICE, "")?;
+    rig.fault(Fault::StuckOff);
+    rig.cluster.hosts[holder].cut()?;
+    let done = rig.wait_event(&rig.others(holder), "fence-done", 10 * SECOND)?;
+    rig.bmcs[holder].wait_order(true)?;
+    rig.bmcs[holder].set(Fault::Refuses);
+    let fencer = rig.cluster.process(rig.number(&done.node));
+    wait_until("the failure of the agent", 20 * SECOND, || {
+        Ok(fencer.log().contains("fence agent fence_ipmilan: Failed"))
+    })?;
+    rig.fault(Fault::None);
+    rig.wait_power_changes(holder, &[false, true], 20 * SECOND)?;
+    for other in rig.others(holder) {
+        wait_until("the same word on each host", 10 * SECOND, || {
+            Ok(printed(&rig.vipd(other).ctl(&["status"])?).contains("booting"))
+        })?;
+    }
+    assert_eq!(rig.events(&rig.others(holder), "fence-stays-off")?, []);
+    Ok(())
+}
+
+#[test]
+fn a_host_stays_off_that_was_confirmed_off_on_the_node_that_does_not_fence() -> Result {
+    let (mut rig, holder, monitor) =
+        FencedCluster::started("leftoff", 3, "lease+fence", FAST_DEVICE, "")?;
+    let (others, name) = (rig.others(holder), rig.name(holder));
+    rig.bmcs[holder].set(Fault::Refuses);
+    rig.cluster.power_loss(holder)?;
+    let failed = rig.wait_event(&others, "fence-failed", 20 * SECOND)?;
+    let other = 3 - holder - rig.number(&failed.node);
+    rig.cluster.ctl(other, &["fence", "confirm", &name, "--yes"])?;
+    rig.fault(Fault::None);
+    monitor.wait_single(SECOND, 10 * SECOND)?;
+    // Neither does the next run of vipd switch it on.
+    for n in others {
+        rig.cluster.kill(n);
+        rig.start(n)?;
+        monitor.wait_single(4 * SECOND, 20 * SECOND)?;
+    }
+    assert!(!rig.cluster.hosts[holder].has_power(), "{:?}", rig.power_changes(holder));
+    Ok(())
+}
+
+#[test]
+fn one_of_two_nodes_fences_the_lost_holder_although_vipd_was_restarted_meanwhile() -> Result {
+    let (mut rig, holder, monitor) =
+        FencedCluster::started("pairagain", 2, "lease+fence", FAST_DEVICE, "")?;
+    let (from, left) = (rig.cluster.hosts[holder].cut()?, 1 - holder);
+    wait_condition(rig.vipd(left), "voter-silent", 10 * SECOND)?;
+    rig.cluster.kill(left);
+    rig.start(left)?;
+    rig.wait_power_changes(holder, &[false, true], 30 * SECOND)?;
+    assert_eq!(rig.number(&monitor.wait_single(SECOND, 10 * SECOND)?), left);
+    assert_eq!((rig.power_changes(left), monitor.report(from).overlaps()), (vec![], vec![]));
+    Ok(())
+}
+
+#[test]
+fn a_device_that_says_off_for_a_running_host_proves_nothing_until_it_has_said_on() -> Result {
+    let waits = format!("{SHORT_WAITS}check = \"2s\"\n");
+    let (mut rig, holder, monitor) =
+        FencedCluster::started("saysoff", 2, "lease+fence", FAST_DEVICE, &waits)?;
+    let (from, left) = (Stamp::now(), 1 - holder);
+    rig.bmcs[holder].set(Fault::SaysOff);
+    wait_condition(rig.vipd(left), "device-failed", 20 * SECOND)?;
+    rig.cluster.hosts[holder].cut()?;
+    let failed = rig.wait_event(&[left], "fence-failed", 30 * SECOND)?;
+    assert!(failed.text.contains("proves nothing"), "{failed:?}");
+    assert_ne!(rig.vipd(left).role(GROUP)?, "active");
+    rig.fault(Fault::None);
+    rig.wait_power_changes(holder, &[false, true], 30 * SECOND)?;
+    assert_eq!(rig.number(&monitor.wait_single(SECOND, 10 * SECOND)?), left);
     assert_eq!(monitor.report(from).overlaps(), []);
     Ok(())
 }

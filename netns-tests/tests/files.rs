@@ -87,9 +87,65 @@ fn a_host_that_was_away_takes_the_file_unless_its_own_was_edited() -> Result {
 }
 
 #[test]
+fn a_file_is_refused_if_a_host_that_runs_would_not_get_it() -> Result {
+    let mut cluster = ThreeNodes::new("closed", Kind::Vrrp)?;
+    let old = cluster.config_of(&[0, 1]);
+    (0..2).try_for_each(|n| cluster.start_with(n, &old))?;
+    wait_same(&mut cluster, 10 * SECOND)?;
+    let rules = "table inet closed {\nchain input {\ntype filter hook input priority 0\n\
+                 tcp dport 8112 reject with tcp reset\n}\n}\n";
+    let rules = cluster.hosts[1].write("closed.nft", rules)?;
+    assert!(cluster.hosts[1].run(&["nft", "-f", &rules.to_string_lossy()])?.status.success());
+    wait_until("a message of hap2", 10 * SECOND, || {
+        Ok(cluster.vipd(0).status()?["builds"][0]["heard"].is_u64())
+    })?;
+    let new =
+        cluster.hosts[0].write("new.toml", &format!("{old}version = 2\ninterval = \"1s\"\n"))?;
+    let refused = cluster.vipd(0).ctl(&["apply", "--yes", &new.to_string_lossy()])?;
+    let text = printed(&refused);
+    assert!(!refused.status.success() && text.contains("TCP port 8112"), "{text}");
+    assert_eq!([0, 1].map(|n| stored(&cluster, n)), [old.clone(), old]);
+    Ok(())
+}
+
+#[test]
+fn no_host_takes_a_file_that_one_of_them_would_refuse_because_its_own_was_edited() -> Result {
+    let mut cluster = started("alledited")?;
+    cluster.hosts[2].write("vipd/vipd.toml", &file(&cluster, 400))?;
+    let new = cluster.hosts[0].write("new.toml", &file(&cluster, 200))?;
+    let refused = cluster.vipd(0).ctl(&["apply", "--yes", &new.to_string_lossy()])?;
+    let text = printed(&refused);
+    assert!(!refused.status.success() && text.contains("nothing was changed"), "{text}");
+    assert_eq!([0, 1].map(|n| stored(&cluster, n)), [cluster.config(), cluster.config()]);
+    Ok(())
+}
+
+#[test]
+fn a_host_that_was_removed_from_the_files_of_the_others_learns_it_when_it_returns() -> Result {
+    let mut cluster = ThreeNodes::new("leftout", Kind::Lease)?;
+    cluster.add_host()?;
+    let (all, rest) = (cluster.config_of(&[0, 1, 2, 3]), cluster.config());
+    (0..4).try_for_each(|n| cluster.start_with(n, &all))?;
+    cluster.wait_holder(10 * SECOND)?;
+    cluster.power_loss(3)?;
+    for n in 0..3 {
+        cluster.hosts[n].write("vipd/vipd.toml", &rest)?;
+        cluster.ctl(n, &["reload"])?;
+    }
+    cluster.hosts[3].power_on()?;
+    cluster.start_with(3, &all)?;
+    wait_condition(cluster.vipd(3), "host-removed", FOLLOW)?;
+    let status = printed(&cluster.vipd(3).ctl(&["status"])?);
+    assert!(status.contains("vipctl explain host-removed"), "{status}");
+    assert_ne!(cluster.wait_holder(10 * SECOND)?, 3);
+    Ok(())
+}
+
+#[test]
 fn the_last_host_applies_a_file_while_both_others_are_dead() -> Result {
-    let mut cluster = started("lastfile")?;
-    let holder = cluster.wait_holder(10 * SECOND)?;
+    let mut cluster = ThreeNodes::new("lastfile", Kind::Lease)?.with_short_voter_timeout();
+    cluster.start_all(&cluster.config())?;
+    let holder = cluster.wait_ready()?;
     cluster.power_loss((holder + 1) % 3)?;
     wait_until("one voter", FOLLOW, || {
         Ok(cluster.vipd(holder).status()?["voting"]["decides-alone"].is_string())

@@ -8,14 +8,20 @@ use std::time::Duration;
 use netns_tests::cluster::{audit, printed, wait_condition};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::three_nodes::{ECHO, GROUP, KEY, Kind, ThreeNodes, VIP, VRID};
-use netns_tests::{Disk, Host, Lab, Result, ServiceMonitor, Stamp, wait_until};
+use netns_tests::three_nodes::{
+    ECHO, GROUP, KEY, Kind, SHORT_VOTER_TIMEOUT, ThreeNodes, VIP, VRID,
+};
+use netns_tests::{Disk, Host, Lab, Result, ServiceMonitor, Stamp, pause, wait_until};
 use serde_json::{Value, json};
 
 use crate::common::{MS, SECOND};
 
 /// Longer than a silent host keeps its vote.
 const LIMIT: Duration = Duration::from_secs(20);
+
+fn short_voter_timeout() -> String {
+    format!("voter-timeout = \"{}s\"", SHORT_VOTER_TIMEOUT.as_secs())
+}
 
 /// Any number of nodes and witnesses, and a client that asks all of them.
 struct Cluster {
@@ -29,14 +35,20 @@ struct Cluster {
 }
 
 impl Cluster {
+    /// A cluster whose silent hosts soon lose their votes.
     fn start(label: &str, nodes: usize, witnesses: usize) -> Result<Self> {
+        Self::start_with(label, nodes, witnesses, &short_voter_timeout())
+    }
+
+    /// `keys` are added to `[cluster]`.
+    fn start_with(label: &str, nodes: usize, witnesses: usize, keys: &str) -> Result<Self> {
         let lab = Lab::new(label)?;
         let client = lab.host("client", &["192.168.34.200/24"])?;
         let key = client.write("key", KEY)?;
         std::fs::set_permissions(&key, PermissionsExt::from_mode(0o600))
             .expect("a file of the lab");
         let mut tables = vec![format!(
-            "cluster = {{ name = \"lb\", secret = \"{}\", lease = \"600ms\" }}\n\
+            "[cluster]\nname = \"lb\"\nsecret = \"{}\"\nlease = \"600ms\"\n{keys}\n\
              [[group]]\nname = \"{GROUP}\"\nvrid = {VRID}\naddresses = [\"{VIP}/24\"]\n",
             key.display()
         )];
@@ -57,16 +69,29 @@ impl Cluster {
 
     /// Starts all hosts that do not run, and waits until they vote.
     fn start_all(&mut self) -> Result {
-        for (n, host) in self.hosts.iter().enumerate() {
-            if !host.has_power() {
-                host.power_on()?;
-            }
-            if self.daemons[n].is_none() {
-                let role: &[&str] = if n < self.nodes { &[] } else { &["--witness"] };
-                self.daemons[n] = Some(Vipd::start_with(host, &self.config, role)?);
-            }
-        }
+        (0..self.hosts.len()).try_for_each(|n| self.boot(n))?;
         self.wait_voters(self.hosts.len())
+    }
+
+    /// Starts a host unless it runs.
+    fn boot(&mut self, n: usize) -> Result {
+        let host = &self.hosts[n];
+        if !host.has_power() {
+            host.power_on()?;
+        }
+        if self.daemons[n].is_none() {
+            let role: &[&str] = if n < self.nodes { &[] } else { &["--witness"] };
+            self.daemons[n] = Some(Vipd::start_with(host, &self.config, role)?);
+        }
+        Ok(())
+    }
+
+    /// Stops vipd in order, and switches the host off.
+    fn shut_down(&mut self, n: usize) -> Result {
+        let vipd = self.daemons[n].as_mut().expect("vipd runs there");
+        vipd.process.term()?;
+        vipd.process.wait(LIMIT)?;
+        self.crash(n)
     }
 
     fn vipd(&self, n: usize) -> &Vipd {
@@ -188,6 +213,64 @@ fn the_last_node_of_a_larger_cluster_serves_after_all_others_have_crashed() -> R
 }
 
 #[test]
+fn two_hosts_serve_if_the_holder_fails_during_the_reboot_of_another_one() -> Result {
+    let mut cluster = Cluster::start_with("anytwo", 3, 0, "")?;
+    let holder = cluster.holder()?;
+    let away = cluster.other(holder);
+    cluster.shut_down(away)?;
+    pause(SHORT_VOTER_TIMEOUT + 3 * SECOND);
+    cluster.crash(holder)?;
+    cluster.boot(away)?;
+    assert_ne!(cluster.holder()?, holder);
+    cluster.recover()
+}
+
+#[test]
+fn any_two_fixed_voters_serve_after_all_were_shut_down() -> Result {
+    let mut cluster = Cluster::start_with("fixed", 3, 0, "voters = \"fixed\"")?;
+    let holder = cluster.holder()?;
+    let others = [1, 2].map(|n| (holder + n) % 3);
+    others.into_iter().chain([holder]).try_for_each(|n| cluster.shut_down(n))?;
+    others.into_iter().try_for_each(|n| cluster.boot(n))?;
+    assert_ne!(cluster.holder()?, holder);
+    cluster.recover()
+}
+
+#[test]
+fn the_holder_serves_on_after_the_other_node_and_then_the_witness_were_shut_down() -> Result {
+    let mut cluster = Cluster::start_with("tiestops", 2, 1, "")?;
+    let holder = cluster.holder()?;
+    let since = cluster.active_since(holder)?;
+    [1 - holder, 2].into_iter().try_for_each(|n| cluster.shut_down(n))?;
+    wait_condition(cluster.vipd(holder), "decides-alone", LIMIT)?;
+    assert_eq!(cluster.vipd(holder).status()?["voting"]["voters"][2]["stopped"], true);
+    assert_eq!((cluster.holder()?, cluster.active_since(holder)?), (holder, since));
+    cluster.recover()
+}
+
+#[test]
+fn a_host_with_the_only_vote_that_boots_alone_serves_only_after_a_confirmation() -> Result {
+    let mut cluster = Cluster::start("loneboot", 3, 0)?;
+    let holder = cluster.crash_until_two_are_left()?;
+    [cluster.other(holder), holder].into_iter().try_for_each(|n| cluster.crash(n))?;
+    cluster.boot(holder)?;
+    let booted = Stamp::now();
+    // Longer than it listens for a newer record.
+    pause(5 * SECOND);
+    assert_eq!(cluster.monitor.report(booted).hosts().len(), 0, "it serves by its old record");
+    let status = cluster.vipd(holder).status()?.to_string();
+    assert!(status.contains("has not heard a majority"), "{status}");
+    assert!(cluster.confirm(holder, &[1, 2].map(|n| (holder + n) % 3))?);
+    assert_eq!(cluster.holder()?, holder);
+    // A restart of vipd is no boot, even if it takes longer than the lease.
+    cluster.daemons[holder] = None;
+    pause(2 * SECOND);
+    cluster.boot(holder)?;
+    assert_eq!(cluster.holder()?, holder);
+    cluster.recover()
+}
+
+#[test]
 fn the_host_with_the_only_vote_can_be_stopped() -> Result {
     let mut cluster = Cluster::start("laststop", 3, 0)?;
     let holder = cluster.crash_until_two_are_left()?;
@@ -253,9 +336,8 @@ fn with_fencing_the_holder_serves_on_after_a_crash_and_a_stop_of_the_others() ->
     let (others, from) = (rig.others(holder), Stamp::now());
     let since = rig.vipd(holder).status()?["groups"][0]["since"].take();
     rig.cluster.power_loss(others[0])?;
-    wait_until("one voter", LIMIT, || {
-        Ok(rig.vipd(holder).status()?["voting"]["decides-alone"] == rig.name(holder))
-    })?;
+    wait_condition(rig.vipd(others[1]), "voter-silent", LIMIT)?;
+    pause(SECOND);
     rig.cluster.process(others[1]).term()?;
     wait_until("the stop", LIMIT, || Ok(!rig.cluster.is_running(others[1])))?;
     assert_eq!(rig.number(&monitor.wait_single(SECOND, LIMIT)?), holder);
@@ -304,7 +386,7 @@ fn a_wrong_confirmation_ends_with_the_first_contact_and_the_audit_finds_it() -> 
 /// Its old record gives this host the only vote.
 #[test]
 fn a_confirmed_host_that_could_not_store_the_new_record_does_not_use_the_old_one() -> Result {
-    let mut cluster = ThreeNodes::new("oldera", Kind::Lease)?;
+    let mut cluster = ThreeNodes::new("oldera", Kind::Lease)?.with_short_voter_timeout();
     let disks = cluster.hosts.iter().map(Disk::state).collect::<Result<Vec<_>>>()?;
     cluster.start_all(&cluster.config())?;
     let old = cluster.wait_holder(LIMIT)?;

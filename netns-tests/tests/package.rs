@@ -78,11 +78,14 @@ fn the_package_serves_during_an_upgrade_and_leaves_nothing_after_a_purge() -> Re
     });
     assert!(upgrades.into_iter().any(|lost| lost == 0), "each upgrade lost requests");
 
-    // Configuration management may give the key to root. The new version could not read it.
+    // The key may belong to root. But the new version would refuse one that everybody can read.
     let pid = machine.sh("systemctl show -P MainPID vipd");
-    println!("{}", machine.sh("chown root: /etc/vipd/secret; dpkg -i /root/vipd.deb 2>&1"));
+    machine.sh("chown root: /etc/vipd/secret; dpkg -i /root/vipd.deb");
+    assert_ne!(machine.sh("systemctl show -P MainPID vipd"), pid, "the new program runs");
+    let pid = machine.sh("systemctl show -P MainPID vipd");
+    println!("{}", machine.sh("chmod o+r /etc/vipd/secret; dpkg -i /root/vipd.deb 2>&1"));
     assert_eq!(machine.sh("systemctl show -P MainPID vipd"), pid, "the old program runs on");
-    machine.sh("chown vipd: /etc/vipd/secret");
+    machine.sh("chmod o= /etc/vipd/secret");
 
     // The administrator forbids packages to restart and stop services.
     machine.sh(

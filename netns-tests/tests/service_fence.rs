@@ -43,7 +43,7 @@ fn config(secret: &str, device: &str) -> String {
     )
 }
 
-/// A host with the package and the agent, not started.
+/// A host with the package and the agent, not started. Only root may read its key.
 fn packaged(on: &Host, config: &str) -> Result<nspawn::Host, nspawn::Error> {
     let host = nspawn::Host::boot(on.name(), Some(&format!("/run/netns/{}", on.namespace())))?;
     host.install(&FILES)?;
@@ -54,9 +54,8 @@ fn packaged(on: &Host, config: &str) -> Result<nspawn::Host, nspawn::Error> {
     host.write("/etc/systemd/system/vipd.service.d/bmc.conf", DROP_IN.as_bytes(), 0o644)?;
     host.write("/root/bmc", USER.1.as_bytes(), 0o600)?;
     host.write("/etc/vipd/vipd.toml", config.as_bytes(), 0o644)?;
-    host.write("/etc/vipd/secret", KEY.as_bytes(), 0o640)?;
+    host.write("/etc/vipd/secret", KEY.as_bytes(), 0o600)?;
     host.sh("systemctl disable --now haproxy.service; systemd-sysusers; systemctl daemon-reload");
-    host.sh("chown root:vipd /etc/vipd/secret");
     Ok(host)
 }
 

@@ -38,7 +38,7 @@ fn config(secret: &Path) -> String {
     )
 }
 
-/// A machine with the packaged witness, which does not run yet.
+/// A machine with the packaged witness, which does not run yet. Only root may read its key.
 fn machine(netns: Option<&str>) -> nspawn::Host {
     let host = nspawn::Host::boot("tie", netns).unwrap_or_else(|e| panic!("{e}"));
     let units = [
@@ -50,14 +50,13 @@ fn machine(netns: Option<&str>) -> nspawn::Host {
     ];
     host.install(&units).unwrap_or_else(|e| panic!("{e}"));
     host.install_programs().unwrap_or_else(|e| panic!("{e}"));
-    host.write("/etc/vipd/secret", KEY.as_bytes(), 0o640)
+    host.write("/etc/vipd/secret", KEY.as_bytes(), 0o600)
         .and_then(|()| {
             let file = config(Path::new("/etc/vipd/secret"));
             host.write("/etc/vipd/vipd.toml", file.as_bytes(), 0o644)
         })
         .unwrap_or_else(|e| panic!("{e}"));
     host.sh("systemctl disable --now haproxy.service; systemd-sysusers; systemctl daemon-reload");
-    host.sh("chgrp vipd /etc/vipd/secret");
     host
 }
 

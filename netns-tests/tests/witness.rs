@@ -282,7 +282,8 @@ fn the_holder_gets_a_longer_lease_before_a_witness_that_it_needs_ends() -> Resul
     })?;
     let term = site.vipds[n].status()?["voting"]["term-us"].as_u64().expect("the term");
     let at = Stamp::now();
-    witness.process.term()?;
+    // After a stop, it would lend its vote.
+    witness.process.signal(nix::sys::signal::Signal::SIGQUIT)?;
     let served = site.watch.wait_event(vip(0), false, at, 5 * SECOND)?.at.since(at);
     assert!(served > 2 * Duration::from_micros(term), "{served:?}");
     Ok(())

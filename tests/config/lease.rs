@@ -253,6 +253,7 @@ cluster lb: hap1, hap2
 
 lease: 2 of 3 voters must agree, so 1 can fail
   voters        hap1, hap2, tie.example.com (a witness)
+  silent host   keeps its vote for 15m
   renewal       every 55ms; 2 in a row may be lost
   term          the holder serves for at most 220ms after its last renewal
   vote          lasts 240.461ms
@@ -315,4 +316,24 @@ fn the_families_of_a_vrid_can_be_two_groups() {
     let text = format!("{FILE}{}", group("2001:db8::85/64"));
     assert_eq!(good(&text).groups.len(), 3);
     assert!(parse(&format!("{FILE}{}", group("192.168.34.99/24"))).is_err());
+}
+
+#[test]
+fn a_voter_timeout_below_four_terms_is_refused_with_its_place() {
+    let file = |keys: &str| {
+        let nodes =
+            (1..=3).map(|n| format!("[[node]]\nname = \"h{n}\"\naddress = \"192.0.2.{n}\"\n"));
+        format!(
+            "[cluster]\nname = \"lb\"\nsecret = \"/s\"\n{keys}\n{}[[group]]\nname = \"g\"\nvrid = 1\n\
+             addresses = [\"192.0.2.85/24\"]\n",
+            nodes.collect::<String>()
+        )
+    };
+    let timeout = |keys| parse(&file(keys)).unwrap().0.voter_timeout;
+    assert_eq!(timeout(""), Some(Duration::from_mins(15)));
+    assert_eq!(timeout("voter-timeout = \"880ms\""), Some(Duration::from_millis(880)));
+    assert_eq!(timeout("voters = \"fixed\""), None);
+    let text = file("lease = \"1s\"\nvoter-timeout = \"3s\"");
+    let shown = render(&parse(&text).unwrap_err(), "f", &text, false);
+    assert!(shown.contains("f:5:") && shown.contains("the shortest is 4s"), "{shown}");
 }

@@ -39,6 +39,8 @@ pub enum Fault {
     Refuses,
     /// Does nothing, and reports the power state that was ordered.
     Lies,
+    /// Does nothing, and always reports that the power is off.
+    SaysOff,
 }
 
 /// A controller.
@@ -189,6 +191,7 @@ impl Switch {
     fn order(&mut self, order: &str) -> Option<String> {
         match (self.fault, order) {
             (Fault::Hangs, _) => None,
+            (Fault::SaysOff, "get power") => Some("ok power:0\n".to_owned()),
             (fault, "get power") if fault != Fault::Refuses => {
                 let lie = self.ordered.filter(|_| fault == Fault::Lies);
                 let on = lie.unwrap_or_else(|| self.host.has_power());
@@ -212,7 +215,12 @@ impl Switch {
             Fault::StuckOn if on => self.turn(on),
             Fault::StuckOff if !on => self.turn(on),
             Fault::Slow(by) => self.delayed = Some((Instant::now() + by, on)),
-            Fault::StuckOn | Fault::StuckOff | Fault::Hangs | Fault::Refuses | Fault::Lies => {}
+            Fault::StuckOn
+            | Fault::StuckOff
+            | Fault::Hangs
+            | Fault::Refuses
+            | Fault::Lies
+            | Fault::SaysOff => {}
         }
     }
 
