@@ -268,7 +268,8 @@ impl Lease {
             self.set_possible_holders(|_| Voters::NONE);
         }
         self.agreement.set_ready(self.is_ready_for_change(now));
-        self.agreement.set_quiet(now < self.quiet_until || self.is_listening(now));
+        let needs_proof = self.voters().any(|(_, voter)| voter.possible_holders() != Voters::NONE);
+        self.agreement.set_quiet(now < self.quiet_until || self.is_listening(now) || needs_proof);
         let granted_votes = self.agreement.grants_votes();
         let mut outputs = Vec::new();
         act(&mut self.agreement, &mut outputs);

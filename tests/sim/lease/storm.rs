@@ -269,6 +269,8 @@ fn losses_of_votes_are_safe_during_random_faults() {
 #[test]
 fn losses_one_by_one_with_fencing_leave_the_last_node_serving() {
     check_scene(Scene::FencedOneByOne, 160);
+    // In this one, a voter that has booted needs a proof while the disk of another one is slow.
+    assert_eq!(play(Scene::FencedOneByOne, 405, Mutant::None, false).world.oracle.violation, None);
 }
 
 #[test]
