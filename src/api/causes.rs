@@ -8,7 +8,14 @@ use crate::core::status::{Condition, Name, Severity};
 const CAUSES: &[(Name, &[Name])] = &[
     (
         Name::HostRemoved,
-        &[Name::VoterRefused, Name::VoterSilent, Name::NoMajority, Name::Unsettled, Name::VoteLent],
+        &[
+            Name::VoterRefused,
+            Name::VoterSilent,
+            Name::NoMajority,
+            Name::Unsettled,
+            Name::VoteLent,
+            Name::NobodyServes,
+        ],
     ),
     (Name::VoteLent, &[Name::NobodyServes, Name::InDoubt, Name::VoterSilent, Name::NoMajority]),
     (Name::DecidesAlone, &[Name::VoterSilent, Name::PeerUnreachable]),
