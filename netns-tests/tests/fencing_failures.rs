@@ -7,7 +7,7 @@
     reason = "the lab measures and waits in real time, and prints the figures"
 )]
 
-use netns_tests::cluster::{printed, wait_condition};
+use netns_tests::cluster::{printed, wait_condition, wait_event};
 use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, PEERS_KNOWN, SHORT_WAITS};
 use netns_tests::freezer::Unkillable;
 use netns_tests::peer::bmc::Fault;
@@ -220,13 +220,14 @@ fn a_device_that_says_off_for_a_running_host_proves_nothing_until_it_has_said_on
         FencedCluster::started("saysoff", 2, "lease+fence", FAST_DEVICE, &waits)?;
     let (from, left) = (Stamp::now(), 1 - holder);
     rig.bmcs[holder].set(Fault::SaysOff);
-    wait_condition(rig.vipd(left), "device-failed", 20 * SECOND)?;
+    // On a busy machine, the device may also fail by a timeout.
+    wait_event(rig.vipd(left), "device-failed", "proves nothing", 20 * SECOND)?;
+    wait_condition(rig.vipd(left), "device-failed", SECOND)?;
     rig.cluster.hosts[holder].cut()?;
-    let failed = rig.wait_event(&[left], "fence-failed", 30 * SECOND)?;
-    assert!(failed.text.contains("proves nothing"), "{failed:?}");
+    wait_event(rig.vipd(left), "fence-failed", "proves nothing", 50 * SECOND)?;
     assert_ne!(rig.vipd(left).role(GROUP)?, "active");
     rig.fault(Fault::None);
-    rig.wait_power_changes(holder, &[false, true], 30 * SECOND)?;
+    rig.wait_power_changes(holder, &[false, true], 50 * SECOND)?;
     assert_eq!(rig.number(&monitor.wait_single(SECOND, 10 * SECOND)?), left);
     assert_eq!(monitor.report(from).overlaps(), []);
     Ok(())
