@@ -95,6 +95,16 @@ fn link_local(name: &str) -> String {
     }
 }
 
+/// The kernel starts the queue of a link some time after the carrier came, and drops frames until
+/// then.
+fn wait_until_up(name: &str) {
+    let end = clock::now() + LIMIT;
+    while !ip(&format!("link show dev {name}")).contains("state UP") {
+        assert!(clock::now() < end, "{name} does not come up");
+        wait_readable(&vipd::io::wake::Waker::new().unwrap(), 50);
+    }
+}
+
 /// One port at each end of a cable, with the addresses 192.0.2.1 and 192.0.2.2.
 fn cable() -> (Port, Port, Far) {
     let [v0, _] = enter();
@@ -116,6 +126,7 @@ fn cable() -> (Port, Port, Far) {
     let open = |name, v4, v6| {
         ip(&format!("addr add {v4}/24 dev {name}"));
         ip(&format!("addr add {v6}/64 dev {name} nodad"));
+        wait_until_up(name);
         link_local(name);
         let spec = spec(index(name), name, Some(v4), Some(v6));
         Port::open(&spec, &Filters::default()).unwrap()
