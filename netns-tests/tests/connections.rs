@@ -375,10 +375,10 @@ fn a_move_with_drain_waits_for_the_connections_that_are_open() -> Result {
     let next = (holder + 1) % 3;
     let names: Vec<_> = stack.cluster.hosts.iter().map(|host| host.name().to_owned()).collect();
     drop(stack.clients(VIP.into())?);
+    stack.wait_known(next, 0)?;
 
-    // Connections that come later are served, but not waited for.
+    // Connections from just before are waited for. Later ones are served, but not waited for.
     let old = [open()?, open()?];
-    stack.wait_known(next, 2)?;
     let mut drain = stack.drain(next, &names[next], "20s")?;
     let later = open()?;
     pause(SECOND);

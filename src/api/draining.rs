@@ -11,10 +11,13 @@ use crate::io::clock;
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long it takes until every node knows of a new connection. The holder lists its connections
+/// twice a second, and then tells the others.
+const KNOWN_AFTER: Duration = Duration::from_millis(1500);
 
-/// Waits until every connection to `group` that exists now has ended, for `limit` at most. Newer
-/// connections are ignored, because there would always be some. Returns at once if `node` holds the
-/// group already. `report` receives the progress as text.
+/// Waits until every connection to `group` that exists now has ended, for `limit` at most. Those that
+/// begin after [`KNOWN_AFTER`] are ignored, because there would always be some. Returns at once if
+/// `node` holds the group already. `report` receives the progress as text.
 ///
 /// # Errors
 /// See [`ClientError`]; the inner error says why waiting is pointless.
@@ -30,6 +33,7 @@ pub async fn drain(
         Err(why) => return Ok(Err(why)),
     }
     let until = clock::now() + limit;
+    tokio::time::sleep(KNOWN_AFTER.min(limit)).await;
     let first = client.connections(group, None).await?;
     let (mut latest, mut reported) = (first.clone(), None);
     loop {
