@@ -86,17 +86,8 @@ mod tests {
     fn status() -> Status {
         let device = DeviceStatus { level: 1, agent: "fence_dummy".to_owned(), answer: None };
         let of = |place, node: &str, devices| FencingStatus {
-            place: VoterIx(place),
-            heard: false,
-            node: node.to_owned(),
-            state: "idle".to_owned(),
-            why: None,
-            since: None,
-            switched_on: None,
-            text: None,
-            next: None,
-            agent: None,
             devices,
+            ..FencingStatus::idle(node.to_owned(), VoterIx(place))
         };
         let fencing = vec![
             of(1, "hap2", vec![device.clone()]),

@@ -201,6 +201,25 @@ pub struct FencingStatus {
     pub devices: Vec<DeviceStatus>,
 }
 
+impl FencingStatus {
+    /// A silent node without devices, which is not being fenced.
+    pub fn idle(node: String, place: VoterIx) -> Self {
+        Self {
+            node,
+            place,
+            heard: false,
+            state: "idle".to_owned(),
+            why: None,
+            since: None,
+            switched_on: None,
+            text: None,
+            next: None,
+            agent: None,
+            devices: Vec::new(),
+        }
+    }
+}
+
 /// A device that can cut the power of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -120,17 +120,17 @@ fn device(device: &DeviceKeys, found: &mut Vec<Diagnostic>) {
             .help("remove it: then the power is switched off and verified");
         found.push(d);
     }
-    let endless = device.parameter(&["disable_timeout"]);
-    if let Some(at) = endless.filter(|d| TRUE.contains(&d.value.to_lowercase().as_str())) {
+    let switched_on = |name| {
+        device.parameter(&[name]).filter(|at| TRUE.contains(&at.value.to_lowercase().as_str()))
+    };
+    if let Some(at) = switched_on("disable_timeout") {
         let d = at
             .warning("the agent may never end")
             .label("only `timeout` stops it")
             .help("remove it: the agent's own time limits give better error messages");
         found.push(d);
     }
-
-    let missing = device.parameter(&["missing_as_off"]);
-    if let Some(at) = missing.filter(|d| TRUE.contains(&d.value.to_lowercase().as_str())) {
+    if let Some(at) = switched_on("missing_as_off") {
         let d = at
             .warning("a host that the device does not know counts as off")
             .label("a virtual machine that was renamed or migrated may still serve")

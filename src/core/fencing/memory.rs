@@ -52,10 +52,10 @@ impl Fencing {
             .then(|| self.targets.entry(node).or_default())
     }
 
-    /// The goals for the power of the nodes that have devices and were ever fenced or confirmed off.
-    fn goals<'a>(&'a self, host: &'a Host) -> impl Iterator<Item = (VoterIx, PowerGoal)> + 'a {
-        let all = self.targets.iter().map(|(node, target)| (*node, target.goal()));
-        all.filter(|(node, goal)| goal.number > 0 && !devices(host, *node).is_empty())
+    /// The goal for the power of a node, if it has devices and was ever fenced or confirmed off.
+    fn goal(&self, host: &Host, node: VoterIx) -> Option<PowerGoal> {
+        let goal = self.targets.get(&node)?.goal();
+        (goal.number > 0 && !devices(host, node).is_empty()).then_some(goal)
     }
 
     /// Tells the other nodes those goals.
@@ -63,13 +63,14 @@ impl Fencing {
         &'a self,
         host: &'a Host,
     ) -> impl Iterator<Item = Payload> + 'a {
-        self.goals(host).map(|(node, goal)| Payload::PowerGoal { node, goal })
+        let nodes = self.targets.keys().copied();
+        nodes.filter_map(|node| Some(Payload::PowerGoal { node, goal: self.goal(host, node)? }))
     }
 
     /// Stores the goals and the broken devices if they have changed, and tells the other nodes.
     pub(in crate::core) fn save_power(&mut self, host: &Host, out: &mut Vec<Action>) {
         let of_node = |node: VoterIx| {
-            let goal = self.goals(host).find(|(of, _)| *of == node).map(|(_, goal)| goal);
+            let goal = self.goal(host, node);
             let broken: Vec<_> = self.broken(host, node).collect();
             (goal.is_some() || !broken.is_empty()).then(|| NodePower {
                 node: host.voter_name(node),

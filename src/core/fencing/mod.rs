@@ -759,18 +759,5 @@ fn is_blocked(host: &Host, now: Instant) -> bool {
 /// confirmed off.
 fn unnamed_borrower(host: &Host, loan: &Loan) -> Option<FencingStatus> {
     let node = loan.unnamed_borrower(host)?.clone();
-    let (place, state) = (VoterIx::UNKNOWN, "idle".to_owned());
-    Some(FencingStatus {
-        node,
-        place,
-        heard: false,
-        state,
-        why: None,
-        since: None,
-        switched_on: None,
-        text: None,
-        next: None,
-        agent: None,
-        devices: Vec::new(),
-    })
+    Some(FencingStatus::idle(node, VoterIx::UNKNOWN))
 }
