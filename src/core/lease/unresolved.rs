@@ -415,10 +415,21 @@ impl Lease {
     pub(super) fn host_restarted(&mut self, now: Instant, from: VoterIx, out: &mut Vec<Action>) {
         let peer = &self.peers[from.index()];
         let gate = peer.head().and_then(|head| head.gate);
-        let Some(gate) = gate.filter(|_| peer.duplicate_at().is_none()) else { return };
+        if let Some(gate) = gate.filter(|_| peer.duplicate_at().is_none()) {
+            self.resolve_other_gates(now, (from, gate), out);
+        }
+    }
+
+    /// Resolves the ended votes that a node got for other gates than the one that it has now.
+    fn resolve_other_gates(
+        &mut self,
+        now: Instant,
+        (node, gate): (VoterIx, GateId),
+        out: &mut Vec<Action>,
+    ) {
         let returned: Vec<_> = self
             .voters_mut()
-            .filter_map(|(list, voter)| voter.host_restarted(now, from, gate).then_some(list))
+            .filter_map(|(list, voter)| voter.host_restarted(now, node, gate).then_some(list))
             .collect();
         for list in returned {
             for group in self.keys(list) {
@@ -465,6 +476,10 @@ impl Lease {
 
     /// Releases votes that an earlier run of this daemon got and this run does not use.
     pub(super) fn release_earlier_run(&mut self, now: Instant, out: &mut Vec<Action>) {
+        if let Some(gate) = self.gate {
+            // A run whose gate had failed did not release its own vote.
+            self.resolve_other_gates(now, (self.me, gate), out);
+        }
         let mine = |voter: &super::Voter| {
             voter.unresolved(now).is_some_and(|d| Some(d.id) == self.gate && d.nodes.has(self.me))
         };
