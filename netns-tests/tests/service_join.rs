@@ -57,6 +57,21 @@ fn machines(lab: &Lab, count: u8) -> Result<(Vec<nspawn::Host>, Vec<Host>)> {
     Ok((machines, hosts))
 }
 
+#[test]
+fn a_key_that_only_root_may_read_is_said_to_wait_for_a_reload() -> Result {
+    let lab = Lab::new("root-key")?;
+    let (machines, _hosts) = machines(&lab, 2)?;
+    let host = &machines[0];
+    host.sh("cd /etc/vipd; install -m 600 secret new; mv new secret");
+    let problems = "vipctl status --json | grep -o 'cannot-restart\\|file-not-loaded'";
+    host.wait_until(problems);
+    assert_eq!(host.sh(problems), "file-not-loaded");
+    host.sh("systemctl reload vipd; systemctl restart vipd");
+    host.sh(SAME_FILE);
+    assert_eq!(host.sh(&format!("{problems} || true")), "");
+    Ok(())
+}
+
 /// Runs `vipctl node add` on `member`, and stores the token on the `new` host.
 fn invite(member: &nspawn::Host, new: &nspawn::Host, arguments: &str) {
     let printed = member.sh(&format!("vipctl node add {arguments}"));

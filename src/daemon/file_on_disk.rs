@@ -11,7 +11,7 @@ use crate::config::{self, Config};
 use crate::core::message;
 use crate::core::status::Condition;
 use crate::io::check::cached_file::CachedFile;
-use crate::io::{clock, file};
+use crate::io::{clock, file, key_copies};
 use crate::types::Instant;
 use crate::wire::peer::{KeyId, Keyring};
 
@@ -39,6 +39,17 @@ fn ids(keys: Option<&Keyring>) -> BTreeSet<KeyId> {
     keys.into_iter().flat_map(Keyring::ids).collect()
 }
 
+/// The keys in the file that `config` names, or why they are not known.
+fn keys_on_disk(config: &Config) -> Result<BTreeSet<KeyId>, Difference> {
+    match keys(config) {
+        Ok(keys) => Ok(ids(keys.as_ref())),
+        Err(LoadError::Unreadable { path, .. }) if key_copies::awaits_copy(&path) => {
+            Err(Difference::Keys)
+        }
+        Err(why) => Err(Difference::Unusable(why.to_string())),
+    }
+}
+
 /// A configuration file, with the key that it names.
 pub(super) struct FileOnDisk {
     path: PathBuf,
@@ -53,7 +64,7 @@ enum Difference {
     Edited,
     /// It was edited and has mistakes.
     Mistakes,
-    /// The file of keys has more or fewer keys.
+    /// The file of keys was edited.
     Keys,
     /// The file of keys has none of the keys in force.
     OtherKeys,
@@ -89,20 +100,20 @@ impl FileOnDisk {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let config = Arc::clone(&self.loaded().config);
-            let keys = tokio::task::spawn_blocking(move || keys(&config)).await;
+            let keys = tokio::task::spawn_blocking(move || keys_on_disk(&config)).await;
             if let (Ok(hash), Ok(keys)) = (file.get(hash).await, keys) {
                 self.compare(hash, keys);
             }
         }
     }
 
-    fn compare(&self, hash: io::Result<u64>, keys: Result<Option<Keyring>, LoadError>) {
+    fn compare(&self, hash: io::Result<u64>, keys: Result<BTreeSet<KeyId>, Difference>) {
         let loaded = self.loaded();
-        let found = match (hash, keys.map(|keys| ids(keys.as_ref()))) {
+        let found = match (hash, keys) {
             (Err(why), _) => Some(Difference::Unusable(format!("{}: {why}", self.path.display()))),
             (Ok(WITH_MISTAKES), _) => Some(Difference::Mistakes),
             (Ok(hash), _) if hash != loaded.hash => Some(Difference::Edited),
-            (Ok(_), Err(why)) => Some(Difference::Unusable(why.to_string())),
+            (Ok(_), Err(difference)) => Some(difference),
             (Ok(_), Ok(keys)) if keys == loaded.keys => None,
             (Ok(_), Ok(keys)) if keys.is_disjoint(&loaded.keys) => Some(Difference::OtherKeys),
             (Ok(_), Ok(_)) => Some(Difference::Keys),
@@ -164,7 +175,7 @@ mod tests {
         let file = FileOnDisk::new(&path, load(&cluster));
         let found = || {
             let config = Arc::clone(&file.loaded().config);
-            file.compare(hash(&path), keys(&config));
+            file.compare(hash(&path), keys_on_disk(&config));
             file.condition().map(|c| (c.name.to_string(), c.severity))
         };
         let is = |name: &str, severity| Some((name.to_owned(), severity));

@@ -79,9 +79,16 @@ pub fn copy_of(path: &Path) -> Option<PathBuf> {
 
 /// The file from which this process reads `path`: its copy, if it may not read the original.
 pub fn readable(path: &Path) -> PathBuf {
-    let is_denied =
-        file::open(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
-    is_denied.then(|| copy_of(path)).flatten().unwrap_or_else(|| path.to_owned())
+    is_denied(path).then(|| copy_of(path)).flatten().unwrap_or_else(|| path.to_owned())
+}
+
+/// Whether `path` was written since the last start or reload, and only the next one makes it readable.
+pub fn awaits_copy(path: &Path) -> bool {
+    path.parent() == Some(Path::new(ORIGINALS)) && is_denied(path) && copy_of(path).is_none()
+}
+
+fn is_denied(path: &Path) -> bool {
+    file::open(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
 #[cfg(test)]
