@@ -109,6 +109,21 @@ fn a_file_is_refused_if_a_host_that_runs_would_not_get_it() -> Result {
 }
 
 #[test]
+fn apply_warns_of_a_new_address_that_another_machine_has() -> Result {
+    let mut cluster = started("inuse")?;
+    let old = cluster.config();
+    let mut dry_run = |ip: &str| {
+        let text = old.replace("addresses = [", &format!("addresses = [\"{ip}/24\", "));
+        let new = cluster.hosts[0].write("new.toml", &text)?;
+        cluster.ctl(0, &["apply", "--dry-run", &new.to_string_lossy()])
+    };
+    let (free, used) = (dry_run("192.168.34.201")?, dry_run("192.168.34.200")?);
+    assert!(free.contains("no connection is cut"), "{free}");
+    assert!(used.contains("in use") && used.contains(&cluster.client.mac()), "{used}");
+    Ok(())
+}
+
+#[test]
 fn no_host_takes_a_file_that_one_of_them_would_refuse_because_its_own_was_edited() -> Result {
     let mut cluster = started("alledited")?;
     cluster.hosts[2].write("vipd/vipd.toml", &file(&cluster, 400))?;

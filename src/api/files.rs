@@ -1,7 +1,6 @@
 //! The configuration files of all hosts: which host has which, what a new one costs, and what a
 //! host does with a file that an operator applies. PURE.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use jiff::Timestamp;
@@ -503,11 +502,7 @@ fn preemption(group: &GroupStatus, new: &Config) -> Option<String> {
 /// What clients notice when the hosts load another file.
 pub fn costs(old: &Config, new: &Config) -> Vec<String> {
     let mut costs = Vec::new();
-    let addresses = |config: &Config| -> BTreeSet<_> {
-        let all = config.groups.iter().flat_map(|group| &group.addresses);
-        all.filter(|address| !address.derived).map(|address| address.ip).collect()
-    };
-    for ip in addresses(old).difference(&addresses(new)) {
+    for ip in old.written_addresses().difference(&new.written_addresses()) {
         costs.push(format!("{ip} is removed: its clients get no answer any more"));
     }
     for was in &old.groups {

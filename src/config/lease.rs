@@ -1,5 +1,6 @@
 //! The majority lease: its terms, and the voters.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -176,6 +177,12 @@ impl Config {
     /// How many votes are a majority.
     pub fn majority(&self) -> usize {
         self.voters().count() / 2 + 1
+    }
+
+    /// The virtual addresses that the file names, without those that vipd derives.
+    pub fn written_addresses(&self) -> BTreeSet<IpAddr> {
+        let all = self.groups.iter().flat_map(|group| &group.addresses);
+        all.filter(|address| !address.derived).map(|address| address.ip).collect()
     }
 
     /// Whether any group uses a lease.

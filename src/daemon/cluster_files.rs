@@ -36,6 +36,7 @@ use crate::io::{clock, config_file, durable, file};
 use crate::types::{IfIndex, Instant};
 use crate::wire::peer::{Keyring, TransferKey};
 
+use super::address_in_use;
 use super::change_lock::{ChangeLock, Permit};
 use super::doctor;
 use super::event_loop::Input;
@@ -49,7 +50,7 @@ const MESSAGE: usize = 32 << 20;
 const EXCHANGE: Duration = Duration::from_secs(20);
 /// The time for reading a file. The disk may not answer.
 const DISK: Duration = Duration::from_secs(5);
-/// How often to ask the hosts that may have a newer file, and how soon after the start.
+/// How often to ask the hosts that may have a newer file, and how soon after the first time.
 const INTERVAL: Duration = Duration::from_secs(10);
 const FIRST: Duration = Duration::from_secs(1);
 /// The pause before another attempt to listen or accept.
@@ -563,6 +564,7 @@ impl Service {
             overwrite: asked.overwrite,
         };
         let mut report = plan.report(&file).map_err(ReloadError::Refused)?;
+        report.costs.extend(address_in_use::warnings(&in_force.config, &new).await);
         if !asked.dry_run && !report.call_off_if_edited() {
             let _sending = self.files.applying.lock().await;
             self.files.begin(&file).await;
@@ -667,6 +669,8 @@ impl Service {
     }
 
     async fn fetch_files(self: &Arc<Self>) {
+        // With plain VRRP, this host would soon serve by its old file, beside the holder.
+        self.follow().await;
         tokio::time::sleep(FIRST).await;
         loop {
             let problem = self.follow().await;

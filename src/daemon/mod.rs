@@ -12,6 +12,7 @@
 //! killed vipd may leave behind.
 
 mod actions;
+mod address_in_use;
 mod builds;
 mod change_lock;
 mod checks;
