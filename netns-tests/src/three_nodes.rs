@@ -27,7 +27,7 @@ pub const VRID: u8 = 85;
 pub const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
 /// The lease of tests that measure no time. It outlasts a pause of a busy machine, and is the
-/// longest one with which a restart and a boot take as long as with the default.
+/// longest one with which the first start takes as long as with the default.
 pub const BUSY_LEASE: Duration = Duration::from_millis(600);
 /// The lease of tests in which a daemon must start before its lease ends.
 pub const RESTART_LEASE: Duration = Duration::from_secs(3);

@@ -17,7 +17,7 @@ use netns_tests::cluster::printed;
 use netns_tests::nspawn::Host as Machine;
 use netns_tests::three_nodes::{ECHO, KEY, VIP};
 use netns_tests::{
-    Host, HttpProbe, Lab, Probe, Result, ServiceMonitor, Stamp, Timeline, Watch, guide, run,
+    Host, HttpProbe, Lab, Probe, Result, ServiceMonitor, Stamp, Timeline, Watch, guide, pause, run,
     wait_until,
 };
 use serde_json::Value;
@@ -28,13 +28,16 @@ const EVERY: Duration = Duration::from_millis(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const FILE: &str = "/etc/vipd/vipd.toml";
 
-/// The lease outlasts a restart of vipd, also on a busy machine. No client asks for the second group.
-fn config() -> String {
+/// Outlasts a restart of vipd, also on a busy machine.
+const LONG_LEASE: &str = "5s";
+
+/// No client asks for the second group.
+fn config(lease: &str) -> String {
     let node =
         |n: u8| format!("[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.{}\"\n", 131 + n);
     let nodes: String = (1..=3).map(node).collect();
     format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"/etc/vipd/secret\"\nlease = \"5s\"\n{nodes}\n\
+        "[cluster]\nname = \"lb\"\nsecret = \"/etc/vipd/secret\"\nlease = \"{lease}\"\n{nodes}\n\
          [[group]]\nname = \"web\"\nvrid = 85\naddresses = [\"{VIP}/24\"]\n\
          proxy = {{ unit = \"haproxy.service\" }}\n\
          [[group]]\nname = \"spare\"\nvrid = 86\naddresses = [\"192.168.34.86/24\"]\n"
@@ -79,20 +82,20 @@ struct Site<'a> {
 }
 
 impl<'a> Site<'a> {
-    fn start(lab: &Lab, release: &'a Release) -> Result<Self> {
+    fn start(lab: &Lab, release: &'a Release, file: String) -> Result<Self> {
         let (watch, mut hosts, mut machines) = (Watch::new(), Vec::new(), Vec::new());
         for n in 1..=3 {
             let host = lab.host(&format!("hap{n}"), &[&format!("192.168.34.{}/24", 131 + n)])?;
             host.echo(ECHO)?;
             watch.follow(&host)?;
-            machines.push(boot(&host, release));
+            machines.push(boot(&host, release, &file));
             hosts.push(host);
         }
         for machine in &machines {
             machine.sh("systemctl enable --now vipd");
         }
         let (releases, reasons) = ([release; 3], Vec::new());
-        let site = Self { machines, releases, file: config(), reasons, hosts, watch };
+        let site = Self { machines, releases, file, reasons, hosts, watch };
         site.wait_until_well()?;
         Ok(site)
     }
@@ -110,7 +113,7 @@ impl<'a> Site<'a> {
     /// On host number `n`, applies a changed file, and bans the host from the second group.
     fn operate(&mut self, n: usize) -> Result {
         let (machine, count) = (&self.machines[n], self.reasons.len());
-        self.file = format!("{}restore-limit = {}\n", config(), 200 + count);
+        self.file = format!("{}restore-limit = {}\n", config(LONG_LEASE), 200 + count);
         machine.write("/root/new.toml", self.file.as_bytes(), 0o644).unwrap();
         machine.sh("vipctl apply --yes /root/new.toml");
         let reason = format!("decided with {}", self.releases[n].name);
@@ -155,6 +158,22 @@ impl<'a> Site<'a> {
             && status["groups"][0]["may-fail"] == 1
     }
 
+    /// Waits until the record gives a restart this time, and checks that it then stays as it is.
+    fn wait_restart_term(&self, wanted: Duration) -> Result {
+        let record = || {
+            let text = self.machines[0].sh("cat /var/lib/vipd/record");
+            let stored: Value = serde_json::from_str(&text).unwrap_or_default();
+            stored["membership"]["record"]["record"].clone()
+        };
+        wait_until(&format!("a record with {wanted:?} for a restart"), TIMEOUT, || {
+            Ok(record()["times"]["restart"] == serde_json::json!(wanted))
+        })?;
+        let agreed = record();
+        pause(Duration::from_secs(5));
+        assert_eq!(record(), agreed);
+        Ok(())
+    }
+
     fn holder(&self) -> usize {
         let holders = self.watch.holders_now(IpAddr::V4(VIP));
         assert_eq!(holders.len(), 1, "{holders:?}");
@@ -182,7 +201,7 @@ impl<'a> Site<'a> {
 }
 
 /// Boots a host with HAProxy, and installs and configures vipd there.
-fn boot(host: &Host, release: &Release) -> Machine {
+fn boot(host: &Host, release: &Release, file: &str) -> Machine {
     let netns = format!("/run/netns/{}", host.namespace());
     let machine = Machine::boot(host.name(), Some(&netns)).unwrap_or_else(|e| panic!("{e}"));
     let haproxy = format!(
@@ -193,7 +212,7 @@ fn boot(host: &Host, release: &Release) -> Machine {
     );
     machine.write("/etc/haproxy/haproxy.cfg", haproxy.as_bytes(), 0o644).unwrap();
     install(&machine, release);
-    machine.write(FILE, config().as_bytes(), 0o644).unwrap();
+    machine.write(FILE, file.as_bytes(), 0o644).unwrap();
     machine.write("/etc/vipd/secret", KEY.as_bytes(), 0o600).unwrap();
     machine.sh("chown vipd /etc/vipd/secret; systemctl restart haproxy");
     machine
@@ -224,7 +243,7 @@ fn assert_nothing_lost(what: &str, timeline: impl Fn() -> Timeline) {
 fn upgrade_and_roll_back(earlier: &Release) -> Result {
     let lab = Lab::new("upgrade")?;
     let current = Release::current(&lab);
-    let mut site = Site::start(&lab, earlier)?;
+    let mut site = Site::start(&lab, earlier, config(LONG_LEASE))?;
     let holder = site.holder();
     let (second, third) = ((holder + 1) % 3, (holder + 2) % 3);
     site.operate(second)?;
@@ -266,4 +285,18 @@ fn upgrade_and_roll_back(earlier: &Release) -> Result {
 #[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_8abf4a6_to_this_build_and_back_and_lose_no_request() -> Result {
     upgrade_and_roll_back(&Release::earlier("8abf4a6", "0.1.0")?)
+}
+
+#[test]
+#[ignore = "builds an earlier release: make test-slow"]
+fn restarts_get_their_long_term_only_while_no_host_runs_8abf4a6() -> Result {
+    let (earlier, lab) = (Release::earlier("8abf4a6", "0.1.0")?, Lab::new("restart-term")?);
+    let (current, short) = (Release::current(&lab), Duration::from_millis(600));
+    let mut site = Site::start(&lab, &earlier, config("600ms"))?;
+    (0..2).try_for_each(|n| site.install(n, &current))?;
+    site.wait_restart_term(short)?;
+    site.install(2, &current)?;
+    site.wait_restart_term(vipd::config::Lease::LONG_RESTART)?;
+    site.install(1, &earlier)?;
+    site.wait_restart_term(short)
 }

@@ -39,9 +39,11 @@ impl Lease {
     pub const SHORTEST: Duration = Duration::from_millis(100);
     /// The longest term. The addresses of a failed holder are unavailable for even longer.
     pub const LONGEST: Duration = Duration::from_secs(10);
-    /// The minimum time for a restart of the daemon; a busy host needs some hundred milliseconds.
-    /// For the same time, a host does not vote after it has booted.
+    /// The minimum time for a restart of the daemon in the first record, on which hosts of every
+    /// version agree. For the same time, a host does not vote after it has booted.
     const RESTART: Duration = Duration::from_millis(600);
+    /// The same in later records. A busy host needs more than a second for a restart.
+    pub const LONG_RESTART: Duration = Duration::from_secs(2);
     /// How many renewals fit into a term.
     const RENEWALS: u32 = 4;
 
@@ -50,6 +52,20 @@ impl Lease {
         let restart = term.max(Self::RESTART);
         let (vote, quiet) = (Self::vote_for(term), Self::vote_for(restart));
         Self { term, renew: term / Self::RENEWALS, vote, restart, quiet }
+    }
+
+    /// The same terms, with at least [`LONG_RESTART`](Self::LONG_RESTART) for a restart.
+    #[must_use]
+    pub fn with_long_restart(self) -> Self {
+        if self.has_long_restart() {
+            return self;
+        }
+        Self { restart: Self::LONG_RESTART, quiet: Self::vote_for(Self::LONG_RESTART), ..self }
+    }
+
+    /// Whether a restart may take [`LONG_RESTART`](Self::LONG_RESTART).
+    pub fn has_long_restart(&self) -> bool {
+        self.restart >= Self::LONG_RESTART
     }
 
     /// The shortest vote that outlives a holder's `term`.
@@ -216,7 +232,7 @@ mod tests {
         let odd = (0..20_000).map(|n| Duration::from_nanos(100_000_000 + n * 494_999 + n % 7));
         for term in ms.chain(odd) {
             let lease = Lease::of(term);
-            assert!(lease.is_safe(), "{lease:?}");
+            assert!(lease.is_safe() && lease.with_long_restart().is_safe(), "{lease:?}");
             assert_eq!(lease.vote.subsec_nanos() % 1000, 0, "{lease:?}");
             assert!(lease.renew * 4 <= term, "{lease:?}");
             let less = lease.vote.saturating_sub(Duration::from_micros(1));

@@ -445,13 +445,14 @@ impl Holders {
                 continue;
             }
             let known = self.groups.entry(*id).or_default();
-            if lease.holder(now, place).is_some() {
+            let restart_ends = lease.restarting_holder(place).map(|(_, until)| until);
+            if lease.holder(now, place).is_some() || restart_ends > Some(now) {
                 (known.unserved, known.held_before) = (None, None);
             } else if known.unserved.is_none() {
                 // The lease of a silent holder ended earlier.
                 let began = known.holder.map_or(Instant::BOOT, |(_, since)| since);
                 let ends = lease.peers().iter().filter_map(|peer| peer.holds_until(place));
-                let ended = ends.filter(|at| *at > began && *at <= now).max();
+                let ended = ends.chain(restart_ends).filter(|at| *at > began && *at <= now).max();
                 known.unserved = Some(ended.unwrap_or(now));
             }
         }

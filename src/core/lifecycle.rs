@@ -17,8 +17,10 @@ use super::status::Condition;
 
 /// How long a stop may take in addition to the stop timeouts of the proxies.
 const STOP_LIMIT: Duration = Duration::from_secs(6);
-/// How long a restart may take with plain VRRP: as long as with the default lease.
+/// How long a restart may take with plain VRRP.
 const PLAIN_RESTART: Duration = Duration::from_millis(600);
+/// How long a restart waits at least for the longer leases. Busy voters answer late.
+const RENEWAL_LIMIT: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
@@ -141,7 +143,7 @@ impl Lifecycle {
     pub(super) fn finish_restart(&mut self, host: &Host, now: Instant, out: &mut Vec<Action>) {
         let Phase::Restarting { since } = self.phase else { return };
         let renewed = host.lease().is_none_or(|lease| lease.is_renewed(since));
-        if renewed || now >= since + host.config().lease.renew {
+        if renewed || now >= since + renewal_limit(host) {
             out.push(Action::note(now, message::Lifecycle::Restart));
             self.exit(out);
         }
@@ -149,11 +151,15 @@ impl Lifecycle {
 
     pub(super) fn deadline(&self, host: &Host) -> Option<Instant> {
         match self.phase {
-            Phase::Restarting { since } => Some(since + host.config().lease.renew),
+            Phase::Restarting { since } => Some(since + renewal_limit(host)),
             Phase::Stopping { by } => Some(by),
             Phase::Running | Phase::Exited => None,
         }
     }
+}
+
+fn renewal_limit(host: &Host) -> Duration {
+    host.config().lease.renew.max(RENEWAL_LIMIT)
 }
 
 /// Whether any proxy is a command, in the configuration in force. A waiting one does not count.

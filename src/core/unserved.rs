@@ -66,7 +66,8 @@ impl View<'_> {
         Some(since).filter(|since| now >= *since + MIN_UNSERVED_TIME)
     }
 
-    /// A node that this one does not hear, although the voters that it hears give it a majority.
+    /// A node that serves although this one does not hear it: its vipd restarts, or the voters that
+    /// this node hears give it a majority.
     pub(super) fn unheard_holder(&self, now: Instant, group: &Group) -> Option<String> {
         let (lease, place) = (self.host.lease()?, self.host.place(group.id)?);
         let votes_for = |node: VoterIx| {
@@ -83,7 +84,8 @@ impl View<'_> {
                 && !lease.is_gone(now, *node)
                 && lease.is_majority(votes.with(*node))
         });
-        holder.map(|node| self.host.voter_name(node))
+        let restarting = lease.restarting_holder(place).filter(|(_, until)| now < *until);
+        holder.or(restarting.map(|(node, _)| node)).map(|node| self.host.voter_name(node))
     }
 
     fn why_unserved(&self, now: Instant, place: FilePlace, group: &Group) -> Unserved<'_> {
@@ -91,12 +93,13 @@ impl View<'_> {
             && let Some(lost) = fencing::blocking_node(self.host, now, place)
         {
             let node = self.host.config().nodes.get(lost.index());
+            let is_pair = self.host.lease().is_some_and(Lease::is_pair);
             return Unserved::Blocked {
                 node: self.host.voter_name(lost),
                 fencing: self.fencing.phase(lost),
                 fenced_by: fencing::fencer(self.host, now, lost).map(|by| self.host.voter_name(by)),
-                needs_order: self.host.lease().is_some_and(Lease::is_pair)
-                    && !self.fencing.has_heard(self.host, lost),
+                needs_order: is_pair && !self.fencing.has_heard(self.host, lost),
+                is_pair,
                 has_device: node.is_some_and(|node| !node.fence.is_empty()),
                 reset: self.fencing.reset_by(self.host, lost),
             };

@@ -231,6 +231,7 @@ impl Scene {
             | Payload::Lend
             | Payload::Borrowed
             | Payload::Restarting
+            | Payload::LongRestarts
             | Payload::ConfigHash { .. }
             | Payload::Decision(_)
             | Payload::FencingNote { .. }

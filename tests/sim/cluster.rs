@@ -214,8 +214,20 @@ fn a_failed_restart_of_vipd_is_told_apart_from_a_crash() {
         let expected = if is_restart { Cause::RestartFailed } else { Cause::DaemonSilent };
         assert_eq!(cause, expected);
         // The kernel served until the gate closed.
-        assert!(gap.is_some_and(|gap| gap > 10 * MS && gap < 150 * MS), "{gap:?}");
+        assert!(gap.is_some_and(|gap| gap > 10 * MS && gap < 300 * MS), "{gap:?}");
     }
+}
+
+#[test]
+fn during_a_slow_restart_of_vipd_the_other_hosts_know_who_serves() {
+    let (mut cluster, holder) = started("");
+    let (other, name) = ((holder + 1) % 3, cluster.name(holder));
+    cluster.step(holder, Event::Restart);
+    cluster.run(20 * MS);
+    cluster.hosts[holder].kill();
+    cluster.run(1500 * MS);
+    assert_eq!(cluster.status(other).groups[0].active, Some(name));
+    assert_eq!(cluster.condition(other, "nobody-serves"), None);
 }
 
 #[test]
@@ -435,8 +447,8 @@ fn the_history_says_how_long_nobody_served() {
         let moved = cluster.last_move(next).unwrap();
         assert_eq!((moved.from.as_ref(), moved.cause), (Some(&lost), Cause::HostSilent));
         // After a restart of all hosts, nobody knows how long it was before.
-        let outage = if restarts_all { 10_000 } else { 20_000 };
-        // A host without power loses its votes, and grants none at first.
+        // A host without power loses its votes, and grants none for 2 s.
+        let outage = if restarts_all { 12_000 } else { 22_000 };
         let is_close = |gap: u64| gap.abs_diff(outage) < 1000;
         assert!(moved.gap_ms.is_some_and(is_close), "{moved:?}");
         assert!(moved.words().contains(&lost), "{}", moved.words());

@@ -6,7 +6,7 @@ use crate::wire::peer::{Denial, Entry, Payload};
 
 use super::super::event::Action;
 use super::peers::NotCompared;
-use super::{Grant, GroupLease, Lease, LeaseKey, VoteRequest};
+use super::{GroupLease, Lease, LeaseKey, VoteRequest};
 
 impl Lease {
     pub(super) fn request_votes(&mut self, now: Instant, group: LeaseKey, out: &mut Vec<Action>) {
@@ -16,7 +16,7 @@ impl Lease {
     /// As [`request_votes`](Self::request_votes). `restart` requests the longer term for a restart
     /// of a daemon. Later requests then ask for that term, too: a voter may receive them first,
     /// and answers only the latest.
-    fn request_votes_for(
+    pub(super) fn request_votes_for(
         &mut self,
         now: Instant,
         group: LeaseKey,
@@ -77,49 +77,6 @@ impl Lease {
         for group in groups {
             self.request_votes(now, group, out);
         }
-    }
-
-    /// Renews every held lease for as long as a restart of this daemon may take. Other holders do the
-    /// same: they may need this vote, as further voters may restart at the same time.
-    pub fn renew_for_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
-        self.normal_terms_from = None;
-        self.request_long_terms(now, out);
-        if self.grants_to_others(now).next().is_some() {
-            let entry = Entry::general(Payload::Restarting);
-            out.extend(self.other_voters().map(|to| Action::Send { to, entry }));
-        }
-    }
-
-    /// Another voter is about to restart.
-    pub(super) fn renew_for_other_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
-        self.normal_terms_from = Some(now + self.terms.renew);
-        self.request_long_terms(now, out);
-    }
-
-    /// The votes that this voter has granted to other nodes.
-    fn grants_to_others(&self, now: Instant) -> impl Iterator<Item = Grant> {
-        let grants = self.voters().filter_map(move |(_, voter)| voter.grant(now));
-        grants.filter(move |grant| grant.to != self.me)
-    }
-
-    fn request_long_terms(&mut self, now: Instant, out: &mut Vec<Action>) {
-        let held: Vec<_> = self
-            .group_leases
-            .iter()
-            .filter(|(_, s)| s.is_held(now))
-            .map(|(group, _)| *group)
-            .collect();
-        for group in held {
-            self.request_votes_for(now, group, true, out);
-        }
-    }
-
-    /// Whether every lease that depends on this daemon was renewed for a restart since `since`.
-    pub fn is_renewed(&self, since: Instant) -> bool {
-        let mut held = self.group_leases.values().filter(|lease| lease.is_held(since));
-        let until = since + self.terms.restart;
-        held.all(|lease| lease.holder.until() >= until)
-            && self.grants_to_others(since).all(|grant| grant.until >= until)
     }
 
     /// Sends the addresses of a list to a voter that does not know it, and repeats the request.

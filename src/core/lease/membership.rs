@@ -413,7 +413,7 @@ impl Lease {
             return Some(record.successor(BTreeSet::new(), record.times));
         }
         let (voters, times) = if self.files_agree(now) {
-            (self.wanted_voters(now, record), self.file_times)
+            (self.wanted_voters(now, record), self.wanted_times(now))
         } else {
             (record.voters.clone(), record.times)
         };
@@ -445,7 +445,7 @@ impl Lease {
         self.agreement.record().is_some_and(|record| {
             let named: BTreeSet<_> = record.voters.iter().map(|voter| voter.name).collect();
             let is_other = !named.iter().eq(self.names.iter().collect::<BTreeSet<_>>());
-            (is_other || record.times != self.file_times)
+            (is_other || record.times.term != self.file_times.term)
                 && self.quorum.has(self.heard(now))
                 && !self.files_agree(now)
         })

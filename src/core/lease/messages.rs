@@ -152,6 +152,7 @@ impl Lease {
             Payload::Unresolved(held) => self.answer_unresolved(now, (list, from), held, out),
             Payload::Lend => self.borrow(from, out),
             Payload::Restarting => self.renew_for_other_restart(now, out),
+            Payload::LongRestarts => self.peers[from.index()].set_wants_long_restarts(),
             // Handled by the node, not by the lease.
             Payload::Grant { .. }
             | Payload::Deny { .. }

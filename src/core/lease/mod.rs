@@ -7,6 +7,7 @@
 //! | `holder` | how long this node's gate may stay open |
 //! | `group_lease` | one group: when this node requests votes (does not affect safety) |
 //! | `candidate` | requesting votes, counting them, releasing them |
+//! | `restart` | the longer term for a planned restart of a daemon |
 //! | `handover` | to which node a holder gives a group |
 //! | `anti_affinity` | groups that are kept apart |
 //! | `lists` | the lists of addresses that votes are for, also those of other hosts |
@@ -54,6 +55,7 @@ mod messages;
 mod peers;
 pub mod record;
 mod reports;
+mod restart;
 mod setup;
 mod unresolved;
 mod voter;
@@ -219,7 +221,7 @@ impl Lease {
             group_lease.group_id = setup.group_id(*group);
             if let LeaseKey::Fence(_) = group {
                 // These votes are not stored: wait until those of an earlier run have ended.
-                group_lease.quiet_until = now + setup.terms.quiet;
+                group_lease.quiet_until = now + quiet;
             }
             lease.group_leases.insert(*group, group_lease);
         }
@@ -360,10 +362,7 @@ impl Lease {
     ) -> Option<(VoterIx, Instant)> {
         let group = group.into();
         let vote = self.group_leases.get_mut(&group)?.replaced.0.take()?;
-        let config::Lease { term, vote: lasted, restart, quiet, .. } = self.terms;
-        let is_restart = self.peers.get(vote.to.index()).is_some_and(Peer::announced_restart);
-        let (lasted, term) = if is_restart { (quiet, restart) } else { (lasted, term) };
-        Some((vote.to, vote.until.before(lasted) + config::Lease::gate_share(term)))
+        Some((vote.to, self.gate_closes(vote)))
     }
 
     /// The number of votes that make a majority.
@@ -622,6 +621,7 @@ impl Lease {
             // Every second renewal, to share its datagrams.
             self.heartbeat_at = self.renewal(now) + self.terms.renew;
             self.report_to_all(now, out);
+            self.ask_for_long_restarts(out);
             self.update_record(now, out);
         }
     }

@@ -40,6 +40,8 @@ pub struct Peer {
     record_since: NotCompared<Instant>,
     /// Whether its last request announced a restart of its daemon.
     announced_restart: NotCompared<bool>,
+    /// Whether its current run wants a record with a longer term for restarts.
+    wants_long_restarts: bool,
 }
 
 /// How many parts of a file are compared. Differences in the other parts are not named.
@@ -142,6 +144,14 @@ impl Peer {
 
     pub(super) fn set_announced_restart(&mut self, restart: bool) {
         self.announced_restart = NotCompared(restart);
+    }
+
+    pub(super) fn set_wants_long_restarts(&mut self) {
+        self.wants_long_restarts = true;
+    }
+
+    pub(super) fn wants_long_restarts(&self) -> bool {
+        self.wants_long_restarts
     }
 
     /// Whether vipd was being restarted there when it last got a vote.

@@ -72,6 +72,7 @@ impl Lease {
             | Payload::Moved(_)
             | Payload::Borrowed
             | Payload::Restarting
+            | Payload::LongRestarts
             | Payload::AdvertSource(_)
             | Payload::ClientProbe(_)
             | Payload::FencingTurn { .. }

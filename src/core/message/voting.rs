@@ -443,6 +443,8 @@ pub(crate) enum Unserved<'a> {
         fenced_by: Option<String>,
         /// Whether vipd does not fence it by itself.
         needs_order: bool,
+        /// Whether it is the only other voter, so that it may well serve.
+        is_pair: bool,
         has_device: bool,
         reset: Option<Instant>,
     },
@@ -466,13 +468,19 @@ impl Unserved<'_> {
 
     pub(crate) fn of(self, group: &str, now: Instant) -> Words {
         let seconds = |at: &Instant| at.since(now).as_secs() + 1;
+        let (what, effect) = if let Self::Blocked { node, is_pair: true, .. } = &self {
+            let effect = format!("Clients get no answer, unless they still reach {node}");
+            (format!("this host does not serve {group}"), effect)
+        } else {
+            (format!("nobody serves {group}"), "Clients get no answer".to_owned())
+        };
         let (why, step) = match self {
             Self::NoMajority(why) => why.what_and_step(),
             Self::NoCandidate { why } => (
                 why.unwrap_or_else(|| "no host can take it now".to_owned()),
                 format!("`vipctl explain {group}` shows the reason for each host"),
             ),
-            Self::Blocked { node, fencing, fenced_by, needs_order, has_device, reset } => {
+            Self::Blocked { node, fencing, fenced_by, needs_order, has_device, reset, .. } => {
                 let mut why = vec![format!("{node} is unreachable and may still hold it")];
                 why.extend(fencing.and_then(|phase| match phase {
                     Phase::Delayed { until, .. } if *until > now && has_device => Some(format!(
@@ -507,11 +515,6 @@ impl Unserved<'_> {
                 (why.join(". "), confirm_off(&node))
             }
         };
-        error(
-            Name::NobodyServes,
-            format!("nobody serves {group}: {why}"),
-            "Clients get no answer",
-            step,
-        )
+        error(Name::NobodyServes, format!("{what}: {why}"), effect, step)
     }
 }

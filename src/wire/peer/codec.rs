@@ -32,7 +32,8 @@
 //! 24 advert source  4 or 6, and its bytes
 //! 25 confirmed off  voter 1
 //! 27 client probe   see `client_probe`
-//! 14 stopped, 19 drill, 21 lend, 22 borrowed, 26 restarting   nothing
+//! 28 power goal     voter 1, wanted 1, number 8
+//! 14 stopped, 19 drill, 21 lend, 22 borrowed, 26 restarting, 29 long restarts   nothing
 //! ```
 //!
 //! A request id is gate 16, round 8. If it is the same as in the entry before, it is left out and bit
@@ -95,6 +96,7 @@ const CONFIRMED_OFF: u8 = 25;
 const RESTARTING: u8 = 26;
 const CLIENT_PROBE: u8 = 27;
 const POWER_GOAL: u8 = 28;
+const LONG_RESTARTS: u8 = 29;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -251,6 +253,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
         Payload::Lend => out.push(LEND),
         Payload::Borrowed => out.push(BORROWED),
         Payload::Restarting => out.push(RESTARTING),
+        Payload::LongRestarts => out.push(LONG_RESTARTS),
         Payload::ConfigHash { name, value } => {
             out.push(CONFIG_HASH);
             out.extend(name.to_be_bytes());
@@ -557,6 +560,7 @@ impl Input<'_> {
             LEND => Payload::Lend,
             BORROWED => Payload::Borrowed,
             RESTARTING => Payload::Restarting,
+            LONG_RESTARTS => Payload::LongRestarts,
             CONFIG_HASH => Payload::ConfigHash { name: self.u32()?, value: self.u64()? },
             DECISION => Payload::Decision(decisions::take(self)?),
             FENCING_NOTE => {
@@ -768,6 +772,7 @@ mod tests {
             Just(Payload::Lend),
             Just(Payload::Borrowed),
             Just(Payload::Restarting),
+            Just(Payload::LongRestarts),
             Just(Payload::Drill),
             (voter(), any::<u128>())
                 .prop_map(|(node, id)| Payload::Fenced { node, id: GateId(id) }),

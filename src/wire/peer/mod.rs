@@ -217,6 +217,8 @@ pub enum Payload {
     /// The sender is about to restart, and the majority needs its vote. Holders renew their leases for
     /// as long as that may take.
     Restarting,
+    /// The sender wants a record with a longer term for restarts. vipd 0.1.0 never says so.
+    LongRestarts,
     /// What the sender sees on a network of the clients. A group is named inside.
     ClientProbe(client_probe::ProbeReport),
 }

@@ -65,6 +65,7 @@ impl Message {
                 | Payload::Lend
                 | Payload::Borrowed
                 | Payload::Restarting
+                | Payload::LongRestarts
                 | Payload::AdvertSource(_)
                 | Payload::ClientProbe(_)
                 | Payload::FencingTurn { .. } => {}

@@ -88,7 +88,7 @@ impl World {
         self.later(host, 0, Event::Restart);
         let soon = self.random.between(1, 50) * MS;
         // Sometimes the next run starts late, or too late.
-        let back = if self.random.chance(70) { soon } else { self.random.between(50, 1500) * MS };
+        let back = if self.random.chance(70) { soon } else { self.random.between(50, 2500) * MS };
         self.schedule(host, back, Arrival::Start);
     }
 

@@ -70,7 +70,7 @@ impl World {
     pub(crate) fn set_loan(&mut self, host: usize, to: Option<&str>) {
         self.hosts[host].stored.lent = to.map(str::to_owned);
         let Some(to) = to else {
-            let longest = self.files[self.latest()].config.lease.quiet;
+            let longest = self.files[self.latest()].config.lease.with_long_restart().quiet;
             let until = self.now + 2 * nanos(longest);
             self.oracle.lent.entry(host).and_modify(|(_, at)| *at = until.min(*at));
             return;

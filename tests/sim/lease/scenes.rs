@@ -325,10 +325,20 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
 pub(crate) fn wait_for_holders(world: &mut World) -> usize {
     let settled = 1500 * MS + 3 * world.vote();
     world.expect(settled, World::all_held, "I14: not every group is held after the start");
+    // A second record follows the first. With slow disks, a failure meanwhile costs more time.
+    world.run_until(3000 * MS, have_long_restarts);
     // Long enough for every voter to vote for the holder.
     let moment = world.random.between(200, 500) * MS;
     world.run(moment);
     world.holder().unwrap_or(0)
+}
+
+/// Whether every host that runs has stored a record with the long term for restarts.
+fn have_long_restarts(world: &World) -> bool {
+    world.hosts.iter().filter(|host| host.daemon.is_some()).all(|host| {
+        let record = host.stored.record.record.as_ref();
+        record.is_some_and(|record| record.times.restart >= Lease::LONG_RESTART)
+    })
 }
 
 fn random_faults(world: &mut World, kinds: &mut [u64; KINDS]) {
@@ -393,8 +403,8 @@ fn stopped(world: &mut World) {
 /// The kernel serves all the time, and no other host takes over.
 fn restarted(world: &mut World) {
     let holder = wait_for_holders(world);
-    // A slow disk may still be storing the first record.
-    world.run_until(2000 * MS, |w| w.hosts[holder].stored.record.record.is_some());
+    world.expect(10_000 * MS, have_long_restarts, "restarts get no longer term");
+    world.run(1000 * MS);
     let opened = world.oracle.opened;
     if (world.shape.nodes, world.shape.witnesses) == (3, 0) && world.random.chance(30) {
         return restarted_beside_a_dead_host(world, holder);
@@ -406,14 +416,14 @@ fn restarted(world: &mut World) {
         // The daemon asks for more time before it ends. The next run may take almost as long to
         // start.
         world.deliver(holder, Event::Restart);
-        world.run_until(50 * MS, |w| w.hosts[holder].daemon.is_none());
-        world.random.draw(500 * MS)
+        world.run_until(250 * MS, |w| w.hosts[holder].daemon.is_none());
+        world.random.draw(1500 * MS)
     } else {
         world.kill(holder);
         world.random.draw(40 * MS)
     };
     world.schedule(holder, soon, Arrival::Start);
-    let gone = world.run_until(1500 * MS, |w| w.holder() != Some(holder));
+    let gone = world.run_until(3000 * MS, |w| w.holder() != Some(holder));
     if gone || world.oracle.opened != opened {
         world.fail("the group moved while its holder was restarted");
     }
@@ -421,17 +431,16 @@ fn restarted(world: &mut World) {
 
 /// Configuration management restarts vipd on all hosts, in any order, within some milliseconds.
 fn all_restarted(world: &mut World, holder: usize) {
-    world.run(1000 * MS);
     let mut hosts: Vec<_> = (0..world.hosts.len()).collect();
     while !hosts.is_empty() {
         let host = hosts.swap_remove(world.random.below(hosts.len()));
         world.deliver(host, Event::Restart);
-        let soon = world.random.between(100, 400) * MS;
+        let soon = world.random.between(250, 1400) * MS;
         world.schedule(host, soon, Arrival::Start);
         let pause = world.random.draw(20 * MS);
         serves_on(world, holder, pause, "all hosts restart");
     }
-    serves_on(world, holder, 1500 * MS, "all hosts restart");
+    serves_on(world, holder, 3000 * MS, "all hosts restart");
 }
 
 /// The holder needs the vote of the host that restarts. Afterwards a failover is as fast as before.
@@ -440,10 +449,10 @@ fn restarted_beside_a_dead_host(world: &mut World, holder: usize) {
     world.power_off(dead);
     serves_on(world, holder, 1000 * MS, "a host fails");
     world.deliver(other, Event::Restart);
-    let soon = world.random.between(60, 450) * MS;
+    let soon = world.random.between(250, 1400) * MS;
     world.schedule(other, soon, Arrival::Start);
     world.schedule(dead, 1500 * MS, Arrival::PowerOn);
-    serves_on(world, holder, 3000 * MS, "the only other voter restarts");
+    serves_on(world, holder, 5000 * MS, "the only other voter restarts");
     world.power_off(holder);
     let limit = world.vote() + 100 * MS;
     world.expect(limit, |w| w.holder().is_some(), "the lease is still longer after the restart");
@@ -779,7 +788,7 @@ fn lease_changed(world: &mut World) {
         let file = world.write_file(config);
         install(world, holder, &hosts, file);
         serves_on(world, holder, 10_000 * MS, "the new lease times come into force");
-        let times = world.files[file].config.lease.into();
+        let times = world.files[file].config.lease.with_long_restart().into();
         let mut records = world.hosts.iter().map(|host| host.records[0].as_ref());
         if !records.all(|record| record.is_some_and(|record| record.times == times)) {
             world.fail("the new lease times are not in force");

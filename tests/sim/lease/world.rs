@@ -118,6 +118,7 @@ impl World {
             config.voter_timeout = Some(Duration::from_secs(1));
         }
         if mutant == Mutant::ShortRestart {
+            config.lease = config.lease.with_long_restart();
             config.lease.quiet = config.lease.vote;
         }
         world.write_file(config);
