@@ -11,6 +11,7 @@ use netns_tests::cluster::{printed, wait_condition, wait_event};
 use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, PEERS_KNOWN, SHORT_WAITS};
 use netns_tests::freezer::Unkillable;
 use netns_tests::peer::bmc::Fault;
+use netns_tests::peer::vipd::binary;
 use netns_tests::three_nodes::GROUP;
 use netns_tests::{Host, Result, Stamp, pause, wait_until};
 
@@ -196,6 +197,53 @@ fn a_host_stays_off_that_was_confirmed_off_on_the_node_that_does_not_fence() -> 
         monitor.wait_single(4 * SECOND, 20 * SECOND)?;
     }
     assert!(!rig.cluster.hosts[holder].has_power(), "{:?}", rig.power_changes(holder));
+    Ok(())
+}
+
+#[test]
+fn a_host_that_is_switched_off_by_hand_stays_off_although_its_fencing_had_failed_before() -> Result
+{
+    let (mut rig, lost, monitor) =
+        FencedCluster::started("byhand", 3, "lease+fence", FAST_DEVICE, "")?;
+    rig.bmcs[lost].set(Fault::Refuses);
+    rig.cluster.hosts[lost].cut()?;
+    let failed = rig.wait_event(&rig.others(lost), "fence-failed", 20 * SECOND)?;
+    rig.cluster.hosts[lost].heal()?;
+    monitor.wait_single(PEERS_KNOWN, 30 * SECOND)?;
+    let fencer = rig.number(&failed.node);
+    wait_until("the end of all agents", 20 * SECOND, || {
+        Ok(rig.cluster.hosts.iter().all(|host| agents(host).is_empty()))
+    })?;
+    rig.fault(Fault::None);
+    rig.cluster.kill(fencer);
+    rig.start(fencer)?;
+    monitor.wait_single(PEERS_KNOWN, 20 * SECOND)?;
+
+    rig.cluster.power_loss(lost)?;
+    pause(2 * SECOND);
+    assert_ne!(rig.number(&monitor.wait_single(6 * SECOND, 40 * SECOND)?), lost);
+    assert!(!rig.cluster.hosts[lost].has_power(), "{:?}", rig.power_changes(lost));
+    Ok(())
+}
+
+#[test]
+fn two_orders_to_fence_a_host_at_the_same_time_cut_its_power_once() -> Result {
+    let (mut rig, victim, monitor) =
+        FencedCluster::started("twoorders", 3, "lease+fence", FAST_DEVICE, "")?;
+    let (name, program) = (rig.name(victim), binary("vipctl")?.to_string_lossy().into_owned());
+    let mut orders = Vec::new();
+    for n in rig.others(victim) {
+        let runtime = rig.vipd(n).runtime().to_string_lossy().into_owned();
+        let argv = [&*program, "--runtime-dir", &runtime, "fence", &name, "--yes"];
+        orders.push(rig.cluster.hosts[n].spawn("order", &argv)?);
+    }
+    for order in &mut orders {
+        assert!(order.wait(60 * SECOND)?.success(), "{}", order.log());
+    }
+    rig.wait_power_changes(victim, &[false, true], 20 * SECOND)?;
+    pause(6 * SECOND);
+    assert_eq!(rig.power_changes(victim), [false, true]);
+    assert_ne!(rig.number(&monitor.wait_single(SECOND, 10 * SECOND)?), victim);
     Ok(())
 }
 

@@ -20,6 +20,7 @@ mod fence_agents;
 mod fencing;
 mod fencing_bmc;
 mod fencing_failures;
+mod fencing_pairs;
 mod files;
 mod frr;
 mod gate;

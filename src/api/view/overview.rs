@@ -186,13 +186,16 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
             )
         }
         (State::Ok | State::Warning, true) => {
-            format!("{name} is served by {holder}{since}{}.", safety_text(group))
+            format!("{name} is served by {holder}{since}{}.", safety_text(group, summary))
         }
     }
 }
 
 /// Whether a group is safe against another failure, as the end of its line.
-fn safety_text(group: &Group) -> String {
+fn safety_text(group: &Group, summary: &Summary) -> String {
+    let is_whole_pair = group.epoch.is_some()
+        && summary.hosts.len() == 2
+        && summary.hosts.iter().any(|host| host.state == HostState::Ready);
     match (group.maintenance, group.may_fail) {
         (true, _) => ". Maintenance: NO OTHER HOST TAKES OVER if it fails".to_owned(),
         (false, _) if let Some(host) = &group.decides_alone => format!(
@@ -205,6 +208,9 @@ fn safety_text(group: &Group) -> String {
             group.routers.join(", ")
         ),
         (false, None) => String::new(),
+        (false, Some(0)) if is_whole_pair => {
+            ". If it fails, the other host takes over once it is fenced or confirmed off".to_owned()
+        }
         (false, Some(0)) => ". NOT SAFE IF ANOTHER HOST FAILS".to_owned(),
         (false, Some(1)) => ". Safe if 1 more host fails".to_owned(),
         (false, Some(n)) => format!(". Safe if {n} more hosts fail"),
