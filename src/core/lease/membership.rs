@@ -384,10 +384,11 @@ impl Lease {
             return;
         };
         let since = *self.proposing.since.get_or_insert(now);
-        let turn = since.max(self.ready_at) + PATIENCE * self.voters_before(now);
-        if now >= turn.max(self.proposing.not_before).max(self.quiet_until)
-            && !self.may_hold_by_earlier_record(now)
-        {
+        // Two voters that propose at the same moment are both busy with their disks, and ignore each
+        // other. So the turn counts from the end of every wait that they may have in common.
+        let from = since.max(self.ready_at).max(self.proposing.not_before);
+        let turn = from + PATIENCE * self.voters_before(now);
+        if now >= turn.max(self.quiet_until) && !self.may_hold_by_earlier_record(now) {
             self.proposing.not_before = now + PATIENCE * (1 << self.proposing.attempts);
             self.proposing.attempts = (self.proposing.attempts + 1).min(5);
             self.agree(now, out, |agreement, out| agreement.propose(record, out));
