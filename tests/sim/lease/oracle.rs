@@ -299,7 +299,8 @@ impl World {
                     let name = this.guard.get(*ip).filter(|name| this.is_open(self.now, name));
                     let leased = name.filter(|name| !this.stored.plain.contains(name));
                     let gate = leased.and_then(|name| this.gates.get(name));
-                    gate.is_some_and(|gate| {
+                    // A new run knows only the kernel's deadline, which is the earlier one.
+                    gate.filter(|gate| self.now < this.boot.real(gate.shuts)).is_some_and(|gate| {
                         let shuts = this.clock.real(gate.until) + nanos(Lease::DRAIN);
                         let voters = self.voters_for(this.gate, **ip, shuts, entry.list);
                         !self.is_quorum(host, &voters)

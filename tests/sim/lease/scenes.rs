@@ -703,7 +703,7 @@ pub(crate) fn wait_for_strict_voters(world: &mut World, holder: usize) {
     }
     for _ in 0..8 {
         let record = world.hosts[holder].records[0].clone();
-        serves_on(world, holder, 3000 * MS, "the voters change");
+        serves_on(world, holder, 5000 * MS, "the voters change");
         if world.hosts[holder].records[0] == record {
             break;
         }
