@@ -120,6 +120,8 @@ fn a_hung_proxy_unit_is_restarted_before_the_address_moves() -> Result {
     // A proxy that has just started gets more time.
     pause(2 * SECOND);
 
+    // polkit sometimes hangs for 15 s. The root helper does not need it.
+    machines[0].sh("systemctl kill --signal=STOP polkit.service");
     let old = main_pid(&machines[0]);
     let at = hang(&machines[0]);
     wait_until("another process", 10 * SECOND, || {

@@ -1,6 +1,7 @@
 //! A connection to systemd over D-Bus, and its errors.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 
 use futures_util::StreamExt;
 use zbus::proxy::{CacheProperties, OwnerChangedStream};
@@ -29,6 +30,8 @@ pub(super) struct Session {
     pub(super) jobs: JobRemovedStream,
     pub(super) changes: PropertiesChangedStream,
     pub(super) owner: OwnerChangedStream<'static>,
+    /// Whether an order got no answer here, but one from the root helper.
+    pub(super) prefers_helper: AtomicBool,
 }
 
 impl Session {
@@ -59,7 +62,7 @@ impl Session {
         // unit only: a full signal queue would also block replies.
         let id = text(&properties.get_all("").await?, "Id");
         let jobs = manager.receive_job_removed_with_args(&[(2, id.as_str())]).await?;
-        Ok(Self { id, manager, properties, jobs, changes, owner })
+        Ok(Self { id, manager, properties, jobs, changes, owner, prefers_helper: false.into() })
     }
 
     pub(super) async fn read(&self) -> Result<Snapshot, Box<str>> {

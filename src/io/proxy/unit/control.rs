@@ -2,6 +2,7 @@
 //! of polkit, and otherwise through the [root helper](root).
 
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 
 use serde::{Deserialize, Serialize};
 use zbus::proxy::CacheProperties;
@@ -83,16 +84,30 @@ pub(super) async fn order(
     name: &str,
     verb: Verb,
 ) -> Result<Ordered, Box<str>> {
+    if session.prefers_helper.load(Relaxed)
+        && let Ok(Ok(job)) = ask_helper(name, verb).await
+    {
+        return Ok(Ok(job));
+    }
     let error = match call(session, name, verb).await {
         Ok(job) => return Ok(Ok(job)),
         Err(error) => error,
     };
-    let refused = refusal(&error).ok_or_else(|| no_systemd(&error))?;
+    let refused = refusal(&error).ok_or_else(|| no_systemd(&error));
     if *bus != Bus::System {
-        return Ok(Err(refused));
+        return refused.map(Err);
     }
-    // Not only after a denial: if polkit cannot start, systemd passes that error on.
-    match ask_helper(name, verb).await.unwrap_or_else(|error| Err(no_helper(&error))) {
+    // Not only after a denial: if polkit cannot start, systemd passes that error on, and if polkit
+    // hangs, systemd does not answer.
+    let answer = ask_helper(name, verb).await.unwrap_or_else(|error| Err(no_helper(&error)));
+    if refused.is_err()
+        && let Ok(job) = answer
+    {
+        session.prefers_helper.store(true, Relaxed);
+        return Ok(Ok(job));
+    }
+    let refused = refused?;
+    match answer {
         Ok(job) => Ok(Ok(job)),
         Err(Unmanageable::NoAnswer(why)) => Err(why),
         Err(Unmanageable::Refused(why)) => Ok(Err(why)),

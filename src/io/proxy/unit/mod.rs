@@ -352,6 +352,9 @@ impl Unit {
                      connected to it. Run `systemctl kill -s KILL {0}`",
                     self.name
                 );
+            } else {
+                // The order itself may have taken that long.
+                pending.limit = Deadline::after(GRACE);
             }
             return Ok(());
         }
