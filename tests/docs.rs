@@ -9,7 +9,8 @@ use std::process::Command;
 use clap::CommandFactory as _;
 use vipd::core::message::Name;
 
-const OPERATIONS: &str = "docs/operations.md";
+const CONDITIONS: &str = "docs/conditions.md";
+const REFERENCE: &str = "docs/reference.md";
 const NAMES: &str = "## Conditions and notes";
 /// Documents outside of `docs/`.
 const TOP: [&str; 4] = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "ARCHITECTURE.md"];
@@ -122,25 +123,24 @@ fn anchor(heading: &str) -> String {
 
 #[test]
 fn every_condition_and_note_has_a_heading() {
-    let operations = read(OPERATIONS);
-    let anchors: Vec<String> = headings(&operations).iter().map(|(_, h)| anchor(h)).collect();
+    let page = read(CONDITIONS);
+    let anchors: Vec<String> = headings(&page).iter().map(|(_, h)| anchor(h)).collect();
     let names: BTreeSet<_> = Name::ALL.iter().map(Name::to_string).collect();
     let missing: Vec<_> = names.iter().filter(|name| !anchors.contains(name)).collect();
-    assert!(missing.is_empty(), "{OPERATIONS} has no heading for {missing:?}");
+    assert!(missing.is_empty(), "{CONDITIONS} has no heading for {missing:?}");
 
-    let (_, section) = operations.split_once(NAMES).expect("the section of the names");
-    let section = section.split("\n## ").next().unwrap_or_default();
+    let (_, section) = page.split_once(NAMES).expect("the section of the names");
     let explained = headings(section).into_iter().map(|(_, h)| h).filter(|h| is_name(h));
     let unknown: Vec<_> = explained.filter(|h| !names.contains(*h)).collect();
     assert!(
         unknown.is_empty(),
-        "{OPERATIONS} explains names that the source code does not have: {unknown:?}"
+        "{CONDITIONS} explains names that the source code does not have: {unknown:?}"
     );
 }
 
 #[test]
 fn every_counter_is_explained() {
-    let operations = read(OPERATIONS);
+    let reference = read(REFERENCE);
     let election = code(&read("src/core/election.rs"));
     let at = election.find("fn named(").expect("the counters' names");
     let open = at + election[at..].find('{').expect("a body");
@@ -149,7 +149,7 @@ fn every_counter_is_explained() {
         literals(bracketed(&election, open)).map(|(_, name)| name).chain(parse).collect();
     assert!(counters.contains(&"advertisements-sent") && counters.len() > parse.len() + 5);
     for counter in counters {
-        assert!(operations.contains(&format!("`{counter}`")), "{OPERATIONS}: {counter}");
+        assert!(reference.contains(&format!("`{counter}`")), "{REFERENCE}: {counter}");
     }
 }
 
@@ -199,6 +199,14 @@ fn every_link_has_a_target() {
                 assert!(exists, "{name}:{line}: there is no heading for {link}");
             }
         }
+    }
+}
+
+#[test]
+fn the_readme_links_to_every_page() {
+    let readme = read("README.md");
+    for name in documents().into_keys().filter(|name| name != "README.md") {
+        assert!(readme.contains(&format!("]({name})")), "README.md has no link to {name}");
     }
 }
 
@@ -252,10 +260,10 @@ fn every_path_mentioned_exists() {
 // ---- quoted files, commands and tests ----
 
 #[test]
-fn the_configuration_in_the_readme_is_the_minimal_example() {
-    let readme = read("README.md");
-    let block = readme.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
-    assert_eq!(block.expect("the readme shows a configuration"), read("conf/minimal.toml"));
+fn the_first_configuration_is_the_minimal_example() {
+    let page = read("docs/install.md");
+    let block = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
+    assert_eq!(block.expect("the page shows a configuration"), read("conf/minimal.toml"));
 }
 
 #[test]
@@ -279,10 +287,10 @@ fn every_command_mentioned_exists() {
         }
     }
     assert!(mentioned.contains("status") && mentioned.contains("check"), "{mentioned:?}");
-    let operations = read(OPERATIONS);
+    let reference = read(REFERENCE);
     for command in commands {
         let span = format!("`vipctl {command}");
-        assert!(operations.contains(&span), "{OPERATIONS} does not mention {span}`");
+        assert!(reference.contains(&span), "{REFERENCE} does not mention {span}`");
     }
 }
 

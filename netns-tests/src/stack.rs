@@ -12,6 +12,7 @@ use crate::process::signal_all;
 use crate::{Error, Host, Lab, Result, pause, wait_until};
 
 const PAGE: &str = "docs/postgresql.md";
+const VARIANTS: &str = "docs/postgresql-variants.md";
 /// Where the page has the reference files.
 const REFERENCE: &str = "/root/reference";
 const ENABLED_BY_DEBIAN: &str =
@@ -128,11 +129,11 @@ impl Stack {
     /// # Errors
     /// If a section is missing, or a command fails.
     pub fn follow(&self, headings: &[&str]) -> Result {
-        let page = document(PAGE);
+        let page = document(PAGE) + &document(VARIANTS);
         for heading in headings {
             let section = section(&page, heading).ok_or_else(|| Error::Answer {
                 what: (*heading).to_owned(),
-                text: format!("{PAGE} has no such section"),
+                text: format!("neither {PAGE} nor {VARIANTS} has such a section"),
             })?;
             for (info, text) in all_blocks(section) {
                 if let Some(hosts) = info.strip_prefix("console ") {

@@ -1,4 +1,4 @@
-//! The table of losses in docs/safety.md: hosts fail one after the other or together, and return.
+//! The losses of docs/voters.md: hosts fail one after the other or together, and return.
 
 #![allow(clippy::print_stdout, reason = "prints the figures")]
 

@@ -1,7 +1,7 @@
-//! Explains the name of a condition or an event with its section of the operations manual.
+//! Explains the name of a condition or an event with its section of the manual.
 
-/// The manual. It has a heading for each condition and each kind of event.
-const MANUAL: &str = include_str!("../../docs/operations.md");
+/// The page that has a heading for each condition and each kind of event.
+const MANUAL: &str = include_str!("../../docs/conditions.md");
 
 /// The section about `name` as plain text; `None` if there is none. `name` may be written as in the
 /// status: `NO ANSWER`.

@@ -158,10 +158,10 @@ postgres  Backup  unknown  1       192.168.34.85/24        haproxy  03:09:25
 !! ERROR address-contended since Nov 23 02:12, 1d 1h ago
    52:54:00:12:34:56 answers for 192.168.34.85 on eth0, and it is none of the
    nodes of the file
-   what to do: /usr/share/doc/vipd/operations.md#address-contended
+   what to do: /usr/share/doc/vipd/conditions.md#address-contended
 !  warning postgres: proxy-failed since 03:12:25, 20s ago
    haproxy.service failed 4 times in 1m; this node yields
-   what to do: /usr/share/doc/vipd/operations.md#proxy-failed
+   what to do: /usr/share/doc/vipd/conditions.md#proxy-failed
 
 packets dropped: unknown-vrid 7
 "
@@ -344,7 +344,7 @@ the gate in the kernel (tcx) covers 2 interfaces; while closed it dropped 12 inc
 
 !! ERROR no-majority since 03:12:41, 4.0s ago
    1 of 3 voters are heard, 2 must be: nothing can be held here
-   what to do: /usr/share/doc/vipd/operations.md#no-majority
+   what to do: /usr/share/doc/vipd/conditions.md#no-majority
 "
     );
 }

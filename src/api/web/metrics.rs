@@ -231,7 +231,7 @@ fn overview(sheet: &mut MetricSheet, summary: &Summary) {
         ]);
         (all, 1.0)
     });
-    let help = "Problems, one for each cause; docs/operations.md explains each name";
+    let help = "Problems, one for each cause; docs/conditions.md explains each name";
     sheet.gauges("vipd_problem", help, problems);
     let may_fail = summary
         .groups
