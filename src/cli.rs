@@ -2,6 +2,7 @@
 
 pub mod decisions;
 mod names;
+mod tasks;
 pub mod tools;
 
 use std::ffi::OsString;
@@ -11,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
-use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use clap_complete::engine::ArgValueCandidates;
 use clap_complete::env::Shells;
@@ -211,6 +212,22 @@ pub struct Vipctl {
     pub command: Command,
 }
 
+impl Vipctl {
+    /// Parses the command line of this process.
+    ///
+    /// # Errors
+    /// It is wrong, or asks for help or the version.
+    pub fn from_command_line() -> Result<Self, clap::Error> {
+        let mut command = Self::with_grouped_help();
+        let matches = command.try_get_matches_from_mut(std::env::args_os())?;
+        Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+    }
+
+    fn with_grouped_help() -> clap::Command {
+        tasks::grouped(Self::command())
+    }
+}
+
 /// Options of all `vipctl` commands.
 #[derive(Clone, Debug, Args)]
 pub struct Common {
@@ -401,13 +418,15 @@ pub enum Command {
         /// The trace file
         file: PathBuf,
     },
-    /// Print the JSON schema of the configuration file, of the output of `--json`, or of the status
+    /// Print the JSON schema of the configuration, of `--json`, or of the status
     Schema {
         /// What the schema describes
         #[arg(value_enum, default_value_t)]
         of: Shape,
     },
-    /// Print a completion script, e.g. `vipctl completions bash > /etc/bash_completion.d/vipctl`
+    /// Print a completion script for a shell
+    ///
+    /// For example: `vipctl completions bash > /etc/bash_completion.d/vipctl`
     Completions {
         /// The shell
         shell: Shell,

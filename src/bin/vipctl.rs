@@ -30,7 +30,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::CommandFactory as _;
 use clap_complete::env::CompleteEnv;
 use jiff::{Timestamp, Zoned};
 use serde::Serialize;
@@ -72,7 +72,7 @@ const CLEAR: &str = "\x1b[2J";
 fn main() -> ExitCode {
     // If the shell asks for completions, this prints them and exits.
     CompleteEnv::with_factory(Vipctl::command).complete();
-    let args = match Vipctl::try_parse() {
+    let args = match Vipctl::from_command_line() {
         Ok(args) => args,
         Err(error) => {
             // If printing fails, there is nowhere to report it.
