@@ -79,13 +79,16 @@ impl Scene {
                 machine.sh("dpkg -i /root/vipd.deb")
             }
             // As scp does it for root.
-            ["scp", from, to] => {
-                let (name, to) = to.split_once(':').expect("HOST:FILE");
+            ["scp", files @ .., to] => {
+                let (name, dir) = to.split_once(':').expect("HOST:DIRECTORY/");
                 let other = self.machines.iter().find(|m| m.name() == name).expect("a host");
-                let from = machine.path(from);
-                let mode = from.metadata().expect("a file").permissions().mode() & 0o755;
-                let copied = other.copy_in(&from, to, mode);
-                copied.unwrap_or_else(|e| panic!("{e}"));
+                for file in files {
+                    let (from, (_, name)) =
+                        (machine.path(file), file.rsplit_once('/').expect("a path"));
+                    let mode = from.metadata().expect("a file").permissions().mode() & 0o755;
+                    let copied = other.copy_in(&from, &format!("{dir}{name}"), mode);
+                    copied.unwrap_or_else(|e| panic!("{e}"));
+                }
                 String::new()
             }
             _ => machine.sh(line),
@@ -306,7 +309,7 @@ fn the_guide_from_keepalived_works_there_and_back() -> Result {
     scene.write(&[0, 1, 2], &with_key);
     scene.run_line(0, "vipctl keygen /etc/vipd/secret");
     for name in ["hap2", "hap3"] {
-        scene.run_line(0, &format!("scp /etc/vipd/secret {name}:/etc/vipd/secret"));
+        scene.run_line(0, &format!("scp /etc/vipd/secret {name}:/etc/vipd/"));
     }
     for n in 0..3 {
         scene.run_line(n, "chown vipd /etc/vipd/secret");
