@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value, json};
 
 use super::sections::FILE;
-use super::sections::group::{ADDRESS, ROUTER};
 use super::table::{Key, Kind, Need, Table};
 
 /// The JSON schema (draft 7) of the file, for editors.
@@ -97,11 +96,8 @@ fn kind(kind: &Kind) -> Value {
 pub fn reference() -> String {
     let mut out = String::new();
     for t in FILE.descendants() {
-        let title = if std::ptr::eq(t, &raw const ADDRESS) || std::ptr::eq(t, &raw const ROUTER) {
-            t.header.to_owned()
-        } else {
-            format!("`{}`", t.header)
-        };
+        let is_table = t.header.starts_with('[');
+        let title = if is_table { format!("`{}`", t.header) } else { t.header.to_owned() };
         let _ =
             write!(out, "### {title}\n\n{}\n\n| key | default | meaning |\n|---|---|---|\n", t.doc);
         for key in t.keys {

@@ -247,7 +247,7 @@ fn next_steps(dir: &Path, hosts: &[(String, IpAddr)], me: &str) -> String {
     );
     if others.len() == 1 {
         out += "\nWith two hosts, both serve while the network between them is interrupted. A \
-                third host that only votes prevents that: see Witness in the manual.\n";
+                third host that only votes prevents that: see \"Add a witness\" in hosts.md.\n";
     }
     out + "\nThen run `vipctl doctor` on each host.\n"
 }

@@ -4,8 +4,8 @@ use super::prelude::*;
 
 table! {
     /// Metrics for Prometheus, a health check for each group, and a status page. Everybody who can
-    /// reach the port can read them, but not change anything. Without this table, vipd listens on
-    /// no TCP port.
+    /// reach the port can read them, but not change anything. Without this table, vipd serves
+    /// none of them.
     static HTTP = "[http]";
     struct HttpKeys {
         /// TCP port, the same on every node.

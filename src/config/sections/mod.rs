@@ -88,7 +88,7 @@ table! {
             .otherwise("no watchdog").example(r#"{ device = "/dev/watchdog0" }"#);
         /// Metrics, health checks and a status page.
         http: Option<HttpKeys> = key("http", Kind::Table(&HTTP))
-            .otherwise("no TCP port is open").example("{ port = 8113 }");
+            .otherwise("no HTTP port is open").example("{ port = 8113 }");
     }
 }
 
