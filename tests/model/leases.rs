@@ -71,6 +71,8 @@ pub(crate) struct Scene {
     pub(crate) denials: bool,
     /// The number of ticks after the first host got the lease.
     pub(crate) ticks: u64,
+    /// Whether the first votes outlast these ticks, so that no other host may serve.
+    pub(crate) holder_stays: bool,
     pub(crate) mutant: Option<Mutant>,
 }
 
@@ -689,6 +691,9 @@ impl Model for Scene {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
+        fn another_serves(world: &World) -> bool {
+            world.hosts.iter().skip(1).any(|h| !h.active.is_empty())
+        }
         vec![
             Property::always(ONE_GATE, |_, world: &World| {
                 let now = at(world.tick);
@@ -699,9 +704,11 @@ impl Model for Scene {
                 };
                 world.hosts.iter().filter(open).count() <= 1
             }),
-            Property::sometimes("another host serves", |_, world: &World| {
-                world.hosts.iter().skip(1).any(|h| !h.active.is_empty())
-            }),
+            if self.holder_stays {
+                Property::always("no other host serves", |_, world| !another_serves(world))
+            } else {
+                Property::sometimes("another host serves", |_, world| another_serves(world))
+            },
         ]
     }
 }

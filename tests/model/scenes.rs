@@ -195,6 +195,7 @@ fn base_leases() -> leases::Scene {
         prelude: vec![],
         denials: true,
         ticks: 4,
+        holder_stays: false,
         mutant: None,
     }
 }
@@ -269,11 +270,12 @@ pub(crate) fn shorter_terms() -> leases::Scene {
         prelude: vec![Step::Restart(1), Step::Forget(2), Step::Restart(0)],
         denials: false,
         ticks: 3,
+        holder_stays: true,
         ..base_leases()
     }
 }
 
-/// The same, later: the quiet period of the voters without a vote is over.
+/// The same, later: a quiet period by the shorter term would be over.
 pub(crate) fn shorter_terms_later() -> leases::Scene {
     let mut prelude = shorter_terms().prelude;
     prelude.extend([

@@ -322,6 +322,8 @@ impl Model for Scene {
             let mut duplicate = self.host(0, 99, 0);
             self.lose_votes(&mut duplicate, 0);
             (duplicate.requests, duplicate.sessions) = (0, vec![0; self.voters() + 1]);
+            // The record does not name its disk, so it does not vote.
+            duplicate.quiet = u64::MAX;
             hosts.push(duplicate);
         }
         let mut net = BTreeSet::new();
