@@ -1,9 +1,9 @@
-//! What two nodes that fence each other tell their operator.
+//! Two nodes that fence each other: what they tell their operator, and how a split brain ends.
 
-use netns_tests::Result;
 use netns_tests::cluster::{conditions, printed, wait_condition};
-use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster};
+use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, SHORT_WAITS};
 use netns_tests::peer::bmc::Fault;
+use netns_tests::{Result, wait_until};
 
 use crate::common::SECOND;
 
@@ -49,5 +49,26 @@ fn neither_node_says_that_nobody_serves_while_the_holder_does() -> Result {
     let on_other = text(&mut rig, other, &["status"])?;
     assert!(on_other.contains("unless they still reach"), "{on_other}");
     monitor.assert_undisturbed("a cut between the nodes", &rig.name(holder), from);
+    Ok(())
+}
+
+#[test]
+fn after_a_false_off_the_earlier_holder_gives_way_when_the_nodes_hear_each_other() -> Result {
+    let waits = format!("{SHORT_WAITS}check = \"10m\"\n");
+    let (mut rig, old, monitor) =
+        FencedCluster::started("falseoff", 2, "lease+fence", FAST_DEVICE, &waits)?;
+    let new = 1 - old;
+    // The regular check at the start would find the devices broken.
+    wait_until("an answer of each device", 30 * SECOND, || {
+        let texts =
+            [text(&mut rig, 0, &["status", "--all"])?, text(&mut rig, 1, &["status", "--all"])?];
+        Ok(texts.iter().all(|text| text.contains("the power is on")))
+    })?;
+    rig.fault(Fault::SaysOff);
+    rig.cluster.hosts[old].cut_between(&rig.cluster.hosts[new])?;
+    wait_until("two holders", 30 * SECOND, || Ok(rig.cluster.holders()?.len() == 2))?;
+    rig.cluster.hosts.iter().try_for_each(|host| host.heal().map(drop))?;
+    assert_eq!(rig.number(&monitor.wait_single(4 * SECOND, 20 * SECOND)?), new);
+    assert_eq!(rig.cluster.holders()?, [new]);
     Ok(())
 }

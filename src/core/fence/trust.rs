@@ -11,6 +11,8 @@ use super::ECHO;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
     broken: BTreeSet<DeviceIx>,
+    /// When this run last found a broken one.
+    found_at: Option<Instant>,
     /// For each device whose last answer was "off": when it was asked, and when it answered.
     said_off: BTreeMap<DeviceIx, (Instant, Instant)>,
 }
@@ -44,7 +46,16 @@ impl Trust {
             started < *asked && heard > *answered + ECHO
         };
         let wrong = self.said_off.extract_if(.., is_false).map(|(device, _)| device);
-        wrong.filter(|device| self.broken.insert(*device)).collect()
+        let found: Vec<_> = wrong.filter(|device| self.broken.insert(*device)).collect();
+        if !found.is_empty() {
+            self.found_at = Some(heard);
+        }
+        found
+    }
+
+    /// When this run last found a broken device.
+    pub fn found_at(&self) -> Option<Instant> {
+        self.found_at
     }
 }
 
@@ -63,6 +74,7 @@ mod tests {
         assert_eq!(trust.node_ran(at(1), at(13)), [], "sent before the power was cut");
         assert_eq!(trust.node_ran(at(11), at(60)), [], "it has booted since");
         assert_eq!(trust.node_ran(at(1), at(14)), [device]);
+        assert_eq!(trust.found_at(), Some(at(14)));
         trust.said_off(at(72), device, at(70));
         assert_eq!(trust.node_ran(at(1), at(74)), [], "it is reported once");
         assert!(trust.broken().contains(&device));

@@ -6,6 +6,7 @@ use super::super::event::{Action, Power};
 use super::super::fence::sole_supplies;
 use super::super::host::Host;
 use super::super::message::{self, Words};
+use super::super::status::Condition;
 use super::{Fencing, Run, devices};
 
 /// Whether a device had to switch anything; or its error, and whether another attempt can help.
@@ -99,9 +100,15 @@ impl Fencing {
     }
 
     /// What is wrong with each of them.
-    pub(super) fn broken_devices<'a>(&'a self, host: &'a Host) -> impl Iterator<Item = Words> + 'a {
-        let of = move |node| self.broken(host, node).map(move |d| words(host, node, d, false));
-        self.trust.keys().copied().flat_map(of)
+    pub(super) fn broken_devices<'a>(
+        &'a self,
+        host: &'a Host,
+    ) -> impl Iterator<Item = Condition> + 'a {
+        self.trust.iter().flat_map(move |(node, trust)| {
+            let since = trust.found_at().unwrap_or_else(|| host.started());
+            let condition = move |device| Condition::new(since, words(host, *node, device, false));
+            self.broken(host, *node).map(condition)
+        })
     }
 }
 

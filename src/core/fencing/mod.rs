@@ -568,7 +568,7 @@ impl Fencing {
             let name = host.voter_name(*node);
             all.extend(message::fence_phase(now, &name, target.phase()));
         }
-        all.extend(self.broken_devices(host).map(|words| Condition::new(host.started(), words)));
+        all.extend(self.broken_devices(host));
         all
     }
 

@@ -154,6 +154,11 @@ impl Lease {
         why: Denial,
         out: &mut Vec<Action>,
     ) {
+        if self.meets_newer_holder(now, group, from, round) {
+            // It is not off, whatever was said, so this node needs its vote again.
+            self.proofs.peer_votes(from);
+            return self.close_gate(now, group, None, out);
+        }
         // A lent vote counts without a request. Its voter may have returned and refuse.
         if self.implied_votes(group).has(from) {
             return;

@@ -502,7 +502,7 @@ impl Unserved<'_> {
                 why.extend(fenced_by.map(|by| format!("{by} is powering it off")));
                 if needs_order {
                     why.push(format!(
-                        "vipd has not heard it since its own start, so it does not fence it. If it \
+                        "vipd has not heard it since this host booted, so it does not fence it. If it \
                          has power, run `vipctl fence {node}`"
                     ));
                 }
