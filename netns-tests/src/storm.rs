@@ -8,6 +8,7 @@ use std::io;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use vipd::config::Lease;
 use vipd::io::membership::MembershipRecord;
 
 use crate::clock::{Stamp, pause};
@@ -211,8 +212,10 @@ impl Storm {
 
     fn add_faulty(&mut self, fault: Fault, hosts: [Option<usize>; 2], since: Stamp) {
         if !fault.is_harmless() {
-            let now = Stamp::now();
-            self.log.faulty_hosts.extend(hosts.into_iter().flatten().map(|n| (n, since, now)));
+            // A host that may have forgotten its votes gives none for as long as one can last.
+            let silence = if fault.loses_votes() { Lease::LONG_RESTART } else { Duration::ZERO };
+            let until = Stamp::now() + silence;
+            self.log.faulty_hosts.extend(hosts.into_iter().flatten().map(|n| (n, since, until)));
         }
     }
 

@@ -110,6 +110,20 @@ pub(super) const WHOLE_HOST: &[Part] =
     &[Part::Program, Part::Network, Part::Cpu, Part::Disks, Part::Firewall];
 
 impl Fault {
+    /// Whether the next run of vipd may start without the votes of this one.
+    pub(super) fn loses_votes(self) -> bool {
+        matches!(
+            self,
+            Self::PowerLoss
+                | Self::Stop
+                | Self::RuntimeFull
+                | Self::KillOnFullDisks
+                | Self::RuntimeLost
+                | Self::Restore
+                | Self::Reinstall
+        )
+    }
+
     pub(super) const fn parts(self) -> &'static [Part] {
         match self {
             Self::Kill
