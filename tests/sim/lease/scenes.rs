@@ -763,6 +763,15 @@ fn host_replaced(world: &mut World) {
     if !is_first {
         install(world, holder, &left, file);
     }
+    // A new host uses a record as soon as it hears of it. A holder with a slow disk would then lack
+    // its own vote for a moment.
+    let has_settled = |world: &World| {
+        left.iter().map(|host| &world.hosts[*host]).all(|host| {
+            let stored = &host.stored.record;
+            stored.accepted.is_none() && stored.record == host.records[0]
+        })
+    };
+    world.run_until(2000 * MS, has_settled);
     // The new host has an empty disk.
     world.lose_disk(spare);
     world.hosts[spare].file = file;
