@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const KNOWN_AFTER: Duration = Duration::from_millis(1500);
 
 /// Waits until every connection to `group` that exists now has ended, for `limit` at most. Those that
-/// begin after [`KNOWN_AFTER`] are ignored, because there would always be some. Returns at once if
+/// begin more than a second later are ignored, because there would always be some. Returns at once if
 /// `node` holds the group already. `report` receives the progress as text.
 ///
 /// # Errors
