@@ -321,7 +321,9 @@ fn routes_with_an_onlink_gateway_and_routes_that_drop_packets_work() -> Result {
     Ok(())
 }
 
+/// No router is there, so the backups get their answers only by the route to their own network.
 const LEASED: &str = r#"routes = [
+    { to = "192.168.34.0/24", table = 100 },
     { to = "default", via = "192.168.34.1", source = "192.168.34.85", table = 100 },
 ]
 rules = [
