@@ -448,8 +448,9 @@ impl Kernel {
                 if !leaves || slot.have || slot.pending.is_some() {
                     let taken = leaves && guarded.contains_key(&slot.spec.ip);
                     if !taken {
-                        // The group has no votes for an address that the file no longer gives it.
-                        let closed = slot.retired && group.is_leased();
+                        // The group has no votes for an address that the file no longer gives it. A
+                        // removed group shares its gate with a new group of the same name.
+                        let closed = leaves && group.is_leased();
                         guarded.insert(slot.spec.ip, if closed { GroupId::NONE } else { *id });
                     }
                 }
