@@ -378,6 +378,7 @@ impl Agreement {
         times: LeaseTimes,
         out: &mut Vec<Output>,
     ) -> Option<Digest> {
+        self.switch_if_abandoned(off, out);
         if self.is_changing() {
             return None;
         }
@@ -614,6 +615,20 @@ impl Agreement {
         }
     }
 
+    /// Uses the next record at once if a majority of its voters can never store it, because they are
+    /// `off` or have lost their disks.
+    fn switch_if_abandoned(&mut self, off: &[NameId], out: &mut Vec<Output>) {
+        let Some(next) = self.upcoming.as_ref().and_then(|state| state.record.clone()) else {
+            return;
+        };
+        let is_left = |voter: &&VoterId| {
+            !off.contains(&voter.name) && self.id_of(voter.name).is_none_or(|id| id == **voter)
+        };
+        if !next.is_quorum(&next.voters.union(&next.next).filter(is_left).copied().collect()) {
+            self.put_in_force(next, out);
+        }
+    }
+
     /// Uses a record from now on. If it is not on the disk yet, this host does not vote until then,
     /// but it may request votes and serve.
     fn put_in_force(&mut self, record: Record, out: &mut Vec<Output>) {
@@ -799,6 +814,21 @@ mod tests {
         hosts.0.remove(&1);
         hosts.propose(0, &[0, 1]);
         assert_eq!(hosts.voters(0), Some((1, set(&[0, 1, 2]))), "its promise does not count");
+    }
+
+    #[test]
+    fn a_host_goes_on_if_the_others_are_off_before_they_stored_the_next_record() {
+        let first = record(&[0, 1, 2]);
+        let mut hosts = Hosts::new(&[0], Some(&first));
+        let next = first.successor(set(&[0, 1, 2]), first.times);
+        let step = Step::State { record: Some(next), founding: Digest(0), is_undecided: false };
+        let chosen = RecordMessage { disk: 1, record: first.digest(), step };
+        hosts.act(0, |agreement, out| agreement.receive(NameId(1), chosen, out));
+        assert!(hosts.0[&0].is_changing());
+        hosts.act(0, |agreement, out| {
+            agreement.begin_era(&[], &[NameId(1), NameId(2)], LeaseTimes::default(), out);
+        });
+        assert_eq!(hosts.voters(0), Some((1, set(&[0]))));
     }
 
     #[test]
