@@ -387,7 +387,7 @@ impl Lease {
         // Two voters that propose at the same moment are both busy with their disks, and ignore each
         // other. So the turn counts from the end of every wait that they may have in common.
         let from = since.max(self.ready_at).max(self.proposing.not_before);
-        let turn = from + PATIENCE * self.voters_before(now);
+        let turn = from + self.time_before_turn(now);
         if now >= turn.max(self.quiet_until) && !self.may_hold_by_earlier_record(now) {
             self.proposing.not_before = now + PATIENCE * (1 << self.proposing.attempts);
             self.proposing.attempts = (self.proposing.attempts + 1).min(5);
@@ -395,16 +395,18 @@ impl Lease {
         }
     }
 
-    /// How many reachable voters propose before this one.
-    fn voters_before(&self, now: Instant) -> u32 {
+    /// How long this voter leaves it to the reachable voters before it to propose.
+    fn time_before_turn(&self, now: Instant) -> Duration {
         if self.is_stopping && self.has_strict_groups() {
             // Only this host knows that its stop needs a change, and it has little time.
-            return 0;
+            return Duration::ZERO;
         }
+        // The first voter may have lost its last attempt to a host that stops.
+        let after_attempt = if self.proposing.attempts > 0 { PATIENCE / 2 } else { Duration::ZERO };
         let name = |voter: VoterIx| self.names.get(voter.index()).copied();
         let voters = self.heard(now).intersection(self.quorum.voters());
         let before = voters.iter().filter(|voter| name(*voter) < name(self.me));
-        u32::try_from(before.count()).unwrap_or(u32::MAX)
+        PATIENCE * u32::try_from(before.count()).unwrap_or(u32::MAX) + after_attempt
     }
 
     /// The next record, if there should be another one.
