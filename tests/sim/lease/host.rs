@@ -199,6 +199,10 @@ pub(crate) struct Machine {
     pub(crate) frame_delay: Real,
     /// The disk is full, so no new vote file can be created.
     pub(crate) disk_full: bool,
+    /// When the disk has stored the last record that it was given.
+    pub(crate) disk_busy_until: Real,
+    /// When the last event of the kernel arrives.
+    pub(crate) last_kernel_event: Real,
     /// This run has no vote file.
     pub(crate) has_no_vote_file: bool,
     /// The kernel refuses to add addresses.
@@ -261,6 +265,8 @@ impl Machine {
             wake: Real::MAX,
             frame_delay: 0,
             disk_full: false,
+            disk_busy_until: 0,
+            last_kernel_event: 0,
             has_no_vote_file: false,
             refuses_addresses: false,
             records: [None, None],

@@ -202,7 +202,8 @@ impl World {
         }
         let wrong = this.guard.iter().find_map(|(ip, name)| {
             let gate = this.gates.get(name).filter(|_| self.is_leased(host, name))?;
-            let open = this.is_open(self.now, name);
+            // The kernel closes a gate a little before the lease ends, and a new run relies on that.
+            let open = this.is_open(self.now, name) && this.boot.local(self.now) < gate.shuts;
             let shuts = this.clock.real(gate.until) + nanos(Lease::DRAIN);
             let voters = self.voters_for(this.gate, *ip, shuts, ListId::NONE);
             (open && !self.is_quorum(host, &voters)).then(|| {

@@ -310,7 +310,9 @@ impl World {
         if of.why == Some(FenceReason::Lost) && self.is_repaired && well {
             return self.fail(format!("F10: {by} fences the healthy host {whom}"));
         }
-        let alive = 6 * nanos(config.lease.renew);
+        // The times of a new file count only when the record has them.
+        let in_force = self.hosts[host].records[0].as_ref().map(|record| record.times.renew);
+        let alive = 6 * nanos(in_force.unwrap_or(config.lease.renew));
         let last = self.hosts[host].last_heard.get(&voter).copied().unwrap_or(0);
         let clear = !self.grid.late;
         if of.why == Some(FenceReason::Lost) && clear && self.now < last + alive / 10 * 9 {

@@ -326,7 +326,7 @@ pub(crate) fn wait_for_holders(world: &mut World) -> usize {
     let settled = 1500 * MS + 3 * world.vote();
     world.expect(settled, World::all_held, "I14: not every group is held after the start");
     // A second record follows the first. With slow disks, a failure meanwhile costs more time.
-    world.run_until(3000 * MS, have_long_restarts);
+    world.run_until(3000 * MS, |w| have_long_restarts(w) && has_record_settled(w));
     // Long enough for every voter to vote for the holder.
     let moment = world.random.between(200, 500) * MS;
     world.run(moment);
@@ -338,6 +338,17 @@ fn have_long_restarts(world: &World) -> bool {
     world.hosts.iter().filter(|host| host.daemon.is_some()).all(|host| {
         let record = host.stored.record.record.as_ref();
         record.is_some_and(|record| record.times.restart >= Lease::LONG_RESTART)
+    })
+}
+
+/// Whether no host that runs is about to change the record. A voter whose disk is still storing it
+/// does not vote, so that the loss of another host would be a second fault.
+fn has_record_settled(world: &World) -> bool {
+    world.hosts.iter().filter(|host| host.daemon.is_some()).all(|host| {
+        let stored = &host.stored.record;
+        world.now > host.disk_busy_until
+            && stored.accepted.is_none()
+            && stored.record == host.records[0]
     })
 }
 
@@ -729,6 +740,7 @@ fn install(world: &mut World, holder: usize, hosts: &[usize], file: usize) {
         if world.shape.strict > 0 || world.random.chance(70) {
             world.schedule(host, 0, Arrival::Reload(file));
         } else {
+            world.run_until(2000 * MS, has_record_settled);
             world.hosts[host].file = file;
             world.kill(host);
             let soon = world.random.draw(40 * MS);
@@ -765,13 +777,7 @@ fn host_replaced(world: &mut World) {
     }
     // A new host uses a record as soon as it hears of it. A holder with a slow disk would then lack
     // its own vote for a moment.
-    let has_settled = |world: &World| {
-        left.iter().map(|host| &world.hosts[*host]).all(|host| {
-            let stored = &host.stored.record;
-            stored.accepted.is_none() && stored.record == host.records[0]
-        })
-    };
-    world.run_until(2000 * MS, has_settled);
+    world.run_until(2000 * MS, has_record_settled);
     // The new host has an empty disk.
     world.lose_disk(spare);
     world.hosts[spare].file = file;

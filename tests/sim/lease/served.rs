@@ -13,8 +13,9 @@ use super::world::World;
 
 /// How often the service is checked.
 const CHECK_INTERVAL: Real = 10 * MS;
-/// How long no host may serve with the default term, although one is able to.
-const MAX_UNSERVED: Real = 2000 * MS;
+/// How long no host may serve with the default term, although one is able to. The longest wait is
+/// for the votes of a holder that failed during a planned restart.
+const MAX_UNSERVED: Real = 2200 * MS;
 
 /// For each group, how long no host has served although one was able to, minus the time in which a
 /// host served.
@@ -26,7 +27,7 @@ pub(crate) struct Unserved {
 
 impl World {
     /// Demands service: whenever a majority of the voters vote and reach each other, and one of
-    /// them is able to serve, some host must do so within two seconds.
+    /// them is able to serve, some host must do so within `MAX_UNSERVED`.
     pub(crate) fn watch_service(&mut self) {
         let gap = self.now.saturating_sub(self.unserved.checked_at);
         if gap < CHECK_INTERVAL {

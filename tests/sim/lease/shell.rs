@@ -230,7 +230,10 @@ impl World {
         }
         let echo: Real = 10 * US + self.random.draw(1000 * US);
         if let Some(report) = self.hosts[host].run_task(task) {
-            self.later(host, echo, report);
+            // Netlink keeps the order of its events.
+            let at = (self.now + echo).max(self.hosts[host].last_kernel_event + 1);
+            self.hosts[host].last_kernel_event = at;
+            self.later(host, at - self.now, report);
             self.check_all(host);
         }
     }

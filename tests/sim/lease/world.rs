@@ -497,6 +497,8 @@ impl World {
             self.hosts[host].store_record(number, &state);
         }
         let state = Some(state).filter(|_| !fails);
+        let busy_until = &mut self.hosts[host].disk_busy_until;
+        *busy_until = (self.now + late).max(*busy_until);
         self.schedule(host, late, Arrival::RecordStored(number, state));
     }
 
