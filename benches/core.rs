@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use kit::rig::{ETH0, HIGHER, INTERVAL, Packet, Rig};
-use vipd::core::event::Event;
+use vipd::core::model::event::Event;
 
 fn core(c: &mut Criterion) {
     let advert = Packet::v3(HIGHER, 200);

@@ -16,7 +16,7 @@
 //! | [`import`] | converts the configuration of keepalived | none |
 //! | [`daemon`] | the threads that connect the others | all |
 
-pub use vipd_core::{config, core, types, wire};
+pub use vipd_core::{self as core, config, types, wire};
 
 pub mod api;
 pub mod cli;

@@ -12,8 +12,8 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use kit::rig::{ETH0, HIGHER, INTERVAL, Packet, Rig, VIP, ip};
-use vipd::core::event::{Action, Event};
-use vipd::core::status::Role;
+use vipd::core::model::event::{Action, Event};
+use vipd::core::model::status::Role;
 use vipd::types::{Centis, Priority, Version, VrId};
 use vipd::wire::vrrp::{self, Expect, Flavour, Meta, Template};
 

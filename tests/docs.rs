@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::CommandFactory as _;
-use vipd::core::message::Name;
+use vipd::core::model::message::Name;
 
 const CONDITIONS: &str = "docs/conditions.md";
 const REFERENCE: &str = "docs/reference.md";
@@ -141,7 +141,7 @@ fn every_condition_and_note_has_a_heading() {
 #[test]
 fn every_counter_is_explained() {
     let reference = read(REFERENCE);
-    let election = code(&read("src/core/election.rs"));
+    let election = code(&read("core/src/group/election.rs"));
     let at = election.find("fn named(").expect("the counters' names");
     let open = at + election[at..].find('{').expect("a body");
     let parse = vipd::wire::vrrp::ParseError::ALL_NAMES;

@@ -12,7 +12,7 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use crate::namespace::{enter, ip, wait_readable};
-use vipd::core::event::{AddressSpec, Event, Failure, KernelAddress, Link, PortSpec, Task};
+use vipd::core::model::event::{AddressSpec, Event, Failure, KernelAddress, Link, PortSpec, Task};
 use vipd::io::netlink::{Change, Monitor, Requests, watch};
 use vipd::io::port::Filters;
 use vipd::io::wake::{self, Receiver};

@@ -11,7 +11,7 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use crate::namespace::{Far, enter, index, ip, wait_readable};
-use vipd::core::event::{AddressSpec, PortSpec};
+use vipd::core::model::event::{AddressSpec, PortSpec};
 use vipd::io::clock;
 use vipd::io::netlink::{Change, Requests};
 use vipd::io::packet::Announcer;

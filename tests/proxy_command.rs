@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use vipd::config::{Proxy, ProxyKind, Run};
-use vipd::core::event::{ProxyEvent, ProxyOrder};
+use vipd::core::model::event::{ProxyEvent, ProxyOrder};
 use vipd::io::proxy::Supervisor;
 use vipd::types::GroupId;
 

@@ -13,11 +13,11 @@ use crate::kit::{order, reload};
 use vipd::api::reloading::check_reload;
 use vipd::config::Config;
 use vipd::core::audit::{Entry, Tracer};
-use vipd::core::decisions::{About, Decisions};
-use vipd::core::event::{Event, FenceEvent, Resume};
-use vipd::core::lease::OpenGate;
-use vipd::core::message::Name;
-use vipd::core::status::{AddressStatus, Role, Status};
+use vipd::core::model::decisions::{About, Decisions};
+use vipd::core::model::event::{Event, FenceEvent, Resume};
+use vipd::core::model::message::Name;
+use vipd::core::model::status::{AddressStatus, Role, Status};
+use vipd::core::votes::stored::OpenGate;
 use vipd::io::clock;
 use vipd::types::{GateId, Instant, VoterIx};
 

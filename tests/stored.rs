@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use vipd::core::status::Condition;
+use vipd::core::model::status::Condition;
 use vipd::daemon::state_dir::{NODE, StateDir, WITNESS};
 
 fn recorded() -> PathBuf {

@@ -12,7 +12,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 use vipd::api::summary::Summary;
 use vipd::api::{ReloadError, ReloadReport, Unavailable};
-use vipd::core::status::{PeerKind, PeerStatus, Status};
+use vipd::core::model::status::{PeerKind, PeerStatus, Status};
 use vipd::io::secret;
 
 const LIMIT: Duration = Duration::from_secs(10);

@@ -10,8 +10,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use vipd::api::web::metrics::Takeovers;
 use vipd::api::web::{Listen, ListenFailure, serve};
-use vipd::core::status::{
-    Cause, CheckStatus, ConnectionsStatus, GateStatus, LeaseStatus, Move, Note, Role, Severity,
+use vipd::core::model::moves::Move;
+use vipd::core::model::status::{
+    Cause, CheckStatus, ConnectionsStatus, GateStatus, LeaseStatus, Note, Role, Severity,
     VoterStatus, VotingStatus,
 };
 use vipd::io::clock;
@@ -83,7 +84,7 @@ async fn get(port: u16, path: &str) -> (u16, String) {
 }
 
 /// A status that contains every measured value.
-fn status_with_all_values() -> vipd::core::status::Status {
+fn status_with_all_values() -> vipd::core::model::status::Status {
     let mut status = status();
     status.now = clock::now();
     let lease = LeaseStatus {

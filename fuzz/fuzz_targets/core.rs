@@ -13,8 +13,8 @@ use std::time::Duration;
 use host::{ETH0, Host};
 use libfuzzer_sys::fuzz_target;
 use vipd::config::{self, Config};
-use vipd::core::event::{Action, Event, Failure, ProxyEvent, Secrets, Task};
 use vipd::core::lease::Setup;
+use vipd::core::model::event::{Action, Event, Failure, ProxyEvent, Secrets, Task};
 use vipd::types::{GroupId, Incarnation, Instant, VoterIx};
 use vipd::wire::peer::codec;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use netns_tests::nspawn::Host;
 use tokio::sync::mpsc;
 use vipd::config::{Proxy, ProxyKind, Run};
-use vipd::core::event::{ProxyEvent, ProxyNotice, ProxyOrder};
+use vipd::core::model::event::{ProxyEvent, ProxyNotice, ProxyOrder};
 use vipd::io::proxy::{Bus, Supervisor};
 use vipd::types::GroupId;
 

@@ -13,14 +13,15 @@ use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
+use crate::config::edit::Edit;
+use crate::core::model::status::Status;
+use crate::io::events::{EventQuery, Page, Record};
+use crate::types::Instant;
+
 use super::{
     ApplyReport, ApplyRequest, Connections, DecisionReport, DecisionRequest, ErrorBody, FenceOrder,
     FileOfHost, Health, HookReport, Invitation, LONGEST_WAIT, MoveReport, ReloadReport,
 };
-use crate::config::edit::Edit;
-use crate::core::status::Status;
-use crate::io::events::{EventQuery, Page, Record};
-use crate::types::Instant;
 
 /// How long an answer may take, in addition to a requested wait.
 pub const LIMIT: Duration = Duration::from_secs(5);

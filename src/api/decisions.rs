@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::decisions::{About, LONGEST_REASON, Order, Text, Topic};
-use crate::core::status::{GroupStatus, PeerKind, Role, Status};
+use crate::core::model::decisions::{About, LONGEST_REASON, Order, Text, Topic};
+use crate::core::model::status::{GroupStatus, PeerKind, Role, Status};
 use crate::types::Priority;
 
 /// The longest duration of a decision that ends by itself.

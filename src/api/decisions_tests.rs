@@ -1,7 +1,7 @@
 //! Which decisions are possible.
 
 use super::*;
-use crate::core::status::{DecisionStatus, LeaseStatus, PeerStatus, VoteStatus};
+use crate::core::model::status::{DecisionStatus, LeaseStatus, PeerStatus, VoteStatus};
 use crate::types::Priority;
 
 fn status() -> Status {

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::view::time::format_duration;
-use crate::core::status::{Status, VoterStatus};
+use crate::core::model::status::{Status, VoterStatus};
 use crate::types::VoterIx;
+
+use super::view::time::format_duration;
 
 /// An operator's order about a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +80,7 @@ fn sign_of_life(status: &Status, voter: &VoterStatus) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::status::{DeviceStatus, FencingStatus, VotingStatus};
+    use crate::core::model::status::{DeviceStatus, FencingStatus, VotingStatus};
     use crate::types::Instant;
 
     /// hap2 and hap5 are heard, hap6 has another key.

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{self, Config, Safety};
-use crate::core::status::{CandidateStatus, GroupStatus, VotingStatus};
+use crate::core::model::status::{CandidateStatus, GroupStatus, VotingStatus};
 use crate::types::Priority;
 
 use super::reloading::{check_leaving_borrowers, check_leaving_voters};
@@ -561,7 +561,7 @@ pub fn replaced(known: impl IntoIterator<Item = u64>, last: Option<&Applied>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::status::{LeaseStatus, Majority, VoterStatus};
+    use crate::core::model::status::{LeaseStatus, Majority, VoterStatus};
 
     const FILE: &str = "cluster = { name = \"lb\", secret = \"/etc/vipd/secret\" }
         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"

@@ -25,7 +25,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::config::edit::Edit;
-use crate::core::status::{HookCall, Status};
+use crate::core::model::status::{HookCall, Status};
 use crate::io::events::{EventLog, Record};
 use crate::types::Instant;
 
@@ -211,10 +211,10 @@ pub struct Health {
 #[cfg(test)]
 pub(crate) fn condition(
     name: &str,
-    severity: crate::core::status::Severity,
+    severity: crate::core::model::status::Severity,
     about: &str,
-) -> crate::core::status::Condition {
+) -> crate::core::model::status::Condition {
     let (text, since) = (format!("text of {name} {about}"), Instant::BOOT);
     let about = (!about.is_empty()).then(|| about.to_owned());
-    crate::core::status::Condition { name: name.into(), severity, text, since, about }
+    crate::core::model::status::Condition { name: name.into(), severity, text, since, about }
 }

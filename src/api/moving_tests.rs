@@ -1,7 +1,9 @@
 //! Which groups can move to which node.
 
 use super::*;
-use crate::core::status::{GroupStatus, LeaseStatus, Role, VoteStatus, VoterStatus, VotingStatus};
+use crate::core::model::status::{
+    GroupStatus, LeaseStatus, Role, VoteStatus, VoterStatus, VotingStatus,
+};
 use crate::types::Priority;
 
 fn status(preempt: bool, priorities: [Option<u8>; 3]) -> Status {

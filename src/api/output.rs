@@ -6,12 +6,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::core::model::moves::Move;
+use crate::core::model::status::{Cause, GroupStatus, HookCall, HookStatus, Status};
+use crate::io::events::Record;
+
 use super::summary::{FORMAT, Level, Now};
 use super::{
     ApplyReport, DecisionReport, FileOfHost, HookReport, Invitation, MoveReport, ReloadReport,
 };
-use crate::core::status::{Cause, GroupStatus, HookCall, HookStatus, Move, Status};
-use crate::io::events::Record;
 
 /// The output of each command with `--json`.
 #[cfg(feature = "schema")]

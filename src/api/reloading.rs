@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use crate::config::Config;
-use crate::core::status::{GroupStatus, Majority, Status, VoterStatus, VotingStatus};
+use crate::core::model::status::{GroupStatus, Majority, Status, VoterStatus, VotingStatus};
 
 /// Refuses a new file that gives up a vote that is needed, or a lease that a silent node may hold,
 /// unless the operator insists.

@@ -15,16 +15,17 @@ use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
 
+use crate::config::edit::Edit;
+use crate::core::model::decisions::Topic;
+use crate::io::events::{CAPACITY, EventQuery};
+use crate::types::Instant;
+
 use super::access::Caller;
 use super::{
     ApplyReport, ApplyRequest, Backend, Connections, DecisionReport, DecisionRequest, ErrorBody,
     FenceOrder, Health, HookReport, Invitation, LONGEST_WAIT, MoveReport, ReloadError,
     ReloadReport, Unavailable,
 };
-use crate::config::edit::Edit;
-use crate::core::decisions::Topic;
-use crate::io::events::{CAPACITY, EventQuery};
-use crate::types::Instant;
 
 /// The longest configuration file.
 const LONGEST_FILE: usize = 4 << 20;

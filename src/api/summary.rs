@@ -6,13 +6,15 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::causes::causes;
-use crate::core::decisions::{About, Topic};
-use crate::core::status::{
-    AddressState, CandidateStatus, Cause, Condition, DecisionStatus, GroupStatus, Move, Name, Role,
+use crate::core::model::decisions::{About, Topic};
+use crate::core::model::moves::Move;
+use crate::core::model::status::{
+    AddressState, CandidateStatus, Cause, Condition, DecisionStatus, GroupStatus, Name, Role,
     Severity, Status, VoterStatus,
 };
 use crate::types::{Instant, Priority};
+
+use super::causes::causes;
 
 /// The version of the JSON that `vipctl` prints. It rises when a key is removed or changes its
 /// meaning.

@@ -1,8 +1,9 @@
 //! What a status amounts to for an operator.
 
 use super::*;
+use crate::core::model::status::{CheckStatus, NodeCheck};
+
 use crate::api::condition;
-use crate::core::status::{CheckStatus, NodeCheck};
 
 /// Hap1 serves, and a check has these results on the two hosts.
 fn status(effect: &str, passes: [bool; 2]) -> Status {

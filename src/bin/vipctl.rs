@@ -34,23 +34,21 @@ use clap::CommandFactory as _;
 use clap_complete::env::CompleteEnv;
 use jiff::{Timestamp, Zoned};
 use serde::Serialize;
-use vipd::api::FenceOrder;
 use vipd::api::client::{Client, ClientError};
-use vipd::api::draining;
 use vipd::api::output::{Event, Findings, Handover, HookResult, Hooks, Reload};
 use vipd::api::summary::{State, Summary};
 use vipd::api::view::{self, View};
+use vipd::api::{FenceOrder, draining};
 use vipd::cli::{
     self, CONFIG_FILE, Command, Common, DoctorArgs, EventsArgs, FenceArgs, FenceCommand, HookArgs,
     KeygenArgs, Shape, StatusArgs, Vipctl, When, exit,
 };
 use vipd::config;
-use vipd::core::message::Name;
-use vipd::core::status::Status;
+use vipd::core::model::message::Name;
+use vipd::core::model::status::Status;
 use vipd::daemon;
 use vipd::daemon::doctor::{self, HostInfo};
 use vipd::io::events::{CAPACITY, EventQuery, Page, Record};
-
 use vipd::io::rights::{self, DAEMON, Rights};
 use vipd::io::secret::{self, SecretError};
 

@@ -5,12 +5,12 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use crate::core::event::{
+use crate::core::model::event::{
     Action, BootMemory, Event, Failure, FenceEvent, Power, ProxyEvent, ProxyOrder, Task,
 };
-use crate::core::message;
-use crate::core::safety_change::Leased;
-use crate::core::status::Note;
+use crate::core::model::leased::Leased;
+use crate::core::model::message;
+use crate::core::model::status::Note;
 use crate::types::{self, DeviceIx, GroupId, IfIndex, Instant, Mac, VoterIx};
 use crate::wire::announce;
 

@@ -2,7 +2,7 @@
 
 use crate::cli;
 use crate::config::Config;
-use crate::core::status::BuildStatus;
+use crate::core::model::status::BuildStatus;
 use crate::types::Instant;
 use crate::wire::peer::build::{Build, BuildMessage, PeerBuild};
 use crate::wire::peer::decisions::Text;

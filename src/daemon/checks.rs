@@ -13,8 +13,8 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use crate::config::{self, Config};
-use crate::core::check::{CheckResult, Debounce};
-use crate::core::status::{CheckStatus, Status};
+use crate::core::health::check::{CheckResult, Debounce};
+use crate::core::model::status::{CheckStatus, Status};
 use crate::io::check::{ProbeError, Prober};
 use crate::io::{clock, random, wake};
 use crate::types::Instant;

@@ -5,13 +5,14 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use super::gatekeeper::{self, LOOPBACK};
-use super::instance;
-use crate::core::event::{AddressSpec, KernelAddress};
-use crate::core::routing;
+use crate::core::model::event::{AddressSpec, KernelAddress};
+use crate::core::model::routing;
 use crate::gate;
 use crate::io::netlink::{BATCH, Change, Requests, Routing};
 use crate::io::release::Linux;
+
+use super::gatekeeper::{self, LOOPBACK};
+use super::instance;
 
 /// How long the kernel may take for each answer.
 const LIMIT: Duration = Duration::from_secs(5);

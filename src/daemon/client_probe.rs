@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
-use crate::core::event::{Event, ProbeEvent};
+use crate::core::model::event::{Event, ProbeEvent};
 use crate::io::client_probe::Answers;
 use crate::io::{netlink, sockdiag, wake};
 use crate::types::{IfIndex, Instant};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::core::message;
-use crate::core::status::Note;
+use crate::core::model::message;
+use crate::core::model::status::Note;
 use crate::io::clock;
 use crate::io::timekeeping::{self, Reading};
 

@@ -28,21 +28,20 @@ use crate::api::files::{
 use crate::api::summary::Now;
 use crate::api::{ApplyRequest, ReloadError};
 use crate::config::{self, Config};
-use crate::core::message::{self, Name, Words};
-use crate::core::status::{Condition, Note, Status};
+use crate::core::model::message::{self, Name, Words};
+use crate::core::model::status::{Condition, Note, Status};
 use crate::io::transfer::{self, Connection};
 use crate::io::vrf::Vrfs;
 use crate::io::{clock, config_file, durable, file};
 use crate::types::{IfIndex, Instant};
 use crate::wire::peer::{Keyring, TransferKey};
 
-use super::address_in_use;
 use super::change_lock::{ChangeLock, Permit};
-use super::doctor;
 use super::event_loop::Input;
 use super::joining::{self, Valid};
 use super::service::{CONFIG_FILE, Service, unusable_secrets};
 use super::state_dir::{APPLIED, APPLYING, REMOVED};
+use super::{address_in_use, doctor};
 
 /// The longest message. JSON makes a text longer, and a host may send two of them.
 const MESSAGE: usize = 32 << 20;

@@ -14,9 +14,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::config::Config;
 use crate::core;
-use crate::core::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task};
-use crate::core::message;
-use crate::core::status::{GateStatus, Note};
+use crate::core::model::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task};
+use crate::core::model::message;
+use crate::core::model::status::{GateStatus, Note};
 use crate::io::client_probe::Answers;
 use crate::io::clock::{self, Timer};
 use crate::io::name_list::NameList;
@@ -35,12 +35,13 @@ use super::actions::Adverts;
 use super::connections::ClientEvents;
 use super::fencing::Devices;
 use super::gatekeeper::{Deadlines, OpenedGate};
-pub(super) use super::messages::{Input, NewConfig, Output};
 use super::recorder::{Node, Recorder};
 use super::routing::RoutingHandle;
 use super::token::Token;
 use super::voter::Voter;
 use super::watchdog::Keepalive;
+
+pub(super) use super::messages::{Input, NewConfig, Output};
 
 /// Requests from the service runtime that may wait.
 pub(super) const INBOX: usize = 1024;

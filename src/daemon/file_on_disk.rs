@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::config::{self, Config};
-use crate::core::message;
-use crate::core::status::Condition;
+use crate::core::model::message;
+use crate::core::model::status::Condition;
 use crate::io::check::cached_file::CachedFile;
 use crate::io::{clock, file, key_copies};
 use crate::types::Instant;
@@ -146,7 +146,7 @@ fn hash(path: &Path) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::status::Severity;
+    use crate::core::model::status::Severity;
 
     const FILE: &str = "
         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"

@@ -7,17 +7,18 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use super::Uses;
 use crate::config::{Config, Group};
-use crate::core::event::KernelAddress;
-use crate::core::lease::OpenGate;
-use crate::core::status::GateStatus;
+use crate::core::model::event::KernelAddress;
+use crate::core::model::status::GateStatus;
+use crate::core::votes::stored::OpenGate;
 use crate::gate::{self, Cover, Deny, Gate, GateError, Mode, Resumed, Slots};
 use crate::io::clock;
 use crate::io::netlink::Requests;
 use crate::io::vote_store::name_hash;
 use crate::io::worker::Gatekeeper;
 use crate::types::{GateId, GroupId, IfIndex, Instant};
+
+use super::Uses;
 
 /// How long the kernel may take to list its addresses.
 const LIMIT: Duration = Duration::from_secs(2);

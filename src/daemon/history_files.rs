@@ -4,10 +4,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::core::event::{ProxyFailures, Resume};
-use crate::core::message;
-use crate::core::safety_change::Leased;
-use crate::core::status::Condition;
+use crate::core::model::event::{ProxyFailures, Resume};
+use crate::core::model::leased::Leased;
+use crate::core::model::message;
+use crate::core::model::status::Condition;
 use crate::io::events::Record;
 use crate::io::failures::{FailureFile, Moment};
 use crate::io::history::{self, History};

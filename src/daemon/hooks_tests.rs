@@ -3,7 +3,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use super::*;
-use crate::core::status::Severity;
+use crate::core::model::status::Severity;
 
 /// One script for all hooks. It sleeps if a test wants that, and logs each call.
 struct Rig {

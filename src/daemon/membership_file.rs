@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::core::lease::record::StoredRecord;
-use crate::core::message::{self, Words};
-use crate::core::status::Condition;
+use crate::core::model::message::{self, Words};
+use crate::core::model::status::Condition;
+use crate::core::votes::record::StoredRecord;
 use crate::io::membership::{Membership, MembershipRecord};
 use crate::io::{lock, wake};
 

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::config::{self, Config};
-use crate::core::check::CheckResult;
-use crate::core::decisions::Order;
-use crate::core::event::{
+use crate::core::health::check::CheckResult;
+use crate::core::model::decisions::Order;
+use crate::core::model::event::{
     AllDecisions, FenceEvent, NodePower, Power, ProbeEvent, ProxyEvent, ProxyFailures, ProxyOrder,
     Secrets,
 };
-use crate::core::lease::record::StoredRecord;
-use crate::core::safety_change::Leased;
-use crate::core::status::{Note, Status};
+use crate::core::model::leased::Leased;
+use crate::core::model::status::{Note, Status};
+use crate::core::votes::record::StoredRecord;
 use crate::io::vote_store::VoteStore;
 use crate::io::vrf::Vrfs;
 use crate::types::{GroupId, IfIndex, Instant, VoterIx};

@@ -65,23 +65,23 @@ use crate::api::access::Access;
 use crate::api::server::Server;
 use crate::cli::{self, exit};
 use crate::config::Config;
-use crate::core::event::{Resume, Secrets};
+use crate::core::model::event::{Resume, Secrets};
 use crate::io::membership::Membership;
 use crate::io::name_list::NameList;
-use crate::io::vote_store;
 use crate::io::worker::Gatekeeper;
-use crate::io::{self, random};
+use crate::io::{self, random, vote_store};
 use crate::types::{GateId, Incarnation};
 use crate::wire::peer::Keyring;
 
 use decisions::DecisionStore;
 use event_loop::Shell;
-pub use instance::InstanceError;
 use membership_file::MembershipFile;
 use service::LoadError;
 use state_dir::StateDir;
-pub use uses::Uses;
 use vote_file::VoteFile;
+
+pub use instance::InstanceError;
+pub use uses::Uses;
 
 /// The command-line options of a node.
 #[derive(Clone, Debug)]

@@ -7,10 +7,10 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use crate::config::{Config, Member};
-use crate::core::event::Event;
-use crate::core::message::{self, Words};
-use crate::core::refused::Mismatch;
-use crate::core::status::{BuildStatus, Condition, Note};
+use crate::core::model::event::Event;
+use crate::core::model::faults::Mismatch;
+use crate::core::model::message::{self, Words};
+use crate::core::model::status::{BuildStatus, Condition, Note};
 use crate::io::clock;
 use crate::io::peer::{PeerSocket, Received};
 use crate::io::port::Buffers;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core;
 use crate::core::audit::Tracer;
-use crate::core::event::{Action, Event, Resume};
+use crate::core::model::event::{Action, Event, Resume};
 use crate::io::lease_trace::LeaseTrace;
 use crate::types::{IfIndex, Instant};
 use crate::wire::vrrp::Meta;

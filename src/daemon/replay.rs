@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::config;
 use crate::core::Node;
-use crate::core::event::{Action, Event, Secrets};
+use crate::core::model::event::{Action, Event, Secrets};
 use crate::types::Instant;
 
 use super::recorder::{Line, Recorded, describe};

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::core::event::{Event, Failure};
-use crate::core::routing::{Change, Reconciler, Report, Wanted};
-use crate::io::durable;
+use crate::core::model::event::{Event, Failure};
+use crate::core::model::routing::{Change, Report, Wanted};
+use crate::core::network::routing::Reconciler;
 use crate::io::netlink::{Changes, Reason, Routing};
-use crate::io::{clock, realtime, wake};
+use crate::io::{clock, durable, realtime, wake};
 
 /// How often the core may change what it wants while the thread waits for the kernel.
 const QUEUE: usize = 64;

@@ -22,21 +22,17 @@ use crate::api::{
 };
 use crate::config::edit::Edit;
 use crate::config::{self, Config, HostError};
-use crate::core::event::{ProxyEvent, Secrets};
 use crate::core::hook::State;
-use crate::core::message::{self, Name};
-use crate::core::status::{Condition, Note, Status};
-use crate::io::clock;
+use crate::core::model::event::{ProxyEvent, Secrets};
+use crate::core::model::message::{self, Name};
+use crate::core::model::status::{Condition, Note, Status};
 use crate::io::events::{self, EventLog, Limiter};
-use crate::io::notify;
 use crate::io::proxy::Supervisor;
-use crate::io::{file, systemd_job, wake};
+use crate::io::{clock, file, notify, systemd_job, wake};
 use crate::types::{GateId, GroupId, Instant, VoterIx};
 use crate::wire::peer::Keyring;
 
 use super::checks::Checks;
-use super::client_probe;
-use super::clocks;
 use super::cluster_files::{ClusterFiles, InForce};
 use super::connections::{ClientConnections, ClientEvent};
 use super::decisions::DecisionStore;
@@ -53,7 +49,7 @@ use super::requests::{self, ANSWER, RELOAD};
 use super::startup::{SignalRequest, Signals};
 use super::state_dir::StateDir;
 use super::vote_file::VoteFile;
-use super::{Loaded, Options, gatekeeper, stale_sessions, watchdog};
+use super::{Loaded, Options, client_probe, clocks, gatekeeper, stale_sessions, watchdog};
 
 /// How long a move may take, and how often its progress is checked.
 const MOVE_LIMIT: Duration = Duration::from_secs(3);

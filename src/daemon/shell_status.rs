@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::core::message;
-use crate::core::status::{Condition, Status};
+use crate::core::model::message;
+use crate::core::model::status::{Condition, Status};
 use crate::io::log;
 use crate::io::port::Port;
 use crate::types::Instant;

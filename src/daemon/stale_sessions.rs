@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::config::Sessions;
-use crate::core::message;
-use crate::core::status::Note;
+use crate::core::model::message;
+use crate::core::model::status::Note;
 use crate::io::clock;
 use crate::io::sessions::{self, Failed};
 use crate::types::Instant;
@@ -66,7 +66,7 @@ fn report(at: Instant, node: &str, all: &[(SocketAddr, Result<u64, String>)]) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::status::Severity;
+    use crate::core::model::status::Severity;
 
     #[test]
     fn the_report_names_every_server() {

@@ -11,12 +11,13 @@ use jiff::Timestamp;
 
 use crate::api::files::Applied;
 use crate::config;
-use crate::core::message::{Purpose, Stored, Unused};
-use crate::core::safety_change::Leased;
-use crate::core::status::{Condition, Severity};
+use crate::core::model::leased::Leased;
+use crate::core::model::message::{Purpose, Stored, Unused};
+use crate::core::model::status::{Condition, Severity};
 use crate::io::stored::{self, Flaw, Found, Shape, StoredFile, copies, directory};
-use crate::io::{clock, decisions, failures, fence, history, lease_trace, lock};
-use crate::io::{membership, reset_reason};
+use crate::io::{
+    clock, decisions, failures, fence, history, lease_trace, lock, membership, reset_reason,
+};
 
 /// The pause between two looks for copies.
 const INTERVAL: Duration = Duration::from_secs(3);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use nix::net::if_::if_nametoindex;
 
 use crate::config::{Config, Net};
-use crate::core::event::KernelAddress;
+use crate::core::model::event::KernelAddress;
 use crate::io::netlink::Requests;
 use crate::types::IfIndex;
 

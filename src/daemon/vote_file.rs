@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::config::Config;
-use crate::core::message::{self, Words};
-use crate::core::status::Condition;
+use crate::core::model::message::{self, Words};
+use crate::core::model::status::Condition;
 use crate::io::vote_store::{self, Origin, VoteStore, Votes};
 use crate::io::{clock, wake};
 use crate::types::Instant;

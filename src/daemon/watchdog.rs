@@ -8,9 +8,9 @@ use jiff::Timestamp;
 use tokio::sync::{oneshot, watch};
 
 use crate::config;
-use crate::core::event::{Event, Watchdog};
-use crate::core::message;
-use crate::core::status::{Note, WatchdogStatus};
+use crate::core::model::event::{Event, Watchdog};
+use crate::core::model::message;
+use crate::core::model::status::{Note, WatchdogStatus};
 use crate::io::watchdog::{self, Watchdog as Device};
 use crate::io::{clock, reset_reason, wake};
 use crate::types::Instant;

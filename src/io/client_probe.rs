@@ -8,11 +8,12 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
-use super::port::{Buffers, bind_packet, raw, set_buffer_and_priority};
-use super::random;
-use crate::core::event::ProbeEvent;
+use crate::core::model::event::ProbeEvent;
 use crate::types::IfIndex;
 use crate::wire::client_probe::{self, Cookie};
+
+use super::port::{Buffers, bind_packet, raw, set_buffer_and_priority};
+use super::random;
 
 const ETH_P_ALL: u16 = 3;
 const EVERY_INTERFACE: u32 = 0;

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::model::decisions::{Decision, MAX_DECISIONS};
+
 use super::durable;
 use super::stored::{self, Shape, StoredFile};
-use crate::core::decisions::{Decision, MAX_DECISIONS};
 
 /// The file `decisions`.
 pub const FILE: StoredFile = StoredFile {
@@ -78,7 +79,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::core::decisions::{About, Text};
+    use crate::core::model::decisions::{About, Text};
     use crate::types::VoterIx;
 
     const HOUR: Duration = Duration::from_hours(1);

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::core::status::{Name, Note, Severity};
+use crate::core::model::status::{Name, Note, Severity};
 use crate::types::Instant;
 
 /// How many events are kept.

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::model::event::{MAX_FAILURES, ProxyFailures};
+use crate::types::Instant;
+
 use super::durable;
 use super::stored::{self, Shape, StoredFile};
-use crate::core::event::{MAX_FAILURES, ProxyFailures};
-use crate::types::Instant;
 
 /// The file `failures`.
 pub const FILE: StoredFile = StoredFile {

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+use crate::core::model::event::PastFencing;
+use crate::core::model::moves::PastMove;
+use crate::core::model::status::Name;
+
 use super::durable;
 use super::events::Record;
 use super::stored::{self, Shape, StoredFile};
-use crate::core::event::PastFencing;
-use crate::core::status::{Name, PastMove};
 
 /// How many fencing events are kept.
 pub const FENCING_EVENTS: usize = 256;
@@ -157,7 +159,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::core::status::{Note, Severity};
+    use crate::core::model::status::{Note, Severity};
     use crate::types::Instant;
 
     fn record(id: u64) -> Record {

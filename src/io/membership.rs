@@ -16,9 +16,10 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::core::votes::record::StoredRecord;
+
 use super::stored::{self, Flaw, Shape, StoredFile, copies, directory};
 use super::{durable, file, random};
-use crate::core::lease::record::StoredRecord;
 
 /// The file `record`.
 pub const RECORD: StoredFile =

@@ -25,9 +25,12 @@ use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use sha2::{Digest as _, Sha256};
 
-use super::file;
-use crate::core::lease::{AddressList, Grant, StoredVote, without_holders};
+use crate::core::votes::list::AddressList;
+use crate::core::votes::stored::{StoredVote, without_holders};
+use crate::core::votes::voter::Grant;
 use crate::types::{GateId, Instant, ListId, VoterIx, Voters};
+
+use super::file;
 
 const MAGIC: &[u8; 8] = b"vipd-v5\n";
 /// Magic, boot, voters, stamp.

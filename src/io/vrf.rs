@@ -13,12 +13,13 @@ use std::time::Duration;
 use netlink_sys::protocols::NETLINK_ROUTE;
 use socket2::Socket;
 
+use crate::config::Net;
+use crate::core::model::event::KernelAddress;
+use crate::types::IfIndex;
+
 use super::netlink::Requests;
 use super::netlink::attributes::{attribute, text_value, u32_value};
 use super::netlink::socket::NetlinkSocket;
-use crate::config::Net;
-use crate::core::event::KernelAddress;
-use crate::types::IfIndex;
 
 // linux/rtnetlink.h, linux/if_link.h
 const RTM_GETLINK: u16 = 18;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::sys::reboot::{RebootMode, reboot};
 
-use crate::core::status::WatchdogStatus;
+use crate::core::model::status::WatchdogStatus;
 
 /// `struct watchdog_info`
 #[repr(C)]

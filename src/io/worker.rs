@@ -10,16 +10,17 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use crate::config::Config;
+use crate::core::model::event::{Failure, PortSpec, Task};
+use crate::core::model::status::GateStatus;
+use crate::types::{GroupId, Instant};
+
 use super::clock;
 use super::netlink::{BATCH, Change, Requests};
 use super::port::{Filters, OpenError, Port};
 use super::realtime::{self, Refused};
 use super::sockdiag::{self, Ended};
 use super::wake::Sender;
-use crate::config::Config;
-use crate::core::event::{Failure, PortSpec, Task};
-use crate::core::status::GateStatus;
-use crate::types::{GroupId, Instant};
 
 /// The most waiting jobs; the core never has so many outstanding.
 const QUEUE: usize = 4096;
@@ -348,7 +349,7 @@ fn change(task: &Task) -> Option<Change<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::event::AddressSpec;
+    use crate::core::model::event::AddressSpec;
     use crate::types::IfIndex;
 
     fn add(slot: u16) -> Task {

@@ -16,8 +16,8 @@ use vipd::api::{
     FileOfHost, HookReport, Invitation, MoveReport, ReloadError, ReloadReport, Unavailable,
 };
 use vipd::config::edit::Edit;
-use vipd::core::decisions::Topic;
-use vipd::core::status::{
+use vipd::core::model::decisions::Topic;
+use vipd::core::model::status::{
     AddressState, AddressStatus, Condition, GroupStatus, HookCall, Note, Role, Severity, Status,
 };
 use vipd::io::events::{EventLog, EventQuery, Record};

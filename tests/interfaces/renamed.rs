@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use vipd::api::output::Event;
-use vipd::core::status::Status;
+use vipd::core::model::status::Status;
 use vipd::io::events::EventQuery;
 
 use super::routes::ask_api;

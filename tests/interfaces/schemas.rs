@@ -11,7 +11,7 @@ use vipd::api::{
     ApplyReport, Connections, DecisionReport, ErrorBody, FileOfHost, Health, HookReport,
     Invitation, MoveReport, ReloadReport,
 };
-use vipd::core::status::Status;
+use vipd::core::model::status::Status;
 use vipd::io::events::{Page, Record};
 
 use crate::config::files::is_file;

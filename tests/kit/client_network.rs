@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use vipd::core::event::{Action, ProbeEvent};
-use vipd::types::Mac;
-use vipd::wire::client_probe::{Answer, Packet};
+use vipd_core::model::event::{Action, ProbeEvent};
+use vipd_core::types::Mac;
+use vipd_core::wire::client_probe::{Answer, Packet};
 
 use super::world::World;
 

@@ -4,20 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use vipd::config::Config;
-use vipd::core::Node;
-use vipd::core::event::{
+use vipd_core::Node;
+use vipd_core::config::Config;
+use vipd_core::model::event::{
     Action, BootMemory, Event, KernelAddress, Link, NodePower, ProxyEvent, ProxyOrder, Resume,
     Secrets, Task,
 };
-use vipd::core::lease::record::StoredRecord;
-use vipd::core::lease::{AddressList, OpenGate, StoredVote, without_holders};
-use vipd::core::safety_change::Leased;
-use vipd::core::status::Note;
-use vipd::types::{
+use vipd_core::model::leased::Leased;
+use vipd_core::model::status::Note;
+use vipd_core::types::{
     Family, GateId, GroupId, IfIndex, Incarnation, Instant, ListId, Mac, Priority, VoterIx,
 };
-use vipd::wire::peer::{Entry, Message};
+use vipd_core::votes::list::AddressList;
+use vipd_core::votes::record::StoredRecord;
+use vipd_core::votes::stored::{OpenGate, StoredVote, without_holders};
+use vipd_core::wire::peer::{Entry, Message};
 
 pub(crate) const ETH0: IfIndex = IfIndex(2);
 pub(crate) const ETH1: IfIndex = IfIndex(3);

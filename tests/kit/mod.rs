@@ -22,11 +22,11 @@ pub(crate) mod world;
 
 use std::sync::Arc;
 
-use vipd::config::{self, Config};
-use vipd::core::check::CheckResult;
-use vipd::core::decisions::{About, Order, Text};
-use vipd::core::event::{Event, Secrets};
-use vipd::types::Instant;
+use vipd_core::config::{self, Config};
+use vipd_core::health::check::CheckResult;
+use vipd_core::model::decisions::{About, Order, Text};
+use vipd_core::model::event::{Event, Secrets};
+use vipd_core::types::Instant;
 
 /// Reads a file that must be valid.
 pub(crate) fn parse(text: &str) -> Config {

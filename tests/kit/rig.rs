@@ -6,12 +6,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd::config::Config;
-use vipd::core::Node;
-use vipd::core::event::{Action, Event, Failure, KernelAddress, PortSpec, Resume, Task};
-use vipd::core::status::{GroupStatus, Role, Status};
-use vipd::types::{Family, IfIndex, Instant};
-use vipd::wire::vrrp::Meta;
+use vipd_core::Node;
+use vipd_core::config::Config;
+use vipd_core::model::event::{Action, Event, Failure, KernelAddress, PortSpec, Resume, Task};
+use vipd_core::model::status::{GroupStatus, Role, Status};
+use vipd_core::types::{Family, IfIndex, Instant};
+use vipd_core::wire::vrrp::Meta;
 
 pub(crate) use super::host::{ETH0, ETH1, Sent};
 use super::host::{Host, address_report};
@@ -400,7 +400,7 @@ pub(crate) enum Sum {
     Wrong,
 }
 
-/// An advert in which every field can be wrong. It does not use `vipd::wire`.
+/// An advert in which every field can be wrong. It does not use `vipd_core::wire`.
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
     pub(crate) first: u8,

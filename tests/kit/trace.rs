@@ -6,11 +6,11 @@ use std::cell::RefCell;
 use std::fmt::Write as _;
 
 use serde_json::json;
-use vipd::core::Node;
-use vipd::core::event::{Action, Power, ProxyOrder, Task};
-use vipd::types::{Instant, VoterIx};
-use vipd::wire::peer::decisions::Text;
-use vipd::wire::peer::{Message, Payload, codec, record};
+use vipd_core::Node;
+use vipd_core::model::event::{Action, Power, ProxyOrder, Task};
+use vipd_core::types::{Instant, VoterIx};
+use vipd_core::wire::peer::decisions::Text;
+use vipd_core::wire::peer::{Message, Payload, codec, record};
 
 thread_local! {
     /// The trace that this thread records, if any.

@@ -4,12 +4,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd::config::Config;
-use vipd::core::event::{Action, Event, ProbeEvent, Resume, Task};
-use vipd::core::refused::Mismatch;
-use vipd::core::status::{GroupStatus, Move, PastMove, Role, Status};
-use vipd::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
-use vipd::wire::vrrp::Meta;
+use vipd_core::config::Config;
+use vipd_core::model::event::{Action, Event, ProbeEvent, Resume, Task};
+use vipd_core::model::faults::Mismatch;
+use vipd_core::model::moves::{Move, PastMove};
+use vipd_core::model::status::{GroupStatus, Role, Status};
+use vipd_core::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
+use vipd_core::wire::vrrp::Meta;
 
 use super::client_network::ClientNetwork;
 use super::host::{ETH0, Host, Proxy, Sent, is_answered, proxy_crash};

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd::core::lease::record::{Agreement, Output, StoredRecord};
-use vipd::core::lease::{Lease, Setup};
-use vipd::types::{Digest, Incarnation, Instant, NameId, VoterIx, Voters};
-use vipd::wire::peer::record::{LeaseTimes, Record, VoterId};
+use vipd_core::lease::{Lease, Setup};
+use vipd_core::types::{Digest, Incarnation, Instant, NameId, VoterIx, Voters};
+use vipd_core::votes::record::{Agreement, Output, StoredRecord};
+use vipd_core::wire::peer::record::{LeaseTimes, Record, VoterId};
 
 use super::mutants::Mutant;
 use super::votes::ONE_GATE;
@@ -91,7 +91,7 @@ fn must_meet_majority(me: VoterIx, has_met_majority: bool) -> bool {
     let setup = Setup {
         me,
         names: names(ALL),
-        terms: vipd::config::Lease::of(Duration::from_millis(220)),
+        terms: vipd_core::config::Lease::of(Duration::from_millis(220)),
         digest: Digest(1),
         voter_timeout: None,
         gate: None,

@@ -11,21 +11,20 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd::config;
-use vipd::core::event::Action;
-use vipd::core::lease::record::StoredRecord;
-use vipd::core::lease::{
-    AddressList, Candidate, Lease, LeaseKey, OpenGate, Setup, StoredVote, Transition, Verdict,
-    without_holders,
-};
-use vipd::core::rank::Rank;
-use vipd::core::takeover::TakeoverPolicy;
-use vipd::types::{
+use vipd_core::config;
+use vipd_core::health::rank::Rank;
+use vipd_core::health::takeover::TakeoverPolicy;
+use vipd_core::lease::{Candidate, Lease, LeaseKey, Setup, Transition, Verdict};
+use vipd_core::model::event::Action;
+use vipd_core::types::{
     Digest, FilePlace, GateId, GroupId, Incarnation, Instant, ListId, NameId, Priority, VoterIx,
     Voters,
 };
-use vipd::wire::peer::record::{Record, RecordMessage, Step as RecordStep, VoterId};
-use vipd::wire::peer::{Entry, Message, Payload};
+use vipd_core::votes::list::AddressList;
+use vipd_core::votes::record::StoredRecord;
+use vipd_core::votes::stored::{OpenGate, StoredVote, without_holders};
+use vipd_core::wire::peer::record::{Record, RecordMessage, Step as RecordStep, VoterId};
+use vipd_core::wire::peer::{Entry, Message, Payload};
 
 use super::mutants::Mutant;
 

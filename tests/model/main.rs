@@ -17,8 +17,6 @@
     reason = "the numbers of the models are small, and a panic is how a test fails"
 )]
 
-extern crate vipd_core as vipd;
-
 mod changes;
 mod leases;
 mod mutants;
@@ -33,8 +31,8 @@ use std::time::Duration;
 
 use mutants::{AnyScene, Mutant, Row};
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
-use vipd::core::lease::Holder;
-use vipd::types::{Instant, VoterIx, Voters};
+use vipd_core::types::{Instant, VoterIx, Voters};
+use vipd_core::votes::holder::Holder;
 
 /// The number of states after which the search of a scene stops.
 fn limit(short: usize, long: usize) -> usize {

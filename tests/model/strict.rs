@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd::core::lease::{Holder, VoteRequest, Voter};
-use vipd::types::{GateId, Instant, VoterIx, Voters};
+use vipd_core::types::{GateId, Instant, VoterIx, Voters};
+use vipd_core::votes::holder::Holder;
+use vipd_core::votes::voter::{VoteRequest, Voter};
 
 use super::mutants::Mutant;
 use super::votes::ONE_GATE;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use vipd::core::event::{Event, Failure, KernelAddress, Task};
-use vipd::core::status::Role;
+use vipd::core::model::event::{Event, Failure, KernelAddress, Task};
+use vipd::core::model::status::Role;
 use vipd::types::Mac;
 
 use crate::kit::rig::*;

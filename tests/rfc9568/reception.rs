@@ -1,8 +1,8 @@
 //! Received adverts: RFC 9568 §7.1 and the additions of version 2.
 
 use vipd::config::Config;
-use vipd::core::event::Event;
-use vipd::core::status::Role;
+use vipd::core::model::event::Event;
+use vipd::core::model::status::Role;
 
 use crate::kit::rig::*;
 

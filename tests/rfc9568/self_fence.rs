@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd::core::event::{Event, Failure, ProxyEvent, Task, Watchdog};
-use vipd::core::status::{Role, WatchdogStatus};
+use vipd::core::model::event::{Event, Failure, ProxyEvent, Task, Watchdog};
+use vipd::core::model::status::{Role, WatchdogStatus};
 use vipd::types::GroupId;
 
 use crate::kit::rig::{Effect, HIGHER, OWN, Packet, Rig, VIP, file, group, ms, parse};

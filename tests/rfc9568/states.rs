@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd::core::event::{Action, Event};
-use vipd::core::status::{PeerKind, Role};
+use vipd::core::model::event::{Action, Event};
+use vipd::core::model::status::{PeerKind, Role};
 use vipd::types::{GateId, Priority};
 
 use crate::kit::rig::*;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use vipd::config;
-use vipd::core::event::{Action, Event};
+use vipd::core::model::event::{Action, Event};
 use vipd::types::Priority;
 
 use crate::kit::rig::*;
@@ -292,7 +292,7 @@ fn row_30_each_family_has_its_own_interval_and_counters() {
 fn row_30_a_better_router_in_one_family_takes_over_both() {
     let mut rig = Rig::active(&both_families());
     rig.receive(&Packet::v6(HIGHER6, 101));
-    assert_eq!(rig.role(), vipd::core::status::Role::Backup);
+    assert_eq!(rig.role(), vipd::core::model::status::Role::Backup);
     assert!(rig.host.addresses.is_empty());
 }
 

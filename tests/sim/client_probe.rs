@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use vipd::core::decisions::{About, Topic};
-use vipd::core::event::Event;
-use vipd::core::status::{Cause, Severity};
+use vipd_core::model::decisions::{About, Topic};
+use vipd_core::model::event::Event;
+use vipd_core::model::status::{Cause, Severity};
 
 use crate::kit::client_network::Drops;
 use crate::kit::world::{Fault, World, others};

@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd::config::{self, Config};
-use vipd::core::decisions::{self, About, Text, Topic};
-use vipd::core::event::{Event, FenceEvent, ProxyEvent, ProxyOrder};
-use vipd::core::status::Cause;
-use vipd::types::{GateId, GroupId, VoterIx};
-use vipd::wire::peer::moved::{Moved, Step, Taken};
-use vipd::wire::peer::{Entry, Message, Payload};
+use vipd_core::config::{self, Config};
+use vipd_core::model::decisions::{self, About, Text, Topic};
+use vipd_core::model::event::{Event, FenceEvent, ProxyEvent, ProxyOrder};
+use vipd_core::model::status::Cause;
+use vipd_core::types::{GateId, GroupId, VoterIx};
+use vipd_core::wire::peer::moved::{Moved, Step, Taken};
+use vipd_core::wire::peer::{Entry, Message, Payload};
 
 use crate::kit::host::{ETH1, Proxy};
 use crate::kit::rig::{Packet, ip};

@@ -4,9 +4,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd::core::event::{Event, KernelAddress, Link};
-use vipd::core::status::Role;
-use vipd::types::{IfIndex, Mac};
+use vipd_core::model::event::{Event, KernelAddress, Link};
+use vipd_core::model::status::Role;
+use vipd_core::types::{IfIndex, Mac};
 
 use crate::kit::host::{ETH0, ETH1};
 use crate::kit::parse;

@@ -22,8 +22,6 @@
     reason = "the numbers of the simulator are small, and a panic is how a test fails"
 )]
 
-extern crate vipd_core as vipd;
-
 #[path = "../kit/mod.rs"]
 mod kit;
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use vipd::core::status::Severity;
+use vipd::core::model::status::Severity;
 use vipd::daemon::state_dir::{NODE, WITNESS};
 use vipd::io::decisions::DecisionFile;
 use vipd::io::history::History;

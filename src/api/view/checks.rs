@@ -1,9 +1,10 @@
 //! The checks and their results.
 
+use crate::core::model::status::{CheckStatus, GroupStatus};
+
 use super::View;
 use super::text::{Cell, Line, Row, Tone, cell, table};
 use super::time::Clocks;
-use crate::core::status::{CheckStatus, GroupStatus};
 
 /// A row for each check of `shown`; empty if there are none.
 pub(super) fn checks(shown: &[&GroupStatus], view: &View, clocks: &Clocks) -> String {

@@ -1,8 +1,9 @@
 //! What the backups find when they ask for the addresses.
 
+use crate::core::model::status::{GroupStatus, ProbeStatus};
+
 use super::View;
 use super::text::{Row, Tone, cell, table};
-use crate::core::status::{GroupStatus, ProbeStatus};
 
 /// A row for each group and backup; empty if there is none.
 pub(super) fn client_probes(shown: &[&GroupStatus], view: &View) -> String {

@@ -1,8 +1,9 @@
 //! The number of connections to each group.
 
+use crate::core::model::status::{ConnectionsStatus, GroupStatus};
+
 use super::View;
 use super::text::{Tone, clean, indented};
-use crate::core::status::{ConnectionsStatus, GroupStatus};
 
 /// One paragraph about all of `shown`; empty if nothing is known.
 pub(super) fn connections(

@@ -2,12 +2,13 @@
 
 use jiff::Timestamp;
 
+use crate::api::decisions::DecisionReport;
+use crate::core::model::decisions::About;
+use crate::core::model::status::DecisionStatus;
+
 use super::View;
 use super::text::{Row, Tone, cell, table};
 use super::time::{Clocks, format_duration};
-use crate::api::decisions::DecisionReport;
-use crate::core::decisions::About;
-use crate::core::status::DecisionStatus;
 
 /// A row for each decision in force.
 pub(super) fn decisions(all: &[DecisionStatus], view: &View, clocks: &Clocks) -> String {
@@ -67,7 +68,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::core::decisions::Topic;
+    use crate::core::model::decisions::Topic;
     use crate::types::Instant;
 
     #[test]

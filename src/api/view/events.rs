@@ -2,9 +2,10 @@
 
 use jiff::tz::TimeZone;
 
-use super::text::{Tone, clean};
-use crate::core::status::Severity;
+use crate::core::model::status::Severity;
 use crate::io::events::Record;
+
+use super::text::{Tone, clean};
 
 /// `2026-11-24 03:09:25.123  !  postgres  address-restored  192.168.34.85/24 was deleted`.
 pub fn event(record: &Record, zone: &TimeZone, color: bool) -> String {
@@ -25,7 +26,7 @@ pub fn event(record: &Record, zone: &TimeZone, color: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::status::Note;
+    use crate::core::model::status::Note;
     use crate::types::Instant;
 
     #[test]

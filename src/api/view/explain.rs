@@ -1,10 +1,11 @@
 //! `vipctl explain`: why each node holds a group or does not hold it.
 
+use crate::core::model::status::{CandidateStatus, GroupStatus, Severity, Status};
+
 use super::View;
 use super::checks::checks;
 use super::text::{Cell, Line, Row, Tone, cell, indented, table};
 use super::time::Clocks;
-use crate::core::status::{CandidateStatus, GroupStatus, Severity, Status};
 
 /// Explains one group; `None` if there is no such group.
 pub fn explain(status: &Status, group: &str, view: &View) -> Option<String> {

@@ -1,9 +1,10 @@
 //! The fencing part of `vipctl status`: the state of each node and its fence devices.
 
+use crate::core::model::status::{DeviceStatus, FencingStatus};
+
 use super::View;
 use super::text::{Row, Tone, cell, table};
 use super::time::Clocks;
-use crate::core::status::{DeviceStatus, FencingStatus};
 
 /// A row for each node that has devices or whose fencing state is not normal.
 pub(super) fn fencing(all: &[FencingStatus], view: &View, clocks: &Clocks) -> String {

@@ -1,12 +1,13 @@
 //! The table of groups.
 
-use super::View;
-use super::text::{Cell, Line, Row, Tone, cell, table};
-use super::time::Clocks;
-use crate::core::status::{
+use crate::core::model::status::{
     AddressState, AddressStatus, ElectionStatus, GroupStatus, ProxyStatus, Role, RoutingState,
     RoutingStatus, Severity,
 };
+
+use super::View;
+use super::text::{Cell, Line, Row, Tone, cell, table};
+use super::time::Clocks;
 
 /// How many addresses of a large group are shown.
 const SHOWN: usize = 3;

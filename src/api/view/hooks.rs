@@ -1,10 +1,11 @@
 //! `vipctl hook`: the state of all hooks, and the result of one call.
 
+use crate::api::HookReport;
+use crate::core::model::status::{HookStatus, Status};
+
 use super::View;
 use super::text::{Row, Tone, cell, clean, table};
 use super::time::Clocks;
-use crate::api::HookReport;
-use crate::core::status::{HookStatus, Status};
 
 /// A row for each hook, with its last call.
 pub fn hooks(status: &Status, view: &View) -> String {
@@ -63,7 +64,7 @@ pub fn hook(report: &HookReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::status::HookCall;
+    use crate::core::model::status::HookCall;
     use crate::types::Instant;
 
     #[test]

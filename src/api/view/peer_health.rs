@@ -1,9 +1,10 @@
 //! Failures on other nodes: proxies and checks.
 
+use crate::core::model::status::{CandidateStatus, GroupStatus, NodeCheck};
+
 use super::View;
 use super::text::{Row, Tone, cell, table};
 use super::time::Clocks;
-use crate::core::status::{CandidateStatus, GroupStatus, NodeCheck};
 
 /// Lists the failing checks and recent proxy failures of other nodes; empty if there are none.
 pub(super) fn peer_failures(shown: &[&GroupStatus], view: &View, clocks: &Clocks) -> String {

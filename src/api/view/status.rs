@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use crate::core::model::status::{
+    Condition, GroupStatus, PeerKind, PeerStatus, Severity, Status, WatchdogStatus,
+};
+
 use super::View;
 use super::checks::checks;
 use super::client_probe::client_probes;
@@ -13,9 +17,6 @@ use super::peer_health::peer_failures;
 use super::text::{Row, Tone, cell, clean, indented, table};
 use super::time::{Clocks, format_duration};
 use super::voting::voting;
-use crate::core::status::{
-    Condition, GroupStatus, PeerKind, PeerStatus, Severity, Status, WatchdogStatus,
-};
 
 /// The whole node, or one group of it in detail; `None` if it has no such group. For a witness, all
 /// of its clusters.

@@ -1,7 +1,7 @@
 //! The complete output of `vipctl status --all`.
 
 use super::*;
-use crate::core::status::*;
+use crate::core::model::status::*;
 use crate::types::{Family, Instant, Priority, VrId};
 
 const NOW: u64 = 1_000_000;

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use crate::core::model::status::{
+    GateStatus, GroupStatus, LeaseStatus, Status, VoteStatus, VoterStatus, VotingStatus,
+};
+
 use super::View;
 use super::text::{Cell, Row, Tone, cell, indented, table};
 use super::time::{Clocks, format_duration};
-use crate::core::status::{
-    GateStatus, GroupStatus, LeaseStatus, Status, VoteStatus, VoterStatus, VotingStatus,
-};
 
 /// Up to this number of groups, all votes are shown.
 const FEW: usize = 4;

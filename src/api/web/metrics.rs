@@ -15,10 +15,12 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 
-use super::serves;
 use crate::api::summary::{self, Level, Now, State, Summary};
-use crate::core::status::{AddressState, Cause, GroupStatus, Move, Role, Severity, Status};
+use crate::core::model::moves::Move;
+use crate::core::model::status::{AddressState, Cause, GroupStatus, Role, Severity, Status};
 use crate::types::{Instant, Priority};
+
+use super::serves;
 
 type LabelList = Vec<(&'static str, String)>;
 

@@ -26,11 +26,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::{Backend, Unavailable};
+use crate::api::{Backend, Unavailable};
 use crate::config::{Config, json_without_secrets};
-use crate::core::status::{GroupStatus, Role, Status};
+use crate::core::model::status::{GroupStatus, Role, Status};
 use crate::io::clock;
 use crate::types::Instant;
+
 use metrics::Takeovers;
 pub use status_page::StatusPage;
 

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::api::output::Event;
 use crate::api::summary::{Now, Summary};
-use crate::core::status::Status;
+use crate::core::model::status::Status;
 use crate::io::events::EventLog;
 use crate::types::Instant;
 
@@ -110,7 +110,7 @@ fn checks(status: &Status) -> Vec<Check> {
     all
 }
 
-fn decision(decision: &crate::core::status::DecisionStatus) -> Decision {
+fn decision(decision: &crate::core::model::status::DecisionStatus) -> Decision {
     Decision {
         topic: decision.topic.name().to_owned(),
         host: decision.node.clone(),

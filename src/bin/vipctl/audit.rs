@@ -6,7 +6,7 @@ use vipd::api::audit::AuditReport;
 use vipd::api::client::Client;
 use vipd::cli::tools::AuditArgs;
 use vipd::cli::{Common, exit};
-use vipd::core::status::PeerKind;
+use vipd::core::model::status::PeerKind;
 use vipd::io::{file, lease_trace};
 
 use super::report::run_on;

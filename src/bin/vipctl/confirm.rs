@@ -7,7 +7,7 @@ use std::time::Duration;
 use vipd::api::client::{Client, STATUS_LIMIT};
 use vipd::api::fencing::{FenceOrder, check_fence};
 use vipd::cli::{Common, exit};
-use vipd::core::status::Status;
+use vipd::core::model::status::Status;
 
 use super::{Failure, RETRY, confirmed, print};
 

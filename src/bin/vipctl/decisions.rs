@@ -9,7 +9,7 @@ use vipd::api::output::Decision;
 use vipd::api::view;
 use vipd::cli::decisions::{DecisionCommand, Saying, Switch};
 use vipd::cli::{Common, exit};
-use vipd::core::decisions::{About, Topic};
+use vipd::core::model::decisions::{About, Topic};
 
 use super::{Failure, confirmed, json_line, print};
 

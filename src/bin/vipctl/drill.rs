@@ -12,7 +12,7 @@ use vipd::api::output::Drill;
 use vipd::cli::tools::DrillArgs;
 use vipd::cli::{CONFIG_FILE, Common, exit};
 use vipd::config;
-use vipd::core::status::Status;
+use vipd::core::model::status::Status;
 use vipd::io::clock;
 use vipd::types::Instant;
 

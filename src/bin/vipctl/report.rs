@@ -14,7 +14,7 @@ use vipd::api::client::Client;
 use vipd::cli::tools::ReportArgs;
 use vipd::cli::{self, Common, exit};
 use vipd::config::{json_without_secrets, without_secrets};
-use vipd::core::status::PeerKind;
+use vipd::core::model::status::PeerKind;
 use vipd::io::events::{CAPACITY, EventQuery};
 
 use super::{Failure, cannot_write, json, json_line, print};

@@ -19,14 +19,13 @@ use tokio::task::JoinHandle;
 
 use crate::api::Connections;
 use crate::core::connections::{ConnectionTable, Count, PeerTables, ResetQueue};
-use crate::core::message;
-use crate::core::status::{ConnectionsStatus, GroupStatus, Note, Role, Status};
+use crate::core::model::message;
+use crate::core::model::status::{ConnectionsStatus, GroupStatus, Note, Role, Status};
+use crate::daemon::event_loop::Input;
 use crate::io::tickle::Tickles;
 use crate::io::{clock, sockdiag, wake};
 use crate::types::{Instant, VoterIx};
 use crate::wire::peer::connections::{Connection, ConnectionList};
-
-use super::event_loop::Input;
 
 /// While there is something to send, this much is sent per tick: 200 datagrams and 5000 segments a
 /// second.

@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 
-use super::super::{gatekeeper, instance};
-use super::{Diagnosis, Verdict};
 use crate::api::summary::{Level, Problem, Summary};
 use crate::config::{Config, lint};
-use crate::core::message::Name;
-use crate::core::status::Status;
+use crate::core::model::message::Name;
+use crate::core::model::status::Status;
+use crate::daemon::{gatekeeper, instance};
 use crate::io::file;
+
+use super::{Diagnosis, Verdict};
 
 /// Problems of vipd for which doctor has tests of its own.
 const FOUND_ELSEWHERE: [Name; 11] = [
@@ -245,7 +246,7 @@ mod tests {
     use super::*;
     use crate::api::condition;
     use crate::config::parse;
-    use crate::core::status::Severity;
+    use crate::core::model::status::Severity;
 
     const FILE: &str = "
         cluster = { name = \"lb\" }

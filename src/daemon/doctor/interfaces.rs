@@ -3,11 +3,12 @@
 use std::io;
 use std::time::Duration;
 
-use super::{Diagnosis, Verdict};
 use crate::config::{Config, Member};
-use crate::core::interfaces::{Finding, survey};
+use crate::core::host::interfaces::{Finding, survey};
 use crate::gate::list_links;
 use crate::io::netlink::Requests;
+
+use super::{Diagnosis, Verdict};
 
 /// How long the kernel may take to list its interfaces, and its addresses.
 const LIMIT: Duration = Duration::from_secs(5);

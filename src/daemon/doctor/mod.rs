@@ -30,16 +30,15 @@ use crate::api::output::{self, Finding};
 use crate::config::{
     Check, Config, Device, Effect, Group, HookKind, Member, Probe, ProxyKind, Sessions,
 };
-use crate::core::fence::sole_supplies;
-use crate::core::status::Status;
+use crate::core::fencing::target::sole_supplies;
+use crate::core::model::status::Status;
 use crate::io::check::{ProbeError, Prober};
 use crate::io::fence::times::Times;
 use crate::io::fence::{Agents, Outcome, Run};
-use crate::io::key_copies;
 use crate::io::proxy::may_manage;
 use crate::io::rights::{DAEMON, Rights};
 use crate::io::secret::{self, SecretError};
-use crate::io::{clock, sessions, timekeeping};
+use crate::io::{clock, key_copies, sessions, timekeeping};
 
 /// How long vipd may take to hear the other hosts, and how often it is asked.
 const PEERS_LIMIT: Duration = Duration::from_secs(3);

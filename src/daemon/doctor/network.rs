@@ -7,13 +7,14 @@ use std::time::Duration;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::if_nametoindex;
 
-use super::{Diagnosis, Verdict};
 use crate::config::{Config, Group, Member};
-use crate::core::message::Name;
-use crate::core::status::{PeerStatus, Role, Status, VoterStatus};
+use crate::core::model::message::Name;
+use crate::core::model::status::{PeerStatus, Role, Status, VoterStatus};
 use crate::io::adverts::{self, Advertiser};
 use crate::io::firewall::{self, Traffic};
 use crate::types::{VrId, is_link_local};
+
+use super::{Diagnosis, Verdict};
 
 /// How long to listen for other routers: keepalived advertises once a second.
 const LISTEN: Duration = Duration::from_millis(2500);
@@ -369,7 +370,7 @@ mod tests {
     use super::*;
     use crate::api::condition;
     use crate::config::parse;
-    use crate::core::status::{Severity, VotingStatus};
+    use crate::core::model::status::{Severity, VotingStatus};
     use crate::types::Priority;
 
     const FILE: &str = "

@@ -8,10 +8,11 @@ use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::Diagnosis;
 use crate::config::{Config, Node};
-use crate::core::status::Status;
+use crate::core::model::status::Status;
 use crate::types::is_link_local;
+
+use super::Diagnosis;
 
 /// How long another host may take to accept a connection.
 const LIMIT: Duration = Duration::from_secs(2);

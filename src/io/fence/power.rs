@@ -7,7 +7,7 @@ use std::path::Path;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::core::event::NodePower;
+use crate::core::model::event::NodePower;
 use crate::io::stored::{self, Shape, StoredFile};
 use crate::io::{durable, history};
 use crate::wire::peer::power::{PowerGoal, Wanted};

@@ -12,12 +12,13 @@ use netlink_sys::SocketAddr;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
+use crate::core::model::event::Event;
+use crate::io::realtime::{self, Refused};
+use crate::io::wake::Sender;
+
 use super::parse::{Body, Message, messages};
 use super::payload;
 use super::socket::{End, NetlinkSocket};
-use crate::core::event::Event;
-use crate::io::realtime::{self, Refused};
-use crate::io::wake::Sender;
 
 /// Room for about 5000 events.
 const RECEIVE_BUFFER: usize = 4 << 20;

@@ -7,13 +7,14 @@ use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressFlags, AddressHeader};
 use netlink_packet_route::link::{LinkFlags, LinkHeader};
 
+use crate::core::model::event::{Event, KernelAddress, Link};
+use crate::core::model::routing::Entry;
+use crate::types::{IfIndex, Mac};
+
 use super::PROTO;
 use super::attributes::{attributes, ip_value, u32_value};
 use super::routing::{self, RTM_NEWROUTE, RTM_NEWRULE};
 use super::socket::{End, raw_messages};
-use crate::core::event::{Event, KernelAddress, Link};
-use crate::core::routing::Entry;
-use crate::types::{IfIndex, Mac};
 
 /// From `linux/netlink.h` and `linux/rtnetlink.h`; the crates do not export them with this type.
 const NLMSG_OVERRUN: u16 = 4;

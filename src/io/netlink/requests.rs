@@ -16,14 +16,15 @@ use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::protocols::NETLINK_ROUTE;
 
+use crate::config::Net;
+use crate::core::model::event::{AddressSpec, Event, Failure, KernelAddress, Link};
+use crate::io::clock;
+use crate::types::{IfIndex, Instant};
+
 use super::attributes::Bytes;
 use super::parse::{Body, body};
 use super::socket::{End, Limit, NetlinkSocket, keeps_changing, set_receive_buffer};
 use super::{PROTO, payload};
-use crate::config::Net;
-use crate::core::event::{AddressSpec, Event, Failure, KernelAddress, Link};
-use crate::io::clock;
-use crate::types::{IfIndex, Instant};
 
 /// The most changes in one batch: the answers must fit into the socket's buffer.
 pub const BATCH: usize = 100;

@@ -12,16 +12,17 @@ use netlink_packet_route::route::{
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
+use crate::config::{Net, RouteKind};
+use crate::core::model::event::Failure;
+use crate::core::model::routing::{Change, Entry, Present, Route, Rule};
+use crate::io::clock;
+use crate::types::{Family, IfIndex, Instant};
+
 use super::PROTO;
 use super::attributes::{attributes, ip_value, u32_value};
 use super::parse::{Body, RTM_DELADDR, RTM_DELLINK, RTM_NEWLINK, string};
 use super::requests::Requests;
 use super::socket::{NetlinkSocket, raw_messages};
-use crate::config::{Net, RouteKind};
-use crate::core::event::Failure;
-use crate::core::routing::{Change, Entry, Present, Route, Rule};
-use crate::io::clock;
-use crate::types::{Family, IfIndex, Instant};
 
 /// `linux/rtnetlink.h`.
 pub(super) const RTM_NEWROUTE: u16 = 24;

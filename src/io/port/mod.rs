@@ -19,7 +19,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use socket2::Socket;
 
-use crate::core::event::PortSpec;
+use crate::core::model::event::PortSpec;
 use crate::types::{Family, IfIndex};
 use crate::wire::vrrp::Meta;
 

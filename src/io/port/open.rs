@@ -6,11 +6,12 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockFilter, Socket, Type};
 
-use super::Filter;
-use super::raw::bind_packet;
-use crate::core::event::PortSpec;
+use crate::core::model::event::PortSpec;
 use crate::types::IfIndex;
 use crate::wire::vrrp::{HOPS, PROTOCOL};
+
+use super::Filter;
+use super::raw::bind_packet;
 
 /// The multicast groups of VRRP (RFC 9568 §5.1.1.2, §5.1.2.2).
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);

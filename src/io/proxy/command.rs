@@ -16,11 +16,12 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::task::JoinHandle;
 
+use crate::config::without_secrets;
+use crate::core::model::event::{ProxyEvent, ProxyNotice};
+use crate::types::GroupId;
+
 use super::spawn::{self, Child, Options, Spawned};
 use super::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
-use crate::config::without_secrets;
-use crate::core::event::{ProxyEvent, ProxyNotice};
-use crate::types::GroupId;
 
 /// How long a command must run to count as started: enough time to fail because of a bad
 /// configuration or a port in use.

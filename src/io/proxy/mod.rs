@@ -31,7 +31,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::config::{Proxy, ProxyKind};
-use crate::core::event::{ProxyEvent, ProxyOrder};
+use crate::core::model::event::{ProxyEvent, ProxyOrder};
 use crate::types::GroupId;
 
 pub use unit::{Bus, Unmanageable, Verb, may_manage};

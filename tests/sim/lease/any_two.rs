@@ -1,6 +1,6 @@
 //! Hosts stop, crash and boot in any order, and sooner than they would lose their votes.
 
-use vipd::core::event::Event;
+use vipd_core::model::event::Event;
 
 use super::losses::{confirm_silent, expect_holder, running};
 use super::plan::{MS, Mutant, Random, Real, Shape};
@@ -92,7 +92,8 @@ fn shut_down(world: &mut World, host: usize) {
 fn stops_left_the_vote_elsewhere(world: &World, has_stopped: bool) -> bool {
     let is_off = |name: &String| world.hosts.iter().any(|h| h.name == *name && h.daemon.is_none());
     let mut running = world.hosts.iter().filter(|host| host.daemon.is_some());
-    let names: Vec<_> = running.clone().map(|host| vipd::config::name_id(&host.name)).collect();
+    let names: Vec<_> =
+        running.clone().map(|host| vipd_core::config::name_id(&host.name)).collect();
     let lacks_voters = |host: &super::host::Machine| {
         host.stored.record.record.as_ref().is_some_and(|record| !record.has_quorum_among(&names))
     };

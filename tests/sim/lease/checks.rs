@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use vipd::config::{Check, Config, Effect, Probe};
-use vipd::core::check::{CheckResult, Debounce};
-use vipd::core::event::Event;
-use vipd::types::Instant;
+use vipd_core::config::{Check, Config, Effect, Probe};
+use vipd_core::health::check::{CheckResult, Debounce};
+use vipd_core::model::event::Event;
+use vipd_core::types::Instant;
 
 use super::host::Arrival;
 use super::plan::{MS, Real, nanos};

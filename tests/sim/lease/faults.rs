@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd::config::Config;
-use vipd::core::event::{Event, FenceEvent};
-use vipd::types::{GateId, GroupId, VoterIx};
+use vipd_core::config::Config;
+use vipd_core::model::event::{Event, FenceEvent};
+use vipd_core::types::{GateId, GroupId, VoterIx};
 
 use super::host::{Arrival, Machine};
 use super::plan::{MS, Mutant, Real, US, nanos, successor};

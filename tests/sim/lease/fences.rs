@@ -1,7 +1,7 @@
 //! Schedules of clusters whose groups need a proof that a lost holder no longer serves.
 
-use vipd::config::Lease;
-use vipd::core::event::Event;
+use vipd_core::config::Lease;
+use vipd_core::model::event::Event;
 
 use super::host::Arrival;
 use super::plan::{MS, Mutant, Random, Real, Shape};

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::{Deref, DerefMut};
 
-use vipd::config::{Config, Member};
-use vipd::core::event::{Action, Event, Power, Task};
-use vipd::core::lease::record::StoredRecord;
-use vipd::types::{DeviceIx, Instant};
-use vipd::wire::peer::Message;
-use vipd::wire::peer::record::{Record, RecordMessage};
-use vipd::wire::vrrp::Meta;
+use vipd_core::config::{Config, Member};
+use vipd_core::model::event::{Action, Event, Power, Task};
+use vipd_core::types::{DeviceIx, Instant};
+use vipd_core::votes::record::StoredRecord;
+use vipd_core::wire::peer::Message;
+use vipd_core::wire::peer::record::{Record, RecordMessage};
+use vipd_core::wire::vrrp::Meta;
 
 use super::plan::{Real, own};
 use crate::kit::host::Host;

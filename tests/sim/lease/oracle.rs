@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use vipd::config::{Lease, name_id};
-use vipd::core::lease::{AddressList, StoredVote};
-use vipd::types::{GateId, GroupId, Instant, ListId, Priority, VoterIx};
-use vipd::wire::peer::{Entry, Payload};
+use vipd_core::config::{Lease, name_id};
+use vipd_core::types::{GateId, GroupId, Instant, ListId, Priority, VoterIx};
+use vipd_core::votes::list::AddressList;
+use vipd_core::votes::stored::StoredVote;
+use vipd_core::wire::peer::{Entry, Payload};
 
 use super::plan::{Real, nanos};
 use super::world::World;

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use vipd::config::{self, Config, Lease, Safety};
+use vipd_core::config::{self, Config, Lease, Safety};
 
 use crate::kit::parse;
 pub(crate) use crate::kit::schedule::Random;

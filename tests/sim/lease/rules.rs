@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use vipd::core::event::{Event, FenceEvent, Watchdog};
-use vipd::core::status::{Status, WatchdogStatus};
+use vipd_core::model::event::{Event, FenceEvent, Watchdog};
+use vipd_core::model::status::{Status, WatchdogStatus};
 
 use super::plan::{MS, Mutant, Random, Real, Shape, nanos};
 use super::power::Mode;
@@ -87,7 +87,7 @@ pub(crate) fn no_gateway(world: &mut World) {
 /// than `head-start`, and sometimes fail at first.
 pub(crate) fn both_serve(world: &mut World) {
     let holder = wait_until_fencing_is_possible(world);
-    let to = vipd::types::VoterIx(u8::try_from(1 - holder).unwrap());
+    let to = vipd_core::types::VoterIx(u8::try_from(1 - holder).unwrap());
     if world.holders(1) == [holder] {
         world.deliver(holder, Event::Move("g1".into(), to));
         world.run(500 * MS);

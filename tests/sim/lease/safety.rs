@@ -1,7 +1,7 @@
 //! Groups change between plain VRRP and a lease, host by host.
 
-use vipd::config::{Config, Safety};
-use vipd::core::event::Event;
+use vipd_core::config::{Config, Safety};
+use vipd_core::model::event::Event;
 
 use super::host::Arrival;
 use super::plan::{Affinity, MS, Random, Real, Shape};

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use vipd::config::{Config, Lease};
-use vipd::core::event::Event;
-use vipd::types::VoterIx;
+use vipd_core::config::{Config, Lease};
+use vipd_core::model::event::Event;
+use vipd_core::types::VoterIx;
 
 use super::affinity;
 use super::any_two;

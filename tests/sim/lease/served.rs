@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use vipd::core::event::Event;
-use vipd::core::status::Role;
-use vipd::types::Priority;
+use vipd_core::model::event::Event;
+use vipd_core::model::status::Role;
+use vipd_core::types::Priority;
 
 use super::host::Arrival;
 use super::plan::{Affinity, MS, Real};

@@ -1,10 +1,10 @@
 //! Carries out the actions of a daemon in their order, and simulates the kernel.
 
-use vipd::config::Lease;
-use vipd::core::event::{Action, BootMemory, Event, Failure, ProxyOrder, Task};
-use vipd::types::{Family, GateId, GroupId, Instant, Priority, VoterIx};
-use vipd::wire::peer::{Message, Payload};
-use vipd::wire::vrrp::Meta;
+use vipd_core::config::Lease;
+use vipd_core::model::event::{Action, BootMemory, Event, Failure, ProxyOrder, Task};
+use vipd_core::types::{Family, GateId, GroupId, Instant, Priority, VoterIx};
+use vipd_core::wire::peer::{Message, Payload};
+use vipd_core::wire::vrrp::Meta;
 
 use super::host::Arrival;
 use super::plan::{MS, Mutant, Real, US, own};

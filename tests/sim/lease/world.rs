@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd::config::{Config, Member};
-use vipd::core::event::{Action, Event};
-use vipd::core::lease::AddressList;
-use vipd::core::lease::record::StoredRecord;
-use vipd::types::{Incarnation, ListId, VoterIx};
-use vipd::wire::peer::Message;
-use vipd::wire::peer::record::RecordMessage;
+use vipd_core::config::{Config, Member};
+use vipd_core::model::event::{Action, Event};
+use vipd_core::types::{Incarnation, ListId, VoterIx};
+use vipd_core::votes::list::AddressList;
+use vipd_core::votes::record::StoredRecord;
+use vipd_core::wire::peer::Message;
+use vipd_core::wire::peer::record::RecordMessage;
 
 use super::host::{Arrival, Clock, Machine};
 use super::oracle::Oracle;
@@ -104,7 +104,7 @@ impl World {
         let mut config = world.shape.config();
         if mutant == Mutant::VoteExpires {
             for group in &mut config.groups {
-                group.safety = vipd::config::Safety::Lease;
+                group.safety = vipd_core::config::Safety::Lease;
             }
         }
         if mutant == Mutant::FenceAtOnce {
@@ -425,13 +425,13 @@ impl World {
         this.last_heard.insert(voter, now);
         this.heard_in_this_boot.insert(voter);
         if self.mutant == Mutant::AssumeAllConnected && self.holder() == Some(host) {
-            message.head.heard = vipd::types::Voters::first(self.names.len());
+            message.head.heard = vipd_core::types::Voters::first(self.names.len());
         }
         if let Some(ix) = self.ix_of(host, voter) {
             if let (Mutant::HideOtherVoters, Some(me)) =
                 (self.mutant, self.ix_of(host, self.hosts[host].voter))
             {
-                message.head.heard = vipd::types::Voters::NONE.with(me).with(ix);
+                message.head.heard = vipd_core::types::Voters::NONE.with(me).with(ix);
             }
             self.step(host, Event::Peer(ix, message));
         }
@@ -561,7 +561,7 @@ impl World {
             _ => i64::try_from(self.random.draw(drift.unsigned_abs() * 2 + 1)).unwrap() - drift,
         };
         let offset = 1_000_000_000 + self.random.draw(1_000_000_000_000);
-        let frame_delay = self.random.draw(nanos(vipd::config::Lease::DRAIN) + 1);
+        let frame_delay = self.random.draw(nanos(vipd_core::config::Lease::DRAIN) + 1);
         let this = &mut self.hosts[host];
         this.powered = true;
         this.clock = Clock::new(self.now, offset, wrong);

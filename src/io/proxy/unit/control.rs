@@ -7,9 +7,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde::{Deserialize, Serialize};
 use zbus::proxy::CacheProperties;
 
-use super::super::super::root::list::{List, OWN_FILE};
-use super::super::super::root::{self, Answer, Request, SOCKET_UNIT};
-use super::super::boxed;
+use crate::io::proxy::boxed;
+use crate::io::root::list::{List, OWN_FILE};
+use crate::io::root::{self, Answer, Request, SOCKET_UNIT};
+
 use super::bus::{Bus, Session, UnitProxy, has_no_process, is_denied, no_systemd, refusal};
 
 /// The unit of the packaged daemon, which starts [`SOCKET_UNIT`].

@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 
+use crate::core::model::event::{ProxyEvent, ProxyNotice};
+use crate::io::proxy::pidfd::{self, Pidfd};
+use crate::io::proxy::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
+
 use bus::{Session, no_systemd};
 use control::order;
 use snapshot::{Snapshot, start_failure};
-
-use super::pidfd::{self, Pidfd};
-use super::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
-use crate::core::event::{ProxyEvent, ProxyNotice};
 
 /// The pause before the first new attempt to connect to systemd. Each further pause is twice as
 /// long.

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use zbus::{OwnedObjectPath, OwnedVariant};
 
-use super::super::boxed;
-use crate::core::event::ProxyEvent;
-use crate::core::event::ProxyNotice;
+use crate::core::model::event::{ProxyEvent, ProxyNotice};
+use crate::io::proxy::boxed;
 
 /// A unit's properties at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,0 +1,218 @@
+//! The questions for one virtual address, and what follows from their answers.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use crate::model::event::Action;
+use crate::types::Mac;
+use crate::wire::client_probe::Answer;
+use crate::wire::peer::client_probe::{Finding, Reach};
+
+use super::network::Network;
+use super::ports::Ports;
+use super::question::Question;
+
+/// A question that no holder has ever answered is asked only in one of so many rounds, because a
+/// firewall may log it.
+const RARELY: u32 = 300;
+/// Of how many holders the answers are remembered.
+const MAX_HOLDERS: usize = 64;
+
+/// The questions that a holder has answered at some time.
+#[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+struct Proven {
+    neighbour: bool,
+    echo: bool,
+    tcp: bool,
+    accepted: bool,
+}
+
+impl Proven {
+    fn ip(self) -> bool {
+        self.echo || self.tcp
+    }
+}
+
+/// The questions to the current holder.
+#[derive(Debug, Default)]
+struct Questions {
+    mac: Option<Mac>,
+    neighbour: Question,
+    echo: Question,
+    tcp: Question,
+    rounds: u32,
+    /// How often further ports were tried.
+    turn: usize,
+    /// Counts the attempts in a row during which a third machine answered. After a failure of the
+    /// whole switch, the holder gets as many as after any other fault.
+    witnessed: Question,
+    /// The last finding was that an answer is missing.
+    is_silent: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct WatchedAddress {
+    /// By the hash of the holder's name. It outlasts a move, so that a host that returns with a fault
+    /// is found out.
+    proven: BTreeMap<u64, Proven>,
+    asked: Questions,
+}
+
+/// The address that is asked for, and who should answer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Target<'a> {
+    pub(super) ip: IpAddr,
+    pub(super) ports: &'a Ports,
+    pub(super) holder: u64,
+}
+
+impl WatchedAddress {
+    pub(super) fn holder_changed(&mut self) {
+        self.asked = Questions::default();
+    }
+
+    /// The address was not asked for in the last round. What was lost then may be back by now.
+    pub(super) fn forget_losses(&mut self) {
+        if self.asked.is_silent {
+            self.holder_changed();
+        }
+    }
+
+    /// Whether a question is to be repeated soon.
+    pub(super) fn is_open(&self) -> bool {
+        let Questions { neighbour, echo, tcp, .. } = self.asked;
+        [neighbour, echo, tcp].into_iter().any(Question::is_open) || self.is_confirming()
+    }
+
+    /// Whether a question had to be repeated, and is not given up yet.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        let Questions { neighbour, echo, tcp, .. } = self.asked;
+        [neighbour, echo, tcp].into_iter().any(|question| question.is_open() && question.is_late())
+            || self.is_confirming()
+    }
+
+    /// Whether an answer is missing, and a third machine has only just begun to answer.
+    fn is_confirming(&self) -> bool {
+        self.asked.is_silent && self.asked.witnessed.is_open()
+    }
+
+    /// Whether the holder answers ARP or neighbour discovery, and no holder has ever answered more.
+    pub(super) fn lacks_ip(&self) -> bool {
+        self.asked.neighbour.is_answered() && self.asked.echo.is_late() && !self.any(Proven::ip)
+    }
+
+    fn any(&self, has: impl Fn(Proven) -> bool) -> bool {
+        self.proven.values().copied().any(has)
+    }
+
+    /// Asks all questions in a round, and between the rounds those that are open.
+    pub(super) fn ask(
+        &mut self,
+        target: Target<'_>,
+        network: &Network,
+        is_round: bool,
+        out: &mut Vec<Action>,
+    ) {
+        let is_round = is_round || self.is_confirming();
+        let is_worthwhile = self.asked.rounds.is_multiple_of(RARELY) || self.asked.is_silent;
+        let (echoes, connects) = (self.any(|p| p.echo), self.any(|p| p.tcp));
+        let Questions { mac, neighbour, echo, tcp, rounds, turn, witnessed, .. } = &mut self.asked;
+        *rounds = rounds.wrapping_add(is_round.into());
+        if network.has_third_machine(target.holder, *mac) {
+            witnessed.ask();
+        } else {
+            *witnessed = Question::default();
+        }
+        if is_round || neighbour.is_open() {
+            neighbour.ask();
+            // Another card may have the address now, and answers only a question to all.
+            out.extend(network.solicit(target.ip, mac.filter(|_| !neighbour.is_late())));
+        }
+        let Some(mac) = *mac else { return };
+        let is_due = |question: &Question, is_proven: bool| {
+            question.is_open() || (is_round && (is_proven || is_worthwhile))
+        };
+        if is_due(echo, echoes) {
+            echo.ask();
+            out.extend(network.packet(target.ip, mac, None));
+        }
+        if is_due(tcp, connects) {
+            tcp.ask();
+            *turn = turn.wrapping_add(1);
+            let further = target.ports.further(*turn).filter(|_| tcp.is_late());
+            for port in further.chain([target.ports.first()]) {
+                out.extend(network.packet(target.ip, mac, Some(port)));
+            }
+        }
+    }
+
+    /// Takes an answer. Returns whether that is news.
+    pub(super) fn answer(
+        &mut self,
+        target: Target<'_>,
+        network: &Network,
+        answer: Answer,
+        out: &mut Vec<Action>,
+    ) -> bool {
+        if self.proven.len() >= MAX_HOLDERS && !self.proven.contains_key(&target.holder) {
+            self.proven.pop_first();
+        }
+        let (proven, asked) = (self.proven.entry(target.holder).or_default(), &mut self.asked);
+        match answer {
+            Answer::Neighbour(mac) => {
+                proven.neighbour = true;
+                if asked.mac.replace(mac).is_none() {
+                    for (question, port) in
+                        [(&mut asked.echo, None), (&mut asked.tcp, Some(target.ports.first()))]
+                    {
+                        question.ask();
+                        out.extend(network.packet(target.ip, mac, port));
+                    }
+                }
+                asked.neighbour.answer()
+            }
+            Answer::Echo => {
+                proven.echo = true;
+                asked.echo.answer()
+            }
+            Answer::Accepted(_) | Answer::Refused(_) => {
+                proven.tcp = true;
+                proven.accepted |= target.ports.service().map(Answer::Accepted) == Some(answer);
+                asked.tcp.answer()
+            }
+        }
+    }
+
+    /// Whether the address answers, and how far the questions get.
+    pub(super) fn judge(&mut self, target: Target<'_>, network: &Network) -> (Finding, Reach) {
+        let (finding, reach) = self.finding(target, network);
+        self.asked.is_silent = finding.is_silent();
+        (finding, reach)
+    }
+
+    fn finding(&self, target: Target<'_>, network: &Network) -> (Finding, Reach) {
+        let Questions { neighbour, echo, tcp, witnessed, .. } = self.asked;
+        let proven = self.proven.get(&target.holder).copied().unwrap_or_default();
+        let silent = |has_answered: bool| match has_answered {
+            true if witnessed.is_lost() => Finding::Lost,
+            false if witnessed.is_lost() || witnessed.is_open() => Finding::NeverAnswered,
+            true | false => Finding::Alone,
+        };
+        if neighbour.is_lost() {
+            (silent(proven.neighbour), Reach::Nothing)
+        } else if tcp.is_answered() {
+            (Finding::Answered, Reach::Port)
+        } else if !tcp.is_lost() || !(echo.is_answered() || echo.is_lost()) {
+            (Finding::Waiting, Reach::Nothing)
+        } else if echo.is_answered() {
+            // A port that never was open to this host may well be open to the clients.
+            let is_expected = self.any(|p| p.accepted);
+            (if is_expected { silent(proven.accepted) } else { Finding::Answered }, Reach::Ip)
+        } else {
+            // So may an address on a host that answers no ping at all.
+            let is_expected = self.any(Proven::ip) || network.answers_ping(target);
+            (if is_expected { silent(proven.ip()) } else { Finding::Answered }, Reach::Neighbour)
+        }
+    }
+}

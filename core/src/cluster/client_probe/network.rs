@@ -1,0 +1,266 @@
+//! One of the clients' networks, and which other machines answer this host there.
+//!
+//! An answer to ARP or neighbour discovery proves both directions: that machine hears this host,
+//! and this host hears it.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::config::Net;
+use crate::model::event::{Action, KernelAddress};
+use crate::types::{Family, IfIndex, Instant, Mac, is_link_local};
+use crate::wire::client_probe::{Answer, Packet};
+use crate::wire::peer::client_probe::Presence;
+
+use super::address::Target;
+use super::question::{Question, RETRY};
+
+/// How many machines without vipd are asked at a time.
+const MAX_NEIGHBOURS: usize = 3;
+
+/// Another machine on the network.
+#[derive(Debug)]
+struct Machine {
+    ip: IpAddr,
+    /// The hash of its name, if it is in the configuration.
+    name: Option<u64>,
+    mac: Option<Mac>,
+    neighbour: Question,
+    echo: Question,
+    echo_asked_at: Instant,
+}
+
+impl Machine {
+    fn new(ip: IpAddr, name: Option<u64>) -> Self {
+        let (neighbour, echo) = (Question::default(), Question::default());
+        Self { ip, name, mac: None, neighbour, echo, echo_asked_at: Instant::BOOT }
+    }
+
+    fn is_reached(&self) -> bool {
+        self.neighbour.is_answered_lately()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Network {
+    index: IfIndex,
+    /// Since when the interface is up, as far as this run knows.
+    since: Instant,
+    /// The first virtual address on it, by which the hosts know it.
+    key: IpAddr,
+    /// The own addresses of this host on the interface.
+    own: Vec<KernelAddress>,
+    /// The address of this node, for packets from an interface without an IPv4 address.
+    node: IpAddr,
+    machines: Vec<Machine>,
+    asked_at: Instant,
+}
+
+impl Network {
+    pub(super) fn new(now: Instant, index: IfIndex, key: IpAddr, node: IpAddr) -> Self {
+        let (own, machines) = (Vec::new(), Vec::new());
+        Self { index, since: now, key, own, node, machines, asked_at: Instant::BOOT }
+    }
+
+    pub(super) fn since(&self) -> Instant {
+        self.since
+    }
+
+    pub(super) fn configure(&mut self, key: IpAddr, node: IpAddr, own: Vec<KernelAddress>) {
+        (self.key, self.node, self.own) = (key, node, own);
+    }
+
+    // ---- packets ----
+
+    /// The own address from which this host asks for `target`.
+    fn source(&self, target: IpAddr) -> Option<IpAddr> {
+        let own = || self.own.iter().filter(|own| Family::of(own.ip) == Family::of(target));
+        let near = own().find(|own| Net::of(own.ip, own.prefix) == Net::of(target, own.prefix));
+        let any = || own().find(|own| own.ip.is_ipv4() || is_link_local(own.ip));
+        near.or_else(any).map(|own| own.ip)
+    }
+
+    /// Whether this host can ask for `target`. ARP needs no own address (RFC 5227 §2.1.1).
+    pub(super) fn can_ask(&self, target: IpAddr) -> bool {
+        target.is_ipv4() || self.source(target).is_some()
+    }
+
+    /// Asks for `target` by ARP or neighbour discovery.
+    pub(super) fn solicit(&self, target: IpAddr, mac: Option<Mac>) -> Option<Action> {
+        let nobody = target.is_ipv4().then_some(Ipv4Addr::UNSPECIFIED.into());
+        let source = self.source(target).or(nobody)?;
+        Some(Action::Probe { ifindex: self.index, source, target, mac })
+    }
+
+    /// Sends `target` a TCP SYN for `port`, or an echo request.
+    pub(super) fn packet(&self, target: IpAddr, mac: Mac, port: Option<u16>) -> Option<Action> {
+        let node = Some(self.node).filter(|node| Family::of(*node) == Family::of(target));
+        let source = self.source(target).or(node)?;
+        Some(Action::ProbeIp(self.index, Packet { source, target, mac, port }))
+    }
+
+    // ---- who is asked ----
+
+    /// Sets the other hosts of the configuration on this network: the hash of each name, with its
+    /// address. Returns whether one is new.
+    pub(super) fn set_hosts(&mut self, hosts: &[(u64, IpAddr)]) -> bool {
+        self.machines.retain(|machine| match machine.name {
+            Some(name) => hosts.contains(&(name, machine.ip)),
+            None => hosts.iter().all(|(_, ip)| *ip != machine.ip),
+        });
+        let before = self.machines.len();
+        for &(name, ip) in hosts {
+            if self.can_ask(ip) && self.machines.iter().all(|machine| machine.ip != ip) {
+                self.machines.push(Machine::new(ip, Some(name)));
+            }
+        }
+        self.machines.len() > before
+    }
+
+    fn neighbours(&self) -> impl Iterator<Item = &Machine> {
+        self.machines.iter().filter(|machine| machine.name.is_none())
+    }
+
+    /// Whether two other hosts answer, so that one is a third machine whichever is the holder.
+    fn has_enough_hosts(&self) -> bool {
+        self.machines.iter().filter(|m| m.name.is_some() && m.is_reached()).count() >= 2
+    }
+
+    /// Whether a machine without vipd is needed as the third one, and none is known that may answer.
+    pub(super) fn needs_neighbours(&self) -> bool {
+        !self.has_enough_hosts() && self.neighbours().all(|machine| machine.neighbour.is_lost())
+    }
+
+    /// Takes machines that may answer, if they are needed. They replace those that do not.
+    pub(super) fn add_neighbours(&mut self, found: impl Iterator<Item = IpAddr>) -> bool {
+        if self.has_enough_hosts() || self.neighbours().any(Machine::is_reached) {
+            return false;
+        }
+        let mut is_added = false;
+        for ip in found {
+            let is_known = self.machines.iter().any(|machine| machine.ip == ip)
+                || self.own.iter().any(|own| own.ip == ip);
+            if is_known || !self.can_ask(ip) {
+                continue;
+            }
+            if self.neighbours().count() >= MAX_NEIGHBOURS {
+                let is_useless = |m: &Machine| m.name.is_none() && m.neighbour.is_lost();
+                let Some(place) = self.machines.iter().position(is_useless) else { break };
+                self.machines.remove(place);
+            }
+            self.machines.push(Machine::new(ip, None));
+            is_added = true;
+        }
+        is_added
+    }
+
+    // ---- questions and answers ----
+
+    /// Asks every machine.
+    pub(super) fn ask_all(&mut self, now: Instant, out: &mut Vec<Action>) {
+        let has_enough_hosts = self.has_enough_hosts();
+        let needed = self.neighbours().find(|machine| machine.is_reached()).map(|m| m.ip);
+        self.machines.retain(|machine| {
+            machine.name.is_some()
+                || (!has_enough_hosts && needed.is_none_or(|ip| ip == machine.ip))
+        });
+        self.ask(now, |_| true, out);
+    }
+
+    /// Asks every machine, unless that was just done. An address does not answer, and the cause may
+    /// be at this host.
+    pub(super) fn verify(&mut self, now: Instant, out: &mut Vec<Action>) {
+        if now >= self.asked_at + RETRY {
+            self.ask(now, |_| true, out);
+        }
+    }
+
+    /// Repeats the open questions, if that is due.
+    pub(super) fn repeat(&mut self, now: Instant, out: &mut Vec<Action>) {
+        if self.deadline().is_some_and(|at| now >= at) {
+            self.ask(now, Question::is_open, out);
+        }
+    }
+
+    fn ask(&mut self, now: Instant, is_due: impl Fn(Question) -> bool, out: &mut Vec<Action>) {
+        self.asked_at = now;
+        for place in 0..self.machines.len() {
+            let machine = &mut self.machines[place];
+            if is_due(machine.neighbour) {
+                machine.neighbour.ask();
+                let (ip, mac) = (machine.ip, machine.mac.filter(|_| !machine.neighbour.is_late()));
+                out.extend(self.solicit(ip, mac));
+            }
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.machines.iter().any(|m| m.neighbour.is_open()).then(|| self.asked_at + RETRY)
+    }
+
+    /// Pings the holder at its own address, to find out whether its firewall lets any ping pass.
+    pub(super) fn ping_holder(&mut self, now: Instant, target: Target<'_>, out: &mut Vec<Action>) {
+        let holder = self.machines.iter_mut().find(|machine| machine.name == Some(target.holder));
+        let Some(holder) = holder.filter(|holder| now >= holder.echo_asked_at + RETRY) else {
+            return;
+        };
+        let Some(mac) = holder.mac else { return };
+        holder.echo.ask();
+        holder.echo_asked_at = now;
+        let ip = holder.ip;
+        out.extend(self.packet(ip, mac, None));
+    }
+
+    /// Takes an answer of another machine. Returns whether that is news.
+    pub(super) fn answer(&mut self, ip: IpAddr, answer: Answer) -> bool {
+        let Some(machine) = self.machines.iter_mut().find(|m| m.ip == ip) else { return false };
+        match answer {
+            Answer::Neighbour(mac) => {
+                let is_news = !machine.is_reached();
+                machine.mac = Some(mac);
+                machine.neighbour.answer();
+                is_news
+            }
+            Answer::Echo => machine.echo.answer(),
+            Answer::Accepted(_) | Answer::Refused(_) => false,
+        }
+    }
+
+    // ---- findings ----
+
+    /// Whether the holder answers ping at an own address of the same family.
+    pub(super) fn answers_ping(&self, target: Target<'_>) -> bool {
+        self.machines.iter().any(|machine| {
+            machine.name == Some(target.holder)
+                && Family::of(machine.ip) == Family::of(target.ip)
+                && machine.echo.is_answered()
+        })
+    }
+
+    /// Whether a machine answers that is not the holder, which has this hardware address.
+    pub(super) fn has_third_machine(&self, holder: u64, mac: Option<Mac>) -> bool {
+        self.machines.iter().any(|m| m.name != Some(holder) && m.mac != mac && m.is_reached())
+    }
+
+    /// Whether the host with this name answers; `None` if this host cannot ask it.
+    pub(super) fn reaches(&self, name: u64) -> Option<bool> {
+        self.machines.iter().find(|machine| machine.name == Some(name)).map(Machine::is_reached)
+    }
+
+    /// Whether machines were asked, and none answers.
+    pub(super) fn is_isolated(&self) -> bool {
+        !self.machines.iter().any(Machine::is_reached)
+            && self.machines.iter().any(|machine| machine.neighbour.is_late())
+    }
+
+    /// What the other nodes need to know.
+    pub(super) fn presence(&self) -> Presence {
+        let own = |wanted: fn(IpAddr) -> bool| self.own.iter().map(|a| a.ip).find(|ip| wanted(*ip));
+        let near = self.source(self.key).filter(IpAddr::is_ipv4);
+        Presence {
+            network: self.key,
+            is_connected: self.machines.iter().any(Machine::is_reached),
+            own: near.or_else(|| own(|ip| ip.is_ipv4())).or_else(|| own(is_link_local)),
+            neighbour: self.neighbours().find(|machine| machine.is_reached()).map(|m| m.ip),
+        }
+    }
+}

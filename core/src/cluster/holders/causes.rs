@@ -1,0 +1,185 @@
+//! Finds out why a group moved, and how long nobody served it.
+
+use crate::fencing::Fencing;
+use crate::host::Host;
+use crate::model::decisions::name_hash;
+use crate::model::event::Action;
+use crate::model::fencing::Phase;
+use crate::model::moves::Move;
+use crate::types::{GroupId, Instant, VoterIx};
+use crate::wire::peer::moved::{Cause, Moved, Step};
+
+use super::exchange::{moved_message, send_moved};
+use super::{Holders, PendingMove, REASON_AGE, add_to_history, holder_name};
+
+/// Whether vipd on a node was restarted after the node had lost a group at `since`.
+fn has_restarted(host: &Host, since: Instant, node: Option<&str>) -> bool {
+    let ix = host.node_ix(node);
+    let peer = ix.zip(host.lease()).and_then(|(ix, lease)| lease.peers().get(ix.index()));
+    peer.and_then(crate::lease::Peer::started).is_some_and(|at| at + REASON_AGE > since)
+}
+
+/// Whether vipd was being restarted on a node when it last held a group.
+fn announced_restart(host: &Host, node: VoterIx) -> bool {
+    let peer = host.lease().and_then(|lease| lease.peers().get(node.index()));
+    peer.is_some_and(crate::lease::Peer::announced_restart)
+}
+
+/// Whether a node is heard as a voter.
+fn is_reachable(host: &Host, now: Instant, node: Option<&str>) -> bool {
+    let voter = host.node_ix(node);
+    let lease = host.lease();
+    lease.zip(voter).is_some_and(|(lease, voter)| lease.is_alive(now, voter))
+}
+
+/// Why a node that held a group until `since` is silent, with details.
+fn silence_cause(
+    host: &Host,
+    fencing: &Fencing,
+    node: Option<&str>,
+    since: Instant,
+) -> (Cause, String) {
+    let phase = host.node_ix(node).and_then(|ix| fencing.phase(ix));
+    if let Some(Phase::Down { proof, .. }) = phase {
+        return (Cause::Fenced, proof.words().to_owned());
+    }
+    // Since then this node probes its hardware address. The kernel answers that even if vipd
+    // does not run.
+    let peer = host.peers.iter().filter(|peer| Some(&*peer.name) == node);
+    let mut answers = peer.filter_map(|peer| peer.answered);
+    let is_on = answers.any(|at| at > since);
+    (if is_on { Cause::DaemonSilent } else { Cause::HostSilent }, String::new())
+}
+
+impl Holders {
+    /// Completes the moves whose cause is known by now, and sends them to the other nodes.
+    pub(super) fn finish_moves(
+        &mut self,
+        host: &Host,
+        fencing: &Fencing,
+        now: Instant,
+        out: &mut Vec<Action>,
+    ) {
+        let all = &mut self.groups;
+        let done = all.iter_mut().filter(|(_, known)| {
+            known.pending.as_ref().is_some_and(|pending| now >= pending.until)
+        });
+        let done: Vec<_> = done
+            .filter_map(|(id, known)| Some((*id, known.pending.take()?, known.given)))
+            .collect();
+        self.due = self.groups.values().filter_map(|k| Some(k.pending.as_ref()?.until)).min();
+        for (id, pending, given) in done {
+            let last = self.finished_move(host, fencing, now, id, pending, given);
+            self.record_missed_move(host, fencing, now, id, last.from.as_deref(), out);
+            let Some(group) = host.groups().get(&id) else { continue };
+            let mark = name_hash(&group.config.name);
+            if last.cause != Cause::Resumed {
+                add_to_history(host, now, id, last.clone(), out);
+            }
+            if let Some(moved) = moved_message(host, now, mark, &last) {
+                send_moved(host, moved, out);
+            }
+            self.groups.entry(id).or_default().last = Some(last);
+        }
+    }
+
+    /// `holder` lost a group before it reported how it had got it. Records that move from what this
+    /// node saw.
+    pub(super) fn record_missed_move(
+        &mut self,
+        host: &Host,
+        fencing: &Fencing,
+        now: Instant,
+        id: GroupId,
+        holder: Option<&str>,
+        out: &mut Vec<Action>,
+    ) {
+        let (Some(holder), Some(known)) = (holder, self.groups.get(&id)) else { return };
+        let seen = known.previous.filter(|(seen, _)| holder_name(host, *seen) == holder);
+        let Some((_, since)) = seen else { return };
+        // A holder that is still running reports the move itself.
+        let goes_on =
+            is_reachable(host, now, Some(holder)) && !has_restarted(host, since, Some(holder));
+        if goes_on || known.last.as_ref().is_none_or(|last| last.to == holder) {
+            return;
+        }
+        let from = known.last.as_ref().map(|last| last.to.clone());
+        let is_silent = !is_reachable(host, now, from.as_deref())
+            && from.as_ref().is_some_and(|from| *from != host.name());
+        let (cause, detail) = if is_silent {
+            silence_cause(host, fencing, from.as_deref(), since)
+        } else {
+            (Cause::Unknown, String::new())
+        };
+        let to = holder.to_owned();
+        let last = Move { to, from, since, gap_ms: None, cause, detail, number: since.nanos() };
+        self.groups.entry(id).or_default().last = Some(last.clone());
+        add_to_history(host, now, id, last, out);
+    }
+
+    fn finished_move(
+        &self,
+        host: &Host,
+        fencing: &Fencing,
+        now: Instant,
+        id: GroupId,
+        pending: PendingMove,
+        given: Option<(Instant, VoterIx, Moved)>,
+    ) -> Move {
+        let PendingMove {
+            from, since, heard, gate_closed, unserved, mut cause, mut detail, ..
+        } = pending;
+        let before = host.node_ix(from.as_deref());
+        let ended = unserved.unwrap_or(since);
+        // The reason must come from the previous holder, and explain why its service ended.
+        let is_said = |at: Instant, by: VoterIx| {
+            ended <= at + REASON_AGE && before.is_none_or(|before| before == by)
+        };
+        let given = given.filter(|(at, by, _)| is_said(*at, *by));
+        if matches!(cause, Cause::LeaseLost | Cause::HostSilent) {
+            // A lease ends before its holder counts as silent. If the holder is reachable again,
+            // its daemon may have crashed.
+            cause = match is_reachable(host, now, from.as_deref()) {
+                _ if from.is_none() => Cause::Free,
+                false => Cause::HostSilent,
+                true if has_restarted(host, since, from.as_deref()) => Cause::DaemonSilent,
+                true => cause,
+            };
+        }
+        if unserved.is_some() && matches!(cause, Cause::Free | Cause::GivenUp) {
+            let is_lost = from.is_some() && !is_reachable(host, now, from.as_deref());
+            (cause, detail) = if is_lost {
+                silence_cause(host, fencing, from.as_deref(), ended)
+            } else {
+                (Cause::Free, String::new())
+            };
+        }
+        let measured = host.groups().get(&id).and_then(|group| group.gap.last());
+        let gap = if let Some((at, _, moved)) = given
+            && let Step::Released { down } = moved.step
+        {
+            (cause, detail) = (moved.cause, moved.detail.as_str().to_owned());
+            Some(measured.unwrap_or(since.since(at)) + down)
+        } else {
+            let is_silent = cause == Cause::HostSilent;
+            if is_silent {
+                (cause, detail) = silence_cause(host, fencing, from.as_deref(), since);
+            }
+            let mut ended = heard.filter(|_| is_silent);
+            if cause == Cause::DaemonSilent {
+                ended = gate_closed;
+                if before.is_some_and(|node| announced_restart(host, node)) {
+                    cause = Cause::RestartFailed;
+                }
+            }
+            measured.or(ended.map(|at| since.since(at)))
+        };
+        // If no node has ever held the group, nobody has missed it.
+        let is_first = self.groups.get(&id).is_none_or(|known| known.last.is_none());
+        let outage = unserved.filter(|_| from.is_some() || !is_first).map(|at| since.since(at));
+        let gap = gap.filter(|_| from.is_some()).max(outage);
+        let gap_ms = gap.and_then(|gap| u64::try_from(gap.as_millis()).ok());
+        let to = host.name().to_owned();
+        Move { to, from, since, gap_ms, cause, detail, number: since.nanos() }
+    }
+}

@@ -1,0 +1,45 @@
+//! Makes a [`Config`] from a file without errors.
+
+use std::sync::Arc;
+
+use super::digest::FileHashes;
+use super::rules::{assign, overrides, safety};
+use super::sections::FileKeys;
+use super::sections::check::CheckKeys;
+use super::sections::cluster::WitnessKeys;
+use super::sections::hook::HookKeys;
+use super::sections::http::HttpKeys;
+use super::sections::sessions::SessionsKeys;
+use super::sections::watchdog::WatchdogKeys;
+use super::value::Value as _;
+use super::{Config, Lease};
+
+impl FileKeys {
+    pub(super) fn build(mut self) -> Option<Config> {
+        let explicit: Vec<_> = self.nodes.iter().map(|n| n.priority.get()).collect();
+        let derive = |g| Some((assign(&overrides(&self, g)).ok()?, safety(&self, g)));
+        let derived: Vec<_> = self.groups.iter().map(derive).collect::<Option<_>>()?;
+        let nodes = self.nodes.iter_mut().zip(assign(&explicit).ok()?);
+        let groups = self.groups.iter_mut().zip(derived);
+        let cluster = self.cluster.as_ref()?;
+        Some(Config {
+            cluster: cluster.name.value(),
+            secret: cluster.secret.get(),
+            port: cluster.port.value(),
+            lease: Lease::of(cluster.lease.value()),
+            voter_timeout: (!cluster.voters.is("fixed")).then(|| cluster.voter_timeout.value()),
+            nodes: nodes.map(|(node, priority)| node.build(priority)).collect::<Option<_>>()?,
+            witnesses: self.witnesses.iter().map(WitnessKeys::build).collect::<Option<_>>()?,
+            groups: groups.map(|(g, (all, safety))| g.build(all, safety)).collect::<Option<_>>()?,
+            fencing: self.fencing.get_or_insert_default().build(),
+            checks: self.checks.iter_mut().map(CheckKeys::build).collect::<Option<_>>()?,
+            hooks: self.hooks.iter_mut().map(HookKeys::build).collect::<Option<_>>()?,
+            sessions: self.sessions.as_ref().map(SessionsKeys::build),
+            watchdog: self.watchdog.as_ref().map(WatchdogKeys::build),
+            http: self.http.as_ref().map(HttpKeys::build),
+            hashes: FileHashes::default(),
+            // This comes last, because the lines above set the defaults that depend on other keys.
+            settings: Arc::new(self.setting()),
+        })
+    }
+}

@@ -1,0 +1,309 @@
+//! Explains what a file means. `vipctl check` shows the text.
+
+use std::time::Duration;
+
+use crate::types::{Family, Priority, is_link_local};
+
+use super::value::show;
+use super::{
+    Check, Config, Effect, Group, Hook, HookKind, Proxy, ProxyKind, Run, Safety, Style, Tls,
+    Transport,
+};
+
+impl Config {
+    /// Explains the configuration, line by line.
+    pub fn meaning(&self) -> Vec<String> {
+        let names: Vec<_> = self.nodes.iter().map(|n| n.name.as_str()).collect();
+        let mut out = vec![format!("cluster {}: {}", self.cluster, names.join(", "))];
+        if self.needs_lease() {
+            out.push(String::new());
+            self.explain_lease(&mut out);
+        }
+        if self.has_devices() {
+            out.push(String::new());
+            self.explain_fencing(&mut out);
+        }
+        for group in &self.groups {
+            out.push(String::new());
+            self.group(group, &mut out);
+        }
+        if !self.checks.is_empty() {
+            out.push(String::new());
+        }
+        out.extend(self.checks.iter().map(check));
+        if !self.hooks.is_empty() {
+            out.push(String::new());
+        }
+        out.extend(self.hooks.iter().map(hook));
+        if let Some(sessions) = &self.sessions {
+            let servers: Vec<_> = sessions.servers.iter().map(ToString::to_string).collect();
+            out.push(String::new());
+            out.push(format!(
+                "sessions of a dead host are ended by {} on {}{}",
+                sessions.user,
+                servers.join(", "),
+                if sessions.tls == Tls::Off { "" } else { ", over TLS" }
+            ));
+        }
+        if let Some(watchdog) = &self.watchdog {
+            out.push(String::new());
+            out.push(format!(
+                "watchdog {}: resets the host after {} without a keepalive from vipd",
+                watchdog.device.display(),
+                show(watchdog.timeout)
+            ));
+            out.extend(self.reset_after().map(|after| {
+                format!(
+                    "  a holder that is cut off resets itself; the others treat it as off after {} \
+                     s",
+                    // Six renewals until the host counts as silent, and a reserve for the clocks.
+                    (after + 6 * self.lease.renew).as_secs() + 2
+                )
+            }));
+        }
+        out
+    }
+
+    fn explain_lease(&self, out: &mut Vec<String>) {
+        let lease = &self.lease;
+        let voters: Vec<_> = self
+            .voters()
+            .map(|v| if v.witness { format!("{} (a witness)", v.name) } else { v.name.to_owned() })
+            .collect();
+        let spare = voters.len() - self.majority();
+        out.push(if voters.len() == 2 {
+            // The checks accept two voters only if both are nodes.
+            "lease: with two nodes, the holder continues alone; the other takes over with the \
+             holder's vote, or after fencing it"
+                .to_owned()
+        } else {
+            format!(
+                "lease: {} of {} voters must agree, so {spare} can fail",
+                self.majority(),
+                voters.len(),
+            )
+        });
+        out.push(format!("  voters        {}", voters.join(", ")));
+        if let Some(timeout) = self.voter_timeout.filter(|_| voters.len() > 2) {
+            out.push(format!("  silent host   keeps its vote for {}", show(timeout)));
+        }
+        out.push(format!(
+            "  renewal       every {}; {} in a row may be lost",
+            show(lease.renew),
+            lease.spare_renewals()
+        ));
+        out.push(format!(
+            "  term          the holder serves for at most {} after its last renewal",
+            show(lease.term)
+        ));
+        out.push(format!("  vote          lasts {}", show(lease.vote)));
+        out.push(format!(
+            "  distance      votes count only if they arrive within {} (round trip)",
+            show(lease.longest_answer())
+        ));
+    }
+
+    fn explain_fencing(&self, out: &mut Vec<String>) {
+        let fencing = &self.fencing;
+        let when: Vec<_> = fencing.when.iter().map(|w| w.name()).collect();
+        out.push(match when.as_slice() {
+            [] => "fencing: only by command of an operator".to_owned(),
+            when => format!("fencing: {} for {}", fencing.action.name(), when.join(", ")),
+        });
+        for node in &self.nodes {
+            let mut levels: Vec<(u8, Vec<&str>)> = Vec::new();
+            let mut devices: Vec<_> = node.fence.iter().collect();
+            devices.sort_by_key(|d| d.level);
+            for device in devices {
+                match levels.last_mut() {
+                    Some((level, agents)) if *level == device.level => agents.push(&device.agent),
+                    _ => levels.push((device.level, vec![&device.agent])),
+                }
+            }
+            let levels: Vec<_> = levels.iter().map(|(_, a)| a.join(" and ")).collect();
+            let by = match levels.as_slice() {
+                [] => "nothing can cut its power".to_owned(),
+                levels => format!("by {}", levels.join(", then ")),
+            };
+            out.push(format!("  {:<13} {by}", node.name));
+        }
+        let check =
+            fencing.check.map_or_else(|| "never".to_owned(), |t| format!("every {}", show(t)));
+        out.push(format!("  {:<13} vipd asks every device for its status {check}", "check"));
+    }
+
+    fn group(&self, group: &Group, out: &mut Vec<String>) {
+        out.push(format!(
+            "group {}: virtual router {}, version {}, an advert every {} by {}",
+            group.name,
+            group.vrid,
+            group.version,
+            show(group.interval.duration()),
+            match group.transport {
+                Transport::Multicast => "multicast",
+                Transport::Unicast { .. } => "unicast",
+            }
+        ));
+        let mut order: Vec<_> = self.nodes.iter().zip(&group.priorities).collect();
+        order.sort_by_key(|(_, p)| std::cmp::Reverse(**p));
+        let ranked: Vec<_> = order.iter().map(|(n, p)| format!("{} ({p})", n.name)).collect();
+        out.push(format!("  preferred     {}", ranked.join(", then ")));
+        out.push(format!("  preemption    {}", preemption(group)));
+        addresses(group, out);
+        out.push(format!("  safety        {}", safety(group.safety)));
+        if let Some((_, best_backup)) = order.get(1) {
+            let after = match group.safety {
+                Safety::Vrrp => silence(group, **best_backup),
+                Safety::Lease => {
+                    format!(
+                        "about {} ms after its failure",
+                        whole_ms(self.lease.average_failover())
+                    )
+                }
+                Safety::LeaseFence => "as soon as its power is off".to_owned(),
+            };
+            out.push(format!(
+                "  failover      a dead holder is replaced {after}; a planned move takes \
+                 milliseconds"
+            ));
+        }
+        if !group.routers.is_empty() {
+            let names: Vec<_> =
+                group.routers.iter().map(|r| format!("{} ({})", r.name, r.address)).collect();
+            out.push(format!("  other routers {}", names.join(", ")));
+        }
+        out.push(format!(
+            "  proxy         {}",
+            group.proxy.as_ref().map_or_else(|| "none".to_owned(), proxy)
+        ));
+        let routes = group.routes.iter().map(ToString::to_string);
+        let routing = routes.chain(group.rules.iter().map(ToString::to_string));
+        for (i, words) in routing.enumerate() {
+            out.push(format!("  {:<13} {words}", if i == 0 { "routing" } else { "" }));
+        }
+    }
+}
+
+fn check(check: &Check) -> String {
+    let groups = (!check.groups.is_empty()).then(|| check.groups.join(", "));
+    let effect = match (check.effect, groups) {
+        (Effect::Disqualify, groups) => {
+            let held = groups.as_deref().unwrap_or("a group");
+            format!("the node must not hold {held} if another one can")
+        }
+        (Effect::Score(weight), None) => format!("the node gets a penalty of {weight}"),
+        (Effect::Score(weight), Some(groups)) => {
+            format!("the node gets a penalty of {weight} in {groups}")
+        }
+        (Effect::Warn, _) => "vipd only warns".to_owned(),
+    };
+    let looks = match check.fall {
+        1 => "one failure".to_owned(),
+        n => format!("{n} failures in a row"),
+    };
+    let (every, hung) = (show(check.interval), show(check.hung_after()));
+    format!(
+        "check {}: {}, every {every}; after {looks}, {hung} if it hangs, {effect}",
+        check.name,
+        check.what.describe()
+    )
+}
+
+fn hook(hook: &Hook) -> String {
+    let input = match (&hook.what, hook.style) {
+        (HookKind::Post { .. }, _) => "by HTTP POST",
+        (HookKind::Run { .. }, Style::Vipd) => "with JSON on its input and VIPD_* variables",
+        (HookKind::Run { .. }, Style::Keepalived { .. }) => "as a keepalived notify script",
+        (HookKind::Run { .. }, Style::Pacemaker) => "as a Pacemaker alert agent",
+    };
+    let groups = if hook.groups.is_empty() { "every group".into() } else { hook.groups.join(", ") };
+    format!(
+        "hook {}: {} is called for {groups} {input}, for at most {}",
+        hook.name,
+        hook.what.target(),
+        show(hook.timeout)
+    )
+}
+
+fn preemption(group: &Group) -> String {
+    if !group.preempt {
+        "off: a healthy holder keeps the addresses".to_owned()
+    } else if group.preempt_delay.is_zero() {
+        "on: a healthy node of higher priority takes the addresses at once".to_owned()
+    } else {
+        format!(
+            "on: a healthy node of higher priority takes over after {}",
+            show(group.preempt_delay)
+        )
+    }
+}
+
+fn safety(safety: Safety) -> &'static str {
+    match safety {
+        Safety::Vrrp => {
+            "vrrp: if the network between the nodes fails, two of them may hold the addresses"
+        }
+        Safety::Lease => {
+            "lease: a node holds the addresses only while a majority of the voters grants it"
+        }
+        Safety::LeaseFence => {
+            "lease+fence: as lease, and a lost holder is replaced only after it has been powered \
+             off"
+        }
+    }
+}
+
+fn silence(group: &Group, backup: Priority) -> String {
+    let down = group.interval.down_interval(group.version, backup);
+    format!("{} ms after its last advert", whole_ms(down))
+}
+
+fn whole_ms(t: Duration) -> u128 {
+    t.as_nanos().div_ceil(1_000_000)
+}
+
+fn addresses(group: &Group, out: &mut Vec<String>) {
+    const SHOWN: usize = 8;
+    let device = group.interface.as_deref().unwrap_or("the interface of the node's address");
+    let by_network = format!("the interface in its network, else on {device}");
+    for (i, a) in group.addresses.iter().enumerate().take(SHOWN) {
+        let title = if i == 0 { "addresses" } else { "" };
+        let place = a.interface.as_deref();
+        let place = place.unwrap_or(if is_link_local(a.ip) { device } else { &by_network });
+        let mut line = format!("  {title:<13} {}/{} on {place}", a.ip, a.prefix);
+        if a.derived {
+            line.push_str(", derived from the VRID");
+        }
+        out.push(line);
+    }
+    if let Some(more) = group.addresses.len().checked_sub(SHOWN).filter(|n| *n > 0) {
+        out.push(format!("  {:<13} and {more} more", ""));
+    }
+    for family in group.families() {
+        let of = group.addresses.iter().filter(|a| Family::of(a.ip) == family);
+        let quiet = of.filter(|a| !a.advertise).count();
+        if quiet > 0 {
+            out.push(format!("  {:<13} {quiet} {family} addresses are not in the adverts", ""));
+        }
+    }
+}
+
+fn proxy(proxy: &Proxy) -> String {
+    let what = match &proxy.what {
+        ProxyKind::Unit(unit) => unit.as_str(),
+        ProxyKind::Command { argv, .. } => argv.first().map_or("", String::as_str),
+    };
+    let when = match proxy.run {
+        Run::Always => "on every node",
+        Run::Active => "only on the holder",
+    };
+    format!(
+        "{what} {when}; the addresses move after {} within {}",
+        failures(proxy.migration_threshold),
+        show(proxy.failure_expiry)
+    )
+}
+
+fn failures(count: u32) -> String {
+    if count == 1 { "a single failure".to_owned() } else { format!("{count} failures") }
+}

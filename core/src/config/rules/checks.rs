@@ -1,0 +1,171 @@
+//! Checks the `[[check]]` tables.
+
+use crate::config::sections::FileKeys;
+use crate::config::sections::check::CheckKeys;
+use crate::config::value::show;
+use crate::config::{Diagnostic, ServerRole, check_kinds};
+
+pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
+    for check in &file.checks {
+        what(check, found);
+        misplaced(check, found);
+        server_role(check, found);
+        tls(check, found);
+        groups(file, check, found);
+        no_proxy(file, check, found);
+        check_interval(check, found);
+    }
+    super::same_names("checks", file.checks.iter().map(|c| (c.name(), &c.at)), found);
+}
+
+fn what(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    match check.written.kinds.as_slice() {
+        [] => {
+            let all: Vec<_> = check_kinds().map(|(k, _)| format!("`{k}`")).collect();
+            let d = Diagnostic::error(check.at.clone(), "the check does not say what to check")
+                .label(format!("one of {} is needed", all.join(", ")))
+                .help("write `tcp = \"127.0.0.1:5000\"`");
+            found.push(d);
+        }
+        [_] => {}
+        [first, others @ ..] => {
+            for other in others {
+                let message = format!(
+                    "a check cannot have both `{}` and `{}`",
+                    first.value.name, other.value.name
+                );
+                let d = other
+                    .error(message)
+                    .label("only one of them is allowed")
+                    .related(first.at.clone(), "the first one")
+                    .help("write two checks");
+                found.push(d);
+            }
+        }
+    }
+    super::script_path(check.run.entries(), r#"["/etc/vipd/healthy", "writes"]"#, found);
+}
+
+/// Finds keys that have no effect on this kind of check.
+fn misplaced(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    // A missing or a second kind was reported before.
+    let kind = check.kind().filter(|_| check.written.kinds.len() == 1);
+    for option in &check.written.options {
+        let (key, of) = (option.value.name, option.value.only_for);
+        if !of.is_empty() && kind.is_some_and(|kind| !of.contains(&kind)) {
+            let kinds = of.join("` and `").replacen("` and `", "`, `", of.len().saturating_sub(2));
+            let message = format!("`{key}` is for `{kinds}` only");
+            found.push(option.error(message).label("has no effect here"));
+        }
+    }
+    if let (Some(servers), None) = (check.servers.given(), check.backend.given())
+        && check.kind() == Some("haproxy")
+    {
+        let d = servers
+            .error("`servers` needs a `backend`")
+            .label("no backend is named")
+            .help("write `backend = \"production\"`");
+        found.push(d);
+    }
+    let scores = check.effect.is("score");
+    if let Some(weight) = check.weight.given().filter(|_| !scores) {
+        let d = weight
+            .error("`weight` is for effect \"score\" only")
+            .label("has no effect here")
+            .help("write `effect = \"score\"`, or remove it");
+        found.push(d);
+    }
+}
+
+/// PostgreSQL knows only two roles, and the probe logs in only to ask for the role.
+fn server_role(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    if check.kind() != Some("postgresql") {
+        return;
+    }
+    if let Some(role) = check.role.given().filter(|r| ServerRole::named(&r.value).is_none()) {
+        let d = role
+            .error("only Patroni knows this role")
+            .label("PostgreSQL does not report it")
+            .help("write \"primary\" or \"replica\"");
+        found.push(d);
+    }
+    if let (Some(file), None) = (check.password_file.given(), check.role.given()) {
+        let d = file
+            .error("`password-file` needs a `role`")
+            .label("without a role, the check does not log in")
+            .help("write `role = \"primary\"`, or remove this");
+        found.push(d);
+    }
+}
+
+/// Finds keys for TLS that have no effect.
+fn tls(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    let mut urls = check.http.given().into_iter().chain(check.patroni.entries()).peekable();
+    if urls.peek().is_some() && urls.all(|url| url.value.starts_with("http://")) {
+        let keys = check.written.options.iter();
+        for key in keys.filter(|key| ["tls", "ca", "cert-file"].contains(&key.value.name)) {
+            let d = key
+                .error(format!("`{}` has no effect", key.value.name))
+                .label("no URL of this check uses TLS")
+                .help("write `https://`, or remove this");
+            found.push(d);
+        }
+    } else if let Some(ca) = check.ca.given().filter(|_| check.tls.is("unverified")) {
+        let d = ca
+            .error("`ca` has no effect")
+            .label("certificates are not verified")
+            .help("write `tls = \"verify\"`, or remove `ca`");
+        found.push(d);
+    }
+    if let Some(key) = check.key_file.given().filter(|_| !check.cert_file.is_written) {
+        let d = key
+            .error("`key-file` needs a `cert-file`")
+            .label("no certificate is named")
+            .help("write `cert-file = \"/etc/vipd/client.pem\"`");
+        found.push(d);
+    }
+}
+
+/// Finds `restart-proxy` without a proxy.
+fn no_proxy(file: &FileKeys, check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    let Some(restart) = check.restart_proxy.given().filter(|r| r.value) else { return };
+    if !file.groups.iter().filter(|g| super::is_about(check, g)).any(|g| g.proxy.is_some()) {
+        let d = restart
+            .error("there is no proxy to restart")
+            .label("no group of this check has a `proxy`")
+            .help("give its group a `proxy`, or remove this");
+        found.push(d);
+    }
+    if let Some(backend) = check.backend.given() {
+        let d = restart
+            .warning("restarting the proxy does not repair its servers")
+            .label("HAProxy would be restarted because its servers are down")
+            .related(backend.at.clone(), "the check fails if they are down")
+            .help("write a separate check for `backend`, without `restart-proxy`");
+        found.push(d);
+    }
+}
+
+/// `fast-interval` must not be longer than `interval`.
+fn check_interval(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    let Some(fast) = check.fast_interval.given() else { return };
+    let interval = check.interval.value();
+    if fast.value > interval {
+        let d = fast
+            .error("`fast-interval` is longer than `interval`")
+            .label(format!("`interval` is {}", show(interval)))
+            .help("write a shorter time, or remove it: the default is a fifth of `interval`");
+        found.push(d);
+    }
+}
+
+fn groups(file: &FileKeys, check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    let Some(groups) = check.groups.given() else { return };
+    for (i, group) in groups.value.iter().enumerate() {
+        super::known_group(file, group, found);
+        if let Some(twin) = groups.value[..i].iter().find(|g| g.value == group.value) {
+            let d = group.error("the group is named twice").related(twin.at.clone(), "first here");
+            found.push(d);
+        }
+    }
+}

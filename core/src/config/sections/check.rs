@@ -1,0 +1,562 @@
+//! `[[check]]`: checks that decide whether a host can serve. The configuration and the core know
+//! the kinds of checks from this file.
+
+use super::prelude::*;
+use crate::config::{Config, Identity, TlsClient, Trust, secrets, without_secrets};
+
+/// The default time limit of a run, in tenths of its interval, and its bounds. Together with
+/// [`FAST`] this detects a service that hangs within two intervals, including jitter, if `interval`
+/// is at least 350 ms.
+const TIMEOUT: (u32, u32) = (3, 10);
+const TIMEOUTS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(300)];
+/// How much shorter than `interval` the default of `fast-interval` is.
+const FAST: u32 = 5;
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The roles of a Patroni member.
+const ROLE_NAMES: [&str; 8] = [
+    "primary",
+    "replica",
+    "read-only",
+    "standby-leader",
+    "synchronous",
+    "asynchronous",
+    "any",
+    "alive",
+];
+/// The kinds of checks that can use TLS.
+const WITH_TLS: &[&str] = &["http", "patroni", "postgresql"];
+
+table! {
+    /// A check that runs regularly on every node and decides whether the node can serve. It needs
+    /// exactly one of the keys from `tcp` to `run`.
+    static CHECK = "[[check]]";
+    struct CheckKeys {
+        /// Unique name for the status, events and metrics.
+        name: Field<String> = key("name", Text(&NAME))
+            .otherwise("the kind of check and its target").example("writes");
+        /// A program accepts TCP connections there. The program does not notice the check. A
+        /// program that hangs is not detected, because its kernel still accepts.
+        tcp: Field<SocketAddr> = key("tcp", Text(&SOCKET)).probe().example("127.0.0.1:5000");
+        /// A web server answers GET over http or https, as `status` and `body` require.
+        http: Field<String> =
+            key("http", Text(&URL)).probe().example("http://127.0.0.1:7000/health");
+        /// For `http`: the accepted status codes.
+        status: List<u16> = key("status", list(&int(100, 599), 1, 32))
+            .only_for(&["http"]).otherwise("200 to 399").example("[200]");
+        /// For `http`: a text that the first 64 KiB of the answer must contain.
+        body: Field<String> =
+            key("body", Text(&WORD)).only_for(&["http"]).otherwise("anything").example("ready");
+        /// HAProxy answers on this admin socket, and has finished its first round of checks. Before
+        /// that, it considers every server up.
+        haproxy: Field<PathBuf> =
+            key("haproxy", Text(&PATH)).probe().example("/run/haproxy/admin.sock");
+        /// For `haproxy`: the backend that must have enough `servers`.
+        backend: Field<String> = key("backend", Text(&NAME))
+            .only_for(&["haproxy"]).otherwise("any").example("production");
+        /// For `haproxy` with `backend`: how many of its servers must be up.
+        servers: Field<u32> = key("servers", int(1, 10_000)).only_for(&["haproxy"]).default("1");
+        /// PostgreSQL, or a pooler in front of it, answers a start-up packet. Check it through the
+        /// proxy, as clients connect. Without `role` no password is needed: a request for a
+        /// password counts as a good answer. A pooler gives that even without a database behind it,
+        /// so set `role` there.
+        postgresql: Field<SocketAddr> =
+            key("postgresql", Text(&SOCKET)).probe().example("127.0.0.1:5000");
+        /// For `postgresql`: the user in the start-up packet. For `run`: the user that runs the
+        /// script. With "root" it keeps root's rights, but only if vipd runs as root.
+        user: Field<String> = key("user", Text(&USER))
+            .only_for(&["postgresql", "run"])
+            .otherwise("for `postgresql` postgres; for `run` vipd-commands in the package, or \
+                nobody if vipd runs as root")
+            .example("vipd");
+        /// For `postgresql`: the database in the start-up packet.
+        database: Field<String> = key("database", Text(&WORD))
+            .only_for(&["postgresql"]).otherwise("for `postgresql` postgres").example("app");
+        /// The REST addresses of Patroni's members. At least one of them must have the `role`.
+        patroni: List<String> = key("patroni", list(&Text(&URL), 1, 16))
+            .probe().example(r#"["http://192.168.34.124:8008", "http://192.168.34.136:8008"]"#);
+        /// For `patroni`: the required role of a member. "any": its PostgreSQL runs. "alive": its
+        /// Patroni runs. For `postgresql`: "primary" or "replica"; the check then logs in and asks
+        /// the server.
+        role: Field<String> = key("role", Choice(&ROLE_NAMES))
+            .only_for(&["patroni", "postgresql"])
+            .otherwise("for `patroni` primary")
+            .example("replica");
+        /// For `postgresql` with `role`: file with the password of `user`, read each time.
+        password_file: Field<PathBuf> = key("password-file", Text(&PATH))
+            .only_for(&["postgresql"]).example("/etc/vipd/postgresql.password");
+        /// For `http` and `patroni` with https, and for `postgresql`. "verify": the server must show
+        /// a trusted certificate for its name or address. "unverified": any certificate will do.
+        tls: Field<String> = key("tls", Choice(&["verify", "unverified"]))
+            .only_for(WITH_TLS)
+            .otherwise("verify; but `postgresql` without `ca` and `cert-file` uses TLS only if the \
+                login for `role` needs it, and then unverified")
+            .example("unverified");
+        /// PEM file with the only certificates that the check trusts: authorities, or those of the
+        /// servers themselves. It is read each time.
+        ca: Field<PathBuf> = key("ca", Text(&PATH))
+            .only_for(WITH_TLS).otherwise("those that the host trusts").example("/etc/vipd/ca.pem");
+        /// PEM file with a client certificate, for a server that demands one. It is read each time.
+        cert_file: Field<PathBuf> =
+            key("cert-file", Text(&PATH)).only_for(WITH_TLS).example("/etc/vipd/client.pem");
+        /// PEM file with the private key of `cert-file`, without a passphrase.
+        key_file: Field<PathBuf> = key("key-file", Text(&SECRET))
+            .only_for(WITH_TLS).otherwise("the key is in `cert-file`").example("/etc/vipd/client.key");
+        /// This systemd unit is active. A change is seen at once.
+        unit: Field<String> = key("unit", Text(&ANY_UNIT)).probe().example("pgbouncer.service");
+        /// The process whose number is in this file exists. Its end is seen at once.
+        process: Field<PathBuf> = key("process", Text(&PATH)).probe().example("/run/haproxy.pid");
+        /// This file does not exist; or, with `value`, it contains that text. It is a switch for
+        /// people and programs.
+        file: Field<PathBuf> = key("file", Text(&PATH)).probe().example("/etc/vipd/offline");
+        /// For `file`: its required content, without white space at both ends.
+        value: Field<String> = key("value", Text(&WORD))
+            .only_for(&["file"]).otherwise("the file must not exist").example("in-service");
+        /// This network interface is up and has carrier. A change is seen at once.
+        interface: Field<String> = key("interface", Text(&INTERFACE)).probe().example("eth1");
+        /// The host with this address on the local network answers ARP or neighbour discovery.
+        neighbour: Field<IpAddr> =
+            key("neighbour", Text(&VOTER_IP)).probe().example("192.168.34.1");
+        /// This address answers ICMP echo.
+        ping: Field<IpAddr> = key("ping", Text(&VOTER_IP)).probe().example("192.168.35.1");
+        /// A script ends with status 0. Write its absolute path and its arguments; there is no
+        /// shell. The status shows what it prints last.
+        run: List<String> =
+            key("run", list(&Text(&WORD), 1, 64)).probe().example(r#"["/etc/vipd/healthy"]"#);
+        /// The effect of a failure. "disqualify": this node must not hold the addresses if another
+        /// one can. "score": this node gets a penalty of `weight`. The node with the lowest
+        /// penalty is preferred, whatever its priority. "warn": vipd only warns.
+        effect: Field<String> = key("effect", Choice(&["disqualify", "score", "warn"]))
+            .default("disqualify").example("score");
+        /// For effect "score": the penalty of the node while the check fails.
+        weight: Field<u8> = key("weight", int(1, 253)).default("10").example("20");
+        /// Whether a failure means that the proxy has failed. Then vipd kills the proxy and starts
+        /// it in place, and the check counts against the node only after `migration-threshold`
+        /// failures.
+        restart_proxy: Field<bool> = key("restart-proxy", Bool).default("false").example("true");
+        /// The groups that it concerns.
+        groups: List<String> =
+            key("groups", list(&Text(&NAME), 1, 256)).otherwise("all").example(r#"["postgres"]"#);
+        /// The time from the end of a run to the start of the next one.
+        interval: Field<Duration> = key("interval", time(100, HOUR)).default("1s").example("2s");
+        /// The same after a failed run, until `fall` failures in a row make the check fail, or
+        /// until a run succeeds. A service that hangs is detected after `interval` +
+        /// `fast-interval` x (`fall` - 1) + `timeout` x `fall`, plus or minus an eighth of the
+        /// pauses.
+        fast_interval: Field<Duration> = key("fast-interval", time(10, HOUR))
+            .otherwise("a fifth of `interval`").example("200ms");
+        /// The time limit of a run. After that the run has failed, and a script is killed with all
+        /// its children.
+        timeout: Field<Duration> = key("timeout", time(10, HOUR))
+            .otherwise("three tenths of `interval`, from 100ms to 300ms; for `run` 5s")
+            .example("1s");
+        /// How many runs in a row must succeed before a failed check passes again.
+        rise: Field<u32> = key("rise", int(1, 100)).default("2").example("3");
+        /// How many runs in a row must fail before the check fails.
+        fall: Field<u32> = key("fall", int(1, 100)).default("2").example("3");
+        ..written: Written;
+    }
+}
+
+/// Each kind of check: its key, and a line of the file as an example.
+pub fn check_kinds() -> impl Iterator<Item = (&'static str, String)> {
+    CHECK.keys.iter().filter(|key| key.is_probe).map(|key| (key.name, key.line()))
+}
+
+/// The keys that a check has in the file, valid or not, in their order.
+#[derive(Debug)]
+pub(crate) struct Written {
+    /// Those that say what to check.
+    pub(crate) kinds: Vec<At<&'static Key>>,
+    pub(crate) options: Vec<At<&'static Key>>,
+    /// The text of the first of `kinds`, or the first entry of its list.
+    pub(crate) target: Option<At<String>>,
+}
+
+impl Written {
+    fn new(map: &DeTable<'_>) -> Self {
+        let place = |key: &'static Key| Some(At { at: map.get(key.name)?.span(), value: key });
+        let mut keys: Vec<_> = CHECK.keys.iter().filter_map(place).collect();
+        keys.sort_by_key(|key| key.at.start);
+        let (kinds, options): (Vec<_>, _) = keys.into_iter().partition(|key| key.value.is_probe);
+        let target = kinds.first().and_then(|At { value: key, .. }| {
+            let value = map.get(key.name)?;
+            At::read(value.get_ref().get(0).unwrap_or(value), &key.kind)
+        });
+        Self { kinds, options, target }
+    }
+
+    fn setting(&self) -> Setting {
+        self.target.in_force()
+    }
+}
+
+impl CheckKeys {
+    /// What to check. If there are several keys for that, the first one counts.
+    pub(crate) fn kind(&self) -> Option<&'static str> {
+        self.written.kinds.first().map(|key| key.value.name)
+    }
+
+    /// Its name; by default its kind and its target.
+    pub(crate) fn name(&self) -> Option<String> {
+        if let Some(name) = self.name.get() {
+            return Some(name);
+        }
+        let (kind, target) = (self.kind()?, &self.written.target.as_ref()?.value);
+        let place = match (kind, self.backend.given()) {
+            ("haproxy", Some(backend)) => &backend.value,
+            ("haproxy", None) => return Some(kind.to_owned()),
+            ("http" | "patroni", _) => secrets::host(target)?,
+            _ => target.rsplit('/').next()?,
+        };
+        Some(format!("{kind}-{place}"))
+    }
+
+    pub(in crate::config) fn build(&mut self) -> Option<Check> {
+        let (name, interval) = (self.name()?, self.interval.value());
+        let timeout = (interval * TIMEOUT.0 / TIMEOUT.1).clamp(TIMEOUTS[0], TIMEOUTS[1]);
+        Some(Check {
+            name: self.name.or(name),
+            what: self.probe()?,
+            effect: match self.effect.value().as_str() {
+                "score" => Effect::Score(self.weight.value()),
+                "warn" => Effect::Warn,
+                _ => Effect::Disqualify,
+            },
+            interval,
+            fast_interval: self.fast_interval.or(interval / FAST),
+            timeout: self.timeout.or(if self.run.is_written { SCRIPT_TIMEOUT } else { timeout }),
+            rise: self.rise.value(),
+            fall: self.fall.value(),
+            restart_proxy: self.restart_proxy.value(),
+            groups: self.groups.values(),
+        })
+    }
+
+    /// `None` if the file has none of the keys for TLS.
+    fn tls(&self) -> Option<TlsClient> {
+        let mut tls = TlsClient::trusting(self.ca.get());
+        if self.tls.is("unverified") {
+            tls.trust = Trust::Any;
+        }
+        tls.identity = self.cert_file.get().map(|certificate| Identity {
+            key: self.key_file.get().unwrap_or_else(|| certificate.clone()),
+            certificate,
+        });
+        (self.tls.is_written || tls != TlsClient::default()).then_some(tls)
+    }
+
+    fn probe(&mut self) -> Option<Probe> {
+        Some(match self.kind()? {
+            "tcp" => Probe::Tcp(self.tcp.get()?),
+            "http" => Probe::Http(Http {
+                urls: vec![self.http.get()?],
+                status: self.status.values(),
+                body: self.body.get(),
+                tls: self.tls().unwrap_or_default(),
+            }),
+            "haproxy" => Probe::Haproxy {
+                socket: self.haproxy.get()?,
+                backend: self.backend.get().zip(self.servers.get()),
+            },
+            "postgresql" => Probe::Postgresql(Postgresql {
+                address: self.postgresql.get()?,
+                user: self.user.or("postgres".to_owned()),
+                database: self.database.or("postgres".to_owned()),
+                role: self.role.get().and_then(|role| ServerRole::named(&role)),
+                password_file: self.password_file.get(),
+                tls: self.tls(),
+            }),
+            "patroni" => {
+                let role = self.role.or("primary".to_owned());
+                let path = match role.as_str() {
+                    "any" => "health",
+                    "alive" => "liveness",
+                    role => role,
+                };
+                let url = |member: &String| {
+                    let (base, query) = member.split_at(member.find('?').unwrap_or(member.len()));
+                    format!("{}/{path}{query}", base.trim_end_matches('/'))
+                };
+                Probe::Patroni(Http {
+                    urls: self.patroni.values().iter().map(url).collect(),
+                    status: vec![200],
+                    body: None,
+                    tls: self.tls().unwrap_or_default(),
+                })
+            }
+            "unit" => Probe::Unit(self.unit.get()?),
+            "process" => Probe::Process(self.process.get()?),
+            "file" => Probe::File { path: self.file.get()?, value: self.value.get() },
+            "interface" => Probe::Interface(self.interface.get()?),
+            "neighbour" => Probe::Neighbour(self.neighbour.get()?),
+            "ping" => Probe::Ping(self.ping.get()?),
+            "run" => Probe::Run { argv: self.run.values(), user: self.user.get() },
+            _ => return None,
+        })
+    }
+}
+
+/// A check that runs regularly on every node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Check {
+    /// Unique name.
+    pub name: String,
+    /// What is checked.
+    pub what: Probe,
+    /// The effect of a failure.
+    pub effect: Effect,
+    /// The time from the end of a run to the start of the next one, without jitter.
+    pub interval: Duration,
+    /// The same after a failed run of a passing check, until the check fails or a run succeeds.
+    pub fast_interval: Duration,
+    /// The time limit of a run. A run that reaches it has failed.
+    pub timeout: Duration,
+    /// How many runs in a row must succeed before a failed check passes again.
+    pub rise: u32,
+    /// How many runs in a row must fail before the check fails.
+    pub fall: u32,
+    /// Whether a failure means that the proxy has failed, so that vipd restarts it in place.
+    pub restart_proxy: bool,
+    /// The groups that it concerns; empty for all.
+    pub groups: Vec<String>,
+}
+
+impl Check {
+    /// The longest time, without jitter, until the check fails when the service hangs. In the worst
+    /// case it hangs just after a successful run, and each further run takes its full time.
+    pub fn hung_after(&self) -> Duration {
+        let falls = self.fall.max(1);
+        self.interval + self.fast_interval * (falls - 1) + self.timeout * falls
+    }
+}
+
+/// The effect of a failed check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// This host must not hold the group if another one can.
+    Disqualify,
+    /// This host gets that penalty. Hosts are ranked by penalty first, then by priority.
+    Score(u8),
+    /// vipd only warns.
+    Warn,
+}
+
+/// What is checked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Probe {
+    /// Something accepts a TCP connection.
+    Tcp(SocketAddr),
+    /// A web server gives the expected answer.
+    Http(Http),
+    /// At least one of these URLs of Patroni's REST interface confirms the role.
+    Patroni(Http),
+    /// HAProxy reports, through its admin socket, that it has servers.
+    Haproxy {
+        /// The admin socket.
+        socket: PathBuf,
+        /// A backend, and how many of its servers must be up. `None` checks only that HAProxy
+        /// answers and has finished its first round of checks.
+        backend: Option<(String, u32)>,
+    },
+    /// PostgreSQL, or a pooler in front of it, answers a start-up packet.
+    Postgresql(Postgresql),
+    /// A systemd unit is active.
+    Unit(String),
+    /// The process whose number is in this file exists.
+    Process(PathBuf),
+    /// A file, written by an administrator or another program, says that this host may serve.
+    File {
+        /// The file.
+        path: PathBuf,
+        /// Its required content, without white space at both ends; `None` if the file must not
+        /// exist.
+        value: Option<String>,
+    },
+    /// An interface is up and has carrier.
+    Interface(String),
+    /// A neighbour on the local network answers ARP or neighbour discovery.
+    Neighbour(IpAddr),
+    /// A host answers ICMP echo.
+    Ping(IpAddr),
+    /// A program ends with status 0.
+    Run {
+        /// Its path and arguments; no shell.
+        argv: Vec<String>,
+        /// The user that runs it.
+        user: Option<String>,
+    },
+}
+
+impl Probe {
+    /// Describes the condition that the check requires, without secrets.
+    pub fn describe(&self) -> String {
+        without_secrets(&self.condition())
+    }
+
+    fn condition(&self) -> String {
+        match self {
+            Self::Tcp(address) => format!("{address} accepts connections"),
+            Self::Http(Http { urls, .. }) | Self::Patroni(Http { urls, .. }) => {
+                match urls.as_slice() {
+                    [url] => format!("{url} gives the expected answer"),
+                    urls => format!("one of {} gives the expected answer", urls.join(", ")),
+                }
+            }
+            Self::Haproxy { socket, backend: None } => {
+                format!("HAProxy at {} answers and has checked its servers", socket.display())
+            }
+            Self::Haproxy { backend: Some((name, servers)), .. } => {
+                let noun = if *servers == 1 { "server" } else { "servers" };
+                format!("HAProxy has {servers} {noun} or more up in {name}")
+            }
+            Self::Postgresql(Postgresql { address, role: Some(role), .. }) => {
+                format!("PostgreSQL at {address} is a {}", role.name())
+            }
+            Self::Postgresql(p) => format!("{} answers as PostgreSQL does", p.address),
+            Self::Unit(unit) => format!("{unit} is active"),
+            Self::Process(path) => format!("the process of {} exists", path.display()),
+            Self::File { path, value: Some(value) } => {
+                format!("{} contains {value:?}", path.display())
+            }
+            Self::File { path, value: None } => format!("{} does not exist", path.display()),
+            Self::Interface(name) => format!("{name} is up and has carrier"),
+            Self::Neighbour(ip) => format!("{ip} answers ARP/ND"),
+            Self::Ping(ip) => format!("{ip} answers ping"),
+            Self::Run { argv, .. } => {
+                format!("{} succeeds", argv.first().map_or("", String::as_str))
+            }
+        }
+    }
+
+    /// Its settings for TLS, if it has any.
+    pub(crate) fn tls(&self) -> Option<&TlsClient> {
+        if let Self::Http(http) | Self::Patroni(http) = self {
+            return Some(&http.tls);
+        }
+        let Self::Postgresql(server) = self else { return None };
+        server.tls.as_ref()
+    }
+
+    /// What a failure says something about.
+    pub(crate) fn subject(&self) -> Subject {
+        match self {
+            Self::Tcp(address) => Subject::Service(Some(address.ip())),
+            Self::Http(_) | Self::Haproxy { backend: None, .. } | Self::Run { .. } => {
+                Subject::Service(None)
+            }
+            Self::Postgresql(_) | Self::Haproxy { .. } => Subject::Database { via_proxy: true },
+            Self::Patroni(_) => Subject::Database { via_proxy: false },
+            Self::Neighbour(ip) | Self::Ping(ip) => Subject::Network(Some(*ip)),
+            Self::Interface(_) => Subject::Network(None),
+            Self::Unit(_) | Self::Process(_) | Self::File { .. } => Subject::Host,
+        }
+    }
+
+    /// The port of the proxy on this host, if the probe connects to it as clients do.
+    pub fn client_port(&self) -> Option<u16> {
+        if let Self::Http(http) = self {
+            let url = http.urls.first()?;
+            let host = secrets::host(url)?;
+            let default = if url.starts_with("https:") { "443" } else { "80" };
+            let (host, port) = host.split_once(':').unwrap_or((host, default));
+            return port.parse().ok().filter(|_| ["127.0.0.1", "localhost"].contains(&host));
+        }
+        let (Self::Tcp(address) | Self::Postgresql(Postgresql { address, .. })) = self else {
+            return None;
+        };
+        address.ip().is_loopback().then(|| address.port())
+    }
+}
+
+/// What a failed check says something about. Decisions depend on this, not on the kind of check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// A service, which can be the proxy, with its address if that is known.
+    Service(Option<IpAddr>),
+    /// The databases. With `via_proxy`, the check can also notice a proxy that hangs.
+    Database { via_proxy: bool },
+    /// The network of this host, with the address that must answer.
+    Network(Option<IpAddr>),
+    /// Only the state of this host.
+    Host,
+}
+
+/// A request over HTTP.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Http {
+    /// The URLs, `http` or `https`. One good answer is enough.
+    pub urls: Vec<String>,
+    /// The accepted status codes; empty for 200 to 399.
+    pub status: Vec<u16>,
+    /// A text that the body must contain.
+    pub body: Option<String>,
+    /// The settings for `https`.
+    pub tls: TlsClient,
+}
+
+/// A start-up packet for PostgreSQL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Postgresql {
+    /// The address of the server.
+    pub address: SocketAddr,
+    /// The user name.
+    pub user: String,
+    /// The database.
+    pub database: String,
+    /// The role that the server must have. Only with a role does the probe log in.
+    pub role: Option<ServerRole>,
+    /// The file with the password for that.
+    pub password_file: Option<PathBuf>,
+    /// With these settings, the probe connects only over TLS.
+    pub tls: Option<TlsClient>,
+}
+
+impl Postgresql {
+    /// A probe that does not log in.
+    pub fn without_login(address: SocketAddr, user: &str, database: &str) -> Self {
+        let (user, database) = (user.to_owned(), database.to_owned());
+        Self { address, user, database, role: None, password_file: None, tls: None }
+    }
+}
+
+/// The role of a PostgreSQL server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServerRole {
+    /// It accepts writes.
+    Primary,
+    /// It is in recovery.
+    Replica,
+}
+
+impl ServerRole {
+    /// The role with this name in the file.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        [Self::Primary, Self::Replica].into_iter().find(|role| role.name() == name)
+    }
+
+    /// Its name in the file.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Primary => "primary",
+            Self::Replica => "replica",
+        }
+    }
+}
+
+impl Config {
+    /// Whether a failed check can cause a penalty: a check of the group, or of one with the same
+    /// `sync`.
+    pub fn has_scores(&self, group: &str) -> bool {
+        let scores = |name| self.checks_of(name).any(|c| matches!(c.effect, Effect::Score(_)));
+        let of = |name: &str| self.groups.iter().find(|g| g.name == name)?.sync.as_deref();
+        let sync = of(group);
+        let mates = self.groups.iter().filter(|g| sync.is_some() && g.sync.as_deref() == sync);
+        scores(group) || mates.map(|g| g.name.as_str()).any(scores)
+    }
+
+    /// The checks that concern a group.
+    pub fn checks_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Check> {
+        let about = move |c: &&Check| c.groups.is_empty() || c.groups.iter().any(|g| g == group);
+        self.checks.iter().filter(about)
+    }
+}

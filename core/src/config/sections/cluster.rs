@@ -1,0 +1,133 @@
+//! `[cluster]`, `[[node]]` and `[[witness]]`: the hosts and what they share.
+
+use super::PRIORITY;
+use super::fence::{DEVICE, Device, DeviceKeys};
+use super::prelude::*;
+use crate::types::{Family, Priority};
+
+table! {
+    /// Settings that all nodes share.
+    static CLUSTER = "[cluster]";
+    struct ClusterKeys {
+        /// The cluster's name, in logs, metrics and events.
+        name: Field<String> = key("name", Text(&NAME)).required().example("lb");
+        /// File with the cluster's key, the same on every voter; `vipctl keygen` creates it. The
+        /// key authenticates messages between voters. With plain VRRP, it lets nodes share the
+        /// decisions of operators.
+        secret: Field<PathBuf> = key("secret", Text(&SECRET))
+            .otherwise(r#"none; needed by `safety = "lease"`"#).example("/etc/vipd/secret");
+        /// Port between the hosts: UDP for votes, TCP for configuration files.
+        port: Field<u16> = key("port", int(1, 65_535)).default("8112");
+        /// How long a holder may serve after its last renewal. It renews four times in that time.
+        /// After a holder has failed, its addresses are unavailable for about as long.
+        lease: Field<Duration> = key("lease", time(100, 10_000)).default("220ms");
+        /// "dynamic": a host that is silent for `voter-timeout` has no vote until it returns, and
+        /// hosts that stop lend their votes, so the last host serves on. "fixed": any majority of
+        /// all hosts serves, and nothing less.
+        voters: Field<String> =
+            key("voters", Choice(&["dynamic", "fixed"])).default("dynamic").example("fixed");
+        /// How long a silent host keeps its vote: longer than a reboot, and at least four times
+        /// `lease`. Of three hosts, any two serve until then, and afterwards the holder decides alone.
+        voter_timeout: Field<Duration> =
+            key("voter-timeout", time(1, 30 * 86_400_000)).default("15m");
+    }
+}
+
+table! {
+    /// A host that runs vipd. Each host finds its own entry by its host name, short or full.
+    static NODE = "[[node]]";
+    struct NodeKeys {
+        /// Its host name, short or full.
+        name: Field<String> = key("name", Text(&HOST)).required().example("hap1");
+        /// Its own fixed address: the source of its adverts, by which the others recognise it.
+        address: Field<IpAddr> =
+            key("address", Text(&NODE_IP)).required().example("192.168.34.132");
+        /// Its fixed IPv6 address beside an IPv4 `address`; needed for IPv6 unicast.
+        address6: Field<Ipv6Addr> = key("address6", Text(&NODE_IP6)).example("2001:db8:34::132");
+        /// Additional addresses for messages between voters, one for each additional network, in
+        /// the same order on every voter.
+        paths: List<IpAddr> =
+            key("paths", list(&Text(&VOTER_IP), 0, 3)).default("[]").example(r#"["10.0.0.132"]"#);
+        /// 1 to 254; the node with the highest priority is preferred. 255 is for the owner of an
+        /// address.
+        priority: Field<Priority> = key("priority", PRIORITY)
+            .otherwise("150 for the first node, then 10 less than the node above").example("150");
+        /// The device that cuts its power, or a list of devices.
+        fence: Vec<DeviceKeys> = key("fence", Kind::Devices { of: &DEVICE, max: 32 })
+            .otherwise(r#"none; needed by `safety = "lease+fence"`"#)
+            .example("{ agent = \"fence_ipmilan\", ip = \"10.0.0.11\", username = \"vipd\", \
+                password-file = \"/etc/vipd/bmc1\" }");
+    }
+}
+
+table! {
+    /// A host that runs `vipd --witness`: it votes, and never holds a virtual address.
+    static WITNESS = "[[witness]]";
+    struct WitnessKeys {
+        /// Its host name, short or full.
+        name: Field<String> = key("name", Text(&HOST)).required().example("tie");
+        /// Its own fixed address, at which the nodes reach it.
+        address: Field<IpAddr> =
+            key("address", Text(&VOTER_IP)).required().example("192.168.34.140");
+        /// As for a node.
+        paths: List<IpAddr> =
+            key("paths", list(&Text(&VOTER_IP), 0, 3)).default("[]").example(r#"["10.0.0.140"]"#);
+    }
+}
+
+impl NodeKeys {
+    pub(in crate::config) fn build(&mut self, priority: Priority) -> Option<Node> {
+        let (address, paths) = (self.address.get()?, self.paths.values());
+        let all = [&[address], &paths[..]].concat();
+        let fence = self.fence.iter_mut().map(|device| device.build(&all)).collect();
+        let (name, address6) = (self.name.value(), self.address6.get());
+        Some(Node { name, address, address6, paths, priority, fence })
+    }
+}
+
+impl WitnessKeys {
+    pub(in crate::config) fn build(&self) -> Option<Witness> {
+        let address = self.address.get()?;
+        Some(Witness { name: self.name.value(), address, paths: self.paths.values() })
+    }
+}
+
+/// A host that runs vipd.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Node {
+    /// Its host name.
+    pub name: String,
+    /// Its own fixed address: the source of its adverts in the address's family.
+    pub address: IpAddr,
+    /// Its fixed IPv6 address if `address` is IPv4. It is needed for IPv6 unicast, and to recognise
+    /// the node's IPv6 adverts.
+    pub address6: Option<Ipv6Addr>,
+    /// Additional addresses for messages between voters, one for each additional network.
+    pub paths: Vec<IpAddr>,
+    /// Its priority in all groups that do not override it.
+    pub priority: Priority,
+    /// The devices that can cut its power, in the order of the file.
+    pub fence: Vec<Device>,
+}
+
+impl Node {
+    /// Its fixed address of `family`.
+    pub fn address_of(&self, family: Family) -> Option<IpAddr> {
+        if Family::of(self.address) == family {
+            Some(self.address)
+        } else {
+            self.address6.filter(|_| family == Family::V6).map(IpAddr::V6)
+        }
+    }
+}
+
+/// A host that only votes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Witness {
+    /// Its host name.
+    pub name: String,
+    /// Its own fixed address.
+    pub address: IpAddr,
+    /// Additional addresses, as for a [`Node`].
+    pub paths: Vec<IpAddr>,
+}

@@ -1,0 +1,459 @@
+//! `[[group]]`: addresses that move together.
+
+use super::prelude::*;
+use super::proxy::{PROXY, Proxy, ProxyKeys};
+use super::routing::{ROUTE, RULE, Route, RouteKeys, Rule, RuleKeys};
+use super::{MANY, PRIORITY};
+use crate::config::form;
+use crate::types::{Centis, Family, Priority, Version, VrId};
+
+/// How many addresses fit into an advert: the count has 8 bits, and the packet at most 1500 bytes.
+const ADVERT_V4: usize = 255;
+const ADVERT_V6: usize = 90;
+
+table! {
+    /// Addresses that move together with their proxy: a virtual router for each address family.
+    static GROUP = "[[group]]";
+    struct GroupKeys {
+        /// Unique name, in commands, logs and metrics.
+        name: Field<String> = key("name", Text(&NAME)).required().example("postgres");
+        /// Virtual router identifier, 1 to 255, unique on the link.
+        vrid: Field<VrId> = key("vrid", int(1, 255)).required().example("85");
+        /// The virtual addresses, each with its prefix length, or a table that says more.
+        addresses: Vec<AddressEntry> =
+            key("addresses", list(&Kind::Either(&VIRTUAL, &ADDRESS), 1, MANY))
+            .required().example(r#"["192.168.34.85/24"]"#);
+        /// How the group is protected against two holders. "vrrp": as in plain VRRP. "lease": a
+        /// node holds the addresses only while a majority of the voters grants it. "lease+fence":
+        /// in addition, a lost holder is replaced only after it has been powered off.
+        safety: Field<Safety> = key("safety", Safety::WORDS)
+            .otherwise("\"lease\" with three voters or more, nodes and witnesses, and no \
+                `routers`; else \"vrrp\"")
+            .example("vrrp");
+        /// Interface for adverts, and for addresses that are not in the network of another one.
+        interface: Field<String> = key("interface", Text(&INTERFACE))
+            .otherwise("the interface that carries the node's address").example("eth0");
+        /// VRRP version: 3 (RFC 9568), or 2 (RFC 3768; IPv4 only).
+        version: Field<Version> = key("version", int(2, 3)).default("3");
+        /// Time between adverts. With `safety = "vrrp"`, a failed holder is replaced after 3
+        /// intervals, and the default in version 3 is "100ms". Version 3: a multiple of 10 ms up to
+        /// 40.95 s. Version 2: whole seconds.
+        interval: Field<Duration> =
+            key("interval", time(10, 255_000)).default("1s").example("100ms");
+        /// Priorities for this group only, by node name.
+        priorities: Field<Map<Priority>> =
+            key("priorities", Kind::Map { name: "node", of: &PRIORITY })
+            .default("{}").example("{ hap2 = 200 }");
+        /// Whether a node of higher priority takes the addresses from a healthy holder.
+        preempt: Field<bool> = key("preempt", Bool).default("false").example("true");
+        /// How long a node waits before it takes the addresses from a holder with lower priority.
+        preempt_delay: Field<Duration> =
+            key("preempt-delay", time(0, HOUR)).default("0s").example("30s");
+        /// How long a node only listens after its start, and after its link came up.
+        start_delay: Field<Duration> =
+            key("start-delay", time(0, HOUR)).default("0s").example("10s");
+        /// Checksum of version 3 IPv4 adverts: "rfc9568" (message only), "pseudo" (keepalived's and
+        /// FRR's default), "auto" (the peer's). Both are accepted.
+        checksum: Field<Checksum> =
+            key("checksum", Checksum::WORDS).default("auto").example("pseudo");
+        /// How adverts are sent. Unicast adverts are exchanged only with the other nodes and
+        /// `routers`.
+        transport: Field<String> = key("transport", Choice(&["multicast", "unicast"]))
+            .default("multicast").example("unicast");
+        /// Unicast: the lowest accepted TTL of an advert. 255 means the same link, 254 allows one
+        /// router in between.
+        min_ttl: Field<u8> = key("min-ttl", int(1, 255)).default("255").example("254");
+        /// VRRP routers of other vendors in the same virtual router.
+        routers: Vec<RouterKeys> = key("routers", tables(&ROUTER, 64))
+            .default("[]").example(r#"[{ name = "gw1", address = "192.168.34.2" }]"#);
+        /// Version 2: file with the simple-text password, 1 to 8 bytes.
+        password_file: Field<PathBuf> = key("password-file", Text(&SECRET))
+            .otherwise("no authentication").example("/etc/vipd/postgres.password");
+        /// The virtual router's IPv6 link-local address, the first in its adverts.
+        link_local: Field<Ipv6Addr> = key("link-local", Text(&LINK_LOCAL))
+            .otherwise("with IPv6 addresses, fe80::200:5eff:fe00:2XX, XX being the VRID")
+            .example("fe80::200:5eff:fe00:255");
+        /// Groups with the same `sync` are always on the same node, and move together. A node that
+        /// cannot hold one of them holds none.
+        sync: Field<String> = key("sync", Text(&NAME)).example("inside-outside");
+        /// Groups with the same `spread` are on different nodes while enough nodes are healthy.
+        /// With `preempt`, a node that comes back takes one of them again.
+        spread: Field<String> = key("spread", Text(&NAME)).example("frontends");
+        /// The addresses move to a healthier node only if its penalty for failing checks is lower
+        /// by more than this number.
+        stickiness: Field<u8> = key("stickiness", int(0, 253)).default("0").example("10");
+        /// How long a node waits after its checks pass again before it takes the addresses from a
+        /// live holder. The time doubles after each relapse, up to 32 times. So the addresses do
+        /// not move when a failure that all nodes share ends at different times on each of them.
+        recovery_delay: Field<Duration> = key("recovery-delay", time(0, HOUR))
+            .otherwise("twice what the slowest check takes to notice").example("10s");
+        /// How often per minute vipd restores an address that another program deletes, before it
+        /// counts as a fault.
+        restore_limit: Field<u32> = key("restore-limit", int(0, 6000)).default("10");
+        /// Whether the backups ask for the addresses once a second, as a client does. A holder that
+        /// stops answering them hands the addresses over.
+        client_probe: Field<bool> = key("client-probe", Bool).default("true").example("false");
+        /// When neighbours are told which host has the addresses.
+        announce: Option<AnnounceKeys> = key("announce", Kind::Table(&ANNOUNCE))
+            .otherwise("the defaults below").example(r#"{ refresh = "never" }"#);
+        /// The proxy behind the addresses.
+        proxy: Option<ProxyKeys> = key("proxy", Kind::Table(&PROXY))
+            .otherwise("no proxy").example(r#"{ unit = "haproxy.service" }"#);
+        /// Routes that come and go with the addresses.
+        routes: Vec<RouteKeys> = key("routes", tables(&ROUTE, 64))
+            .default("[]").example(r#"[{ to = "default", via = "192.168.34.1", table = 100 }]"#);
+        /// Policy rules that come and go with the addresses.
+        rules: Vec<RuleKeys> = key("rules", tables(&RULE, 64))
+            .default("[]").example(r#"[{ priority = 1000, from = "192.168.34.85", table = 100 }]"#);
+    }
+}
+
+table! {
+    /// A virtual address with options.
+    static ADDRESS = "an entry of `addresses`";
+    struct AddressKeys {
+        /// The address with its prefix length.
+        address: Field<String> =
+            key("address", Text(&VIRTUAL)).required().example("192.168.34.86/24");
+        /// Interface to put it on.
+        interface: Field<String> =
+            key("interface", Text(&INTERFACE))
+            .otherwise("the one in its network, else the group's").example("eth1");
+        /// IPv4: interface label, at most 15 bytes, beginning with the interface's name.
+        label: Field<String> = key("label", Text(&LABEL)).example("eth1:vip");
+        /// Whether adverts contain it. Addresses that do not fit into an advert are always left
+        /// out.
+        advertise: Field<bool> = key("advertise", Bool).default("true").example("false");
+        /// IPv6: whether the host may choose it as the source of its own connections.
+        preferred: Field<bool> = key("preferred", Bool).default("false").example("true");
+    }
+}
+
+table! {
+    /// A VRRP router of another vendor.
+    static ROUTER = "an entry of `routers`";
+    struct RouterKeys {
+        /// Its name in messages.
+        name: Field<String> = key("name", Text(&NAME)).otherwise("its address").example("gw1");
+        /// The source of its adverts.
+        address: Field<IpAddr> = key("address", Text(&NODE_IP)).required().example("192.168.34.2");
+    }
+}
+
+table! {
+    /// When gratuitous ARP and unsolicited neighbour advertisements are sent.
+    static ANNOUNCE = "[group.announce]";
+    struct AnnounceKeys {
+        /// Times after the address was added, ascending, beginning with "0ms".
+        schedule: List<Duration> = key("schedule", list(&time(0, HOUR), 1, 32))
+            .default(r#"["0ms", "10ms", "50ms", "250ms", "1100ms", "3s"]"#)
+            .example(r#"["0ms", "100ms", "1s"]"#);
+        /// The interval of further announcements, or "never".
+        refresh: Field<Option<Duration>> =
+            key("refresh", Kind::Time { min: 1000, max: 24 * HOUR, never: true })
+            .default("60s").example("never");
+    }
+}
+
+words!(Safety { "vrrp" => Vrrp, "lease" => Lease, "lease+fence" => LeaseFence });
+words!(Checksum { "auto" => Auto, "rfc9568" => Rfc9568, "pseudo" => Pseudo });
+
+impl GroupKeys {
+    /// The place that determines the safety: the value of `safety`, or the header if there is none.
+    pub(crate) fn place(&self) -> Span {
+        self.safety.given().map_or(&self.at, |safety| &safety.at).clone()
+    }
+
+    /// Whether it has an address of this family.
+    pub(crate) fn has(&self, family: Family) -> bool {
+        self.addresses.iter().any(|a| Family::of(a.ip) == family)
+    }
+
+    pub(crate) fn router_addresses(&self) -> impl Iterator<Item = &At<IpAddr>> {
+        self.routers.iter().filter_map(|router| router.address.given())
+    }
+
+    pub(in crate::config) fn build(
+        &mut self,
+        priorities: Vec<Priority>,
+        safety: Safety,
+    ) -> Option<Group> {
+        let (vrid, version) = (self.vrid.get()?, self.version.get()?);
+        if version == Version::V3 && !safety.is_leased() {
+            self.interval.or(Centis::DEFAULT_V3.duration());
+        }
+        let families: Vec<_> =
+            [Family::V4, Family::V6].into_iter().filter(|f| self.has(*f)).collect();
+        let unicast = Transport::Unicast { min_hops: self.min_ttl.value() };
+        let AnnounceKeys { schedule, refresh, .. } = self.announce.get_or_insert_default();
+        Some(Group {
+            name: self.name.value(),
+            safety: self.safety.or(safety),
+            vrid,
+            version,
+            interface: self.interface.get(),
+            interval: Centis::new(u16::try_from(self.interval.value().as_millis() / 10).ok()?)?,
+            priorities,
+            preempt: self.preempt.value(),
+            preempt_delay: self.preempt_delay.value(),
+            start_delay: self.start_delay.value(),
+            checksum: self.checksum.value(),
+            transport: if self.transport.is("unicast") { unicast } else { Transport::Multicast },
+            routers: self.routers.iter_mut().map(RouterKeys::build).collect::<Option<_>>()?,
+            password_file: self.password_file.get(),
+            addresses: addresses(&self.addresses, self.link_local.get(), vrid),
+            announce: Announce { schedule: schedule.values(), refresh: refresh.value() },
+            sync: self.sync.get(),
+            spread: self.spread.get(),
+            stickiness: self.stickiness.value(),
+            recovery_delay: self.recovery_delay.get(),
+            restore_limit: self.restore_limit.value(),
+            client_probe: self.client_probe.value(),
+            proxy: self.proxy.as_mut().map(ProxyKeys::build),
+            routes: self.routes.iter().map(RouteKeys::build).collect::<Option<_>>()?,
+            rules: self.rules.iter().flat_map(|rule| rule.build(&families)).collect(),
+        })
+    }
+}
+
+impl RouterKeys {
+    fn build(&mut self) -> Option<Router> {
+        let address = self.address.get()?;
+        Some(Router { name: self.name.or(address.to_string()), address })
+    }
+}
+
+/// A valid entry of `addresses`, written as a text or as a table.
+#[derive(Debug)]
+pub(crate) struct AddressEntry {
+    pub(crate) at: Span,
+    pub(crate) ip: IpAddr,
+    pub(crate) prefix: u8,
+    pub(crate) keys: AddressKeys,
+}
+
+impl Value for AddressEntry {
+    fn read(value: &Toml<'_>, kind: &Kind) -> Option<Self> {
+        let keys = AddressKeys::read(value, kind).unwrap_or_default();
+        let text = keys.address.given().cloned().or_else(|| At::read(value, kind))?;
+        let (ip, prefix) = form::cidr(&text.value).ok()?;
+        Some(Self { at: text.at, ip, prefix, keys })
+    }
+
+    /// There can be tens of thousands, so a reload compares [`Group::addresses`] instead.
+    fn setting(&self) -> Setting {
+        Setting::None
+    }
+}
+
+impl AddressEntry {
+    fn build(&self) -> Address {
+        Address {
+            ip: self.ip,
+            prefix: self.prefix,
+            interface: self.keys.interface.get(),
+            label: self.keys.label.get(),
+            advertise: self.keys.advertise.value(),
+            preferred: self.keys.preferred.value(),
+            derived: false,
+        }
+    }
+}
+
+/// The default link-local address of a virtual router, derived from its virtual MAC address.
+fn derived(vrid: VrId) -> Ipv6Addr {
+    Ipv6Addr::new(0xfe80, 0, 0, 0, 0x0200, 0x5eff, 0xfe00, 0x0200 | u16::from(vrid.get()))
+}
+
+fn addresses(entries: &[AddressEntry], given: Option<Ipv6Addr>, vrid: VrId) -> Vec<Address> {
+    let mut all: Vec<_> = entries.iter().map(AddressEntry::build).collect();
+    let link_local = |a: &Address| matches!(a.ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    if all.iter().any(|a| a.ip.is_ipv6()) {
+        if !all.iter().any(link_local) {
+            all.push(Address {
+                ip: IpAddr::V6(given.unwrap_or_else(|| derived(vrid))),
+                prefix: 64,
+                interface: None,
+                label: None,
+                advertise: true,
+                preferred: false,
+                derived: given.is_none(),
+            });
+        }
+        all.sort_by_key(|a| !link_local(a));
+    }
+    let (mut v4, mut v6) = (ADVERT_V4, ADVERT_V6);
+    for a in all.iter_mut().filter(|a| a.advertise) {
+        let room = if a.ip.is_ipv4() { &mut v4 } else { &mut v6 };
+        a.advertise = *room > 0;
+        *room = room.saturating_sub(1);
+    }
+    all
+}
+
+/// Addresses that move together with their proxy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group {
+    /// Unique name.
+    pub name: String,
+    /// The protection against two holders.
+    pub safety: Safety,
+    /// The virtual router identifier, used in each address family of the group.
+    pub vrid: VrId,
+    /// Protocol version; IPv6 implies 3.
+    pub version: Version,
+    /// The interface; `None` for the one with the node's address.
+    pub interface: Option<String>,
+    /// The interval between adverts.
+    pub interval: Centis,
+    /// The priority of each node, in the order of [`crate::config::Config::nodes`].
+    pub priorities: Vec<Priority>,
+    /// Whether a node takes the addresses from a live holder with lower priority.
+    pub preempt: bool,
+    /// How long a node waits before it does that.
+    pub preempt_delay: Duration,
+    /// How long a node only listens after its start, and after its link came up.
+    pub start_delay: Duration,
+    /// The checksum of IPv4 adverts in version 3.
+    pub checksum: Checksum,
+    /// Whether adverts are sent by multicast or by unicast.
+    pub transport: Transport,
+    /// Routers of other vendors in the same virtual router.
+    pub routers: Vec<Router>,
+    /// File with the simple-text password of version 2.
+    pub password_file: Option<PathBuf>,
+    /// All addresses. If there are IPv6 addresses, the link-local one is the first (RFC 9568
+    /// §5.2.9).
+    pub addresses: Vec<Address>,
+    /// How the addresses are announced.
+    pub announce: Announce,
+    /// Groups with the same `sync` are always held by the same host.
+    pub sync: Option<String>,
+    /// Groups with the same `spread` are held by different hosts, if there are enough.
+    pub spread: Option<String>,
+    /// The addresses move to a healthier node only if its penalty is lower by more than this.
+    pub stickiness: u8,
+    /// How long a node waits after its checks pass again before it takes the addresses from a live
+    /// holder; `None` for twice the time that its slowest check needs to detect a failure.
+    pub recovery_delay: Option<Duration>,
+    /// How often per minute vipd restores an address that another program deletes, before it counts
+    /// as a fault.
+    pub restore_limit: u32,
+    /// Whether the backups ask for the addresses as a client does.
+    pub client_probe: bool,
+    /// The local proxy.
+    pub proxy: Option<Proxy>,
+    /// Routes that exist while this host holds the addresses.
+    pub routes: Vec<Route>,
+    /// Policy rules that exist while this host holds the addresses.
+    pub rules: Vec<Rule>,
+}
+
+impl Group {
+    /// The address families of the group, IPv4 first. Each has its own election.
+    pub fn families(&self) -> impl Iterator<Item = Family> + '_ {
+        [Family::V4, Family::V6]
+            .into_iter()
+            .filter(|f| self.addresses.iter().any(|a| Family::of(a.ip) == *f))
+    }
+
+    /// The interfaces that the file names for the adverts, the addresses and the routes.
+    pub fn named_interfaces(&self) -> impl Iterator<Item = &str> {
+        let addresses = self.addresses.iter().map(|address| &address.interface);
+        let routes = self.routes.iter().map(|route| &route.interface);
+        [&self.interface].into_iter().chain(addresses).chain(routes).filter_map(Option::as_deref)
+    }
+
+    /// Whether the group must stop and start again to become `new`: other routers would not
+    /// understand both at once, or the proxy is another one.
+    pub fn needs_restart(&self, new: &Self) -> bool {
+        self.vrid != new.vrid
+            || self.version != new.version
+            || self.interface != new.interface
+            || self.transport != new.transport
+            || !self.families().eq(new.families())
+            || self.proxy != new.proxy
+    }
+}
+
+/// How a group is protected against two holders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Safety {
+    /// Plain VRRP: if the network between the nodes fails, two of them may hold the addresses.
+    Vrrp,
+    /// A node holds the addresses only while a majority of the voters grants it.
+    Lease,
+    /// In addition, a lost holder is replaced only after it has been powered off.
+    LeaseFence,
+}
+
+impl Safety {
+    /// Whether a holder needs the votes of a majority.
+    pub fn is_leased(self) -> bool {
+        match self {
+            Self::Vrrp => false,
+            Self::Lease | Self::LeaseFence => true,
+        }
+    }
+}
+
+/// The checksum of IPv4 adverts in version 3. Both forms are always accepted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Checksum {
+    /// As [`Checksum::Pseudo`], until another router uses the other form.
+    #[default]
+    Auto,
+    /// The message only (RFC 9568 §5.2.8).
+    Rfc9568,
+    /// With the IPv4 pseudo-header, as keepalived and FRR send by default.
+    Pseudo,
+}
+
+/// How adverts are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    /// To 224.0.0.18 and `ff02::12`.
+    Multicast,
+    /// To all other nodes and routers. Adverts are accepted only from them.
+    Unicast {
+        /// The lowest accepted TTL of an advert; 255 means the same link.
+        min_hops: u8,
+    },
+}
+
+/// A VRRP router of another vendor: a peer, but not a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Router {
+    /// Its name in messages; by default its address.
+    pub name: String,
+    /// The source of its adverts.
+    pub address: IpAddr,
+}
+
+/// A virtual address.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    /// The address.
+    pub ip: IpAddr,
+    /// Prefix length.
+    pub prefix: u8,
+    /// The interface, if the file names one.
+    pub interface: Option<String>,
+    /// Interface label (IPv4), as in `eth0:vip`.
+    pub label: Option<String>,
+    /// Whether the adverts contain it.
+    pub advertise: bool,
+    /// IPv6: whether the host may use it as the source of its own connections.
+    pub preferred: bool,
+    /// Whether it is the virtual router's link-local address that vipd added.
+    pub derived: bool,
+}
+
+/// When gratuitous ARP and unsolicited neighbour advertisements are sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Announce {
+    /// Times after the address was added, ascending, beginning with zero.
+    pub schedule: Vec<Duration>,
+    /// The interval of further announcements; `None` for never.
+    pub refresh: Option<Duration>,
+}

@@ -1,0 +1,227 @@
+//! The rank of this host for the group, and what follows from it.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::config::Run;
+use crate::health::check::CheckResult;
+use crate::health::rank::Rank;
+use crate::health::takeover::{Advantage, TakeoverPolicy};
+use crate::model::event::Action;
+use crate::model::message;
+use crate::model::reason::Reason;
+use crate::types::{Instant, Priority, is_link_local};
+
+use super::out::Out;
+use super::proxy::ProxySupervisor;
+use super::{AfterRelease, Group, State, why};
+
+/// How many addresses of other nodes are remembered.
+const MAX_RIVALS: usize = 512;
+
+impl Group {
+    /// Whether this host can serve the group.
+    pub(crate) fn is_fit(&self) -> bool {
+        self.penalty() < Rank::UNFIT
+    }
+
+    /// The current penalty of this host. It is unfit if an address or the proxy cannot be brought
+    /// up, or if clients cannot reach it.
+    pub(crate) fn penalty(&self) -> u8 {
+        if self.addresses.trouble().is_some() || self.client_limits.fault.is_some() {
+            return Rank::UNFIT;
+        }
+        self.health.penalty().max(self.proxy.as_ref().map_or(0, ProxySupervisor::penalty))
+    }
+
+    /// Makes a recovery of this host count at once.
+    pub(crate) fn end_recovery_delay(&mut self) {
+        self.history.end_recovery_delay(self.penalty());
+    }
+
+    /// The rank of this host. A holder is ranked by its current health. Any other host is ranked
+    /// lower after a recent recovery or too many proxy failures.
+    pub(crate) fn rank(&self) -> Rank {
+        let own = self.own_penalty(self.is_active() || self.is_resuming());
+        Rank::new(self.priority, own.max(self.affinity.penalty()))
+            .with_conflicts(self.affinity.conflicts())
+    }
+
+    /// The penalty without that of partners. `held`: this host holds the group or one of its
+    /// partners.
+    pub(crate) fn own_penalty(&self, held: bool) -> u8 {
+        let is_last = self.has_failed_too_often() || self.lacks_proxy();
+        let for_proxy = if is_last { Rank::LAST_RESORT } else { 0 };
+        let history =
+            self.history.flap_damping().penalty().max(for_proxy).max(self.health.unknown_penalty());
+        if held { self.penalty() } else { self.penalty().max(history) }
+    }
+
+    /// Whether the proxy should run on every host, and does not run on this one.
+    fn lacks_proxy(&self) -> bool {
+        let is_down = |p: &ProxySupervisor| p.config.run == Run::Always && p.down_since().is_some();
+        self.proxy.as_ref().is_some_and(is_down)
+    }
+
+    /// Since when clients get no answer through this host, as far as the proxy and the checks show.
+    pub(crate) fn down_since(&self) -> Option<Instant> {
+        let proxy = self.proxy.as_ref().and_then(ProxySupervisor::down_since);
+        let unreachable = self.client_limits.fault.as_ref().map(|fault| fault.down_since);
+        proxy
+            .into_iter()
+            .chain(unreachable)
+            .chain(self.health.failing().map(|check| check.down_since))
+            .min()
+    }
+
+    /// The priority to advertise.
+    pub(crate) fn effective_priority(&self) -> Priority {
+        self.rank().effective()
+    }
+
+    /// The entry of [`Group::rivals`] for the sender of an advert, if that is a node.
+    ///
+    /// Without a `secret`, nodes cannot tell each other their link-local addresses. Such a sender is
+    /// a node unless the file names it as a router: the one that advertises the other family.
+    pub(super) fn rival(&self, from: IpAddr) -> Option<(IpAddr, Option<Priority>)> {
+        let known = |ip: IpAddr| self.rivals.iter().find(|(of, _)| *of == ip).copied();
+        let is_router = |ip: IpAddr| self.config.routers.iter().any(|router| router.address == ip);
+        known(from).or_else(|| {
+            let mut heard = self.elections.iter().filter_map(|e| Some(e.heard?.from));
+            let other = heard.find(IpAddr::is_ipv4);
+            let is_node = is_link_local(from) && !is_router(from) && !other.is_some_and(is_router);
+            is_node.then(|| other.and_then(known).unwrap_or((from, None)))
+        })
+    }
+
+    /// A node advertises from an address that the file does not name.
+    pub(crate) fn add_rival(&mut self, ip: IpAddr, priority: Option<Priority>) {
+        if self.rivals.len() < MAX_RIVALS && self.rivals.iter().all(|(known, _)| *known != ip) {
+            self.rivals.push((ip, priority));
+        }
+    }
+
+    /// The ranks of this host and of the sender of an advert. Of another vendor's router only the
+    /// advertised priority is known, and it knows only ours.
+    pub(crate) fn ranks_against(&self, from: IpAddr, priority: Priority) -> (Rank, Rank) {
+        match self.rival(from) {
+            Some((_, configured)) => {
+                let configured = configured.filter(|_| !self.disputes.is_established(from));
+                let theirs = Rank::reported(configured.unwrap_or(priority), priority);
+                // Both sides must compare the same values, or both might consider themselves
+                // better.
+                let advertised = self.effective_priority();
+                let own = match configured {
+                    Some(_) => self.rank(),
+                    None => Rank::reported(advertised, advertised)
+                        .with_conflicts(self.rank().conflicts().into()),
+                };
+                (own, theirs.with_conflicts(self.affinity.conflicts_of_router(from)))
+            }
+            None => (Rank::new(self.effective_priority(), 0), Rank::new(priority, 0)),
+        }
+    }
+
+    /// When this host may take the group from a live holder. The owner of the addresses always does
+    /// (§6.1).
+    pub(crate) fn takeover_policy(&self) -> TakeoverPolicy {
+        let is_owner = self.effective_priority() == Priority::OWNER;
+        // A holder applies the policy to the others.
+        let is_held_back = self.client_limits.hold.is_some() && !self.is_active();
+        let preempts = (self.config.preempt && !is_held_back).then_some(self.config.preempt_delay);
+        TakeoverPolicy {
+            stickiness: self.config.stickiness,
+            preempt_after: if is_owner { Some(Duration::ZERO) } else { preempts },
+        }
+    }
+
+    /// If this host is healthier than the holder, repeats its checks to confirm that before it
+    /// takes over.
+    pub(crate) fn recheck_if_better(
+        &mut self,
+        now: Instant,
+        holder: Option<Rank>,
+        out: &mut Out<'_>,
+    ) {
+        let (own, policy) = (self.rank(), self.takeover_policy());
+        let is_better = self.state() == State::Backup
+            && holder
+                .is_some_and(|holder| policy.advantage(own, holder) == Some(Advantage::Health));
+        if let Some(checks) = self.health.recheck(now, is_better) {
+            out.push(Action::RunChecksNow(checks));
+        }
+    }
+
+    /// Takes the result of a check. If the verdict changed, returns whether this was the check's
+    /// first run.
+    pub(crate) fn checked(
+        &mut self,
+        now: Instant,
+        result: &CheckResult,
+        out: &mut Out<'_>,
+    ) -> Option<bool> {
+        let was_confirmed = self.health.is_confirmed();
+        let change = self.health.record(now, result);
+        let waiting = self.state() == State::Init { start_at: None } && !self.stopping;
+        if waiting && self.ready.is_ok() && !self.is_resuming() {
+            self.leave_init_when_ready(now, out);
+        }
+        if !was_confirmed
+            && self.health.is_confirmed()
+            && !self.is_leased()
+            && self.state() == State::Backup
+        {
+            // `recheck_if_better` ran the checks again because the holder's health is worse. Take over
+            // without waiting for its next advert.
+            self.elections.iter_mut().for_each(|e| e.shorten_down_timer(now));
+        }
+        self.settle(now, out);
+        change.map(|(_, first)| first)
+    }
+
+    /// Logs when this host becomes unfit and when it is fit again.
+    pub(super) fn note_fitness(&mut self, now: Instant, out: &mut Out<'_>) {
+        let unfit_since = self.history.unfit_since();
+        self.history.update(now, self.penalty());
+        match (self.is_fit(), unfit_since) {
+            (false, None) => {
+                self.note(now, message::Fitness::Unfit { why: &why::unfit_reason(self) }, out);
+            }
+            (true, Some(since)) => {
+                self.note(now, message::Fitness::Fit { after: now.since(since) }, out);
+            }
+            (false, Some(_)) | (true, None) => {}
+        }
+    }
+
+    /// Makes an unfit holder give up, to find out whether a better host is there. If none takes
+    /// over, it takes the addresses back with priority 1.
+    ///
+    /// A holder with failing checks stays Active, as better nodes take over from it. Routers of
+    /// other vendors may not, so it gives up if there are any.
+    pub(super) fn yield_if_unfit(&mut self, now: Instant, out: &mut Out<'_>) {
+        if self.is_fit() || self.is_in_maintenance() {
+            return self.history.cancel_yield();
+        }
+        if self.must_yield_when_unfit() && self.history.take_yield(now) {
+            let why = Reason::Unfit(why::unfit_reason(self));
+            self.release(now, AfterRelease::Backup, why, out);
+        }
+    }
+
+    /// Whether an unfit holder must give up by itself. It must if its address or its proxy failed.
+    /// If a check fails, it waits for a better node instead, because the check may fail on all
+    /// hosts. It cannot wait for a router of another vendor, which may never preempt.
+    fn must_yield_when_unfit(&self) -> bool {
+        let has_failing_check =
+            self.health.failing().next().is_some() || self.client_limits.fault.is_some();
+        let has_other_candidates = !self.destinations.is_empty();
+        let has_foreign_routers = !self.config.routers.is_empty();
+        (has_other_candidates && !has_failing_check) || has_foreign_routers
+    }
+
+    /// When an unfit holder gives up next to look for a better host.
+    pub(super) fn yields_at(&self) -> Option<Instant> {
+        self.history.yield_at().filter(|_| !self.is_fit() && self.must_yield_when_unfit())
+    }
+}

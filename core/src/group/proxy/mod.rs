@@ -1,0 +1,454 @@
+//! Supervises the proxy of a group: starts and stops it, and restarts it in place after a failure.
+//! After too many failures the group moves to another host.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::config::{Proxy, Run};
+use crate::health::rank::Rank;
+use crate::model::event::{MAX_FAILURES, ProxyEvent, ProxyFailures, ProxyNotice, ProxyOrder};
+use crate::model::faults::ProxyChange;
+use crate::types::Instant;
+use crate::wire::peer::health::ProxyState;
+
+/// The longest pause between attempts to start a proxy.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// How long a proxy that has failed too often must run before its host is as good as others.
+const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// The pause before the second and each later restart. The first restart is immediate. If a proxy
+/// does not start or has failed too often, this pause doubles each time.
+const RESTART_GAP: Duration = Duration::from_secs(1);
+
+/// The proxy of one group.
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+#[derive(Debug)]
+pub(crate) struct ProxySupervisor {
+    pub(crate) config: Proxy,
+    pub(crate) state: State,
+    pub(crate) since: Instant,
+    pub(crate) last_failure: Option<Box<str>>,
+    /// The last warning about how the proxy is run, such as a unit that systemd starts by itself.
+    pub(crate) notice: Option<ProxyNotice>,
+    wanted: bool,
+    order: Option<ProxyOrder>,
+    /// When each failure expires, the oldest first.
+    failures: VecDeque<Instant>,
+    /// The failures have changed, and must be saved and sent to the peers.
+    failures_changed: bool,
+    /// Set from when the proxy has failed too often until it is stable: when to start it again.
+    unstable_retry_at: Option<Instant>,
+    start_at: Option<Instant>,
+    /// The pause after the last failure; zero if the proxy has been stable since.
+    retry_pause: Duration,
+    /// The last attempt to start the proxy failed.
+    start_failed: bool,
+    /// The proxy runs but must be restarted.
+    must_restart: bool,
+    /// An operator works on the group or on this host: the proxy is not started, stopped or
+    /// restarted, and its stops are no failures.
+    left_alone: bool,
+    /// Since when the proxy does not run.
+    down_since: Option<Instant>,
+}
+
+/// The last known state of the proxy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    Unknown(Option<Box<str>>),
+    Stopped,
+    Starting,
+    Running(u32),
+    Stopping,
+    Failed,
+    Stuck(Box<str>),
+}
+
+impl State {
+    /// The state as it is sent to the other nodes, without details.
+    pub(crate) fn kind(&self) -> ProxyState {
+        match self {
+            Self::Unknown(_) => ProxyState::Unknown,
+            Self::Stopped => ProxyState::Stopped,
+            Self::Starting => ProxyState::Starting,
+            Self::Running(_) => ProxyState::Running,
+            Self::Stopping => ProxyState::Stopping,
+            Self::Failed => ProxyState::Failed,
+            Self::Stuck(_) => ProxyState::Stuck,
+        }
+    }
+}
+
+impl ProxySupervisor {
+    pub(crate) fn new(now: Instant, config: Proxy) -> Self {
+        let wanted = config.run == Run::Always;
+        Self {
+            config,
+            state: State::Unknown(None),
+            since: now,
+            last_failure: None,
+            notice: None,
+            wanted,
+            order: None,
+            failures: VecDeque::new(),
+            failures_changed: false,
+            unstable_retry_at: None,
+            start_at: None,
+            retry_pause: Duration::ZERO,
+            start_failed: false,
+            must_restart: false,
+            left_alone: false,
+            down_since: None,
+        }
+    }
+
+    /// Restores the failures that were saved before a restart of vipd or a change of the settings.
+    pub(crate) fn restore_failures(&mut self, now: Instant, past: &ProxyFailures) {
+        let expiry = self.config.failure_expiry;
+        let mut left: Vec<_> =
+            past.ago.iter().filter_map(|ago| expiry.checked_sub(*ago)).take(MAX_FAILURES).collect();
+        left.sort_unstable();
+        self.failures = left.into_iter().map(|left| now + left).collect();
+        self.last_failure.clone_from(&past.last);
+        self.expire(now);
+    }
+
+    /// The failures to save; `None` if there are none.
+    pub(crate) fn failure_history(&self, now: Instant, group: &str) -> Option<ProxyFailures> {
+        let ago: Vec<_> = self.failures.iter().map(|at| self.ago(now, *at)).collect();
+        let (group, last) = (group.to_owned(), self.last_failure.clone());
+        (!ago.is_empty()).then_some(ProxyFailures { group, ago, last })
+    }
+
+    /// How long ago the last failure was, unless it has expired.
+    pub(crate) fn last_failure_age(&self, now: Instant) -> Option<Duration> {
+        self.failures.back().map(|at| self.ago(now, *at))
+    }
+
+    fn ago(&self, now: Instant, expires: Instant) -> Duration {
+        self.config.failure_expiry.saturating_sub(expires.since(now))
+    }
+
+    /// Whether the failures have changed since the last call.
+    pub(crate) fn take_failures_changed(&mut self) -> bool {
+        std::mem::take(&mut self.failures_changed)
+    }
+
+    /// The penalty of the host for this proxy. After too many failures the host cannot serve until
+    /// the proxy runs again, and is chosen last until the proxy is stable.
+    pub(crate) fn penalty(&self) -> u8 {
+        match self.state {
+            _ if self.unstable_retry_at.is_none() => 0,
+            State::Running(_) if !self.must_restart => Rank::LAST_RESORT,
+            State::Unknown(_)
+            | State::Stopped
+            | State::Starting
+            | State::Running(_)
+            | State::Stopping
+            | State::Failed
+            | State::Stuck(_) => Rank::UNFIT,
+        }
+    }
+
+    /// Whether the host can serve.
+    pub(crate) fn is_fit(&self) -> bool {
+        self.penalty() < Rank::UNFIT
+    }
+
+    /// Whether vipd keeps the proxy running.
+    pub(crate) fn should_run(&self) -> bool {
+        self.wanted && !self.left_alone
+    }
+
+    /// Whether the proxy has failed so often that other hosts are preferred.
+    pub(crate) fn has_failed_too_often(&self) -> bool {
+        self.failures.len() >= self.threshold()
+    }
+
+    fn threshold(&self) -> usize {
+        usize::try_from(self.config.migration_threshold).unwrap_or(usize::MAX)
+    }
+
+    /// Since when the proxy has run without any order pending.
+    pub(crate) fn stable_since(&self) -> Option<Instant> {
+        let is_idle = self.wanted && !self.left_alone && self.order.is_none() && !self.must_restart;
+        (is_idle && matches!(self.state, State::Running(_))).then_some(self.since)
+    }
+
+    /// Restarts a running proxy that does not serve, and counts a failure. Returns whether the
+    /// group stays on this host.
+    pub(crate) fn restart_hung(&mut self, now: Instant, why: &str) -> bool {
+        self.must_restart = true;
+        self.fail(now, why)
+    }
+
+    pub(crate) fn failure_count(&self) -> u32 {
+        u32::try_from(self.failures.len()).unwrap_or(u32::MAX)
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        matches!(self.state, State::Running(_) | State::Starting)
+    }
+
+    /// Since when the proxy does not run.
+    pub(crate) fn down_since(&self) -> Option<Instant> {
+        self.down_since
+    }
+
+    /// Whether the daemon may exit without waiting for the proxy.
+    pub(crate) fn is_settled(&self) -> bool {
+        if self.left_alone {
+            return true;
+        }
+        match self.state {
+            State::Stopped | State::Failed | State::Unknown(_) | State::Stuck(_) => true,
+            State::Running(_) | State::Starting | State::Stopping => !self.must_stop(),
+        }
+    }
+
+    /// Whether the proxy stops with vipd. Only a unit that runs on every node continues.
+    pub(crate) fn must_stop(&self) -> bool {
+        self.config.run == Run::Active
+            || matches!(self.config.what, crate::config::ProxyKind::Command { .. })
+    }
+
+    /// Why the proxy cannot be stopped.
+    pub(crate) fn stuck_reason(&self) -> Option<&str> {
+        if let State::Stuck(why) = &self.state { Some(why) } else { None }
+    }
+
+    /// Why the proxy cannot be stopped, if it should be.
+    pub(crate) fn failed_stop_reason(&self) -> Option<&str> {
+        match &self.state {
+            State::Stuck(why) if !self.wanted => Some(why),
+            State::Stuck(_)
+            | State::Unknown(_)
+            | State::Stopped
+            | State::Starting
+            | State::Running(_)
+            | State::Stopping
+            | State::Failed => None,
+        }
+    }
+
+    pub(crate) fn set_wanted(&mut self, wanted: bool) {
+        if wanted && !self.wanted {
+            self.start_at = None;
+        }
+        self.must_restart &= wanted;
+        self.wanted = wanted;
+    }
+
+    pub(crate) fn set_left_alone(&mut self, left_alone: bool) {
+        self.left_alone = left_alone;
+    }
+
+    pub(crate) fn is_left_alone(&self) -> bool {
+        self.left_alone
+    }
+
+    /// Forgets the failures that are older than `age`. The proxy is started at once, unless it has
+    /// failed too often since.
+    pub(crate) fn forget_failures(&mut self, now: Instant, age: Duration) {
+        let since = (now + self.config.failure_expiry).before(age);
+        let before = self.failures.len();
+        self.failures.retain(|expires| *expires > since);
+        self.failures_changed |= self.failures.len() != before;
+        if self.has_failed_too_often() {
+            return;
+        }
+        (self.unstable_retry_at, self.start_at, self.must_restart) = (None, None, false);
+        (self.retry_pause, self.start_failed) = (Duration::ZERO, false);
+        if self.failures.is_empty() {
+            self.last_failure = None;
+        }
+    }
+
+    /// The next order to bring the proxy into the wanted state.
+    pub(crate) fn next_order(&mut self, now: Instant) -> Option<ProxyOrder> {
+        if self.left_alone {
+            return None;
+        }
+        let order = match (&self.state, self.wanted) {
+            (State::Stopped | State::Failed, true)
+                if self.unstable_retry_at.is_none_or(|at| now >= at)
+                    && self.start_at.is_none_or(|at| now >= at) =>
+            {
+                ProxyOrder::Start
+            }
+            (State::Running(_) | State::Starting, false) => ProxyOrder::Stop,
+            // While the host shuts down, only the answer to an order says that the proxy has ended.
+            (State::Stopping, false) if self.order.is_none() => ProxyOrder::Stop,
+            (State::Running(_) | State::Starting, true) if self.must_restart => ProxyOrder::Kill,
+            (
+                State::Unknown(_)
+                | State::Stopped
+                | State::Failed
+                | State::Running(_)
+                | State::Starting
+                | State::Stopping
+                | State::Stuck(_),
+                _,
+            ) => return None,
+        };
+        if self.order == Some(order) {
+            return None;
+        }
+        self.order = Some(order);
+        if order == ProxyOrder::Start {
+            self.start_at = None;
+            self.unstable_retry_at = self.unstable_retry_at.map(|_| now + RETRY_AFTER);
+        }
+        self.must_restart = false;
+        Some(order)
+    }
+
+    /// Takes a new state of the proxy. Returns what to log.
+    pub(crate) fn handle_event(&mut self, now: Instant, event: &ProxyEvent) -> Option<ProxyChange> {
+        let ordered_stop = matches!(self.order, Some(ProxyOrder::Stop | ProxyOrder::Kill));
+        let was = std::mem::replace(&mut self.state, State::Unknown(None));
+        let was_up = matches!(was, State::Running(_) | State::Starting);
+        let (state, change) = match event {
+            ProxyEvent::Running { pid } => {
+                (self.order, self.start_failed) = (None, false);
+                let is_new = was != State::Running(*pid);
+                (State::Running(*pid), is_new.then_some(ProxyChange::Running))
+            }
+            ProxyEvent::Starting => (State::Starting, None),
+            ProxyEvent::Stopping => (State::Stopping, None),
+            ProxyEvent::Stopped { how } => {
+                let starting = self.order == Some(ProxyOrder::Start) && !was_up;
+                if !starting {
+                    self.order = None;
+                }
+                let died = self.wanted && !ordered_stop && was_up;
+                let change = if died && was == State::Starting {
+                    self.fail_to_start(now, how)
+                } else if died {
+                    let restarting = self.fail(now, how);
+                    Some(ProxyChange::Died { how: how.clone(), restarting })
+                } else {
+                    ordered_stop.then_some(ProxyChange::Stopped)
+                };
+                (State::Stopped, change)
+            }
+            ProxyEvent::Failed { why } => {
+                self.order = None;
+                (State::Failed, self.fail_to_start(now, why))
+            }
+            ProxyEvent::Stuck { why } => {
+                self.order = None;
+                if self.wanted {
+                    // The old process prevents the start of a new one.
+                    self.unstable_retry_at = Some(now + RETRY_AFTER);
+                }
+                (State::Stuck(why.clone()), Some(ProxyChange::Stuck(why.clone())))
+            }
+            ProxyEvent::Unknown { why } => {
+                self.order = None;
+                let is_new = !matches!(was, State::Unknown(Some(_)));
+                (
+                    State::Unknown(Some(why.clone())),
+                    is_new.then(|| ProxyChange::Unknown(why.clone())),
+                )
+            }
+            ProxyEvent::Notice(notice) => {
+                self.notice = Some(notice.clone());
+                self.state = was;
+                return Some(ProxyChange::Notice(notice.clone()));
+            }
+        };
+        if state != was {
+            self.since = now;
+        }
+        let is_down = !matches!(state, State::Running(_) | State::Unknown(_));
+        self.down_since = is_down.then(|| self.down_since.unwrap_or(now));
+        self.state = state;
+        change
+    }
+
+    /// The proxy did not start. Other hosts are preferred until it runs. Further attempts that fail
+    /// do not count, and are logged only if the reason is new.
+    fn fail_to_start(&mut self, now: Instant, why: &str) -> Option<ProxyChange> {
+        let is_repeated = std::mem::replace(&mut self.start_failed, true);
+        let is_known = is_repeated && self.last_failure.as_deref() == Some(why);
+        if self.wanted && !self.left_alone {
+            if is_repeated {
+                self.failures.pop_back();
+            }
+            if self.fail(now, why) {
+                self.unstable_retry_at = Some(now + self.next_pause());
+            }
+        }
+        (!is_known).then(|| ProxyChange::NotStarted { why: why.into() })
+    }
+
+    /// Counts a failure. Returns whether the proxy is restarted in place.
+    fn fail(&mut self, now: Instant, why: &str) -> bool {
+        if self.left_alone {
+            return false;
+        }
+        self.last_failure = Some(why.into());
+        self.expire(now);
+        if self.failures.len() >= MAX_FAILURES {
+            self.failures.pop_front();
+        }
+        self.failures.push_back(now + self.config.failure_expiry);
+        self.failures_changed = true;
+        if self.has_failed_too_often() {
+            self.unstable_retry_at = Some(now + self.next_pause());
+            return false;
+        }
+        if self.failures.len() > 1 {
+            self.start_at = Some(now + RESTART_GAP);
+        }
+        true
+    }
+
+    /// The pause before the next start. It begins at the shortest, as no other host may be able to
+    /// serve.
+    fn next_pause(&mut self) -> Duration {
+        self.retry_pause = (2 * self.retry_pause).clamp(RESTART_GAP, RETRY_AFTER);
+        self.retry_pause
+    }
+
+    fn expire(&mut self, now: Instant) {
+        while self.failures.front().is_some_and(|at| now >= *at) {
+            self.failures.pop_front();
+        }
+    }
+
+    /// Removes expired failures. The proxy is stable once it has run for a while, or, if it is not
+    /// wanted here, once its failures have expired.
+    pub(crate) fn tick(&mut self, now: Instant) {
+        self.expire(now);
+        if self.stable_at().is_some_and(|at| now >= at) {
+            (self.unstable_retry_at, self.retry_pause) = (None, Duration::ZERO);
+        }
+    }
+
+    fn stable_at(&self) -> Option<Instant> {
+        self.unstable_retry_at?;
+        if matches!(self.state, State::Running(_)) && !self.must_restart {
+            Some(self.since + STABLE_AFTER)
+        } else if self.wanted {
+            None
+        } else {
+            self.failures.back().copied()
+        }
+    }
+
+    /// When [`ProxySupervisor::next_order`] or [`ProxySupervisor::tick`] has something to do.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let down = matches!(self.state, State::Stopped | State::Failed);
+        let start = if down && self.wanted && self.order.is_none() && !self.left_alone {
+            self.start_at.max(self.unstable_retry_at)
+        } else {
+            None
+        };
+        let expiry = self.failures.front().copied();
+        [start, self.stable_at(), expiry].into_iter().flatten().min()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,96 @@
+//! Reports about the addresses and the proxy: what they change, and what is logged.
+
+use std::net::IpAddr;
+
+use crate::model::event::{AddressSpec, Failure, ProxyEvent};
+use crate::model::faults::Trouble;
+use crate::model::message::{self, LeftAlone};
+use crate::model::words::proxy_name;
+use crate::types::{AddressIx, Instant};
+
+use super::addresses::{AddressChange, Op};
+use super::out::Out;
+use super::{Group, Removal};
+
+impl Group {
+    /// Whether the kernel has not removed the addresses in time.
+    pub(crate) fn addresses_stuck(&self) -> bool {
+        self.removal == Removal::Overdue
+    }
+
+    /// The proxy that did not stop in time, and why.
+    pub(crate) fn proxy_stuck(&self) -> Option<(String, &str)> {
+        let proxy = self.proxy.as_ref()?;
+        Some((proxy_name(&proxy.config), proxy.failed_stop_reason()?))
+    }
+
+    /// Whether the group could not be released completely.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.addresses_stuck()
+            || self.proxy.as_ref().is_some_and(|p| p.failed_stop_reason().is_some())
+    }
+
+    /// Whether another host could take the group. A group that only restarts with new settings
+    /// stays here.
+    pub(crate) fn has_others(&self) -> bool {
+        !self.destinations.is_empty() && !self.retired && self.replacement.is_none()
+    }
+
+    /// The kernel has answered a request.
+    pub(crate) fn address_done(
+        &mut self,
+        now: Instant,
+        slot: AddressIx,
+        op: Op,
+        spec: &AddressSpec,
+        result: Result<(), Failure>,
+        out: &mut Out<'_>,
+    ) {
+        let had_trouble = self.addresses.trouble().is_some();
+        self.addresses.done(now, slot, op, spec, result);
+        if op == Op::Add {
+            self.gap.address_added(now, spec.ip);
+        }
+        if let (Err(why), false) = (result, had_trouble) {
+            let trouble = match op {
+                Op::Add => Trouble::NotAdded(why),
+                Op::Del => Trouble::NotRemoved(why),
+            };
+            let link = out.links.get(spec.index);
+            self.note(now, message::Address::Trouble(spec.ip, link, trouble), out);
+        }
+    }
+
+    /// The kernel has reported a change of a virtual address.
+    pub(crate) fn address_changed(
+        &mut self,
+        now: Instant,
+        ip: IpAddr,
+        change: AddressChange,
+        out: &mut Out<'_>,
+    ) {
+        match change {
+            AddressChange::Unwanted if self.role() == super::Role::Backup => {
+                self.anomalies.unwanted.record(now, ip);
+            }
+            // An unwanted address can also be left by an earlier run.
+            AddressChange::Expected | AddressChange::Unwanted => {}
+            AddressChange::Arrived => self.note(now, message::Address::Arrived(ip), out),
+            AddressChange::Deleted => self.note(now, message::Address::Restored(ip), out),
+            AddressChange::Contended => {
+                self.note(now, message::Address::Trouble(ip, None, Trouble::Contended), out);
+            }
+        }
+    }
+
+    /// The state of the proxy has changed.
+    pub(crate) fn proxy_changed(&mut self, now: Instant, event: &ProxyEvent, out: &mut Out<'_>) {
+        let maintenance = self.is_in_maintenance().then_some(LeftAlone::Maintenance);
+        let Some(proxy) = &mut self.proxy else { return };
+        let Some(change) = proxy.handle_event(now, event) else { return };
+        let left_alone = maintenance.or(proxy.is_left_alone().then_some(LeftAlone::Forbidden));
+        let words = message::Proxy { config: &proxy.config, group: &self.config.name };
+        let words = words.changed(&change, left_alone);
+        self.note(now, words, out);
+    }
+}

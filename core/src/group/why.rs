@@ -1,0 +1,101 @@
+//! Texts that explain states and events.
+
+use crate::health::check::CheckState;
+use crate::health::rank::Rank;
+use crate::model::faults::Trouble;
+use crate::model::reason::{Better, Reason};
+use crate::model::words::{describe_failures, proxy_name};
+use crate::types::{Instant, Priority};
+
+use super::Group;
+use super::election::Heard;
+use super::out::Out;
+use super::proxy::{ProxySupervisor, State};
+
+/// Why a Backup takes over. `alive`: the last router that was heard still advertises.
+pub(crate) fn takeover_reason(
+    now: Instant,
+    ranks: Option<(Rank, Rank)>,
+    heard: Option<Heard>,
+    alive: bool,
+    out: &Out<'_>,
+) -> Reason {
+    let Some(heard) = heard else { return Reason::NobodyHeard };
+    let holder = out.name(heard.from);
+    match ranks.filter(|(own, theirs)| alive && own > theirs) {
+        _ if heard.priority == Priority::RELEASE => Reason::GivenUp { by: holder },
+        Some((own, theirs)) => Reason::Preempted { holder, how: deciding_difference(own, theirs) },
+        None => Reason::Silent { holder, span: Some(now.since(heard.at)) },
+    }
+}
+
+/// The difference that makes the first rank better than the second.
+pub(crate) fn deciding_difference(first: Rank, second: Rank) -> Better {
+    if second.is_unfit() {
+        Better::Fit
+    } else if second.penalty() > first.penalty() {
+        Better::Health(Some(second.penalty() - first.penalty()))
+    } else if second.conflicts() > first.conflicts() {
+        Better::Apart
+    } else {
+        Better::Priority(first.effective(), second.effective())
+    }
+}
+
+/// The problems of this host, as the reason why another one is better.
+pub(crate) fn problems(group: &Group) -> String {
+    if !group.is_fit() {
+        return unfit_reason(group);
+    }
+    group.health.failing_scores().map(describe_failing_check).collect::<Vec<_>>().join("; ")
+}
+
+/// How a proxy that should run has failed; `None` if it runs.
+pub(crate) fn proxy_down(proxy: &ProxySupervisor) -> Option<String> {
+    let what = match proxy.state {
+        _ if !proxy.should_run() => return None,
+        State::Failed => "does not start",
+        State::Stopped => "has ended",
+        State::Unknown(_)
+        | State::Starting
+        | State::Running(_)
+        | State::Stopping
+        | State::Stuck(_) => return None,
+    };
+    Some(format!("{} {what}: {}", proxy_name(&proxy.config), proxy.last_failure.as_deref()?))
+}
+
+/// Why this host is unfit.
+pub(crate) fn unfit_reason(group: &Group) -> String {
+    if let Some((spec, trouble)) = group.addresses.trouble() {
+        let ip = spec.ip;
+        return match trouble {
+            Trouble::NotAdded(why) => format!("{ip} could not be added: {why}"),
+            Trouble::NotRemoved(why) => format!("{ip} could not be removed: {why}"),
+            Trouble::Contended => format!("another program keeps deleting {ip}"),
+        };
+    }
+    match &group.proxy {
+        Some(proxy) if !proxy.is_fit() => {
+            if let Some(why) = proxy.stuck_reason() {
+                return format!("{} cannot be stopped: {why}", proxy_name(&proxy.config));
+            }
+            let down = proxy_down(proxy).filter(|_| !proxy.has_failed_too_often());
+            let (times, last) = (proxy.failure_count(), proxy.last_failure.as_deref());
+            down.unwrap_or_else(|| describe_failures(&proxy.config, times, last))
+        }
+        proxy => {
+            // The checks fail because the proxy is down.
+            if let Some(why) = proxy.as_ref().and_then(proxy_down) {
+                return why;
+            }
+            let mut failing: Vec<_> = group.health.failing().map(describe_failing_check).collect();
+            failing.extend(group.client_limits().fault.iter().map(|fault| fault.why.clone()));
+            if failing.is_empty() { "recovered".to_owned() } else { failing.join("; ") }
+        }
+    }
+}
+
+pub(crate) fn describe_failing_check(check: &CheckState) -> String {
+    format!("check {} fails: {}", check.name, check.found)
+}

@@ -1,0 +1,425 @@
+//! What all components work on: the configuration, the groups, the lease, the interfaces and the
+//! peers. A component that gets `&Host` only reads them. One that gets `&mut Host` gives orders to
+//! groups or to the lease.
+
+pub mod interfaces;
+pub(crate) mod presence;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::config::{self, Change, Config};
+use crate::group::out::Out;
+use crate::group::{GATE_INTERVALS, Group, Settings};
+use crate::lease::Lease;
+use crate::links::Links;
+use crate::links::peer::{Peer, merge, peers};
+use crate::model::event::{Action, Link, ProxyOrder, Resume, Secrets};
+use crate::model::faults::NotReady;
+use crate::model::range::{GroupRange, within};
+use crate::model::status::Role;
+use crate::types::{FilePlace, GroupId, IfIndex, Incarnation, Instant, Priority, VoterIx};
+
+use interfaces::Interfaces;
+
+/// This host in its cluster.
+#[derive(Debug)]
+pub(crate) struct Host {
+    config: Arc<Config>,
+    me: VoterIx,
+    started: Instant,
+    run: Incarnation,
+    /// With the groups that left the configuration and still have addresses or a proxy.
+    groups: BTreeMap<GroupId, Group>,
+    order: Vec<GroupId>,
+    next_id: GroupId,
+    lease: Option<Lease>,
+    pub(super) links: Links,
+    pub(super) interfaces: Interfaces,
+    pub(super) peers: Vec<Peer>,
+    advertised_ports: Vec<IfIndex>,
+    needs_refresh: bool,
+}
+
+impl Host {
+    /// A host without groups and without a lease.
+    pub(super) fn new(now: Instant, config: Arc<Config>, me: VoterIx, run: Incarnation) -> Self {
+        Self {
+            peers: peers(&config, me),
+            config,
+            me,
+            started: now,
+            run,
+            groups: BTreeMap::new(),
+            order: Vec::new(),
+            next_id: GroupId::FIRST,
+            lease: None,
+            links: Links::default(),
+            interfaces: Interfaces::default(),
+            advertised_ports: Vec::new(),
+            needs_refresh: true,
+        }
+    }
+
+    /// Creates the groups. They continue what an earlier run left open, if that is safe.
+    pub(super) fn start_groups(
+        &mut self,
+        now: Instant,
+        secrets: &Secrets,
+        start: &Resume,
+        out: &mut Vec<Action>,
+    ) {
+        for ix in 0..self.config.groups.len() {
+            let settings = self.settings(ix, secrets);
+            let before = start.open.get(&settings.config.name);
+            let open = before.map(|open| open.until).filter(|until| *until > now);
+            let was_plain = start.plain.contains(&settings.config.name);
+            let can_resume = was_plain || start.can_resume(&settings.config);
+            let id = self.add_group(now, settings, open.filter(|_| can_resume), out);
+            if open.is_some() && !can_resume {
+                out.push(Action::Gate { group: id, until: None });
+            }
+            self.groups.entry(id).and_modify(|group| {
+                group.set_held_before(before.is_some());
+                if was_plain {
+                    group.postpone_lease(group.config.interval);
+                }
+            });
+            self.order.push(id);
+        }
+    }
+
+    /// Puts another configuration in force, and returns the old one.
+    pub(super) fn replace_config(&mut self, config: Arc<Config>) -> Arc<Config> {
+        // The daemon refuses a file without this host, so it is found.
+        self.me = config.find(self.name()).map_or(self.me, |me| config.voter_ix(me));
+        self.peers = merge(std::mem::take(&mut self.peers), peers(&config, self.me));
+        std::mem::replace(&mut self.config, config)
+    }
+
+    /// Adds, changes and retires groups after [`Host::replace_config`]. Adds new passwords to `changes`.
+    pub(super) fn reload_groups(
+        &mut self,
+        now: Instant,
+        secrets: &Secrets,
+        changes: &mut Vec<Change>,
+        out: &mut Vec<Action>,
+    ) {
+        let mut gone: BTreeSet<GroupId> = self.order.drain(..).collect();
+        for ix in 0..self.config.groups.len() {
+            let settings = self.settings(ix, secrets);
+            let known = self
+                .groups
+                .iter()
+                .find(|(id, g)| gone.contains(id) && g.config.name == settings.config.name)
+                .map(|(id, _)| *id);
+            let id = if let Some(id) = known {
+                gone.remove(&id);
+                self.with_group(id, out, |group, out| {
+                    let name = Some(&group.config.name);
+                    if group.password != settings.password {
+                        let text = "the content of password-file has changed".to_owned();
+                        changes.push(Change { group: name.cloned(), text });
+                    }
+                    let about = changes.iter().filter(|c| c.group.as_ref() == name);
+                    let about: Vec<_> = about.map(|c| c.text.clone()).collect();
+                    group.configure(now, settings, &about, out);
+                });
+                id
+            } else {
+                self.add_group(now, settings, None, out)
+            };
+            self.with_group(id, out, |group, out| group.run_missing_checks(out));
+            self.order.push(id);
+        }
+        for id in gone {
+            self.with_group(id, out, |group, out| group.retire(now, out));
+        }
+        self.request_refresh();
+    }
+
+    pub(super) fn config(&self) -> &Arc<Config> {
+        &self.config
+    }
+
+    /// The position of this host among the voters, which begin with the nodes.
+    pub(super) fn me(&self) -> VoterIx {
+        self.me
+    }
+
+    pub(super) fn started(&self) -> Instant {
+        self.started
+    }
+
+    /// Identifies this run of vipd.
+    pub(super) fn run(&self) -> Incarnation {
+        self.run
+    }
+
+    /// The lease; `None` if no group is held by lease.
+    pub(super) fn lease(&self) -> Option<&Lease> {
+        self.lease.as_ref()
+    }
+
+    pub(super) fn lease_mut(&mut self) -> Option<&mut Lease> {
+        self.lease.as_mut()
+    }
+
+    pub(super) fn replace_lease(&mut self, lease: Option<Lease>) -> Option<Lease> {
+        std::mem::replace(&mut self.lease, lease)
+    }
+
+    /// Interfaces, sockets and addresses must be looked up again in this step.
+    pub(super) fn request_refresh(&mut self) {
+        self.needs_refresh = true;
+    }
+
+    pub(super) fn take_refresh_request(&mut self) -> bool {
+        std::mem::take(&mut self.needs_refresh)
+    }
+
+    /// An interface on which a group has advertised in this step.
+    pub(super) fn take_advertised_port(&mut self) -> Option<IfIndex> {
+        self.advertised_ports.pop()
+    }
+
+    pub(super) fn groups(&self) -> &BTreeMap<GroupId, Group> {
+        &self.groups
+    }
+
+    pub(super) fn groups_mut(&mut self, range: &GroupRange) -> impl Iterator<Item = &mut Group> {
+        self.groups.range_mut(within(range)).map(|(_, group)| group)
+    }
+
+    /// The ids of the groups, in the order of the configuration.
+    pub(super) fn order(&self) -> &[GroupId] {
+        &self.order
+    }
+
+    /// The position of a group in the configuration; `None` for a removed group.
+    pub(super) fn place(&self, id: GroupId) -> Option<FilePlace> {
+        self.order.iter().position(|of| *of == id).map(FilePlace::from_index)
+    }
+
+    pub(super) fn groups_and_out<'a>(
+        &'a mut self,
+        actions: &'a mut Vec<Action>,
+    ) -> (&'a mut BTreeMap<GroupId, Group>, Out<'a>) {
+        let Self { groups, links, peers, advertised_ports, needs_refresh, .. } = self;
+        (groups, Out { actions, links, peers, advertised_ports, needs_refresh })
+    }
+
+    pub(super) fn group_and_out<'a>(
+        &'a mut self,
+        id: GroupId,
+        actions: &'a mut Vec<Action>,
+    ) -> (Option<&'a mut Group>, Out<'a>) {
+        let (groups, out) = self.groups_and_out(actions);
+        (groups.get_mut(&id), out)
+    }
+
+    pub(super) fn with_group(
+        &mut self,
+        id: GroupId,
+        actions: &mut Vec<Action>,
+        act: impl FnOnce(&mut Group, &mut Out<'_>),
+    ) {
+        let (group, mut out) = self.group_and_out(id, actions);
+        if let Some(group) = group {
+            act(group, &mut out);
+        }
+    }
+
+    pub(super) fn each_group(
+        &mut self,
+        actions: &mut Vec<Action>,
+        mut act: impl FnMut(&mut Group, &mut Out<'_>),
+    ) {
+        let (groups, mut out) = self.groups_and_out(actions);
+        for group in groups.values_mut() {
+            act(group, &mut out);
+        }
+    }
+
+    fn add_group(
+        &mut self,
+        now: Instant,
+        settings: Settings,
+        resumed_until: Option<Instant>,
+        out: &mut Vec<Action>,
+    ) -> GroupId {
+        let id = self.next_id;
+        self.next_id = self.next_id.next();
+        let group = Group::new(now, id, settings, resumed_until);
+        if group.proxy.is_some() {
+            out.push(Action::Proxy(id, ProxyOrder::Watch));
+        }
+        self.groups.insert(id, group);
+        id
+    }
+
+    /// Removes groups that left the configuration once nothing of them is left on this host.
+    pub(super) fn remove_retired_groups(&mut self, out: &mut Vec<Action>) {
+        let before = self.groups.len();
+        self.groups.retain(|id, group| {
+            let keep = !(group.is_retired() && group.is_stopped());
+            if !keep && group.proxy.is_some() {
+                out.push(Action::Proxy(*id, ProxyOrder::Unwatch));
+            }
+            keep
+        });
+        // Sockets and filters were planned with them.
+        self.needs_refresh |= self.groups.len() != before;
+    }
+
+    fn settings(&self, ix: usize, secrets: &Secrets) -> Settings {
+        let config = self.config.groups[ix].clone();
+        let nodes = self.config.nodes.iter().enumerate().filter(|(n, _)| *n != self.me.index());
+        let families: Vec<_> = config.families().collect();
+        let destinations = nodes
+            .clone()
+            .flat_map(|(_, n)| families.iter().filter_map(|f| n.address_of(*f)))
+            .chain(config.routers.iter().map(|r| r.address))
+            .collect();
+        let rival = |(ix, n): (usize, &config::Node)| {
+            let priority = rival_priority(&self.config, &config, ix);
+            let all =
+                families.iter().filter_map(|f| n.address_of(*f)).chain(n.paths.iter().copied());
+            all.map(|ip| (ip, priority)).collect::<Vec<_>>()
+        };
+        Settings {
+            checks: self.config.checks_of(&config.name).cloned().collect(),
+            rivals: nodes.clone().flat_map(rival).collect(),
+            priority: config.priorities.get(self.me.index()).copied().unwrap_or(Priority::DEFAULT),
+            password: secrets.0.get(ix).copied().flatten(),
+            destinations,
+            node_index: self.me.0.into(),
+            config,
+        }
+    }
+
+    /// Another node has reported that it advertises from `ip`.
+    pub(super) fn add_rival(&mut self, node: VoterIx, ip: IpAddr) {
+        for group in self.groups.values_mut() {
+            group.add_rival(ip, rival_priority(&self.config, &group.config, node.index()));
+        }
+    }
+
+    /// The interface of a group: the configured one, or the one with the address of this host.
+    pub(super) fn interface(&self, group: &Group) -> Result<&Link, NotReady> {
+        self.links.of_group(&self.config.nodes[self.me.index()], &group.config)
+    }
+
+    /// Lets the lease act, if there is one.
+    pub(super) fn with_lease<T>(
+        &mut self,
+        out: &mut Vec<Action>,
+        act: impl FnOnce(&mut Lease, &mut Vec<Action>) -> T,
+    ) -> Option<T> {
+        Some(act(self.lease.as_mut()?, out))
+    }
+
+    pub(super) fn voter_ix(&self, name: &str) -> Option<VoterIx> {
+        VoterIx::all().zip(self.config.voters()).find(|(_, is)| is.name == name).map(|(ix, _)| ix)
+    }
+
+    pub(super) fn voter_name(&self, voter: VoterIx) -> String {
+        let name = self.config.voters().nth(voter.index()).map(|v| v.name.to_owned());
+        name.unwrap_or_else(|| "another host".to_owned())
+    }
+
+    /// The other nodes. The voters start with the nodes, in the order of the file.
+    pub(super) fn others(&self) -> impl Iterator<Item = VoterIx> + use<> {
+        let (nodes, me) = (self.config.nodes.len(), self.me);
+        let shared = self.config.has_channel();
+        VoterIx::all().take(nodes).filter(move |node| shared && *node != me)
+    }
+
+    /// Whether all leased groups are in maintenance. Then no node is fenced.
+    pub(super) fn is_in_maintenance(&self) -> bool {
+        let mut leased = self.groups.values().filter(|g| g.is_leased() && !g.is_retired());
+        leased.all(Group::is_in_maintenance)
+    }
+
+    /// The position of a node in the configuration.
+    pub(super) fn node_ix(&self, name: Option<&str>) -> Option<VoterIx> {
+        self.config.node_ix(name?).map(VoterIx::from_index)
+    }
+
+    pub(super) fn group_at(&self, place: FilePlace) -> Option<&Group> {
+        self.groups.get(self.order.get(place.index())?)
+    }
+
+    pub(super) fn group_at_mut(&mut self, place: FilePlace) -> Option<&mut Group> {
+        self.groups.get_mut(self.order.get(place.index())?)
+    }
+
+    /// Whether this is the address of a known peer. A node's IPv6 adverts have a link-local source
+    /// that may not be configured, so the other family's advert is preferred.
+    fn is_peer(&self, ip: IpAddr) -> bool {
+        self.peers.iter().any(|p| p.has_address(ip))
+    }
+
+    /// The name of the Active node, if its last advert is recent enough.
+    pub(super) fn active_node(&self, now: Instant, group: &Group) -> Option<String> {
+        if matches!(group.role(), Role::Active | Role::Releasing) {
+            return Some(self.config.nodes[self.me.index()].name.clone());
+        }
+        if let Some(lease) = self.lease.as_ref().filter(|_| group.is_leased())
+            && let Some(place) = self.place(group.id)
+            && lease.group_lease(place).is_some()
+        {
+            let own = lease.held_until(now, place).map(|_| lease.me());
+            let holder = own.or_else(|| Some(lease.holder(now, place)?.0));
+            return holder
+                .map(|voter| self.voter_name(voter))
+                .or_else(|| self.plain_holder(now, group));
+        }
+        self.advertiser(now, group)
+    }
+
+    /// The node that serves a leased group by plain VRRP, because its file has no lease.
+    pub(super) fn plain_holder(&self, now: Instant, group: &Group) -> Option<String> {
+        let lease = self.lease.as_ref()?;
+        let mut plain = self.others().filter(|node| lease.lacks_lease(*node)).peekable();
+        let name = plain.peek().and_then(|_| self.advertiser(now, group))?;
+        plain.any(|node| self.voter_name(node) == name).then_some(name)
+    }
+
+    /// Whether such a node serves the group, or this host has not listened long enough to know.
+    pub(super) fn may_have_plain_holder(&self, now: Instant, group: &Group) -> bool {
+        let lacks_lease = |node| self.lease.as_ref().is_some_and(|lease| lease.lacks_lease(node));
+        let is_new = now < group.since() + GATE_INTERVALS * group.config.interval.duration();
+        (is_new && self.others().any(lacks_lease)) || self.plain_holder(now, group).is_some()
+    }
+
+    /// The router whose last advert is recent enough.
+    fn advertiser(&self, now: Instant, group: &Group) -> Option<String> {
+        let own = group.effective_priority();
+        let heard = group
+            .elections
+            .iter()
+            .filter_map(|e| e.heard.map(|h| (h, e.learned.down_interval(e.version, own))))
+            .filter(|(h, down)| h.priority.0 > 0 && now <= h.at + *down)
+            .map(|(h, _)| h)
+            .max_by_key(|h| (self.is_peer(h.from), h.at))?;
+        let peer = self.peers.iter().find(|p| p.has_address(heard.from));
+        Some(peer.map_or_else(|| heard.from.to_string(), |p| p.name.clone()))
+    }
+
+    /// Whether this host only votes.
+    pub(super) fn is_witness(&self) -> bool {
+        self.me.index() >= self.config.nodes.len()
+    }
+
+    /// The name of this host in the configuration.
+    pub(super) fn name(&self) -> &str {
+        self.config.voters().nth(self.me.index()).map_or("", |voter| voter.name)
+    }
+}
+
+/// The configured priority of a node, if checks can lower the one that it advertises by points.
+fn rival_priority(config: &Config, group: &config::Group, node: usize) -> Option<Priority> {
+    group.priorities.get(node).copied().filter(|_| config.has_scores(&group.name))
+}

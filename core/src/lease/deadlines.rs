@@ -1,0 +1,80 @@
+//! When the lease must act even if no message arrives.
+
+use std::time::Duration;
+
+use crate::types::Instant;
+use crate::votes::holder::Holder;
+
+use super::{GroupLease, Lease, LeaseKey};
+
+const URGENT_RENEWAL: Duration = Duration::from_millis(20);
+
+impl Lease {
+    /// When a request sent at `at` is renewed. All groups renew at the same moments, to share
+    /// datagrams.
+    pub(super) fn renewal(&self, at: Instant) -> Instant {
+        let renew = u64::try_from(self.terms.renew.as_nanos()).unwrap_or(u64::MAX).max(1);
+        Instant::from_nanos((at.nanos() / renew + 1).saturating_mul(renew))
+    }
+
+    /// When a holder requests its votes again. Under a new record with a longer lease, its gate may
+    /// close before the next renewal, and voters that adopt the record a moment later refuse at first.
+    pub(super) fn next_request(&self, now: Instant, holder: &Holder) -> Instant {
+        let Some(at) = holder.requested_at() else { return now };
+        let (due, renew) = (self.renewal(at), self.terms.renew);
+        let is_urgent = at < self.digest_since.0 + renew && holder.until() < due + renew;
+        if is_urgent { due.min(at + URGENT_RENEWAL) } else { due }
+    }
+
+    /// When [`Lease::tick`] is due.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        let group_leases = self
+            .group_leases
+            .iter()
+            .map(|(group, group_lease)| self.group_lease_deadline(now, *group, group_lease));
+        group_leases.flatten().chain([self.heartbeat_at]).min()
+    }
+
+    /// When this node next reports its state to every voter.
+    pub fn heartbeat_at(&self) -> Instant {
+        self.heartbeat_at
+    }
+
+    /// When [`Lease::decide`] is due for a group, if no message arrives before.
+    pub fn due(&self, now: Instant, group: impl Into<LeaseKey>) -> Option<Instant> {
+        let group = group.into();
+        self.group_lease_deadline(now, group, self.group_leases.get(&group)?)
+    }
+
+    fn group_lease_deadline(
+        &self,
+        now: Instant,
+        group: LeaseKey,
+        group_lease: &GroupLease,
+    ) -> Option<Instant> {
+        if group_lease.holder.is_open() && group_lease.candidate.frozen {
+            return Some(group_lease.holder.until());
+        }
+        if group_lease.holder.is_open() {
+            let renew = self.next_request(now, &group_lease.holder);
+            let ordered = group_lease.move_at.map(|(at, _)| at);
+            let defers = group_lease.waits_until().filter(|at| *at > now);
+            return ordered
+                .into_iter()
+                .chain(defers)
+                .chain([renew, group_lease.holder.until()])
+                .min();
+        }
+        let wants = group_lease.wants_at().filter(|at| *at > now);
+        if !group_lease.is_candidate() || self.gate.is_none() {
+            return wants.into_iter().chain(group_lease.drill_until).min();
+        }
+        let request = if let Some(at) = group_lease.holder.requested_at() {
+            let given_up = at + group_lease.request_timeout(now, &self.terms, self.round_trip(now));
+            group_lease.repeat_at().map_or(given_up, |again| again.min(given_up))
+        } else {
+            self.request_at(now, group, group_lease)
+        };
+        wants.into_iter().chain([request]).min()
+    }
+}

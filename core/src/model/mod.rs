@@ -1,0 +1,16 @@
+//! Plain data that the layers and the daemon exchange, and its wording.
+
+pub(crate) mod candidate_status;
+pub mod decisions;
+pub mod event;
+pub mod faults;
+pub mod fencing;
+pub mod leased;
+pub mod message;
+pub mod moves;
+pub(crate) mod range;
+pub(crate) mod reason;
+pub(crate) mod renamed;
+pub mod routing;
+pub mod status;
+pub(crate) mod words;

@@ -1,0 +1,24 @@
+//! Ranges of groups.
+
+use std::ops::{Bound, RangeInclusive};
+
+use crate::types::GroupId;
+
+/// The smallest range with all these groups.
+pub(crate) fn range_of<'a>(ids: impl Iterator<Item = &'a GroupId>) -> GroupRange {
+    let empty = (GroupId::NONE, GroupId::FIRST);
+    let (first, last) = ids.fold(empty, |(first, last), id| (first.min(*id), last.max(*id)));
+    first..=last
+}
+
+/// The groups that an event may have changed. A step visits no others, so that it stays short with
+/// hundreds of groups.
+pub(crate) type GroupRange = RangeInclusive<GroupId>;
+
+pub(crate) const EVERY_GROUP: GroupRange = GroupId::FIRST..=GroupId::NONE;
+
+/// The bounds for a map of groups; the range may be empty.
+pub(crate) fn within(range: &GroupRange) -> (Bound<GroupId>, Bound<GroupId>) {
+    let end = if range.is_empty() { Bound::Excluded } else { Bound::Included };
+    (Bound::Included(*range.start()), end(*range.start().max(range.end())))
+}

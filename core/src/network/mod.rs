@@ -1,0 +1,6 @@
+//! Keeps the kernel's addresses and routes as the groups want them, and hands received packets to
+//! the groups.
+
+pub(crate) mod kernel;
+pub(crate) mod receive;
+pub mod routing;

@@ -1,0 +1,7 @@
+//! Builds the status and the explanations. Nothing here changes any state.
+
+pub(crate) mod explain;
+pub mod lease_status;
+pub(crate) mod snapshot;
+pub(crate) mod unserved;
+pub(crate) mod witness;

@@ -1,0 +1,63 @@
+//! A witness is a node without groups. It runs the lease and no other component: it does not
+//! fence, keeps no decisions of operators, and knows no interfaces.
+
+use crate::config;
+use crate::host::Host;
+use crate::model::status::{
+    AddressStatus, CandidateStatus, GroupStatus, LeaseStatus, Role, Status, VoteStatus,
+};
+use crate::types::{FilePlace, Instant, Priority};
+
+use super::lease_status::LeaseView;
+
+pub(crate) fn witness_status(host: &Host, now: Instant, view: LeaseView<'_>) -> Status {
+    let leased = FilePlace::all().zip(&host.config().groups).filter(|(_, g)| g.safety.is_leased());
+    Status {
+        cluster: host.config().cluster.clone(),
+        node: host.name().to_owned(),
+        now,
+        started: host.started(),
+        groups: leased
+            .map(|(place, g)| voted_group(host, g, view.group(now, place, None)))
+            .collect(),
+        conditions: view.conditions(now, host.started()),
+        voting: Some(view.voting(now)),
+        ..Status::default()
+    }
+}
+
+fn voted_group(host: &Host, group: &config::Group, lease: Option<LeaseStatus>) -> GroupStatus {
+    let address = |a: &config::Address| AddressStatus {
+        address: format!("{}/{}", a.ip, a.prefix),
+        ..AddressStatus::default()
+    };
+    GroupStatus {
+        candidates: lease.iter().flat_map(|lease| candidates(host, lease)).collect(),
+        name: group.name.clone(),
+        role: Role::VotesOnly,
+        since: host.started(),
+        why: "a witness only votes".to_owned(),
+        vrid: group.vrid,
+        version: group.version,
+        priority: Priority::LEAST,
+        effective_priority: Priority::LEAST,
+        active: lease.as_ref().and_then(|l| l.holder.clone()),
+        addresses: group.addresses.iter().map(address).collect(),
+        safety: group.safety.name().to_owned(),
+        lease,
+        ..GroupStatus::default()
+    }
+}
+
+/// The nodes, as far as their votes tell. A witness does not know their checks and proxies.
+fn candidates(host: &Host, lease: &LeaseStatus) -> Vec<CandidateStatus> {
+    let nodes = lease.votes.iter().filter(|vote| host.config().node_ix(&vote.voter).is_some());
+    let candidate = |vote: &VoteStatus| CandidateStatus {
+        node: vote.voter.clone(),
+        holds: lease.holder.as_ref() == Some(&vote.voter),
+        priority: vote.priority,
+        words: "`vipctl explain` on a node has the reasons".to_owned(),
+        ..CandidateStatus::default()
+    };
+    nodes.map(candidate).collect()
+}

@@ -1,0 +1,82 @@
+//! The addresses that one vote is for.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use sha2::{Digest as _, Sha256};
+
+use crate::config::{Group, Safety};
+use crate::types::ListId;
+
+/// The addresses that one vote is for.
+#[derive(
+    Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
+pub struct AddressList {
+    id: ListId,
+    strict: bool,
+    addresses: Arc<[IpAddr]>,
+}
+
+impl AddressList {
+    /// A list with these addresses, in any order; `strict` is whether its votes are strict.
+    pub fn new(strict: bool, addresses: impl IntoIterator<Item = IpAddr>) -> Self {
+        let all: BTreeSet<_> = addresses.into_iter().map(|ip| ip.to_canonical()).collect();
+        let mut hash = Sha256::new();
+        hash.update(if strict { b"vipd strict list 1" } else { b"vipd simple list 1" });
+        for ip in &all {
+            match ip {
+                IpAddr::V4(ip) => hash.update([&[4][..], &ip.octets()].concat()),
+                IpAddr::V6(ip) => hash.update([&[6][..], &ip.octets()].concat()),
+            }
+        }
+        Self { id: list_id(hash), strict, addresses: all.into_iter().collect() }
+    }
+
+    /// The list of a group.
+    pub fn of(group: &Group) -> Self {
+        let strict = group.safety == Safety::LeaseFence;
+        Self::new(strict, group.addresses.iter().map(|a| a.ip))
+    }
+
+    /// Stands for the right to fence a node. It has no addresses.
+    pub fn fence_right(node: &str) -> Self {
+        let hash = Sha256::new().chain_update(b"vipd power of 1").chain_update(node.as_bytes());
+        Self { id: list_id(hash), strict: false, addresses: Arc::default() }
+    }
+
+    /// A hash of the addresses and of `strict`.
+    pub fn id(&self) -> ListId {
+        self.id
+    }
+
+    /// Whether votes for it are strict.
+    pub fn is_strict(&self) -> bool {
+        self.strict
+    }
+
+    /// Its addresses, sorted.
+    pub fn addresses(&self) -> &[IpAddr] {
+        &self.addresses
+    }
+
+    /// Whether it contains an address.
+    pub fn has(&self, ip: IpAddr) -> bool {
+        self.addresses.binary_search(&ip.to_canonical()).is_ok()
+    }
+
+    /// The list of those of its addresses that `others` contains, too.
+    #[must_use]
+    pub fn intersection(&self, others: &Self) -> Self {
+        if self.addresses.iter().all(|ip| others.has(*ip)) {
+            return self.clone();
+        }
+        Self::new(self.strict, self.addresses.iter().copied().filter(|ip| others.has(*ip)))
+    }
+}
+
+fn list_id(hash: Sha256) -> ListId {
+    let id = hash.finalize().iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte));
+    ListId(id.max(1))
+}

@@ -1,0 +1,8 @@
+//! The rules that the proof in `docs/safety.md` rests on: when a voter grants a vote, how long a
+//! holder may serve by its votes, and how the voters agree on who votes.
+
+pub mod holder;
+pub mod list;
+pub mod record;
+pub mod stored;
+pub mod voter;
