@@ -15,7 +15,7 @@ use vipd::api::access::Access;
 use vipd::api::client::{Client, ClientError};
 use vipd::api::server::CONNECTIONS;
 use vipd::api::{ReloadError, ReloadReport, Unavailable};
-use vipd::io::events::EventQuery;
+use vipd::io::state::events::EventQuery;
 
 const NEWEST: EventQuery<'_> = EventQuery { after: None, limit: 100, group: None };
 

@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use vipd::config::{Device, Secret, SecretSource};
-use vipd::io::clock;
 use vipd::io::fence::{Agents, Outcome, Verb, check, metadata};
+use vipd::io::system::clock;
 
 const SECRET: &str = "correct horse $(battery) staple";
 /// Set in the process that plays the daemon and is killed.

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use crate::namespace::{enter, ip, wait_readable};
 use vipd::core::model::event::{AddressSpec, Event, Failure, KernelAddress, Link, PortSpec, Task};
-use vipd::io::netlink::{Change, Monitor, Requests, watch};
-use vipd::io::port::Filters;
-use vipd::io::wake::{self, Receiver};
-use vipd::io::worker::{Completion, Setup, Worker};
+use vipd::io::net::netlink::{Change, Monitor, Requests, watch};
+use vipd::io::net::port::Filters;
+use vipd::io::net::worker::{Completion, Setup, Worker};
+use vipd::io::system::wake::{self, Receiver};
 use vipd::types::{AddressIx, GroupId, IfIndex};
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -74,13 +74,16 @@ impl Known {
 
 /// Reads events until `done`.
 fn read_until(monitor: &mut Monitor, known: &mut Known, done: impl Fn(&Known) -> bool) {
-    let end = vipd::io::clock::now() + LIMIT;
+    let end = vipd::io::system::clock::now() + LIMIT;
     loop {
         monitor.drain(&mut |event| known.apply_event(event)).unwrap();
         if done(known) {
             return;
         }
-        assert!(vipd::io::clock::now() < end, "the kernel did not report it in time: {known:?}");
+        assert!(
+            vipd::io::system::clock::now() < end,
+            "the kernel did not report it in time: {known:?}"
+        );
         wait_readable(&monitor.as_fd(), 1000);
     }
 }
@@ -298,9 +301,9 @@ fn worker() -> (Worker, Receiver<Completion>) {
 /// Receives messages until `done`.
 fn collect<T>(receiver: &Receiver<T>, mut done: impl FnMut(T) -> bool) {
     let mut finished = false;
-    let end = vipd::io::clock::now() + LIMIT;
+    let end = vipd::io::system::clock::now() + LIMIT;
     while !finished {
-        assert!(vipd::io::clock::now() < end, "no message in time");
+        assert!(vipd::io::system::clock::now() < end, "no message in time");
         wait_readable(receiver, 1000);
         receiver.drain(100, &mut |value| finished |= done(value));
     }

@@ -7,9 +7,9 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use crate::namespace::{Far, enter, ip, wait_readable};
-use vipd::io::clock;
-use vipd::io::peer::{Counters, PeerSocket};
-use vipd::io::port::Buffers;
+use vipd::io::net::peer::{Counters, PeerSocket};
+use vipd::io::net::port::Buffers;
+use vipd::io::system::clock;
 use vipd::types::{Incarnation, NameId, VoterIx};
 use vipd::wire::peer::{Channel, Dropped, Keyring, MAX_DATAGRAM, Opened};
 
@@ -183,7 +183,7 @@ fn two_voters_exchange_messages_over_both_paths() {
             let (mut out, now) = (Vec::new(), clock::now());
             channel.tick(now, &mut out);
             for path in 0..2 {
-                let mut sink = |got: vipd::io::peer::Received<'_>| {
+                let mut sink = |got: vipd::io::net::peer::Received<'_>| {
                     opened.push((ix, channel.open(now, got.path, got.bytes, &mut out)));
                 };
                 socket.receive(path, &mut buffers, 100, &mut sink).unwrap();

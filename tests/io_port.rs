@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use crate::namespace::{Far, enter, index, ip, wait_readable};
 use vipd::core::model::event::{AddressSpec, PortSpec};
-use vipd::io::clock;
-use vipd::io::netlink::{Change, Requests};
-use vipd::io::packet::Announcer;
-use vipd::io::port::{Buffers, Filters, Port, Received, Source};
+use vipd::io::net::netlink::{Change, Requests};
+use vipd::io::net::packet::Announcer;
+use vipd::io::net::port::{Buffers, Filters, Port, Received, Source};
+use vipd::io::system::clock;
 use vipd::types::IfIndex;
 use vipd::wire::vrrp::Meta;
 
@@ -91,7 +91,7 @@ fn link_local(name: &str) -> String {
             return address.split('/').next().unwrap().into();
         }
         assert!(clock::now() < end, "{shown}");
-        wait_readable(&vipd::io::wake::Waker::new().unwrap(), 50);
+        wait_readable(&vipd::io::system::wake::Waker::new().unwrap(), 50);
     }
 }
 
@@ -101,7 +101,7 @@ fn wait_until_up(name: &str) {
     let end = clock::now() + LIMIT;
     while !ip(&format!("link show dev {name}")).contains("state UP") {
         assert!(clock::now() < end, "{name} does not come up");
-        wait_readable(&vipd::io::wake::Waker::new().unwrap(), 50);
+        wait_readable(&vipd::io::system::wake::Waker::new().unwrap(), 50);
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::namespace::{enter, ip};
 use socket2::{Domain, Socket, Type};
-use vipd::io::sockdiag::{Ended, connections, end_connections};
+use vipd::io::net::sockdiag::{Ended, connections, end_connections};
 use vipd::wire::peer::connections::Connection;
 
 const LIMIT: Duration = Duration::from_secs(2);

@@ -18,7 +18,7 @@ use vipd::core::model::event::{Event, FenceEvent, Resume};
 use vipd::core::model::message::Name;
 use vipd::core::model::status::{AddressStatus, Role, Status};
 use vipd::core::votes::stored::OpenGate;
-use vipd::io::clock;
+use vipd::io::system::clock;
 use vipd::types::{GateId, Instant, VoterIx};
 
 const FILE: &str = r#"

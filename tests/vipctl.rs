@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use vipd::api::summary::Summary;
 use vipd::api::{ReloadError, ReloadReport, Unavailable};
 use vipd::core::model::status::{PeerKind, PeerStatus, Status};
-use vipd::io::secret;
+use vipd::io::state::secret;
 
 const LIMIT: Duration = Duration::from_secs(10);
 

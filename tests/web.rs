@@ -15,7 +15,7 @@ use vipd::core::model::status::{
     Cause, CheckStatus, ConnectionsStatus, GateStatus, LeaseStatus, Note, Role, Severity,
     VoterStatus, VotingStatus,
 };
-use vipd::io::clock;
+use vipd::io::system::clock;
 use vipd::types::Priority;
 
 use crate::check::rig::{Dir, Program, in_namespace};

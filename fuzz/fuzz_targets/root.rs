@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use vipd::io::root::Request;
-use vipd::io::root::list::List;
+use vipd::io::process::root::Request;
+use vipd::io::process::root::list::List;
 
 const UNIT: &str = "haproxy.service";
 

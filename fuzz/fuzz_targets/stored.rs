@@ -3,8 +3,8 @@
 
 use libfuzzer_sys::fuzz_target;
 use vipd::daemon::state_dir::{NODE, WITNESS};
-use vipd::io::lease_trace;
-use vipd::io::stored::Shape;
+use vipd::io::state::lease_trace;
+use vipd::io::state::stored::Shape;
 
 fuzz_target!(|bytes: &[u8]| {
     for (file, _) in NODE.iter().chain(WITNESS) {

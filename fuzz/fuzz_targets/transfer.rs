@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::io::transfer::respond;
+use vipd::io::net::transfer::respond;
 use vipd::wire::peer::Keyring;
 
 const KEY: &[u8] = b"000102030405060708090a0b0c0d0e0f";

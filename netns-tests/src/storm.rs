@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use vipd::config::Lease;
-use vipd::io::membership::MembershipRecord;
+use vipd::io::state::membership::MembershipRecord;
 
 use crate::clock::{Stamp, pause};
 use crate::freezer::Freezer;

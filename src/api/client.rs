@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::config::edit::Edit;
 use crate::core::model::status::Status;
-use crate::io::events::{EventQuery, Page, Record};
+use crate::io::state::events::{EventQuery, Page, Record};
 use crate::types::Instant;
 
 use super::{

@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
+use crate::io::system::clock;
+
 use super::client::{Client, ClientError};
 use super::moving::check_move;
 use super::view;
-use crate::io::clock;
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

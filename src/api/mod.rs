@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::edit::Edit;
 use crate::core::model::status::{HookCall, Status};
-use crate::io::events::{EventLog, Record};
+use crate::io::state::events::{EventLog, Record};
 use crate::types::Instant;
 
 /// How long a request for events may wait.

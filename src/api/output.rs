@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::model::moves::Move;
 use crate::core::model::status::{Cause, GroupStatus, HookCall, HookStatus, Status};
-use crate::io::events::Record;
+use crate::io::state::events::Record;
 
 use super::summary::{FORMAT, Level, Now};
 use super::{

@@ -17,7 +17,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::config::edit::Edit;
 use crate::core::model::decisions::Topic;
-use crate::io::events::{CAPACITY, EventQuery};
+use crate::io::state::events::{CAPACITY, EventQuery};
 use crate::types::Instant;
 
 use super::access::Caller;

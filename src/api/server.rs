@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::io::file;
+use crate::io::system::file;
 
 use super::access::{Access, Caller};
 use super::route::{Shared, WAITERS, router};

@@ -48,9 +48,9 @@ use vipd::core::model::message::Name;
 use vipd::core::model::status::Status;
 use vipd::daemon;
 use vipd::daemon::doctor::{self, HostInfo};
-use vipd::io::events::{CAPACITY, EventQuery, Page, Record};
-use vipd::io::rights::{self, DAEMON, Rights};
-use vipd::io::secret::{self, SecretError};
+use vipd::io::state::events::{CAPACITY, EventQuery, Page, Record};
+use vipd::io::state::secret::{self, SecretError};
+use vipd::io::system::rights::{self, DAEMON, Rights};
 
 /// The width of the output if it does not go to a terminal.
 const WIDTH: usize = 100;
@@ -501,7 +501,7 @@ async fn hook(common: &Common, args: &HookArgs) -> Result<u8, Failure> {
 
 async fn reload(common: &Common, yes: bool) -> Result<u8, Failure> {
     // vipd reports a key that it cannot read.
-    let _ = vipd::io::key_copies::refresh();
+    let _ = vipd::io::state::key_copies::refresh();
     let report = match Client::new(common.socket()).reload(yes).await {
         Err(ClientError::Answer { body, .. }) if body.error == "refused" => {
             let e = body.detail;
@@ -542,7 +542,7 @@ fn file(path: &Path) -> Result<(String, String), Failure> {
 
 fn take_rights() -> Result<Rights, Failure> {
     // The checks report a key that they cannot read.
-    let _ = vipd::io::key_copies::refresh();
+    let _ = vipd::io::state::key_copies::refresh();
     rights::become_daemon().map_err(|e| {
         Failure::Other(format!(
             "cannot run the checks as user {DAEMON}: {e}\nCheck `id {DAEMON}`, and that this \

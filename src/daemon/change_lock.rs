@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
-use crate::io::transfer::{Connection, HANDSHAKE};
+use crate::io::net::transfer::{Connection, HANDSHAKE};
 
 use super::cluster_files::{self, Request};
 use super::service::Service;

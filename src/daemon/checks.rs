@@ -16,7 +16,7 @@ use crate::config::{self, Config};
 use crate::core::health::check::{CheckResult, Debounce};
 use crate::core::model::status::{CheckStatus, Status};
 use crate::io::check::{ProbeError, Prober};
-use crate::io::{clock, random, wake};
+use crate::io::system::{clock, random, wake};
 use crate::types::Instant;
 
 use super::messages::Input;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::core::model::event::{AddressSpec, KernelAddress};
 use crate::core::model::routing;
 use crate::gate;
-use crate::io::netlink::{BATCH, Change, Requests, Routing};
-use crate::io::release::Linux;
+use crate::io::net::netlink::{BATCH, Change, Requests, Routing};
+use crate::io::system::release::Linux;
 
 use super::gatekeeper::{self, LOOPBACK};
 use super::instance;

@@ -5,8 +5,9 @@ use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use crate::core::model::event::{Event, ProbeEvent};
-use crate::io::client_probe::Answers;
-use crate::io::{netlink, sockdiag, wake};
+use crate::io::net::client_probe::Answers;
+use crate::io::net::{netlink, sockdiag};
+use crate::io::system::wake;
 use crate::types::{IfIndex, Instant};
 use crate::wire::client_probe::Packet;
 

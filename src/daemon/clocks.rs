@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::core::model::message;
 use crate::core::model::status::Note;
-use crate::io::clock;
-use crate::io::timekeeping::{self, Reading};
+use crate::io::system::clock;
+use crate::io::system::timekeeping::{self, Reading};
 
 const PERIOD: Duration = Duration::from_secs(1);
 

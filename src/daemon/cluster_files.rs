@@ -30,9 +30,10 @@ use crate::api::{ApplyRequest, ReloadError};
 use crate::config::{self, Config};
 use crate::core::model::message::{self, Name, Words};
 use crate::core::model::status::{Condition, Note, Status};
-use crate::io::transfer::{self, Connection};
-use crate::io::vrf::Vrfs;
-use crate::io::{clock, config_file, durable, file};
+use crate::io::net::transfer::{self, Connection};
+use crate::io::net::vrf::Vrfs;
+use crate::io::state::{config_file, durable};
+use crate::io::system::{clock, file};
 use crate::types::{IfIndex, Instant};
 use crate::wire::peer::{Keyring, TransferKey};
 
@@ -200,7 +201,7 @@ impl ClusterFiles {
 /// Reads the record of an applied file. One with a flaw counts as none.
 async fn stored(path: &Path) -> Option<Applied> {
     let path = path.to_owned();
-    read(move || Ok(crate::io::stored::read(&path))).await.flatten()
+    read(move || Ok(crate::io::state::stored::read(&path))).await.flatten()
 }
 
 async fn store(path: &Path, file: &Applied) {

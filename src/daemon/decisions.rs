@@ -13,8 +13,9 @@ use crate::core::model::decisions::Decision;
 use crate::core::model::event::{AllDecisions, Resume};
 use crate::core::model::message;
 use crate::core::model::status::Condition;
-use crate::io::decisions::{self, DecisionFile};
-use crate::io::{clock, lock, wake};
+use crate::io::lock;
+use crate::io::state::decisions::{self, DecisionFile};
+use crate::io::system::{clock, wake};
 use crate::types::Instant;
 
 use super::event_loop::Input;

@@ -17,16 +17,16 @@ use crate::core;
 use crate::core::model::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task};
 use crate::core::model::message;
 use crate::core::model::status::{GateStatus, Note};
-use crate::io::client_probe::Answers;
-use crate::io::clock::{self, Timer};
-use crate::io::name_list::NameList;
-use crate::io::netlink::{self, Monitor};
-use crate::io::packet::Announcer;
-use crate::io::port::{Buffers, Filters, Port, Received, Source};
-use crate::io::sockdiag::Ended;
-use crate::io::vote_store::VoteStore;
-use crate::io::worker::{Completion, Gatekeeper, Setup, Worker};
-use crate::io::{realtime, wake};
+use crate::io::net::client_probe::Answers;
+use crate::io::net::netlink::{self, Monitor};
+use crate::io::net::packet::Announcer;
+use crate::io::net::port::{Buffers, Filters, Port, Received, Source};
+use crate::io::net::sockdiag::Ended;
+use crate::io::net::worker::{Completion, Gatekeeper, Setup, Worker};
+use crate::io::state::name_list::NameList;
+use crate::io::state::vote_store::VoteStore;
+use crate::io::system::clock::{self, Timer};
+use crate::io::system::{realtime, wake};
 use crate::types::{IfIndex, Instant};
 use crate::wire::announce;
 use crate::wire::peer::Keyring;
@@ -141,7 +141,7 @@ pub(super) struct Start {
     pub(super) leftovers: PathBuf,
     /// Writes the trace, if one is wanted.
     pub(super) recorder: Option<Recorder>,
-    pub(super) lease_trace: crate::io::lease_trace::LeaseTrace,
+    pub(super) lease_trace: crate::io::state::lease_trace::LeaseTrace,
 }
 
 /// Buffers that every turn uses again.

@@ -18,11 +18,14 @@ use crate::core::model::event::{FenceEvent, NodePower, Power};
 use crate::core::model::fencing::FenceReason;
 use crate::core::model::message::{self, Name};
 use crate::core::model::status::{Answer, Condition, Note, Status};
-use crate::io::events::Record;
+use crate::io::check::gateway;
 use crate::io::fence::times::Times;
-use crate::io::fence::{Agents, Outcome, Verb, power};
-use crate::io::history::{FENCING_EVENTS, History};
-use crate::io::{clock, gateway, lock};
+use crate::io::fence::{Agents, Outcome, Verb};
+use crate::io::lock;
+use crate::io::state::events::Record;
+use crate::io::state::history::{FENCING_EVENTS, History};
+use crate::io::state::power;
+use crate::io::system::clock;
 use crate::types::DeviceIx;
 
 use super::event_loop::Input;

@@ -11,7 +11,8 @@ use crate::config::{self, Config};
 use crate::core::model::message;
 use crate::core::model::status::Condition;
 use crate::io::check::cached_file::CachedFile;
-use crate::io::{clock, file, key_copies};
+use crate::io::state::key_copies;
+use crate::io::system::{clock, file};
 use crate::types::Instant;
 use crate::wire::peer::{KeyId, Keyring};
 
@@ -163,7 +164,7 @@ mod tests {
             format!("cluster = {{ name = \"lb\", secret = \"{}\" }}\n{FILE}", key.display());
         let write_key = |lines: &str| {
             std::fs::remove_file(&key).unwrap_or_default();
-            crate::io::secret::create_private(&key, lines.as_bytes()).unwrap();
+            crate::io::state::secret::create_private(&key, lines.as_bytes()).unwrap();
         };
         let load = |text: &str| {
             let config = Arc::new(config::parse(text).unwrap().0);

@@ -12,10 +12,10 @@ use crate::core::model::event::KernelAddress;
 use crate::core::model::status::GateStatus;
 use crate::core::votes::stored::OpenGate;
 use crate::gate::{self, Cover, Deny, Gate, GateError, Mode, Resumed, Slots};
-use crate::io::clock;
-use crate::io::netlink::Requests;
-use crate::io::vote_store::name_hash;
-use crate::io::worker::Gatekeeper;
+use crate::io::net::netlink::Requests;
+use crate::io::net::worker::Gatekeeper;
+use crate::io::state::vote_store::name_hash;
+use crate::io::system::clock;
 use crate::types::{GateId, GroupId, IfIndex, Instant};
 
 use super::Uses;

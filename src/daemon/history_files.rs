@@ -8,10 +8,11 @@ use crate::core::model::event::{ProxyFailures, Resume};
 use crate::core::model::leased::Leased;
 use crate::core::model::message;
 use crate::core::model::status::Condition;
-use crate::io::events::Record;
-use crate::io::failures::{FailureFile, Moment};
-use crate::io::history::{self, History};
-use crate::io::{clock, durable, stored};
+use crate::io::state::events::Record;
+use crate::io::state::failures::{FailureFile, Moment};
+use crate::io::state::history::{self, History};
+use crate::io::state::{durable, stored};
+use crate::io::system::clock;
 
 use super::decisions::utc;
 use super::state_dir::LEASED;

@@ -18,9 +18,9 @@ use crate::core::hook::call::{Call, CallContext, call};
 use crate::core::hook::{HookEvent, HookStates, State};
 use crate::core::model::message;
 use crate::core::model::status::{Condition, HookCall, HookStatus, Note};
-use crate::io::clock;
-use crate::io::events::EventLog;
 use crate::io::hook::{self, Outcome, Post, Script};
+use crate::io::state::events::EventLog;
+use crate::io::system::clock;
 use crate::types::Instant;
 
 use super::service::private;

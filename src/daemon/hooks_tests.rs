@@ -67,7 +67,7 @@ impl Rig {
     }
 
     fn kinds(&self) -> Vec<String> {
-        let all = crate::io::events::EventQuery { after: None, limit: 100, group: None };
+        let all = crate::io::state::events::EventQuery { after: None, limit: 100, group: None };
         self.events.page(all).events.into_iter().map(|record| record.note.kind.into()).collect()
     }
 }

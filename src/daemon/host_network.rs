@@ -7,13 +7,14 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::config::Config;
+use crate::io::lock;
+use crate::io::net::nat::{Channel, Exemption, RuleChanges};
+use crate::io::net::vrf::Vrfs;
+
 use super::event_loop::Input;
 use super::service::Service;
 use super::{gatekeeper, requests};
-use crate::config::Config;
-use crate::io::lock;
-use crate::io::nat::{Channel, Exemption, RuleChanges};
-use crate::io::vrf::Vrfs;
 
 /// How often both are looked at, and how often while the firewall is being changed.
 const INTERVAL: Duration = Duration::from_secs(1);

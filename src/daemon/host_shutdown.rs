@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::io::notify;
-use crate::io::shutdown_delay::{self, ShutdownDelay};
+use crate::io::system::notify;
+use crate::io::system::shutdown_delay::{self, ShutdownDelay};
 
 /// How often systemd's watchdog is told meanwhile that vipd is alive.
 const PING: Duration = Duration::from_millis(500);

@@ -18,7 +18,8 @@ use nix::sys::socket::{
 use nix::unistd::geteuid;
 
 use crate::config::Config;
-use crate::io::{durable, file, random};
+use crate::io::state::durable;
+use crate::io::system::{file, random};
 
 /// The list of all abstract sockets of this network namespace.
 const SOCKETS: &str = "/proc/thread-self/net/unix";

@@ -16,14 +16,13 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use crate::api::files;
 use crate::api::reloading::check_leaving_voters;
-use crate::api::{ApplyReport, ApplyRequest, Invitation, ReloadError};
+use crate::api::{ApplyReport, ApplyRequest, Invitation, ReloadError, files};
 use crate::config::edit::Edit;
 use crate::config::{self, Group, Transport};
-use crate::io::transfer::Connection;
-use crate::io::vrf;
-use crate::io::{clock, random};
+use crate::io::net::transfer::Connection;
+use crate::io::net::vrf;
+use crate::io::system::{clock, random};
 use crate::types::Instant;
 use crate::wire::peer::{Keyring, TransferKey};
 

@@ -10,8 +10,9 @@ use std::time::Duration;
 use crate::core::model::message::{self, Words};
 use crate::core::model::status::Condition;
 use crate::core::votes::record::StoredRecord;
-use crate::io::membership::{Membership, MembershipRecord};
-use crate::io::{lock, wake};
+use crate::io::lock;
+use crate::io::state::membership::{Membership, MembershipRecord};
+use crate::io::system::wake;
 
 use super::messages::Input;
 use super::store::{Saving, Store};

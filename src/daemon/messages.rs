@@ -15,8 +15,8 @@ use crate::core::model::event::{
 use crate::core::model::leased::Leased;
 use crate::core::model::status::{Note, Status};
 use crate::core::votes::record::StoredRecord;
-use crate::io::vote_store::VoteStore;
-use crate::io::vrf::Vrfs;
+use crate::io::net::vrf::Vrfs;
+use crate::io::state::vote_store::VoteStore;
 use crate::types::{GroupId, IfIndex, Instant, VoterIx};
 use crate::wire::peer::Keyring;
 

@@ -66,10 +66,13 @@ use crate::api::server::Server;
 use crate::cli::{self, exit};
 use crate::config::Config;
 use crate::core::model::event::{Resume, Secrets};
-use crate::io::membership::Membership;
-use crate::io::name_list::NameList;
-use crate::io::worker::Gatekeeper;
-use crate::io::{self, random, vote_store};
+use crate::io::net::worker::Gatekeeper;
+use crate::io::process::commands;
+use crate::io::proxy::unit::root_helper;
+use crate::io::state::membership::Membership;
+use crate::io::state::name_list::NameList;
+use crate::io::state::{config_file, history, key_copies, lease_trace, power, vote_store};
+use crate::io::system::{log, random, rights, systemd_job, wake};
 use crate::types::{GateId, Incarnation};
 use crate::wire::peer::Keyring;
 
@@ -158,7 +161,7 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
         return clean_up(args);
     }
     if args.copy_keys {
-        return match io::key_copies::refresh() {
+        return match key_copies::refresh() {
             Ok(()) => ExitCode::from(exit::OK),
             Err(error) => {
                 fail(exit::FAILED, &format!("cannot copy the keys in /etc/vipd: {error}"))
@@ -171,11 +174,11 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
         return fail(exit::FAILED, &why);
     }
     if args.store {
-        let stored = args.config.first().map_or(Ok(()), |path| io::config_file::serve(path));
+        let stored = args.config.first().map_or(Ok(()), |path| config_file::serve(path));
         return ExitCode::from(if stored.is_ok() { exit::OK } else { exit::FAILED });
     }
     if args.root_helper {
-        return match io::root::serve() {
+        return match root_helper::serve() {
             Ok(()) => ExitCode::from(exit::OK),
             Err(error) => fail(exit::FAILED, &format!("cannot serve the request: {error}")),
         };
@@ -218,10 +221,10 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
 }
 
 /// For a check: root can read files that the service cannot.
-fn take_rights_of_service(is_witness: bool) -> Result<io::rights::Rights, String> {
+fn take_rights_of_service(is_witness: bool) -> Result<rights::Rights, String> {
     // The check reports a key that it cannot read.
-    let _ = io::key_copies::refresh();
-    let taken = if is_witness { io::rights::become_witness() } else { io::rights::become_daemon() };
+    let _ = key_copies::refresh();
+    let taken = if is_witness { rights::become_witness() } else { rights::become_daemon() };
     taken.map_err(|error| {
         format!(
             "cannot check with the rights of the service: {error}. Run the check as root with \
@@ -259,7 +262,7 @@ fn run_commands((runtime, mut signals): Started) -> ExitCode {
     use std::os::fd::AsFd as _;
     let socket = std::io::stdin().as_fd().try_clone_to_owned();
     let served = runtime.block_on(async {
-        let serve = io::commands::serve(socket?.into());
+        let serve = commands::serve(socket?.into());
         tokio::select! {
             served = serve => served,
             _ = signals.next() => Ok(()),
@@ -327,7 +330,7 @@ fn read<T, E: std::fmt::Display>(
         Ok(loaded) => Ok((loaded, (runtime, signals))),
         Err(startup::Refused { code, why, is_stop }) => {
             // vipd is stopped before it could start: remove what the previous run left for it.
-            if is_stop && !args.witness && !runtime.block_on(io::systemd_job::is_restart()) {
+            if is_stop && !args.witness && !runtime.block_on(systemd_job::is_restart()) {
                 clean_up(args);
             }
             Err(fail(code, &why))
@@ -337,7 +340,7 @@ fn read<T, E: std::fmt::Display>(
 
 /// Opens the log, then runs vipd.
 fn run_logged(args: &cli::Vipd, run: impl FnOnce() -> Result<bool, StartError>) -> ExitCode {
-    let flush = match io::log::init(&args.log_level) {
+    let flush = match log::init(&args.log_level) {
         Ok(flush) => flush,
         Err(error) => return fail(exit::FAILED, &error.to_string()),
     };
@@ -402,7 +405,7 @@ fn start(
     start.recorder = recorder(options, loaded)?;
     let server = Server::bind(&options.socket, Access::of_this_host());
     let (inbox, from_service) =
-        io::wake::mailbox(event_loop::INBOX).map_err(io_error("the core thread's mailbox"))?;
+        wake::mailbox(event_loop::INBOX).map_err(io_error("the core thread's mailbox"))?;
     let (to_service, outbox) = mpsc::channel(event_loop::OUTBOX);
     let (clients, client_events) = connections::client_events();
     let mut shell = Shell::open(&mut start, from_service, (to_service, clients)).map_err(|e| {
@@ -487,8 +490,8 @@ fn resume_state(
             borrowed: loans.read(),
             memory: known.unwrap_or_default(),
             plain: plain_groups.read(),
-            fenced: io::history::past_fencings(&options.state_dir),
-            power: io::fence::power::read(&options.state_dir, jiff::Timestamp::now()),
+            fenced: history::past_fencings(&options.state_dir),
+            power: power::read(&options.state_dir, jiff::Timestamp::now()),
             run: Incarnation(run),
             ..Resume::default()
         },
@@ -502,7 +505,7 @@ fn resume_state(
         keys: loaded.keys.clone(),
         leftovers: options.runtime_dir.join("routing"),
         recorder: None,
-        lease_trace: io::lease_trace::LeaseTrace::open(
+        lease_trace: lease_trace::LeaseTrace::open(
             options.state_dir.clone(),
             config.nodes[loaded.me].name.clone(),
             move || state.open_trace(),

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::core;
 use crate::core::audit::Tracer;
 use crate::core::model::event::{Action, Event, Resume};
-use crate::io::lease_trace::LeaseTrace;
+use crate::io::state::lease_trace::LeaseTrace;
 use crate::types::{IfIndex, Instant};
 use crate::wire::vrrp::Meta;
 

@@ -8,8 +8,8 @@ use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 
 use crate::api::{ReloadError, ReloadReport, Unavailable};
-use crate::io::notify::{self, Watchdog};
-use crate::io::{clock, wake};
+use crate::io::system::notify::{self, Watchdog};
+use crate::io::system::{clock, wake};
 use crate::types::Instant;
 
 use super::messages::Input;

@@ -13,8 +13,9 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use crate::core::model::event::{Event, Failure};
 use crate::core::model::routing::{Change, Report, Wanted};
 use crate::core::network::routing::Reconciler;
-use crate::io::netlink::{Changes, Reason, Routing};
-use crate::io::{clock, durable, realtime, wake};
+use crate::io::net::netlink::{Changes, Reason, Routing};
+use crate::io::state::durable;
+use crate::io::system::{clock, realtime, wake};
 
 /// How often the core may change what it wants while the thread waits for the kernel.
 const QUEUE: usize = 64;

@@ -26,9 +26,9 @@ use crate::core::hook::State;
 use crate::core::model::event::{ProxyEvent, Secrets};
 use crate::core::model::message::{self, Name};
 use crate::core::model::status::{Condition, Note, Status};
-use crate::io::events::{self, EventLog, Limiter};
 use crate::io::proxy::Supervisor;
-use crate::io::{clock, file, notify, systemd_job, wake};
+use crate::io::state::events::{self, EventLog, Limiter};
+use crate::io::system::{clock, file, notify, systemd_job, wake};
 use crate::types::{GateId, GroupId, Instant, VoterIx};
 use crate::wire::peer::Keyring;
 
@@ -179,7 +179,7 @@ pub(super) fn private(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
         let why = format!("every user can read it (mode {mode:03o}): run `chmod o=` for it");
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
-    file::read(&crate::io::key_copies::readable(path), longest).map_err(|error| {
+    file::read(&crate::io::state::key_copies::readable(path), longest).map_err(|error| {
         if error.kind() != io::ErrorKind::PermissionDenied {
             return error;
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::core::model::message;
 use crate::core::model::status::{Condition, Status};
-use crate::io::log;
-use crate::io::port::Port;
+use crate::io::net::port::Port;
+use crate::io::system::log;
 use crate::types::Instant;
 
 use super::event_loop::Shell;

@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 use crate::config::Sessions;
 use crate::core::model::message;
 use crate::core::model::status::Note;
-use crate::io::clock;
-use crate::io::sessions::{self, Failed};
+use crate::io::client::sessions::{self, Failed};
+use crate::io::system::clock;
 use crate::types::Instant;
 
 /// How long one attempt may take.

@@ -8,7 +8,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::exit;
-use crate::io::{notify, proxy};
+use crate::io::process::spawn::raise_descriptor_limit;
+use crate::io::system::notify;
 
 use super::requests::backoff;
 
@@ -79,7 +80,7 @@ impl Signals {
 
 /// The runtime of everything but the core thread, and the signals.
 pub(super) fn begin(is_node: bool) -> io::Result<(Runtime, Signals)> {
-    proxy::raise_descriptor_limit();
+    raise_descriptor_limit();
     // If the host can make no thread, this fails with an error; tokio would panic later.
     std::thread::Builder::new().spawn(|| {})?.join().map_err(|_| io::ErrorKind::Other)?;
     let runtime = Builder::new_current_thread()

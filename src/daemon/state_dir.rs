@@ -14,10 +14,12 @@ use crate::config;
 use crate::core::model::leased::Leased;
 use crate::core::model::message::{Purpose, Stored, Unused};
 use crate::core::model::status::{Condition, Severity};
-use crate::io::stored::{self, Flaw, Found, Shape, StoredFile, copies, directory};
-use crate::io::{
-    clock, decisions, failures, fence, history, lease_trace, lock, membership, reset_reason,
+use crate::io::state::stored::{self, Flaw, Found, Shape, StoredFile, copies, directory};
+use crate::io::state::{
+    decisions, failures, history, lease_trace, membership, power, reset_reason,
 };
+use crate::io::system::clock;
+use crate::io::{fence, lock};
 
 /// The pause between two looks for copies.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -57,7 +59,7 @@ pub const NODE: &[(StoredFile, Purpose)] = &[
     (decisions::FILE, Purpose::Decisions),
     (history::EVENTS_FILE, Purpose::Events),
     (history::FENCING_FILE, Purpose::Fencing),
-    (fence::power::FILE, Purpose::Power),
+    (power::FILE, Purpose::Power),
     (fence::times::FILE, Purpose::FenceTimes),
     (failures::FILE, Purpose::Failures),
     (LEASED, Purpose::Leased),

@@ -1,7 +1,7 @@
 //! Writes a file of the state directory in the background.
 //!
 //! A [`Store`] writes its values in order, with at most one thread. It tries again after a failure,
-//! and knows since when the disk fails or hangs. [`durable`](crate::io::durable) makes each write
+//! and knows since when the disk fails or hangs. [`durable`](crate::io::state::durable) makes each write
 //! atomic.
 
 use std::io;
@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::io::{clock, lock};
+use crate::io::lock;
+use crate::io::system::clock;
 use crate::types::Instant;
 
 /// The pause after a failure. A new value is written at once.

@@ -4,7 +4,7 @@ use std::os::fd::BorrowedFd;
 
 use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags};
 
-use crate::io::port::Source;
+use crate::io::net::port::Source;
 use crate::types::IfIndex;
 
 /// An event source.

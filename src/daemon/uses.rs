@@ -12,7 +12,7 @@ use nix::net::if_::if_nametoindex;
 
 use crate::config::{Config, Net};
 use crate::core::model::event::KernelAddress;
-use crate::io::netlink::Requests;
+use crate::io::net::netlink::Requests;
 use crate::types::IfIndex;
 
 /// How long the kernel may take to list its addresses.

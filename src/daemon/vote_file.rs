@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use crate::config::Config;
 use crate::core::model::message::{self, Words};
 use crate::core::model::status::Condition;
-use crate::io::vote_store::{self, Origin, VoteStore, Votes};
-use crate::io::{clock, wake};
+use crate::io::state::vote_store::{self, Origin, VoteStore, Votes};
+use crate::io::system::{clock, wake};
 use crate::types::Instant;
 
 use super::messages::Input;

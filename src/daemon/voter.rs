@@ -14,8 +14,8 @@ use crate::config::Config;
 use crate::core::Node;
 use crate::core::model::event::{Action, Event};
 use crate::core::model::status::Status;
-use crate::io::vote_store::VoteStore;
-use crate::io::vrf::Vrfs;
+use crate::io::net::vrf::Vrfs;
+use crate::io::state::vote_store::VoteStore;
 use crate::types::{Incarnation, Instant};
 use crate::wire::peer::Keyring;
 

@@ -11,8 +11,9 @@ use crate::config;
 use crate::core::model::event::{Event, Watchdog};
 use crate::core::model::message;
 use crate::core::model::status::{Note, WatchdogStatus};
-use crate::io::watchdog::{self, Watchdog as Device};
-use crate::io::{clock, reset_reason, wake};
+use crate::io::state::reset_reason;
+use crate::io::system::watchdog::{self, Watchdog as Device};
+use crate::io::system::{clock, wake};
 use crate::types::Instant;
 
 use super::event_loop::{Input, Output, Scratch, Shell};

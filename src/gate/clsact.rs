@@ -15,12 +15,13 @@ use std::path::Path;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_sys::protocols::NETLINK_ROUTE;
 
+use crate::io::net::netlink::attributes::{Bytes, attribute, text_value, u32_value};
+use crate::io::net::netlink::socket::NetlinkSocket;
+use crate::types::IfIndex;
+
 use super::PREFIX;
 use super::bpf::{Direction, Program};
 use super::error::{GateError, Obstacle};
-use crate::io::netlink::attributes::{Bytes, attribute, text_value, u32_value};
-use crate::io::netlink::socket::NetlinkSocket;
-use crate::types::IfIndex;
 
 // linux/rtnetlink.h, linux/pkt_cls.h, linux/pkt_sched.h
 const RTM_NEWQDISC: u16 = 36;

@@ -17,10 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::error::GateError;
-use crate::io::netlink::attributes::ip_bytes;
-use crate::io::nftables::{ARP, Field, INET, IPV4, IPV6, POSTROUTING, Table, Tables, verdict};
+use crate::io::net::netlink::attributes::ip_bytes;
+use crate::io::net::nftables::{ARP, Field, INET, IPV4, IPV6, POSTROUTING, Table, Tables, verdict};
 use crate::types::IfIndex;
+
+use super::error::GateError;
 
 // linux/netfilter.h, linux/netfilter_arp.h
 const INET_PREROUTING: u32 = 0;

@@ -4,8 +4,8 @@ use std::io;
 
 use netlink_sys::protocols::NETLINK_ROUTE;
 
-use crate::io::netlink::attributes::{attribute, attributes, text_value, u32_value};
-use crate::io::netlink::socket::NetlinkSocket;
+use crate::io::net::netlink::attributes::{attribute, attributes, text_value, u32_value};
+use crate::io::net::netlink::socket::NetlinkSocket;
 use crate::types::IfIndex;
 
 // linux/rtnetlink.h, linux/if_link.h
@@ -63,7 +63,7 @@ pub fn list_links() -> io::Result<Vec<GateLink>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::netlink::attributes::Bytes;
+    use crate::io::net::netlink::attributes::Bytes;
 
     fn message(family: u8, port_of: Option<&str>) -> Vec<u8> {
         let mut bytes = vec![0; HEADER];

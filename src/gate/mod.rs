@@ -49,8 +49,9 @@ use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::io::clock;
+use crate::io::system::clock;
 use crate::types::{GateId, IfIndex, Instant};
+
 use bpf::{Direction, Program};
 use clsact::Filters;
 use object::Object;

@@ -14,9 +14,10 @@ use std::path::Path;
 use nix::mount::{MsFlags, mount};
 use nix::unistd::geteuid;
 
+use crate::io::system::file;
+
 use super::error::GateError;
 use super::pins::is_bpffs;
-use crate::io::file;
 
 /// The usual place. No directory can be made below it while nothing is mounted there.
 const USUAL: &str = "/sys/fs/bpf";

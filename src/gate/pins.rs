@@ -7,13 +7,14 @@ use std::path::Path;
 
 use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 
+use crate::io::system::clock;
+use crate::types::{GateId, Instant};
+
 use super::bpf::{self, Map, Program};
 use super::error::GateError;
 use super::object::{Code, MapSpec, Object};
 use super::requirements::Platform;
 use super::{MAX_OPEN, PREFIX};
-use crate::io::clock;
-use crate::types::{GateId, Instant};
 
 /// The file with the id of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";

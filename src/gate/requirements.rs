@@ -2,7 +2,7 @@
 
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 
-use crate::io::release::Linux;
+use crate::io::system::release::Linux;
 
 /// The first version with `CAP_BPF`, and with the boot clock for programs.
 const OLDEST: Linux = Linux(5, 8);

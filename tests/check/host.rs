@@ -9,8 +9,8 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use vipd::config::{Device, Probe};
 use vipd::io::check::{ProbeError, Prober};
-use vipd::io::clock;
 use vipd::io::fence::{Agents, Outcome};
+use vipd::io::system::clock;
 
 use super::rig::{
     ANSWER_TIMEOUT, Dir, Program, SHORT_TIMEOUT, in_namespace, mode, probe, probe_briefly,

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use tokio_postgres::{Client, NoTls};
 use vipd::config::{Sessions, Tls};
 use vipd::io::check::Prober;
-use vipd::io::sessions;
+use vipd::io::client::sessions;
 
 use super::certificates::self_signed;
 use super::database::{chown_to_postgres, init_cluster, postgres};

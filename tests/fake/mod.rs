@@ -20,7 +20,7 @@ use vipd::core::model::decisions::Topic;
 use vipd::core::model::status::{
     AddressState, AddressStatus, Condition, GroupStatus, HookCall, Note, Role, Severity, Status,
 };
-use vipd::io::events::{EventLog, EventQuery, Record};
+use vipd::io::state::events::{EventLog, EventQuery, Record};
 use vipd::types::{Instant, Priority, VrId};
 
 pub(crate) struct Fake {

@@ -16,7 +16,7 @@ use frames::{Cable, IPV4, OTHER4, VIP4, VIP6, Way, free, gated, ipv4, ipv4_with}
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use vipd::gate::{Cover, Gate, GateError, GateLink, Mode, Resumed, Slots, list_links};
-use vipd::io::clock;
+use vipd::io::system::clock;
 use vipd::types::Instant;
 
 /// Longer than any test takes.

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use vipd::api::output::Event;
 use vipd::core::model::status::Status;
-use vipd::io::events::EventQuery;
+use vipd::io::state::events::EventQuery;
 
 use super::routes::ask_api;
 use super::schemas::full_status;

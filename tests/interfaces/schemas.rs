@@ -12,7 +12,7 @@ use vipd::api::{
     Invitation, MoveReport, ReloadReport,
 };
 use vipd::core::model::status::Status;
-use vipd::io::events::{Page, Record};
+use vipd::io::state::events::{Page, Record};
 
 use crate::config::files::is_file;
 

@@ -4,10 +4,10 @@ use std::fs;
 
 use vipd::core::model::status::Severity;
 use vipd::daemon::state_dir::{NODE, WITNESS};
-use vipd::io::decisions::DecisionFile;
-use vipd::io::history::History;
-use vipd::io::membership::MembershipRecord;
-use vipd::io::stored::Shape;
+use vipd::io::state::decisions::DecisionFile;
+use vipd::io::state::history::History;
+use vipd::io::state::membership::MembershipRecord;
+use vipd::io::state::stored::Shape;
 
 use super::releases::bind_record;
 use super::{Dir, files, names};

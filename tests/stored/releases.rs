@@ -13,12 +13,12 @@ use vipd::core::model::decisions::Topic;
 use vipd::core::model::leased::Leased;
 use vipd::core::model::status::{Cause, Name, Severity};
 use vipd::daemon::state_dir::NODE;
-use vipd::io::decisions::DecisionFile;
-use vipd::io::failures::{FailureFile, Moment};
 use vipd::io::fence::times::Times;
-use vipd::io::history::History;
-use vipd::io::membership::MembershipRecord;
-use vipd::io::{durable, lease_trace, reset_reason, stored};
+use vipd::io::state::decisions::DecisionFile;
+use vipd::io::state::failures::{FailureFile, Moment};
+use vipd::io::state::history::History;
+use vipd::io::state::membership::MembershipRecord;
+use vipd::io::state::{durable, lease_trace, reset_reason, stored};
 use vipd::types::Instant;
 
 use super::{Dir, files, names, recorded};
@@ -216,7 +216,7 @@ fn the_reason_of_a_reset_keeps_its_three_lines() {
 #[test]
 fn the_file_in_the_cache_directory_keeps_its_name() {
     let cache = recorded().join("8abf4a6/node-cache");
-    let path = vipd::io::membership::second_voter_file("/run/hap1/state".as_ref(), &cache);
+    let path = vipd::io::state::membership::second_voter_file("/run/hap1/state".as_ref(), &cache);
     assert_eq!(fs::read(path).unwrap(), files(&recorded().join("8abf4a6/node"))["voter"]);
 }
 

@@ -3,7 +3,7 @@
 use jiff::tz::TimeZone;
 
 use crate::core::model::status::Severity;
-use crate::io::events::Record;
+use crate::io::state::events::Record;
 
 use super::text::{Tone, clean};
 

@@ -29,10 +29,11 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::api::{Backend, Unavailable};
 use crate::config::{Config, json_without_secrets};
 use crate::core::model::status::{GroupStatus, Role, Status};
-use crate::io::clock;
+use crate::io::system::clock;
 use crate::types::Instant;
 
 use metrics::Takeovers;
+
 pub use status_page::StatusPage;
 
 /// The maximum number of connections. A further one replaces the oldest, which had enough time.

@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::api::output::Event;
 use crate::api::summary::{Now, Summary};
 use crate::core::model::status::Status;
-use crate::io::events::EventLog;
+use crate::io::state::events::EventLog;
 use crate::types::Instant;
 
 /// How many moves the page shows.

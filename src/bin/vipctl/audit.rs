@@ -7,7 +7,8 @@ use vipd::api::client::Client;
 use vipd::cli::tools::AuditArgs;
 use vipd::cli::{Common, exit};
 use vipd::core::model::status::PeerKind;
-use vipd::io::{file, lease_trace};
+use vipd::io::state::lease_trace;
+use vipd::io::system::file;
 
 use super::report::run_on;
 use super::{Failure, json_line, print};

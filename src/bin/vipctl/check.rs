@@ -11,9 +11,9 @@ use vipd::daemon::doctor::{self, Diagnosis, Verdict};
 use vipd::gate::{self, Flaw, Obstacle};
 use vipd::io::fence;
 use vipd::io::fence::times::Times;
-use vipd::io::rights::Rights;
-use vipd::io::trust::{self, Distrust};
-use vipd::io::vrf;
+use vipd::io::net::vrf;
+use vipd::io::system::rights::Rights;
+use vipd::io::system::trust::{self, Distrust};
 
 use super::{Failure, file, json, print_text, runtime, stdout_color, take_rights};
 

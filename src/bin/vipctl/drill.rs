@@ -13,7 +13,7 @@ use vipd::cli::tools::DrillArgs;
 use vipd::cli::{CONFIG_FILE, Common, exit};
 use vipd::config;
 use vipd::core::model::status::Status;
-use vipd::io::clock;
+use vipd::io::system::clock;
 use vipd::types::Instant;
 
 use super::{Failure, confirmed, json_line, print};

@@ -11,7 +11,7 @@ use vipd::cli::tools::ImportArgs;
 use vipd::cli::{self, Common, exit};
 use vipd::config;
 use vipd::import::{self, Import, ImportError, Source};
-use vipd::io::secret;
+use vipd::io::state::secret;
 
 use super::init::own;
 use super::{Failure, cannot_write, give_to_daemon, json, print, stdout_color};

@@ -14,7 +14,8 @@ use std::time::Duration;
 use vipd::cli::{self, Common, InitArgs, exit};
 use vipd::config;
 use vipd::daemon::doctor;
-use vipd::io::{adverts, secret};
+use vipd::io::net::adverts;
+use vipd::io::state::secret;
 
 use self::own::Own;
 use super::{Failure, cannot, cannot_write, give_to_daemon, print, runtime, stdout_color};

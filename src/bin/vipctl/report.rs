@@ -15,7 +15,7 @@ use vipd::cli::tools::ReportArgs;
 use vipd::cli::{self, Common, exit};
 use vipd::config::{json_without_secrets, without_secrets};
 use vipd::core::model::status::PeerKind;
-use vipd::io::events::{CAPACITY, EventQuery};
+use vipd::io::state::events::{CAPACITY, EventQuery};
 
 use super::{Failure, cannot_write, json, json_line, print};
 

@@ -22,8 +22,9 @@ use crate::core::connections::{ConnectionTable, Count, PeerTables, ResetQueue};
 use crate::core::model::message;
 use crate::core::model::status::{ConnectionsStatus, GroupStatus, Note, Role, Status};
 use crate::daemon::event_loop::Input;
-use crate::io::tickle::Tickles;
-use crate::io::{clock, sockdiag, wake};
+use crate::io::net::sockdiag;
+use crate::io::net::tickle::Tickles;
+use crate::io::system::{clock, wake};
 use crate::types::{Instant, VoterIx};
 use crate::wire::peer::connections::{Connection, ConnectionList};
 

@@ -12,7 +12,7 @@ use crate::config::{Config, lint};
 use crate::core::model::message::Name;
 use crate::core::model::status::Status;
 use crate::daemon::{gatekeeper, instance};
-use crate::io::file;
+use crate::io::system::file;
 
 use super::{Diagnosis, Verdict};
 

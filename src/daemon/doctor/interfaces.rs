@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::config::{Config, Member};
 use crate::core::host::interfaces::{Finding, survey};
 use crate::gate::list_links;
-use crate::io::netlink::Requests;
+use crate::io::net::netlink::Requests;
 
 use super::{Diagnosis, Verdict};
 

@@ -33,12 +33,14 @@ use crate::config::{
 use crate::core::fencing::target::sole_supplies;
 use crate::core::model::status::Status;
 use crate::io::check::{ProbeError, Prober};
+use crate::io::client::sessions;
 use crate::io::fence::times::Times;
 use crate::io::fence::{Agents, Outcome, Run};
 use crate::io::proxy::may_manage;
-use crate::io::rights::{DAEMON, Rights};
-use crate::io::secret::{self, SecretError};
-use crate::io::{clock, key_copies, sessions, timekeeping};
+use crate::io::state::key_copies;
+use crate::io::state::secret::{self, SecretError};
+use crate::io::system::rights::{DAEMON, Rights};
+use crate::io::system::{clock, timekeeping};
 
 /// How long vipd may take to hear the other hosts, and how often it is asked.
 const PEERS_LIMIT: Duration = Duration::from_secs(3);
@@ -316,7 +318,7 @@ async fn cut_times(
 /// The result for a host that is not in the file.
 fn unknown_host(config: &Config, name: &str) -> Diagnosis {
     let names: Vec<_> = config.voters().map(|voter| voter.name).collect();
-    let own = config.voters().find(|voter| voter.addresses().any(crate::io::vrf::is_own));
+    let own = config.voters().find(|voter| voter.addresses().any(crate::io::net::vrf::is_own));
     let text = format!(
         "this host is called {name}, but the file has only {}: vipd does not start here",
         names.join(", ")
@@ -337,7 +339,7 @@ pub(super) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
     let is_missing = |name: &&str| nix::net::if_::if_nametoindex(*name).is_err();
     found.extend(named.into_iter().filter(is_missing).map(|name| format!("no interface {name}")));
     let own = config.nodes.get(me).map(|node| node.address);
-    let own = own.filter(|ip| !crate::io::vrf::is_own(*ip));
+    let own = own.filter(|ip| !crate::io::net::vrf::is_own(*ip));
     found.extend(own.map(|ip| format!("it does not have its address {ip}")));
     for unit in systemd::units(config) {
         let why = may_manage(unit).await.err();

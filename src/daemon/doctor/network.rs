@@ -10,8 +10,8 @@ use nix::net::if_::if_nametoindex;
 use crate::config::{Config, Group, Member};
 use crate::core::model::message::Name;
 use crate::core::model::status::{PeerStatus, Role, Status, VoterStatus};
-use crate::io::adverts::{self, Advertiser};
-use crate::io::firewall::{self, Traffic};
+use crate::io::net::adverts::{self, Advertiser};
+use crate::io::net::firewall::{self, Traffic};
 use crate::types::{VrId, is_link_local};
 
 use super::{Diagnosis, Verdict};

@@ -1,8 +1,9 @@
 //! Finds two nodes that fence each other and cannot tell which of them is cut off.
 
-use super::{Diagnosis, Verdict};
 use crate::config::{Config, Device, Member, Safety};
-use crate::io::gateway;
+use crate::io::check::gateway;
+
+use super::{Diagnosis, Verdict};
 
 /// A warning if the node `host` has nothing to test its own network with before it fences the other.
 pub fn blind_pair(config: &Config, host: &str) -> Option<Diagnosis> {

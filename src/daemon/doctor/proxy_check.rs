@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::{Diagnosis, Verdict};
 use crate::config::{Config, Group, Http, Postgresql, Probe, lint};
 use crate::io::check::Prober;
-use crate::io::file;
+use crate::io::system::file;
+
+use super::{Diagnosis, Verdict};
 
 /// How long the proxy may take to answer.
 const LIMIT: Duration = Duration::from_millis(500);

@@ -7,11 +7,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nix::unistd::geteuid;
 
-use super::{Diagnosis, Verdict};
 use crate::config::{Config, Member, ProxyKind};
 use crate::io::proxy::{Unmanageable, may_manage};
-use crate::io::rights::DAEMON;
-use crate::io::trust;
+use crate::io::system::rights::DAEMON;
+use crate::io::system::trust;
+
+use super::{Diagnosis, Verdict};
 
 /// The oldest version that knows the capabilities and the sandbox of vipd's units.
 const OLDEST: u32 = 247;

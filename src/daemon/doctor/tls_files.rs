@@ -2,9 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use super::{DAEMON, Diagnosis, Verdict, secret_file};
 use crate::config::TlsClient;
-use crate::io::tls;
+use crate::io::client::tls;
+
+use super::{DAEMON, Diagnosis, Verdict, secret_file};
 
 /// Reads the files as the daemon would.
 pub(super) fn problem(settings: &TlsClient) -> Option<Diagnosis> {
@@ -20,7 +21,7 @@ pub(super) fn problem(settings: &TlsClient) -> Option<Diagnosis> {
 #[cfg(test)]
 mod tests {
     use super::super::secrets;
-    use crate::io::rights::Rights;
+    use crate::io::system::rights::Rights;
 
     #[test]
     fn a_missing_file_of_a_check_or_a_webhook_is_named() {

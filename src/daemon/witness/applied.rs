@@ -13,8 +13,8 @@ use crate::api::files::Applied;
 use crate::config::{self, Config};
 use crate::daemon::cluster_files::{self, InForce};
 use crate::daemon::state_dir::APPLIED_ON_WITNESS;
-use crate::io::vrf::Vrfs;
-use crate::io::{durable, stored};
+use crate::io::net::vrf::Vrfs;
+use crate::io::state::{durable, stored};
 
 use super::Loaded;
 

@@ -25,11 +25,12 @@ use crate::daemon::token::Token;
 use crate::daemon::vote_file::VoteFile;
 use crate::daemon::voter::Voter;
 use crate::daemon::{StartError, cluster_files, io_error, requests};
-use crate::io::clock::{self, Timer};
-use crate::io::events::EventLog;
-use crate::io::membership::Membership;
-use crate::io::port::Buffers;
-use crate::io::{lock, random, wake};
+use crate::io::lock;
+use crate::io::net::port::Buffers;
+use crate::io::state::events::EventLog;
+use crate::io::state::membership::Membership;
+use crate::io::system::clock::{self, Timer};
+use crate::io::system::{random, wake};
 use crate::types::{Incarnation, Instant};
 
 use super::applied::{AppliedFile, Fetched};

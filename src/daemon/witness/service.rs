@@ -20,8 +20,9 @@ use crate::daemon::messages::Input;
 use crate::daemon::requests::{self, ANSWER, RELOAD};
 use crate::daemon::startup::{SignalRequest, Signals};
 use crate::daemon::{StartError, Started, clocks};
-use crate::io::events::EventLog;
-use crate::io::{lock, notify, wake};
+use crate::io::lock;
+use crate::io::state::events::EventLog;
+use crate::io::system::{notify, wake};
 
 use super::cluster::Cluster;
 use super::{Files, Loaded, Options, Refusal, load};

@@ -9,9 +9,10 @@ use rustix::fs::{
     AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxFlags, openat2, statfs, statx,
 };
 
-use super::super::clock;
-use super::BlockingTask;
+use crate::io::system::clock;
 use crate::types::Instant;
+
+use super::BlockingTask;
 
 /// Read the file again after this many skipped reads, even if its metadata is unchanged.
 const MAX_SKIPPED: u32 = 9;

@@ -3,7 +3,8 @@
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use super::super::http::reason;
+use crate::io::system::reason::reason;
+
 use super::cached_file::{CachedFile, exists};
 use super::{Kind, Limit, ProbeError, ProbeResult};
 

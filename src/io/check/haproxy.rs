@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-use super::super::http::reason;
-use super::{Kind, Limit, ProbeError, ProbeResult};
+use crate::io::system::reason::reason;
 use crate::wire::haproxy::{Server, State, has_backend, servers};
+
+use super::{Kind, Limit, ProbeError, ProbeResult};
 
 /// The longest answer in bytes, enough for ten thousand servers.
 const MAX_ANSWER: u64 = 8 << 20;

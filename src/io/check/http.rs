@@ -8,10 +8,11 @@ use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::header::{CONNECTION, HOST, USER_AGENT};
 use hyper::{Method, Request, Response, StatusCode};
 
-use super::super::http::{Url, ask};
-use super::super::tls;
-use super::{Kind, Limit, ProbeResult, TlsFiles};
 use crate::config;
+use crate::io::client::http::{Url, ask};
+use crate::io::client::tls;
+
+use super::{Kind, Limit, ProbeResult, TlsFiles};
 
 /// How much of a body is searched, in bytes.
 const SEARCHED: usize = 64 << 10;

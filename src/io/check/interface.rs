@@ -9,7 +9,8 @@ use nix::sys::socket::{
 };
 use tokio::net::UdpSocket;
 
-use super::super::http::reason;
+use crate::io::system::reason::reason;
+
 use super::{Kind, Limit, ProbeError, ProbeResult};
 
 /// `RTMGRP_LINK` (`linux/rtnetlink.h`).

@@ -6,6 +6,7 @@
 
 pub(crate) mod cached_file;
 mod file;
+pub mod gateway;
 mod haproxy;
 mod http;
 mod interface;
@@ -26,10 +27,10 @@ use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep};
 
-use super::proxy::Bus;
-use super::proxy::unit::UnitProbe;
-use super::tls;
 use crate::config::{Probe, TlsClient, without_secrets};
+use crate::io::client::tls;
+use crate::io::proxy::Bus;
+use crate::io::proxy::unit::UnitProbe;
 
 /// Why a probe did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]

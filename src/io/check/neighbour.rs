@@ -10,11 +10,12 @@ use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::runtime::Handle;
 
-use super::super::http::reason;
-use super::super::port::bind_packet;
-use super::{BlockingTask, Kind, Limit, ProbeError, ProbeResult};
+use crate::io::net::port::bind_packet;
+use crate::io::system::reason::reason;
 use crate::types::Mac;
 use crate::wire::announce;
+
+use super::{BlockingTask, Kind, Limit, ProbeError, ProbeResult};
 
 const ETH_P_ARP: u16 = 0x0806;
 const ETH_P_IPV6: u16 = 0x86dd;

@@ -6,11 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::UdpSocket;
 
-use super::super::http::reason;
-use super::super::random;
-use super::{Kind, Limit, ProbeError, ProbeResult};
+use crate::io::system::random;
+use crate::io::system::reason::reason;
 use crate::types::Family;
 use crate::wire::icmp::{Mark, is_reply, request};
+
+use super::{Kind, Limit, ProbeError, ProbeResult};
 
 pub(super) struct Ping {
     ip: IpAddr,

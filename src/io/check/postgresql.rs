@@ -8,13 +8,14 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 use zeroize::Zeroizing;
 
-use super::super::fence::secrets;
-use super::super::http::Stream;
-use super::super::sessions::Failed;
-use super::super::tls;
-use super::{BlockingTask, Kind, Limit, ProbeError, ProbeResult, TlsFiles, tcp};
 use crate::config::{Postgresql, ServerRole, TlsClient, Trust};
+use crate::io::client::http::Stream;
+use crate::io::client::sessions::Failed;
+use crate::io::client::tls;
+use crate::io::state::passwords;
 use crate::wire::postgresql::{Message, Refusal, TERMINATE, message, startup};
+
+use super::{BlockingTask, Kind, Limit, ProbeError, ProbeResult, TlsFiles, tcp};
 
 /// The longest answer before a session begins, in bytes.
 const MAX_ANSWER: usize = 64 << 10;
@@ -64,7 +65,7 @@ impl Server {
         // The stream is already encrypted if that is wanted.
         login.application_name("vipd").ssl_mode(SslMode::Disable);
         if let Some(path) = self.what.password_file.clone() {
-            let read = self.password.run(move || secrets::read_file(&path));
+            let read = self.password.run(move || passwords::read_file(&path));
             let read = limit.run(read, "the password file was not read").await??;
             login.password(read?.as_bytes());
         }

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use super::super::http::reason;
-use super::super::proxy::pidfd::{self, Pidfd};
+use crate::io::process::pidfd::{self, Pidfd};
+use crate::io::system::reason::reason;
+
 use super::cached_file::CachedFile;
 use super::{Kind, Limit, ProbeError, ProbeResult};
 

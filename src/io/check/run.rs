@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::super::hook::{self, Outcome, Script};
-use super::super::proxy::spawn::Child;
+use crate::io::hook::{self, Outcome, Script};
+use crate::io::process::spawn::Child;
+
 use super::{Kind, Limit, ProbeError, ProbeResult};
 
 pub(super) struct Run {

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 
 use tokio::net::TcpStream;
 
-use super::super::dial::{dial, reset_on_close};
-use super::super::http::refused;
+use crate::io::client::dial::{dial, reset_on_close};
+use crate::io::client::http::refused;
+
 use super::{Kind, Limit, ProbeResult};
 
 pub(super) struct Tcp(pub(super) SocketAddr);

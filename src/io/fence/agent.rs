@@ -10,10 +10,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
 use zeroize::Zeroizing;
 
-use super::secrets::SecretValue;
-use super::{Verb, processes};
 use crate::config::Device;
-use crate::io::proxy::spawn::{self, Child, Options, Spawned};
+use crate::io::process::spawn::{self, Child, Options, Spawned};
+use crate::io::state::passwords::SecretValue;
+
+use super::{Verb, processes};
 
 /// After an agent has exited, how long to wait for the rest of its output.
 const OUTPUT_WAIT: Duration = Duration::from_millis(50);
@@ -21,7 +22,7 @@ const OUTPUT_WAIT: Duration = Duration::from_millis(50);
 const MAX_SHOWN: usize = 4096;
 /// How much of each output is kept: what is shown, and one secret of maximum length, so that no
 /// part of a secret is shown.
-pub(super) const TAIL: Keep = Keep::Last(MAX_SHOWN + super::secrets::LONGEST);
+pub(super) const TAIL: Keep = Keep::Last(MAX_SHOWN + crate::io::state::passwords::LONGEST);
 /// For metadata: everything, up to a limit.
 pub(super) const WHOLE: Keep = Keep::First(1 << 20);
 

@@ -1,8 +1,10 @@
 //! Compares the fence devices of a configuration with what their agents support.
 
-use super::metadata::{Kind, Metadata, Parameter};
-use super::{Agents, secrets};
 use crate::config::{Config, Device, Severity};
+use crate::io::state::passwords;
+
+use super::Agents;
+use super::metadata::{Kind, Metadata, Parameter};
 
 /// A remark about a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,15 +71,15 @@ fn check_secrets(device: &Device) -> Problems {
     let mut problems = Problems::new();
     for secret in &device.secrets {
         // Only the daemon has the credentials, not vipctl.
-        let Ok(path) = secrets::file_of(secret) else { continue };
-        match secrets::is_public(secret) {
+        let Ok(path) = passwords::file_of(secret) else { continue };
+        match passwords::is_public(secret) {
             Ok(true) => {
                 let path = path.display();
                 problems
                     .push((WARNING, format!("{path}: every user can read it: `chmod o= {path}`")));
             }
             Ok(false) => {
-                if let Err(why) = secrets::read(secret) {
+                if let Err(why) = passwords::read(secret) {
                     problems.push((ERROR, why));
                 }
             }

@@ -8,9 +8,7 @@ mod agent;
 pub mod check;
 pub mod metadata;
 mod ping;
-pub mod power;
 mod processes;
-pub(super) mod secrets;
 pub mod times;
 mod trust;
 
@@ -22,11 +20,13 @@ use std::time::{Duration, SystemTime};
 
 use zeroize::Zeroizing;
 
-use self::agent::Ended;
-use self::metadata::Metadata;
-use super::clock;
 use crate::config::{Device, KDUMP};
+use crate::io::state::passwords;
+use crate::io::system::clock;
 use crate::types::Instant;
+
+use agent::Ended;
+use metadata::Metadata;
 
 /// The limit for an agent's metadata, and for reading its files from disk.
 const FILES_LIMIT: Duration = Duration::from_secs(5);
@@ -306,7 +306,7 @@ impl Agents {
         let (program, sources) = (path.clone(), device.secrets.clone());
         let secrets = blocking(move || {
             trust::check_program(&program)?;
-            sources.iter().map(secrets::read).collect::<Result<Vec<_>, _>>()
+            sources.iter().map(passwords::read).collect::<Result<Vec<_>, _>>()
         });
         let secrets = secrets.await??;
         let metadata = self.metadata(device).await.ok();

@@ -8,10 +8,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::{Outcome, Verb};
 use crate::config::{Device, Probe};
 use crate::io::check::Prober;
-use crate::io::clock;
+use crate::io::system::clock;
+
+use super::{Outcome, Verb};
 
 /// The agent's own parameters.
 #[derive(Clone, Copy, Debug)]

@@ -6,10 +6,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{Agents, Metadata};
 use crate::config::{Config, Device, POWER_TIMEOUT, Safety};
-use crate::io::durable;
-use crate::io::stored::{self, Shape, StoredFile};
+use crate::io::state::durable;
+use crate::io::state::stored::{self, Shape, StoredFile};
+
+use super::{Agents, Metadata};
 
 /// How often a device is asked until the power is known to be off: status, off, status.
 const REQUESTS: u32 = 3;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
-use crate::io::trust::{self, Distrust, Flaw};
+use crate::io::system::trust::{self, Distrust, Flaw};
 
 /// Checks a program and all directories above it. Returns the program's modification time and size.
 ///

@@ -8,10 +8,11 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::{Request, Response};
 use zeroize::Zeroizing;
 
-use super::super::http::{self, Url};
-use super::super::tls;
-use super::{MAX_OUTPUT, Outcome, Tail};
 use crate::config::TlsClient;
+use crate::io::client::http::{self, Url};
+use crate::io::client::tls;
+
+use super::{MAX_OUTPUT, Outcome, Tail};
 
 /// A request to a webhook.
 #[derive(Debug)]

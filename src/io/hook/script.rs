@@ -12,8 +12,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
-use super::super::proxy::spawn::{self, Account, Child, Options, Spawned};
-use super::super::trust::{self, Distrust};
+use crate::io::process::spawn::{self, Account, Child, Options, Spawned};
+use crate::io::system::trust::{self, Distrust};
+
 use super::{Outcome, Tail};
 
 /// How long a killed script may take to end.

@@ -18,9 +18,9 @@ use tokio::task::JoinHandle;
 
 use crate::config::without_secrets;
 use crate::core::model::event::{ProxyEvent, ProxyNotice};
+use crate::io::process::spawn::{self, Child, Options, Spawned};
 use crate::types::GroupId;
 
-use super::spawn::{self, Child, Options, Spawned};
 use super::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
 
 /// How long a command must run to count as started: enough time to fail because of a bad

@@ -10,17 +10,17 @@
 //! | `Kill` | `Stopped` or `Stuck` | 2 × [`GRACE`] and a bit |
 //! | `Watch` | the current state | at once; `Unknown` if it cannot be read |
 //!
-//! An order that goes through the [root helper](super::root) may take its time limit longer.
+//! An order that goes through the [root helper](crate::io::process::root) may take its time limit longer.
 //!
 //! Between answers, every change is reported once. `Unwatch` stops the reports but does not touch
 //! the proxy: an earlier `Stop` is still carried out.
 
 mod command;
-pub(super) mod pidfd;
-pub(super) mod spawn;
 
-pub use spawn::raise_descriptor_limit;
-pub(super) mod unit;
+use crate::config::{Proxy, ProxyKind};
+use crate::core::model::event::{ProxyEvent, ProxyOrder};
+use crate::types::GroupId;
+pub mod unit;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -30,11 +30,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use crate::config::{Proxy, ProxyKind};
-use crate::core::model::event::{ProxyEvent, ProxyOrder};
-use crate::types::GroupId;
-
-pub use unit::{Bus, Unmanageable, Verb, may_manage};
+pub use unit::{Bus, Unmanageable, may_manage};
 
 /// How long an answer may take beyond its limit: for one call to a bus that does not answer, or
 /// until a killed process is gone.

@@ -4,33 +4,16 @@
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 
-use serde::{Deserialize, Serialize};
 use zbus::proxy::CacheProperties;
 
+use crate::io::process::root::list::{List, OWN_FILE};
+use crate::io::process::root::{self, Answer, Request, SOCKET_UNIT, Verb};
 use crate::io::proxy::boxed;
-use crate::io::root::list::{List, OWN_FILE};
-use crate::io::root::{self, Answer, Request, SOCKET_UNIT};
 
 use super::bus::{Bus, Session, UnitProxy, has_no_process, is_denied, no_systemd, refusal};
 
 /// The unit of the packaged daemon, which starts [`SOCKET_UNIT`].
 const DAEMON_UNIT: &str = "vipd.service";
-
-/// An order for a unit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Verb {
-    /// Queues a job that starts it.
-    Start,
-    /// Queues a job that stops it.
-    Stop,
-    /// Sends SIGKILL to all its processes.
-    Kill,
-    /// Makes systemd forget its failures.
-    ResetFailed,
-    /// Tests the right to give orders with SIGCONT, which does not affect a running process.
-    Test,
-}
 
 /// Why vipd cannot start and stop a unit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -9,15 +9,17 @@
 mod bus;
 pub(in crate::io) mod control;
 mod probe;
+pub mod root_helper;
 mod snapshot;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt as _, StreamExt as _};
 
 use crate::core::model::event::{ProxyEvent, ProxyNotice};
-use crate::io::proxy::pidfd::{self, Pidfd};
+use crate::io::process::pidfd::{self, Pidfd};
+use crate::io::process::root::Verb;
 use crate::io::proxy::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
 
 use bus::{Session, no_systemd};
@@ -35,7 +37,7 @@ const SETUP: Duration = Duration::from_secs(5);
 const END_STATUS_WAIT: Duration = Duration::from_millis(50);
 
 pub use bus::Bus;
-pub use control::{Unmanageable, Verb, may_manage};
+pub use control::{Unmanageable, may_manage};
 pub(in crate::io) use probe::UnitProbe;
 
 /// Handles one unit until the task is retired.

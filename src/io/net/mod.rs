@@ -1,0 +1,17 @@
+//! Sockets, and the kernel's addresses, routes and packet filters.
+
+pub mod adverts;
+pub mod client_probe;
+pub mod firewall;
+pub mod nat;
+pub mod netlink;
+pub(crate) mod nftables;
+pub mod packet;
+pub mod peer;
+pub mod port;
+pub(crate) mod raw_udp;
+pub mod sockdiag;
+pub mod tickle;
+pub mod transfer;
+pub mod vrf;
+pub mod worker;

@@ -1,0 +1,266 @@
+//! Lists TCP connections to virtual addresses, and closes those to addresses that this host has
+//! released. Their clients now talk to the new holder, so the sockets here would stay open forever.
+//! It also lists the ports on which this host listens.
+//!
+//! The messages are those of the kernel's `sock_diag` (`include/uapi/linux/inet_diag.h`).
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr as Endpoint};
+use std::time::Duration;
+
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
+use netlink_sys::protocols::NETLINK_SOCK_DIAG;
+
+use crate::io::system::clock;
+use crate::types::Instant;
+use crate::wire::peer::connections::Connection;
+
+use super::netlink::attributes::Bytes;
+use super::netlink::socket::{End, Limit, NetlinkSocket, Request};
+
+/// For up to this many addresses the kernel gets one request each; for more, one request for all
+/// sockets.
+const MAX_FILTERED: usize = 8;
+/// Netlink message types.
+const BY_FAMILY: u16 = 20;
+const DESTROY: u16 = 21;
+/// The size of `struct inet_diag_sockid`, which ends a `struct inet_diag_req_v2`.
+const ID: usize = 48;
+/// Its offset in `struct inet_diag_msg`.
+const ID_AT: usize = 4;
+/// `INET_DIAG_REQ_BYTECODE` and its `INET_DIAG_BC_S_COND`.
+const BYTECODE: u16 = 1;
+const SOURCE_IS: u8 = 7;
+/// All states except listening (such sockets serve the next epoch too) and those without a live
+/// connection. The bits are the numbers in `include/net/tcp_states.h`.
+const STATES: u32 = 0x1fff & !(1 << LISTEN | 1 << TIME_WAIT | 1 << CLOSE | 1);
+const LISTEN: u32 = 10;
+const TIME_WAIT: u32 = 6;
+const CLOSE: u32 = 7;
+/// The states in which the client may still wait for an answer: established, and closing if the
+/// client may not know that yet. Half-open connections are left out, because anybody can create
+/// many.
+const CLIENT_MAY_WAIT: u32 = 1 << ESTABLISHED | 1 << FIN_WAIT1 | 1 << CLOSE_WAIT | 1 << LAST_ACK;
+const ESTABLISHED: u32 = 1;
+const FIN_WAIT1: u32 = 4;
+const CLOSE_WAIT: u32 = 8;
+const LAST_ACK: u32 = 9;
+
+/// A socket as the kernel identifies it.
+#[derive(Clone, Copy, Debug)]
+struct SocketId {
+    family: u8,
+    state: u8,
+    id: [u8; ID],
+}
+
+/// The result of closing the connections to released addresses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ended {
+    /// How many were closed.
+    pub count: u32,
+    /// The connections whose clients may still wait, whether they were closed or not.
+    pub clients: Vec<Connection>,
+}
+
+/// The connections to `addresses` whose clients may wait for an answer.
+///
+/// # Errors
+/// The kernel refuses; [`io::ErrorKind::TimedOut`] if it took longer than `limit`.
+pub fn connections(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Connection>> {
+    let until = clock::now() + limit;
+    let found = SockDiag::open(limit)?.sockets(addresses, CLIENT_MAY_WAIT, until)?;
+    if clock::now() >= until {
+        return Err(io::ErrorKind::TimedOut.into());
+    }
+    Ok(found.iter().filter_map(SocketId::client).collect())
+}
+
+/// The lowest TCP ports on which programs listen, except on the loopback address.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn listening_ports(limit: Duration) -> io::Result<Vec<u16>> {
+    const MOST: usize = 16;
+    let (mut sock_diag, mut ports) = (SockDiag::open(limit)?, BTreeSet::new());
+    for family in [libc::AF_INET, libc::AF_INET6] {
+        let request = request_head(family, 1 << LISTEN, &[0; ID]);
+        sock_diag.exchange(
+            (BY_FAMILY, NLM_F_DUMP, &request),
+            clock::now() + limit,
+            |_, message| {
+                let local = SocketId::read(message).map(|socket| socket.local());
+                ports.extend(local.filter(|at| !at.ip().is_loopback()).map(|at| at.port()));
+            },
+        )?;
+    }
+    Ok(ports.into_iter().take(MOST).collect())
+}
+
+/// Closes every connection to `addresses`, as far as possible within `limit`.
+///
+/// # Errors
+/// [`io::ErrorKind::Unsupported`] if the kernel cannot do it (`CONFIG_INET_DIAG_DESTROY`),
+/// [`io::ErrorKind::TimedOut`] if it did not answer in time.
+pub fn end_connections(addresses: &[IpAddr], limit: Duration) -> io::Result<Ended> {
+    close_all(addresses, limit).map_err(|e| {
+        let late = e.kind() == io::ErrorKind::WouldBlock;
+        if late { io::Error::new(io::ErrorKind::TimedOut, e) } else { e }
+    })
+}
+
+fn close_all(addresses: &[IpAddr], limit: Duration) -> io::Result<Ended> {
+    let until = clock::now() + limit;
+    let mut sock_diag = SockDiag::open(limit)?;
+    let found = sock_diag.sockets(addresses, STATES, until)?;
+    let waiting = found.iter().filter(|socket| 1 << socket.state & CLIENT_MAY_WAIT != 0);
+    let mut ended = Ended { count: 0, clients: waiting.filter_map(SocketId::client).collect() };
+    for socket in found {
+        if clock::now() >= until {
+            break;
+        }
+        match sock_diag.destroy(&socket) {
+            Ok(()) => ended.count += 1,
+            // The connection ended in the meantime.
+            Err(e) if e.raw_os_error() == Some(libc::ENOENT) => {}
+            Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+                return Err(io::Error::new(io::ErrorKind::Unsupported, e));
+            }
+            Err(e) => return Err(e),
+        }
+    }
+    Ok(ended)
+}
+
+struct SockDiag {
+    socket: NetlinkSocket,
+    /// How long to wait for each datagram.
+    wait: Duration,
+}
+
+impl SockDiag {
+    fn open(wait: Duration) -> io::Result<Self> {
+        Ok(Self { socket: NetlinkSocket::open(NETLINK_SOCK_DIAG)?, wait })
+    }
+
+    fn sockets(
+        &mut self,
+        addresses: &[IpAddr],
+        states: u32,
+        until: Instant,
+    ) -> io::Result<Vec<SocketId>> {
+        let mut found = Vec::new();
+        let wanted: BTreeSet<IpAddr> = addresses.iter().copied().collect();
+        let conditions: Vec<Option<IpAddr>> = if addresses.len() <= MAX_FILTERED {
+            addresses.iter().copied().map(Some).collect()
+        } else {
+            vec![None]
+        };
+        for condition in conditions {
+            // IPv6 sockets can also have IPv4 connections, with mapped addresses.
+            for family in [libc::AF_INET, libc::AF_INET6] {
+                let of_v6 = matches!(condition, Some(IpAddr::V6(_)));
+                if of_v6 && family == libc::AF_INET {
+                    continue;
+                }
+                let mut request = request_head(family, states, &[0; ID]);
+                request.extend(condition.map(bytecode).unwrap_or_default());
+                self.exchange((BY_FAMILY, NLM_F_DUMP, &request), until, |_, message| {
+                    found.extend(
+                        SocketId::read(message)
+                            .filter(|socket| wanted.contains(&socket.local().ip())),
+                    );
+                })?;
+            }
+        }
+        Ok(found)
+    }
+
+    fn destroy(&mut self, socket: &SocketId) -> io::Result<()> {
+        let request = request_head(socket.family.into(), STATES, &socket.id);
+        let never = Instant::from_nanos(u64::MAX);
+        self.exchange((DESTROY, NLM_F_ACK, &request), never, |_, _| {})
+    }
+
+    /// Sends a request and passes its answers to `each`, as many as arrive until `end`.
+    fn exchange(
+        &mut self,
+        request: Request<'_>,
+        end: Instant,
+        each: impl FnMut(u16, &[u8]),
+    ) -> io::Result<()> {
+        match self.socket.exchange(request, Limit::PerDatagram { wait: self.wait, end }, each) {
+            Ok(End::Done(_) | End::Answer(0)) => Ok(()),
+            Ok(End::Answer(errno)) => Err(io::Error::from_raw_os_error(errno)),
+            Err(e) if e.kind() == io::ErrorKind::TimedOut => Ok(()),
+            Err(e) => Err(e),
+        }
+    }
+}
+
+/// `struct inet_diag_req_v2`.
+fn request_head(family: i32, states: u32, id: &[u8; ID]) -> Vec<u8> {
+    let family = u8::try_from(family).unwrap_or_default();
+    let tcp = u8::try_from(libc::IPPROTO_TCP).unwrap_or_default();
+    let mut bytes = vec![family, tcp, 0, 0];
+    bytes.extend(states.to_ne_bytes());
+    bytes.extend(id);
+    bytes
+}
+
+/// The filter for sockets with this local address. For an IPv4 address the kernel also finds mapped
+/// ones.
+fn bytecode(ip: IpAddr) -> Vec<u8> {
+    let (family, address) = match ip {
+        IpAddr::V4(ip) => (libc::AF_INET, ip.octets().to_vec()),
+        IpAddr::V6(ip) => (libc::AF_INET6, ip.octets().to_vec()),
+    };
+    let length = u16::try_from(4 + 8 + address.len()).unwrap_or(u16::MAX);
+    let mut bytes = Vec::new();
+    // A jump to the end of the program accepts a socket; a jump beyond it rejects it.
+    bytes.extend([SOURCE_IS, u8::try_from(length).unwrap_or(u8::MAX)]);
+    bytes.extend((length + 4).to_ne_bytes());
+    let bits = u8::try_from(8 * address.len()).unwrap_or(u8::MAX);
+    bytes.extend([u8::try_from(family).unwrap_or_default(), bits, 0, 0]);
+    // Any port.
+    bytes.extend((-1_i32).to_ne_bytes());
+    bytes.extend(address);
+    Bytes::default().with(BYTECODE, &bytes).0
+}
+
+impl SocketId {
+    /// The socket of a `struct inet_diag_msg`.
+    fn read(message: &[u8]) -> Option<Self> {
+        let (family, state) = (*message.first()?, *message.get(1)?);
+        let id: [u8; ID] = message.get(ID_AT..ID_AT + ID)?.try_into().ok()?;
+        Some(Self { family, state, id })
+    }
+
+    /// The address in the 16 bytes at `at`, with the port at `port`.
+    fn endpoint(&self, port: usize, at: usize) -> Endpoint {
+        let bytes = |at: usize| self.id.get(at..).unwrap_or_default();
+        let port = bytes(port).first_chunk().map_or(0, |b| u16::from_be_bytes(*b));
+        let ip = if i32::from(self.family) == libc::AF_INET {
+            let octets: [u8; 4] = bytes(at).first_chunk().copied().unwrap_or_default();
+            IpAddr::V4(Ipv4Addr::from(octets))
+        } else {
+            let octets: [u8; 16] = bytes(at).first_chunk().copied().unwrap_or_default();
+            IpAddr::V6(Ipv6Addr::from(octets)).to_canonical()
+        };
+        Endpoint::new(ip, port)
+    }
+
+    /// The two ports come first in `struct inet_diag_sockid`, then the two addresses.
+    fn local(&self) -> Endpoint {
+        self.endpoint(0, 4)
+    }
+
+    fn remote(&self) -> Endpoint {
+        self.endpoint(2, 20)
+    }
+
+    fn client(&self) -> Option<Connection> {
+        Connection::new(self.local(), self.remote())
+    }
+}

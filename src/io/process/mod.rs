@@ -1,0 +1,6 @@
+//! Child processes, and the helpers that run them with other rights.
+
+pub mod commands;
+pub(crate) mod pidfd;
+pub mod root;
+pub mod spawn;

@@ -1,0 +1,117 @@
+//! The root helper: does for vipd what needs root, if the [`list`] allows it.
+//!
+//! For each connection to the socket of `vipd-root.socket`, systemd starts `vipd --root-helper` as
+//! root. That process reads one request, a line of JSON, and writes one answer. It never reads
+//! vipd's configuration, so neither `vipctl apply` nor a vipd that was taken over can widen what it
+//! does.
+
+pub mod list;
+
+use std::io;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::UnixStream;
+
+/// The unit that creates the socket.
+pub const SOCKET_UNIT: &str = "vipd-root.socket";
+/// The socket; [`SOCKET_UNIT`] has the same path.
+const SOCKET: &str = "/run/vipd-root.sock";
+/// The time for systemd to start the helper, and for its answer.
+const LIMIT: Duration = Duration::from_secs(5);
+/// The longest request, and the longest answer.
+pub(crate) const LONGEST: u64 = 16 << 10;
+
+/// What vipd asks for. Each kind of request has a kind of line in the list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Request {
+    /// Passes an order for a unit on to systemd.
+    Unit {
+        /// The unit.
+        name: String,
+        /// The order.
+        verb: Verb,
+    },
+}
+
+impl Request {
+    /// Reads a request.
+    ///
+    /// # Errors
+    /// It is incomplete, or this version does not know it.
+    pub fn parse(line: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(line)
+    }
+}
+
+/// What became of a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Answer {
+    /// It was accepted. `job` is the path of systemd's job, if there is one.
+    Done { job: Option<String> },
+    /// The list does not allow it. `flaws` are those of [`List::flaws`].
+    NotListed { flaws: Vec<String> },
+    /// It failed for good.
+    Refused { why: String },
+    /// systemd did not answer the helper.
+    Unreachable { why: String },
+}
+
+/// Sends a request to the helper.
+///
+/// # Errors
+/// It cannot be reached, or does not answer in time.
+pub(crate) async fn ask(request: &Request) -> io::Result<Answer> {
+    let asked = async {
+        let mut stream = UnixStream::connect(SOCKET).await?;
+        let mut line = serde_json::to_vec(request)?;
+        line.push(b'\n');
+        stream.write_all(&line).await?;
+        let mut answer = Vec::new();
+        BufReader::new(stream.take(LONGEST)).read_until(b'\n', &mut answer).await?;
+        if answer.is_empty() {
+            return Err(io::Error::other("it ended without an answer"));
+        }
+        Ok(serde_json::from_slice(&answer)?)
+    };
+    tokio::time::timeout(LIMIT, asked).await?
+}
+
+/// An order for a unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verb {
+    /// Queues a job that starts it.
+    Start,
+    /// Queues a job that stops it.
+    Stop,
+    /// Sends SIGKILL to all its processes.
+    Kill,
+    /// Makes systemd forget its failures.
+    ResetFailed,
+    /// Tests the right to give orders with SIGCONT, which does not affect a running process.
+    Test,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_known_orders_are_understood() {
+        let start = Request::Unit { name: "a.service".to_owned(), verb: Verb::Start };
+        let line = br#"{"unit":{"name":"a.service","verb":"start"}}"#;
+        assert_eq!(Request::parse(line).unwrap(), start);
+        for unknown in [
+            &line[..line.len() - 1],
+            br#"{"unit":{"name":"a.service","verb":"enable"}}"#,
+            br#"{"unit":{"name":"a.service","verb":"start","mode":"isolate"}}"#,
+            br#"{"script":{"path":"/bin/true"}}"#,
+        ] {
+            assert!(Request::parse(unknown).is_err(), "{}", String::from_utf8_lossy(unknown));
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Lets the services use a key in `/etc/vipd` that only its owner may read.
+//!
+//! Before each start and reload, root copies such keys to a directory in memory that the group `vipd`
+//! may read. The original keeps its owner and mode, so configuration management finds nothing to
+//! correct. A copy is named after the state of its original, so an outdated one is never used.
+
+use std::fs::{self, DirBuilder, Metadata, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown};
+use std::path::{Path, PathBuf};
+
+use nix::unistd::{Group, geteuid};
+use zeroize::Zeroizing;
+
+use crate::io::system::file;
+use crate::io::system::rights::DAEMON;
+use crate::wire::peer::Keyring;
+
+use super::durable;
+
+/// Only keys in this directory are copied: whoever may apply a file can name any path in it.
+pub const ORIGINALS: &str = "/etc/vipd";
+const COPIES: &str = "/run/vipd-keys";
+/// The largest file that can be one of keys.
+const LONGEST: u64 = 1 << 16;
+
+/// Copies the keys that a service could not read, and removes earlier copies. Does nothing unless root
+/// calls it on a host with the package.
+///
+/// # Errors
+/// A directory cannot be read or written.
+pub fn refresh() -> io::Result<()> {
+    let is_safe =
+        fs::metadata(ORIGINALS).is_ok_and(|dir| dir.uid() == 0 && dir.mode() & 0o022 == 0);
+    if !geteuid().is_root() || !is_safe {
+        return Ok(());
+    }
+    let Some(group) = Group::from_name(DAEMON)? else { return Ok(()) };
+    refresh_in(Path::new(ORIGINALS), Path::new(COPIES), group.gid.as_raw())
+}
+
+fn refresh_in(originals: &Path, copies: &Path, group: u32) -> io::Result<()> {
+    let mut current = Vec::new();
+    for entry in fs::read_dir(originals)? {
+        let path = entry?.path();
+        let Ok(about) = fs::metadata(&path) else { continue };
+        let is_shared = about.gid() == group && about.mode() & 0o040 != 0;
+        // vipd refuses a key that everybody can read.
+        if is_shared || about.mode() & 0o007 != 0 {
+            continue;
+        }
+        let keys = file::read(&path, LONGEST).map(Zeroizing::new).ok();
+        let Some(keys) = keys.filter(|keys| Keyring::parse(keys).is_ok()) else { continue };
+        let copy = copies.join(name(&about));
+        DirBuilder::new().recursive(true).mode(0o700).create(copies)?;
+        share(copies, group, 0o750)?;
+        if !copy.exists() {
+            durable::replace(&copy, 0o600, &keys)?;
+        }
+        share(&copy, group, 0o640)?;
+        current.push(copy);
+    }
+    let earlier = fs::read_dir(copies).into_iter().flatten().flatten().map(|entry| entry.path());
+    earlier.filter(|copy| !current.contains(copy)).try_for_each(|copy| file::remove(&copy))
+}
+
+fn share(path: &Path, group: u32, mode: u32) -> io::Result<()> {
+    chown(path, None, Some(group))?;
+    fs::set_permissions(path, Permissions::from_mode(mode))
+}
+
+/// Changes whenever the file is replaced or written to.
+fn name(original: &Metadata) -> String {
+    format!("{}-{}.{}", original.ino(), original.ctime(), original.ctime_nsec())
+}
+
+/// The current copy of the key in `path`, if there is one.
+pub fn copy_of(path: &Path) -> Option<PathBuf> {
+    Some(Path::new(COPIES).join(name(&fs::metadata(path).ok()?))).filter(|copy| copy.exists())
+}
+
+/// The file from which this process reads `path`: its copy, if it may not read the original.
+pub fn readable(path: &Path) -> PathBuf {
+    is_denied(path).then(|| copy_of(path)).flatten().unwrap_or_else(|| path.to_owned())
+}
+
+/// Whether `path` was written since the last start or reload, and only the next one makes it readable.
+pub fn awaits_copy(path: &Path) -> bool {
+    path.parent() == Some(Path::new(ORIGINALS)) && is_denied(path) && copy_of(path).is_none()
+}
+
+fn is_denied(path: &Path) -> bool {
+    file::open(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_current_keys_that_the_group_cannot_read_are_copied() {
+        let dir = std::env::temp_dir().join(format!("vipd-key-copies-{}", std::process::id()));
+        let (originals, copies) = (dir.join("etc"), dir.join("run"));
+        fs::create_dir_all(&originals).unwrap();
+        let group = nix::unistd::getegid().as_raw();
+        let write = |name: &str, text: &str, mode| {
+            durable::replace(&originals.join(name), mode, text.as_bytes()).unwrap();
+            share(&originals.join(name), group, mode).unwrap();
+        };
+        let refreshed = || {
+            refresh_in(&originals, &copies, group).unwrap();
+            let all = fs::read_dir(&copies).unwrap();
+            all.map(|copy| fs::read_to_string(copy.unwrap().path()).unwrap()).collect::<Vec<_>>()
+        };
+        let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|digits| digits.repeat(4));
+        write("secret", &old, 0o600);
+        write("shared", &new, 0o640);
+        write("public", &new, 0o604);
+        write("password", "no key", 0o600);
+        assert_eq!(refreshed(), [old]);
+        write("secret", &new, 0o400);
+        assert_eq!(refreshed(), [new]);
+        fs::remove_dir_all(&dir).unwrap();
+    }
+}
