@@ -20,6 +20,7 @@ pub use vipd_core::{self as core, config, types, wire};
 
 pub mod api;
 pub mod cli;
+pub mod ctl;
 pub mod daemon;
 pub mod gate;
 pub mod import;

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use crate::kit::rig::{ETH0, Effect, OWN, Rig, ms, parse};
 use crate::kit::{order, reload};
-use vipd::api::reloading::check_reload;
 use vipd::config::Config;
 use vipd::core::audit::{Entry, Tracer};
 use vipd::core::model::decisions::{About, Decisions};
 use vipd::core::model::event::{Event, FenceEvent, Resume};
 use vipd::core::model::message::Name;
 use vipd::core::model::status::{AddressStatus, Role, Status};
+use vipd::core::requests::reloading::check_reload;
 use vipd::core::votes::stored::OpenGate;
 use vipd::io::system::clock;
 use vipd::types::{GateId, Instant, VoterIx};

@@ -64,6 +64,8 @@ pub mod health;
 pub mod model;
 pub mod network;
 pub mod report;
+pub mod requests;
+pub mod rollout;
 pub mod types;
 pub mod votes;
 pub mod voting;

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use crate::core::requests::moving::check_move;
 use crate::io::system::clock;
 
 use super::client::{Client, ClientError};
-use super::moving::check_move;
 use super::view;
 
 /// The polling interval.

@@ -5,14 +5,9 @@ pub mod audit;
 mod causes;
 pub mod client;
 pub mod connections;
-pub mod decisions;
 pub mod draining;
-pub mod fencing;
-pub mod files;
 pub mod manual;
-pub mod moving;
 pub mod output;
-pub mod reloading;
 mod route;
 pub mod server;
 pub mod summary;
@@ -131,11 +126,12 @@ fn only_nodes<T>() -> Result<T, ReloadError> {
     Err(ReloadError::Refused("a witness cannot do this: run the command on a node".to_owned()))
 }
 
+pub use crate::core::requests::decisions::{DecisionReport, DecisionRequest};
+pub use crate::core::requests::errors::{ReloadError, Unavailable};
+pub use crate::core::requests::fencing::FenceOrder;
+pub use crate::core::requests::moving::MoveReport;
+pub use crate::core::rollout::report::{ApplyReport, ApplyRequest, FileOfHost, Invitation};
 pub use connections::Connections;
-pub use decisions::{DecisionReport, DecisionRequest};
-pub use fencing::FenceOrder;
-pub use files::{ApplyReport, ApplyRequest, FileOfHost, Invitation};
-pub use moving::MoveReport;
 
 /// The result of a hook that an operator called.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,20 +146,6 @@ pub struct HookReport {
     pub call: HookCall,
 }
 
-/// The core thread did not answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unavailable {
-    /// It did not answer in time.
-    #[error(
-        "vipd's core thread did not answer within {0:?}. Try again; if this lasts, see \
-         `journalctl -u vipd`"
-    )]
-    Late(Duration),
-    /// It is releasing its addresses and answers no further request.
-    #[error("vipd is stopping. Try again when it runs, or use another host")]
-    Stopping,
-}
-
 /// What a reload changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -173,17 +155,6 @@ pub struct ReloadReport {
     pub changes: Vec<String>,
     /// Warnings about the file, as text; empty if there are none.
     pub warnings: String,
-}
-
-/// Why a request changed nothing.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ReloadError {
-    /// The file is invalid, or the request is impossible. The text says why.
-    #[error("{0}")]
-    Refused(String),
-    /// The core thread did not answer.
-    #[error("{0}")]
-    Unavailable(#[from] Unavailable),
 }
 
 /// The body of every answer that is not 200.

@@ -21,28 +21,29 @@ use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-use crate::api::files::{
-    self, Answer, Applied, ApplyReport, Contact, FileOfHost, FileState, HostFile, Plan, Verdict,
-    Version,
-};
 use crate::api::summary::Now;
 use crate::api::{ApplyRequest, ReloadError};
 use crate::config::{self, Config};
 use crate::core::model::message::{self, Name, Words};
 use crate::core::model::status::{Condition, Note, Status};
+use crate::core::rollout::file::{self, Answer, Applied, Contact, HostFile, Verdict, Version};
+use crate::core::rollout::plan::Plan;
+use crate::core::rollout::report::{ApplyReport, FileOfHost, FileState};
 use crate::io::net::transfer::{self, Connection};
 use crate::io::net::vrf::Vrfs;
 use crate::io::state::{config_file, durable};
-use crate::io::system::{clock, file};
+use crate::io::system::clock;
+use crate::io::system::file::{read_text, remove};
 use crate::types::{IfIndex, Instant};
 use crate::wire::peer::{Keyring, TransferKey};
 
+use super::address_in_use;
 use super::change_lock::{ChangeLock, Permit};
 use super::event_loop::Input;
 use super::joining::{self, Valid};
+use super::obstacles::obstacles;
 use super::service::{CONFIG_FILE, Service, unusable_secrets};
 use super::state_dir::{APPLIED, APPLYING, REMOVED};
-use super::{address_in_use, doctor};
 
 /// The longest message. JSON makes a text longer, and a host may send two of them.
 const MESSAGE: usize = 32 << 20;
@@ -182,7 +183,7 @@ impl ClusterFiles {
 
     async fn end(&self) {
         let path = self.begun.clone();
-        let _ = read(move || APPLYING.protect(&path).and_then(|()| file::remove(&path))).await;
+        let _ = read(move || APPLYING.protect(&path).and_then(|()| remove(&path))).await;
     }
 
     /// Sets or ends a problem.
@@ -350,7 +351,7 @@ impl Service {
     /// Which file this host has, and why it could not use the new one.
     async fn look(&self, new: Option<String>) -> HostFile {
         let path = self.options.config.clone();
-        let on_disk = read(move || file::read_text(&path, CONFIG_FILE)).await;
+        let on_disk = read(move || read_text(&path, CONFIG_FILE)).await;
         let problems = match new {
             Some(new) => self.problems(&new).await,
             None => Vec::new(),
@@ -369,7 +370,7 @@ impl Service {
         let secrets = Arc::clone(&config);
         let secrets = read(move || Ok(unusable_secrets(&secrets))).await;
         let missing = secrets.unwrap_or_else(|| Some("the disk does not answer".to_owned()));
-        missing.into_iter().chain(doctor::obstacles(&config, me).await).collect()
+        missing.into_iter().chain(obstacles(&config, me).await).collect()
     }
 
     /// Stores and loads a file that an operator applied, if nothing is lost by that.
@@ -389,7 +390,7 @@ impl Service {
     ) -> Result<(FileState, Vec<String>), String> {
         let here = self.look(Some(file.text.clone())).await;
         let on_disk = here.on_disk.as_deref();
-        match files::judge(here.applied, on_disk.and_then(files::hash), file) {
+        match file::judge(here.applied, on_disk.and_then(file::hash), file) {
             Verdict::Keep if here.applied == Some(file.version()) => {
                 return Ok((FileState::Takes, Vec::new()));
             }
@@ -405,7 +406,7 @@ impl Service {
         }
         let (config, _) = config::parse(&file.text).map_err(|_| "the file has mistakes")?;
         let is_removed = config.validate_for(&self.node).is_err();
-        let is_loaded = files::hash(&here.text) == Some(file.hash);
+        let is_loaded = file::hash(&here.text) == Some(file.hash);
         if on_disk != Some(&file.text) {
             let stored = config_file::store(&self.options.config, file.text.clone()).await;
             stored.map_err(|e| format!("cannot store {}: {e}", self.options.config.display()))?;
@@ -475,8 +476,9 @@ impl Service {
         let in_force = self.files.in_force();
         let hosts = self.look_everywhere(&in_force.config, None).await;
         let voting = self.ask(Input::Status).await.ok().and_then(|status| status.voting);
-        let witnesses = files::of_witnesses(&in_force.config, voting.as_ref());
-        let compared = move || files::compare(&in_force.text, &hosts);
+        let witnesses =
+            crate::core::rollout::report::of_witnesses(&in_force.config, voting.as_ref());
+        let compared = move || crate::core::rollout::report::compare(&in_force.text, &hosts);
         [tokio::task::spawn_blocking(compared).await.unwrap_or_default(), witnesses].concat()
     }
 
@@ -534,7 +536,7 @@ impl Service {
         let last = self.files.last().await;
         let here = hosts.iter().filter(|(name, _)| *name == self.node).flat_map(|(_, file)| file);
         let here = here.flat_map(|file| [Some(&file.text), file.on_disk.as_ref()]).flatten();
-        let here: Vec<_> = here.filter_map(|text| files::hash(text)).collect();
+        let here: Vec<_> = here.filter_map(|text| file::hash(text)).collect();
         if asked.base.is_some_and(|base| !here.contains(&base)) {
             return Err(refuse(
                 "somebody else has changed the configuration meanwhile, and this file would undo \
@@ -548,11 +550,11 @@ impl Service {
             // The time is newer than what a silent host has, also if this one lost its records.
             number: u64::try_from(at.as_second()).unwrap_or(0).max(last_number.saturating_add(1)),
             hash: new.file_hash(),
-            replaces: files::replaced(here.into_iter().chain(known.iter().copied()), last.as_ref()),
+            replaces: file::replaced(here.into_iter().chain(known.iter().copied()), last.as_ref()),
             by: format!("{} on {}", asked.by.as_deref().unwrap_or("root"), self.node),
             at,
             text,
-            moved: files::moved(&in_force.config, &new, last.as_ref(), &hosts),
+            moved: file::moved(&in_force.config, &new, last.as_ref(), &hosts),
         };
         let status = self.status_if_all_that_run_answer(&hosts, &new).await?;
         let plan = Plan {
@@ -772,7 +774,7 @@ impl Service {
         let file = Applied {
             number: wrong.number.saturating_add(1),
             hash,
-            replaces: files::replaced([wrong.hash, hash], last.as_ref()),
+            replaces: file::replaced([wrong.hash, hash], last.as_ref()),
             by: "the majority of the hosts".to_owned(),
             at: wrong.at,
             text: in_force.text().to_owned(),

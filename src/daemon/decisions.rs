@@ -7,12 +7,12 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use crate::api::ReloadError;
-use crate::api::decisions::{DecisionReport, DecisionRequest, decision_order};
 use crate::config::Config;
 use crate::core::model::decisions::Decision;
 use crate::core::model::event::{AllDecisions, Resume};
 use crate::core::model::message;
 use crate::core::model::status::Condition;
+use crate::core::requests::decisions::{DecisionReport, DecisionRequest, decision_order};
 use crate::io::lock;
 use crate::io::state::decisions::{self, DecisionFile};
 use crate::io::system::{clock, wake};

@@ -11,13 +11,13 @@ use jiff::Timestamp;
 use tokio::sync::Notify;
 
 use crate::api::client::STATUS_LIMIT;
-use crate::api::fencing::{FenceOrder, check_fence};
 use crate::api::{ReloadError, Unavailable};
 use crate::config::Device;
 use crate::core::model::event::{FenceEvent, NodePower, Power};
 use crate::core::model::fencing::FenceReason;
 use crate::core::model::message::{self, Name};
 use crate::core::model::status::{Answer, Condition, Note, Status};
+use crate::core::requests::fencing::{FenceOrder, check_fence};
 use crate::io::check::gateway;
 use crate::io::fence::times::Times;
 use crate::io::fence::{Agents, Outcome, Verb};

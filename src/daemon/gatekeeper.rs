@@ -103,7 +103,7 @@ pub(super) fn missing(error: &GateError) -> Box<str> {
 }
 
 /// The packet filter rule of the gate in `dir`.
-pub(super) fn filter(dir: &Path) -> Result<Deny, GateError> {
+pub(crate) fn filter(dir: &Path) -> Result<Deny, GateError> {
     Deny::open(&table_name(dir))
 }
 

@@ -153,7 +153,7 @@ fn read(path: &Path) -> BTreeSet<IpAddr> {
 
 /// The names of the vipds in this network namespace; of witnesses only those of this user or of
 /// root.
-pub(super) fn running() -> Vec<String> {
+pub(crate) fn running() -> Vec<String> {
     let sockets = sockets("vipd/").unwrap_or_default();
     let names = sockets.iter().filter(|socket| is_vipd(socket));
     names.filter_map(|socket| Some(socket.rsplit_once('/')?.0.to_owned())).collect()

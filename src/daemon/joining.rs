@@ -16,10 +16,12 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use crate::api::reloading::check_leaving_voters;
-use crate::api::{ApplyReport, ApplyRequest, Invitation, ReloadError, files};
+use crate::api::{ApplyReport, ApplyRequest, Invitation, ReloadError};
 use crate::config::edit::Edit;
 use crate::config::{self, Group, Transport};
+use crate::core::requests::reloading::check_leaving_voters;
+use crate::core::rollout::file;
+use crate::core::rollout::plan::costs;
 use crate::io::net::transfer::Connection;
 use crate::io::net::vrf;
 use crate::io::system::{clock, random};
@@ -196,7 +198,7 @@ impl Service {
         let secret = random::bits().map_err(|e| ReloadError::Refused(e.to_string()))?;
         let token = Token { name, host, secret: format!("{secret:032x}") };
         self.tokens.add(clock::now(), &token, edit, by).map_err(ReloadError::Refused)?;
-        let costs = files::costs(in_force.config(), &new);
+        let costs = costs(in_force.config(), &new);
         Ok(Invitation { name: token.name.clone(), token: token.to_string(), costs })
     }
 
@@ -216,7 +218,7 @@ impl Service {
         let _permit = timeout(APPLY, self.begin_change()).await?;
         let edited = || token.edit.apply(self.files.in_force().text());
         let file = edited().map_err(io::Error::other)?;
-        let known = files::hash(&file).ok_or(io::ErrorKind::InvalidData)?;
+        let known = file::hash(&file).ok_or(io::ErrorKind::InvalidData)?;
         let had_lease = self.files.in_force().config().needs_lease();
         let (welcome, secrets) =
             read(move || welcome(file, had_lease)).await.ok_or(io::ErrorKind::InvalidData)?;

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::api::files::Applied;
 use crate::config;
 use crate::core::model::leased::Leased;
 use crate::core::model::message::{Purpose, Stored, Unused};
 use crate::core::model::status::{Condition, Severity};
+use crate::core::rollout::file::Applied;
 use crate::io::state::stored::{self, Flaw, Found, Shape, StoredFile, copies, directory};
 use crate::io::state::{
     decisions, failures, history, lease_trace, membership, power, reset_reason,

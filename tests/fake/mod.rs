@@ -9,7 +9,6 @@ use jiff::Timestamp;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use vipd::api::access::Access;
-use vipd::api::files::FileState;
 use vipd::api::server::Server;
 use vipd::api::{
     ApplyReport, ApplyRequest, Backend, Connections, DecisionReport, DecisionRequest, FenceOrder,
@@ -20,6 +19,7 @@ use vipd::core::model::decisions::Topic;
 use vipd::core::model::status::{
     AddressState, AddressStatus, Condition, GroupStatus, HookCall, Note, Role, Severity, Status,
 };
+use vipd::core::rollout::report::FileState;
 use vipd::io::state::events::{EventLog, EventQuery, Record};
 use vipd::types::{Instant, Priority, VrId};
 

@@ -2,13 +2,14 @@
 
 use jiff::Timestamp;
 
-use crate::api::decisions::DecisionReport;
 use crate::core::model::decisions::About;
+use crate::core::model::duration::format_duration;
 use crate::core::model::status::DecisionStatus;
+use crate::core::requests::decisions::DecisionReport;
 
 use super::View;
 use super::text::{Row, Tone, cell, table};
-use super::time::{Clocks, format_duration};
+use super::time::Clocks;
 
 /// A row for each decision in force.
 pub(super) fn decisions(all: &[DecisionStatus], view: &View, clocks: &Clocks) -> String {

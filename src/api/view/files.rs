@@ -1,8 +1,9 @@
 //! `vipctl config` and `vipctl apply`: the files of all hosts.
 
+use crate::core::rollout::report::{ApplyReport, FileOfHost, FileState};
+
 use super::View;
 use super::text::{Line, Row, Tone, cell, table};
-use crate::api::files::{ApplyReport, FileOfHost, FileState};
 
 /// Which host has which file.
 pub fn files(hosts: &[FileOfHost], view: &View) -> String {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::time::format_duration;
 use crate::api::{Connections, MoveReport};
+use crate::core::model::duration::format_duration;
 
 /// The result of a move.
 pub fn moved(report: &MoveReport) -> String {

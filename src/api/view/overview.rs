@@ -5,12 +5,13 @@ use std::fmt::Write as _;
 
 use jiff::{Timestamp, Zoned};
 
-use super::View;
-use super::text::{Row, Tone, cell, clean, table, wrap};
-use super::time::format_duration;
 use crate::api::summary::{
     Group, Host, HostState, Level, Problem, State, Summary, refuses_clients,
 };
+use crate::core::model::duration::format_duration;
+
+use super::View;
+use super::text::{Row, Tone, cell, clean, table, wrap};
 
 /// How far the text of a group or of a problem is indented.
 const INDENT: usize = 9;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::core::model::duration::format_duration;
 use crate::core::model::status::{
     Condition, GroupStatus, PeerKind, PeerStatus, Severity, Status, WatchdogStatus,
 };
@@ -15,7 +16,7 @@ use super::fencing::fencing;
 use super::groups::{details, groups};
 use super::peer_health::peer_failures;
 use super::text::{Row, Tone, cell, clean, indented, table};
-use super::time::{Clocks, format_duration};
+use super::time::Clocks;
 use super::voting::voting;
 
 /// The whole node, or one group of it in detail; `None` if it has no such group. For a witness, all

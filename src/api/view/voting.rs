@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use crate::core::model::duration::format_duration;
 use crate::core::model::status::{
     GateStatus, GroupStatus, LeaseStatus, Status, VoteStatus, VoterStatus, VotingStatus,
 };
 
 use super::View;
 use super::text::{Cell, Row, Tone, cell, indented, table};
-use super::time::{Clocks, format_duration};
+use super::time::Clocks;
 
 /// Up to this number of groups, all votes are shown.
 const FEW: usize = 4;

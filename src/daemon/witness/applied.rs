@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 
-use crate::api::files::Applied;
 use crate::config::{self, Config};
+use crate::core::rollout::file::Applied;
 use crate::daemon::cluster_files::{self, InForce};
 use crate::daemon::state_dir::APPLIED_ON_WITNESS;
 use crate::io::net::vrf::Vrfs;

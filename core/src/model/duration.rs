@@ -1,0 +1,37 @@
+//! Durations as `vipctl` prints them.
+
+use std::time::Duration;
+
+/// A duration in at most two units: `80 ms`, `3.2s`, `42s`, `3m 20s`, `4h 5m`, `3d 4h`.
+pub fn format_duration(d: Duration) -> String {
+    let s = d.as_secs();
+    match s {
+        0 => format!("{} ms", d.as_millis()),
+        1..10 => format!("{s}.{}s", d.subsec_millis() / 100),
+        10..60 => format!("{s}s"),
+        60..3600 => format!("{}m {}s", s / 60, s % 60),
+        3600..86_400 => format!("{}h {}m", s / 3600, s % 3600 / 60),
+        _ => format!("{}d {}h", s / 86_400, s % 86_400 / 3600),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn at_most_two_units() {
+        let cases = [
+            (0, "0 ms"),
+            (999, "999 ms"),
+            (3_250, "3.2s"),
+            (59_999, "59s"),
+            (200_000, "3m 20s"),
+            (14_700_000, "4h 5m"),
+            (273_600_000, "3d 4h"),
+        ];
+        for (ms, text) in cases {
+            assert_eq!(format_duration(Duration::from_millis(ms)), text);
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! How a configuration reaches all hosts.
+
+pub mod file;
+pub mod plan;
+pub mod report;
+#[cfg(test)]
+mod tests;

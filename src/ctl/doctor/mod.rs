@@ -1,0 +1,666 @@
+//! `vipctl doctor`: tests whether everything that vipd needs works, and says how to fix each fault.
+//! It runs with the rights of the daemon, and sends real packets.
+
+mod host;
+mod interfaces;
+mod network;
+mod pair;
+mod proxy_check;
+mod reach;
+mod systemd;
+mod tls_files;
+
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::api::client::Client;
+use crate::api::output::{self, Finding};
+use crate::config::{Check, Config, Device, Effect, HookKind, Member, Sessions};
+use crate::core::fencing::target::sole_supplies;
+use crate::core::model::status::Status;
+use crate::daemon::obstacles::units;
+use crate::io::check::{ProbeError, Prober};
+use crate::io::client::sessions;
+use crate::io::fence::times::Times;
+use crate::io::fence::{Agents, Outcome, Run};
+use crate::io::state::key_copies;
+use crate::io::state::secret::{self, SecretError};
+use crate::io::system::rights::{DAEMON, Rights};
+use crate::io::system::{clock, timekeeping};
+
+pub use host::network as network_settings;
+pub use interfaces::before_start as interfaces_before_start;
+pub use pair::blind_pair;
+pub use proxy_check::{missing_check, untested_proxy};
+pub use systemd::faults as systemd_faults;
+
+/// How long vipd may take to hear the other hosts, and how often it is asked.
+const PEERS_LIMIT: Duration = Duration::from_secs(3);
+const PEERS_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a database server may take to answer.
+const SERVER_LIMIT: Duration = Duration::from_secs(5);
+
+/// Begins the further lines of a fix, below its first line.
+const FIX_MARGIN: &str = "\n              ";
+
+/// The results of all tests.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// Results about this host.
+    pub host: Vec<Diagnosis>,
+    /// The answers of all fence devices, in the order of the file; `None` on a witness.
+    pub devices: Option<Vec<Answer>>,
+}
+
+/// The result of one test.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// What was tested.
+    pub name: &'static str,
+    /// Whether it works.
+    pub verdict: Verdict,
+    /// The result in words.
+    pub text: String,
+    /// How to fix it.
+    pub fix: Option<String>,
+}
+
+impl Diagnosis {
+    fn new(name: &'static str, verdict: Verdict, text: String) -> Self {
+        Self { name, verdict, text, fix: None }
+    }
+
+    fn good(name: &'static str, text: String) -> Self {
+        Self::new(name, Verdict::Good, text)
+    }
+
+    fn bad(name: &'static str, text: String) -> Self {
+        Self::new(name, Verdict::Bad, text)
+    }
+
+    fn fix(self, fix: impl Into<String>) -> Self {
+        Self { fix: Some(fix.into()), ..self }
+    }
+}
+
+/// This host, and what was found out about it before.
+#[derive(Clone, Debug)]
+pub struct HostInfo<'a> {
+    /// Its role in the file; `None` if the file does not contain it.
+    pub member: Option<Member>,
+    /// Its name.
+    pub name: &'a str,
+    /// Directory of the kernel's gate.
+    pub gate_dir: &'a Path,
+    /// Directory with the times that the fence devices take.
+    pub state_dir: &'a Path,
+    /// The configuration file.
+    pub file: &'a Path,
+    /// The results of [`network_settings`].
+    pub network: &'a [Diagnosis],
+    /// Whose rights the tests have.
+    pub rights: Rights,
+    /// The [`status`] of the vipd that runs here.
+    pub status: Option<&'a Status>,
+}
+
+/// The verdict of a test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It works.
+    Good,
+    /// It works, but something should be improved.
+    Warning,
+    /// It does not work.
+    Bad,
+}
+
+impl From<Verdict> for output::Verdict {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Good => Self::Ok,
+            Verdict::Warning => Self::Warning,
+            Verdict::Bad => Self::Error,
+        }
+    }
+}
+
+impl Verdict {
+    fn word(self, color: bool) -> String {
+        let (word, on) = match self {
+            Self::Good => ("ok", "\x1b[1;32m"),
+            Self::Warning => ("warning", "\x1b[33m"),
+            Self::Bad => ("ERROR", "\x1b[1;31m"),
+        };
+        if color { format!("{on}{word:<7}\x1b[0m") } else { format!("{word:<7}") }
+    }
+}
+
+/// The answer of a fence device that was asked for its status.
+#[derive(Clone, Debug)]
+pub struct Answer {
+    /// The node whose power it switches.
+    pub node: String,
+    /// Devices with a lower level are tried first.
+    pub level: u8,
+    /// Its agent.
+    pub agent: String,
+    /// The outcome.
+    pub run: Run,
+    /// Whether the device is that of this host, which is on.
+    pub is_here: bool,
+    /// Whether vipd hears the node, which has no other power supply.
+    pub is_heard: bool,
+}
+
+impl Answer {
+    /// Whether the device works.
+    pub fn verdict(&self) -> Verdict {
+        let is_on = self.is_here || self.is_heard;
+        if !self.run.outcome.is_good() || (is_on && self.run.outcome == Outcome::Off) {
+            Verdict::Bad
+        } else {
+            Verdict::Good
+        }
+    }
+
+    fn power(&self) -> &'static str {
+        match self.run.outcome {
+            Outcome::On => "on",
+            Outcome::Off => "off",
+            Outcome::Done
+            | Outcome::Failed { .. }
+            | Outcome::TimedOut
+            | Outcome::NotStarted { .. } => "-",
+        }
+    }
+
+    fn text(&self) -> String {
+        match &self.run.outcome {
+            Outcome::Off if self.is_here => {
+                "says that this host is off, so it is the device of another host".to_owned()
+            }
+            Outcome::Off if self.is_heard => {
+                format!(
+                    "says that {} is off, but it runs: check the device's name for it",
+                    self.node
+                )
+            }
+            Outcome::Done | Outcome::On | Outcome::Off => String::new(),
+            Outcome::Failed { why } => why.clone(),
+            Outcome::TimedOut => "no answer in time".to_owned(),
+            Outcome::NotStarted { why } => format!("not started: {why}"),
+        }
+    }
+}
+
+/// A witness needs only the key of the cluster. Its unit runs it as a user of its own, in the group
+/// of the daemon.
+fn witness(config: &Config) -> Vec<Diagnosis> {
+    let text = format!("votes in cluster {}, and serves no address", config.cluster);
+    let key = config.secret.as_deref().map(|path| {
+        let shown = path.display();
+        match std::fs::metadata(path).map(|about| about.permissions().mode() & 0o040 != 0) {
+            Ok(is_shared) if is_shared || key_copies::copy_of(path).is_some() => {
+                Diagnosis::good("secret", shown.to_string())
+            }
+            Ok(_) => {
+                let text =
+                    format!("{shown}: the witness runs in the group {DAEMON} and must read it");
+                Diagnosis::bad("secret", text)
+                    .fix(format!("`chgrp {DAEMON} {shown}; chmod 640 {shown}`"))
+            }
+            Err(error) => Diagnosis::bad("secret", format!("{shown}: {error}"))
+                .fix(format!("copy it from another host to {shown}")),
+        }
+    });
+    [Diagnosis::good("witness", text)].into_iter().chain(key).collect()
+}
+
+/// Runs all tests. This takes some seconds.
+pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
+    let (node, votes_only) = match host.member {
+        Some(Member::Node(ix)) => (Some(ix), false),
+        Some(Member::Witness(_)) => (None, true),
+        None => (None, false),
+    };
+    let mut results = if votes_only { witness(config) } else { secrets(config, host.rights) };
+    results.extend(readable(host.file, host.rights));
+    results.extend(host.network.iter().cloned());
+    let network = async {
+        let Some(member) = host.member else { return vec![unknown_host(config, host.name)] };
+        let file = Arc::clone(config);
+        let facts = tokio::task::spawn_blocking(move || network::gather(&file, member)).await;
+        network::evaluate(config, member, &facts.unwrap_or_default(), host.status)
+    };
+    let checks = join_all(config.checks.iter().filter(|_| node.is_some()).map(run_check));
+    let units = units(config).filter(|_| node.is_some());
+    let units = join_all(units.map(|unit| systemd::unit_access(unit, Verdict::Bad)));
+    let devices =
+        async { if votes_only { None } else { Some(devices(config, node, host.status).await) } };
+    let (network, checks, units, devices) = tokio::join!(network, checks, units, devices);
+    results.extend(network);
+    if let Some(me) = node {
+        results.extend(interfaces::run_tests(config, me, host.status.is_some()));
+        results.push(gate(host.gate_dir, config.needs_lease()));
+        results.extend(host::run_tests(config, host.status));
+        results.extend(untested_proxy(config).await);
+        results.extend(blind_pair(config, host.name));
+    }
+    if let Some(status) = host.status.filter(|_| host.member.is_some()) {
+        results.extend(reach::run_tests(config, status).await);
+    }
+    results.extend(clock().filter(|_| host.member.is_some()));
+    results.extend(systemd::too_old().await);
+    results.extend(units);
+    results.extend(checks);
+    if let Some(sessions) = config.sessions.as_ref().filter(|_| !votes_only) {
+        results
+            .extend(join_all(sessions.servers.iter().map(|s| session_access(*s, sessions))).await);
+    }
+    if let Some(devices) = &devices {
+        results.extend(cut_times(config, node, devices, Times::open(host.state_dir)).await);
+    }
+    Report { host: results, devices }
+}
+
+/// The status of the vipd of this host. After a start or a reload it does not know the other hosts
+/// and their files yet, so this waits for them, but not for long: they may be off.
+pub async fn status(socket: &Path) -> Option<Status> {
+    let end = clock::now() + PEERS_LIMIT;
+    loop {
+        let status = Client::new(socket.to_owned()).status().await.ok()?;
+        if network::knows_peers(&status) || clock::now() >= end {
+            return Some(status);
+        }
+        tokio::time::sleep(PEERS_INTERVAL).await;
+    }
+}
+
+/// How long this host may take to switch each of the others off, and what follows from that if two
+/// nodes lose each other.
+async fn cut_times(
+    config: &Config,
+    host: Option<usize>,
+    answers: &[Answer],
+    mut times: Times,
+) -> Vec<Diagnosis> {
+    let agents = Agents::new(Path::new(&format!("vipctl doctor {}", std::process::id())));
+    let mut results = Vec::new();
+    for (_, node) in config.nodes.iter().enumerate().filter(|(ix, _)| host != Some(*ix)) {
+        for device in &node.fence {
+            let asked = answers.iter().find(|a| {
+                a.node == node.name && (a.level, &a.agent) == (device.level, &device.agent)
+            });
+            if let Some(answer) = asked.filter(|answer| answer.verdict() == Verdict::Good) {
+                times.record_answer(&node.name, device, answer.run.took);
+            }
+        }
+        let estimate = times.estimate(&agents, &node.name, &node.fence).await;
+        results.extend(estimate.and_then(|estimate| estimate.describe(config)).map(
+            |(text, fix)| match fix {
+                Some(fix) => Diagnosis::new("fencing", Verdict::Warning, text).fix(fix),
+                None => Diagnosis::good("fencing", text),
+            },
+        ));
+    }
+    results
+}
+
+/// The result for a host that is not in the file.
+fn unknown_host(config: &Config, name: &str) -> Diagnosis {
+    let names: Vec<_> = config.voters().map(|voter| voter.name).collect();
+    let own = config.voters().find(|voter| voter.addresses().any(crate::io::net::vrf::is_own));
+    let text = format!(
+        "this host is called {name}, but the file has only {}: vipd does not start here",
+        names.join(", ")
+    );
+    Diagnosis::bad("host", text).fix(format!(
+        "give the host the name that the file has (`hostnamectl hostname {}`), or add it to the file",
+        own.map_or("NAME", |own| own.name)
+    ))
+}
+
+/// Runs a check once, as the daemon would.
+async fn run_check(check: &Check) -> Diagnosis {
+    let found = Prober::new(&check.what).probe(check.timeout).await;
+    let verdict = match (&found, check.effect) {
+        (Ok(_), _) => Verdict::Good,
+        (Err(ProbeError::Unknown(_)), _) | (Err(ProbeError::Failed(_)), Effect::Disqualify) => {
+            Verdict::Bad
+        }
+        (Err(ProbeError::Failed(_)), Effect::Score(_) | Effect::Warn) => Verdict::Warning,
+    };
+    let found = found.unwrap_or_else(|why| why.to_string());
+    let result = Diagnosis::new("check", verdict, format!("{}: {found}", check.name));
+    if verdict == Verdict::Good {
+        return result;
+    }
+    result.fix(format!("repair what check {} tests, or correct the check in the file", check.name))
+}
+
+/// A result if the daemon could not read its file at the next start.
+pub fn readable(path: &Path, rights: Rights) -> Option<Diagnosis> {
+    let denied = std::fs::File::open(path).err()?.kind() == std::io::ErrorKind::PermissionDenied;
+    let shown = path.display();
+    let text = format!("{DAEMON} may not read {shown}: its next start or reload fails");
+    let result =
+        Diagnosis::bad("file", text).fix(format!("`chgrp {DAEMON} {shown}; chmod 640 {shown}`"));
+    (denied && rights == Rights::Daemon).then_some(result)
+}
+
+/// Whether the files with secrets exist, and who can read them.
+pub fn secrets(config: &Config, rights: Rights) -> Vec<Diagnosis> {
+    let mut results = Vec::new();
+    if rights == Rights::NoSuchUser {
+        let text =
+            format!("there is no user {DAEMON} on this host, so what it may read is not known");
+        results.push(
+            Diagnosis::new("user", Verdict::Warning, text)
+                .fix("`systemd-sysusers`, unless you start vipd by hand as root"),
+        );
+    }
+    results.extend(config.secret.as_deref().map(|path| match secret::read(path) {
+        Err(error @ SecretError::Keys { .. }) => {
+            Diagnosis::bad("secret", error.to_string()).fix(format!(
+                "copy the file from another host. If no host has a key yet: `rm {0}; vipctl keygen \
+                 {0}`",
+                path.display()
+            ))
+        }
+        read => {
+            let is_public = read.map(|found| found.is_public).map_err(|error| error.to_string());
+            secret_file("secret", path, Verdict::Bad, is_public)
+        }
+    }));
+    let tokens = config.hooks.iter().filter_map(|hook| match &hook.what {
+        HookKind::Post { token_file, .. } => token_file.as_deref(),
+        HookKind::Run { .. } => None,
+    });
+    let passwords = config.groups.iter().filter_map(|group| group.password_file.as_deref());
+    let databases = config.database_passwords();
+    let refused = passwords.chain(tokens).map(|path| (path, Verdict::Bad));
+    results.extend(refused.chain(databases.map(|path| (path, Verdict::Warning))).map(
+        |(path, public)| {
+            let read = std::fs::File::open(path).and_then(|file| file.metadata());
+            let read = read.map(|about| about.permissions().mode() & 0o007 != 0);
+            let read = read.map_err(|e| format!("{}: {e}", path.display()));
+            secret_file("password", path, public, read)
+        },
+    ));
+    results.extend(config.tls_with_files().filter_map(tls_files::problem));
+    results
+}
+
+/// Whether vipd could end the sessions of a failed host on this server.
+async fn session_access(server: SocketAddr, with: &Sessions) -> Diagnosis {
+    let run_check = tokio::time::timeout(SERVER_LIMIT, sessions::try_out(server, with)).await;
+    let (verdict, text) = match run_check {
+        Ok(Ok(())) => (Verdict::Good, format!("{} may end sessions on {server}", with.user)),
+        Ok(Err(failed)) => (Verdict::Bad, format!("{server}: {}", failed.why)),
+        Err(_) => {
+            (Verdict::Bad, format!("{server}: no answer within {} s", SERVER_LIMIT.as_secs()))
+        }
+    };
+    let result = Diagnosis::new("sessions", verdict, text);
+    if verdict == Verdict::Good {
+        return result;
+    }
+    result.fix(format!("let {} log in there, with the right to end sessions", with.user))
+}
+
+/// `read` says whether everybody can read the file, or why vipd cannot. `public` is the verdict on
+/// a file that everybody can read: most of them are refused by vipd.
+fn secret_file(
+    name: &'static str,
+    path: &Path,
+    public: Verdict,
+    read: Result<bool, String>,
+) -> Diagnosis {
+    let shown = path.display();
+    match read {
+        Ok(true) => {
+            let then = if public == Verdict::Bad { ", so vipd refuses it" } else { "" };
+            Diagnosis::new(name, public, format!("{shown}: everybody can read it{then}"))
+                .fix(format!("`chmod o= {shown}`"))
+        }
+        Ok(false) => Diagnosis::good(name, shown.to_string()),
+        Err(why) if path.exists() => {
+            Diagnosis::bad(name, format!("{why}; vipd runs as user {DAEMON} and must read it"))
+                .fix(format!("`chgrp {DAEMON} {shown}; chmod 640 {shown}`"))
+        }
+        Err(why) if name == "secret" => Diagnosis::bad(name, why).fix(format!(
+            "copy it from another host, or make the first one: `vipctl keygen {shown}`"
+        )),
+        Err(why) => Diagnosis::bad(name, why).fix(format!("write the password into {shown}")),
+    }
+}
+
+/// Whether the gate is on a BPF file system, where it outlives vipd.
+fn gate(dir: &Path, needs_lease: bool) -> Diagnosis {
+    let above = dir.ancestors().find(|d| d.exists()).unwrap_or(Path::new("/"));
+    let kind = nix::sys::statfs::statfs(above).map(|s| s.filesystem_type());
+    let fix = "`systemctl restart vipd-gate.service`";
+    match kind {
+        Ok(kind) if kind == nix::sys::statfs::BPF_FS_MAGIC => {
+            Diagnosis::good("gate", format!("{} is on a BPF file system", dir.display()))
+        }
+        Ok(_) => {
+            let text = format!(
+                "{} is not on a BPF file system: vipd runs without the kernel's gate, and does not serve \
+                 groups that need a lease",
+                dir.display()
+            );
+            let verdict = if needs_lease { Verdict::Bad } else { Verdict::Warning };
+            Diagnosis::new("gate", verdict, text).fix(fix)
+        }
+        Err(e) => Diagnosis::bad("gate", format!("{}: {e}", above.display())).fix(fix),
+    }
+}
+
+fn clock() -> Option<Diagnosis> {
+    let source = timekeeping::source()?;
+    // A virtual machine has this clock: that is no fault.
+    let is_virtual = timekeeping::is_paravirtual(&source);
+    let why = if is_virtual { ": do not pause this machine while it serves" } else { "" };
+    Some(Diagnosis::good("clock", format!("{source}{why}")))
+}
+
+/// Asks every device for its status, all at the same time. Each has its own time limit.
+async fn devices(config: &Config, host: Option<usize>, status: Option<&Status>) -> Vec<Answer> {
+    let agents = Agents::new(Path::new(&format!("vipctl doctor {}", std::process::id())));
+    let all = config.nodes.iter().enumerate().flat_map(|(i, node)| {
+        let mut devices: Vec<&Device> = node.fence.iter().collect();
+        devices.sort_by_key(|d| d.level);
+        devices.into_iter().map(move |d| (i, node.name.as_str(), d))
+    });
+    let asked = all.map(|(i, node, device)| {
+        let agents = &agents;
+        let mut voters = status.iter().flat_map(|s| &s.voting).flat_map(|voting| &voting.voters);
+        let all = &config.nodes[i].fence;
+        let is_heard = voters.any(|voter| voter.name == node && voter.alive)
+            && sole_supplies(all).any(|sole| all[sole.index()] == *device);
+        async move {
+            Answer {
+                node: node.to_owned(),
+                level: device.level,
+                agent: device.agent.clone(),
+                run: agents.probe(device, node).await,
+                is_here: host == Some(i),
+                is_heard,
+            }
+        }
+    });
+    join_all(asked).await
+}
+
+impl Report {
+    /// All results, for programs.
+    pub fn findings(&self) -> Vec<Finding> {
+        let host = self.host.iter().map(|result| {
+            let (about, text, fix) =
+                (result.name.to_owned(), result.text.clone(), result.fix.clone());
+            Finding { about, verdict: result.verdict.into(), text, fix, line: None, column: None }
+        });
+        let devices = self.devices.iter().flatten().map(|device| Finding {
+            about: "fence".to_owned(),
+            verdict: device.verdict().into(),
+            text: format!(
+                "{} of {}: {} {}",
+                device.agent,
+                device.node,
+                device.power(),
+                device.text()
+            ),
+            fix: None,
+            line: None,
+            column: None,
+        });
+        host.chain(devices).collect()
+    }
+
+    /// Whether any test failed.
+    pub fn is_bad(&self) -> bool {
+        self.host.iter().any(|l| l.verdict == Verdict::Bad)
+            || self.devices.iter().flatten().any(|d| d.verdict() == Verdict::Bad)
+    }
+
+    /// All results for people: first the faults with their fixes, then what works.
+    pub fn text(&self, color: bool) -> String {
+        let mut out = String::new();
+        let wrong = self.host.iter().filter(|result| result.verdict != Verdict::Good);
+        for result in wrong {
+            let word = result.verdict.word(color);
+            let _ = writeln!(out, "{word}  {}: {}", result.name, result.text);
+            if let Some(fix) = &result.fix {
+                let _ = writeln!(out, "{:7}  fix: {}", "", fix.replace('\n', FIX_MARGIN));
+            }
+        }
+        let good = self.host.iter().filter(|result| result.verdict == Verdict::Good);
+        for result in good {
+            let _ =
+                writeln!(out, "{}  {}: {}", result.verdict.word(color), result.name, result.text);
+        }
+        let Some(devices) = self.devices.as_ref().filter(|all| !all.is_empty()) else {
+            return out;
+        };
+        let width = |head: &str, of: fn(&Answer) -> &str| {
+            let widths = devices.iter().map(|d| of(d).chars().count());
+            widths.chain([head.len()]).max().unwrap_or_default()
+        };
+        let (node, agent) = (width("NODE", |d| &d.node), width("AGENT", |d| &d.agent));
+        let _ = writeln!(
+            out,
+            "\n{:<node$}  LEVEL  {:<agent$}  ANSWER   POWER  {:>7}",
+            "NODE", "AGENT", "TOOK"
+        );
+        for d in devices {
+            let took = seconds(d.run.took);
+            let line = format!(
+                "{:<node$}  {:<5}  {:<agent$}  {}  {:<5}  {took:>7}  {}",
+                d.node,
+                d.level,
+                d.agent,
+                d.verdict().word(color),
+                d.power(),
+                d.text()
+            );
+            let _ = writeln!(out, "{}", line.trim_end());
+        }
+        out
+    }
+}
+
+fn seconds(t: Duration) -> String {
+    format!("{:.2} s", t.as_secs_f64())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(node: &str, outcome: Outcome, is_here: bool) -> Answer {
+        let run = Run { outcome, output: String::new(), took: Duration::from_millis(84) };
+        Answer {
+            node: node.to_owned(),
+            level: 1,
+            agent: "fence_x".to_owned(),
+            run,
+            is_here,
+            is_heard: false,
+        }
+    }
+
+    #[test]
+    fn a_device_that_says_off_for_a_node_that_is_heard_is_an_error() {
+        let off = answer("hap2", Outcome::Off, false);
+        assert_eq!(off.verdict(), Verdict::Good);
+        assert_eq!(Answer { is_heard: true, ..off }.verdict(), Verdict::Bad);
+    }
+
+    #[test]
+    fn a_key_that_vipd_would_refuse_is_an_error() {
+        let path = std::env::temp_dir().join(format!("vipd-doctor-key-{}", std::process::id()));
+        let text = format!(
+            "cluster = {{ name = \"lb\", secret = {path:?} }}
+            [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"
+            [[node]]\nname = \"hap2\"\naddress = \"192.168.34.133\"
+            [[group]]\nname = \"postgres\"\nvrid = 85\naddresses = [\"192.168.34.85/24\"]\n"
+        );
+        let (config, _) = crate::config::parse(&text).unwrap();
+        let result = |key: &str, mode: u32| {
+            std::fs::write(&path, key).unwrap();
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
+            let found = secrets(&config, Rights::Daemon).remove(0);
+            (found.verdict, found.fix.unwrap_or_default())
+        };
+        let key = "000102030405060708090a0b0c0d0e0f";
+        assert_eq!(result(key, 0o640), (Verdict::Good, String::new()));
+        let (verdict, fix) = result(key, 0o644);
+        assert_eq!((verdict, fix), (Verdict::Bad, format!("`chmod o= {}`", path.display())));
+        let (verdict, fix) = result("", 0o640);
+        assert!(verdict == Verdict::Bad && fix.starts_with("copy the file"), "{fix}");
+        std::fs::remove_file(&path).unwrap();
+    }
+
+    #[test]
+    fn faults_come_first_and_devices_are_a_table() {
+        let failed = Outcome::Failed { why: "Connection timed out".to_owned() };
+        let result = Diagnosis::good("secret", "/s".to_owned());
+        let wrong = Diagnosis::bad("address", "there is none".to_owned()).fix("add it");
+        let mut report = Report {
+            host: vec![result, wrong],
+            devices: Some(vec![
+                answer("hap1", Outcome::On, true),
+                answer("hap22", Outcome::Off, false),
+                answer("hap3", failed, false),
+                answer("hap4", Outcome::TimedOut, false),
+            ]),
+        };
+        let expected = "\
+ERROR    address: there is none
+         fix: add it
+ok       secret: /s
+
+NODE   LEVEL  AGENT    ANSWER   POWER     TOOK
+hap1   1      fence_x  ok       on      0.08 s
+hap22  1      fence_x  ok       off     0.08 s
+hap3   1      fence_x  ERROR    -       0.08 s  Connection timed out
+hap4   1      fence_x  ERROR    -       0.08 s  no answer in time
+";
+        assert_eq!(report.text(false), expected);
+        report.host.clear();
+        assert!(report.is_bad());
+        report.devices = Some(vec![answer("hap1", Outcome::On, true)]);
+        assert!(!report.is_bad());
+        report.devices = Some(vec![answer("hap1", Outcome::Off, true)]);
+        assert!(report.is_bad(), "a host that asks has power");
+        assert!(report.text(false).contains("it is the device of another host"));
+    }
+}

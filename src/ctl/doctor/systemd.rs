@@ -1,0 +1,99 @@
+//! Tests whether vipd can work with the systemd of this host, and with the units of its proxies.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nix::unistd::geteuid;
+
+use crate::config::{Config, Member};
+use crate::daemon::obstacles::units;
+use crate::io::proxy::{Unmanageable, may_manage};
+use crate::io::system::rights::DAEMON;
+use crate::io::system::trust;
+
+use super::{Diagnosis, Verdict};
+
+/// The oldest version that knows the capabilities and the sandbox of vipd's units.
+const OLDEST: u32 = 247;
+/// Exists if systemd has booted this host.
+const BOOTED: &str = "/run/systemd/system";
+/// How long `systemctl` may take to print its version.
+const LIMIT: Duration = Duration::from_secs(5);
+
+/// What `vipctl check` reports on the host called `name`; nothing if it is not in the file. Call it
+/// with the rights of the daemon.
+pub async fn faults(config: &Config, name: &str) -> Vec<Diagnosis> {
+    let Ok(member) = config.find(name) else { return Vec::new() };
+    let mut found = Vec::from_iter(too_old().await);
+    // Other users cannot find out what polkit allows vipd.
+    let has_rights = geteuid().is_root() || trust::uid(DAEMON) == Some(geteuid().as_raw());
+    if matches!(member, Member::Node(_)) && has_rights {
+        // The proxy may be installed after this check, and D-Bus may be away for a moment.
+        let all = units(config).map(|unit| unit_access(unit, Verdict::Warning));
+        found.extend(join_all(all).await);
+    }
+    found.retain(|result| result.verdict != Verdict::Good);
+    found
+}
+
+/// Whether vipd may manage a unit. This sends a signal that changes nothing. `unknown` is the
+/// verdict if the unit is missing, or if systemd does not answer.
+pub(super) async fn unit_access(unit: &str, unknown: Verdict) -> Diagnosis {
+    let Err(why) = may_manage(unit).await else {
+        return Diagnosis::good("proxy", format!("vipd has the right to start and stop {unit}"));
+    };
+    let text = |why: &str| format!("vipd cannot start or stop {unit}: {why}");
+    let verdict = match why {
+        Unmanageable::NoAnswer(_) if !Path::new(BOOTED).exists() => {
+            return Diagnosis::bad("proxy", text("systemd does not run on this host")).fix(
+                "let vipd run the proxy itself: write `command` instead of `unit` in `proxy`",
+            );
+        }
+        Unmanageable::Missing | Unmanageable::NoAnswer(_) => unknown,
+        Unmanageable::NotListed(_) | Unmanageable::NoHelper(_) | Unmanageable::Refused(_) => {
+            Verdict::Bad
+        }
+    };
+    Diagnosis::new("proxy", verdict, text(&why.to_string())).fix(why.remedy(unit))
+}
+
+/// A result if this host runs a systemd that is too old.
+pub(super) async fn too_old() -> Option<Diagnosis> {
+    if !Path::new(BOOTED).exists() {
+        return None;
+    }
+    let mut systemctl = tokio::process::Command::new("systemctl");
+    let asked = systemctl.arg("--version").stdin(Stdio::null()).kill_on_drop(true).output();
+    let printed = tokio::time::timeout(LIMIT, asked).await.ok()?.ok()?.stdout;
+    judge_version(&String::from_utf8_lossy(&printed))
+}
+
+/// Judges the output of `systemctl --version`.
+fn judge_version(printed: &str) -> Option<Diagnosis> {
+    let word = printed.split_whitespace().nth(1)?;
+    let version = word.parse().ok().filter(|version: &u32| *version < OLDEST)?;
+    let text = format!(
+        "this host has systemd {version}, but the units of vipd need {OLDEST} or later: older ones \
+         do not know all of their capabilities and system calls"
+    );
+    Some(Diagnosis::bad("systemd", text).fix(
+        "upgrade the system (Debian 11, Ubuntu 22.04, RHEL 9), or start `vipd` as root without its \
+         units",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_version_that_is_known_to_be_too_old_is_an_error() {
+        let old = judge_version("systemd 239 (239-82.el8)\n+PAM +AUDIT\n").unwrap();
+        assert!(old.verdict == Verdict::Bad && old.text.contains("systemd 239"), "{old:?}");
+        for printed in ["systemd 247 (247.3-7+deb11u5)\n", "systemd 257 (257.8-1)\n", "", "a b"] {
+            assert_eq!(judge_version(printed), None, "{printed}");
+        }
+    }
+}

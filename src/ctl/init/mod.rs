@@ -1,0 +1,255 @@
+//! `vipctl init`: writes the first configuration and its key.
+
+pub(super) mod own;
+
+use std::fmt::Write as _;
+use std::fs;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::net::{IpAddr, ToSocketAddrs as _};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::cli::{self, Common, InitArgs, exit};
+use crate::config;
+use crate::ctl::failure::{Failure, cannot, cannot_write};
+use crate::ctl::keygen::give_to_daemon;
+use crate::ctl::terminal::{print, stdout_color};
+use crate::ctl::{doctor, runtime};
+use crate::io::net::adverts;
+use crate::io::state::secret;
+
+use own::Own;
+
+/// How long to listen for existing virtual routers.
+const LISTEN: Duration = Duration::from_millis(1200);
+
+/// Writes the file and the key on this host, and prints the commands for the other hosts.
+pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
+    let (file, key) = (args.dir.join("vipd.toml"), args.dir.join("secret"));
+    if file.exists() {
+        return Err(Failure::Other(format!(
+            "{} already exists. Edit it, or move it away first",
+            file.display()
+        )));
+    }
+    if file == Path::new(cli::CONFIG_FILE) && UnixStream::connect(common.socket()).is_ok() {
+        return Err(Failure::Other(format!(
+            "vipd already runs on this host, but {} is missing. Copy it from another host",
+            file.display()
+        )));
+    }
+    let address = match args.address {
+        Some(address) => address,
+        None => cli::virtual_address(&ask("Address that clients connect to:")?)
+            .map_err(Failure::Usage)?,
+    };
+    let mine = own::all()?;
+    let clients = own::for_clients(&mine, address)?;
+    let me = cli::host_name().map_err(|e| Failure::Other(e.to_string()))?;
+    let mut hosts = args.hosts.clone();
+    if hosts.is_empty() {
+        let question = "The other hosts, as NAME or NAME=ADDRESS, separated by spaces:";
+        hosts = ask(question)?.split_whitespace().map(str::to_owned).collect();
+    }
+    let hosts = hosts.iter().filter(|host| **host != me).map(|h| other_host(h, clients, &mine));
+    let mut all = hosts.collect::<Result<Vec<_>, _>>()?;
+    let own = node_address(&all, &me, clients, &mine)?;
+    all.retain(|(name, _)| *name != me);
+    all.push((me.clone(), own.ip));
+    // The order decides which node is preferred, so it must not depend on the host that runs this.
+    all.sort();
+    let mut text = text(args, (address, clients.prefix), own, &all);
+    text += &proxy_check(&text)?;
+    let name = file.display().to_string();
+    let warnings = match config::parse(&text) {
+        Ok((_, warnings)) => warnings,
+        Err(mistakes) => {
+            print(config::render(&mistakes, &name, &text, stdout_color(common.color)).as_bytes())?;
+            return Ok(exit::FAILED);
+        }
+    };
+    let has_key = key.exists();
+    write(&file, &key, &text)?;
+    let mut out = config::render(&warnings, &name, &text, stdout_color(common.color));
+    let key = key.display();
+    let _ = if has_key {
+        writeln!(out, "wrote {name}, and kept the key in {key}\n")
+    } else {
+        writeln!(out, "wrote {name} and {key}\n")
+    };
+    if own.interface != clients.interface {
+        let _ = writeln!(
+            out,
+            "The hosts talk to each other on {}, and clients come on {}. Each host puts {address} \
+             on the card that has an address in its network.\n",
+            own.interface, clients.interface
+        );
+    }
+    out += &next_steps(&args.dir, &all, &me);
+    print(out.as_bytes())?;
+    Ok(exit::OK)
+}
+
+/// Asks the user. Fails without a terminal.
+fn ask(question: &str) -> Result<String, Failure> {
+    if !io::stdin().is_terminal() {
+        let text = "arguments are missing: add --address ADDRESS and the other hosts. See `vipctl \
+                    init --help`";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    print(format!("{question} ").as_bytes())?;
+    io::stdout().flush().map_err(Failure::Output)?;
+    let mut answer = String::new();
+    let read = io::stdin().read_line(&mut answer);
+    read.map_err(|e| cannot("read your answer, so nothing was written", &e))?;
+    Ok(answer.trim().to_owned())
+}
+
+/// The address of this host for the file: the given one, or the one in the network of the others.
+fn node_address<'a>(
+    hosts: &[(String, IpAddr)],
+    me: &str,
+    clients: &'a Own,
+    mine: &'a [Own],
+) -> Result<&'a Own, Failure> {
+    if let Some((_, given)) = hosts.iter().find(|(name, _)| name == me) {
+        return mine.iter().find(|own| own.ip == *given).ok_or_else(|| {
+            Failure::Usage(format!(
+                "this host does not have {given}. Correct it, or leave {me} out"
+            ))
+        });
+    }
+    let others: Vec<_> = hosts.iter().map(|(_, ip)| *ip).collect();
+    if others.iter().all(|ip| clients.has(*ip)) {
+        return Ok(clients);
+    }
+    if let Some(own) = own::beside(mine, &others) {
+        return Ok(own);
+    }
+    // Hosts in no network of this one are behind a router.
+    let near = |ip: &IpAddr| mine.iter().find(|own| own.has(*ip));
+    let mut near = others.iter().filter_map(|ip| Some((ip, near(ip)?)));
+    let Some((first, own)) = near.next() else { return Ok(clients) };
+    match near.find(|(ip, _)| !own.has(**ip)) {
+        None => Ok(own),
+        Some((second, other)) => Err(Failure::Usage(format!(
+            "{first} is in the network of {}, but {second} in another one, on {}. Write each host \
+             as NAME=ADDRESS, with addresses of one network",
+            own.interface, other.interface
+        ))),
+    }
+}
+
+/// Parses another host: its name, and its address if given. Otherwise the name is resolved.
+fn other_host(host: &str, clients: &Own, mine: &[Own]) -> Result<(String, IpAddr), Failure> {
+    if let Some((name, address)) = host.split_once('=') {
+        let address = address.parse();
+        let address = address.map_err(|_| {
+            Failure::Usage(format!(
+                "{host}: not an IP address after the `=`. Write NAME=ADDRESS, such as \
+                 hap2=192.0.2.12"
+            ))
+        })?;
+        return Ok((name.to_owned(), address));
+    }
+    let all = (host, 0).to_socket_addrs().map(|all| all.map(|a| a.ip()).collect::<Vec<_>>());
+    let all = all.unwrap_or_default();
+    let in_network = |own: &Own| all.iter().copied().find(|ip| own.has(*ip));
+    let near = in_network(clients).or_else(|| mine.iter().find_map(in_network));
+    let near = near.ok_or_else(|| {
+        Failure::Usage(format!(
+            "{host} has no address in a network of this host. Write {host}=ADDRESS"
+        ))
+    })?;
+    Ok((host.to_owned(), near))
+}
+
+fn text(
+    args: &InitArgs,
+    (address, prefix): (IpAddr, u8),
+    own: &Own,
+    hosts: &[(String, IpAddr)],
+) -> String {
+    let InitArgs { cluster, group, dir, .. } = args;
+    let mut text = format!(
+        "# All hosts have the same file. `vipctl check` explains it.\n\
+         cluster = {{ name = \"{cluster}\", secret = \"{}\" }}\n",
+        dir.join("secret").display()
+    );
+    for (name, ip) in hosts {
+        let _ = writeln!(text, "\n[[node]]\nname = \"{name}\"\naddress = \"{ip}\"");
+    }
+    let vrid = args.vrid.unwrap_or_else(|| free_vrid(address, own));
+    let _ = writeln!(
+        text,
+        "\n[[group]]\nname = \"{group}\"\nvrid = {vrid}\naddresses = [\"{address}/{prefix}\"]"
+    );
+    let unit = args.proxy.clone().or_else(|| {
+        let dirs = ["/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"];
+        let unit = "haproxy.service";
+        dirs.iter().any(|dir| Path::new(dir).join(unit).exists()).then(|| unit.to_owned())
+    });
+    if let Some(unit) = unit {
+        let _ = writeln!(text, "proxy = {{ unit = \"{unit}\" }}");
+    }
+    text
+}
+
+/// The lines of a check of the proxy, if there is a proxy.
+fn proxy_check(text: &str) -> Result<String, Failure> {
+    // Mistakes are shown later.
+    let Ok((config, _)) = config::parse(text) else { return Ok(String::new()) };
+    let lines = runtime()?.block_on(doctor::missing_check(&config));
+    let why = "vipd notices by itself that the proxy has ended. A check tests that it works.";
+    Ok(lines.map_or_else(String::new, |lines| format!("\n# {why}\n{lines}")))
+}
+
+/// Finds the number of a virtual router that is not in use in this network, preferably the last
+/// byte of the address.
+fn free_vrid(address: IpAddr, own: &Own) -> u8 {
+    let last = match address {
+        IpAddr::V4(ip) => ip.octets()[3],
+        IpAddr::V6(ip) => ip.octets()[15],
+    };
+    let index = nix::net::if_::if_nametoindex(own.interface.as_str());
+    // Without the right to listen, no number is known to be in use. `vipctl doctor` finds a
+    // conflict.
+    let used = index.ok().and_then(|index| adverts::listen(index, LISTEN).ok()).unwrap_or_default();
+    let is_free = |vrid: &u8| *vrid > 0 && !used.iter().any(|router| router.vrid.get() == *vrid);
+    (last..=u8::MAX).chain(1..last).find(is_free).unwrap_or(last.max(1))
+}
+
+/// Writes the configuration, which everybody may read, and the key, which only vipd may read.
+fn write(file: &Path, key: &Path, text: &str) -> Result<(), Failure> {
+    if let Some(dir) = file.parent() {
+        fs::create_dir_all(dir).map_err(|e| cannot_write(dir, &e))?;
+    }
+    if !key.exists() {
+        secret::create(key)?;
+        give_to_daemon(key)?;
+    }
+    fs::write(file, text).map_err(|e| cannot_write(file, &e))
+}
+
+/// Describes the next steps.
+fn next_steps(dir: &Path, hosts: &[(String, IpAddr)], me: &str) -> String {
+    let others: Vec<_> = hosts.iter().filter(|(name, _)| name != me).collect();
+    let mut out = "Start vipd on this host:\n  systemctl enable --now vipd\n".to_owned();
+    if others.is_empty() {
+        return out + "\nThere is no other host yet: if this one fails, no other takes over.\n";
+    }
+    let (dir, names) = (dir.display(), others.iter().map(|(name, _)| name.as_str()));
+    let names = names.collect::<Vec<_>>().join(" ");
+    let _ = writeln!(
+        out,
+        "\nCopy the file and the key to the other hosts, and start vipd there. If root can use \
+         ssh:\n  for host in {names}; do tar -C {dir} -c vipd.toml secret | ssh root@$host 'tar -C \
+         {dir} -xp && systemctl enable --now vipd'; done"
+    );
+    if others.len() == 1 {
+        out += "\nWith two hosts, both serve while the network between them is interrupted. A \
+                third host that only votes prevents that: see \"Add a witness\" in hosts.md.\n";
+    }
+    out + "\nThen run `vipctl doctor` on each host.\n"
+}

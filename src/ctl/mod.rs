@@ -1,0 +1,163 @@
+//! `vipctl`: turns arguments into a request to vipd, and prints the answer as text or JSON.
+
+mod audit;
+mod check;
+mod confirm;
+mod decisions;
+pub mod doctor;
+mod drill;
+mod events;
+mod explain;
+mod failure;
+mod fence;
+mod files;
+mod hook;
+mod import;
+mod init;
+mod keygen;
+mod moving;
+mod node;
+mod replay;
+mod report;
+mod status;
+mod terminal;
+
+use std::io;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::CommandFactory as _;
+use clap_complete::env::CompleteEnv;
+
+use crate::api::client::ClientError;
+use crate::cli::{self, CONFIG_FILE, Command, Shape, Vipctl, exit};
+use crate::io::state::secret::SecretError;
+
+use check::examine;
+use failure::{Failure, cannot, cannot_write, first_step, next_step};
+use files::reload;
+use moving::hand_over;
+use terminal::{print, print_error};
+
+/// The interval of attempts while vipd does not answer.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Runs the command of this process's arguments.
+pub fn main() -> ExitCode {
+    // If the shell asks for completions, this prints them and exits.
+    CompleteEnv::with_factory(Vipctl::command).complete();
+    let args = match Vipctl::from_command_line() {
+        Ok(args) => args,
+        Err(error) => {
+            // If printing fails, there is nowhere to report it.
+            let _ = error.print();
+            // `error` is either a request for help or a wrong command line.
+            return if error.use_stderr() { exit::NOT_ASKED } else { exit::OK }.into();
+        }
+    };
+    let failure = match run(&args) {
+        Ok(status) => return status.into(),
+        // The reader of our output has closed the pipe, which is no error.
+        Err(Failure::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => {
+            return exit::OK.into();
+        }
+        Err(failure) => failure,
+    };
+    let hint = match &failure {
+        Failure::Client(ClientError::NoSocket(_))
+            if Path::new(cli::WITNESS_RUNTIME_DIR).exists() =>
+        {
+            "\nA witness runs on this host. To ask it, add `--runtime-dir /run/vipd-witness`"
+        }
+        Failure::Client(ClientError::NoSocket(_)) => first_step(),
+        Failure::Output(e) | Failure::Secret(SecretError::Io { source: e, .. }) => next_step(e),
+        Failure::Client(_) | Failure::Secret(_) | Failure::Usage(_) | Failure::Other(_) => "",
+    };
+    print_error(&args.common, &format!("{failure}{hint}"));
+    failure.exit_status().into()
+}
+
+fn run(args: &Vipctl) -> Result<u8, Failure> {
+    let common = &args.common;
+    match &args.command {
+        Command::Init(args) => init::init(common, args),
+        Command::Import(args) => import::import(common, args),
+        Command::Status(args) => on_runtime(status::status(common, args)),
+        Command::Events(args) => on_runtime(events::events(common, args)),
+        Command::Audit(args) => on_runtime(audit::audit(common, args)),
+        Command::Replay { file } => replay::replay(file),
+        Command::Move { group, node, drain } => on_runtime(hand_over(common, group, node, *drain)),
+        Command::Drill(args) => on_runtime(drill::drill(common, args)),
+        Command::Report(args) => on_runtime(report::report(common, args)),
+        Command::Explain { name } => on_runtime(explain::explain(common, &name.join(" "))),
+        Command::Decide(command) => on_runtime(decisions::decide(common, command)),
+        Command::Fence(args) => on_runtime(fence::fence(common, args)),
+        Command::Hook(args) => on_runtime(hook::hook(common, args)),
+        Command::Config { host } => on_runtime(files::config(common, host.as_deref())),
+        Command::Apply(args) => on_runtime(files::apply(common, args)),
+        Command::Node(command) => on_runtime(node::node(common, command)),
+        Command::Join => on_runtime(node::join(common)),
+        Command::Reload { yes } => on_runtime(reload(common, *yes)),
+        Command::Check(args) => check::check(common, args),
+        Command::Doctor(args) => on_runtime(examine(common, args)),
+        Command::Keygen(args) => keygen::keygen(args),
+        Command::Schema { of } => {
+            let schema = match of {
+                Shape::Config => include_str!("../../conf/vipd.schema.json"),
+                Shape::Output => include_str!("../../conf/output.schema.json"),
+                Shape::Status => include_str!("../../conf/status.schema.json"),
+            };
+            print(schema.as_bytes()).map(|()| exit::OK)
+        }
+        Command::Completions { shell, program } => {
+            print(&cli::completions(*shell, *program)).map(|()| exit::OK)
+        }
+        Command::Man { dir } => man(dir.as_deref()),
+    }
+}
+
+/// Runs until the work is done or the user presses Ctrl-C.
+fn on_runtime(work: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
+    runtime()?.block_on(async {
+        tokio::select! {
+            done = work => done,
+            Ok(()) = tokio::signal::ctrl_c() => Ok(exit::OK),
+        }
+    })
+}
+
+fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|e| cannot("start", &e))
+}
+
+/// Reads a file. Returns its name for messages, and its text.
+fn file(path: &Path) -> Result<(String, String), Failure> {
+    let name = path.display().to_string();
+    match std::fs::read_to_string(path) {
+        Ok(text) => Ok((name, text)),
+        Err(e) => {
+            let hint = if path == Path::new(CONFIG_FILE) { first_step() } else { "" };
+            let hint = if hint.is_empty() { next_step(&e) } else { hint };
+            Err(Failure::Other(format!("cannot read {name}: {e}{hint}")))
+        }
+    }
+}
+
+fn man(dir: Option<&Path>) -> Result<u8, Failure> {
+    let pages = cli::man_pages().map_err(Failure::Output)?;
+    let Some(dir) = dir else {
+        let first = pages.first().map_or(&[][..], |(_, text)| text);
+        return print(first).map(|()| exit::OK);
+    };
+    for (name, text) in pages {
+        let path = dir.join(name);
+        std::fs::create_dir_all(dir)
+            .and_then(|()| std::fs::write(&path, text))
+            .map_err(|e| cannot_write(&path, &e))?;
+    }
+    Ok(exit::OK)
+}

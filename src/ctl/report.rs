@@ -1,0 +1,195 @@
+//! `vipctl report`: collects information for support from all hosts in one archive.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use crate::api::client::Client;
+use crate::cli::tools::ReportArgs;
+use crate::cli::{self, Common, exit};
+use crate::config::{json_without_secrets, without_secrets};
+use crate::core::model::status::PeerKind;
+use crate::io::state::events::{CAPACITY, EventQuery};
+use jiff::Timestamp;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use super::failure::{Failure, cannot_write};
+use super::terminal::{json, json_line, print};
+
+/// The time limit of one program.
+const LIMIT: Duration = Duration::from_secs(30);
+/// The size limit of one program's output.
+const MAX_OUTPUT: usize = 16 << 20;
+
+/// The programs to run on each host, and the files for their output.
+const PROGRAMS: [(&str, &[&str]); 13] = [
+    ("leases", &["vipctl", "audit", "--export"]),
+    ("version.txt", &["vipctl", "--version"]),
+    ("units.txt", &["systemctl", "status", "--no-pager", "--full", "vipd*", "haproxy*"]),
+    ("addresses.txt", &["ip", "-details", "address"]),
+    ("routes.txt", &["ip", "route", "show", "table", "all"]),
+    ("rules.txt", &["ip", "-details", "rule"]),
+    ("neighbours.txt", &["ip", "neighbour"]),
+    ("sockets.txt", &["ss", "-lntup"]),
+    ("firewall.txt", &["nft", "--stateless", "list", "ruleset"]),
+    ("clock.txt", &["timedatectl", "status"]),
+    ("kernel.txt", &["uname", "-a"]),
+    ("memory.txt", &["free", "-m"]),
+    ("disks.txt", &["df", "-h"]),
+];
+
+pub(super) async fn report(common: &Common, args: &ReportArgs) -> Result<u8, Failure> {
+    let now = Timestamp::now();
+    let here = cli::host_name().map_err(|e| Failure::Other(e.to_string()))?;
+    let work = Work::new(now)?;
+    let top = format!("vipd-report-{}", now.strftime("%Y%m%dT%H%M%SZ"));
+    let all = work.0.join(&top);
+    let own = all.join(&here);
+    fs::create_dir_all(&own).map_err(|e| cannot_write(&own, &e))?;
+    let others = collect(common, args, &own).await?;
+    let mut missing = Vec::new();
+    for (name, address) in others.iter().filter(|(name, _)| !args.local && *name != here) {
+        if let Err(why) = fetch(&all.join(name), address, args).await {
+            missing.push(format!("{name}: {why}\n"));
+        }
+    }
+    if !missing.is_empty() {
+        put(&all.join("missing.txt"), &missing.concat())?;
+    }
+    let file = args.file.clone().unwrap_or_else(|| PathBuf::from(format!("{top}.tar.gz")));
+    let pack = ["tar", "--create", "--gzip", "--file", "-", "--directory"].map(str::to_owned);
+    let pack = pack.into_iter().chain([work.0.display().to_string(), top]).collect::<Vec<_>>();
+    let archive = run(&pack).await.map_err(Failure::Other)?;
+    if file == Path::new("-") {
+        return print(&archive).map(|()| exit::OK);
+    }
+    let created = File::options().write(true).create_new(true).mode(0o600).open(&file);
+    let written = created.and_then(|mut out| out.write_all(&archive));
+    written.map_err(|e| cannot_write(&file, &e))?;
+    let all = 1 + others.iter().filter(|(name, _)| !args.local && *name != here).count();
+    let mut text = format!("wrote {}: {} of {all} hosts\n", file.display(), all - missing.len());
+    text.extend(missing.iter().map(|why| format!("missing: {why}")));
+    if !missing.is_empty() {
+        text += "run `vipctl report --local` on these hosts, and send the archives as well\n";
+    }
+    print(text.as_bytes())?;
+    Ok(if missing.is_empty() { exit::OK } else { exit::FAILED })
+}
+
+/// A private directory that is removed at the end.
+struct Work(PathBuf);
+
+impl Work {
+    fn new(now: Timestamp) -> Result<Self, Failure> {
+        let name = format!("vipd-report-{}-{}", std::process::id(), now.as_nanosecond());
+        let path = std::env::temp_dir().join(name);
+        DirBuilder::new().mode(0o700).create(&path).map_err(|e| cannot_write(&path, &e))?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for Work {
+    fn drop(&mut self) {
+        // If this fails, the files remain private until the system deletes its temporary files.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Writes a file of the report. Everything that vipd and other programs say passes here.
+fn put(path: &Path, text: &str) -> Result<(), Failure> {
+    fs::write(path, without_secrets(text)).map_err(|e| cannot_write(path, &e))
+}
+
+/// Writes JSON whose values have no secrets. [`put`] would not keep its format.
+fn put_json(path: &Path, text: &str) -> Result<(), Failure> {
+    fs::write(path, text).map_err(|e| cannot_write(path, &e))
+}
+
+/// Collects the information of this host. Returns the names and addresses of all hosts.
+async fn collect(
+    common: &Common,
+    args: &ReportArgs,
+    dir: &Path,
+) -> Result<Vec<(String, String)>, Failure> {
+    let file = args.config.display().to_string();
+    let text = fs::read_to_string(&file).unwrap_or_else(|e| format!("# {file}: {e}\n"));
+    put(&dir.join("vipd.toml"), &text)?;
+    let client = Client::new(common.socket());
+    let status = client.status().await;
+    let shown = match &status {
+        Ok(status) => json_without_secrets(status),
+        Err(why) => json_without_secrets(&why.to_string()),
+    };
+    put_json(&dir.join("status.json"), &json(&shown))?;
+    let want = EventQuery { after: None, limit: CAPACITY, group: None };
+    if let Ok(page) = client.events(want, Duration::ZERO).await {
+        let lines = page.events.iter().map(|event| json_line(&json_without_secrets(event)));
+        put_json(&dir.join("events.json"), &lines.collect::<String>())?;
+    }
+    let since = format!("--since=-{}s", args.since.as_secs());
+    let journal = ["journalctl", "--no-pager", "--output=short-precise", "--unit=vipd*", &since];
+    let doctor = ["vipctl", "doctor", &file];
+    let more = [("journal.txt", &journal[..]), ("doctor.txt", &doctor[..])];
+    let programs = PROGRAMS.iter().map(|(file, words)| (*file, *words)).chain(more);
+    for (file, words) in programs {
+        let words: Vec<_> = words.iter().map(|word| (*word).to_owned()).collect();
+        let mut output = run(&words).await.unwrap_or_else(String::into_bytes);
+        output.truncate(MAX_OUTPUT);
+        put(&dir.join(file), &String::from_utf8_lossy(&output))?;
+    }
+    let config = crate::config::parse(&text).ok().map(|(config, _)| config);
+    let voters = config.iter().flat_map(crate::config::Config::voters);
+    let voters = voters.map(|voter| (voter.name.to_owned(), voter.address.to_string()));
+    // The running vipd may have another file than the one on disk, or the file may be unreadable.
+    let peers = status.iter().flat_map(|status| &status.peers).filter(|p| p.kind == PeerKind::Node);
+    let mut all: Vec<_> =
+        voters.chain(peers.map(|peer| (peer.name.clone(), peer.address.to_string()))).collect();
+    all.sort();
+    all.dedup_by(|a, b| a.0 == b.0);
+    Ok(all)
+}
+
+/// Collects the information of another host by ssh.
+async fn fetch(dir: &Path, address: &str, args: &ReportArgs) -> Result<(), String> {
+    let since = format!("{}s", args.since.as_secs());
+    let output = run_on(address, &["vipctl", "report", "--local", "--since", &since, "-"]).await?;
+    fs::create_dir_all(dir).map_err(|e| e.to_string())?;
+    let archive = dir.with_extension("tar.gz");
+    fs::write(&archive, output).map_err(|e| e.to_string())?;
+    let unpack =
+        ["tar", "--extract", "--gzip", "--no-same-owner", "--strip-components=2", "--file"];
+    let places =
+        [archive.display().to_string(), "--directory".to_owned(), dir.display().to_string()];
+    let words: Vec<_> = unpack.map(str::to_owned).into_iter().chain(places).collect();
+    let done = run(&words).await;
+    fs::remove_file(&archive).map_err(|e| e.to_string())?;
+    done.map(drop)
+}
+
+/// Runs a program as root on another host, by ssh.
+pub(super) async fn run_on(address: &str, words: &[&str]) -> Result<Vec<u8>, String> {
+    let ssh = ["ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=5", &format!("root@{address}")];
+    run(&ssh.iter().chain(words).map(|word| (*word).to_owned()).collect::<Vec<_>>()).await
+}
+
+/// Runs a program and returns its output. It is an error if the program fails without any output.
+async fn run(words: &[String]) -> Result<Vec<u8>, String> {
+    let (program, arguments) = words.split_first().ok_or("nothing to run")?;
+    // `vipctl` need not be in the PATH.
+    let own = std::env::current_exe().ok().filter(|_| program == "vipctl");
+    let program = own.unwrap_or_else(|| PathBuf::from(program));
+    let mut command = Command::new(&program);
+    command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
+    let done = timeout(LIMIT, command.output()).await;
+    let done = done.map_err(|_| format!("{} took too long", program.display()))?;
+    let done = done.map_err(|e| format!("{}: {e}", program.display()))?;
+    if done.stdout.is_empty() && !done.status.success() {
+        let why = String::from_utf8_lossy(&done.stderr).trim().to_owned();
+        return Err(if why.is_empty() { done.status.to_string() } else { why });
+    }
+    Ok(done.stdout)
+}

@@ -1,0 +1,62 @@
+//! Finds out whether this host could use a configuration, before it is applied.
+
+use std::path::Path;
+
+use crate::config::{Config, Group, HookKind, Probe, ProxyKind};
+use crate::io::proxy::may_manage;
+
+/// The systemd units of proxies that vipd starts and stops.
+pub(crate) fn units(config: &Config) -> impl Iterator<Item = &str> {
+    let mut units: Vec<_> = config
+        .groups
+        .iter()
+        .filter_map(|group| match &group.proxy.as_ref()?.what {
+            ProxyKind::Unit(unit) => Some(unit.as_str()),
+            ProxyKind::Command { .. } => None,
+        })
+        .collect();
+    units.sort_unstable();
+    units.dedup();
+    units.into_iter()
+}
+
+/// Why the node `me` of `config` could not serve on this host: an interface, an address or a right
+/// is missing.
+pub(crate) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut named: Vec<_> = config.groups.iter().flat_map(Group::named_interfaces).collect();
+    named.sort_unstable();
+    named.dedup();
+    let is_missing = |name: &&str| nix::net::if_::if_nametoindex(*name).is_err();
+    found.extend(named.into_iter().filter(is_missing).map(|name| format!("no interface {name}")));
+    let own = config.nodes.get(me).map(|node| node.address);
+    let own = own.filter(|ip| !crate::io::net::vrf::is_own(*ip));
+    found.extend(own.map(|ip| format!("it does not have its address {ip}")));
+    for unit in units(config) {
+        let why = may_manage(unit).await.err();
+        found.extend(
+            why.map(|why| format!("vipd cannot start or stop {unit}: {why}; {}", why.remedy(unit))),
+        );
+    }
+    let is_missing = |program: &&str| Path::new(program).try_exists().is_ok_and(|exists| !exists);
+    let missing = programs(config).filter(is_missing);
+    found.extend(missing.map(|program| format!("there is no program {program}")));
+    found
+}
+
+/// The programs that vipd runs itself: checks, hooks and proxies.
+fn programs(config: &Config) -> impl Iterator<Item = &str> {
+    let checks = config.checks.iter().filter_map(|check| {
+        let Probe::Run { argv, .. } = &check.what else { return None };
+        argv.first()
+    });
+    let hooks = config.hooks.iter().filter_map(|hook| match &hook.what {
+        HookKind::Run { argv, .. } => argv.first(),
+        HookKind::Post { .. } => None,
+    });
+    let proxies = config.groups.iter().filter_map(|group| match &group.proxy.as_ref()?.what {
+        ProxyKind::Command { argv, .. } => argv.first(),
+        ProxyKind::Unit(_) => None,
+    });
+    checks.chain(hooks).chain(proxies).map(String::as_str)
+}
