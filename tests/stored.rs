@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use vipd::core::model::status::Condition;
-use vipd::daemon::state_dir::{NODE, StateDir, WITNESS};
+use vipd::daemon::state::state_dir::{NODE, StateDir, WITNESS};
 
 fn recorded() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored")

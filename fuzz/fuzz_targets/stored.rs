@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::daemon::state_dir::{NODE, WITNESS};
+use vipd::daemon::state::state_dir::{NODE, WITNESS};
 use vipd::io::state::lease_trace;
 use vipd::io::state::stored::Shape;
 

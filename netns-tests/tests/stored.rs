@@ -11,7 +11,7 @@ use netns_tests::peer::vipd::Witness;
 use netns_tests::three_nodes::{Kind, ThreeNodes};
 use netns_tests::{Disk, Host, Result, wait_until};
 use serde_json::Value;
-use vipd::daemon::state_dir::{NODE, WITNESS};
+use vipd::daemon::state::state_dir::{NODE, WITNESS};
 
 const LIMIT: Duration = Duration::from_secs(30);
 const DAMAGED: &str = "stored-file-damaged";

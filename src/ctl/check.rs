@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use crate::api::output::{self, Finding, Findings};
 use crate::cli::{self, CheckArgs, Common, DoctorArgs, STATE_DIR, exit};
 use crate::config::{self, Diagnostic, Member, Severity};
-use crate::daemon::Uses;
+use crate::daemon::kernel::uses::Uses;
 use crate::gate::{self, Flaw, Obstacle};
 use crate::io::fence;
 use crate::io::fence::times::Times;

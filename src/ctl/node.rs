@@ -15,13 +15,11 @@ use crate::config;
 use crate::config::edit::Edit;
 use crate::core::rollout::file;
 use crate::core::rollout::report::{ApplyReport, FileState};
-use crate::daemon::joining::{Joining, Token, Welcome};
+use crate::daemon::rollout::joining::{Joining, Token, Welcome};
 use crate::io::net::vrf;
 use crate::io::state::durable;
 use crate::io::state::secret::{self, SecretError};
 use crate::io::system::rights::DAEMON;
-use jiff::Timestamp;
-use nix::unistd::Group;
 
 use super::decisions::operator;
 use super::failure::{Failure, cannot, cannot_write};
@@ -29,6 +27,8 @@ use super::file;
 use super::files::apply_text;
 use super::keygen::give_to_daemon;
 use super::terminal::{json, print, print_text};
+use jiff::Timestamp;
+use nix::unistd::Group;
 
 use zeroize::Zeroizing;
 

@@ -4,13 +4,13 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use crate::cli::exit;
-use crate::daemon;
+use crate::daemon::realtime::replay;
 
 use super::failure::Failure;
 
 /// Replays a trace. The exit status is 1 if this version acts differently.
 pub(super) fn replay(file: &Path) -> Result<u8, Failure> {
-    let replayed = daemon::replay::replay(file);
+    let replayed = replay::replay(file);
     let replayed = replayed.map_err(|e| Failure::Other(format!("{}: {e}", file.display())))?;
     let mut out = io::stdout().lock();
     let mut print = |line: String| writeln!(out, "{line}").map_err(Failure::Output);

@@ -11,51 +11,18 @@
 //! `instance` keeps a second vipd from running for the same node, and records the addresses that a
 //! killed vipd may leave behind.
 
-mod actions;
-mod address_in_use;
-mod builds;
-mod change_lock;
-mod checks;
-mod cleanup;
-mod client_probe;
-mod clocks;
-mod cluster_files;
-mod connections;
-mod decisions;
-mod event_loop;
-mod fencing;
-mod file_on_disk;
-pub(crate) mod gatekeeper;
-mod history_files;
-mod hooks;
-mod host_network;
-mod host_shutdown;
-pub(crate) mod instance;
-pub mod joining;
-mod membership_file;
-mod messages;
-pub(crate) mod obstacles;
-mod peer_channel;
-mod recorder;
-pub mod replay;
-mod requests;
-mod routing;
+pub(crate) mod kernel;
+mod mailbox;
+pub mod realtime;
+pub mod rollout;
 mod service;
-mod shell_status;
-mod stale_sessions;
-mod startup;
-pub mod state_dir;
-mod store;
-mod token;
-mod uses;
-mod vote_file;
-mod voter;
-mod watchdog;
+pub(crate) mod setup;
+pub mod state;
+mod tasks;
 mod witness;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -65,7 +32,7 @@ use crate::api::access::Access;
 use crate::api::server::Server;
 use crate::cli::{self, exit};
 use crate::config::Config;
-use crate::core::model::event::{Resume, Secrets};
+use crate::core::model::event::Resume;
 use crate::io::net::worker::Gatekeeper;
 use crate::io::process::commands;
 use crate::io::proxy::unit::root_helper;
@@ -74,86 +41,21 @@ use crate::io::state::name_list::NameList;
 use crate::io::state::{config_file, history, key_copies, lease_trace, power, vote_store};
 use crate::io::system::{log, random, rights, systemd_job, wake};
 use crate::types::{GateId, Incarnation};
-use crate::wire::peer::Keyring;
 
-use decisions::DecisionStore;
-use event_loop::Shell;
-use membership_file::MembershipFile;
-use service::LoadError;
-use state_dir::StateDir;
-use vote_file::VoteFile;
-
-pub use instance::InstanceError;
-pub use uses::Uses;
-
-/// The command-line options of a node.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The configuration file.
-    pub config: PathBuf,
-    /// The name of this node in the configuration.
-    pub node: String,
-    /// Directory of the lock, and of state that a reboot may delete.
-    pub runtime_dir: PathBuf,
-    /// Unix socket of the API.
-    pub socket: PathBuf,
-    /// Directory of state that survives a reboot.
-    pub state_dir: PathBuf,
-    /// Directory that shows whether an old state directory was put back.
-    pub cache_dir: Option<PathBuf>,
-    /// Directory where the kernel's gate is pinned.
-    pub gate_dir: PathBuf,
-    /// File of the trace to write.
-    pub record: Option<PathBuf>,
-}
-
-impl Options {
-    /// The file that keeps this node's votes for the next run of this boot.
-    fn vote_path(&self) -> PathBuf {
-        self.runtime_dir.join("votes")
-    }
-
-    /// The file with the name of this node, once an applied file has removed it.
-    fn removal_path(&self) -> PathBuf {
-        state_dir::REMOVED.path(&self.state_dir)
-    }
-}
-
-/// Why the daemon could not start.
-#[derive(Debug, thiserror::Error)]
-enum StartError {
-    #[error("{0}")]
-    Config(#[from] LoadError),
-    #[error(transparent)]
-    Instance(#[from] InstanceError),
-    #[error(
-        "cannot open kernel sockets: {0}; vipd needs CAP_NET_ADMIN and CAP_NET_RAW: use \
-         `systemctl start vipd`, or run it as root"
-    )]
-    Capabilities(std::io::Error),
-    #[error(
-        "vipd cannot start, because it cannot use {}: {source}. Let vipd write to that directory, or \
-         name another one with --state-dir", path.display()
-    )]
-    State { path: PathBuf, source: std::io::Error },
-    #[error(
-        "cannot replace or remove the stored votes in {}: {source}. With outdated votes two hosts \
-         could serve at once, so this host neither votes nor serves. Let vipd write to that \
-         directory, then run `systemctl restart vipd`", path.display()
-    )]
-    Votes { path: PathBuf, source: std::io::Error },
-    #[error("vipd cannot record to {}: {why}. Start vipd without --record", path.display())]
-    Trace { path: PathBuf, why: String },
-    #[error(
-        "vipd cannot start, because the system refused it a resource ({what}): {source}. This host \
-         neither votes nor serves. Check `dmesg`, and the limits in `systemctl show vipd`"
-    )]
-    Io { what: &'static str, source: std::io::Error },
-}
-
-fn io_error(what: &'static str) -> impl Fn(std::io::Error) -> StartError {
-    move |source| StartError::Io { what, source }
-}
+use kernel::{cleanup, gatekeeper};
+use mailbox::client_events::client_events;
+use realtime::event_loop::{self, Shell};
+use realtime::recorder;
+use setup::instance;
+use setup::load::{LoadError, Loaded, load};
+use setup::options::{Options, StartError, io_error};
+use setup::startup::{self, Started};
+use state::decisions::DecisionStore;
+use state::history_files;
+use state::membership_file::MembershipFile;
+use state::state_dir::{self, StateDir};
+use state::vote_file::VoteFile;
+use tasks::host_network;
 
 /// Runs vipd until it is stopped.
 pub fn run(args: &cli::Vipd) -> ExitCode {
@@ -212,7 +114,7 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
             gate_dir: args.gate_dir.clone(),
             record: args.record.clone(),
         };
-        service::load(&options).map(|loaded| (options, loaded))
+        load(&options).map(|loaded| (options, loaded))
     };
     match read(args, started, load, |error| error.is_temporary(args.node.is_some())) {
         Ok(((options, loaded), started)) => run_logged(args, || start(&options, &loaded, started)),
@@ -254,8 +156,6 @@ fn clean_up(args: &cli::Vipd) -> ExitCode {
     };
     ExitCode::from(exit::OK)
 }
-
-type Started = (tokio::runtime::Runtime, startup::Signals);
 
 /// Runs commands for a vipd that may not change users, until a signal arrives.
 fn run_commands((runtime, mut signals): Started) -> ExitCode {
@@ -369,20 +269,6 @@ fn print_error(text: &str) {
     let _ = writeln!(std::io::stderr(), "vipd: {text}");
 }
 
-/// A valid configuration, with the secrets that it refers to.
-#[derive(Debug)]
-struct Loaded {
-    config: Arc<Config>,
-    me: usize,
-    secrets: Secrets,
-    /// The cluster's keys; `None` if the hosts have no channel to each other.
-    keys: Option<Keyring>,
-    /// The text of the file.
-    text: String,
-    /// Warnings, as text.
-    warnings: String,
-}
-
 fn start(
     options: &Options,
     loaded: &Loaded,
@@ -407,7 +293,7 @@ fn start(
     let (inbox, from_service) =
         wake::mailbox(event_loop::INBOX).map_err(io_error("the core thread's mailbox"))?;
     let (to_service, outbox) = mpsc::channel(event_loop::OUTBOX);
-    let (clients, client_events) = connections::client_events();
+    let (clients, client_events) = client_events();
     let mut shell = Shell::open(&mut start, from_service, (to_service, clients)).map_err(|e| {
         if e.kind() == std::io::ErrorKind::PermissionDenied {
             StartError::Capabilities(e)

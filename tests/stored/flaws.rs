@@ -3,7 +3,7 @@
 use std::fs;
 
 use vipd::core::model::status::Severity;
-use vipd::daemon::state_dir::{NODE, WITNESS};
+use vipd::daemon::state::state_dir::{NODE, WITNESS};
 use vipd::io::state::decisions::DecisionFile;
 use vipd::io::state::history::History;
 use vipd::io::state::membership::MembershipRecord;

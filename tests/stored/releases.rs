@@ -12,7 +12,7 @@ use vipd::core::model::decisions::Topic;
 use vipd::core::model::leased::Leased;
 use vipd::core::model::status::{Cause, Name, Severity};
 use vipd::core::rollout::file::Applied;
-use vipd::daemon::state_dir::NODE;
+use vipd::daemon::state::state_dir::NODE;
 use vipd::io::fence::times::Times;
 use vipd::io::state::decisions::DecisionFile;
 use vipd::io::state::failures::{FailureFile, Moment};

@@ -11,7 +11,8 @@ use crate::api::summary::{Level, Problem, Summary};
 use crate::config::{Config, lint};
 use crate::core::model::message::Name;
 use crate::core::model::status::Status;
-use crate::daemon::{gatekeeper, instance};
+use crate::daemon::kernel::gatekeeper;
+use crate::daemon::setup::instance;
 use crate::io::system::file;
 
 use super::{Diagnosis, Verdict};

@@ -24,7 +24,7 @@ use crate::api::output::{self, Finding};
 use crate::config::{Check, Config, Device, Effect, HookKind, Member, Sessions};
 use crate::core::fencing::target::sole_supplies;
 use crate::core::model::status::Status;
-use crate::daemon::obstacles::units;
+use crate::daemon::rollout::obstacles::units;
 use crate::io::check::{ProbeError, Prober};
 use crate::io::client::sessions;
 use crate::io::fence::times::Times;

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use nix::unistd::geteuid;
 
 use crate::config::{Config, Member};
-use crate::daemon::obstacles::units;
+use crate::daemon::rollout::obstacles::units;
 use crate::io::proxy::{Unmanageable, may_manage};
 use crate::io::system::rights::DAEMON;
 use crate::io::system::trust;

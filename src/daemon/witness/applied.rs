@@ -11,8 +11,8 @@ use jiff::Timestamp;
 
 use crate::config::{self, Config};
 use crate::core::rollout::file::Applied;
-use crate::daemon::cluster_files::{self, InForce};
-use crate::daemon::state_dir::APPLIED_ON_WITNESS;
+use crate::daemon::rollout::cluster_files::{self, InForce};
+use crate::daemon::state::state_dir::APPLIED_ON_WITNESS;
 use crate::io::net::vrf::Vrfs;
 use crate::io::state::{durable, stored};
 

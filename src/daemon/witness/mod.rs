@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use crate::cli;
 use crate::config::{Config, Member};
+use crate::daemon::setup::load::{LoadError, keys, read};
 use crate::wire::peer::Keyring;
 
-use super::service::{LoadError, keys, read};
 pub(super) use service::run;
 
 #[derive(Clone, Debug)]

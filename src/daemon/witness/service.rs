@@ -15,11 +15,13 @@ use crate::api::server::Server;
 use crate::api::{Backend, ReloadError, ReloadReport, Unavailable};
 use crate::core::model::message::{self, Words};
 use crate::core::model::status::{Condition, Status};
-use crate::daemon::instance::Instance;
-use crate::daemon::messages::Input;
-use crate::daemon::requests::{self, ANSWER, RELOAD};
-use crate::daemon::startup::{SignalRequest, Signals};
-use crate::daemon::{StartError, Started, clocks};
+use crate::daemon::mailbox::messages::Input;
+use crate::daemon::mailbox::requests::{self, ANSWER};
+use crate::daemon::setup::instance::Instance;
+use crate::daemon::setup::options::StartError;
+use crate::daemon::setup::startup::{SignalRequest, Signals, Started};
+use crate::daemon::setup::waiting::{RELOAD, backoff, blocking};
+use crate::daemon::tasks::clocks;
 use crate::io::lock;
 use crate::io::state::events::EventLog;
 use crate::io::system::{notify, wake};
@@ -143,7 +145,7 @@ impl Service {
         let is_new = |new: &Loaded| self.clusters.iter().all(|old| old.file.path() != new.path);
         // A reload may have found the file repaired, and reported that it has no mistakes.
         let is_missing = self.clusters.len() < self.options.files.len();
-        for pause in requests::backoff(PAUSES) {
+        for pause in backoff(PAUSES) {
             tokio::time::sleep(pause).await;
             if !is_missing && lock(&self.bad).is_empty() {
                 continue;
@@ -182,7 +184,7 @@ impl Service {
     /// Reloads the files that are valid.
     async fn try_reload(&self) -> Result<ReloadReport, ReloadError> {
         let options = self.options.clone();
-        let files = requests::blocking(RELOAD, move || load(&options)).await;
+        let files = blocking(RELOAD, move || load(&options)).await;
         let files = files.map_err(|error| ReloadError::Refused(error.to_string()))?;
         let Files { good, bad } = files.map_err(|why| ReloadError::Refused(why.to_string()))?;
         let warnings: String = good.iter().map(|loaded| loaded.warnings.as_str()).collect();

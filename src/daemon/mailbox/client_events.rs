@@ -1,0 +1,114 @@
+//! Events about client connections, from the core thread to the service runtime.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use tokio::sync::mpsc;
+
+use crate::types::{Incarnation, VoterIx};
+use crate::wire::peer::connections::Connection;
+
+/// Events that may wait. A list that a peer sent is dropped when the queue is full; the peer sends
+/// it again.
+const WAITING: usize = 1024;
+
+#[derive(Debug)]
+pub(crate) enum ClientEvent {
+    /// Addresses that this host has announced (`true`) or given up, in this order.
+    AddressesChanged(Vec<(IpAddr, bool)>),
+    /// The kernel has reset these connections to these addresses.
+    ConnectionsReset(Vec<IpAddr>, Vec<Connection>),
+    /// A list of connections from a peer.
+    PeerConnections { from: VoterIx, run: Incarnation, bytes: Vec<u8> },
+    /// A peer has started, and has no lists yet.
+    PeerUp,
+}
+
+/// The core thread's end of the queue. It never blocks.
+#[derive(Debug)]
+pub(crate) struct ClientEvents {
+    to: mpsc::Sender<ClientEvent>,
+    served: BTreeSet<IpAddr>,
+    changes: Vec<(IpAddr, bool)>,
+}
+
+pub(crate) fn client_events() -> (ClientEvents, mpsc::Receiver<ClientEvent>) {
+    let (to, events) = mpsc::channel(WAITING);
+    (ClientEvents { to, served: BTreeSet::new(), changes: Vec::new() }, events)
+}
+
+impl ClientEvents {
+    /// This host has announced `ip`, and serves it.
+    pub(crate) fn address_served(&mut self, ip: IpAddr) {
+        if !self.served.contains(&ip) {
+            self.served.insert(ip);
+            self.changes.push((ip, true));
+        }
+    }
+
+    /// This host gives `ip` up.
+    pub(crate) fn address_released(&mut self, ip: IpAddr) {
+        if self.served.remove(&ip) {
+            self.changes.push((ip, false));
+        }
+    }
+
+    /// The kernel has reset the connections to `addresses`; `clients` is empty if it could not list
+    /// them.
+    pub(crate) fn connections_reset(&mut self, addresses: Vec<IpAddr>, clients: Vec<Connection>) {
+        for ip in &addresses {
+            self.address_released(*ip);
+        }
+        self.flush();
+        if !clients.is_empty() {
+            // If the queue is full, the last list from before is used.
+            let _ = self.to.try_send(ClientEvent::ConnectionsReset(addresses, clients));
+        }
+    }
+
+    /// Sends an event that a peer repeats if it is lost.
+    pub(crate) fn send(&self, event: ClientEvent) {
+        let _ = self.to.try_send(event);
+    }
+
+    /// Sends the address changes; while the queue is full they wait here.
+    pub(crate) fn flush(&mut self) {
+        if !self.changes.is_empty()
+            && let Ok(room) = self.to.try_reserve()
+        {
+            room.send(ClientEvent::AddressesChanged(std::mem::take(&mut self.changes)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_delays_address_changes_and_drops_events_of_peers() {
+        let (mut client_events, mut events) = client_events();
+        let [one, two] = [1, 2].map(|n| IpAddr::from([192, 0, 2, n]));
+        for _ in 0..=WAITING {
+            client_events.send(ClientEvent::PeerUp);
+        }
+        client_events.address_served(one);
+        client_events.flush();
+        client_events.address_served(one);
+        client_events.address_served(two);
+        client_events.address_released(one);
+        client_events.address_released(one);
+        client_events.flush();
+        for _ in 0..WAITING {
+            assert!(matches!(events.try_recv(), Ok(ClientEvent::PeerUp)));
+        }
+        assert!(events.try_recv().is_err(), "the event that did not fit is dropped");
+        client_events.flush();
+        let Ok(ClientEvent::AddressesChanged(changes)) = events.try_recv() else {
+            panic!("the changes are lost")
+        };
+        assert_eq!(changes, [(one, true), (two, true), (one, false)], "each change once, in order");
+        client_events.flush();
+        assert!(events.try_recv().is_err());
+    }
+}

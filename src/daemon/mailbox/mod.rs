@@ -1,0 +1,5 @@
+//! The bounded queues between the core thread and the service runtime.
+
+pub(crate) mod client_events;
+pub(crate) mod messages;
+pub(crate) mod requests;

@@ -1,0 +1,327 @@
+//! Carries out the actions of the core, in their order. Nothing here blocks.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::ops::Range;
+
+use crate::core::model::event::{
+    Action, BootMemory, Event, Failure, FenceEvent, Power, ProxyEvent, ProxyOrder, Task,
+};
+use crate::core::model::leased::Leased;
+use crate::core::model::message;
+use crate::core::model::status::Note;
+use crate::daemon::mailbox::messages::Output;
+use crate::types::{self, DeviceIx, GroupId, IfIndex, Instant, Mac, VoterIx};
+use crate::wire::announce;
+
+use super::event_loop::{Scratch, Shell};
+use super::recorder::Node;
+
+/// Adverts that are sent with one system call.
+#[derive(Default)]
+pub(crate) struct Adverts {
+    bytes: Vec<u8>,
+    one: Vec<u8>,
+    to: Vec<(IfIndex, IpAddr, Range<usize>)>,
+    /// New deadlines of groups' gates; they are set after the adverts are sent.
+    open: Vec<(GroupId, Instant)>,
+}
+
+impl Shell {
+    /// Carries out all actions of a step, in their order. Never blocks.
+    pub(crate) fn execute(&mut self, now: Instant, node: &mut Node, scratch: &mut Scratch) {
+        while !scratch.actions.is_empty() {
+            std::mem::swap(&mut scratch.actions, &mut scratch.spare);
+            let mut actions = std::mem::take(&mut scratch.spare);
+            for action in actions.drain(..) {
+                if !action.goes_with_adverts() {
+                    self.flush(&mut scratch.adverts);
+                }
+                self.apply(now, action, node, scratch);
+            }
+            scratch.spare = actions;
+        }
+        self.flush(&mut scratch.adverts);
+        self.client_events.flush();
+        self.router.flush();
+        self.voter.flush(now, node);
+    }
+
+    fn store_loans(&self, voters: types::Voters, node: &Node) {
+        let names: Vec<_> = node.config().voters().map(|voter| voter.name).collect();
+        let names: Vec<_> = voters.iter().filter_map(|v| names.get(v.index()).copied()).collect();
+        if let Err(error) = self.loans.write(&names) {
+            tracing::error!(
+                "cannot store the votes that stopped hosts gave to this one: {error}. Clients \
+                 notice nothing now, but after a restart of vipd this host could not serve alone. \
+                 Make room in /run, and start vipd on the other hosts before you restart it here"
+            );
+        }
+    }
+
+    fn order_proxy(
+        &self,
+        now: Instant,
+        (group, order): (GroupId, ProxyOrder),
+        node: &mut Node,
+        scratch: &mut Scratch,
+    ) {
+        let Some(proxy) = node.proxy(group).cloned() else { return };
+        if self.outbox.try_send(Output::Proxy(group, Box::new(proxy), order)).is_err() {
+            let why = "vipd is overloaded; check the host's load".into();
+            node.step(now, Event::Proxy(group, ProxyEvent::Failed { why }), &mut scratch.actions);
+        }
+    }
+
+    fn store_memory(&self, memory: BootMemory) {
+        let line = serde_json::to_string(&memory).unwrap_or_default();
+        if let Err(error) = self.memory.write(&[&line]) {
+            tracing::error!(
+                "cannot store which hosts this one has heard: {error}. Clients notice nothing now, \
+                 but a restart of vipd may count as a boot. Let vipd write to /run/vipd"
+            );
+        }
+    }
+
+    fn store_safety(&self, leased: Leased, plain: &[String]) {
+        let plain: Vec<_> = plain.iter().map(String::as_str).collect();
+        if let Err(error) = self.plain_groups.write(&plain) {
+            tracing::error!(
+                "cannot store which groups use plain VRRP: {error}. Clients notice nothing now, \
+                 but after a restart of vipd this host could serve without a lease. Let vipd \
+                 write to /run/vipd, then stop and start it"
+            );
+        }
+        self.send(Output::SaveLeased(leased));
+    }
+
+    fn apply(&mut self, now: Instant, action: Action, node: &mut Node, scratch: &mut Scratch) {
+        match action {
+            Action::Advertise { group, family, priority } => {
+                let Adverts { bytes, one, to, .. } = &mut scratch.adverts;
+                node.emit(group, family, priority, one, |ifindex, dst, payload| {
+                    let start = bytes.len();
+                    bytes.extend_from_slice(payload);
+                    to.push((ifindex, dst, start..bytes.len()));
+                });
+            }
+            Action::Announce { ifindex, ip } => self.announce(ifindex, ip, node),
+            Action::Probe { ifindex, source, target, mac } => {
+                self.probe(ifindex, source, target, mac, node);
+            }
+            Action::ProbeIp(ifindex, packet) => self.probe_ip(ifindex, &packet, node),
+            Action::ListNeighbours(index) => self.send(Output::ListNeighbours(index)),
+            Action::ListPorts => self.send(Output::ListPorts),
+            Action::Kernel(Task::ClosePort(index)) => self.close(index),
+            Action::Kernel(task) => self.ask_kernel(now, task, node, scratch),
+            Action::Proxy(group, order) => self.order_proxy(now, (group, order), node, scratch),
+            Action::Fence { run, node: place, device, power, check_gateway } => {
+                self.fence(now, run, (place, device), (power, check_gateway), node, scratch);
+            }
+            Action::Send { .. }
+            | Action::Heartbeat { .. }
+            | Action::SendRecord { .. }
+            | Action::SaveVote { .. }
+            | Action::SaveRecord { .. }
+            | Action::Reloaded(_) => self.voter.execute(action),
+            Action::GuardAddresses(addresses) => self.guard(now, &addresses, node, scratch),
+            Action::SetRoutes(wanted) => self.router.want(wanted),
+            Action::Gate { group, until: Some(until) } => {
+                scratch.adverts.open.push((group, until));
+            }
+            Action::Gate { group, until: None } => {
+                if let Some(deadlines) = &self.deadlines {
+                    deadlines.set(group, None);
+                }
+            }
+            Action::SaveLoan(to) => self.send(Output::SaveLoan(to)),
+            Action::SaveBorrowedVotes(voters) => self.store_loans(voters, node),
+            Action::SaveBootMemory(memory) => self.store_memory(memory),
+            Action::SaveSafety { leased, plain } => self.store_safety(leased, &plain),
+            Action::SavePower(all) => self.send(Output::SavePower(all)),
+            Action::SaveProxyFailures(all) => self.send(Output::SaveProxyFailures(all)),
+            Action::SaveDecisions(all) => self.send(Output::SaveDecisions(all)),
+            Action::Note(written) => self.send_note(written),
+            // If the queue is full, the checks run at their next interval.
+            Action::RunChecksNow(checks) => self.send(Output::RunChecksNow(checks)),
+            Action::EndSessions { of } => self.end_sessions(of, node),
+            Action::ResetHost { why } => self.stop_keepalives(why),
+            Action::Exit { left } => {
+                self.exit = true;
+                if !left {
+                    // A list that stays is void, because the next run has another gate.
+                    let _ = self.plain_groups.write(&[]);
+                }
+                self.keepalive.left = left;
+                // If this is lost, the closed channel tells the same.
+                self.send(Output::Exit { left });
+            }
+        }
+    }
+
+    /// Sends an output that may be lost.
+    fn send(&self, output: Output) {
+        let _ = self.outbox.try_send(output);
+    }
+
+    fn close(&mut self, index: IfIndex) {
+        if let Some(port) = self.ports.remove(&index) {
+            self.close_port(port);
+        }
+    }
+
+    fn ask_kernel(&mut self, now: Instant, task: Task, node: &mut Node, scratch: &mut Scratch) {
+        if let Task::DelAddress { spec, .. } = &task {
+            self.client_events.address_released(spec.ip);
+        }
+        if self.worker.run(task.clone()).is_err() {
+            node.step(now, Event::Done(task, Err(Failure::TimedOut)), &mut scratch.actions);
+        }
+    }
+
+    /// Passes an order for a fence device to the service runtime, which runs the agent.
+    fn fence(
+        &mut self,
+        now: Instant,
+        run: u64,
+        (place, device): (VoterIx, DeviceIx),
+        (power, check_gateway): (Power, bool),
+        node: &mut Node,
+        scratch: &mut Scratch,
+    ) {
+        let Some(victim) = node.config().nodes.get(place.index()) else { return };
+        let Some(device) = victim.fence.get(device.index()) else { return };
+        let (victim, device) = (victim.name.clone(), Box::new(device.clone()));
+        let check_gateway =
+            node.config().nodes.get(node.me()).map(|n| n.address).filter(|_| check_gateway);
+        if self
+            .outbox
+            .try_send(Output::Fence { run, victim, device, power, check_gateway })
+            .is_err()
+        {
+            let result = Err(("vipd is overloaded; check the host's load".into(), true));
+            let failed = Event::Fence(FenceEvent::DeviceFinished { run, result });
+            node.step(now, failed, &mut scratch.actions);
+        }
+    }
+
+    fn end_sessions(&mut self, of: VoterIx, node: &Node) {
+        let (Some(on), Some(gone)) = (&node.config().sessions, node.config().nodes.get(of.index()))
+        else {
+            return;
+        };
+        let own = [gone.address].into_iter().chain(gone.address6.map(IpAddr::V6));
+        let from = own.chain(gone.paths.iter().copied()).collect();
+        let (node, on) = (gone.name.clone(), Box::new(on.clone()));
+        // If the queue is full, the servers end these sessions after their own timeout.
+        let _ = self.outbox.try_send(Output::EndSessions { node, from, on });
+    }
+
+    /// Reports whether the connections to addresses that were given up are closed.
+    pub(crate) fn report_closed(
+        &mut self,
+        at: Instant,
+        group: Option<&str>,
+        ended: &io::Result<u32>,
+    ) {
+        let fact = match ended {
+            Ok(0) => return,
+            Ok(count) => message::Clients::Closed(*count),
+            // A timeout can go away, so it is reported each time.
+            Err(why) if why.kind() == io::ErrorKind::TimedOut => message::Clients::NotClosed(why),
+            // Any other error lasts as long as this kernel runs, so it is reported once.
+            Err(_) if std::mem::replace(&mut self.close_error_reported, true) => return,
+            Err(why) => message::Clients::NotClosed(why),
+        };
+        self.send_note(Note::new(at, fact).in_group(group));
+    }
+
+    /// Puts these addresses behind the gate, before the first of them is added.
+    fn guard(
+        &mut self,
+        now: Instant,
+        addresses: &BTreeMap<IpAddr, GroupId>,
+        node: &mut Node,
+        scratch: &mut Scratch,
+    ) {
+        let Some(deadlines) = &mut self.deadlines else { return };
+        let slots = deadlines.assign(addresses, |id| node.group_name(id));
+        if self.worker.guard(slots).is_err() {
+            let why = "vipd is too overloaded to update the kernel's gate".into();
+            node.step(now, Event::Gate(Err(why)), &mut scratch.actions);
+        }
+    }
+
+    /// Sends the collected adverts in order, those of one interface in one batch.
+    fn flush(&mut self, adverts: &mut Adverts) {
+        let mut rest = adverts.to.as_slice();
+        while let Some((index, ..)) = rest.first() {
+            let run = rest.iter().take_while(|(i, ..)| i == index).count();
+            let (batch, after) = rest.split_at(run);
+            if let Some(port) = self.ports.get(index) {
+                let batch: Vec<_> = batch
+                    .iter()
+                    .map(|(_, dst, range)| (*dst, &adverts.bytes[range.clone()]))
+                    .collect();
+                // A failed send counts as a lost packet: the next advert follows soon.
+                let _ = port.send_adverts(&batch);
+            }
+            rest = after;
+        }
+        adverts.to.clear();
+        adverts.bytes.clear();
+        for (group, until) in adverts.open.drain(..) {
+            if let Some(deadlines) = &self.deadlines {
+                deadlines.set(group, Some(until));
+            }
+        }
+    }
+
+    fn announce(&mut self, ifindex: IfIndex, ip: IpAddr, node: &Node) {
+        let Some(mac) = node.mac(ifindex) else { return };
+        self.client_events.address_served(ip);
+        // Announcements are repeated on a schedule.
+        let _ = match ip {
+            IpAddr::V4(ip) => self.announcer.send(ifindex, &announce::gratuitous_arp(mac, ip)),
+            // Without the router flag, hosts would remove this one from their default routers.
+            IpAddr::V6(ip) => {
+                let router = self.announcer.is_router(ifindex);
+                self.announcer.send(ifindex, &announce::unsolicited_na(mac, ip, router))
+            }
+        };
+    }
+
+    fn probe(
+        &mut self,
+        ifindex: IfIndex,
+        source: IpAddr,
+        target: IpAddr,
+        mac: Option<Mac>,
+        node: &Node,
+    ) {
+        let Some(own) = node.mac(ifindex) else { return };
+        // A failed send counts as an unanswered probe.
+        let _ = match (source, target) {
+            (IpAddr::V4(source), IpAddr::V4(target)) => {
+                self.announcer.send(ifindex, &announce::arp_probe(own, source, target, mac))
+            }
+            (IpAddr::V6(source), IpAddr::V6(target)) => {
+                let frame = announce::neighbour_solicitation(own, source, target, mac);
+                self.announcer.send(ifindex, &frame)
+            }
+            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => Ok(()),
+        };
+    }
+
+    pub(crate) fn send_note(&mut self, mut note: Note) {
+        if self.lost_notes > 0 {
+            note.text =
+                format!("{} ({} notes before this one were lost)", note.text, self.lost_notes);
+        }
+        match self.outbox.try_send(Output::Note(note)) {
+            Ok(()) => self.lost_notes = 0,
+            Err(_) => self.lost_notes += 1,
+        }
+    }
+}

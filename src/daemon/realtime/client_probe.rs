@@ -1,0 +1,58 @@
+//! Sends the questions of the client probe, and hands its answers to the core.
+
+use std::os::fd::AsFd as _;
+
+use crate::core::model::event::{Event, ProbeEvent};
+use crate::io::net::client_probe::Answers;
+use crate::types::{IfIndex, Instant};
+use crate::wire::client_probe::Packet;
+
+use super::event_loop::{BUDGET, Scratch, Shell};
+use super::recorder::Node;
+use super::token::Token;
+
+impl Shell {
+    /// Opens the socket for the answers, if a group needs it now. A later reload tries again.
+    pub(crate) fn open_client_probe(
+        &mut self,
+        now: Instant,
+        node: &mut Node,
+        scratch: &mut Scratch,
+    ) {
+        let config = node.config();
+        if self.answers.is_some() || !config.groups.iter().any(|group| config.probes(group)) {
+            return;
+        }
+        let opened = Answers::open().and_then(|answers| {
+            Token::Answers.watch(&self.epoll, answers.as_fd())?;
+            self.answers = Some(answers);
+            Ok(())
+        });
+        let opened =
+            opened.map_err(|error| format!("vipd cannot open a packet socket: {error}").into());
+        self.step(now, Event::ClientProbe(ProbeEvent::Opened(opened)), node, scratch);
+    }
+
+    pub(crate) fn probe_ip(&self, ifindex: IfIndex, packet: &Packet, node: &Node) {
+        if let Some((answers, own)) = self.answers.as_ref().zip(node.mac(ifindex)) {
+            // A failed send counts as an unanswered question.
+            let _ = self.announcer.send(ifindex, &packet.frame(own, answers.cookie()));
+        }
+    }
+
+    /// Hands the answers to the core; returns whether there may be more.
+    pub(crate) fn receive_answers(
+        &mut self,
+        now: Instant,
+        node: &mut Node,
+        scratch: &mut Scratch,
+    ) -> bool {
+        let Some(answers) = &self.answers else { return false };
+        let Scratch { actions, packets, .. } = scratch;
+        let mut step = |answer| node.step(now, Event::ClientProbe(answer), actions);
+        let taken = answers.receive(packets, BUDGET, &mut step);
+        self.window.1 += taken;
+        self.execute(now, node, scratch);
+        taken >= BUDGET
+    }
+}

@@ -1,0 +1,204 @@
+//! The part of the core thread that a node and a witness have in common: the channel to the other
+//! voters, the file of the votes, and reloads.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use nix::errno::Errno;
+use nix::sys::epoll::Epoll;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::cli;
+use crate::config::Config;
+use crate::core::Node;
+use crate::core::model::event::{Action, Event};
+use crate::core::model::status::Status;
+use crate::daemon::mailbox::messages::{NewConfig, Output};
+use crate::io::net::vrf::Vrfs;
+use crate::io::state::vote_store::VoteStore;
+use crate::types::{Incarnation, Instant};
+use crate::wire::peer::Keyring;
+
+use super::peer_channel::PeerChannel;
+use super::token::{MOST_PATHS, Token};
+
+pub(crate) struct Voter {
+    /// `None` if the configuration needs no channel.
+    pub(crate) channel: Option<PeerChannel>,
+    /// The configuration that the channel follows.
+    config: Option<Arc<Config>>,
+    keys: Option<Keyring>,
+    vrfs: Vrfs,
+    /// Identifies this run of the daemon.
+    run: Incarnation,
+    /// `None` if the file cannot be written.
+    votes: Option<VoteStore>,
+    /// Unanswered requests for a reload, each with whether the keys changed.
+    reloads: VecDeque<(oneshot::Sender<Vec<String>>, bool)>,
+    outbox: mpsc::Sender<Output>,
+}
+
+impl Voter {
+    /// A voter without a channel; [`follow_config`](Self::follow_config) opens it.
+    pub(crate) fn new(
+        keys: Option<Keyring>,
+        run: Incarnation,
+        votes: Option<VoteStore>,
+        outbox: mpsc::Sender<Output>,
+    ) -> Self {
+        let (vrfs, reloads) = (Vrfs::default(), VecDeque::new());
+        Self { channel: None, config: None, keys, vrfs, run, votes, reloads, outbox }
+    }
+
+    /// Keeps the sockets of the channel in these VRFs from now on.
+    pub(crate) fn set_vrfs(&mut self, vrfs: Vrfs) {
+        if let Some(channel) = &mut self.channel {
+            channel.set_vrfs(vrfs.clone());
+        }
+        self.vrfs = vrfs;
+    }
+
+    /// Opens the channel for the voters of the node's configuration, if they have changed.
+    pub(crate) fn follow_config(&mut self, node: &Node, epoll: &Epoll) {
+        let config = node.config();
+        if self.config.as_ref().is_some_and(|old| Arc::ptr_eq(old, config)) {
+            return;
+        }
+        let voters = |c: &Config| -> Vec<(String, Vec<IpAddr>)> {
+            c.voters().map(|v| (v.name.to_owned(), v.addresses().collect())).collect()
+        };
+        let old = self.config.replace(Arc::clone(config));
+        let is_same = old.is_some_and(|old| {
+            (&old.cluster, old.port) == (&config.cluster, config.port)
+                && voters(&old) == voters(config)
+        });
+        if is_same && self.channel.is_some() && config.has_channel() {
+            return;
+        }
+        // Close the old sockets first: the new ones may need the same port.
+        if let Some(old) = self.channel.take() {
+            for (_, fd) in old.fds() {
+                // A child process may have a copy of the socket, which would keep it in epoll.
+                let _ = epoll.delete(fd);
+            }
+        }
+        let keys = self.keys.clone().filter(|_| config.has_channel());
+        let Some((keys, me)) = keys.zip(config.find(node.name()).ok()) else { return };
+        let channel = self.channel.insert(PeerChannel::open(config, me, keys, self.run));
+        channel.set_vrfs(self.vrfs.clone());
+        watch(channel, epoll);
+        if let Some(note) = channel.note() {
+            // The status reports the same.
+            let _ = self.outbox.try_send(Output::Note(note));
+        }
+    }
+
+    /// When [`tick`](Self::tick) has something to do.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.channel.as_ref()?.deadline()
+    }
+
+    /// Handles the timers of the channel.
+    pub(crate) fn tick(&mut self, now: Instant, epoll: &Epoll) {
+        if let Some(channel) = &mut self.channel
+            && channel.deadline().is_some_and(|at| now >= at)
+        {
+            channel.tick(now);
+            watch(channel, epoll);
+        }
+    }
+
+    /// Carries out an action about votes, the record or a reload, and ignores all others. Votes
+    /// are only queued here: [`flush`](Self::flush) sends them.
+    pub(crate) fn execute(&mut self, action: Action) {
+        match (action, &mut self.channel) {
+            (Action::Send { to, entry }, Some(channel)) => channel.queue_entry(to, entry),
+            (Action::Heartbeat { to }, Some(channel)) => channel.queue_heartbeat(to),
+            (Action::SendRecord { to, message }, Some(channel)) => {
+                channel.send_record(to, &message);
+            }
+            (Action::SaveVote { list, vote }, _) => {
+                if let Some(votes) = &mut self.votes {
+                    // If the file is full, the next run does not vote at first.
+                    votes.write(&list, &vote);
+                }
+            }
+            (Action::SaveRecord { number, state }, _) => {
+                // If this is lost, the core orders it again.
+                let _ = self.outbox.try_send(Output::SaveRecord(number, state));
+            }
+            (Action::Reloaded(mut changes), _) => {
+                let Some((to, has_other_keys)) = self.reloads.pop_front() else { return };
+                if has_other_keys {
+                    changes.push("the keys in the secret file of the cluster changed".to_owned());
+                }
+                // The requester may be gone.
+                let _ = to.send(changes);
+            }
+            _ => {}
+        }
+    }
+
+    /// Makes the stored votes valid, and only then sends what is queued.
+    pub(crate) fn flush(&mut self, now: Instant, node: &Node) {
+        if let Some(votes) = &mut self.votes {
+            votes.validate();
+        }
+        if let Some(channel) = &mut self.channel {
+            channel.send_queued(|| node.head(now));
+        }
+    }
+
+    /// Copies the node's votes to a new file, which then replaces the file before.
+    pub(crate) fn move_votes(&mut self, mut votes: VoteStore, node: &Node) {
+        for (list, vote) in node.votes() {
+            // If the file is full, the next run does not vote at first.
+            votes.write(&list, &vote);
+        }
+        if votes.publish().is_ok() {
+            self.votes = Some(votes);
+        }
+    }
+
+    /// Uses the keys and the vote file of a new configuration, and returns the event for the node.
+    /// `answer` gets the changes when the node has handled it.
+    pub(crate) fn begin_reload(
+        &mut self,
+        new: NewConfig,
+        answer: oneshot::Sender<Vec<String>>,
+        node: &Node,
+    ) -> Event<'static> {
+        let has_other_keys =
+            self.keys.iter().flat_map(Keyring::ids).ne(new.keys.iter().flat_map(Keyring::ids));
+        self.reloads.push_back((answer, has_other_keys));
+        if let (Some(keys), Some(channel)) = (&new.keys, &mut self.channel) {
+            channel.set_keys(keys.clone());
+        }
+        self.keys = new.keys;
+        if let Some(votes) = new.vote_store {
+            self.move_votes(votes, node);
+        }
+        Event::Reload(new.config, new.secrets)
+    }
+
+    /// Adds the builds of all hosts, and the counters and the problems of the channel.
+    pub(crate) fn complete(&self, status: &mut Status) {
+        status.version = Some(cli::VERSION.to_owned());
+        status.commit = Some(cli::COMMIT.to_owned());
+        let Some(channel) = &self.channel else { return };
+        status.builds = channel.builds();
+        status.dropped.extend(channel.dropped().map(|(why, n)| (format!("voters-{why}"), n)));
+        status.conditions.extend(channel.condition());
+    }
+}
+
+/// Adds the new sockets of the channel to epoll.
+fn watch(channel: &mut PeerChannel, epoll: &Epoll) {
+    let add = |(path, fd)| {
+        let token = Token::Peers(u8::try_from(path).unwrap_or(MOST_PATHS));
+        matches!(token.watch(epoll, fd), Ok(()) | Err(Errno::EEXIST))
+    };
+    // If the kernel has no memory for this now, the next tick tries again.
+    channel.opened = channel.opened && !channel.fds().all(add);
+}

@@ -1,0 +1,421 @@
+//! New hosts. A token lets one host fetch the configuration and the keys, and join the cluster.
+//!
+//! The token is a key for an encrypted connection. vipd forgets it as soon as a host has used it,
+//! after ten minutes, and when vipd ends. A recorded connection cannot be decrypted with it.
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use zeroize::Zeroizing;
+
+use crate::api::{ApplyReport, ApplyRequest, Invitation, ReloadError};
+use crate::config::edit::Edit;
+use crate::config::{self, Group, Transport};
+use crate::core::requests::reloading::check_leaving_voters;
+use crate::core::rollout::file;
+use crate::core::rollout::plan::costs;
+use crate::daemon::mailbox::messages::Input;
+use crate::daemon::service::Service;
+use crate::daemon::setup::load::private;
+use crate::io::net::transfer::Connection;
+use crate::io::net::vrf;
+use crate::io::system::{clock, random};
+use crate::types::Instant;
+use crate::wire::peer::{Keyring, TransferKey};
+
+use super::cluster_files::read;
+
+/// How long a token is valid.
+const VALID: Duration = Duration::from_mins(10);
+/// How many tokens are valid at once.
+const TOKENS: usize = 16;
+/// The time for the new host to store the files and to start vipd.
+const START: Duration = Duration::from_secs(90);
+/// The time for other changes to end, and for the cluster to load the file with the new host.
+const APPLY: Duration = Duration::from_mins(1);
+/// The longest file with a key or password, and the longest message to a new host.
+const SECRET: u64 = 64 << 10;
+const MESSAGE: usize = 32 << 20;
+
+/// What a new host needs to join. It has no `Debug`, because it is secret.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Token {
+    /// The name of the new host.
+    pub name: String,
+    /// The host that gave the token.
+    pub host: SocketAddr,
+    /// The key, in hexadecimal.
+    secret: String,
+}
+
+impl Token {
+    fn keys(&self) -> Vec<TransferKey> {
+        // It is bound to no cluster: the new host does not know the name.
+        Keyring::parse(self.secret.as_bytes())
+            .map(|ring| ring.transfer_keys(""))
+            .unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}/{}", self.name, self.host, self.secret)
+    }
+}
+
+impl FromStr for Token {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = || {
+            let (name, rest) = text.split_once('@')?;
+            let (host, secret) = rest.split_once('/')?;
+            let token =
+                Self { name: name.to_owned(), host: host.parse().ok()?, secret: secret.to_owned() };
+            (token.keys().len() == 1).then_some(token)
+        };
+        parts()
+            .ok_or_else(|| "this is not a token: copy all of what `vipctl node add` printed".into())
+    }
+}
+
+/// A token that no host has used yet, or the one that a new host has just used.
+pub(crate) struct Valid {
+    keys: Vec<TransferKey>,
+    edit: Edit,
+    by: Option<String>,
+    until: Instant,
+}
+
+/// The tokens that are valid.
+#[derive(Default)]
+pub(crate) struct Tokens(Mutex<Vec<Valid>>);
+
+impl Tokens {
+    fn valid(&self, now: Instant) -> std::sync::MutexGuard<'_, Vec<Valid>> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|token| now < token.until);
+        all
+    }
+
+    fn add(
+        &self,
+        now: Instant,
+        token: &Token,
+        edit: Edit,
+        by: Option<String>,
+    ) -> Result<(), String> {
+        let mut all = self.valid(now);
+        if all.len() >= TOKENS {
+            return Err(format!("{TOKENS} tokens are valid already: wait until one has expired"));
+        }
+        all.push(Valid { keys: token.keys(), edit, by, until: now + VALID });
+        Ok(())
+    }
+
+    /// The keys of all valid tokens.
+    fn keys(&self, now: Instant) -> Vec<TransferKey> {
+        self.valid(now).iter().flat_map(|token| token.keys.clone()).collect()
+    }
+
+    /// Takes the token with this key, so that it is used only once.
+    fn take(&self, now: Instant, key: &TransferKey) -> Option<Valid> {
+        let mut all = self.valid(now);
+        let is_meant = |token: &Valid| token.keys.iter().any(|known| known.secret == key.secret);
+        let place = all.iter().position(is_meant)?;
+        Some(all.remove(place))
+    }
+}
+
+/// Accepts a connection from a member of the cluster, which knows one of the keys `members`, or from
+/// a new host. The new host has used up its token then.
+///
+/// # Errors
+/// The other end knows no key, or another host has just used the same token.
+pub(crate) async fn accept(
+    stream: TcpStream,
+    members: &[TransferKey],
+    tokens: &Tokens,
+    now: Instant,
+) -> io::Result<(Connection, Option<Valid>)> {
+    let new = tokens.keys(now);
+    let connection = Connection::accept(stream, &[members, &new].concat()).await?;
+    let Some(place) = connection.key.checked_sub(members.len()) else {
+        return Ok((connection, None));
+    };
+    // It must not count as a member if the token is gone by now.
+    let token = new.get(place).and_then(|key| tokens.take(now, key));
+    Ok((connection, Some(token.ok_or(io::ErrorKind::PermissionDenied)?)))
+}
+
+/// What a new host gets first. The secret files follow, each in a message of its own.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Welcome {
+    /// The configuration with the new host.
+    pub file: String,
+    /// The paths of the files with keys and passwords.
+    pub secrets: Vec<PathBuf>,
+    /// Files that the new host also needs, and that vipd may not read here.
+    pub missing: Vec<PathBuf>,
+    /// Whether vipd starts on the new host only after the others have the file. With plain VRRP by
+    /// unicast it hears no adverts before that, and would take the addresses.
+    #[serde(default)]
+    pub starts_last: bool,
+}
+
+impl Service {
+    /// Makes a token for a new host.
+    pub(crate) async fn invite(
+        &self,
+        edit: Edit,
+        by: Option<String>,
+    ) -> Result<Invitation, ReloadError> {
+        let (name, in_force) = (edit.name().to_owned(), self.files.in_force());
+        let file = edit.apply(in_force.text()).map_err(ReloadError::Refused)?;
+        let (new, _) = config::parse(&file).map_err(|mistakes| {
+            let shown = config::render(&mistakes, "the file with the new host", &file, false);
+            let step = "To give the new host further keys, add --set 'KEY = VALUE' to the command";
+            ReloadError::Refused(format!("{}\n{step}", shown.trim_end()))
+        })?;
+        if let Some(voting) = self.ask(Input::Status).await?.voting {
+            check_leaving_voters(&voting, &new).map_err(ReloadError::Refused)?;
+        }
+        let host = in_force.addresses(&self.node).into_iter().next().ok_or_else(|| {
+            ReloadError::Refused(
+                "the cluster has no `secret`, which a new host needs to join. Create one with \
+                 `vipctl keygen FILE`, copy it to all hosts, and set `secret` under [cluster]"
+                    .to_owned(),
+            )
+        })?;
+        let secret = random::bits().map_err(|e| ReloadError::Refused(e.to_string()))?;
+        let token = Token { name, host, secret: format!("{secret:032x}") };
+        self.tokens.add(clock::now(), &token, edit, by).map_err(ReloadError::Refused)?;
+        let costs = costs(in_force.config(), &new);
+        Ok(Invitation { name: token.name.clone(), token: token.to_string(), costs })
+    }
+
+    /// Gives a new host the configuration and the keys. When it is ready, all hosts load the file
+    /// with it.
+    pub(crate) async fn admit(
+        self: Arc<Self>,
+        mut connection: Connection,
+        token: Valid,
+    ) -> io::Result<()> {
+        tracing::warn!(
+            host = token.edit.name(),
+            "a new host fetches the configuration and keys with a valid token. If an operator ran \
+             `vipctl node add`, nothing needs to be done. Otherwise run `vipctl node remove` for \
+             it, and change the key with `vipctl keygen`"
+        );
+        let _permit = timeout(APPLY, self.begin_change()).await?;
+        let edited = || token.edit.apply(self.files.in_force().text());
+        let file = edited().map_err(io::Error::other)?;
+        let known = file::hash(&file).ok_or(io::ErrorKind::InvalidData)?;
+        let had_lease = self.files.in_force().config().needs_lease();
+        let (welcome, secrets) =
+            read(move || welcome(file, had_lease)).await.ok_or(io::ErrorKind::InvalidData)?;
+        let start = async {
+            connection.send(&serde_json::to_vec(&welcome)?).await?;
+            for content in &secrets {
+                connection.send(content).await?;
+            }
+            connection.receive(0).await
+        };
+        timeout(START, start).await??;
+        let asked = ApplyRequest { by: token.by.clone(), ..ApplyRequest::default() };
+        // Somebody may have reloaded another file meanwhile.
+        let answer = match edited() {
+            Ok(text) => self.apply_locked(&asked, text, &[known]).await.map_err(|e| e.to_string()),
+            Err(why) => Err(why),
+        };
+        timeout(START, connection.send(&serde_json::to_vec(&answer)?)).await?
+    }
+}
+
+/// Reads what a new host needs for the configuration `file`.
+fn welcome(file: String, had_lease: bool) -> io::Result<(Welcome, Vec<Zeroizing<Vec<u8>>>)> {
+    let (config, _) = config::parse(&file).map_err(|_| io::ErrorKind::InvalidData)?;
+    let is_deaf = |g: &Group| !g.safety.is_leased() && g.transport != Transport::Multicast;
+    // A first lease needs the new host.
+    let starts_last = config.groups.iter().any(is_deaf) && (had_lease || !config.needs_lease());
+    let mut welcome = Welcome { file, secrets: Vec::new(), missing: Vec::new(), starts_last };
+    let mut contents = Vec::new();
+    for path in config.secret_files() {
+        if let Ok(content) = private(path, SECRET) {
+            welcome.secrets.push(path.to_owned());
+            contents.push(Zeroizing::new(content));
+        } else {
+            welcome.missing.push(path.to_owned());
+        }
+    }
+    Ok((welcome, contents))
+}
+
+/// A new host that has the configuration.
+#[derive(Debug)]
+pub struct Joining(Connection);
+
+impl Joining {
+    /// Fetches the configuration and the files with keys and passwords.
+    ///
+    /// # Errors
+    /// The other host does not answer, or the token is not valid.
+    pub async fn begin(token: &Token) -> io::Result<(Self, Welcome, Vec<Zeroizing<Vec<u8>>>)> {
+        let fetch = async {
+            let vrf = vrf::towards(token.host.ip());
+            let mut connection = Connection::open_in(vrf, token.host, &token.keys()).await?;
+            let welcome: Welcome = serde_json::from_slice(&connection.receive(MESSAGE).await?)?;
+            let mut secrets = Vec::new();
+            for _ in &welcome.secrets {
+                secrets.push(connection.receive(MESSAGE).await?);
+            }
+            io::Result::Ok((Self(connection), welcome, secrets))
+        };
+        timeout(START, fetch).await?
+    }
+
+    /// Reports that this host is ready, and returns what became of the new file on each host.
+    ///
+    /// # Errors
+    /// The connection broke.
+    pub async fn finish(mut self) -> io::Result<Result<ApplyReport, String>> {
+        self.0.send(&[]).await?;
+        let answer = timeout(APPLY, self.0.receive(MESSAGE)).await??;
+        Ok(serde_json::from_slice(&answer)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    const TOKEN: &str = "hap4@127.0.0.1:8112/00112233445566778899aabbccddeeff";
+
+    /// Whether a member lets the host in that sends `recorded`, or that knows the token.
+    async fn opens(tokens: &Tokens, now: Instant, recorded: Option<&[u8]>) -> bool {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let to = listener.local_addr().unwrap();
+        let host = async {
+            if let Some(recorded) = recorded {
+                let mut stream = TcpStream::connect(to).await.unwrap();
+                stream.write_all(recorded).await.unwrap();
+                // Keep the connection open.
+                let _ = stream.read_to_end(&mut Vec::new()).await;
+            } else if let Ok(mut connection) = Connection::open(to, &key()).await {
+                let _ = connection.receive(0).await;
+            }
+        };
+        let member = async {
+            let stream = listener.accept().await.unwrap().0;
+            accept(stream, &members(), tokens, now).await.is_ok()
+        };
+        tokio::join!(host, member).1
+    }
+
+    fn key() -> Vec<TransferKey> {
+        TOKEN.parse::<Token>().unwrap().keys()
+    }
+
+    /// The keys of the cluster.
+    fn members() -> Vec<TransferKey> {
+        Keyring::parse(b"ffeeddccbbaa99887766554433221100").unwrap().transfer_keys("lb")
+    }
+
+    fn valid(now: Instant) -> Tokens {
+        let tokens = Tokens::default();
+        let edit = Edit::Add {
+            name: "hap4".into(),
+            address: "192.168.34.135".parse().unwrap(),
+            keys: String::new(),
+        };
+        tokens.add(now, &TOKEN.parse().unwrap(), edit, None).unwrap();
+        tokens
+    }
+
+    #[tokio::test]
+    async fn a_used_or_expired_token_opens_nothing() {
+        let now = clock::now();
+        let tokens = valid(now);
+        assert!(opens(&tokens, now, None).await);
+        assert!(!opens(&tokens, now, None).await, "used");
+        assert!(!opens(&valid(now), now + VALID, None).await, "expired");
+    }
+
+    /// The second connection was open before the token was used. It must not count as a member.
+    #[tokio::test]
+    async fn of_two_hosts_that_use_a_token_at_once_only_one_joins() {
+        let now = clock::now();
+        let (tokens, listener) = (valid(now), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let to = listener.local_addr().unwrap();
+        let host = async || Connection::open(to, &key()).await;
+        let member = async {
+            let (first, second) =
+                (listener.accept().await.unwrap(), listener.accept().await.unwrap());
+            let members = members();
+            let accept = async |stream| accept(stream, &members, &tokens, now).await;
+            let (first, second) = tokio::join!(accept(first.0), accept(second.0));
+            [first, second].map(|accepted| accepted.map(|(_, token)| token.is_some()).ok())
+        };
+        let (_first, _second, mut accepted) = tokio::join!(host(), host(), member);
+        accepted.sort_unstable();
+        assert_eq!(accepted, [None, Some(true)]);
+    }
+
+    #[tokio::test]
+    async fn a_recorded_connection_opens_nothing_and_uses_up_no_token() {
+        let (now, bind) = (clock::now(), || TcpListener::bind("127.0.0.1:0"));
+        let (near, far) = (bind().await.unwrap(), bind().await.unwrap());
+        let (at_near, at_far) = (near.local_addr().unwrap(), far.local_addr().unwrap());
+        let host = async {
+            let _ = Connection::open(at_near, &key()).await.unwrap().receive(0).await;
+        };
+        // Somebody between the new host and the member records the handshake and the first message.
+        let attacker = async {
+            let (mut host, _) = near.accept().await.unwrap();
+            let mut member = TcpStream::connect(at_far).await.unwrap();
+            let mut recorded = Vec::new();
+            for (length, answer) in [(54, 50), (19, 0)] {
+                let (mut bytes, mut back) = (vec![0; length], vec![0; answer]);
+                host.read_exact(&mut bytes).await.unwrap();
+                member.write_all(&bytes).await.unwrap();
+                member.read_exact(&mut back).await.unwrap();
+                host.write_all(&back).await.unwrap();
+                recorded.extend(bytes);
+            }
+            recorded
+        };
+        let tokens = valid(now);
+        let member = async {
+            let stream = far.accept().await.unwrap().0;
+            accept(stream, &members(), &tokens, now).await.is_ok()
+        };
+        let ((), recorded, is_open) = tokio::join!(host, attacker, member);
+        assert!(is_open);
+        let again = valid(now);
+        assert!(!opens(&again, now, Some(&recorded)).await);
+        assert!(opens(&again, now, None).await, "the real host can still join");
+    }
+
+    #[test]
+    fn a_token_is_one_word() {
+        for text in [TOKEN, "a@[fd00::1]:8112/00112233445566778899aabbccddeeff"] {
+            let token = text.parse::<Token>().unwrap();
+            assert_eq!(token.to_string(), text);
+        }
+        for bad in ["", "hap4", "hap4@127.0.0.1/00", &TOKEN[..TOKEN.len() - 1], "a@b:1/c"] {
+            assert!(bad.parse::<Token>().is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The file that keeps a voter's votes for the next run. If it cannot be written, the voter goes on
+//! without it, and the service runtime tries again.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use crate::config::Config;
+use crate::core::model::message::{self, Words};
+use crate::core::model::status::Condition;
+use crate::daemon::mailbox::messages::Input;
+use crate::daemon::mailbox::requests::send;
+use crate::daemon::setup::waiting::backoff;
+use crate::io::state::vote_store::{self, Origin, VoteStore, Votes};
+use crate::io::system::{clock, wake};
+use crate::types::Instant;
+
+/// The first and the longest pause between attempts.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
+
+/// The path of the file, and why it could not be written.
+pub(crate) struct VoteFile {
+    path: PathBuf,
+    /// Identifies the boot of the host, to which votes are bound.
+    boot: u128,
+    state: Mutex<State>,
+    failed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// A hash of the voters in the file.
+    voters: u64,
+    trouble: Option<(String, Instant)>,
+}
+
+impl VoteFile {
+    /// A file that is not opened yet.
+    pub(crate) fn new(path: PathBuf, boot: u128) -> Self {
+        Self { path, boot, state: Mutex::default(), failed: Notify::new() }
+    }
+
+    /// Reads the votes of the previous run, and opens a file for those of this run.
+    ///
+    /// # Errors
+    /// An old file can be neither replaced nor removed, and the next run would believe its votes.
+    /// This run must not vote.
+    pub(crate) fn resume(
+        path: PathBuf,
+        boot: u128,
+        config: &Config,
+    ) -> io::Result<(Self, Option<VoteStore>, Option<Votes>)> {
+        let file = Self::new(path, boot);
+        file.state().voters = config.voters_hash();
+        if !config.has_channel() {
+            // After a reload there may be votes.
+            vote_store::discard(&file.path)?;
+            return Ok((file, None, None));
+        }
+        let (vote_store, votes) = VoteStore::resume(&file.path, file.origin())?;
+        let vote_store = file.record_outcome(vote_store);
+        Ok((file, vote_store, votes))
+    }
+
+    /// Opens a new file, with room for more lists. It replaces the file before when it is
+    /// published.
+    pub(crate) fn renew(&self, config: &Config) -> Option<VoteStore> {
+        self.state().voters = config.voters_hash();
+        self.open()
+    }
+
+    fn open(&self) -> Option<VoteStore> {
+        self.record_outcome(VoteStore::open(&self.path, self.origin()))
+    }
+
+    fn origin(&self) -> Origin {
+        Origin { boot: self.boot, voters: self.state().voters }
+    }
+
+    fn record_outcome(&self, opened: io::Result<VoteStore>) -> Option<VoteStore> {
+        let mut state = self.state();
+        match opened {
+            Ok(vote_store) => {
+                state.trouble = None;
+                Some(vote_store)
+            }
+            Err(error) => {
+                let why = format!("{}: {error}", self.path.display());
+                if state.trouble.is_none() {
+                    tracing::warn!("{}", Words::from(message::Disk::Votes(&why)).text());
+                }
+                let since = state.trouble.as_ref().map_or_else(clock::now, |(_, since)| *since);
+                state.trouble = Some((why, since));
+                self.failed.notify_one();
+                None
+            }
+        }
+    }
+
+    /// Tries again after each failure, without end. The core thread gets the new file.
+    pub(crate) async fn retry(&self, inbox: &wake::Sender<Input>) {
+        loop {
+            self.failed.notified().await;
+            for pause in backoff(PAUSES) {
+                tokio::time::sleep(pause).await;
+                if self.state().trouble.is_none() {
+                    break;
+                }
+                if let Some(vote_store) = self.open() {
+                    send(inbox, Input::VoteStore(vote_store)).await;
+                    break;
+                }
+            }
+        }
+    }
+
+    pub(crate) fn condition(&self) -> Option<Condition> {
+        let state = self.state();
+        let (why, since) = state.trouble.as_ref()?;
+        Some(Condition::new(*since, message::Disk::Votes(why)))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,219 @@
+//! Runs the checks of this host, each at its own interval, and reports changes to the core thread.
+//!
+//! Runs with the same verdict and the same reason are not reported. After the core has asked for a
+//! run, each run is reported until one passes.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+use tokio::time::sleep;
+
+use crate::config::{self, Config};
+use crate::core::health::check::{CheckResult, Debounce};
+use crate::core::model::status::{CheckStatus, Status};
+use crate::daemon::mailbox::messages::Input;
+use crate::daemon::mailbox::requests;
+use crate::io::check::{ProbeError, Prober};
+use crate::io::system::{clock, random, wake};
+use crate::types::Instant;
+
+/// By how many percent of its interval a run may be early or late, so that the checks of all hosts
+/// do not reach their target together. Rounding to a slot adds up to 5 percent, so a pause differs
+/// from the interval by less than an eighth.
+const JITTER: u32 = 7;
+
+/// The step from one draw to the next. Multiples of the golden ratio are spread evenly, however
+/// many there are.
+const GOLDEN: u32 = 0x9e37_79b9;
+
+/// Runs start at common points in time: this many per interval, and at least one per
+/// `LONGEST_SLOT`. Hundreds of checks that wake the host together cost half of what they cost one
+/// by one.
+const SLOTS: u32 = 10;
+const LONGEST_SLOT: Duration = Duration::from_millis(100);
+
+pub(crate) struct Checks {
+    inbox: wake::Sender<Input>,
+    running: Mutex<BTreeMap<String, Running>>,
+}
+
+/// A check and its task.
+#[derive(Debug)]
+struct Running {
+    check: config::Check,
+    shared: Arc<Shared>,
+    task: AbortHandle,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// What the task of a check and its owner share.
+#[derive(Debug, Default)]
+struct Shared {
+    run_now_requested: AtomicBool,
+    wake: Notify,
+    results: Mutex<Results>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Results {
+    last: Option<LastRun>,
+    failures: u64,
+    runs: u64,
+}
+
+#[derive(Clone, Debug)]
+struct LastRun {
+    at: Instant,
+    took: Duration,
+    /// `None` if the check could not be run.
+    passed: Option<bool>,
+    found: Box<str>,
+}
+
+/// No panic leaves the data half written, so a poisoned lock can be used.
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Checks {
+    pub(crate) fn new(inbox: wake::Sender<Input>) -> Self {
+        Self { inbox, running: Mutex::default() }
+    }
+
+    /// Runs the checks of `config`. Checks that did not change continue.
+    pub(crate) fn configure(&self, config: &Config) {
+        let mut running = lock(&self.running);
+        let mut was = std::mem::take(&mut *running);
+        for check in &config.checks {
+            let same = was.remove(&check.name).filter(|r| r.check == *check);
+            let runs = same.unwrap_or_else(|| self.start(check.clone()));
+            running.insert(check.name.clone(), runs);
+        }
+    }
+
+    fn start(&self, check: config::Check) -> Running {
+        let shared = Arc::<Shared>::default();
+        let task = tokio::spawn(run(check.clone(), Arc::clone(&shared), self.inbox.clone()));
+        Running { check, shared, task: task.abort_handle() }
+    }
+
+    /// Runs these checks now, and reports each run until one passes.
+    pub(crate) fn run_now(&self, names: &[Box<str>]) {
+        let running = lock(&self.running);
+        for shared in names.iter().filter_map(|name| running.get(&**name)).map(|r| &r.shared) {
+            shared.run_now_requested.store(true, Ordering::Relaxed);
+            shared.wake.notify_one();
+        }
+    }
+
+    pub(crate) fn complete(&self, status: &mut Status) {
+        let running = lock(&self.running);
+        for check in status.groups.iter_mut().flat_map(|g| &mut g.checks) {
+            if let Some(running) = running.get(&check.name) {
+                running.describe(check);
+            }
+        }
+    }
+}
+
+impl Running {
+    fn describe(&self, status: &mut CheckStatus) {
+        let results = lock(&self.shared.results).clone();
+        status.what = self.check.what.describe();
+        (status.runs, status.failures) = (results.runs, results.failures);
+        if let Some(last) = results.last {
+            status.last = Some(last.at);
+            status.took_us = u64::try_from(last.took.as_micros()).ok();
+            status.passed = last.passed;
+            status.found = last.found.into();
+        }
+    }
+}
+
+async fn run(check: config::Check, shared: Arc<Shared>, inbox: wake::Sender<Input>) {
+    let mut debounce = Debounce::new(check.rise, check.fall);
+    let mut prober = Prober::new(&check.what);
+    let mut reported_reason = Box::<str>::default();
+    let mut draw = random::word();
+    loop {
+        debounce.begin(shared.run_now_requested.swap(false, Ordering::Relaxed));
+        let began = clock::now();
+        let (passed, found) = match prober.probe(check.timeout).await {
+            Ok(found) => (Some(true), found),
+            Err(ProbeError::Failed(found)) => (Some(false), found),
+            Err(ProbeError::Unknown(found)) => (None, found),
+        };
+        let found = Box::<str>::from(found);
+        let is_reported = debounce.end(passed);
+        let verdict = debounce.verdict();
+        // Report a new reason, too: operators need the current one.
+        let is_reported =
+            is_reported || (verdict != Some(true) && passed == verdict && found != reported_reason);
+        {
+            let mut results = lock(&shared.results);
+            results.runs += 1;
+            results.failures += u64::from(passed == Some(false));
+            results.last = Some(LastRun {
+                at: began,
+                took: clock::now().since(began),
+                passed,
+                found: found.clone(),
+            });
+        }
+        if is_reported {
+            reported_reason.clone_from(&found);
+            let name = check.name.as_str().into();
+            let checked = CheckResult { name, began, passed, verdict, found };
+            requests::send(&inbox, Input::CheckResult(checked)).await;
+        }
+        let pause = debounce.pause(check.interval, check.fast_interval);
+        draw = draw.wrapping_add(GOLDEN);
+        tokio::select! {
+            () = sleep(until_next(clock::now(), pause, draw)) => {}
+            () = shared.wake.notified() => {}
+            () = prober.changed() => {}
+        }
+    }
+}
+
+/// The pause to the next run: the interval, varied by `draw`, to the nearest common point.
+fn until_next(now: Instant, interval: Duration, draw: u32) -> Duration {
+    let spread = nanos(interval * JITTER / 100) * 2;
+    let drawn = (u128::from(spread) * u128::from(draw)) >> u32::BITS;
+    let pause = nanos(interval) - spread / 2 + u64::try_from(drawn).unwrap_or(spread);
+    let slot = nanos((interval / SLOTS).min(LONGEST_SLOT)).max(1);
+    let over = (now.nanos() + pause + slot / 2) % slot;
+    Duration::from_nanos(pause + slot / 2 - over)
+}
+
+fn nanos(of: Duration) -> u64 {
+    u64::try_from(of.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_start_at_common_points_about_an_interval_apart() {
+        let rows = [(20, 2), (100, 10), (500, 50), (1000, 100), (60_000, 100)];
+        for (interval, slot) in rows.map(|(i, b)| (Duration::from_millis(i), b * 1_000_000)) {
+            for n in 0..1000 {
+                let now = Instant::from_nanos(1 << 40) + n * Duration::from_micros(777);
+                let pause = until_next(now, interval, n.wrapping_mul(GOLDEN));
+                assert_eq!((now + pause).nanos() % slot, 0);
+                let about = interval * 7 / 8..=interval * 9 / 8;
+                assert!(about.contains(&pause), "{interval:?}: {pause:?}");
+            }
+        }
+    }
+}

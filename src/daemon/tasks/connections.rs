@@ -1,0 +1,323 @@
+//! Client connections. The holder of an address sends its list of connections to the peers. The
+//! next holder uses the list to reset these connections, so that clients reconnect at once.
+//!
+//! This runs on the service runtime; the kernel is asked from threads that may block. There is a
+//! limit for datagrams, for segments, and for the time spent listing connections.
+
+use crate::api::Connections;
+use crate::core::connections::{ConnectionTable, Count, PeerTables, ResetQueue};
+use crate::core::model::message;
+use crate::core::model::status::{ConnectionsStatus, GroupStatus, Note, Role, Status};
+use crate::daemon::mailbox::client_events::ClientEvent;
+use crate::daemon::mailbox::messages::Input;
+use crate::io::net::sockdiag;
+use crate::io::net::tickle::Tickles;
+use crate::io::system::{clock, wake};
+use crate::types::{Instant, VoterIx};
+use crate::wire::peer::connections::{Connection, ConnectionList};
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+/// While there is something to send, this much is sent per tick: 200 datagrams and 5000 segments a
+/// second.
+const TICK: Duration = Duration::from_millis(10);
+const LISTS_PER_TICK: usize = 2;
+const RESETS_PER_TICK: usize = 50;
+/// The kernel is asked for connections at most this often, and at most 1/`REST` of the time.
+const LIST_INTERVAL: Duration = Duration::from_millis(500);
+const REST: u32 = 50;
+/// How long the kernel may take to list connections.
+const LIMIT: Duration = Duration::from_secs(2);
+/// Resets within this time are reported in one note.
+const REPORT_AFTER: Duration = Duration::from_secs(1);
+
+/// The connections of clients to this host and to its peers.
+pub(crate) struct ClientConnections {
+    inbox: wake::Sender<Input>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    held: BTreeSet<IpAddr>,
+    table: ConnectionTable,
+    peer_tables: PeerTables,
+    resets: ResetQueue,
+    report: Option<ResetReport>,
+    /// Lists from peers that could not be decoded.
+    malformed: u64,
+}
+
+/// The outcome of resets that are not reported yet.
+#[derive(Debug)]
+struct ResetReport {
+    since: Instant,
+    addresses: BTreeSet<IpAddr>,
+    sent: usize,
+    failed: usize,
+    error: Option<io::Error>,
+    left_out: usize,
+}
+
+/// A running request to the kernel: the addresses, how long it took, and their connections.
+type Listing = JoinHandle<(BTreeSet<IpAddr>, Duration, io::Result<Vec<Connection>>)>;
+
+impl ClientConnections {
+    pub(crate) fn new(inbox: wake::Sender<Input>) -> Arc<Self> {
+        Arc::new(Self { inbox, state: Mutex::default() })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs until the core thread ends. `is_shared` says whether there are peers to send lists to.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        mut events: mpsc::Receiver<ClientEvent>,
+        is_shared: impl Fn() -> bool,
+        note: impl Fn(Note),
+    ) {
+        let mut tickles = Tickles::default();
+        let mut listing: Option<Listing> = None;
+        let (mut next_tick, mut next_listing) = (clock::now(), clock::now());
+        loop {
+            let now = clock::now();
+            let may_list = is_shared() && listing.is_none();
+            let list_at = (may_list && self.state().needs_listing()).then_some(next_listing);
+            let due = self.state().due(now, is_shared()).map(|at| at.max(next_tick));
+            let pause = [list_at, due].into_iter().flatten().min();
+            let pause = pause.map_or(Duration::from_hours(1), |at| at.since(now));
+            tokio::select! {
+                event = events.recv() => match event {
+                    Some(event) => self.state().handle(clock::now(), event),
+                    None => return,
+                },
+                answer = async { listing.as_mut().expect("there is one").await },
+                    if listing.is_some() =>
+                {
+                    listing = None;
+                    let now = clock::now();
+                    next_listing = now + LIST_INTERVAL;
+                    if let Ok((asked, took, found)) = answer {
+                        next_listing = now + LIST_INTERVAL.max(took * REST);
+                        self.state().update_table(now, &asked, found);
+                    }
+                }
+                () = tokio::time::sleep(pause) => {
+                    let now = clock::now();
+                    next_tick = now + TICK;
+                    if list_at.is_some_and(|at| at <= now) {
+                        listing = Some(ask(self.state().held.clone()));
+                    }
+                    if is_shared() {
+                        self.share(now);
+                    }
+                    self.state().send_resets(now, &mut tickles).into_iter().for_each(&note);
+                }
+            }
+        }
+    }
+
+    fn share(&self, now: Instant) {
+        let mut state = self.state();
+        let holds = !state.held.is_empty();
+        for _ in 0..LISTS_PER_TICK {
+            let Some(list) = state.table.next(now, holds) else { return };
+            // If the mailbox is full, the list stays due.
+            if self.inbox.try_send(Input::Connections(list.encode())).is_err() {
+                return;
+            }
+            state.table.sent(now, &list.buckets);
+        }
+    }
+
+    pub(crate) fn complete(&self, status: &mut Status) {
+        let state = self.state();
+        let known = status.groups.iter().filter_map(|group| {
+            let (node, count) = state.of(status, group, status.now)?;
+            Some(ConnectionsStatus {
+                group: group.name.clone(),
+                node,
+                known: count.known,
+                left_out: count.left_out,
+            })
+        });
+        status.connections = known.collect();
+        status.dropped.push(("connection-lists-malformed".to_owned(), state.malformed));
+    }
+
+    /// The connections to a group, and how many of them existed at `before`.
+    pub(crate) fn count(
+        &self,
+        status: &Status,
+        group: &str,
+        before: Option<Instant>,
+    ) -> Option<Connections> {
+        let found = status.groups.iter().find(|g| g.name == group)?;
+        let (node, count) = self.state().of(status, found, before.unwrap_or(status.now))?;
+        Some(Connections {
+            group: group.to_owned(),
+            node,
+            now: status.now,
+            known: count.known,
+            older: count.older,
+            left_out: count.left_out,
+        })
+    }
+}
+
+fn ask(addresses: BTreeSet<IpAddr>) -> Listing {
+    tokio::task::spawn_blocking(move || {
+        let began = clock::now();
+        let list: Vec<_> = addresses.iter().copied().collect();
+        let found =
+            if list.is_empty() { Ok(Vec::new()) } else { sockdiag::connections(&list, LIMIT) };
+        (addresses, clock::now().since(began), found)
+    })
+}
+
+impl State {
+    /// Whether the table has to be updated: also for a while after the last address was given up.
+    fn needs_listing(&self) -> bool {
+        !self.held.is_empty() || self.table.has_released()
+    }
+
+    fn due(&self, now: Instant, is_shared: bool) -> Option<Instant> {
+        let shared = self.table.due(now, !self.held.is_empty()).filter(|_| is_shared);
+        let noted = self.report.as_ref().map(|report| report.since + REPORT_AFTER);
+        [shared, noted, self.resets.due()].into_iter().flatten().min()
+    }
+
+    fn handle(&mut self, now: Instant, event: ClientEvent) {
+        match event {
+            ClientEvent::AddressesChanged(changes) => self.change_addresses(now, &changes),
+            ClientEvent::ConnectionsReset(addresses, clients) => {
+                self.table.release(now, &addresses.into_iter().collect(), clients);
+            }
+            ClientEvent::PeerConnections { from, run, bytes } => {
+                match ConnectionList::decode(&bytes) {
+                    Ok(list) => {
+                        self.peer_tables.remove_silent(now);
+                        let mut new = self.peer_tables.receive(now, (from, run), &list);
+                        // This host serves the address already: the list came late.
+                        new.retain(|connection| self.held.contains(&connection.ip()));
+                        self.reset(now, new);
+                    }
+                    Err(_) => self.malformed += 1,
+                }
+            }
+            ClientEvent::PeerUp => self.table.resend_all(),
+        }
+    }
+
+    fn change_addresses(&mut self, now: Instant, changes: &[(IpAddr, bool)]) {
+        let (mut added, mut removed) = (BTreeSet::new(), BTreeSet::new());
+        for (ip, is_here) in changes {
+            let (to, from) =
+                if *is_here { (&mut added, &mut removed) } else { (&mut removed, &mut added) };
+            from.remove(ip);
+            to.insert(*ip);
+        }
+        self.held.retain(|ip| !removed.contains(ip));
+        self.table.release(now, &removed, Vec::new());
+        let held = &self.held;
+        self.resets.retain(|ip| held.contains(&ip));
+        // Also those in this host's own table: when it gave the address up, it could not tell the
+        // clients.
+        let mut clients = self.peer_tables.to(&added);
+        clients.extend(self.table.to(&added));
+        self.held.append(&mut added);
+        clients.sort_unstable();
+        clients.dedup();
+        self.reset(now, clients);
+    }
+
+    /// Resets connections that clients had to an earlier holder.
+    fn reset(&mut self, now: Instant, clients: Vec<Connection>) {
+        if clients.is_empty() {
+            return;
+        }
+        let report = self.report.get_or_insert_with(|| ResetReport {
+            since: now,
+            addresses: BTreeSet::new(),
+            sent: 0,
+            failed: 0,
+            error: None,
+            left_out: 0,
+        });
+        report.addresses.extend(clients.iter().map(Connection::ip));
+        let all = clients.len();
+        report.left_out += all - self.resets.add(now, clients);
+    }
+
+    fn update_table(
+        &mut self,
+        now: Instant,
+        asked: &BTreeSet<IpAddr>,
+        found: io::Result<Vec<Connection>>,
+    ) {
+        // Without an answer the last list stays in use.
+        if let Ok(found) = found {
+            let held = self.held.intersection(asked).copied().collect();
+            self.table.update(now, &held, found);
+        }
+    }
+
+    /// Sends the resets that are due. Returns a note when each connection was reset once.
+    fn send_resets(&mut self, now: Instant, tickles: &mut Tickles) -> Option<Note> {
+        for _ in 0..RESETS_PER_TICK {
+            let Some((connection, round)) = self.resets.next(now) else { break };
+            let sent = tickles.send(&connection, round);
+            if let Some(report) = self.report.as_mut().filter(|_| round == 0) {
+                match sent {
+                    Ok(()) => report.sent += 1,
+                    Err(error) => {
+                        report.failed += 1;
+                        report.error = Some(error);
+                    }
+                }
+            }
+        }
+        if self.resets.due().is_none() {
+            tickles.close();
+        }
+        let waiting = self.resets.waiting() > 0;
+        let is_over = |report: &mut ResetReport| !waiting && now >= report.since + REPORT_AFTER;
+        self.report.take_if(is_over).map(|report| report.note(now))
+    }
+
+    /// The node that has the connections to a group, and how many there are.
+    fn of(&self, status: &Status, group: &GroupStatus, before: Instant) -> Option<(String, Count)> {
+        if group.role == Role::VotesOnly {
+            return None;
+        }
+        let plain = |address: &str| address.split('/').next().and_then(|ip| ip.parse().ok());
+        let addresses: BTreeSet<IpAddr> =
+            group.addresses.iter().filter_map(|a| plain(&a.address)).collect();
+        let voters = &status.voting.as_ref()?.voters;
+        if group.role == Role::Active {
+            return Some((status.node.clone(), self.table.count(&addresses, before)));
+        }
+        let lease = group.lease.as_ref().and_then(|lease| lease.holder.as_ref());
+        let holder = lease.or(group.active.as_ref())?;
+        let place = voters.iter().position(|v| v.name == *holder && !v.witness)?;
+        let voter = VoterIx(u8::try_from(place).ok()?);
+        Some((holder.clone(), self.peer_tables.count(voter, &addresses, before)))
+    }
+}
+
+impl ResetReport {
+    fn note(self, now: Instant) -> Note {
+        let Self { addresses, sent, failed, error, left_out, .. } = self;
+        let (addresses, missed) = (&Vec::from_iter(addresses), failed + left_out);
+        Note::new(now, message::Clients::Reset { addresses, sent, missed, why: error })
+    }
+}

@@ -1,0 +1,383 @@
+//! Calls hooks without delaying anybody. Each group has a queue, and events without a group have
+//! one. The calls of a queue run one after the other, those of different queues at the same time.
+//!
+//! A full queue drops its oldest event, because the current state of a group matters most.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tokio::sync::{Semaphore, watch};
+use zeroize::Zeroizing;
+
+use crate::api::{HookReport, LONGEST_WAIT};
+use crate::config::{Config, Hook, HookKind};
+use crate::core::hook::call::{Call, CallContext, call};
+use crate::core::hook::{HookEvent, HookStates, State};
+use crate::core::model::message;
+use crate::core::model::status::{Condition, HookCall, HookStatus, Note};
+use crate::daemon::setup::load::private;
+use crate::io::hook::{self, Outcome, Post, Script};
+use crate::io::state::events::EventLog;
+use crate::io::system::clock;
+use crate::types::Instant;
+
+/// Events that may wait in a queue.
+const WAITING: usize = 32;
+/// Calls that may run at the same time.
+const AT_ONCE: usize = 8;
+/// How long the last calls may take when vipd ends. Its unit allows more time than that.
+const LAST_CALLS: Duration = Duration::from_secs(10);
+/// The kind of a result that is not from a call, but from checking a script.
+const CHECKED: &str = "start";
+/// The largest token file, in bytes.
+const TOKEN_FILE: u64 = 4096;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Hooks(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    node: String,
+    events: Arc<EventLog>,
+    all: Mutex<All>,
+    permits: Semaphore,
+    /// How many queues are running.
+    busy: watch::Sender<usize>,
+}
+
+#[derive(Debug, Default)]
+struct All {
+    cluster: String,
+    hooks: Arc<[Hook]>,
+    me: usize,
+    states: HookStates,
+    queues: BTreeMap<Option<String>, HookQueue>,
+    stats: BTreeMap<String, HookStats>,
+    calls: u64,
+}
+
+/// The events that wait for their calls, about one group or about none.
+#[derive(Debug, Default)]
+struct HookQueue {
+    waiting: VecDeque<(HookEvent, Timestamp)>,
+    is_running: bool,
+    /// Since when events are dropped, and how many, until the queue is empty.
+    dropped_since: Option<(Instant, u64)>,
+}
+
+#[derive(Debug, Default)]
+struct HookStats {
+    status: HookStatus,
+    failing_since: Option<Instant>,
+}
+
+impl Hooks {
+    pub(crate) fn new(events: Arc<EventLog>, node: &str) -> Self {
+        Self(Arc::new(Shared {
+            node: node.to_owned(),
+            events,
+            all: Mutex::default(),
+            permits: Semaphore::new(AT_ONCE),
+            busy: watch::Sender::new(0),
+        }))
+    }
+
+    /// Uses the hooks of `config` from now on. Each script is checked, so that a mistake is known
+    /// before the first call.
+    pub(crate) fn configure(&self, config: &Config) {
+        let mut all = self.0.lock();
+        all.cluster.clone_from(&config.cluster);
+        all.me = config.nodes.iter().position(|n| n.name == self.0.node).unwrap_or(0);
+        let me = all.me;
+        all.states.configure(config, me);
+        all.hooks = config.hooks.iter().cloned().collect();
+        let mut before = std::mem::take(&mut all.stats);
+        for hook in &config.hooks {
+            let mut hook_stats = before.remove(&hook.name).unwrap_or_default();
+            hook_stats.status.name.clone_from(&hook.name);
+            hook_stats.status.target = hook.what.target();
+            all.stats.insert(hook.name.clone(), hook_stats);
+            tokio::spawn(Arc::clone(&self.0).check_script(hook.clone()));
+        }
+    }
+
+    /// Queues the calls for an event. Never blocks.
+    pub(crate) fn queue_event(&self, note: &Note) {
+        let mut all = self.0.lock();
+        if let Some(event) = all.states.event_for(note) {
+            self.queue(&mut all, event);
+        }
+    }
+
+    fn queue(&self, all: &mut All, event: HookEvent) {
+        let hooks = Arc::clone(&all.hooks);
+        if !hooks.iter().any(|hook| event.is_for(hook)) {
+            return;
+        }
+        let key = event.note.group.clone();
+        let queue = all.queues.entry(key.clone()).or_default();
+        let full = queue.waiting.len() >= WAITING;
+        let oldest = if full { queue.waiting.pop_front() } else { None };
+        queue.waiting.push_back((event, Timestamp::now()));
+        if !std::mem::replace(&mut queue.is_running, true) {
+            self.0.busy.send_modify(|busy| *busy += 1);
+            tokio::spawn(Arc::clone(&self.0).run_queue(key.clone()));
+        }
+        let Some((oldest, _)) = oldest else { return };
+        let now = clock::now();
+        let first = queue.dropped_since.is_none();
+        queue.dropped_since.get_or_insert((now, 0)).1 += 1;
+        for hook in hooks.iter().filter(|hook| oldest.is_for(hook)) {
+            if let Some(hook_stats) = all.stats.get_mut(&hook.name) {
+                hook_stats.status.dropped += 1;
+            }
+        }
+        if first {
+            let group = key.as_deref();
+            self.0.note(group, message::Hook::Behind { group, dropped: 1, waiting: WAITING });
+        }
+    }
+
+    /// Runs the last calls when vipd ends, for a limited time.
+    pub(crate) async fn end(&self) {
+        {
+            let mut all = self.0.lock();
+            for event in all.states.end(clock::now()) {
+                self.queue(&mut all, event);
+            }
+        }
+        let mut busy = self.0.busy.subscribe();
+        if tokio::time::timeout(LAST_CALLS, busy.wait_for(|busy| *busy == 0)).await.is_err() {
+            tracing::warn!(
+                "vipd is stopping, and kills the hooks that still run after {LAST_CALLS:?}. The \
+                 addresses are not affected, but the work of the hooks may be incomplete. Check \
+                 it, and make them faster"
+            );
+        }
+    }
+
+    /// The state of every hook, and what is wrong.
+    pub(crate) fn status(&self) -> (Vec<HookStatus>, Vec<Condition>) {
+        let all = self.0.lock();
+        let stats: Vec<_> = all.hooks.iter().filter_map(|hook| all.stats.get(&hook.name)).collect();
+        let failing_since = stats.iter().filter_map(|hook_stats| {
+            let (since, last) = (hook_stats.failing_since?, hook_stats.status.last.as_ref()?);
+            Some(Condition::new(since, message::Hook::Failed(&hook_stats.status, last)))
+        });
+        let dropped_since = all.queues.iter().filter_map(|(group, queue)| {
+            let (since, dropped) = queue.dropped_since?;
+            let (group, waiting) = (group.as_deref(), queue.waiting.len());
+            Some(Condition::new(since, message::Hook::Behind { group, dropped, waiting }))
+        });
+        let conditions = failing_since.chain(dropped_since).collect();
+        (stats.iter().map(|hook_stats| hook_stats.status.clone()).collect(), conditions)
+    }
+
+    /// Calls one hook now, with a sample event.
+    ///
+    /// # Errors
+    /// There is no such hook or group.
+    pub(crate) async fn test(
+        &self,
+        name: &str,
+        group: Option<&str>,
+        state: State,
+    ) -> Result<HookReport, String> {
+        let (hook, event) = {
+            let all = self.0.lock();
+            let known = || all.hooks.iter().map(|h| h.name.as_str()).collect::<Vec<_>>().join(", ");
+            let hook = all.hooks.iter().find(|h| h.name == name);
+            let hook = hook.ok_or_else(|| match known().as_str() {
+                "" => "the file has no hooks: add a [[hook]], and run `vipctl reload`".to_owned(),
+                known => format!("there is no hook {name}; there is: {known}"),
+            })?;
+            let group = group.map(str::to_owned).or_else(|| hook.groups.first().cloned());
+            let group = group.or_else(|| all.states.first().map(str::to_owned)).unwrap_or_default();
+            let priority = all.states.priority(&group);
+            let priority = priority.ok_or_else(|| {
+                format!("there is no group {group}; `vipctl status` lists the groups")
+            })?;
+            (hook.clone(), HookEvent::sample(clock::now(), &group, priority, state))
+        };
+        // The API answers within this time.
+        let limit = hook.timeout.min(LONGEST_WAIT);
+        let last = self.0.call(&hook, &event, Timestamp::now(), limit).await;
+        let last = last.ok_or_else(|| {
+            format!(
+                "hook {name} was not called, because its `style` has no event for the state {}. \
+                 Choose another state with --state",
+                state.word()
+            )
+        })?;
+        Ok(HookReport { name: hook.name, target: hook.what.target(), call: last })
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, All> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Checks whether a script may be called.
+    async fn check_script(self: Arc<Self>, hook: Hook) {
+        let HookKind::Run { argv, user } = &hook.what else { return };
+        let (path, user) = (argv.first().cloned().unwrap_or_default(), user.clone());
+        let check_script = move || hook::check_script(Path::new(&path), user.as_deref());
+        match tokio::task::spawn_blocking(check_script).await {
+            Ok(Err(why)) => {
+                self.record(&hook, None, Duration::ZERO, failure(why));
+            }
+            Ok(Ok(_)) => {
+                let mut all = self.lock();
+                let is_check = |hook_stats: &&mut HookStats| {
+                    hook_stats.status.last.as_ref().is_some_and(|last| last.kind == CHECKED)
+                };
+                if let Some(hook_stats) = all.stats.get_mut(&hook.name).filter(is_check) {
+                    // The script was repaired.
+                    (hook_stats.failing_since, hook_stats.status.last) = (None, None);
+                }
+            }
+            Err(error) => tracing::error!(
+                "a hook script could not be checked: {error}. The addresses are not affected, but \
+                 the hook may fail at the next event. Test it with `vipctl hook NAME`"
+            ),
+        }
+    }
+
+    /// Runs the calls of one queue until it is empty.
+    async fn run_queue(self: Arc<Self>, key: Option<String>) {
+        loop {
+            let (next, hooks) = {
+                let mut all = self.lock();
+                let hooks = Arc::clone(&all.hooks);
+                let Some(queue) = all.queues.get_mut(&key) else { break };
+                let Some(next) = queue.waiting.pop_front() else {
+                    all.queues.remove(&key);
+                    break;
+                };
+                (next, hooks)
+            };
+            let (event, at) = next;
+            for hook in hooks.iter().filter(|hook| event.is_for(hook)) {
+                // The semaphore is never closed.
+                let Ok(_permit) = self.permits.acquire().await else { continue };
+                self.call(hook, &event, at, hook.timeout).await;
+            }
+        }
+        self.busy.send_modify(|busy| *busy -= 1);
+    }
+
+    /// Makes one call; `None` if the hook's style has no name for the event.
+    async fn call(
+        &self,
+        hook: &Hook,
+        event: &HookEvent,
+        at: Timestamp,
+        limit: Duration,
+    ) -> Option<HookCall> {
+        let call = self.prepare(hook, event, at)?;
+        let begun = clock::now();
+        let outcome = match &hook.what {
+            HookKind::Run { user, .. } => {
+                let Call { argv, env, body } = call;
+                let script = Script { argv, env, input: body, user: user.clone() };
+                hook::run(script, limit).await
+            }
+            HookKind::Post { url, token_file, tls } => match token(token_file.as_deref()).await {
+                Ok(token) => {
+                    let body = call.body.unwrap_or_default();
+                    hook::post(Post { url: url.clone(), token, tls: tls.clone(), body }, limit)
+                        .await
+                }
+                Err(why) => failure(why),
+            },
+        };
+        let took = clock::now().since(begun);
+        self.record(hook, Some(event), took, outcome)
+    }
+
+    fn prepare(&self, hook: &Hook, event: &HookEvent, at: Timestamp) -> Option<Call> {
+        let (cluster, me, sequence) = {
+            let mut all = self.lock();
+            all.calls += 1;
+            (all.cluster.clone(), all.me, all.calls)
+        };
+        let local = at.to_zoned(jiff::tz::TimeZone::system());
+        let context = CallContext {
+            cluster: &cluster,
+            node: &self.node,
+            node_number: me + 1,
+            time: &at.to_string(),
+            clock: &local.strftime("%H:%M:%S.%6f").to_string(),
+            epoch: at.as_second(),
+            micros: at.subsec_microsecond(),
+            sequence,
+        };
+        call(hook, event, &context)
+    }
+
+    /// Records the outcome of a call. Without an event the script was only checked.
+    fn record(
+        &self,
+        hook: &Hook,
+        event: Option<&HookEvent>,
+        took: Duration,
+        outcome: Outcome,
+    ) -> Option<HookCall> {
+        let Outcome { result, output, .. } = outcome;
+        let last = HookCall {
+            at: clock::now(),
+            kind: event.map_or(CHECKED, HookEvent::kind).to_owned(),
+            group: event.and_then(|o| o.note.group.clone()),
+            took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+            failed: result.err(),
+            output,
+        };
+        let mut all = self.lock();
+        // A reload may have removed the hook meanwhile.
+        let hook_stats = all.stats.get_mut(&hook.name)?;
+        hook_stats.status.calls += u64::from(event.is_some());
+        hook_stats.status.failures += u64::from(event.is_some() && last.failed.is_some());
+        hook_stats.failing_since =
+            last.failed.as_ref().map(|_| hook_stats.failing_since.unwrap_or(last.at));
+        hook_stats.status.last = Some(last.clone());
+        let status = hook_stats.status.clone();
+        drop(all);
+        if last.failed.is_some() {
+            self.note(last.group.as_deref(), message::Hook::Failed(&status, &last));
+        } else {
+            tracing::info!(ms = last.took_ms, "{}", message::hook_call(&status, &last));
+        }
+        Some(last)
+    }
+
+    fn note(&self, group: Option<&str>, fact: message::Hook<'_>) {
+        self.events.append(Timestamp::now(), Note::new(clock::now(), fact).in_group(group));
+    }
+}
+
+fn failure(why: String) -> Outcome {
+    Outcome { result: Err(why), output: String::new(), called: false }
+}
+
+/// The token for a webhook. It is read for each call, because it may change.
+async fn token(file: Option<&Path>) -> Result<Option<Zeroizing<String>>, String> {
+    let Some(path) = file.map(Path::to_owned) else { return Ok(None) };
+    let read = tokio::task::spawn_blocking(move || {
+        let bytes = private(&path, TOKEN_FILE).map(Zeroizing::new).map_err(|e| e.to_string());
+        let bytes = bytes.map_err(|why| format!("token-file {}: {why}", path.display()))?;
+        let text = std::str::from_utf8(&bytes).unwrap_or_default().trim().to_owned();
+        if text.is_empty() {
+            return Err(format!("token-file {} has no token: write one into it", path.display()));
+        }
+        Ok(Some(Zeroizing::new(text)))
+    });
+    read.await.unwrap_or_else(|e| Err(e.to_string()))
+}
+
+#[cfg(test)]
+#[path = "hooks_tests.rs"]
+mod tests;

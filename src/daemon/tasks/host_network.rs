@@ -1,0 +1,91 @@
+//! Follows the parts of this host's network that would cut it off from the other hosts: source NAT
+//! and VRFs.
+
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::config::Config;
+use crate::daemon::kernel::gatekeeper;
+use crate::daemon::mailbox::messages::Input;
+use crate::daemon::mailbox::requests;
+use crate::daemon::service::Service;
+use crate::io::lock;
+use crate::io::net::nat::{Channel, Exemption, RuleChanges};
+use crate::io::net::vrf::Vrfs;
+
+/// How often both are looked at, and how often while the firewall is being changed.
+const INTERVAL: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(50);
+
+pub(crate) struct HostNetwork {
+    /// `None` without nftables, and after [`close`](Self::close).
+    exemption: Mutex<Option<Exemption>>,
+}
+
+/// The addresses of `node`, one for each path.
+fn addresses(config: &Config, node: &str) -> Vec<IpAddr> {
+    config.voters().filter(|voter| voter.name == node).flat_map(|v| v.addresses()).collect()
+}
+
+/// The VRFs of the addresses of `node`.
+pub(crate) fn vrfs(config: &Config, node: &str) -> io::Result<Vrfs> {
+    Vrfs::find(addresses(config, node).into_iter())
+}
+
+impl HostNetwork {
+    /// Changes nothing yet. `gate_dir` tells this vipd from others on the host.
+    pub(crate) fn open(gate_dir: &Path) -> Arc<Self> {
+        let exemption = Exemption::open(&format!("{}-nat", gatekeeper::table_name(gate_dir)));
+        Arc::new(Self { exemption: Mutex::new(exemption.ok()) })
+    }
+
+    /// Keeps the daemon's packets out of NAT, and its sockets in their VRFs. It never ends.
+    pub(crate) async fn follow(self: Arc<Self>, service: Arc<Service>) {
+        let (changes, mut reported) = (RuleChanges::open(), None);
+        loop {
+            let (this, of) = (Arc::clone(&self), Arc::clone(&service));
+            let look = move || {
+                let in_force = of.files.in_force();
+                (this.exempt(in_force.config(), &of.node), vrfs(in_force.config(), &of.node))
+            };
+            if let Ok((exempted, vrfs)) = tokio::task::spawn_blocking(look).await {
+                let failure = exempted.err().map(|error| error.to_string());
+                if let Some(why) = failure.as_ref().filter(|_| failure != reported) {
+                    tracing::warn!(
+                        "vipd cannot keep its packets out of this host's source NAT: {why}. The \
+                         other hosts do not hear this one if a rule changes their source: leave \
+                         this host's own addresses out of such rules"
+                    );
+                }
+                reported = failure;
+                // If the kernel does not answer, the sockets stay where they are.
+                if let Some(vrfs) = vrfs.ok().filter(|vrfs| *vrfs != service.files.vrfs()) {
+                    service.files.set_vrfs(vrfs.clone());
+                    requests::send(&service.inbox, Input::Vrfs(vrfs)).await;
+                }
+            }
+            let soonest = tokio::time::sleep(PAUSE);
+            if tokio::time::timeout(INTERVAL, changes.next()).await.is_ok() {
+                soonest.await;
+            }
+        }
+    }
+
+    fn exempt(&self, config: &Config, node: &str) -> io::Result<()> {
+        let channel = Channel { addresses: addresses(config, node), port: config.port };
+        lock(&self.exemption).as_mut().map_or(Ok(()), |exemption| exemption.update(&channel))
+    }
+
+    /// Removes what was added to the kernel, for good.
+    pub(crate) fn close(&self) {
+        if let Some(Err(error)) = lock(&self.exemption).take().map(|mut chain| chain.remove()) {
+            tracing::warn!(
+                "vipd's NAT table is not removed: {error}. It does not affect clients. Run `vipd \
+                 --cleanup`"
+            );
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The end of a run because this host shuts down. The addresses move first, then the host goes on
+//! with its shutdown.
+
+use std::time::Duration;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::io::system::notify;
+use crate::io::system::shutdown_delay::{self, ShutdownDelay};
+
+/// How often systemd's watchdog is told meanwhile that vipd is alive.
+const PING: Duration = Duration::from_millis(500);
+/// How long vipd waits for systemd's order to stop. Other programs may delay the shutdown, too, and
+/// it may be cancelled.
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// A shutdown of this host that has been announced.
+#[derive(Debug)]
+pub(crate) struct HostShutdown {
+    delay: ShutdownDelay,
+    /// Counts from the announcement, so that no order to stop is missed.
+    stop: Signal,
+}
+
+impl HostShutdown {
+    /// Waits until somebody shuts this host down or reboots it.
+    pub(crate) async fn announced() -> Option<Self> {
+        let delay = shutdown_delay::announced().await;
+        Some(Self { delay, stop: signal(SignalKind::terminate()).ok()? })
+    }
+
+    /// Lets the host go on with its shutdown, and waits until systemd orders vipd to stop. systemd
+    /// would start vipd again if it ended before.
+    pub(crate) async fn wait_for_stop(self) {
+        let Self { delay, mut stop } = self;
+        drop(delay);
+        let ordered = async {
+            while tokio::time::timeout(PING, stop.recv()).await.is_err() {
+                notify::alive();
+            }
+        };
+        // After a cancelled shutdown systemd starts vipd again.
+        let _ = tokio::time::timeout(LIMIT, ordered).await;
+    }
+}

@@ -1,0 +1,12 @@
+//! The slow work of a node, on the service runtime.
+
+pub(crate) mod checks;
+pub(crate) mod clocks;
+pub(crate) mod connections;
+pub(crate) mod fencing;
+pub(crate) mod hooks;
+pub(crate) mod host_network;
+pub(crate) mod host_shutdown;
+pub(crate) mod lookups;
+pub(crate) mod stale_sessions;
+pub(crate) mod watchdog;
