@@ -26,8 +26,6 @@ use std::net::IpAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
-
 use crate::api::access::Access;
 use crate::api::server::Server;
 use crate::cli::{self, exit};
@@ -39,11 +37,13 @@ use crate::io::proxy::unit::root_helper;
 use crate::io::state::membership::Membership;
 use crate::io::state::name_list::NameList;
 use crate::io::state::{config_file, history, key_copies, lease_trace, power, vote_store};
-use crate::io::system::{log, random, rights, systemd_job, wake};
+use crate::io::system::{log, random, rights, systemd_job};
 use crate::types::{GateId, Incarnation};
 
 use kernel::{cleanup, gatekeeper};
 use mailbox::client_events::client_events;
+use mailbox::inbox::Inbox;
+use mailbox::outbox::Outbox;
 use realtime::event_loop::{self, Shell};
 use realtime::recorder;
 use setup::instance;
@@ -290,9 +290,8 @@ fn start(
     let history = history_files::HistoryFiles::open(dir, &mut start.resume);
     start.recorder = recorder(options, loaded)?;
     let server = Server::bind(&options.socket, Access::of_this_host());
-    let (inbox, from_service) =
-        wake::mailbox(event_loop::INBOX).map_err(io_error("the core thread's mailbox"))?;
-    let (to_service, outbox) = mpsc::channel(event_loop::OUTBOX);
+    let (inbox, from_service) = Inbox::open().map_err(io_error("the core thread's mailbox"))?;
+    let (to_service, outbox) = Outbox::open();
     let (clients, client_events) = client_events();
     let mut shell = Shell::open(&mut start, from_service, (to_service, clients)).map_err(|e| {
         if e.kind() == std::io::ErrorKind::PermissionDenied {

@@ -588,6 +588,63 @@ impl Action {
     pub fn goes_with_adverts(&self) -> bool {
         matches!(self, Self::Advertise { .. } | Self::Gate { until: Some(_), .. })
     }
+
+    /// What becomes of this action if the queue to the slow side of the daemon is full.
+    pub fn on_overload(&self) -> Overload {
+        let why = || "vipd is overloaded; check the host's load".into();
+        match self {
+            Self::Kernel(task) => Overload::Fail(Event::Done(task.clone(), Err(Failure::TimedOut))),
+            Self::Proxy(group, _) => {
+                Overload::Fail(Event::Proxy(*group, ProxyEvent::Failed { why: why() }))
+            }
+            Self::Fence { run, .. } => {
+                let result = Err((why(), true));
+                Overload::Fail(Event::Fence(FenceEvent::DeviceFinished { run: *run, result }))
+            }
+            Self::SaveLoan(_)
+            | Self::SavePower(_)
+            | Self::SaveSafety { .. }
+            | Self::SaveRecord { .. }
+            | Self::SaveDecisions(_)
+            | Self::SaveProxyFailures(_)
+            | Self::SetRoutes(_)
+            | Self::Exit { .. } => Overload::Wait,
+            // These are repeated on a schedule, or only save time.
+            Self::ListNeighbours(_)
+            | Self::ListPorts
+            | Self::RunChecksNow(_)
+            | Self::EndSessions { .. }
+            | Self::ResetHost { .. }
+            | Self::Note(_)
+            // The core thread does these itself, so they pass no such queue.
+            | Self::Advertise { .. }
+            | Self::Announce { .. }
+            | Self::Probe { .. }
+            | Self::ProbeIp(..)
+            | Self::Send { .. }
+            | Self::Heartbeat { .. }
+            | Self::SendRecord { .. }
+            | Self::GuardAddresses(_)
+            | Self::Gate { .. }
+            | Self::SaveVote { .. }
+            | Self::SaveBorrowedVotes(_)
+            | Self::SaveBootMemory(_)
+            | Self::Reloaded(_) => Overload::Drop,
+        }
+    }
+}
+
+/// What the daemon does with an action that it has no room for.
+#[allow(clippy::large_enum_variant, reason = "it is never stored")]
+#[derive(Clone, Debug)]
+pub enum Overload {
+    /// It answers with this event. The core tries again, as after any other failure.
+    Fail(Event<'static>),
+    /// It keeps the action until there is room. The action has a whole state, so a later one of the
+    /// same kind replaces it.
+    Wait,
+    /// It counts the action as dropped.
+    Drop,
 }
 
 /// The sockets needed on an interface.

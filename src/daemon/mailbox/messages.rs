@@ -1,45 +1,31 @@
 //! Messages between the core thread and the service runtime.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 
 use crate::config::{self, Config, Device};
-use crate::core::health::check::CheckResult;
 use crate::core::model::decisions::Order;
-use crate::core::model::event::{
-    AllDecisions, FenceEvent, NodePower, Power, ProbeEvent, ProxyEvent, ProxyFailures, ProxyOrder,
-    Secrets,
-};
-use crate::core::model::leased::Leased;
+use crate::core::model::event::{Action, AllDecisions, Event, ProxyOrder, Secrets};
 use crate::core::model::status::{Note, Status, WatchdogStatus};
-use crate::core::votes::record::StoredRecord;
 use crate::daemon::kernel::gatekeeper::OpenedGate;
 use crate::io::net::vrf::Vrfs;
 use crate::io::state::vote_store::VoteStore;
 use crate::io::system::watchdog::Watchdog;
-use crate::types::{GroupId, IfIndex, Instant, VoterIx};
+use crate::types::{GroupId, Instant};
 use crate::wire::peer::Keyring;
 
 /// Requests and events from the service runtime to the core thread.
+#[allow(clippy::large_enum_variant, reason = "most inputs are events")]
 pub(crate) enum Input {
+    /// Something has happened, or the work for an action has a result.
+    Event(Event<'static>),
     Status(oneshot::Sender<Status>),
     /// Asks whether the thread is alive; it answers with the time.
     Ping(oneshot::Sender<Instant>),
-    Proxy(GroupId, ProxyEvent),
     /// Asks the core to switch to a new configuration; it answers with the changes.
     Reload(Box<NewConfig>, oneshot::Sender<Vec<String>>),
-    /// An operator moves a group to another node.
-    Move(Box<str>, VoterIx),
-    /// An operator tests a takeover: the holder of this group falls silent.
-    Drill(Box<str>),
-    CheckResult(CheckResult),
-    /// What the client probe has asked for.
-    ClientProbe(ProbeEvent),
-    /// An operator's order about the fencing of a node, or the outcome of an order to a device.
-    Fence(FenceEvent),
     /// An operator decides something. The answer is everything that is decided then.
     Decide(Box<Order>, oneshot::Sender<AllDecisions>),
     /// Asks for everything that operators have decided.
@@ -48,8 +34,6 @@ pub(crate) enum Input {
     Devices(oneshot::Sender<Devices>),
     /// The kernel's gate, which was missing at the start; answered when it is in use.
     Gate(Box<OpenedGate>, oneshot::Sender<()>),
-    /// Why it is still missing.
-    GateMissing(Box<str>),
     /// A new file for this node's votes, after the one before could not be written.
     VoteStore(VoteStore),
     /// The VRFs of this node's addresses have changed.
@@ -58,14 +42,6 @@ pub(crate) enum Input {
     Connections(Vec<u8>),
     /// The watchdog was armed, or not; answered when the core thread has it.
     Watchdog(Box<WatchdogUpdate>, oneshot::Sender<()>),
-    /// Whether it is stored that this node's vote is lent.
-    LoanSaved(bool),
-    /// Whether the state with this number is stored.
-    RecordSaved(u64, bool),
-    /// Give up every address, then end.
-    Stop,
-    /// End, and leave every address to the next run.
-    Restart,
 }
 
 /// A new configuration, with the secrets and files that belong to it.
@@ -82,47 +58,14 @@ pub(crate) struct NewConfig {
 #[derive(Debug)]
 pub(crate) enum Output {
     Note(Note),
+    /// An action that may take long, and the configuration that its numbers refer to.
+    Work(Action, Arc<Config>),
+    /// The same for a proxy, whose group may have left the configuration.
     Proxy(GroupId, Box<config::Proxy>, ProxyOrder),
-    /// Let a device switch a node off or on, or say whether it is on. If `check_gateway` is set, first check
-    /// that this host, with this address, reaches its gateway.
-    Fence {
-        run: u64,
-        victim: String,
-        device: Box<Device>,
-        power: Power,
-        check_gateway: Option<IpAddr>,
-    },
-    RunChecksNow(Vec<Box<str>>),
-    /// Answer with [`Input::ClientProbe`].
-    ListNeighbours(IfIndex),
-    /// The same.
-    ListPorts,
-    /// End the sessions on these servers that come from the addresses of a failed node.
-    EndSessions {
-        node: String,
-        from: Vec<IpAddr>,
-        on: Box<config::Sessions>,
-    },
-    /// Store who votes, and answer with the number.
-    SaveRecord(u64, Box<StoredRecord>),
-    /// Record to which node this node's vote is lent, if to any.
-    SaveLoan(Option<String>),
-    /// Store which groups have a lease.
-    SaveLeased(Leased),
-    /// What operators have decided has changed. If this is lost, the next change includes it.
-    SaveDecisions(AllDecisions),
-    /// What is to become of the power of other nodes has changed. They store it, too.
-    SavePower(Vec<NodePower>),
-    /// The failures of proxies have changed. If this is lost, the next change includes it.
-    SaveProxyFailures(Vec<ProxyFailures>),
     /// This host must be reset: reboot it if `reboots` is set.
     ResetHost {
         why: String,
         reboots: bool,
-    },
-    /// The core thread ends: everything is given up, or left to the next run.
-    Exit {
-        left: bool,
     },
 }
 

@@ -5,14 +5,11 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use crate::core::model::event::{
-    Action, BootMemory, Event, Failure, FenceEvent, Power, ProxyEvent, ProxyOrder, Task,
-};
-use crate::core::model::leased::Leased;
+use crate::core::model::event::{Action, BootMemory, Event, Overload, ProxyOrder, Task};
 use crate::core::model::message;
 use crate::core::model::status::Note;
 use crate::daemon::mailbox::messages::Output;
-use crate::types::{self, DeviceIx, GroupId, IfIndex, Instant, Mac, VoterIx};
+use crate::types::{self, GroupId, IfIndex, Instant, Mac};
 use crate::wire::announce;
 
 use super::event_loop::{Scratch, Shell};
@@ -60,20 +57,6 @@ impl Shell {
         }
     }
 
-    fn order_proxy(
-        &self,
-        now: Instant,
-        (group, order): (GroupId, ProxyOrder),
-        node: &mut Node,
-        scratch: &mut Scratch,
-    ) {
-        let Some(proxy) = node.proxy(group).cloned() else { return };
-        if self.outbox.try_send(Output::Proxy(group, Box::new(proxy), order)).is_err() {
-            let why = "vipd is overloaded; check the host's load".into();
-            node.step(now, Event::Proxy(group, ProxyEvent::Failed { why }), &mut scratch.actions);
-        }
-    }
-
     fn store_memory(&self, memory: BootMemory) {
         let line = serde_json::to_string(&memory).unwrap_or_default();
         if let Err(error) = self.memory.write(&[&line]) {
@@ -84,7 +67,7 @@ impl Shell {
         }
     }
 
-    fn store_safety(&self, leased: Leased, plain: &[String]) {
+    fn store_plain_groups(&self, plain: &[String]) {
         let plain: Vec<_> = plain.iter().map(String::as_str).collect();
         if let Err(error) = self.plain_groups.write(&plain) {
             tracing::error!(
@@ -93,9 +76,9 @@ impl Shell {
                  write to /run/vipd, then stop and start it"
             );
         }
-        self.send(Output::SaveLeased(leased));
     }
 
+    #[allow(clippy::wildcard_enum_match_arm, reason = "a new kind of slow work needs no line here")]
     fn apply(&mut self, now: Instant, action: Action, node: &mut Node, scratch: &mut Scratch) {
         match action {
             Action::Advertise { group, family, priority } => {
@@ -111,20 +94,9 @@ impl Shell {
                 self.probe(ifindex, source, target, mac, node);
             }
             Action::ProbeIp(ifindex, packet) => self.probe_ip(ifindex, &packet, node),
-            Action::ListNeighbours(index) => self.send(Output::ListNeighbours(index)),
-            Action::ListPorts => self.send(Output::ListPorts),
             Action::Kernel(Task::ClosePort(index)) => self.close(index),
             Action::Kernel(task) => self.ask_kernel(now, task, node, scratch),
             Action::Proxy(group, order) => self.order_proxy(now, (group, order), node, scratch),
-            Action::Fence { run, node: place, device, power, check_gateway } => {
-                self.fence(now, run, (place, device), (power, check_gateway), node, scratch);
-            }
-            Action::Send { .. }
-            | Action::Heartbeat { .. }
-            | Action::SendRecord { .. }
-            | Action::SaveVote { .. }
-            | Action::SaveRecord { .. }
-            | Action::Reloaded(_) => self.voter.execute(action),
             Action::GuardAddresses(addresses) => self.guard(now, &addresses, node, scratch),
             Action::SetRoutes(wanted) => self.router.want(wanted),
             Action::Gate { group, until: Some(until) } => {
@@ -135,17 +107,13 @@ impl Shell {
                     deadlines.set(group, None);
                 }
             }
-            Action::SaveLoan(to) => self.send(Output::SaveLoan(to)),
+
             Action::SaveBorrowedVotes(voters) => self.store_loans(voters, node),
             Action::SaveBootMemory(memory) => self.store_memory(memory),
-            Action::SaveSafety { leased, plain } => self.store_safety(leased, &plain),
-            Action::SavePower(all) => self.send(Output::SavePower(all)),
-            Action::SaveProxyFailures(all) => self.send(Output::SaveProxyFailures(all)),
-            Action::SaveDecisions(all) => self.send(Output::SaveDecisions(all)),
-            Action::Note(written) => self.send_note(written),
-            // If the queue is full, the checks run at their next interval.
-            Action::RunChecksNow(checks) => self.send(Output::RunChecksNow(checks)),
-            Action::EndSessions { of } => self.end_sessions(of, node),
+            Action::SaveSafety { ref plain, .. } => {
+                self.store_plain_groups(plain);
+                self.pass_on(now, action, node, scratch);
+            }
             Action::ResetHost { why } => self.stop_keepalives(why),
             Action::Exit { left } => {
                 self.exit = true;
@@ -154,15 +122,31 @@ impl Shell {
                     let _ = self.plain_groups.write(&[]);
                 }
                 self.keepalive.left = left;
-                // If this is lost, the closed channel tells the same.
-                self.send(Output::Exit { left });
+                self.pass_on(now, action, node, scratch);
             }
+            other => self.pass_on(now, other, node, scratch),
         }
     }
 
-    /// Sends an output that may be lost.
-    fn send(&self, output: Output) {
-        let _ = self.outbox.try_send(output);
+    fn pass_on(&mut self, now: Instant, action: Action, node: &mut Node, scratch: &mut Scratch) {
+        if let Some(failure) = self.voter.execute(action, node) {
+            node.step(now, failure, &mut scratch.actions);
+        }
+    }
+
+    fn order_proxy(
+        &mut self,
+        now: Instant,
+        (group, order): (GroupId, ProxyOrder),
+        node: &mut Node,
+        scratch: &mut Scratch,
+    ) {
+        let Some(proxy) = node.proxy(group).cloned() else { return };
+        let (output, action) =
+            (Output::Proxy(group, Box::new(proxy), order), Action::Proxy(group, order));
+        if let Some(failure) = self.voter.outbox.send(output, action.on_overload()) {
+            node.step(now, failure, &mut scratch.actions);
+        }
     }
 
     fn close(&mut self, index: IfIndex) {
@@ -175,47 +159,11 @@ impl Shell {
         if let Task::DelAddress { spec, .. } = &task {
             self.client_events.address_released(spec.ip);
         }
-        if self.worker.run(task.clone()).is_err() {
-            node.step(now, Event::Done(task, Err(Failure::TimedOut)), &mut scratch.actions);
-        }
-    }
-
-    /// Passes an order for a fence device to the service runtime, which runs the agent.
-    fn fence(
-        &mut self,
-        now: Instant,
-        run: u64,
-        (place, device): (VoterIx, DeviceIx),
-        (power, check_gateway): (Power, bool),
-        node: &mut Node,
-        scratch: &mut Scratch,
-    ) {
-        let Some(victim) = node.config().nodes.get(place.index()) else { return };
-        let Some(device) = victim.fence.get(device.index()) else { return };
-        let (victim, device) = (victim.name.clone(), Box::new(device.clone()));
-        let check_gateway =
-            node.config().nodes.get(node.me()).map(|n| n.address).filter(|_| check_gateway);
-        if self
-            .outbox
-            .try_send(Output::Fence { run, victim, device, power, check_gateway })
-            .is_err()
+        if self.worker.run(task.clone()).is_err()
+            && let Overload::Fail(failure) = Action::Kernel(task).on_overload()
         {
-            let result = Err(("vipd is overloaded; check the host's load".into(), true));
-            let failed = Event::Fence(FenceEvent::DeviceFinished { run, result });
-            node.step(now, failed, &mut scratch.actions);
+            node.step(now, failure, &mut scratch.actions);
         }
-    }
-
-    fn end_sessions(&mut self, of: VoterIx, node: &Node) {
-        let (Some(on), Some(gone)) = (&node.config().sessions, node.config().nodes.get(of.index()))
-        else {
-            return;
-        };
-        let own = [gone.address].into_iter().chain(gone.address6.map(IpAddr::V6));
-        let from = own.chain(gone.paths.iter().copied()).collect();
-        let (node, on) = (gone.name.clone(), Box::new(on.clone()));
-        // If the queue is full, the servers end these sessions after their own timeout.
-        let _ = self.outbox.try_send(Output::EndSessions { node, from, on });
     }
 
     /// Reports whether the connections to addresses that were given up are closed.
@@ -234,7 +182,7 @@ impl Shell {
             Err(_) if std::mem::replace(&mut self.close_error_reported, true) => return,
             Err(why) => message::Clients::NotClosed(why),
         };
-        self.send_note(Note::new(at, fact).in_group(group));
+        self.voter.outbox.note(Note::new(at, fact).in_group(group));
     }
 
     /// Puts these addresses behind the gate, before the first of them is added.
@@ -312,16 +260,5 @@ impl Shell {
             }
             (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => Ok(()),
         };
-    }
-
-    pub(crate) fn send_note(&mut self, mut note: Note) {
-        if self.lost_notes > 0 {
-            note.text =
-                format!("{} ({} notes before this one were lost)", note.text, self.lost_notes);
-        }
-        match self.outbox.try_send(Output::Note(note)) {
-            Ok(()) => self.lost_notes = 0,
-            Err(_) => self.lost_notes += 1,
-        }
     }
 }

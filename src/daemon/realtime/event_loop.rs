@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollTimeout};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::config::Config;
 use crate::core;
@@ -19,7 +19,8 @@ use crate::core::model::message;
 use crate::core::model::status::{GateStatus, Note};
 use crate::daemon::kernel::gatekeeper::{Deadlines, OpenedGate};
 use crate::daemon::mailbox::client_events::ClientEvents;
-use crate::daemon::mailbox::messages::{Devices, Input, Output};
+use crate::daemon::mailbox::messages::{Devices, Input};
+use crate::daemon::mailbox::outbox::Outbox;
 use crate::io::net::client_probe::Answers;
 use crate::io::net::netlink::{self, Monitor};
 use crate::io::net::packet::Announcer;
@@ -41,10 +42,6 @@ use super::routing::RoutingHandle;
 use super::token::Token;
 use super::voter::Voter;
 
-/// Requests from the service runtime that may wait.
-pub(crate) const INBOX: usize = 1024;
-/// Notes and orders to the service runtime that may wait.
-pub(crate) const OUTBOX: usize = 4096;
 /// Answers of the worker that may wait: more than the core ever has outstanding.
 const COMPLETIONS: usize = 1024;
 /// Netlink events that may wait. If there are more, the kernel's state is read again.
@@ -85,12 +82,10 @@ pub(crate) struct Shell {
     pub(crate) worker: Worker,
     completions: wake::Receiver<Completion>,
     inbox: wake::Receiver<Input>,
-    pub(crate) outbox: mpsc::Sender<Output>,
     pub(crate) announcer: Announcer,
     /// Receives the answers to the client probe, once a group has it.
     pub(crate) answers: Option<Answers>,
     pub(crate) ports: BTreeMap<IfIndex, Port>,
-    pub(crate) lost_notes: u64,
     /// The last reported reason why a port could not be opened.
     port_error: Option<String>,
     /// When the current window began, and how many packets were read since.
@@ -155,7 +150,7 @@ impl Shell {
     pub(crate) fn open(
         start: &mut Start,
         inbox: wake::Receiver<Input>,
-        (outbox, client_events): (mpsc::Sender<Output>, ClientEvents),
+        (outbox, client_events): (Outbox, ClientEvents),
     ) -> io::Result<Self> {
         let (answers, completions) = wake::mailbox(COMPLETIONS)?;
         let worker = Worker::spawn(Setup {
@@ -166,13 +161,12 @@ impl Shell {
         })?;
         let (events, kernel) = wake::mailbox(KERNEL_EVENTS)?;
         let router = RoutingHandle::spawn(start.leftovers.clone(), PRIORITY - 1, events.clone())?;
-        let errors = outbox.clone();
+        let report = outbox.note_sender();
         netlink::watch(Monitor::open()?, Some(PRIORITY - 1), events, move |trouble| {
-            let note = Note::new(clock::now(), message::Host::Netlink(&trouble));
-            let _ = errors.try_send(Output::Note(note));
+            report(Note::new(clock::now(), message::Host::Netlink(&trouble)));
         })?;
         let (keys, vote_store) = (start.keys.take(), start.vote_store.take());
-        let voter = Voter::new(keys, start.resume.run, vote_store, outbox.clone());
+        let voter = Voter::new(keys, start.resume.run, vote_store, outbox);
         let shell = Self {
             epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?,
             timer: Timer::new()?,
@@ -182,11 +176,9 @@ impl Shell {
             worker,
             completions,
             inbox,
-            outbox,
             announcer: Announcer::open()?,
             answers: None,
             ports: BTreeMap::new(),
-            lost_notes: 0,
             port_error: None,
             window: (Instant::BOOT, 0),
             exit: false,
@@ -229,13 +221,13 @@ fn filters(spec: &PortSpec) -> Filters {
 pub(crate) fn run(mut shell: Shell, start: Start) -> bool {
     let now = clock::now();
     if let Err(refused) = realtime::enter(PRIORITY) {
-        shell.send_note(Note::new(now, message::Host::NoRealtime(&refused)));
+        shell.voter.outbox.note(Note::new(now, message::Host::NoRealtime(&refused)));
     }
     if let Err(error) = realtime::limit_running(RUNAWAY) {
-        shell.send_note(Note::new(now, message::Host::NoTimeLimit(&error)));
+        shell.voter.outbox.note(Note::new(now, message::Host::NoTimeLimit(&error)));
     }
     if let Err(error) = realtime::lock_memory() {
-        shell.send_note(Note::new(now, message::Host::MemoryNotLocked(&error)));
+        shell.voter.outbox.note(Note::new(now, message::Host::MemoryNotLocked(&error)));
     }
     let mut scratch = Scratch {
         actions: Vec::new(),
@@ -264,6 +256,7 @@ pub(crate) fn run(mut shell: Shell, start: Start) -> bool {
         shell.keep_watchdog_alive(&mut node, &mut scratch);
     }
     shell.keepalive.end();
+    shell.voter.outbox.finish();
     shell.router.finish();
     if !shell.keepalive.left {
         shell.worker.remove_gate(REMOVAL_LIMIT);
@@ -415,7 +408,7 @@ impl Shell {
                 let why = failure(&error.source);
                 let text = error.to_string();
                 if self.port_error.as_deref() != Some(&text) {
-                    self.send_note(Note::new(now, message::Port::Vrrp(&error)));
+                    self.voter.outbox.note(Note::new(now, message::Port::Vrrp(&error)));
                     self.port_error = Some(text);
                 }
                 (Task::OpenPort(spec), Err(why))
@@ -434,7 +427,7 @@ impl Shell {
                 return self.step(now, Event::Gate(ready), node, scratch);
             }
             Completion::Refused(refused) => {
-                self.send_note(Note::new(now, message::Host::NoRealtime(&refused)));
+                self.voter.outbox.note(Note::new(now, message::Host::NoRealtime(&refused)));
                 return;
             }
         };
@@ -474,16 +467,13 @@ impl Shell {
             // The requester may be gone.
             Input::Status(to) => drop(to.send(self.complete_status(now, node.status(now)))),
             Input::Ping(to) => drop(to.send(now)),
-            Input::Proxy(group, event) => self.step(now, Event::Proxy(group, event), node, scratch),
+            Input::Event(event) => self.step(now, event, node, scratch),
             Input::Reload(mut new, to) => {
                 node.set_text(std::mem::take(&mut new.text));
                 let event = self.voter.begin_reload(*new, to, node);
                 self.step(now, event, node, scratch);
                 self.open_client_probe(now, node, scratch);
             }
-            Input::ClientProbe(event) => self.step(now, Event::ClientProbe(event), node, scratch),
-            Input::Move(group, to) => self.step(now, Event::Move(group, to), node, scratch),
-            Input::Drill(group) => self.step(now, Event::Drill(group), node, scratch),
             Input::Connections(list) => {
                 if let Some(channel) = &mut self.voter.channel {
                     channel.send_connections(&list);
@@ -491,7 +481,6 @@ impl Shell {
             }
             Input::Devices(to) => drop(to.send(Devices::of(node.config(), node.me()))),
             Input::Gate(gate, taken) => self.use_gate(now, *gate, taken, node, scratch),
-            Input::GateMissing(why) => self.step(now, Event::Gate(Err(why)), node, scratch),
             Input::Vrfs(vrfs) => self.voter.set_vrfs(vrfs),
             Input::VoteStore(vote_store) => self.voter.move_votes(vote_store, node),
             Input::Decide(order, to) => {
@@ -499,19 +488,11 @@ impl Shell {
                 drop(to.send(node.decisions(now)));
             }
             Input::Decisions(to) => drop(to.send(node.decisions(now))),
-            Input::CheckResult(result) => self.step(now, Event::CheckResult(result), node, scratch),
-            Input::Fence(event) => self.step(now, Event::Fence(event), node, scratch),
             Input::Watchdog(arming, taken) => {
                 self.arm_watchdog(*arming, node, scratch);
                 // The requester may be gone.
                 let _ = taken.send(());
             }
-            Input::RecordSaved(number, is_saved) => {
-                self.step(now, Event::RecordSaved(number, is_saved), node, scratch);
-            }
-            Input::LoanSaved(kept) => self.step(now, Event::LoanSaved(kept), node, scratch),
-            Input::Stop => self.step(now, Event::Stop, node, scratch),
-            Input::Restart => self.step(now, Event::Restart, node, scratch),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::core::model::event::{Event, Watchdog};
+use crate::core::model::event::{Event, Overload, Watchdog};
 use crate::daemon::mailbox::messages::{Output, WatchdogUpdate};
 use crate::io::system::watchdog::Watchdog as Device;
 use crate::types::Instant;
@@ -71,7 +71,7 @@ impl Shell {
         self.keepalive.reset_decided = true;
         let reboots = self.keepalive.reboots;
         // If this is lost, the watchdog still resets the host.
-        let _ = self.outbox.try_send(Output::ResetHost { why, reboots });
+        self.voter.outbox.send(Output::ResetHost { why, reboots }, Overload::Drop);
     }
 
     pub(crate) fn arm_watchdog(

@@ -1,5 +1,5 @@
 //! The part of the core thread that a node and a witness have in common: the channel to the other
-//! voters, the file of the votes, and reloads.
+//! voters, the file of the votes, reloads, and the queue to the service runtime.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::sys::epoll::Epoll;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::cli;
 use crate::config::Config;
 use crate::core::Node;
 use crate::core::model::event::{Action, Event};
 use crate::core::model::status::Status;
-use crate::daemon::mailbox::messages::{NewConfig, Output};
+use crate::daemon::mailbox::messages::NewConfig;
+use crate::daemon::mailbox::outbox::Outbox;
 use crate::io::net::vrf::Vrfs;
 use crate::io::state::vote_store::VoteStore;
 use crate::types::{Incarnation, Instant};
@@ -36,7 +37,7 @@ pub(crate) struct Voter {
     votes: Option<VoteStore>,
     /// Unanswered requests for a reload, each with whether the keys changed.
     reloads: VecDeque<(oneshot::Sender<Vec<String>>, bool)>,
-    outbox: mpsc::Sender<Output>,
+    pub(crate) outbox: Outbox,
 }
 
 impl Voter {
@@ -45,7 +46,7 @@ impl Voter {
         keys: Option<Keyring>,
         run: Incarnation,
         votes: Option<VoteStore>,
-        outbox: mpsc::Sender<Output>,
+        outbox: Outbox,
     ) -> Self {
         let (vrfs, reloads) = (Vrfs::default(), VecDeque::new());
         Self { channel: None, config: None, keys, vrfs, run, votes, reloads, outbox }
@@ -89,18 +90,19 @@ impl Voter {
         channel.set_vrfs(self.vrfs.clone());
         watch(channel, epoll);
         if let Some(note) = channel.note() {
-            // The status reports the same.
-            let _ = self.outbox.try_send(Output::Note(note));
+            self.outbox.note(note);
         }
     }
 
     /// When [`tick`](Self::tick) has something to do.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.channel.as_ref()?.deadline()
+        let channel = self.channel.as_ref().and_then(PeerChannel::deadline);
+        channel.into_iter().chain(self.outbox.deadline()).min()
     }
 
-    /// Handles the timers of the channel.
+    /// Handles the timers of the channel and the outbox.
     pub(crate) fn tick(&mut self, now: Instant, epoll: &Epoll) {
+        self.outbox.flush(now);
         if let Some(channel) = &mut self.channel
             && channel.deadline().is_some_and(|at| now >= at)
         {
@@ -109,9 +111,10 @@ impl Voter {
         }
     }
 
-    /// Carries out an action about votes, the record or a reload, and ignores all others. Votes
-    /// are only queued here: [`flush`](Self::flush) sends them.
-    pub(crate) fn execute(&mut self, action: Action) {
+    /// Carries out an action about votes or a reload, and passes any other on to the service runtime.
+    /// Returns the event for one that has failed at once. Votes are only queued here:
+    /// [`flush`](Self::flush) sends them.
+    pub(crate) fn execute(&mut self, action: Action, node: &Node) -> Option<Event<'static>> {
         match (action, &mut self.channel) {
             (Action::Send { to, entry }, Some(channel)) => channel.queue_entry(to, entry),
             (Action::Heartbeat { to }, Some(channel)) => channel.queue_heartbeat(to),
@@ -124,20 +127,19 @@ impl Voter {
                     votes.write(&list, &vote);
                 }
             }
-            (Action::SaveRecord { number, state }, _) => {
-                // If this is lost, the core orders it again.
-                let _ = self.outbox.try_send(Output::SaveRecord(number, state));
-            }
+            (Action::Send { .. } | Action::Heartbeat { .. } | Action::SendRecord { .. }, None) => {}
+            (Action::Note(written), _) => self.outbox.note(written),
             (Action::Reloaded(mut changes), _) => {
-                let Some((to, has_other_keys)) = self.reloads.pop_front() else { return };
+                let (to, has_other_keys) = self.reloads.pop_front()?;
                 if has_other_keys {
                     changes.push("the keys in the secret file of the cluster changed".to_owned());
                 }
                 // The requester may be gone.
                 let _ = to.send(changes);
             }
-            _ => {}
+            (work, _) => return self.outbox.request(work, node.config()),
         }
+        None
     }
 
     /// Makes the stored votes valid, and only then sends what is queued.
@@ -148,6 +150,7 @@ impl Voter {
         if let Some(channel) = &mut self.channel {
             channel.send_queued(|| node.head(now));
         }
+        self.outbox.flush(now);
     }
 
     /// Copies the node's votes to a new file, which then replaces the file before.
@@ -186,6 +189,7 @@ impl Voter {
     pub(crate) fn complete(&self, status: &mut Status) {
         status.version = Some(cli::VERSION.to_owned());
         status.commit = Some(cli::COMMIT.to_owned());
+        status.dropped.push(("work-queue-overflows".to_owned(), self.outbox.dropped()));
         let Some(channel) = &self.channel else { return };
         status.builds = channel.builds();
         status.dropped.extend(channel.dropped().map(|(why, n)| (format!("voters-{why}"), n)));

@@ -17,7 +17,7 @@ use crate::api::{
 use crate::config::edit::Edit;
 use crate::config::{self, Config};
 use crate::core::hook::State;
-use crate::core::model::event::ProxyEvent;
+use crate::core::model::event::{Action, Event, ProxyEvent};
 use crate::core::model::message::{self, Name};
 use crate::core::model::status::{Condition, Note, Status};
 use crate::core::requests::decisions::{DecisionReport, DecisionRequest};
@@ -25,8 +25,8 @@ use crate::core::requests::moving::{check_drill, check_move, describe_failure};
 use crate::core::requests::reloading::check_reload;
 use crate::daemon::kernel::gatekeeper;
 use crate::daemon::mailbox::client_events::ClientEvent;
+use crate::daemon::mailbox::inbox::{self, ANSWER, Inbox};
 use crate::daemon::mailbox::messages::{Input, NewConfig, Output};
-use crate::daemon::mailbox::requests::{self, ANSWER};
 use crate::daemon::rollout::cluster_files::{ClusterFiles, InForce};
 use crate::daemon::rollout::joining::Tokens;
 use crate::daemon::setup::instance::{self, Instance};
@@ -49,7 +49,7 @@ use crate::daemon::tasks::lookups::{list_neighbours, list_ports};
 use crate::daemon::tasks::{clocks, stale_sessions, watchdog};
 use crate::io::proxy::Supervisor;
 use crate::io::state::events::{self, EventLog, Limiter};
-use crate::io::system::{clock, notify, systemd_job, wake};
+use crate::io::system::{clock, notify, systemd_job};
 use crate::types::{GateId, GroupId, Instant, VoterIx};
 
 /// How long a move may take, and how often its progress is checked.
@@ -82,7 +82,7 @@ pub(super) struct Service {
     membership_file: Arc<MembershipFile>,
     /// Empty while there is no gate, to which votes are bound.
     vote_file: OnceLock<VoteFile>,
-    pub(super) inbox: wake::Sender<Input>,
+    pub(super) inbox: Inbox,
     pub(super) events: Arc<EventLog>,
     history: HistoryFiles,
     /// Limits events that packets of other hosts cause.
@@ -117,7 +117,7 @@ impl Service {
         instance: Instance,
         (state, membership_file, vote_file): (Arc<StateDir>, Arc<MembershipFile>, Option<VoteFile>),
         (node, loaded): (&str, &Loaded),
-        (inbox, decisions): (wake::Sender<Input>, Arc<DecisionStore>),
+        (inbox, decisions): (Inbox, Arc<DecisionStore>),
         (history, past): (HistoryFiles, Vec<events::Record>),
     ) -> Self {
         let fencing = Fencing::open(&options.runtime_dir, &options.state_dir);
@@ -160,7 +160,7 @@ impl Service {
         &self,
         input: impl FnOnce(oneshot::Sender<T>) -> Input,
     ) -> Result<T, Unavailable> {
-        requests::ask(&self.inbox, input).await
+        self.inbox.ask(input).await
     }
 
     /// Runs until the core thread has ended; returns whether everything was given up or left as
@@ -194,7 +194,7 @@ impl Service {
         );
         let web = tokio::spawn(web);
         let signals = tokio::spawn(Arc::clone(&self).handle_signals(signals));
-        let alive = tokio::spawn(requests::notify_watchdog(vec![self.inbox.clone()]));
+        let alive = tokio::spawn(inbox::notify_watchdog(vec![self.inbox.clone()]));
         let clocks = tokio::spawn(Arc::clone(&self).clocks());
         let devices = tokio::spawn(Arc::clone(&self).check_devices());
         let retry = tokio::spawn(Arc::clone(&self.decisions).wait_for_unread(self.inbox.clone()));
@@ -275,7 +275,7 @@ impl Service {
         Some(Condition::new(since, message::Port::Http(&why)))
     }
 
-    /// Carries out the orders of the core thread, until [`Output::Exit`].
+    /// Carries out the orders of the core thread, until [`Action::Exit`].
     async fn carry_out(
         self: &Arc<Self>,
         mut outbox: mpsc::Receiver<Output>,
@@ -293,46 +293,69 @@ impl Service {
                     self.note(note);
                 }
                 Output::Proxy(group, proxy, order) => supervisor.order(group, &proxy, order),
-                Output::Fence { run, victim, device, power, check_gateway } => {
-                    self.fence(run, victim, device, (power, check_gateway));
-                }
-                Output::SaveDecisions(all) => drop(self.decisions.save(all)),
-                Output::SaveLeased(groups) => self.history.save_leased(groups),
-                Output::SavePower(all) => self.fencing.save_power(all),
-                Output::SaveProxyFailures(all) => self.history.save_failures(all),
-                Output::ListNeighbours(index) => list_neighbours(index, &self.inbox),
-                Output::ListPorts => list_ports(&self.inbox),
-                Output::RunChecksNow(checks) => self.checks.run_now(&checks),
-                Output::EndSessions { node, from, on } => {
-                    let this = Arc::clone(self);
-                    tokio::spawn(
-                        async move { this.note(stale_sessions::end(&node, &from, &on).await) },
-                    );
-                }
-                Output::SaveRecord(number, state) => {
-                    self.membership_file.store(number, *state, &self.inbox);
-                }
-                Output::SaveLoan(Some(to)) => self.membership_file.lend(to, &self.inbox),
-                Output::SaveLoan(None) => self.membership_file.end_loan(),
                 Output::ResetHost { why, reboots } => {
                     let dir = &self.options.state_dir;
                     if let Some(note) = watchdog::reset(dir, &why, reboots).await {
                         self.note(note);
                     }
                 }
-                Output::Exit { left: true } => {
+                Output::Work(Action::Exit { left: true }, _) => {
                     // This leaves the units as they are.
                     drop(supervisor);
                     return End::Left;
                 }
-                Output::Exit { left: false } => {
+                Output::Work(Action::Exit { left: false }, _) => {
                     tokio::join!(supervisor.shutdown(), self.hooks.end());
                     return if clean { End::Clean } else { End::Failed };
                 }
+                Output::Work(action, config) => self.begin(action, &config),
             }
         }
         // The core thread has panicked.
         End::Failed
+    }
+
+    /// Begins the work for an action. Its result, if it has one, goes to the core as an event.
+    fn begin(self: &Arc<Self>, action: Action, config: &Config) {
+        match action {
+            Action::Fence { run, node, device, power, check_gateway } => {
+                let Some(victim) = config.nodes.get(node.index()) else { return };
+                let Some(device) = victim.fence.get(device.index()) else { return };
+                let own = config.nodes.iter().find(|own| own.name == self.node);
+                let check_gateway = own.map(|own| own.address).filter(|_| check_gateway);
+                self.fence(
+                    run,
+                    victim.name.clone(),
+                    Box::new(device.clone()),
+                    (power, check_gateway),
+                );
+            }
+            Action::SaveDecisions(all) => drop(self.decisions.save(all)),
+            Action::SaveSafety { leased, .. } => self.history.save_leased(leased),
+            Action::SavePower(all) => self.fencing.save_power(all),
+            Action::SaveProxyFailures(all) => self.history.save_failures(all),
+            Action::SaveRecord { .. } | Action::SaveLoan(_) => {
+                self.membership_file.save(action, &self.inbox)
+            }
+            Action::ListNeighbours(index) => list_neighbours(index, &self.inbox),
+            Action::ListPorts => list_ports(&self.inbox),
+            Action::RunChecksNow(checks) => self.checks.run_now(&checks),
+            Action::EndSessions { of } => {
+                let (Some(on), Some(gone)) =
+                    (config.sessions.clone(), config.nodes.get(of.index()))
+                else {
+                    return;
+                };
+                let own = [gone.address].into_iter().chain(gone.address6.map(std::net::IpAddr::V6));
+                let (from, node): (Vec<_>, _) =
+                    (own.chain(gone.paths.iter().copied()).collect(), gone.name.clone());
+                let this = Arc::clone(self);
+                tokio::spawn(
+                    async move { this.note(stale_sessions::end(&node, &from, &on).await) },
+                );
+            }
+            _ => {}
+        }
     }
 
     async fn handle_signals(self: Arc<Self>, mut signals: Signals) {
@@ -359,7 +382,7 @@ impl Service {
             "vipd is stopping and gives up its addresses. Another host takes over if it can"
         );
         notify::stopping("giving up every address");
-        if self.inbox.try_send(Input::Stop).is_err() {
+        if self.inbox.try_send(Input::Event(Event::Stop)).is_err() {
             tracing::error!("{CANNOT_STOP}");
         }
     }
@@ -373,7 +396,7 @@ impl Service {
             "this host is shutting down, so vipd gives up its addresses before the proxy stops. \
              Another host takes over if it can"
         );
-        if self.inbox.try_send(Input::Stop).is_err() {
+        if self.inbox.try_send(Input::Event(Event::Stop)).is_err() {
             tracing::error!("{CANNOT_STOP}");
         }
     }
@@ -393,7 +416,7 @@ impl Service {
             "vipd ends for a restart. It keeps its addresses in place where it can, so that \
              clients are still served"
         );
-        if self.inbox.try_send(Input::Restart).is_err() {
+        if self.inbox.try_send(Input::Event(Event::Restart)).is_err() {
             tracing::error!("{CANNOT_STOP}");
         }
         notify::stopping("restarting");
@@ -420,7 +443,7 @@ impl Service {
         force: bool,
     ) -> Result<ReloadReport, ReloadError> {
         let _one = self.reloading.lock().await;
-        let done = requests::reload("running", self.try_reload(force)).await;
+        let done = inbox::reload("running", self.try_reload(force)).await;
         let why = match &done {
             Ok(_) => None,
             Err(ReloadError::Refused(why)) => Some((why.clone(), clock::now())),
@@ -497,7 +520,7 @@ impl Service {
         }
         let voters = status.voting.as_ref().map(|v| v.voters.as_slice()).unwrap_or_default();
         let to = voters.iter().position(|v| v.name == node).and_then(|ix| u8::try_from(ix).ok());
-        let order = Input::Move(group.into(), VoterIx(to.unwrap_or(u8::MAX)));
+        let order = Input::Event(Event::Move(group.into(), VoterIx(to.unwrap_or(u8::MAX))));
         self.inbox.try_send(order).map_err(|_| Unavailable::Late(ANSWER))?;
         let mut tries = MOVE_LIMIT.as_millis() / MOVE_LOOK.as_millis();
         let mut arrived = None;
@@ -526,7 +549,7 @@ impl Service {
     async fn drill(&self, group: &str) -> Result<String, ReloadError> {
         let status = self.ask(Input::Status).await?;
         let holder = check_drill(&status, group).map_err(ReloadError::Refused)?;
-        let order = Input::Drill(group.into());
+        let order = Input::Event(Event::Drill(group.into()));
         self.inbox.try_send(order).map_err(|_| Unavailable::Late(ANSWER))?;
         Ok(holder)
     }
@@ -543,7 +566,7 @@ impl Service {
             if config.has_channel()
                 && let Some(votes) = file.renew(&config)
             {
-                requests::send(&self.inbox, Input::VoteStore(votes)).await;
+                self.inbox.send(Input::VoteStore(votes)).await;
             }
         }
         if let Some(file) = self.vote_file.get() {
@@ -561,7 +584,7 @@ impl Service {
             match opened {
                 Ok(Ok(gate)) => {
                     let (id, (to, taken)) = (gate.id, oneshot::channel());
-                    requests::send(&self.inbox, Input::Gate(Box::new(gate), to)).await;
+                    self.inbox.send(Input::Gate(Box::new(gate), to)).await;
                     if taken.await.is_ok() {
                         return id;
                     }
@@ -571,7 +594,7 @@ impl Service {
                     let kind = Some(std::mem::discriminant(&error));
                     if std::mem::replace(&mut last, kind) != kind {
                         let why = gatekeeper::missing(&error);
-                        requests::send(&self.inbox, Input::GateMissing(why)).await;
+                        self.inbox.report(Event::Gate(Err(why))).await;
                     }
                 }
                 Err(_) => {}
@@ -595,12 +618,9 @@ impl Service {
 }
 
 /// Forwards the events of proxies to the core. None is lost: a full mailbox makes this wait.
-async fn forward_proxy_events(
-    inbox: wake::Sender<Input>,
-    mut reports: mpsc::Receiver<(GroupId, ProxyEvent)>,
-) {
+async fn forward_proxy_events(inbox: Inbox, mut reports: mpsc::Receiver<(GroupId, ProxyEvent)>) {
     while let Some((group, event)) = reports.recv().await {
-        requests::send(&inbox, Input::Proxy(group, event)).await;
+        inbox.report(Event::Proxy(group, event)).await;
     }
 }
 

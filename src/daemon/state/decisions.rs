@@ -13,12 +13,12 @@ use crate::core::model::event::{AllDecisions, Resume};
 use crate::core::model::message;
 use crate::core::model::status::Condition;
 use crate::core::requests::decisions::{DecisionReport, DecisionRequest, decision_order};
+use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::daemon::mailbox::requests;
 use crate::daemon::service::Service;
 use crate::io::lock;
 use crate::io::state::decisions::{self, DecisionFile};
-use crate::io::system::{clock, wake};
+use crate::io::system::clock;
 use crate::types::Instant;
 
 use super::state_dir::StateDir;
@@ -79,10 +79,10 @@ impl DecisionStore {
     }
 
     /// If the file could not be read, waits until all other hosts have sent their decisions.
-    pub(crate) async fn wait_for_unread(self: Arc<Self>, inbox: wake::Sender<Input>) {
+    pub(crate) async fn wait_for_unread(self: Arc<Self>, inbox: Inbox) {
         while self.has_others && lock(&self.unreadable).is_some() {
             tokio::time::sleep(AGAIN).await;
-            let known = requests::ask(&inbox, Input::Decisions).await;
+            let known = inbox.ask(Input::Decisions).await;
             if known.is_ok_and(|known| known.shared && known.unheard.is_empty()) {
                 *lock(&self.unreadable) = None;
             }

@@ -7,15 +7,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::core::model::event::{Action, Event};
 use crate::core::model::message::{self, Words};
 use crate::core::model::status::Condition;
 use crate::core::votes::record::StoredRecord;
-use crate::daemon::mailbox::messages::Input;
-use crate::daemon::mailbox::requests;
+use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::setup::options::{StartError, io_error};
 use crate::io::lock;
 use crate::io::state::membership::{Membership, MembershipRecord};
-use crate::io::system::wake;
 
 use super::store::{Saving, Store};
 
@@ -122,13 +121,19 @@ impl MembershipFile {
         self.reserve.hung_since().is_some()
     }
 
+    /// Carries out [`Action::SaveRecord`] or [`Action::SaveLoan`].
+    pub(crate) fn save(self: &Arc<Self>, action: Action, inbox: &Inbox) {
+        if let Action::SaveRecord { number, state } = action {
+            self.store(number, *state, inbox);
+        } else if let Action::SaveLoan(Some(to)) = action {
+            self.lend(to, inbox);
+        } else if action == Action::SaveLoan(None) {
+            self.end_loan();
+        }
+    }
+
     /// Stores who votes, and tells the core thread whether it is on the disk.
-    pub(crate) fn store(
-        self: &Arc<Self>,
-        number: u64,
-        record: StoredRecord,
-        inbox: &wake::Sender<Input>,
-    ) {
+    fn store(self: &Arc<Self>, number: u64, record: StoredRecord, inbox: &Inbox) {
         // The core repeats its order until it has the answer.
         if self.storing.swap(number, Ordering::Relaxed) == number {
             return;
@@ -138,12 +143,12 @@ impl MembershipFile {
         tokio::spawn(async move {
             let is_saved = saving.result().await.is_ok();
             let _ = this.storing.compare_exchange(number, 0, Ordering::Relaxed, Ordering::Relaxed);
-            requests::send(&inbox, Input::RecordSaved(number, is_saved)).await;
+            inbox.report(Event::RecordSaved(number, is_saved)).await;
         });
     }
 
     /// Stores that this node's vote is lent, and tells the core thread whether that is on the disk.
-    pub(crate) fn lend(self: &Arc<Self>, to: String, inbox: &wake::Sender<Input>) {
+    fn lend(self: &Arc<Self>, to: String, inbox: &Inbox) {
         let before = lock(&self.latest).lent.clone();
         let saving = self.change(|latest| latest.lent = Some(to.clone()));
         let (this, inbox) = (Arc::clone(self), inbox.clone());
@@ -160,12 +165,12 @@ impl MembershipFile {
                 );
                 this.change(|latest| latest.lent = before);
             }
-            requests::send(&inbox, Input::LoanSaved(saved.is_ok())).await;
+            inbox.report(Event::LoanSaved(saved.is_ok())).await;
         });
     }
 
     /// Stores that this node's vote is not lent.
-    pub(crate) fn end_loan(&self) {
+    fn end_loan(&self) {
         if lock(&self.latest).lent.is_some() {
             self.change(|latest| latest.lent = None);
         }

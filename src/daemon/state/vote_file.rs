@@ -11,11 +11,11 @@ use tokio::sync::Notify;
 use crate::config::Config;
 use crate::core::model::message::{self, Words};
 use crate::core::model::status::Condition;
+use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::daemon::mailbox::requests::send;
 use crate::daemon::setup::waiting::backoff;
 use crate::io::state::vote_store::{self, Origin, VoteStore, Votes};
-use crate::io::system::{clock, wake};
+use crate::io::system::clock;
 use crate::types::Instant;
 
 /// The first and the longest pause between attempts.
@@ -101,7 +101,7 @@ impl VoteFile {
     }
 
     /// Tries again after each failure, without end. The core thread gets the new file.
-    pub(crate) async fn retry(&self, inbox: &wake::Sender<Input>) {
+    pub(crate) async fn retry(&self, inbox: &Inbox) {
         loop {
             self.failed.notified().await;
             for pause in backoff(PAUSES) {
@@ -110,7 +110,7 @@ impl VoteFile {
                     break;
                 }
                 if let Some(vote_store) = self.open() {
-                    send(inbox, Input::VoteStore(vote_store)).await;
+                    inbox.send(Input::VoteStore(vote_store)).await;
                     break;
                 }
             }

@@ -14,11 +14,11 @@ use tokio::time::sleep;
 
 use crate::config::{self, Config};
 use crate::core::health::check::{CheckResult, Debounce};
+use crate::core::model::event::Event;
 use crate::core::model::status::{CheckStatus, Status};
-use crate::daemon::mailbox::messages::Input;
-use crate::daemon::mailbox::requests;
+use crate::daemon::mailbox::inbox::Inbox;
 use crate::io::check::{ProbeError, Prober};
-use crate::io::system::{clock, random, wake};
+use crate::io::system::{clock, random};
 use crate::types::Instant;
 
 /// By how many percent of its interval a run may be early or late, so that the checks of all hosts
@@ -37,7 +37,7 @@ const SLOTS: u32 = 10;
 const LONGEST_SLOT: Duration = Duration::from_millis(100);
 
 pub(crate) struct Checks {
-    inbox: wake::Sender<Input>,
+    inbox: Inbox,
     running: Mutex<BTreeMap<String, Running>>,
 }
 
@@ -85,7 +85,7 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Checks {
-    pub(crate) fn new(inbox: wake::Sender<Input>) -> Self {
+    pub(crate) fn new(inbox: Inbox) -> Self {
         Self { inbox, running: Mutex::default() }
     }
 
@@ -139,7 +139,7 @@ impl Running {
     }
 }
 
-async fn run(check: config::Check, shared: Arc<Shared>, inbox: wake::Sender<Input>) {
+async fn run(check: config::Check, shared: Arc<Shared>, inbox: Inbox) {
     let mut debounce = Debounce::new(check.rise, check.fall);
     let mut prober = Prober::new(&check.what);
     let mut reported_reason = Box::<str>::default();
@@ -173,7 +173,7 @@ async fn run(check: config::Check, shared: Arc<Shared>, inbox: wake::Sender<Inpu
             reported_reason.clone_from(&found);
             let name = check.name.as_str().into();
             let checked = CheckResult { name, began, passed, verdict, found };
-            requests::send(&inbox, Input::CheckResult(checked)).await;
+            inbox.report(Event::CheckResult(checked)).await;
         }
         let pause = debounce.pause(check.interval, check.fast_interval);
         draw = draw.wrapping_add(GOLDEN);

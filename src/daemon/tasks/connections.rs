@@ -4,18 +4,6 @@
 //! This runs on the service runtime; the kernel is asked from threads that may block. There is a
 //! limit for datagrams, for segments, and for the time spent listing connections.
 
-use crate::api::Connections;
-use crate::core::connections::{ConnectionTable, Count, PeerTables, ResetQueue};
-use crate::core::model::message;
-use crate::core::model::status::{ConnectionsStatus, GroupStatus, Note, Role, Status};
-use crate::daemon::mailbox::client_events::ClientEvent;
-use crate::daemon::mailbox::messages::Input;
-use crate::io::net::sockdiag;
-use crate::io::net::tickle::Tickles;
-use crate::io::system::{clock, wake};
-use crate::types::{Instant, VoterIx};
-use crate::wire::peer::connections::{Connection, ConnectionList};
-
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
@@ -24,6 +12,19 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+
+use crate::api::Connections;
+use crate::core::connections::{ConnectionTable, Count, PeerTables, ResetQueue};
+use crate::core::model::message;
+use crate::core::model::status::{ConnectionsStatus, GroupStatus, Note, Role, Status};
+use crate::daemon::mailbox::client_events::ClientEvent;
+use crate::daemon::mailbox::inbox::Inbox;
+use crate::daemon::mailbox::messages::Input;
+use crate::io::net::sockdiag;
+use crate::io::net::tickle::Tickles;
+use crate::io::system::clock;
+use crate::types::{Instant, VoterIx};
+use crate::wire::peer::connections::{Connection, ConnectionList};
 
 /// While there is something to send, this much is sent per tick: 200 datagrams and 5000 segments a
 /// second.
@@ -40,7 +41,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(1);
 
 /// The connections of clients to this host and to its peers.
 pub(crate) struct ClientConnections {
-    inbox: wake::Sender<Input>,
+    inbox: Inbox,
     state: Mutex<State>,
 }
 
@@ -70,7 +71,7 @@ struct ResetReport {
 type Listing = JoinHandle<(BTreeSet<IpAddr>, Duration, io::Result<Vec<Connection>>)>;
 
 impl ClientConnections {
-    pub(crate) fn new(inbox: wake::Sender<Input>) -> Arc<Self> {
+    pub(crate) fn new(inbox: Inbox) -> Arc<Self> {
         Arc::new(Self { inbox, state: Mutex::default() })
     }
 

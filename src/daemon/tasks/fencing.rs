@@ -13,13 +13,13 @@ use tokio::sync::Notify;
 use crate::api::client::STATUS_LIMIT;
 use crate::api::{ReloadError, Unavailable};
 use crate::config::Device;
-use crate::core::model::event::{FenceEvent, NodePower, Power};
+use crate::core::model::event::{Event, FenceEvent, NodePower, Power};
 use crate::core::model::fencing::FenceReason;
 use crate::core::model::message::{self, Name};
 use crate::core::model::status::{Answer, Condition, Note, Status};
 use crate::core::requests::fencing::{FenceOrder, check_fence};
+use crate::daemon::mailbox::inbox::ANSWER;
 use crate::daemon::mailbox::messages::{Devices, Input};
-use crate::daemon::mailbox::requests::{self, ANSWER};
 use crate::daemon::service::Service;
 use crate::daemon::state::store::Store;
 use crate::io::check::gateway;
@@ -140,8 +140,7 @@ impl Service {
             tokio::spawn(async move {
                 let answer = this.fencing.agents.run(&device, Verb::Status, &victim).await;
                 let off = answer.outcome == Outcome::Off;
-                requests::send(&this.inbox, Input::Fence(FenceEvent::PowerReported { run, off }))
-                    .await;
+                this.inbox.report(Event::Fence(FenceEvent::PowerReported { run, off })).await;
             });
             return;
         }
@@ -158,7 +157,7 @@ impl Service {
                     "this host does not reach its gateway {gateway} either: it may be cut off itself"
                 );
                 let event = FenceEvent::CutOff { run, text: text.into() };
-                return requests::send(&this.inbox, Input::Fence(event)).await;
+                return this.inbox.report(Event::Fence(event)).await;
             }
             let off = power == Power::Off;
             let (done, switched) = if off {
@@ -190,8 +189,7 @@ impl Service {
                 Err((why, _)) => why.to_string(),
             };
             tracing::info!(node = victim, "fence agent {text} ({:.1} s)", took.as_secs_f64());
-            requests::send(&this.inbox, Input::Fence(FenceEvent::DeviceFinished { run, result }))
-                .await;
+            this.inbox.report(Event::Fence(FenceEvent::DeviceFinished { run, result })).await;
         });
     }
 
@@ -215,7 +213,7 @@ impl Service {
                 Ok(devices) if idle => {
                     if let Some(time) = self.fencing.device_time(&devices).await {
                         let event = FenceEvent::DeviceTime(time);
-                        requests::send(&self.inbox, Input::Fence(event)).await;
+                        self.inbox.report(Event::Fence(event)).await;
                     }
                     self.check_all(&devices).await;
                     devices.check.filter(|_| devices.nodes.iter().any(|(_, all)| !all.is_empty()))
@@ -256,7 +254,7 @@ impl Service {
                 if matches!(run.outcome, Outcome::On | Outcome::Off) {
                     let (node, is_on) = (node.clone(), run.outcome == Outcome::On);
                     let event = FenceEvent::DeviceChecked { node, device: index, asked, is_on };
-                    requests::send(&self.inbox, Input::Fence(event)).await;
+                    self.inbox.report(Event::Fence(event)).await;
                 }
                 let good = run.outcome.is_good();
                 if good {
@@ -315,7 +313,7 @@ impl Service {
             FenceOrder::Confirm => FenceEvent::Confirm(place),
         };
         self.inbox
-            .try_send(Input::Fence(event))
+            .try_send(Input::Event(Event::Fence(event)))
             .map_err(|_| ReloadError::from(Unavailable::Late(ANSWER)))
     }
 }

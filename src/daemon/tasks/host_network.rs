@@ -10,7 +10,6 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::daemon::kernel::gatekeeper;
 use crate::daemon::mailbox::messages::Input;
-use crate::daemon::mailbox::requests;
 use crate::daemon::service::Service;
 use crate::io::lock;
 use crate::io::net::nat::{Channel, Exemption, RuleChanges};
@@ -64,7 +63,7 @@ impl HostNetwork {
                 // If the kernel does not answer, the sockets stay where they are.
                 if let Some(vrfs) = vrfs.ok().filter(|vrfs| *vrfs != service.files.vrfs()) {
                     service.files.set_vrfs(vrfs.clone());
-                    requests::send(&service.inbox, Input::Vrfs(vrfs)).await;
+                    service.inbox.send(Input::Vrfs(vrfs)).await;
                 }
             }
             let soonest = tokio::time::sleep(PAUSE);

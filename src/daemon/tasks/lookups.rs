@@ -3,31 +3,28 @@
 use std::io;
 use std::time::Duration;
 
-use crate::core::model::event::ProbeEvent;
+use crate::core::model::event::{Event, ProbeEvent};
+use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
 use crate::io::net::{netlink, sockdiag};
-use crate::io::system::wake;
 use crate::types::IfIndex;
 
 /// Reads the kernel's neighbour table for the core.
-pub(crate) fn list_neighbours(index: IfIndex, inbox: &wake::Sender<Input>) {
+pub(crate) fn list_neighbours(index: IfIndex, inbox: &Inbox) {
     tell(inbox, move || Ok(ProbeEvent::Neighbours(index, netlink::neighbours(index)?)));
 }
 
 /// Lists the open ports of this host for the core.
-pub(crate) fn list_ports(inbox: &wake::Sender<Input>) {
+pub(crate) fn list_ports(inbox: &Inbox) {
     tell(inbox, || sockdiag::listening_ports(Duration::from_secs(1)).map(ProbeEvent::Ports));
 }
 
 /// Sends the core what `read` finds. If that fails, the core asks again.
-fn tell(
-    inbox: &wake::Sender<Input>,
-    read: impl FnOnce() -> io::Result<ProbeEvent> + Send + 'static,
-) {
+fn tell(inbox: &Inbox, read: impl FnOnce() -> io::Result<ProbeEvent> + Send + 'static) {
     let inbox = inbox.clone();
     tokio::task::spawn_blocking(move || {
         if let Ok(event) = read() {
-            let _ = inbox.try_send(Input::ClientProbe(event));
+            let _ = inbox.try_send(Input::Event(Event::ClientProbe(event)));
         }
     });
 }

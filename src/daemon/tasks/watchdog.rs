@@ -9,10 +9,11 @@ use tokio::sync::{oneshot, watch};
 use crate::config;
 use crate::core::model::message;
 use crate::core::model::status::{Note, WatchdogStatus};
+use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::{ArmedDevice, Input, WatchdogUpdate};
 use crate::io::state::reset_reason;
+use crate::io::system::clock;
 use crate::io::system::watchdog::{self, Watchdog as Device};
-use crate::io::system::{clock, wake};
 
 /// The pause before another attempt to arm it.
 const RETRY: Duration = Duration::from_secs(10);
@@ -22,10 +23,7 @@ const STORE_LIMIT: Duration = Duration::from_millis(500);
 const LOG_DELAY: Duration = Duration::from_millis(50);
 
 /// Arms the watchdog of the configuration in force, until the task is aborted.
-pub(crate) async fn keep(
-    inbox: wake::Sender<Input>,
-    mut wanted: watch::Receiver<Option<config::Watchdog>>,
-) {
+pub(crate) async fn keep(inbox: Inbox, mut wanted: watch::Receiver<Option<config::Watchdog>>) {
     let mut armed = None;
     let mut failed = false;
     loop {
@@ -68,7 +66,7 @@ async fn arm(wanted: config::Watchdog) -> WatchdogUpdate {
 
 /// Sends a change and waits until the core thread has applied it: only then can the device be armed
 /// again.
-async fn send_update(inbox: &wake::Sender<Input>, arming: WatchdogUpdate) {
+async fn send_update(inbox: &Inbox, arming: WatchdogUpdate) {
     let (to, taken) = oneshot::channel();
     if inbox.try_send(Input::Watchdog(Box::new(arming), to)).is_ok() {
         // An error means that the core thread has ended.

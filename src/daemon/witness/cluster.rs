@@ -16,9 +16,10 @@ use crate::core::Node;
 use crate::core::model::event::{Action, Event, Resume, Secrets};
 use crate::core::model::message;
 use crate::core::model::status::{Condition, Status};
+use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::{Input, NewConfig, Output};
-use crate::daemon::mailbox::requests;
-use crate::daemon::realtime::event_loop::{BUDGET, INBOX, OUTBOX, READY};
+use crate::daemon::mailbox::outbox::Outbox;
+use crate::daemon::realtime::event_loop::{BUDGET, READY};
 use crate::daemon::realtime::token::Token;
 use crate::daemon::realtime::voter::Voter;
 use crate::daemon::rollout::cluster_files;
@@ -48,7 +49,7 @@ const LAST_VOTES: Duration = Duration::from_millis(50);
 pub(super) struct Cluster {
     pub(super) name: String,
     pub(super) file: FileOnDisk,
-    pub(super) inbox: wake::Sender<Input>,
+    pub(super) inbox: Inbox,
     outbox: Mutex<mpsc::Receiver<Output>>,
     state: Arc<StateDir>,
     membership: Arc<MembershipFile>,
@@ -87,9 +88,9 @@ impl Cluster {
         let resume = Resume { votes: earlier, record, lent, run, ..Resume::default() };
         let (me, mut actions) = (config.voter_ix(Member::Witness(me)).index(), Vec::new());
         let node = Node::new(clock::now(), config, me, &Secrets::default(), &resume, &mut actions);
-        let (notes, outbox) = mpsc::channel(OUTBOX);
-        let voter = Voter::new(Some(keys), run, vote_store, notes.clone());
-        let core = CoreThread { node, actions, voter, notes, phase: Phase::Voting };
+        let (to_service, outbox) = Outbox::open();
+        let voter = Voter::new(Some(keys), run, vote_store, to_service);
+        let core = CoreThread { node, actions, voter, phase: Phase::Voting };
         let (inbox, thread) = core.spawn().map_err(io_error("the core thread"))?;
         let (outbox, removed) = (Mutex::new(outbox), std::sync::Mutex::default());
         let this = Self {
@@ -112,12 +113,8 @@ impl Cluster {
         let orders = async {
             let mut outbox = self.outbox.lock().await;
             while let Some(output) = outbox.recv().await {
-                if let Output::SaveRecord(number, state) = output {
-                    self.membership.store(number, *state, &self.inbox);
-                } else if let Output::SaveLoan(Some(to)) = output {
-                    self.membership.lend(to, &self.inbox);
-                } else if let Output::SaveLoan(None) = output {
-                    self.membership.end_loan();
+                if let Output::Work(action, _) = output {
+                    self.membership.save(action, &self.inbox);
                 } else if let Output::Note(mut note) = output {
                     note.text = format!("cluster {}: {}", self.name, note.text);
                     events.append(Timestamp::now(), note);
@@ -138,7 +135,7 @@ impl Cluster {
     async fn follow_nodes(&self) {
         loop {
             tokio::time::sleep(FOLLOW).await;
-            let Ok(status) = requests::ask(&self.inbox, Input::Status).await else { continue };
+            let Ok(status) = self.inbox.status().await else { continue };
             let voters = status.voting.iter().flat_map(|voting| &voting.voters);
             let nodes: Vec<_> = voters.filter(|voter| voter.alive && !voter.witness).collect();
             // Nodes do not talk to a witness that their file does not have.
@@ -190,13 +187,13 @@ impl Cluster {
         let (vote_store, secrets) = (self.vote_file.renew(&config), Secrets::default());
         *in_force = Arc::clone(&config);
         let new = NewConfig { config, secrets, keys: Some(keys), vote_store, text: String::new() };
-        let changes = requests::ask(&self.inbox, |to| Input::Reload(Box::new(new), to)).await?;
+        let changes = self.inbox.ask(|to| Input::Reload(Box::new(new), to)).await?;
         Ok(changes.iter().map(|change| format!("cluster {}: {change}", self.name)).collect())
     }
 
     /// The core's status, completed with the problems of the files.
     pub(super) async fn status(&self) -> Result<Status, Unavailable> {
-        let mut status = requests::ask(&self.inbox, Input::Status).await?;
+        let mut status = self.inbox.status().await?;
         if let Some(removed) = lock(&self.removed).clone() {
             // It does not learn who serves, and the silence of the nodes is no fault.
             (status.groups, status.voting, status.conditions) = (Vec::new(), None, vec![removed]);
@@ -214,7 +211,6 @@ struct CoreThread {
     node: Node,
     actions: Vec<Action>,
     voter: Voter,
-    notes: mpsc::Sender<Output>,
     phase: Phase,
 }
 
@@ -232,16 +228,16 @@ enum Phase {
 }
 
 impl CoreThread {
-    fn spawn(self) -> io::Result<(wake::Sender<Input>, JoinHandle<()>)> {
+    fn spawn(self) -> io::Result<(Inbox, JoinHandle<()>)> {
         let (epoll, timer) = (Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?, Timer::new()?);
-        let (sender, inbox) = wake::mailbox(INBOX)?;
+        let (sender, inbox) = Inbox::open()?;
         Token::Timer.watch(&epoll, timer.as_fd())?;
         Token::Inbox.watch(&epoll, inbox.as_fd())?;
         let thread = std::thread::Builder::new().name("vipd-witness".to_owned());
         Ok((sender, thread.spawn(move || self.run(&epoll, timer, &inbox))?))
     }
 
-    /// Runs until [`Input::Stop`] or [`Input::Restart`].
+    /// Runs until [`Event::Stop`] or [`Event::Restart`].
     fn run(mut self, epoll: &Epoll, mut timer: Timer, inbox: &wake::Receiver<Input>) {
         let (mut now, mut buffers) = (clock::now(), Buffers::default());
         self.voter.follow_config(&self.node, epoll);
@@ -278,6 +274,7 @@ impl CoreThread {
                 }
             }
         }
+        self.voter.outbox.finish();
     }
 
     /// Goes on when the time for the last votes is over. Until then, returns that time.
@@ -305,12 +302,13 @@ impl CoreThread {
                 drop(to.send(status));
             }
             // A witness cannot tell whether systemd starts it again after a stop.
-            Input::Stop | Input::Restart if self.phase == Phase::Voting => {
-                let is_stop = matches!(input, Input::Stop);
+            Input::Event(Event::Stop | Event::Restart) if self.phase != Phase::Voting => {}
+            Input::Event(end @ (Event::Stop | Event::Restart)) => {
+                let is_stop = matches!(end, Event::Stop);
                 self.phase = Phase::LastVotes { until: now + LAST_VOTES, is_stop };
                 self.step(now, Event::Restart);
             }
-            Input::LoanSaved(is_saved) => self.step(now, Event::LoanSaved(is_saved)),
+            Input::Event(event) => self.step(now, event),
             Input::Ping(to) => drop(to.send(now)),
             Input::Reload(new, to) => {
                 let event = self.voter.begin_reload(*new, to, &self.node);
@@ -319,9 +317,6 @@ impl CoreThread {
                 self.execute(now);
             }
             Input::VoteStore(votes) => self.voter.move_votes(votes, &self.node),
-            Input::RecordSaved(number, is_saved) => {
-                self.step(now, Event::RecordSaved(number, is_saved));
-            }
             _ => {}
         }
     }
@@ -333,16 +328,11 @@ impl CoreThread {
 
     fn execute(&mut self, now: Instant) {
         for action in self.actions.drain(..) {
-            if let Action::Note(note) = action {
-                // The status reports the same.
-                let _ = self.notes.try_send(Output::Note(note));
-            } else if let Action::SaveLoan(to) = action {
-                // If this is lost, nothing is lent, or the next run asks the borrower again.
-                let _ = self.notes.try_send(Output::SaveLoan(to));
-            } else if let Action::Exit { .. } = action {
+            if matches!(action, Action::Exit { .. }) {
                 self.phase = Phase::Ended;
             } else {
-                self.voter.execute(action);
+                // A witness only stores things, which never fails at once.
+                self.voter.execute(action, &self.node);
             }
         }
         self.voter.flush(now, &self.node);

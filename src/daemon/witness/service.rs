@@ -13,10 +13,11 @@ use tokio::sync::oneshot;
 use crate::api::access::Access;
 use crate::api::server::Server;
 use crate::api::{Backend, ReloadError, ReloadReport, Unavailable};
+use crate::core::model::event::Event;
 use crate::core::model::message::{self, Words};
 use crate::core::model::status::{Condition, Status};
+use crate::daemon::mailbox::inbox::{self, ANSWER, Inbox};
 use crate::daemon::mailbox::messages::Input;
-use crate::daemon::mailbox::requests::{self, ANSWER};
 use crate::daemon::setup::instance::Instance;
 use crate::daemon::setup::options::StartError;
 use crate::daemon::setup::startup::{SignalRequest, Signals, Started};
@@ -24,7 +25,7 @@ use crate::daemon::setup::waiting::{RELOAD, backoff, blocking};
 use crate::daemon::tasks::clocks;
 use crate::io::lock;
 use crate::io::state::events::EventLog;
-use crate::io::system::{notify, wake};
+use crate::io::system::notify;
 
 use super::cluster::Cluster;
 use super::{Files, Loaded, Options, Refusal, load};
@@ -80,13 +81,14 @@ pub(in crate::daemon) fn run(
 }
 
 /// The core threads. They end when this is dropped, so that none votes after the instance is free.
-struct Threads(Vec<(wake::Sender<Input>, JoinHandle<()>)>);
+struct Threads(Vec<(Inbox, JoinHandle<()>)>);
 
 impl Drop for Threads {
     fn drop(&mut self) {
         for (inbox, thread) in self.0.drain(..) {
-            // These fail only if the thread has ended. A panic is in the log.
-            let _ = (inbox.send(Input::Restart), thread.join());
+            inbox.send_blocking(Input::Event(Event::Restart));
+            // A panic is in the log.
+            let _ = thread.join();
         }
     }
 }
@@ -110,12 +112,12 @@ impl Service {
             let _ = stopped.await;
         }));
         let inboxes: Vec<_> = self.clusters.iter().map(|cluster| cluster.inbox.clone()).collect();
-        if requests::ping(&inboxes).await.is_some() {
+        if inbox::ping(&inboxes).await.is_some() {
             let names: Vec<_> = self.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
             tracing::info!(clusters = names.join(", "), "this witness has started to vote");
             notify::ready("voting");
         }
-        tokio::spawn(requests::notify_watchdog(inboxes));
+        tokio::spawn(inbox::notify_watchdog(inboxes));
         let this = Arc::clone(&self);
         let report = move |note| {
             this.events.append(Timestamp::now(), note);
@@ -130,7 +132,7 @@ impl Service {
         if end == (End::Signal { is_stop: true }) {
             // To lend its vote, a core thread needs the disk.
             let stop = async |cluster: &Cluster| {
-                requests::send(&cluster.inbox, Input::Stop).await;
+                cluster.inbox.report(Event::Stop).await;
                 cluster.serve(&self.events).await;
             };
             join_all(self.clusters.iter().map(stop)).await;
@@ -224,7 +226,7 @@ impl Backend for Service {
 
     async fn reload(&self, _force: bool) -> Result<ReloadReport, ReloadError> {
         let _one = self.reloading.lock().await;
-        requests::reload("voting", self.try_reload()).await
+        inbox::reload("voting", self.try_reload()).await
     }
 
     fn events(&self) -> &EventLog {

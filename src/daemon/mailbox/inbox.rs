@@ -1,0 +1,117 @@
+//! The queue from the service runtime to the core thread.
+
+use std::future::Future;
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use tokio::sync::oneshot;
+
+use crate::api::{ReloadError, ReloadReport, Unavailable};
+use crate::core::model::event::Event;
+use crate::core::model::status::Status;
+use crate::io::system::notify::{self, Watchdog};
+use crate::io::system::{clock, wake};
+use crate::types::Instant;
+
+use super::messages::Input;
+
+/// Inputs that may wait.
+const CAPACITY: usize = 1024;
+/// How long the core thread may take to answer.
+pub(crate) const ANSWER: Duration = Duration::from_secs(1);
+/// How long to wait when the queue is full.
+const FULL: Duration = Duration::from_millis(5);
+
+/// The service runtime's end of the queue.
+#[derive(Clone)]
+pub(crate) struct Inbox(wake::Sender<Input>);
+
+impl Inbox {
+    pub(crate) fn open() -> io::Result<(Self, wake::Receiver<Input>)> {
+        wake::mailbox(CAPACITY).map(|(sender, receiver)| (Self(sender), receiver))
+    }
+
+    /// Sends a request and waits for the answer.
+    pub(crate) async fn ask<T>(
+        &self,
+        input: impl FnOnce(oneshot::Sender<T>) -> Input,
+    ) -> Result<T, Unavailable> {
+        let (to, answer) = oneshot::channel();
+        self.try_send(input(to))?;
+        match tokio::time::timeout(ANSWER, answer).await {
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(_)) => Err(Unavailable::Stopping),
+            Err(_) => Err(Unavailable::Late(ANSWER)),
+        }
+    }
+
+    /// The status, as far as the core thread knows it.
+    pub(crate) async fn status(&self) -> Result<Status, Unavailable> {
+        self.ask(Input::Status).await
+    }
+
+    /// Tells the core the result of some work. It is never lost.
+    pub(crate) async fn report(&self, event: Event<'static>) {
+        self.send(Input::Event(event)).await;
+    }
+
+    /// Sends an input that must not be lost: waits while the queue is full.
+    pub(crate) async fn send(&self, mut input: Input) {
+        while let Err(wake::Full(back)) = self.0.try_send(input) {
+            input = back;
+            tokio::time::sleep(FULL).await;
+        }
+    }
+
+    /// The same outside of the service runtime.
+    pub(crate) fn send_blocking(&self, input: Input) {
+        // This fails only if the core thread has ended.
+        let _ = self.0.send(input);
+    }
+
+    /// Sends an input unless the queue is full.
+    pub(crate) fn try_send(&self, input: Input) -> Result<(), Unavailable> {
+        self.0.try_send(input).map_err(|_| Unavailable::Late(ANSWER))
+    }
+}
+
+/// Asks whether all these core threads are alive; returns when the first of them answered.
+pub(crate) async fn ping(inboxes: &[Inbox]) -> Option<Instant> {
+    let answers = try_join_all(inboxes.iter().map(|inbox| inbox.ask(Input::Ping))).await;
+    answers.ok()?.into_iter().min()
+}
+
+/// Reports to systemd's watchdog, but only while all these core threads answer.
+pub(crate) async fn notify_watchdog(inboxes: Vec<Inbox>) {
+    let Some(watchdog) = Watchdog::from_env() else { return };
+    let mut interval = tokio::time::interval(watchdog.period());
+    loop {
+        interval.tick().await;
+        if let Some(answered) = ping(&inboxes).await {
+            watchdog.ping(answered, clock::now());
+        }
+    }
+}
+
+/// Runs a reload and tells systemd and the log how it went. `state` is what the daemon does now.
+pub(crate) async fn reload(
+    state: &str,
+    work: impl Future<Output = Result<ReloadReport, ReloadError>>,
+) -> Result<ReloadReport, ReloadError> {
+    notify::reloading();
+    let result = work.await;
+    match &result {
+        Ok(report) if report.changes.is_empty() => {
+            tracing::info!("configuration reloaded: nothing changed");
+        }
+        Ok(report) => tracing::info!(changes = report.changes.join("; "), "configuration reloaded"),
+        Err(error) => tracing::error!(
+            "reload refused, so the previous configuration stays in force. Correct this, and run \
+             `vipctl reload`: {error}"
+        ),
+    }
+    let refused = if result.is_ok() { "" } else { "; last reload refused" };
+    notify::ready(&format!("{state}{refused}"));
+    result
+}
