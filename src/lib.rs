@@ -15,6 +15,7 @@
 //! | [`api`] | HTTP+JSON on the unix socket, and its client | sockets |
 //! | [`import`] | converts the configuration of keepalived | none |
 //! | [`daemon`] | the threads that connect the others | all |
+//! | [`ctl`] | the commands of `vipctl` | all |
 
 pub use vipd_core::{self as core, config, types, wire};
 

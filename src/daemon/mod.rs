@@ -1,15 +1,14 @@
 //! The daemon runs the [`core`](crate::core) in one thread, and everything slow in others.
 //!
-//! * The **core thread** (`event_loop`) is real-time and has its memory locked. It waits in one
-//!   place for sockets, kernel events, completions and one deadline. It does no file I/O, and calls
-//!   nothing that can block.
-//! * The **service runtime** (`service`) does everything else: API, proxies, signals, logs, the
-//!   configuration file. Bounded queues connect the two; a full queue drops and counts.
+//! * The **core thread** ([`realtime`]) has its memory locked. It waits in one place for sockets,
+//!   kernel events, results and one deadline. It calls nothing that can block; the only files that it
+//!   writes are in the runtime directory, which is in memory.
+//! * The **service runtime** (`tasks`, connected by `service`) does everything else: API, proxies,
+//!   fence agents, signals, logs, the configuration file.
+//! * Two bounded queues (`mailbox`) connect them.
 //!
-//! A `witness` runs the same core and the same `voter`, without groups and without privileges.
-//!
-//! `instance` keeps a second vipd from running for the same node, and records the addresses that a
-//! killed vipd may leave behind.
+//! A `witness` runs the same core and the same voter, without groups and without privileges. This file
+//! chooses the mode from the command line.
 
 pub(crate) mod kernel;
 mod mailbox;
@@ -21,41 +20,19 @@ pub mod state;
 mod tasks;
 mod witness;
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::process::ExitCode;
-use std::sync::Arc;
 
-use crate::api::access::Access;
-use crate::api::server::Server;
 use crate::cli::{self, exit};
-use crate::config::Config;
-use crate::core::model::event::Resume;
-use crate::io::net::worker::Gatekeeper;
 use crate::io::process::commands;
 use crate::io::proxy::unit::root_helper;
-use crate::io::state::membership::Membership;
-use crate::io::state::name_list::NameList;
-use crate::io::state::{config_file, history, key_copies, lease_trace, power, vote_store};
-use crate::io::system::{log, random, rights, systemd_job};
-use crate::types::{GateId, Incarnation};
+use crate::io::state::{config_file, key_copies};
+use crate::io::system::{log, rights, systemd_job};
 
-use kernel::{cleanup, gatekeeper};
-use mailbox::client_events::client_events;
-use mailbox::inbox::Inbox;
-use mailbox::outbox::Outbox;
-use realtime::event_loop::{self, Shell};
-use realtime::recorder;
-use setup::instance;
-use setup::load::{LoadError, Loaded, load};
-use setup::options::{Options, StartError, io_error};
+use kernel::cleanup;
+use service::start::start;
+use setup::load::{LoadError, load};
+use setup::options::{Options, StartError};
 use setup::startup::{self, Started};
-use state::decisions::DecisionStore;
-use state::history_files;
-use state::membership_file::MembershipFile;
-use state::state_dir::{self, StateDir};
-use state::vote_file::VoteFile;
-use tasks::host_network;
 
 /// Runs vipd until it is stopped.
 pub fn run(args: &cli::Vipd) -> ExitCode {
@@ -267,169 +244,4 @@ fn print_error(text: &str) {
     use std::io::Write as _;
     // Standard error may be closed.
     let _ = writeln!(std::io::stderr(), "vipd: {text}");
-}
-
-fn start(
-    options: &Options,
-    loaded: &Loaded,
-    (runtime, signals): Started,
-) -> Result<bool, StartError> {
-    let node = loaded.config.nodes[loaded.me].name.clone();
-    let inside = runtime.enter();
-    let names = [(loaded.config.cluster.as_str(), node.as_str())];
-    let instance = instance::Instance::claim(&options.runtime_dir, &names)?;
-    let outdated = options.runtime_dir.join("record-outdated");
-    let (dir, cache_dir) = (&options.state_dir, options.cache_dir.as_deref());
-    let state = StateDir::open(dir, cache_dir, state_dir::NODE);
-    let (membership_file, membership) = MembershipFile::open(dir, cache_dir, outdated)?;
-    let written = instance.store_addresses(&loaded.config);
-    let orphans =
-        cleanup::leftover_addresses((&loaded.config.cluster, &node), &options.gate_dir, &written);
-    let (mut start, vote_file) = resume_state(options, loaded, orphans, &membership, &state)?;
-    let store = DecisionStore::open(dir, &state, &loaded.config, &mut start.resume);
-    let history = history_files::HistoryFiles::open(dir, &mut start.resume);
-    start.recorder = recorder(options, loaded)?;
-    let server = Server::bind(&options.socket, Access::of_this_host());
-    let (inbox, from_service) = Inbox::open().map_err(io_error("the core thread's mailbox"))?;
-    let (to_service, outbox) = Outbox::open();
-    let (clients, client_events) = client_events();
-    let mut shell = Shell::open(&mut start, from_service, (to_service, clients)).map_err(|e| {
-        if e.kind() == std::io::ErrorKind::PermissionDenied {
-            StartError::Capabilities(e)
-        } else {
-            io_error("kernel sockets")(e)
-        }
-    })?;
-    let network = host_network::HostNetwork::open(&options.gate_dir);
-    let vrfs = host_network::vrfs(&loaded.config, &node).unwrap_or_default();
-    shell.voter.set_vrfs(vrfs.clone());
-    let core = std::thread::Builder::new()
-        .name("vipd-core".to_owned())
-        .stack_size(event_loop::STACK)
-        .spawn(move || event_loop::run(shell, start))
-        .map_err(io_error("the core thread"))?;
-    // This kills fence agents that an earlier run left. The core thread runs meanwhile.
-    let files = (state, membership_file, vote_file);
-    let service = Arc::new(service::Service::new(
-        options.clone(),
-        instance,
-        files,
-        (node.as_str(), loaded),
-        (inbox, store),
-        history,
-    ));
-    service.files.set_vrfs(vrfs);
-    runtime.spawn(Arc::clone(&network).follow(Arc::clone(&service)));
-    drop(inside);
-    let clean = runtime.block_on(service.run(
-        (&loaded.warnings, &loaded.config),
-        (server, signals),
-        (outbox, client_events),
-    ));
-    let left = core.join();
-    if matches!(left, Ok(false)) {
-        network.close();
-    }
-    // Do not wait for threads that are blocked in a name lookup.
-    runtime.shutdown_background();
-    Ok(clean && left.is_ok())
-}
-
-/// Collects the state that the previous run left.
-/// Call it after the instance is claimed: before that, another vipd may be using this state.
-fn resume_state(
-    options: &Options,
-    loaded: &Loaded,
-    orphans: BTreeSet<IpAddr>,
-    membership: &Membership,
-    state: &Arc<StateDir>,
-) -> Result<(event_loop::Start, Option<VoteFile>), StartError> {
-    let config = Arc::clone(&loaded.config);
-    let gate = gatekeeper::open(&options.gate_dir, &config.groups);
-    let (found, no_gate) = match gate {
-        Ok(mut found) => {
-            found.keeper.configure(&config, loaded.me);
-            (Some(found), None)
-        }
-        Err(error) => (None, Some(gatekeeper::missing(&error))),
-    };
-    let (vote_file, vote_store, votes) = votes(options, found.as_ref().map(|f| f.id), &config)?;
-    let (id, open) = found.as_ref().map(|f| (f.id, f.open.clone())).unzip();
-    let boot = id.unwrap_or_default().0;
-    let list = |name| NameList::new(options.runtime_dir.join(name), boot);
-    let (loans, plain_groups, memory) = (list("borrowed"), list("plain"), list("heard"));
-    let known = memory.read().first().and_then(|line| serde_json::from_str(line).ok());
-    let run = random::bits().map_err(io_error("random bits"))?;
-    let (keeper, deadlines) = found.map(|f| (f.keeper, f.deadlines)).unzip();
-    let state = Arc::clone(state);
-    let start = event_loop::Start {
-        me: loaded.me,
-        secrets: loaded.secrets.clone(),
-        resume: Resume {
-            orphans,
-            gate: id,
-            open: open.unwrap_or_default(),
-            votes,
-            record: membership.record.clone(),
-            lent: membership.lent.clone(),
-            borrowed: loans.read(),
-            memory: known.unwrap_or_default(),
-            plain: plain_groups.read(),
-            fenced: history::past_fencings(&options.state_dir),
-            power: power::read(&options.state_dir, jiff::Timestamp::now()),
-            run: Incarnation(run),
-            ..Resume::default()
-        },
-        keeper: keeper.map(|k| Box::new(k) as Box<dyn Gatekeeper>),
-        deadlines,
-        no_gate,
-        vote_store,
-        loans,
-        plain_groups,
-        memory,
-        keys: loaded.keys.clone(),
-        leftovers: options.runtime_dir.join("routing"),
-        recorder: None,
-        lease_trace: lease_trace::LeaseTrace::open(
-            options.state_dir.clone(),
-            config.nodes[loaded.me].name.clone(),
-            move || state.open_trace(),
-        )
-        .map_err(io_error("the thread of the lease trace"))?,
-        config,
-    };
-    Ok((start, vote_file))
-}
-
-type Votes = (Option<VoteFile>, Option<vote_store::VoteStore>, Option<vote_store::Votes>);
-
-/// The votes of the previous run, and the file for the votes of this run. They are bound to the
-/// gate, which lasts until the next boot. Without a gate this host votes too, but each run forgets
-/// its votes.
-fn votes(options: &Options, gate: Option<GateId>, config: &Config) -> Result<Votes, StartError> {
-    let path = options.vote_path();
-    let failed = |source| StartError::Votes { path: path.clone(), source };
-    let Some(gate) = gate else {
-        vote_store::discard(&path).map_err(failed)?;
-        return Ok((None, None, None));
-    };
-    let (file, vote_store, votes) =
-        VoteFile::resume(path.clone(), gate.0, config).map_err(failed)?;
-    Ok((Some(file), vote_store, votes))
-}
-
-/// Opens the trace file. A trace holds no secrets, and a replay of adverts with a password would
-/// need the password: such a configuration cannot be traced.
-fn recorder(options: &Options, loaded: &Loaded) -> Result<Option<recorder::Recorder>, StartError> {
-    let Some(path) = &options.record else { return Ok(None) };
-    let fail = |why: String| StartError::Trace { path: path.clone(), why };
-    if loaded.config.groups.iter().any(|g| g.password_file.is_some()) {
-        return Err(fail(
-            "a replay would need the password of a group, and a trace contains no secrets"
-                .to_owned(),
-        ));
-    }
-    let mut recorder = recorder::Recorder::create(path).map_err(|e| fail(e.to_string()))?;
-    recorder.text.clone_from(&loaded.text);
-    Ok(Some(recorder))
 }

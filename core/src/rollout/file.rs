@@ -1,6 +1,7 @@
 //! A file that an operator has applied, and whether a host takes it.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -23,8 +24,11 @@ pub struct Applied {
     pub replaces: Vec<u64>,
     /// Who applied it, and where.
     pub by: String,
-    /// When.
+    /// When, by the clock of the host that has this value.
     pub at: Timestamp,
+    /// How long ago that was; only between two hosts. vipd 0.1.0 sends none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age: Option<Duration>,
     /// The file.
     pub text: String,
     /// The nodes that may be unable to fetch it. Each host that has the file sends it to them.
@@ -79,10 +83,36 @@ pub(super) fn unmoved_nodes(old: &Config, new: &Config) -> usize {
 }
 
 impl Applied {
-    /// Orders applied files. Hosts that cannot reach each other may apply files with the same number;
-    /// then every host ends with the same one of them.
+    /// Orders applied files, in the same way on all hosts.
     pub fn version(&self) -> Version {
         (self.number, self.hash)
+    }
+
+    /// How long ago it was applied, if this host's clock shows `now`.
+    pub(super) fn age_at(&self, now: Timestamp) -> Duration {
+        now.duration_since(self.at).try_into().unwrap_or_default()
+    }
+
+    /// The file as it travels to another host.
+    pub(super) fn to_send(&self, now: Timestamp) -> Self {
+        Self { age: Some(self.age_at(now)), ..self.clone() }
+    }
+
+    /// The file that has just arrived, with its time on this host's clock.
+    pub(super) fn received(self, now: Timestamp) -> Self {
+        let at = self.age.and_then(|age| now.checked_sub(age).ok()).unwrap_or(self.at);
+        Self { at, age: None, ..self }
+    }
+
+    /// Hosts that could not reach each other may have numbered two files in the wrong order. If this
+    /// one is the younger, and `offered` did not know of it, returns it as the successor of `offered`.
+    pub(super) fn overrule(self, offered: &Self) -> Option<Self> {
+        let is_unrelated = offered.hash != self.hash && !offered.replaces.contains(&self.hash);
+        (is_unrelated && offered.version() > self.version() && self.at > offered.at).then(|| Self {
+            number: offered.number.saturating_add(1),
+            replaces: replaced(self.replaces.iter().copied(), Some(offered)),
+            ..self
+        })
     }
 }
 

@@ -22,6 +22,7 @@ fn applied(number: u64, hash: u64, replaces: &[u64]) -> Applied {
         replaces: replaces.to_vec(),
         by: "root on hap1".to_owned(),
         at: Timestamp::UNIX_EPOCH,
+        age: None,
         text: FILE.to_owned(),
         moved: Vec::new(),
     }

@@ -1,16 +1,15 @@
 //! The queue from the service runtime to the core thread.
 
-use std::future::Future;
 use std::io;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 
-use crate::api::{ReloadError, ReloadReport, Unavailable};
+use crate::api::Unavailable;
 use crate::core::model::event::Event;
 use crate::core::model::status::Status;
-use crate::io::system::notify::{self, Watchdog};
+use crate::io::system::notify::Watchdog;
 use crate::io::system::{clock, wake};
 use crate::types::Instant;
 
@@ -92,26 +91,4 @@ pub(crate) async fn notify_watchdog(inboxes: Vec<Inbox>) {
             watchdog.ping(answered, clock::now());
         }
     }
-}
-
-/// Runs a reload and tells systemd and the log how it went. `state` is what the daemon does now.
-pub(crate) async fn reload(
-    state: &str,
-    work: impl Future<Output = Result<ReloadReport, ReloadError>>,
-) -> Result<ReloadReport, ReloadError> {
-    notify::reloading();
-    let result = work.await;
-    match &result {
-        Ok(report) if report.changes.is_empty() => {
-            tracing::info!("configuration reloaded: nothing changed");
-        }
-        Ok(report) => tracing::info!(changes = report.changes.join("; "), "configuration reloaded"),
-        Err(error) => tracing::error!(
-            "reload refused, so the previous configuration stays in force. Correct this, and run \
-             `vipctl reload`: {error}"
-        ),
-    }
-    let refused = if result.is_ok() { "" } else { "; last reload refused" };
-    notify::ready(&format!("{state}{refused}"));
-    result
 }

@@ -9,16 +9,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream::FuturesOrdered};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
-use crate::daemon::service::Service;
+use crate::core::rollout::file::Contact;
+use crate::core::rollout::host::{Host as _, NodeHost as _, Request};
 use crate::io::net::transfer::{Connection, HANDSHAKE};
 
-use super::cluster_files::{self, Request};
+use super::exchange::connect;
+use super::node::ThisNode;
 
 /// How often the user of the lock shows that it still runs, and after what silence it loses the lock.
 const KEEPALIVE: Duration = Duration::from_secs(1);
@@ -78,43 +81,43 @@ impl Permit {
     }
 }
 
-impl Service {
-    /// Takes the lock from the nodes of `config`; `None` while another change is under way.
-    pub(crate) async fn try_lock_changes(&self, config: &Config) -> Option<Permit> {
-        let in_force = self.files.in_force();
-        let mut names: Vec<_> = config.nodes.iter().map(|node| node.name.clone()).collect();
-        names.sort_unstable();
-        let open = async |name: String| {
-            if name == self.node {
-                return None;
-            }
-            let (vrfs, addresses) = (self.files.vrfs(), in_force.addresses(&name));
-            Some(cluster_files::connect(&vrfs, &addresses, in_force.keys()).await)
-        };
-        let mut nodes: FuturesOrdered<_> = names.into_iter().map(open).collect();
-        let mut permit = Permit::default();
-        while permit.keepers() < KEEPERS {
-            match nodes.next().await {
-                None => break,
-                Some(None) => permit.here = Some(self.files.lock.take().await?),
-                Some(Some(Ok(connection))) => {
-                    if let Ok(false) = permit.request(connection).await {
-                        return None;
-                    }
+/// Takes the lock from the nodes of `config`; `None` while another change is under way.
+pub(super) async fn try_lock(host: &ThisNode, config: &Config) -> Option<Permit> {
+    let in_force = host.in_force();
+    let mut names: Vec<_> = config.nodes.iter().map(|node| node.name.clone()).collect();
+    names.sort_unstable();
+    let open = async |name: String| {
+        if name == host.name() {
+            return None;
+        }
+        Some(match Contact::of(&in_force.config, &name) {
+            Some(to) => connect(&host.vrfs(), in_force.keys.as_ref(), &to).await.ok(),
+            None => None,
+        })
+    };
+    let mut nodes: FuturesOrdered<_> = names.into_iter().map(open).collect();
+    let mut permit = Permit::default();
+    while permit.keepers() < KEEPERS {
+        match nodes.next().await {
+            None => break,
+            Some(None) => permit.here = Some(host.lock.take().await?),
+            Some(Some(Some(connection))) => {
+                if let Ok(false) = permit.request(connection).await {
+                    return None;
                 }
-                Some(Some(Err(_))) => {}
             }
+            Some(Some(None)) => {}
         }
-        Some(permit)
     }
+    Some(permit)
+}
 
-    /// Waits for the lock.
-    pub(crate) async fn lock_changes(&self) -> Permit {
-        loop {
-            if let Some(permit) = self.try_lock_changes(self.files.in_force().config()).await {
-                return permit;
-            }
-            sleep(GRACE).await;
+/// Waits for the lock.
+pub(super) async fn lock(host: &ThisNode) -> Permit {
+    loop {
+        if let Some(permit) = try_lock(host, &host.in_force().config).await {
+            return permit;
         }
+        sleep(GRACE).await;
     }
 }

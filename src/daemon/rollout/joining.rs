@@ -3,13 +3,12 @@
 //! The token is a key for an encrypted connection. vipd forgets it as soon as a host has used it,
 //! after ten minutes, and when vipd ends. A recorded connection cannot be decrypted with it.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
@@ -21,9 +20,8 @@ use crate::config::edit::Edit;
 use crate::config::{self, Group, Transport};
 use crate::core::requests::reloading::check_leaving_voters;
 use crate::core::rollout::file;
+use crate::core::rollout::host::{Host as _, NodeHost as _};
 use crate::core::rollout::plan::costs;
-use crate::daemon::mailbox::messages::Input;
-use crate::daemon::service::Service;
 use crate::daemon::setup::load::private;
 use crate::io::net::transfer::Connection;
 use crate::io::net::vrf;
@@ -31,7 +29,10 @@ use crate::io::system::{clock, random};
 use crate::types::Instant;
 use crate::wire::peer::{Keyring, TransferKey};
 
-use super::cluster_files::read;
+use super::change_lock;
+use super::exchange::on_disk;
+use super::listener::addresses;
+use super::node::{NodeRollout, ThisNode};
 
 /// How long a token is valid.
 const VALID: Duration = Duration::from_mins(10);
@@ -172,73 +173,72 @@ pub struct Welcome {
     pub starts_last: bool,
 }
 
-impl Service {
-    /// Makes a token for a new host.
-    pub(crate) async fn invite(
-        &self,
-        edit: Edit,
-        by: Option<String>,
-    ) -> Result<Invitation, ReloadError> {
-        let (name, in_force) = (edit.name().to_owned(), self.files.in_force());
-        let file = edit.apply(in_force.text()).map_err(ReloadError::Refused)?;
-        let (new, _) = config::parse(&file).map_err(|mistakes| {
-            let shown = config::render(&mistakes, "the file with the new host", &file, false);
-            let step = "To give the new host further keys, add --set 'KEY = VALUE' to the command";
-            ReloadError::Refused(format!("{}\n{step}", shown.trim_end()))
-        })?;
-        if let Some(voting) = self.ask(Input::Status).await?.voting {
-            check_leaving_voters(&voting, &new).map_err(ReloadError::Refused)?;
-        }
-        let host = in_force.addresses(&self.node).into_iter().next().ok_or_else(|| {
-            ReloadError::Refused(
-                "the cluster has no `secret`, which a new host needs to join. Create one with \
-                 `vipctl keygen FILE`, copy it to all hosts, and set `secret` under [cluster]"
-                    .to_owned(),
-            )
-        })?;
-        let secret = random::bits().map_err(|e| ReloadError::Refused(e.to_string()))?;
-        let token = Token { name, host, secret: format!("{secret:032x}") };
-        self.tokens.add(clock::now(), &token, edit, by).map_err(ReloadError::Refused)?;
-        let costs = costs(in_force.config(), &new);
-        Ok(Invitation { name: token.name.clone(), token: token.to_string(), costs })
+/// Makes a token for a new host.
+pub(crate) async fn invite(
+    host: &ThisNode,
+    edit: Edit,
+    by: Option<String>,
+) -> Result<Invitation, ReloadError> {
+    let (name, in_force) = (edit.name().to_owned(), host.in_force());
+    let file = edit.apply(&in_force.text).map_err(ReloadError::Refused)?;
+    let (new, _) = config::parse(&file).map_err(|mistakes| {
+        let shown = config::render(&mistakes, "the file with the new host", &file, false);
+        let step = "To give the new host further keys, add --set 'KEY = VALUE' to the command";
+        ReloadError::Refused(format!("{}\n{step}", shown.trim_end()))
+    })?;
+    if let Some(voting) = host.status().await?.voting {
+        check_leaving_voters(&voting, &new).map_err(ReloadError::Refused)?;
     }
+    let address = addresses(&in_force, host.name()).into_iter().next().ok_or_else(|| {
+        ReloadError::Refused(
+            "the cluster has no `secret`, which a new host needs to join. Create one with \
+             `vipctl keygen FILE`, copy it to all hosts, and set `secret` under [cluster]"
+                .to_owned(),
+        )
+    })?;
+    let secret = random::bits().map_err(|e| ReloadError::Refused(e.to_string()))?;
+    let token = Token { name, host: address, secret: format!("{secret:032x}") };
+    host.tokens.add(clock::now(), &token, edit, by).map_err(ReloadError::Refused)?;
+    let costs = costs(&in_force.config, &new);
+    Ok(Invitation { name: token.name.clone(), token: token.to_string(), costs })
+}
 
-    /// Gives a new host the configuration and the keys. When it is ready, all hosts load the file
-    /// with it.
-    pub(crate) async fn admit(
-        self: Arc<Self>,
-        mut connection: Connection,
-        token: Valid,
-    ) -> io::Result<()> {
-        tracing::warn!(
-            host = token.edit.name(),
-            "a new host fetches the configuration and keys with a valid token. If an operator ran \
-             `vipctl node add`, nothing needs to be done. Otherwise run `vipctl node remove` for \
-             it, and change the key with `vipctl keygen`"
-        );
-        let _permit = timeout(APPLY, self.begin_change()).await?;
-        let edited = || token.edit.apply(self.files.in_force().text());
-        let file = edited().map_err(io::Error::other)?;
-        let known = file::hash(&file).ok_or(io::ErrorKind::InvalidData)?;
-        let had_lease = self.files.in_force().config().needs_lease();
-        let (welcome, secrets) =
-            read(move || welcome(file, had_lease)).await.ok_or(io::ErrorKind::InvalidData)?;
-        let start = async {
-            connection.send(&serde_json::to_vec(&welcome)?).await?;
-            for content in &secrets {
-                connection.send(content).await?;
-            }
-            connection.receive(0).await
-        };
-        timeout(START, start).await??;
-        let asked = ApplyRequest { by: token.by.clone(), ..ApplyRequest::default() };
-        // Somebody may have reloaded another file meanwhile.
-        let answer = match edited() {
-            Ok(text) => self.apply_locked(&asked, text, &[known]).await.map_err(|e| e.to_string()),
-            Err(why) => Err(why),
-        };
-        timeout(START, connection.send(&serde_json::to_vec(&answer)?)).await?
-    }
+/// Gives a new host the configuration and the keys. When it is ready, all hosts load the file
+/// with it.
+pub(super) async fn admit(
+    rollout: &NodeRollout,
+    mut connection: Connection,
+    token: Valid,
+) -> io::Result<()> {
+    tracing::warn!(
+        host = token.edit.name(),
+        "a new host fetches the configuration and keys with a valid token. If an operator ran \
+         `vipctl node add`, nothing needs to be done. Otherwise run `vipctl node remove` for \
+         it, and change the key with `vipctl keygen`"
+    );
+    let _permit = timeout(APPLY, change_lock::lock(&rollout.host)).await?;
+    rollout.catch_up().await;
+    let edited = || token.edit.apply(&rollout.host.in_force().text);
+    let file = edited().map_err(io::Error::other)?;
+    let known = file::hash(&file).ok_or(io::ErrorKind::InvalidData)?;
+    let had_lease = rollout.host.in_force().config.needs_lease();
+    let (welcome, secrets) =
+        on_disk(move || welcome(file, had_lease)).await.ok_or(io::ErrorKind::InvalidData)?;
+    let start = async {
+        connection.send(&serde_json::to_vec(&welcome)?).await?;
+        for content in &secrets {
+            connection.send(content).await?;
+        }
+        connection.receive(0).await
+    };
+    timeout(START, start).await??;
+    let asked = ApplyRequest { by: token.by.clone(), ..ApplyRequest::default() };
+    // Somebody may have reloaded another file meanwhile.
+    let answer = match edited() {
+        Ok(text) => rollout.apply_locked(&asked, text, &[known]).await.map_err(|e| e.to_string()),
+        Err(why) => Err(why),
+    };
+    timeout(START, connection.send(&serde_json::to_vec(&answer)?)).await?
 }
 
 /// Reads what a new host needs for the configuration `file`.

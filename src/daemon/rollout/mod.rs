@@ -2,6 +2,8 @@
 
 pub(crate) mod address_in_use;
 pub(crate) mod change_lock;
-pub(crate) mod cluster_files;
+pub(crate) mod exchange;
 pub mod joining;
+pub(crate) mod listener;
+pub(crate) mod node;
 pub(crate) mod obstacles;

@@ -15,7 +15,6 @@ use crate::core::model::status::Condition;
 use crate::core::requests::decisions::{DecisionReport, DecisionRequest, decision_order};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::daemon::service::Service;
 use crate::io::lock;
 use crate::io::state::decisions::{self, DecisionFile};
 use crate::io::system::clock;
@@ -100,16 +99,15 @@ impl DecisionStore {
             .map(|(why, since)| Condition::new(since, message::Disk::DecisionsUnreadable(&why)));
         kept.into_iter().chain(read).collect()
     }
-}
 
-impl Service {
     /// Applies an operator's decision and stores it; the report says if it could not be stored.
     pub(crate) async fn decide(
         &self,
+        inbox: &Inbox,
         asked: DecisionRequest,
     ) -> Result<DecisionReport, ReloadError> {
-        let status = self.ask(Input::Status).await?;
-        let shared = self.ask(Input::Decisions).await?.shared;
+        let status = inbox.status().await?;
+        let shared = inbox.ask(Input::Decisions).await?.shared;
         let order = decision_order(&status, shared, &asked, utc()).map_err(ReloadError::Refused)?;
         let Some(order) = order else {
             let text = "nothing to change: this is already the case".to_owned();
@@ -117,7 +115,7 @@ impl Service {
         };
         let words = order.about.describe(order.on);
         let (about, version) = (order.about.clone(), order.at);
-        let decided = self.ask(|to| Input::Decide(Box::new(order), to)).await?;
+        let decided = inbox.ask(|to| Input::Decide(Box::new(order), to)).await?;
         let said = decided.all.iter().find(|d| d.about == about && d.at == version);
         if said.is_none() {
             return Err(ReloadError::Refused(
@@ -127,9 +125,9 @@ impl Service {
             ));
         }
         // The operator has seen what is missing.
-        *lock(&self.decisions.unreadable) = None;
+        *lock(&self.unreadable) = None;
         let (shared, unheard) = (decided.shared, decided.unheard.clone());
-        let not_kept = self.decisions.save(decided).within(DISK).await.err();
+        let not_kept = self.save(decided).within(DISK).await.err();
         Ok(DecisionReport { text: words, shared, unheard, not_kept })
     }
 }

@@ -1,17 +1,20 @@
-//! The stored history of this node: its events, the failures of its proxies, and which groups had a
-//! lease.
+//! The stored history of this node: its events, its fencings, the failures of its proxies, and which
+//! groups had a lease.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use crate::core::model::event::{ProxyFailures, Resume};
+use jiff::Timestamp;
+
+use crate::core::model::event::{NodePower, ProxyFailures, Resume};
 use crate::core::model::leased::Leased;
-use crate::core::model::message;
+use crate::core::model::message::{self, Name};
 use crate::core::model::status::Condition;
+use crate::io::lock;
 use crate::io::state::events::Record;
 use crate::io::state::failures::{FailureFile, Moment};
-use crate::io::state::history::{self, History};
-use crate::io::state::{durable, stored};
+use crate::io::state::history::{self, FENCING_EVENTS, History};
+use crate::io::state::{durable, power, stored};
 use crate::io::system::clock;
 
 use super::decisions::utc;
@@ -22,7 +25,11 @@ use super::store::Store;
 const WAITING: usize = 1024;
 
 pub(crate) struct HistoryFiles {
-    pub(crate) events: Arc<Store<Record>>,
+    events: Arc<Store<Record>>,
+    /// The events about fencing are kept for longer, and apart.
+    fencing: Arc<Store<Record>>,
+    fencing_events: Mutex<Vec<Record>>,
+    power: Arc<Store<Vec<NodePower>>>,
     failures: Arc<Store<(Moment, Vec<ProxyFailures>)>>,
     leased: Arc<Store<Leased>>,
     /// Identifies the boot of the host.
@@ -51,7 +58,34 @@ impl HistoryFiles {
             durable::replace_json(&path, [groups])
         };
         let leased = Store::latest("which groups have a lease", write);
-        (Self { events, failures, leased, boot }, past)
+        let (mut file, fencing_events) = History::open_fencing(dir);
+        let fencing =
+            Store::appending("fencing events", FENCING_EVENTS, move |all| file.add_all(all));
+        let (dir, fencing_events) = (dir.to_owned(), Mutex::new(fencing_events));
+        let write = move |all: &Vec<NodePower>| power::write(&dir, Timestamp::now(), all);
+        let power = Store::latest("which hosts must be switched on", write);
+        (Self { events, fencing, fencing_events, power, failures, leased, boot }, past)
+    }
+
+    pub(crate) fn add(&self, record: Record) {
+        let kind = &record.note.kind;
+        if kind.is_fencing() || matches!(kind, Name::WatchdogReset | Name::SelfFenced) {
+            let mut all = lock(&self.fencing_events);
+            all.push(record.clone());
+            let excess = all.len().saturating_sub(FENCING_EVENTS);
+            all.drain(..excess);
+            self.fencing.save(record.clone());
+        }
+        self.events.save(record);
+    }
+
+    /// All events about fencing, oldest first.
+    pub(crate) fn fencing_events(&self) -> Vec<Record> {
+        lock(&self.fencing_events).clone()
+    }
+
+    pub(crate) fn save_power(&self, all: Vec<NodePower>) {
+        self.power.save(all);
     }
 
     pub(crate) fn save_leased(&self, groups: Leased) {

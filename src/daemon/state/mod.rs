@@ -2,6 +2,7 @@
 
 pub(crate) mod decisions;
 pub(crate) mod file_on_disk;
+pub(crate) mod files;
 pub(crate) mod history_files;
 pub(crate) mod membership_file;
 pub mod state_dir;

@@ -7,13 +7,16 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use crate::config::Config;
 use crate::daemon::kernel::gatekeeper;
 use crate::daemon::mailbox::messages::Input;
-use crate::daemon::service::Service;
 use crate::io::lock;
 use crate::io::net::nat::{Channel, Exemption, RuleChanges};
 use crate::io::net::vrf::Vrfs;
+
+use super::shared::Shared;
 
 /// How often both are looked at, and how often while the firewall is being changed.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -42,13 +45,13 @@ impl HostNetwork {
     }
 
     /// Keeps the daemon's packets out of NAT, and its sockets in their VRFs. It never ends.
-    pub(crate) async fn follow(self: Arc<Self>, service: Arc<Service>) {
+    pub(crate) async fn follow(self: Arc<Self>, shared: Arc<Shared>, known: watch::Sender<Vrfs>) {
         let (changes, mut reported) = (RuleChanges::open(), None);
         loop {
-            let (this, of) = (Arc::clone(&self), Arc::clone(&service));
+            let (this, of) = (Arc::clone(&self), Arc::clone(&shared));
             let look = move || {
-                let in_force = of.files.in_force();
-                (this.exempt(in_force.config(), &of.node), vrfs(in_force.config(), &of.node))
+                let config = of.config();
+                (this.exempt(&config, &of.node), vrfs(&config, &of.node))
             };
             if let Ok((exempted, vrfs)) = tokio::task::spawn_blocking(look).await {
                 let failure = exempted.err().map(|error| error.to_string());
@@ -61,9 +64,9 @@ impl HostNetwork {
                 }
                 reported = failure;
                 // If the kernel does not answer, the sockets stay where they are.
-                if let Some(vrfs) = vrfs.ok().filter(|vrfs| *vrfs != service.files.vrfs()) {
-                    service.files.set_vrfs(vrfs.clone());
-                    service.inbox.send(Input::Vrfs(vrfs)).await;
+                if let Some(vrfs) = vrfs.ok().filter(|vrfs| *vrfs != *known.borrow()) {
+                    known.send_replace(vrfs.clone());
+                    shared.inbox.send(Input::Vrfs(vrfs)).await;
                 }
             }
             let soonest = tokio::time::sleep(PAUSE);

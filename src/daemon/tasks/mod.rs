@@ -3,10 +3,17 @@
 pub(crate) mod checks;
 pub(crate) mod clocks;
 pub(crate) mod connections;
+pub(crate) mod ending;
+pub(crate) mod events;
 pub(crate) mod fencing;
 pub(crate) mod hooks;
 pub(crate) mod host_network;
 pub(crate) mod host_shutdown;
+pub(crate) mod late_gate;
 pub(crate) mod lookups;
+pub(crate) mod moving;
+pub(crate) mod reload;
+pub(crate) mod shared;
 pub(crate) mod stale_sessions;
 pub(crate) mod watchdog;
+pub(crate) mod work;

@@ -2,16 +2,19 @@
 //! were.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::config::Sessions;
+use crate::config::{Config, Sessions};
 use crate::core::model::message;
 use crate::core::model::status::Note;
 use crate::io::client::sessions::{self, Failed};
 use crate::io::system::clock;
-use crate::types::Instant;
+use crate::types::{Instant, VoterIx};
+
+use super::shared::Shared;
 
 /// How long one attempt may take.
 const ATTEMPT: Duration = Duration::from_secs(5);
@@ -20,8 +23,19 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// How long to try. A server may have failed together with the host, and be replaced soon.
 const GIVE_UP: Duration = Duration::from_mins(1);
 
+/// Begins to end the sessions of the node `of`, and records the result as an event.
+pub(super) fn begin(shared: &Arc<Shared>, config: &Config, of: VoterIx) {
+    let (Some(on), Some(gone)) = (config.sessions.clone(), config.nodes.get(of.index())) else {
+        return;
+    };
+    let own = [gone.address].into_iter().chain(gone.address6.map(IpAddr::V6));
+    let from: Vec<_> = own.chain(gone.paths.iter().copied()).collect();
+    let (shared, node) = (Arc::clone(shared), gone.name.clone());
+    tokio::spawn(async move { shared.events.note(end(&node, &from, &on).await) });
+}
+
 /// Ends the sessions that come `from` the addresses of `node`. Takes a minute at most.
-pub(crate) async fn end(node: &str, from: &[IpAddr], on: &Sessions) -> Note {
+async fn end(node: &str, from: &[IpAddr], on: &Sessions) -> Note {
     let began = clock::now();
     let all = on.servers.iter().map(|server| async move {
         let mut count = 0;

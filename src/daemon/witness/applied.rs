@@ -1,85 +1,77 @@
-//! The files that operators apply on the nodes. A witness must know every node, or a new one could
-//! not take over. It may not write its own file, so it keeps the applied one in its state directory.
-//!
-//! The later of the two files counts. If somebody writes an old version of its own file again, the
-//! witness fetches the applied one again.
+//! The disk and the network of a witness, as the [rollout](crate::core::rollout::witness) sees them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use jiff::Timestamp;
 
-use crate::config::{self, Config};
-use crate::core::rollout::file::Applied;
-use crate::daemon::rollout::cluster_files::{self, InForce};
+use crate::config::Config;
+use crate::core::rollout::file::{Applied, Contact};
+use crate::core::rollout::host::Host;
+use crate::core::rollout::witness::stored_instead;
+use crate::daemon::rollout::exchange::{exchange, on_disk, read_applied, store_applied, written};
 use crate::daemon::state::state_dir::APPLIED_ON_WITNESS;
 use crate::io::net::vrf::Vrfs;
-use crate::io::state::{durable, stored};
+use crate::io::state::stored;
 
 use super::Loaded;
 
-/// The last applied file of one cluster.
+/// This witness in one cluster.
 #[derive(Clone)]
-pub(super) struct AppliedFile(PathBuf);
-
-/// What an applied file means for this witness.
-pub(super) enum Fetched {
-    /// It uses this file from now on.
-    File(Loaded),
-    /// The file of this operator does not have it.
-    RemovedBy(String),
+pub(super) struct ThisWitness {
+    /// Its own file.
+    pub(super) own: Loaded,
+    state_dir: PathBuf,
 }
 
-impl AppliedFile {
-    pub(super) fn new(state_dir: &Path) -> Self {
-        Self(APPLIED_ON_WITNESS.path(state_dir))
+impl ThisWitness {
+    pub(super) fn new(own: Loaded, state_dir: &Path) -> Self {
+        Self { own, state_dir: state_dir.to_owned() }
     }
 
-    /// The stored file, if it counts instead of `own`.
-    pub(super) fn read(&self, own: &Loaded) -> Option<Loaded> {
-        let applied = stored::read(&self.0)?;
-        instead_of(own, &applied).filter(|_| is_later(own, &applied))
+    /// The same with another file of its own.
+    pub(super) fn with(&self, own: Loaded) -> Self {
+        Self::new(own, &self.state_dir)
     }
 
-    /// Fetches a file that the nodes use and this witness does not, and stores it.
-    pub(super) async fn fetch(&self, own: &Loaded, in_force: &Arc<Config>) -> Option<Fetched> {
-        let nodes = InForce::new(in_force, "", Some(&own.keys));
-        let newest = cluster_files::newest(&Vrfs::default(), &nodes, None, own.name()).await;
-        let newest = newest.filter(|file| file.hash != in_force.file_hash())?;
-        let (own, path) = (own.clone(), self.0.clone());
-        let store = move || {
-            // A node that was away may still use an earlier one.
-            let stored = stored::read::<Applied>(&path);
-            let is_current = stored.is_none_or(|stored| stored.version() <= newest.version());
-            let counts =
-                is_later(&own, &newest) || newest.replaces.contains(&own.config.file_hash());
-            if !is_current || !counts {
-                return Ok(None);
-            }
-            if config::parse(&newest.text).is_ok_and(|(new, _)| new.find(own.name()).is_err()) {
-                return Ok(Some(Fetched::RemovedBy(newest.by)));
-            }
-            let loaded = instead_of(&own, &newest);
-            if loaded.is_some() && APPLIED_ON_WITNESS.protect(&path).is_ok() {
-                // If this fails, the next run fetches the file again.
-                let _ = durable::replace_json(&path, [Applied { at: Timestamp::now(), ..newest }]);
-            }
-            Ok(loaded.map(Fetched::File))
-        };
-        cluster_files::read(store).await?
+    /// The configuration to use: its own, or a later applied one. This reads the disk.
+    pub(super) fn choose(&self) -> Loaded {
+        let (own, written) = ((&*self.own.config, self.name()), written(&self.own.path).ok());
+        let stored = stored::read(&APPLIED_ON_WITNESS.path(&self.state_dir));
+        let applied = stored.and_then(|stored| stored_instead(own, written, &stored));
+        applied.and_then(|config| self.with_keys(config)).unwrap_or_else(|| self.own.clone())
+    }
+
+    /// An applied configuration with the keys of its own file.
+    pub(super) fn with_keys(&self, config: Config) -> Option<Loaded> {
+        let me = config.validate_witness(self.name()).ok()?;
+        Some(Loaded { config: Arc::new(config), me, ..self.own.clone() })
     }
 }
 
-fn is_later(own: &Loaded, applied: &Applied) -> bool {
-    own.path.metadata().and_then(|meta| meta.modified()).is_ok_and(|at| at < applied.at.into())
-}
+impl Host for ThisWitness {
+    fn name(&self) -> &str {
+        self.own.name()
+    }
 
-/// An applied file with the keys of `own`, if this witness has the same addresses in it.
-fn instead_of(own: &Loaded, applied: &Applied) -> Option<Loaded> {
-    let (config, _) = config::parse(&applied.text).ok()?;
-    let me = config.validate_witness(own.name()).ok()?;
-    let new = Loaded { config: Arc::new(config), me, ..own.clone() };
-    let is_same_place =
-        new.config.cluster == own.config.cluster && new.addresses().eq(own.addresses());
-    is_same_place.then_some(new)
+    fn wall_clock(&self) -> Timestamp {
+        Timestamp::now()
+    }
+
+    async fn exchange(&self, to: &Contact, request: Vec<u8>) -> Result<Vec<u8>, String> {
+        exchange(&Vrfs::default(), Some(&self.own.keys), to, &request).await
+    }
+
+    async fn last(&self) -> Option<Applied> {
+        read_applied(&APPLIED_ON_WITNESS, &self.state_dir).await
+    }
+
+    async fn store_last(&self, file: &Applied) {
+        store_applied(&APPLIED_ON_WITNESS, &self.state_dir, file).await;
+    }
+
+    async fn file_written(&self) -> Option<Timestamp> {
+        let path = self.own.path.clone();
+        on_disk(move || written(&path)).await
+    }
 }

@@ -16,13 +16,14 @@ use crate::core::Node;
 use crate::core::model::event::{Action, Event, Resume, Secrets};
 use crate::core::model::message;
 use crate::core::model::status::{Condition, Status};
+use crate::core::rollout::witness::{Fetched, fetch, heard_nodes, must_fetch};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::{Input, NewConfig, Output};
 use crate::daemon::mailbox::outbox::Outbox;
 use crate::daemon::realtime::event_loop::{BUDGET, READY};
 use crate::daemon::realtime::token::Token;
 use crate::daemon::realtime::voter::Voter;
-use crate::daemon::rollout::cluster_files;
+use crate::daemon::rollout::exchange::on_disk;
 use crate::daemon::setup::options::{StartError, io_error};
 use crate::daemon::state::file_on_disk::{FileOnDisk, Version};
 use crate::daemon::state::membership_file::MembershipFile;
@@ -36,7 +37,7 @@ use crate::io::system::clock::{self, Timer};
 use crate::io::system::{random, wake};
 use crate::types::{Incarnation, Instant};
 
-use super::applied::{AppliedFile, Fetched};
+use super::applied::ThisWitness;
 use super::{Loaded, Options, Refusal};
 
 /// How often a witness asks for an applied file while a node has another one, or none is heard.
@@ -54,9 +55,8 @@ pub(super) struct Cluster {
     state: Arc<StateDir>,
     membership: Arc<MembershipFile>,
     vote_file: VoteFile,
-    applied: AppliedFile,
     /// The witness's own file, and the configuration in force.
-    files: Mutex<(Loaded, Arc<Config>)>,
+    files: Mutex<(ThisWitness, Arc<Config>)>,
     /// Set while the file of the nodes does not have this witness.
     removed: std::sync::Mutex<Option<Condition>>,
 }
@@ -71,10 +71,9 @@ impl Cluster {
         let file = FileOnDisk::new(&loaded.path, Version::new(&loaded.config, Some(&loaded.keys)));
         let dir = options.state_dir.join(&name);
         let state = StateDir::open(&dir, options.cache_dir.as_deref(), state_dir::WITNESS);
-        let applied = AppliedFile::new(&dir);
-        let Loaded { config, me, keys, .. } =
-            applied.read(&loaded).unwrap_or_else(|| loaded.clone());
-        let files = Mutex::new((loaded, Arc::clone(&config)));
+        let witness = ThisWitness::new(loaded, &dir);
+        let Loaded { config, me, keys, .. } = witness.choose();
+        let files = Mutex::new((witness, Arc::clone(&config)));
         let outdated = options.runtime_dir.join(format!("record-outdated-{name}"));
         let (membership, stored) =
             MembershipFile::open(&dir, options.cache_dir.as_deref(), outdated)?;
@@ -93,18 +92,7 @@ impl Cluster {
         let core = CoreThread { node, actions, voter, phase: Phase::Voting };
         let (inbox, thread) = core.spawn().map_err(io_error("the core thread"))?;
         let (outbox, removed) = (Mutex::new(outbox), std::sync::Mutex::default());
-        let this = Self {
-            name,
-            file,
-            inbox,
-            outbox,
-            state,
-            membership,
-            vote_file,
-            applied,
-            files,
-            removed,
-        };
+        let this = Self { name, file, inbox, outbox, state, membership, vote_file, files, removed };
         Ok((this, thread))
     }
 
@@ -136,19 +124,17 @@ impl Cluster {
         loop {
             tokio::time::sleep(FOLLOW).await;
             let Ok(status) = self.inbox.status().await else { continue };
-            let voters = status.voting.iter().flat_map(|voting| &voting.voters);
-            let nodes: Vec<_> = voters.filter(|voter| voter.alive && !voter.witness).collect();
-            // Nodes do not talk to a witness that their file does not have.
-            if !nodes.is_empty() {
+            if heard_nodes(&status).next().is_some() {
                 *lock(&self.removed) = None;
-                if nodes.iter().all(|node| node.same_configuration != Some(false)) {
-                    continue;
-                }
+            }
+            if !must_fetch(&status) {
+                continue;
             }
             let mut files = self.files.lock().await;
-            let (own, in_force) = &mut *files;
-            match self.applied.fetch(own, in_force).await {
+            let (witness, in_force) = &mut *files;
+            match fetch(witness, &witness.own.config, in_force).await {
                 Some(Fetched::File(new)) => {
+                    let Some(new) = witness.with_keys(*new) else { continue };
                     if let Ok(changes) = self.switch(new, in_force).await {
                         let changes = changes.join("; ");
                         tracing::info!(changes, "this witness took an applied file");
@@ -170,12 +156,12 @@ impl Cluster {
             return Err(ReloadError::Refused(Refusal::Renamed { path, was, is }.to_string()));
         }
         let mut files = self.files.lock().await;
-        let (own, in_force) = &mut *files;
-        let (applied, file) = (self.applied.clone(), loaded.clone());
-        let later = cluster_files::read(move || Ok(applied.read(&file))).await.flatten();
-        let changes = self.switch(later.unwrap_or_else(|| loaded.clone()), in_force).await?;
+        let (witness, in_force) = &mut *files;
+        let (next, reader) = (witness.with(loaded.clone()), witness.with(loaded.clone()));
+        let chosen = on_disk(move || Ok(reader.choose())).await;
+        let changes = self.switch(chosen.unwrap_or_else(|| loaded.clone()), in_force).await?;
         self.file.set_loaded(Version::new(&loaded.config, Some(&loaded.keys)));
-        *own = loaded;
+        *witness = next;
         Ok(changes)
     }
 

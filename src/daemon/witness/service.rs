@@ -22,7 +22,7 @@ use crate::daemon::setup::instance::Instance;
 use crate::daemon::setup::options::StartError;
 use crate::daemon::setup::startup::{SignalRequest, Signals, Started};
 use crate::daemon::setup::waiting::{RELOAD, backoff, blocking};
-use crate::daemon::tasks::clocks;
+use crate::daemon::tasks::{clocks, reload};
 use crate::io::lock;
 use crate::io::state::events::EventLog;
 use crate::io::system::notify;
@@ -226,7 +226,7 @@ impl Backend for Service {
 
     async fn reload(&self, _force: bool) -> Result<ReloadReport, ReloadError> {
         let _one = self.reloading.lock().await;
-        inbox::reload("voting", self.try_reload()).await
+        reload::logged("voting", self.try_reload()).await
     }
 
     fn events(&self) -> &EventLog {

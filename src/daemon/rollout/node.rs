@@ -1,0 +1,194 @@
+//! The disk, the network and the rest of the daemon, as the rollout of a node sees them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tokio::sync::watch;
+
+use crate::api::Unavailable;
+use crate::config::Config;
+use crate::core::model::message::{Name, Words};
+use crate::core::model::status::{Condition, Note, Status};
+use crate::core::rollout::Rollout;
+use crate::core::rollout::file::{Applied, Contact};
+use crate::core::rollout::host::{Host, InForce, NodeHost};
+use crate::core::rollout::report::{FileOfHost, compare, of_witnesses};
+use crate::daemon::setup::load::{CONFIG_FILE, unusable_secrets};
+use crate::daemon::state::state_dir::{APPLIED, APPLYING, REMOVED};
+use crate::daemon::tasks::ending;
+use crate::daemon::tasks::reload::Reloader;
+use crate::daemon::tasks::shared::Shared;
+use crate::io::lock;
+use crate::io::net::vrf::Vrfs;
+use crate::io::state::{config_file, durable};
+use crate::io::system::{clock, file};
+use crate::types::Instant;
+
+use super::change_lock::{self, ChangeLock, Permit};
+use super::exchange::{exchange, on_disk, read_applied, store_applied, written};
+use super::joining::Tokens;
+use super::{address_in_use, obstacles};
+
+/// The rollout of this node.
+pub(crate) type NodeRollout = Rollout<ThisNode>;
+
+pub(crate) struct ThisNode {
+    pub(super) shared: Arc<Shared>,
+    reloader: Arc<Reloader>,
+    /// Where this host's sockets must be.
+    pub(super) vrfs: watch::Receiver<Vrfs>,
+    pub(super) lock: ChangeLock,
+    pub(super) tokens: Tokens,
+    problems: Mutex<BTreeMap<Name, Condition>>,
+}
+
+impl ThisNode {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        reloader: Arc<Reloader>,
+        vrfs: watch::Receiver<Vrfs>,
+    ) -> Self {
+        let (lock, tokens) = (ChangeLock::default(), Tokens::default());
+        Self { shared, reloader, vrfs, lock, tokens, problems: Mutex::default() }
+    }
+
+    pub(super) fn vrfs(&self) -> Vrfs {
+        self.vrfs.borrow().clone()
+    }
+
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
+        lock(&self.problems).values().cloned().collect()
+    }
+}
+
+/// Which host has which file.
+pub(crate) async fn files_of_hosts(rollout: &NodeRollout) -> Vec<FileOfHost> {
+    let in_force = rollout.host.in_force();
+    let hosts = rollout.look_everywhere(&in_force.config, None).await;
+    let voting = rollout.host.status().await.ok().and_then(|status| status.voting);
+    let witnesses = of_witnesses(&in_force.config, voting.as_ref());
+    let compared = move || compare(&in_force.text, &hosts);
+    [tokio::task::spawn_blocking(compared).await.unwrap_or_default(), witnesses].concat()
+}
+
+impl Host for ThisNode {
+    fn name(&self) -> &str {
+        &self.shared.node
+    }
+
+    fn wall_clock(&self) -> Timestamp {
+        Timestamp::now()
+    }
+
+    async fn exchange(&self, to: &Contact, request: Vec<u8>) -> Result<Vec<u8>, String> {
+        exchange(&self.vrfs(), self.in_force().keys.as_ref(), to, &request).await
+    }
+
+    async fn last(&self) -> Option<Applied> {
+        read_applied(&APPLIED, &self.shared.options.state_dir).await
+    }
+
+    async fn store_last(&self, file: &Applied) {
+        store_applied(&APPLIED, &self.shared.options.state_dir, file).await;
+    }
+
+    async fn file_written(&self) -> Option<Timestamp> {
+        let path = self.shared.options.config.clone();
+        on_disk(move || written(&path)).await
+    }
+}
+
+impl NodeHost for ThisNode {
+    type Permit = Permit;
+
+    fn now(&self) -> Instant {
+        clock::now()
+    }
+
+    async fn sleep(&self, time: Duration) {
+        tokio::time::sleep(time).await;
+    }
+
+    fn in_force(&self) -> Arc<InForce> {
+        self.shared.in_force()
+    }
+
+    async fn replaced(&self, known: &Arc<InForce>) {
+        // The sender lives as long as this does.
+        let _ = self.shared.in_force.subscribe().wait_for(|now| !Arc::ptr_eq(now, known)).await;
+    }
+
+    async fn status(&self) -> Result<Status, Unavailable> {
+        self.shared.inbox.status().await
+    }
+
+    async fn read_file(&self) -> Option<String> {
+        let path = self.shared.options.config.clone();
+        on_disk(move || file::read_text(&path, CONFIG_FILE)).await
+    }
+
+    async fn obstacles(&self, config: Config, me: usize) -> Vec<String> {
+        let config = Arc::new(config);
+        let with_secrets = Arc::clone(&config);
+        let secrets = on_disk(move || Ok(unusable_secrets(&with_secrets))).await;
+        let missing = secrets.unwrap_or_else(|| Some("the disk does not answer".to_owned()));
+        missing.into_iter().chain(obstacles::obstacles(&config, me).await).collect()
+    }
+
+    async fn taken_addresses(&self, old: &Config, new: &Config) -> Vec<String> {
+        address_in_use::warnings(old, new).await
+    }
+
+    async fn store_file(&self, text: &str) -> Result<(), String> {
+        let path = &self.shared.options.config;
+        let stored = config_file::store(path, text.to_owned()).await;
+        stored.map_err(|error| format!("cannot store {}: {error}", path.display()))
+    }
+
+    async fn reload(&self) -> Result<Vec<String>, String> {
+        let report = self.reloader.reload(true).await;
+        report.map(|report| report.changes).map_err(|error| error.to_string())
+    }
+
+    async fn leave(&self) {
+        let options = &self.shared.options;
+        let (path, name) = (options.removal_path(), options.node.clone());
+        // Without it, the next start only reports that the file lacks this host.
+        on_disk(move || {
+            REMOVED.protect(&path)?;
+            durable::replace(&path, 0o600, name.as_bytes())
+        })
+        .await;
+        ending::stop(&self.shared.inbox, "an applied file without this host");
+        std::future::pending::<()>().await;
+    }
+
+    async fn begun(&self) -> Option<Applied> {
+        read_applied(&APPLYING, &self.shared.options.state_dir).await
+    }
+
+    async fn store_begun(&self, file: Option<&Applied>) {
+        let dir = &self.shared.options.state_dir;
+        if let Some(file) = file {
+            return store_applied(&APPLYING, dir, file).await;
+        }
+        let path = APPLYING.path(dir);
+        on_disk(move || APPLYING.protect(&path).and_then(|()| file::remove(&path))).await;
+    }
+
+    async fn try_lock(&self, config: &Config) -> Option<Permit> {
+        change_lock::try_lock(self, config).await
+    }
+
+    fn note(&self, note: Note) {
+        self.shared.events.note(note);
+    }
+
+    fn report(&self, name: Name, why: Option<Words>) {
+        let mut all = lock(&self.problems);
+        let since = all.remove(&name).map_or_else(clock::now, |known| known.since);
+        all.extend(why.map(|why| (name, Condition::new(since, why))));
+    }
+}

@@ -1,0 +1,107 @@
+//! Answers the requests of the API: each goes to the task that it concerns.
+
+use crate::api::{
+    ApplyReport, ApplyRequest, Backend, Connections, FenceOrder, FileOfHost, HookReport,
+    Invitation, MoveReport, ReloadError, ReloadReport, Unavailable,
+};
+use crate::config::edit::Edit;
+use crate::core::hook::State;
+use crate::core::model::message;
+use crate::core::model::status::{Condition, Status};
+use crate::core::requests::decisions::{DecisionReport, DecisionRequest};
+use crate::daemon::rollout::joining;
+use crate::daemon::rollout::node::files_of_hosts;
+use crate::daemon::tasks::moving;
+use crate::io::state::events::{self, EventLog};
+use crate::types::Instant;
+
+use super::Service;
+
+impl Backend for Service {
+    /// The core's status, completed with what the tasks know.
+    async fn status(&self) -> Result<Status, Unavailable> {
+        let mut status = self.shared.inbox.status().await?;
+        let (hooks, conditions) = self.shared.events.hooks.status();
+        status.hooks = hooks;
+        status.conditions.extend(conditions);
+        status.conditions.extend(self.files.conditions());
+        if let Some((why, since)) = self.listen_error.now() {
+            status.conditions.push(Condition::new(since, message::Port::Http(&why)));
+        }
+        status.conditions.extend(self.rollout.host.conditions());
+        status.conditions.extend(self.reloader.condition());
+        self.fencing.complete(&mut status);
+        self.clients.complete(&mut status);
+        self.checks.complete(&mut status);
+        Ok(status)
+    }
+
+    async fn reload(&self, force: bool) -> Result<ReloadReport, ReloadError> {
+        self.reloader.reload(force).await
+    }
+
+    async fn hand_over(&self, group: String, node: String) -> Result<MoveReport, ReloadError> {
+        moving::hand_over(&self.shared.inbox, &group, &node).await
+    }
+
+    async fn drill(&self, group: String) -> Result<String, ReloadError> {
+        moving::drill(&self.shared.inbox, &group).await
+    }
+
+    async fn fence(&self, node: String, order: FenceOrder) -> Result<(), ReloadError> {
+        self.fencing.order_fence(&node, order).await
+    }
+
+    async fn connections(
+        &self,
+        group: String,
+        before: Option<Instant>,
+    ) -> Result<Connections, ReloadError> {
+        let status = self.shared.inbox.status().await?;
+        self.clients.count(&status, &group, before).ok_or_else(|| {
+            ReloadError::Refused(format!(
+                "this node cannot count the connections to {group:?}: the group is unknown, or its \
+                 holder has not reported them. Check `vipctl status`, or move without --drain"
+            ))
+        })
+    }
+
+    async fn decide(&self, asked: DecisionRequest) -> Result<DecisionReport, ReloadError> {
+        self.files.decisions.decide(&self.shared.inbox, asked).await
+    }
+
+    fn fence_history(&self) -> Vec<events::Record> {
+        self.files.history.fencing_events()
+    }
+
+    async fn invite(&self, edit: Edit, by: Option<String>) -> Result<Invitation, ReloadError> {
+        joining::invite(&self.rollout.host, edit, by).await
+    }
+
+    async fn files(&self) -> Result<Vec<FileOfHost>, ReloadError> {
+        Ok(files_of_hosts(&self.rollout).await)
+    }
+
+    async fn apply(&self, asked: ApplyRequest, file: String) -> Result<ApplyReport, ReloadError> {
+        self.rollout.apply(&asked, file).await
+    }
+
+    async fn hook(
+        &self,
+        name: String,
+        group: Option<String>,
+        state: String,
+    ) -> Result<HookReport, ReloadError> {
+        let state = State::of(&state).ok_or_else(|| {
+            ReloadError::Refused(format!(
+                "a group has no state {state:?}; use active, backup, fault or stop"
+            ))
+        })?;
+        let report = self.shared.events.hooks.test(&name, group.as_deref(), state).await;
+        report.map_err(ReloadError::Refused)
+    }
+
+    fn events(&self) -> &EventLog {
+        &self.shared.events.log
+    }
+}

@@ -1,0 +1,108 @@
+//! Signals, and the ways in which a run ends: a stop, a restart, and a shutdown of the host.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use crate::core::model::event::Event;
+use crate::daemon::mailbox::inbox::Inbox;
+use crate::daemon::mailbox::messages::Input;
+use crate::daemon::setup::load::load;
+use crate::daemon::setup::startup::{SignalRequest, Signals};
+use crate::daemon::state::files::NodeFiles;
+use crate::io::system::{notify, systemd_job};
+
+use super::host_shutdown::HostShutdown;
+use super::reload::Reloader;
+use super::shared::Shared;
+
+/// It never ends.
+pub(crate) async fn handle_signals(
+    shared: Arc<Shared>,
+    files: Arc<NodeFiles>,
+    reloader: Arc<Reloader>,
+    mut signals: Signals,
+) {
+    loop {
+        match signals.next().await {
+            // The core thread keeps its leases while systemd is asked.
+            SignalRequest::Stop("SIGTERM") if systemd_job::is_restart().await => {
+                leave(&shared, &files, "a restart");
+            }
+            SignalRequest::Stop(signal) => stop(&shared.inbox, signal),
+            SignalRequest::Leave(signal) => leave(&shared, &files, signal),
+            SignalRequest::Reload => {
+                // Do not wait here: the disk may not answer. The log shows the outcome.
+                let reloader = Arc::clone(&reloader);
+                drop(tokio::spawn(async move { reloader.reload(false).await }));
+            }
+        }
+    }
+}
+
+/// Gives up every address, and ends.
+pub(crate) fn stop(inbox: &Inbox, signal: &str) {
+    tracing::info!(
+        signal,
+        "vipd is stopping and gives up its addresses. Another host takes over if it can"
+    );
+    notify::stopping("giving up every address");
+    tell_core(inbox, Event::Stop);
+}
+
+/// Gives up every address when a shutdown of this host is announced, before systemd stops the
+/// proxies.
+pub(crate) async fn stop_before_host(inbox: Inbox, announced: oneshot::Sender<HostShutdown>) {
+    let Some(shutdown) = HostShutdown::announced().await else { return };
+    // The service waits for it until this task is aborted.
+    let _ = announced.send(shutdown);
+    tracing::info!(
+        "this host is shutting down, so vipd gives up its addresses before the proxy stops. \
+         Another host takes over if it can"
+    );
+    tell_core(&inbox, Event::Stop);
+}
+
+/// Ends so that the next run can continue. It must start before the lease runs out.
+fn leave(shared: &Shared, files: &NodeFiles, why: &str) {
+    if let Some(trouble) = start_problem(shared, files) {
+        tracing::warn!(
+            "vipd gives up its addresses instead of keeping them during the restart, because \
+             it could not continue afterwards: {trouble}. Another host takes over if it can. \
+             Run `vipctl check` before you start vipd"
+        );
+        return stop(&shared.inbox, why);
+    }
+    tracing::info!(
+        why,
+        "vipd ends for a restart. It keeps its addresses in place where it can, so that \
+         clients are still served"
+    );
+    tell_core(&shared.inbox, Event::Restart);
+    notify::stopping("restarting");
+}
+
+/// Why the next run would not start, or not keep the watchdog alive that this run leaves armed.
+fn start_problem(shared: &Shared, files: &NodeFiles) -> Option<String> {
+    if files.membership.is_disk_hung() {
+        return Some("the disk does not answer".to_owned());
+    }
+    let armed = shared.config().watchdog.clone().map(|watchdog| watchdog.device);
+    match load(&shared.options) {
+        Ok(next) => {
+            let next = next.config.watchdog.as_ref().map(|watchdog| &watchdog.device);
+            (armed.is_some() && armed.as_ref() != next)
+                .then(|| "the configuration names another watchdog, or none".to_owned())
+        }
+        Err(error) => Some(error.to_string()),
+    }
+}
+
+fn tell_core(inbox: &Inbox, end: Event<'static>) {
+    if inbox.try_send(Input::Event(end)).is_err() {
+        tracing::error!(
+            "vipd cannot stop, because its core thread hangs. Its addresses may stay on this host. \
+             If it does not end, kill it and run `vipd --cleanup`"
+        );
+    }
+}

@@ -1,0 +1,68 @@
+//! `vipctl move` and `vipctl drill`: passes the request to the core, and waits for the result.
+
+use std::time::Duration;
+
+use crate::api::{MoveReport, ReloadError};
+use crate::core::model::event::Event;
+use crate::core::requests::moving::{check_drill, check_move, describe_failure};
+use crate::daemon::mailbox::inbox::Inbox;
+use crate::daemon::mailbox::messages::Input;
+use crate::types::VoterIx;
+
+/// How long a move may take, and how often its progress is checked.
+const MOVE_LIMIT: Duration = Duration::from_secs(3);
+const MOVE_LOOK: Duration = Duration::from_millis(10);
+/// After the move, how many more times to check for the length of the interruption.
+const MOVE_LOOKS_FOR_GAP: u128 = 60;
+
+/// Moves a group to a node and waits until it has arrived.
+pub(crate) async fn hand_over(
+    inbox: &Inbox,
+    group: &str,
+    node: &str,
+) -> Result<MoveReport, ReloadError> {
+    let status = inbox.status().await?;
+    let from = check_move(&status, group, node).map_err(ReloadError::Refused)?;
+    let report = |gap_us| MoveReport {
+        group: group.to_owned(),
+        from: from.clone(),
+        to: node.to_owned(),
+        gap_us,
+    };
+    if from == node {
+        return Ok(report(None));
+    }
+    let voters = status.voting.as_ref().map(|v| v.voters.as_slice()).unwrap_or_default();
+    let to = voters.iter().position(|v| v.name == node).and_then(|ix| u8::try_from(ix).ok());
+    let order = Input::Event(Event::Move(group.into(), VoterIx(to.unwrap_or(u8::MAX))));
+    inbox.try_send(order)?;
+    let mut tries = MOVE_LIMIT.as_millis() / MOVE_LOOK.as_millis();
+    let mut arrived = None;
+    while tries > 0 {
+        tokio::time::sleep(MOVE_LOOK).await;
+        tries -= 1;
+        let status = inbox.status().await?;
+        let lease = status.groups.iter().find(|g| g.name == group).and_then(|g| g.lease.as_ref());
+        let Some(lease) = lease.filter(|l| l.holder.as_deref() == Some(node)) else { continue };
+        arrived = Some(lease.gap_us);
+        if lease.gap_us.is_some() {
+            break;
+        }
+        // The new holder reports the interruption a little later.
+        tries = tries.min(MOVE_LOOKS_FOR_GAP);
+    }
+    if let Some(gap_us) = arrived {
+        return Ok(report(gap_us));
+    }
+    let status = inbox.status().await?;
+    Err(ReloadError::Refused(describe_failure(&status, group, node, MOVE_LIMIT)))
+}
+
+/// Lets the holder of a group fall silent, to test a takeover; returns its name.
+pub(crate) async fn drill(inbox: &Inbox, group: &str) -> Result<String, ReloadError> {
+    let status = inbox.status().await?;
+    let holder = check_drill(&status, group).map_err(ReloadError::Refused)?;
+    let order = Input::Event(Event::Drill(group.into()));
+    inbox.try_send(order)?;
+    Ok(holder)
+}

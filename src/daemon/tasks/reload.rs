@@ -1,0 +1,155 @@
+//! Puts the configuration file in force, in the core and in every task.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, watch};
+
+use crate::api::web::Listen;
+use crate::api::{ReloadError, ReloadReport};
+use crate::config::{self, Config};
+use crate::core::model::message;
+use crate::core::model::status::{Condition, Status};
+use crate::core::requests::reloading::check_reload;
+use crate::core::rollout::host::InForce;
+use crate::daemon::mailbox::messages::{Input, NewConfig};
+use crate::daemon::setup::load::{Loaded, load};
+use crate::daemon::setup::waiting::{RELOAD, blocking};
+use crate::daemon::state::file_on_disk::{FileOnDisk, Version};
+use crate::daemon::state::files::NodeFiles;
+use crate::io::lock;
+use crate::io::system::{clock, notify};
+use crate::types::Instant;
+
+use super::checks::Checks;
+use super::fencing::Fencing;
+use super::shared::Shared;
+
+pub(crate) struct Reloader {
+    shared: Arc<Shared>,
+    files: Arc<NodeFiles>,
+    checks: Arc<Checks>,
+    fencing: Arc<Fencing>,
+    pub(crate) on_disk: FileOnDisk,
+    /// The watchdog of the configuration in force.
+    pub(crate) watchdog: watch::Sender<Option<config::Watchdog>>,
+    /// Where to serve metrics and the status page.
+    pub(crate) listen: watch::Sender<Option<Listen>>,
+    /// One reload at a time: the file that was read last is the one in force.
+    pub(super) reloading: Mutex<()>,
+    /// Why the last reload was refused, and when.
+    refused: std::sync::Mutex<Option<(String, Instant)>>,
+}
+
+impl Reloader {
+    /// Gives the tasks the configuration that the run began with.
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        files: Arc<NodeFiles>,
+        checks: Arc<Checks>,
+        fencing: Arc<Fencing>,
+    ) -> Self {
+        let first = shared.in_force();
+        let version = Version::new(&first.config, first.keys.as_ref());
+        let this = Self {
+            on_disk: FileOnDisk::new(&shared.options.config, version),
+            shared,
+            files,
+            checks,
+            fencing,
+            watchdog: watch::Sender::default(),
+            listen: watch::Sender::default(),
+            reloading: Mutex::default(),
+            refused: std::sync::Mutex::default(),
+        };
+        this.configure_tasks(&first.config);
+        this
+    }
+
+    /// Reloads the file. With `force`, also if the status says that this is dangerous now.
+    pub(crate) async fn reload(self: &Arc<Self>, force: bool) -> Result<ReloadReport, ReloadError> {
+        let _one = self.reloading.lock().await;
+        let done = logged("running", self.try_reload(force)).await;
+        *lock(&self.refused) = match &done {
+            Ok(_) => None,
+            Err(ReloadError::Refused(why)) => Some((why.clone(), clock::now())),
+            // The file was not read.
+            Err(ReloadError::Unavailable(_)) => return done,
+        };
+        done
+    }
+
+    /// Reports that the file on disk is not the configuration in force.
+    pub(crate) fn condition(&self) -> Option<Condition> {
+        let refused = lock(&self.refused).clone();
+        let refused =
+            refused.map(|(why, at)| Condition::new(at, message::File::ReloadRefused(&why)));
+        refused.or_else(|| self.on_disk.condition())
+    }
+
+    async fn try_reload(self: &Arc<Self>, force: bool) -> Result<ReloadReport, ReloadError> {
+        let status = if force { None } else { Some(self.shared.inbox.status().await?) };
+        let this = Arc::clone(self);
+        // Addresses are served meanwhile, also if the disk does not answer.
+        let read = blocking(RELOAD, move || this.prepare_reload(status.as_ref())).await;
+        let path = self.shared.options.config.display();
+        let (new, warnings) = read.map_err(|e| ReloadError::Refused(format!("{path}: {e}")))??;
+        let (config, text, keys) = (Arc::clone(&new.config), new.text.clone(), new.keys.clone());
+        let changes = self.shared.inbox.ask(|to| Input::Reload(new, to)).await?;
+        self.on_disk.set_loaded(Version::new(&config, keys.as_ref()));
+        self.configure_tasks(&config);
+        self.fencing.changed.notify_one();
+        self.shared.in_force.send_replace(Arc::new(InForce { config, text, keys }));
+        if !warnings.is_empty() {
+            tracing::warn!("{warnings}");
+        }
+        Ok(ReloadReport { changes, warnings })
+    }
+
+    fn configure_tasks(&self, config: &Config) {
+        self.watchdog.send_replace(config.watchdog.clone());
+        self.listen.send_if_modified(|listen| {
+            let new = Listen::new(config, &self.shared.node);
+            std::mem::replace(listen, new) != new
+        });
+        self.shared.events.hooks.configure(config);
+        self.checks.configure(config);
+    }
+
+    /// Reads the files for a reload and prepares the state directory. `status` may forbid the
+    /// reload.
+    fn prepare_reload(
+        &self,
+        status: Option<&Status>,
+    ) -> Result<(Box<NewConfig>, String), ReloadError> {
+        let loaded = load(&self.shared.options).map_err(|e| ReloadError::Refused(e.to_string()))?;
+        let Loaded { config, secrets, keys, text, warnings, .. } = loaded;
+        status.map_or(Ok(()), |now| check_reload(now, &config)).map_err(ReloadError::Refused)?;
+        self.files.instance.store_addresses(&config);
+        let vote_file = self.files.votes.get().filter(|_| config.has_channel());
+        let vote_store = vote_file.and_then(|file| file.renew(&config));
+        Ok((Box::new(NewConfig { config, secrets, keys, vote_store, text }), warnings))
+    }
+}
+
+/// Runs a reload and tells systemd and the log how it went. `state` is what the daemon does now.
+pub(crate) async fn logged(
+    state: &str,
+    work: impl Future<Output = Result<ReloadReport, ReloadError>>,
+) -> Result<ReloadReport, ReloadError> {
+    notify::reloading();
+    let result = work.await;
+    match &result {
+        Ok(report) if report.changes.is_empty() => {
+            tracing::info!("configuration reloaded: nothing changed");
+        }
+        Ok(report) => tracing::info!(changes = report.changes.join("; "), "configuration reloaded"),
+        Err(error) => tracing::error!(
+            "reload refused, so the previous configuration stays in force. Correct this, and run \
+             `vipctl reload`: {error}"
+        ),
+    }
+    let refused = if result.is_ok() { "" } else { "; last reload refused" };
+    notify::ready(&format!("{state}{refused}"));
+    result
+}

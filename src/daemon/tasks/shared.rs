@@ -1,0 +1,32 @@
+//! What every task of a node may use.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use crate::config::Config;
+use crate::core::rollout::host::InForce;
+use crate::daemon::mailbox::inbox::Inbox;
+use crate::daemon::setup::options::Options;
+
+use super::events::Events;
+
+pub(crate) struct Shared {
+    pub(crate) options: Options,
+    /// The name of this node.
+    pub(crate) node: String,
+    pub(crate) inbox: Inbox,
+    pub(crate) events: Events,
+    /// Only a [reload](super::reload) replaces it.
+    pub(crate) in_force: watch::Sender<Arc<InForce>>,
+}
+
+impl Shared {
+    pub(crate) fn in_force(&self) -> Arc<InForce> {
+        Arc::clone(&self.in_force.borrow())
+    }
+
+    pub(crate) fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.in_force.borrow().config)
+    }
+}

@@ -1,0 +1,133 @@
+//! Does the slow work that the core asks for.
+//!
+//! All of it follows one pattern. The request is an [`Action`]. [`Work::begin`] starts a task for it and
+//! never waits. The task has a time limit, and reports its result as an [`Event`] with
+//! [`Inbox::report`]. After a failure the core decides whether and when to ask again; only a file is
+//! written again by its [`Store`](crate::daemon::state::store::Store), which has the whole state.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use crate::config::Config;
+use crate::core::model::event::{Action, Event, ProxyEvent};
+use crate::core::model::message::Name;
+use crate::daemon::mailbox::inbox::Inbox;
+use crate::daemon::mailbox::messages::Output;
+use crate::daemon::state::files::NodeFiles;
+use crate::io::proxy::Supervisor;
+use crate::io::system::notify;
+use crate::types::GroupId;
+
+use super::checks::Checks;
+use super::fencing::Fencing;
+use super::lookups::{list_neighbours, list_ports};
+use super::shared::Shared;
+use super::{stale_sessions, watchdog};
+
+/// Reports of proxies that may wait.
+const PROXY_EVENTS: usize = 256;
+
+/// How the core thread has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    /// Everything was given up.
+    Clean,
+    /// Not everything could be given up in time, or the core thread died.
+    Failed,
+    /// Everything is left to the next run.
+    Left,
+}
+
+pub(crate) struct Work {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) files: Arc<NodeFiles>,
+    pub(crate) checks: Arc<Checks>,
+    pub(crate) fencing: Arc<Fencing>,
+}
+
+impl Work {
+    /// Takes the outputs of the core thread, until [`Action::Exit`].
+    pub(crate) async fn carry_out(&self, mut outbox: mpsc::Receiver<Output>) -> End {
+        let (reports, proxy_events) = mpsc::channel(PROXY_EVENTS);
+        let mut proxies = Supervisor::new(reports);
+        let mut forwarding = JoinSet::new();
+        forwarding.spawn(forward_proxy_events(self.shared.inbox.clone(), proxy_events));
+        let (events, mut is_clean) = (&self.shared.events, true);
+        while let Some(output) = outbox.recv().await {
+            match output {
+                Output::Note(note) => {
+                    is_clean &= note.kind != Name::StopTimedOut;
+                    if note.kind == Name::Active || note.kind == Name::Backup {
+                        let group = note.group.as_deref().unwrap_or_default();
+                        notify::status(&format!("{group}: {}: {}", note.kind, note.text));
+                    }
+                    events.note(note);
+                }
+                Output::Proxy(group, proxy, order) => proxies.order(group, &proxy, order),
+                Output::ResetHost { why, reboots } => {
+                    let dir = &self.shared.options.state_dir;
+                    if let Some(note) = watchdog::reset(dir, &why, reboots).await {
+                        events.note(note);
+                    }
+                }
+                // This leaves the units as they are.
+                Output::Work(Action::Exit { left: true }, _) => return End::Left,
+                Output::Work(Action::Exit { left: false }, _) => {
+                    tokio::join!(proxies.shutdown(), events.hooks.end());
+                    return if is_clean { End::Clean } else { End::Failed };
+                }
+                Output::Work(action, config) => self.begin(action, &config),
+            }
+        }
+        // The core thread has panicked.
+        End::Failed
+    }
+
+    /// Begins the work for an action, whose numbers refer to `config`.
+    fn begin(&self, action: Action, config: &Config) {
+        let (files, inbox) = (&self.files, &self.shared.inbox);
+        match action {
+            Action::Fence { run, node, device, power, check_gateway } => {
+                self.fencing.begin(config, run, (node, device), (power, check_gateway));
+            }
+            Action::RunChecksNow(checks) => self.checks.run_now(&checks),
+            Action::EndSessions { of } => stale_sessions::begin(&self.shared, config, of),
+            Action::ListNeighbours(index) => list_neighbours(index, inbox),
+            Action::ListPorts => list_ports(inbox),
+            Action::SaveRecord { .. } | Action::SaveLoan(_) => files.membership.save(action, inbox),
+            Action::SaveDecisions(all) => drop(files.decisions.save(all)),
+            Action::SaveSafety { leased, .. } => files.history.save_leased(leased),
+            Action::SavePower(all) => files.history.save_power(all),
+            Action::SaveProxyFailures(all) => files.history.save_failures(all),
+            // These never arrive here: the core thread or `carry_out` does them.
+            Action::Advertise { .. }
+            | Action::Announce { .. }
+            | Action::Probe { .. }
+            | Action::ProbeIp(..)
+            | Action::Kernel(_)
+            | Action::Proxy(..)
+            | Action::Send { .. }
+            | Action::Heartbeat { .. }
+            | Action::SendRecord { .. }
+            | Action::GuardAddresses(_)
+            | Action::SetRoutes(_)
+            | Action::Gate { .. }
+            | Action::SaveVote { .. }
+            | Action::SaveBorrowedVotes(_)
+            | Action::SaveBootMemory(_)
+            | Action::ResetHost { .. }
+            | Action::Note(_)
+            | Action::Reloaded(_)
+            | Action::Exit { .. } => {}
+        }
+    }
+}
+
+/// Forwards the events of proxies to the core. None is lost: a full mailbox makes this wait.
+async fn forward_proxy_events(inbox: Inbox, mut reports: mpsc::Receiver<(GroupId, ProxyEvent)>) {
+    while let Some((group, event)) = reports.recv().await {
+        inbox.report(Event::Proxy(group, event)).await;
+    }
+}
