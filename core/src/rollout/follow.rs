@@ -8,11 +8,11 @@ use futures_util::future::{join, join_all, select};
 
 use crate::config::{self, Config};
 use crate::model::message::{self, Name, Words};
-use crate::model::status::Note;
+use crate::model::status::{Note, Status};
 
 use super::Rollout;
 use super::file::{Applied, Contact, HostFile, replaced};
-use super::host::{InForce, NodeHost, Request, ask, newest};
+use super::host::{InForce, NodeHost, Request, ask, newer, newest};
 use super::report::{FileOfHost, FileState};
 
 /// How often to ask the nodes that may have a newer file, and how soon after the first time.
@@ -101,8 +101,8 @@ impl<H: NodeHost> Rollout<H> {
 
     /// A node that hears no other host asks them whether their files still have it.
     async fn removal(&self) -> Option<Words> {
-        let voting = self.host.status().await.ok()?.voting?;
-        if voting.voters.iter().any(|voter| voter.alive && !voter.me) {
+        self.host.in_force().keys.as_ref()?;
+        if hears_another_host(&self.host.status().await.ok()?) {
             return None;
         }
         let hosts = self.look_everywhere(&self.host.in_force().config, None).await;
@@ -188,9 +188,13 @@ impl<H: NodeHost> Rollout<H> {
         let send = async {
             loop {
                 self.host.sleep(PAUSE).await;
-                let file = file.to_send(self.host.wall_clock());
-                let take = Request::Take { file, overwrite: false };
+                let sent = file.to_send(self.host.wall_clock());
+                let take = Request::Take { file: sent, overwrite: false };
                 if ask::<FileOfHost>(&self.host, old, &take).await.is_ok() {
+                    // It may have a later file, with which it cannot find this node.
+                    if let Some(later) = newer(&self.host, old, Some(file.version())).await {
+                        *self.offered.lock().await = Some((later, self.host.now()));
+                    }
                     // If it has refused the file, its status says why.
                     self.host.sleep(INTERVAL).await;
                 }
@@ -205,4 +209,13 @@ impl<H: NodeHost> Rollout<H> {
         };
         select(pin!(send), pin!(wait)).await;
     }
+}
+
+/// Adverts do not count: a holder sends them to hosts that its file does not have, too.
+fn hears_another_host(status: &Status) -> bool {
+    let Some(voting) = &status.voting else {
+        let mut messages = status.builds.iter().filter_map(|build| build.heard);
+        return messages.any(|at| status.now < at + Status::SILENCE);
+    };
+    voting.voters.iter().any(|voter| voter.alive && !voter.me)
 }

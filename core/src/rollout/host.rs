@@ -154,12 +154,18 @@ pub(super) async fn newest(
     config: &Config,
     than: Option<Version>,
 ) -> Option<Applied> {
-    let request = Request::Newer { than };
     let others = config.nodes.iter().filter(|node| node.name != host.name());
     let others: Vec<_> = others.filter_map(|node| Contact::of(config, &node.name)).collect();
-    let fetch = async |to: &Contact| {
-        let file: Option<Applied> = ask(host, to, &request).await.ok()?;
-        Some(file?.received(host.wall_clock()))
-    };
-    join_all(others.iter().map(fetch)).await.into_iter().flatten().max_by_key(Applied::version)
+    let all = join_all(others.iter().map(|to| newer(host, to, than))).await;
+    all.into_iter().flatten().max_by_key(Applied::version)
+}
+
+/// The applied file that one node uses, if it is newer than that version.
+pub(super) async fn newer(
+    host: &impl Host,
+    to: &Contact,
+    than: Option<Version>,
+) -> Option<Applied> {
+    let file: Option<Applied> = ask(host, to, &Request::Newer { than }).await.ok()?;
+    Some(file?.received(host.wall_clock()))
 }

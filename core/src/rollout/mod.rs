@@ -38,7 +38,7 @@ pub struct Rollout<H> {
     applying: Mutex<()>,
     /// One file at a time.
     taking: Mutex<()>,
-    /// A file that another node has sent and this one has not taken, and when it came.
+    /// A file from a node that this one may be unable to ask again, and when it came.
     offered: Mutex<Option<(Applied, Instant)>>,
 }
 
