@@ -30,6 +30,7 @@ mod client_probe;
 mod cluster;
 mod interfaces;
 mod lease;
+mod rollout;
 mod traces;
 
 use std::fmt::Write as _;
