@@ -247,7 +247,8 @@ pub(crate) fn two_stops(world: &mut World) {
         world.deliver(host, Event::Stop);
         world.run_until(7000 * MS, |w| w.hosts[host].daemon.is_none());
         holder = expect_holder(world, 100 * MS, "a stop");
-        let pause = world.random.draw(500 * MS);
+        // The news of a stop must have arrived, or both stop at the same moment.
+        let pause = 2 * MS + world.random.draw(500 * MS);
         serves_on(world, holder, pause, "the others are stopped");
     }
     serves_on(world, holder, 3000 * MS, "the others are stopped");
