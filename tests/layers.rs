@@ -1,5 +1,5 @@
-//! Rules of the architecture: which module may use which others, what pure code must not use, and
-//! how long a function may be.
+//! Rules of the architecture: the order of the folders, what pure code must not use, and how large a
+//! folder and a function may be.
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 
@@ -19,7 +19,8 @@ const IMPURE: &[&str] = &[
     "std::process",
     "std::os",
     "std::sync::mpsc",
-    "Mutex",
+    "std::sync::Mutex",
+    "RwLock",
     "UdpSocket",
     "TcpStream",
     "tokio",
@@ -30,67 +31,38 @@ const IMPURE: &[&str] = &[
     "netlink_",
     "tracing",
     "zbus",
-    "jiff",
+    "Zoned",
     "HashMap",
     "HashSet",
     "println!",
     "rand::",
 ];
 
-const PURE: &[&str] = &["types", "wire", "config", "core", "import"];
+const PURE: [&str; 2] = ["core/src", "src/import"];
 
-/// The modules that each module may import with `use crate::…`. A path names a module, or a file in
-/// it.
-const MAY_USE: &[(&str, &[&str])] = &[
-    ("types", &[]),
-    ("wire", &["types"]),
-    ("config", &["types", "wire"]),
-    ("core", &["types", "wire", "config"]),
+/// The parts of a folder, inner to outer. Each may use only those before it, so that no imports go
+/// in a circle. The files of one part may use each other.
+const LAYERS: &[(&str, &str)] = &[
     (
-        "io",
-        &[
-            "types",
-            "wire",
-            "config",
-            "core::audit",
-            "core::event",
-            "core::lease",
-            "core::routing",
-            "core::status",
-            "core::decisions",
-        ],
+        "core/src",
+        "types wire config health votes model lease links group host network voting fencing cluster \
+         report node requests rollout audit hook connections",
     ),
-    (
-        "gate",
-        &[
-            "types",
-            "io::clock",
-            "io::file",
-            "io::netlink::attributes",
-            "io::netlink::socket",
-            "io::nftables",
-            "io::release",
-        ],
-    ),
-    ("cli", &["types", "config"]),
-    (
-        "api",
-        &[
-            "types",
-            "core::audit",
-            "core::status",
-            "core::decisions",
-            "config",
-            "io::peer_groups",
-            "io::events",
-            "io::clock",
-            "io::file",
-            "cli",
-        ],
-    ),
-    ("import", &["types", "api::output"]),
-    ("daemon", &["types", "wire", "config", "core", "io", "gate", "api", "cli"]),
+    ("core/src/config", "sections walk rules"),
+    ("core/src/cluster", "holders client_probe"),
+    ("src", "io gate cli api import daemon ctl bin"),
+    ("src/api", "view web"),
+    ("src/ctl", "doctor init"),
+    ("src/daemon", "setup kernel mailbox state realtime tasks rollout service witness"),
+    ("src/io", "system state net client process hook proxy check fence"),
+    ("src/io/net", "netlink port"),
 ];
+
+/// The layers of the core that a part of the shell may use, unless it is the daemon or `vipctl`.
+const PLAIN_DATA: [&str; 5] = ["votes", "model", "requests", "rollout", "audit"];
+
+/// The most files in one folder.
+const FOLDER: usize = 20;
 
 /// The maximum length of a function in lines.
 const FUNCTION: usize = 70;
@@ -114,10 +86,8 @@ fn sources(dir: &str) -> Vec<PathBuf> {
     found
 }
 
-/// The files of a module: one file, or all files in its directory.
-fn module(name: &str) -> Vec<PathBuf> {
-    let file = PathBuf::from(format!("src/{name}.rs"));
-    if root().join(&file).exists() { vec![file] } else { sources(&format!("src/{name}")) }
+fn all_sources() -> Vec<PathBuf> {
+    [sources("core/src"), sources("src")].concat()
 }
 
 /// The lines of a file without comments and unit tests, with their numbers.
@@ -132,61 +102,111 @@ fn lines(file: &Path) -> Vec<(usize, String)> {
         .collect()
 }
 
-/// All `crate::` paths in a line. Paths in a group, as in `{a, b}`, are separate.
-fn used(line: &str) -> Vec<String> {
-    let mut all = Vec::new();
-    for rest in line.split("crate::").skip(1) {
-        if let Some(group) = rest.strip_prefix('{') {
-            let names = group.split('}').next().unwrap_or_default().split(',');
-            all.extend(names.map(|name| name.trim().to_owned()));
-        } else {
-            let end = rest.find(|c: char| !(c.is_alphanumeric() || c == '_' || c == ':'));
-            all.push(rest[..end.unwrap_or(rest.len())].to_owned());
+/// All paths in some code that begin with `crate::` or `super::`. Groups, as in `{a, b}`, are
+/// expanded.
+fn paths(code: &str) -> Vec<String> {
+    let is_name = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
+    let (mut all, mut groups, mut word) = (Vec::new(), Vec::<String>::new(), String::new());
+    for c in code.chars().chain([';']) {
+        if is_name(c) {
+            word.push(c);
+            continue;
         }
+        let path = groups.last().cloned().unwrap_or_default() + &word;
+        if c == '{' && word.ends_with("::") {
+            groups.push(path);
+        } else if !word.is_empty() {
+            all.push(path);
+        }
+        if c == '}' {
+            groups.pop();
+        }
+        word.clear();
     }
+    all.retain(|path| path.starts_with("crate::") || path.starts_with("super::"));
     all
 }
 
-#[test]
-fn imported_paths_are_found_in_a_line() {
-    assert_eq!(used("use crate::io::{wake, clock};"), ["io::"]);
-    assert_eq!(used("use crate::{io, core::event};"), ["io", "core::event"]);
-    assert_eq!(used("a(crate::wire::vrrp::HOPS, crate::cli)"), ["wire::vrrp::HOPS", "cli"]);
-    assert_eq!(used("pub(crate) fn nothing() {"), Vec::<String>::new());
+/// What a file uses, each as a path in the repository, such as `src/io/net/port/Port`.
+fn imports(file: &Path) -> BTreeSet<PathBuf> {
+    let code: Vec<_> = lines(file).into_iter().map(|(_, line)| line).collect();
+    let resolve = |path: String| {
+        let mut place = file.with_extension("");
+        if place.ends_with("mod") {
+            place.pop();
+        }
+        for name in path.split("::") {
+            match name {
+                "crate" => place = if file.starts_with("core") { "core/src" } else { "src" }.into(),
+                "super" => drop(place.pop()),
+                _ => place.push(name),
+            }
+        }
+        place
+    };
+    paths(&code.join("\n")).into_iter().map(resolve).collect()
+}
+
+/// The name of the part of `folder` that contains `path`.
+fn part<'a>(folder: &str, path: &'a Path) -> Option<&'a str> {
+    Path::new(path.strip_prefix(folder).ok()?.iter().next()?).file_stem()?.to_str()
 }
 
 #[test]
-fn modules_import_only_what_they_may() {
+fn imported_paths_are_found() {
+    assert_eq!(
+        paths("use crate::io::{a::{self, B},\n c};"),
+        ["crate::io::a::self", "crate::io::a::B", "crate::io::c"]
+    );
+    assert_eq!(paths("fn f() { a(super::HOPS, std::cli) }"), ["super::HOPS"]);
+    assert_eq!(paths("pub(crate) fn nothing() {"), Vec::<String>::new());
+    assert!(imports(Path::new("src/ctl/status.rs")).contains(Path::new("src/ctl/failure/Failure")));
+}
+
+#[test]
+fn each_layer_uses_only_those_before_it() {
     let mut wrong = Vec::new();
-    for (name, allowed) in MAY_USE {
-        for file in module(name) {
-            for (number, line) in lines(&file) {
-                for path in used(&line) {
-                    let is_in =
-                        |module: &str| path == module || path.starts_with(&format!("{module}::"));
-                    if !is_in(name) && !allowed.iter().any(|a| is_in(a)) {
-                        wrong.push(format!("{}:{number}: {}", file.display(), line.trim()));
-                    }
+    for file in all_sources() {
+        for used in imports(&file) {
+            for (folder, order) in LAYERS {
+                let place =
+                    |path| order.split(' ').position(|name| Some(name) == part(folder, path));
+                if place(&file).is_some_and(|own| place(&used) > Some(own)) {
+                    wrong.push(format!("{} uses {}", file.display(), used.display()));
                 }
             }
         }
     }
-    assert!(wrong.is_empty(), "not allowed by MAY_USE:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "against the order in LAYERS:\n{}", wrong.join("\n"));
+}
+
+/// Otherwise two folders could use each other unnoticed.
+#[test]
+fn every_folder_beside_another_one_has_its_place_in_the_order() {
+    let folders: BTreeSet<_> =
+        all_sources().iter().map(|f| f.parent().unwrap().to_owned()).collect();
+    for folder in folders.iter().filter(|folder| !folder.ends_with("src")) {
+        let parent = folder.parent().unwrap();
+        let is_alone = folders.iter().filter(|other| other.parent() == Some(parent)).count() == 1;
+        let order = LAYERS.iter().find(|(name, _)| Path::new(name) == parent).map(|(_, all)| all);
+        let is_listed = order.is_some_and(|all| all.split(' ').any(|name| folder.ends_with(name)));
+        assert!(is_alone || is_listed, "add {} to LAYERS", folder.display());
+    }
 }
 
 #[test]
-fn every_module_has_its_rules() {
-    let read = |file| fs::read_to_string(root().join(file)).unwrap();
-    let text = read("src/pure.rs") + &read("src/lib.rs");
-    let modules: BTreeSet<_> =
-        text.lines().filter_map(|l| l.strip_prefix("pub mod ")?.strip_suffix(';')).collect();
-    assert_eq!(modules, MAY_USE.iter().map(|(name, _)| *name).collect());
+fn no_folder_has_too_many_files() {
+    let all = all_sources();
+    for folder in all.iter().map(|file| file.parent()).collect::<BTreeSet<_>>() {
+        let count = all.iter().filter(|file| file.parent() == folder).count();
+        assert!(count <= FOLDER, "{} has {count} files", folder.unwrap().display());
+    }
 }
 
 #[test]
 fn pure_modules_stay_pure() {
     let mut wrong = Vec::new();
-    for file in PURE.iter().flat_map(|name| module(name)) {
+    for file in PURE.into_iter().flat_map(sources) {
         for (number, line) in lines(&file) {
             let named = |word: &&&str| line.contains(**word);
             for word in IMPURE.iter().filter(named) {
@@ -200,10 +220,13 @@ fn pure_modules_stay_pure() {
 /// The daemon alone connects the core with the real world.
 #[test]
 fn only_the_daemon_runs_the_core() {
-    for file in sources("src") {
-        let creates_node = lines(&file).iter().any(|(_, line)| line.contains("Node::new("));
-        let allowed = file.starts_with("src/daemon") || file.starts_with("src/core");
-        assert!(allowed || !creates_node, "{}", file.display());
+    for file in sources("src").iter().filter(|file| !file.starts_with("src/daemon")) {
+        let creates_node = lines(file).iter().any(|(_, line)| line.contains("Node::new("));
+        assert!(!creates_node, "{}", file.display());
+        for used in imports(file).iter().filter(|_| !file.starts_with("src/ctl")) {
+            let is_data = part("src/core", used).is_none_or(|layer| PLAIN_DATA.contains(&layer));
+            assert!(is_data, "{} uses {}", file.display(), used.display());
+        }
     }
 }
 
@@ -211,7 +234,7 @@ fn only_the_daemon_runs_the_core() {
 #[test]
 fn no_function_is_too_long() {
     let mut wrong = Vec::new();
-    for file in sources("src") {
+    for file in all_sources() {
         let text = fs::read_to_string(root().join(&file)).unwrap();
         let mut open: Option<(usize, usize, String)> = None;
         for (number, line) in (1..).zip(text.lines()) {

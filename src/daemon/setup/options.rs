@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use crate::daemon::state::state_dir;
-
 use super::instance::InstanceError;
 use super::load::LoadError;
+
+/// See [`Options::removal_path`].
+pub(crate) const REMOVED_FILE: &str = "removed";
 
 /// The command-line options of a node.
 #[derive(Clone, Debug)]
@@ -36,7 +37,7 @@ impl Options {
 
     /// The file with the name of this node, once an applied file has removed it.
     pub(crate) fn removal_path(&self) -> PathBuf {
-        state_dir::REMOVED.path(&self.state_dir)
+        self.state_dir.join(REMOVED_FILE)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::core::model::leased::Leased;
 use crate::core::model::message::{Purpose, Stored, Unused};
 use crate::core::model::status::{Condition, Severity};
 use crate::core::rollout::file::Applied;
+use crate::daemon::setup::options::REMOVED_FILE;
 use crate::io::state::stored::{self, Flaw, Found, Shape, StoredFile, copies, directory};
 use crate::io::state::{
     decisions, failures, history, lease_trace, membership, power, reset_reason,
@@ -41,7 +42,7 @@ pub(crate) const APPLIED_ON_WITNESS: StoredFile = StoredFile {
 };
 /// The name of this node, once an applied file has removed it.
 pub(crate) const REMOVED: StoredFile = StoredFile {
-    name: "removed",
+    name: REMOVED_FILE,
     shape: Shape::Whole,
     check: |bytes| {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
