@@ -3,4 +3,4 @@
 s/\]\(docs\//](/g
 s/\]\((\.\.\/)?(README|CHANGELOG)\.md/](\2.md/g
 s/\]\((\.\.\/)?conf\/([a-z-]+\.toml)\)/](examples\/\2)/g
-s/\[([^]]*)\]\((\.\.\/)?(src|tests|netns-tests|fuzz|systemd|conf|ARCHITECTURE|CONTRIBUTING)[^)]*\)/\1/g
+s/\[([^]]*)\]\((\.\.\/)?(src|core|tests|netns-tests|fuzz|systemd|conf|ARCHITECTURE|CONTRIBUTING)[^)]*\)/\1/g

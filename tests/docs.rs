@@ -242,8 +242,17 @@ fn every_link_of_an_installed_document_has_a_target() {
 /// Paths of this repository, wherever a document mentions them.
 #[test]
 fn every_path_mentioned_exists() {
-    let dirs =
-        ["src/", "docs/", "tests/", "conf/", "systemd/", "scripts/", "netns-tests/", "fuzz/"];
+    let dirs = [
+        "src/",
+        "core/src/",
+        "docs/",
+        "tests/",
+        "conf/",
+        "systemd/",
+        "scripts/",
+        "netns-tests/",
+        "fuzz/",
+    ];
     for (name, text) in documents() {
         for (at, line) in text.lines().enumerate() {
             let words = line.split(|c: char| c.is_whitespace() || "`()[]|,;\"'".contains(c));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The rows with level M.
 const MUST: &[(u32, u32)] = &[
@@ -56,11 +56,13 @@ fn code(dir: &str) -> String {
     all
 }
 
-/// Whether a place exists: a file, or an item in it, such as `core/group.rs::take`.
+/// Whether a place exists: a file, or an item in it, such as `group/mod.rs::take`.
 fn exists(place: &str) -> bool {
     let (file, name) = place.split_once("::").unwrap_or((place, ""));
-    let path: PathBuf = root().join("src").join(file);
-    let Ok(text) = fs::read_to_string(path) else { return false };
+    let read = |dir| fs::read_to_string(root().join(dir).join(file));
+    let Some(text) = ["core/src", "src", "."].into_iter().find_map(|dir| read(dir).ok()) else {
+        return false;
+    };
     let words = ["fn", "const", "struct", "enum"];
     name.is_empty() || words.iter().any(|word| is_defined(&text, word, name))
 }
@@ -109,12 +111,12 @@ fn every_cited_place_exists() {
             assert!(exists(place), "row {number}: {place}");
         }
     }
-    assert!(!exists("core/group/mod.rs::no_such_function"));
+    assert!(!exists("group/mod.rs::no_such_function"));
 }
 
 #[test]
 fn every_cited_test_exists() {
-    let all = code("tests") + &code("src") + &code("netns-tests");
+    let all = code("tests") + &code("core/src") + &code("src") + &code("netns-tests");
     let is_test = |name: &str| is_defined(&all, "fn", name);
     for (number, cells) in rows() {
         for name in cells[5..].iter().flat_map(|cell| quoted(cell)) {

@@ -199,7 +199,7 @@ impl SelfFence {
         }
         let over = self.served_until.map(|until| until + limit);
         self.due = over.filter(|over| *over > now);
-        // Voters that were stopped in order have announced it, so they do not count as a majority
+        // Voters that were stopped cleanly have announced it, so they do not count as a majority
         // against this host.
         let away = lease
             .silent_voters(now)

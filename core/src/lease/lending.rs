@@ -67,7 +67,7 @@ impl Lease {
     }
 
     /// The votes that this node counts in addition to its own. None if a group has strict votes:
-    /// there, a stop in order is a proof instead.
+    /// there, a clean stop is a proof instead.
     pub fn borrowed(&self) -> Voters {
         if self.has_strict_groups() { Voters::NONE } else { self.lending.borrowed }
     }

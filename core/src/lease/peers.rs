@@ -193,7 +193,7 @@ impl Peer {
         self.stopped.0.take_if(|stopped| *stopped < at);
     }
 
-    /// Whether it stopped in order and was not heard since.
+    /// Whether it stopped cleanly and was not heard since.
     pub fn is_stopped(&self) -> bool {
         self.stopped.0.is_some_and(|at| self.heard.is_none_or(|heard| heard <= at))
     }

@@ -32,7 +32,7 @@ pub(super) struct Proofs {
     known: Vec<(VoterIx, GateId)>,
     /// Only for two nodes: the other node, if it was fenced and has not voted since.
     fenced: Voters,
-    /// Only for two nodes: the other node, if it stopped in order and has not started since.
+    /// Only for two nodes: the other node, if it stopped cleanly and has not started since.
     stopped: Voters,
 }
 
@@ -315,7 +315,7 @@ impl Lease {
         }
     }
 
-    /// `node` announced that it stops in order: its gates are closed, its requests are void, and
+    /// `node` announced that it stops cleanly: its gates are closed, its requests are void, and
     /// its next run sends new ones. This proves as much as powering it off.
     pub(super) fn handle_stop(&mut self, now: Instant, node: VoterIx, out: &mut Vec<Action>) {
         let ids = self.unresolved_ids(now, node);
@@ -341,7 +341,7 @@ impl Lease {
     }
 
     /// A voter that has just booted takes every node for a possible holder. It learns here which of
-    /// them were stopped in order, so that they are not fenced.
+    /// them were stopped cleanly, so that they are not fenced.
     pub(super) fn report_stopped_nodes(&mut self, now: Instant, out: &mut Vec<Action>) {
         if !self.has_strict_groups() {
             return;
@@ -368,7 +368,7 @@ impl Lease {
         }
     }
 
-    /// Another voter reports that a node was stopped in order. The report may be outdated, so it
+    /// Another voter reports that a node was stopped cleanly. The report may be outdated, so it
     /// never ends a vote that this voter knows of, only the suspicion of a forgotten one.
     pub(super) fn receive_stopped_node(
         &mut self,

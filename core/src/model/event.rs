@@ -104,7 +104,7 @@ pub enum Event<'a> {
     Routing(Report),
     /// Whether the loan of this node's vote was saved, see [`Action::SaveLoan`].
     LoanSaved(bool),
-    /// Release everything in order, then [`Action::Exit`].
+    /// Release everything cleanly, then [`Action::Exit`].
     Stop,
     /// Leave everything as it is for the next run of this daemon, then [`Action::Exit`].
     Restart,

@@ -78,7 +78,7 @@ pub fn check_leaving_voters(voting: &VotingStatus, new: &Config) -> Result<(), S
 pub(crate) fn check_leaving_borrowers(voting: &VotingStatus, new: &Config) -> Result<(), String> {
     if let Some(node) = voting.silent_borrowers.iter().find(|node| new.node_ix(node).is_none()) {
         return Err(format!(
-            "the new file does not have {node}, but another host gave it its vote. {node} does \
+            "the new configuration removes {node}, which still has a vote that another host lent it. {node} does \
              not answer and may still serve. Start {node}. If you have verified that it is off, run \
              `vipctl fence confirm {node}` first"
         ));

@@ -8,7 +8,7 @@
 //! * **To plain VRRP:** the group keeps a lease until the other nodes have the same file. Meanwhile the
 //!   configuration in force is a copy of the file with `Safety::Lease`.
 //!
-//! `api::reloading` refuses a reload to plain VRRP if this host could not wait for another one.
+//! `requests::reloading` refuses a reload to plain VRRP if this host could not wait for another one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

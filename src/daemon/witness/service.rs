@@ -44,7 +44,7 @@ struct Service {
     bad: Mutex<Vec<(PathBuf, Refusal)>>,
 }
 
-/// Votes until it is told to stop; returns whether it ended in order. `restart_wanted` is set if
+/// Votes until it is told to stop; returns whether it ended cleanly. `restart_wanted` is set if
 /// the witness must be started again to use a repaired file. A restart loses no vote.
 ///
 /// # Errors

@@ -44,7 +44,7 @@ pub type Events = mpsc::Sender<(GroupId, ProxyEvent)>;
 
 /// Carries out [`ProxyOrder`]s, with one task for each group.
 ///
-/// [`Supervisor::shutdown`] stops all commands in an orderly way; dropping the supervisor kills
+/// [`Supervisor::shutdown`] stops all commands cleanly; dropping the supervisor kills
 /// them. Neither affects units.
 #[derive(Debug)]
 pub struct Supervisor {

@@ -241,7 +241,7 @@ impl MembershipRecord {
         serde_json::to_vec(&content).unwrap_or_default()
     }
 
-    /// Keeps room on the disk for the next loan: without it, a stop in order could end the service
+    /// Keeps room on the disk for the next loan: without it, a clean stop could end the service
     /// on the last other node. This also tests whether the disk can be written, and makes a
     /// directory again that was removed, with the number of its format.
     ///

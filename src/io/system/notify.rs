@@ -30,7 +30,7 @@ pub fn alive() {
     send(&[NotifyState::Watchdog]);
 }
 
-/// The daemon is stopping in an orderly way.
+/// The daemon is stopping cleanly.
 pub fn stopping(status: &str) {
     send(&[NotifyState::Stopping, NotifyState::Status(&one_line(status))]);
 }

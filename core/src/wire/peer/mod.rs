@@ -1,6 +1,6 @@
 //! The messages that voters send each other.
 //!
-//! These are the values; `core::lease` decides what follows from them. A datagram carries one
+//! These are the values; `lease` decides what follows from them. A datagram carries one
 //! [`Message`]: a head about its sender, then any number of entries, so that many groups share a
 //! datagram.
 //!
@@ -144,7 +144,7 @@ pub enum Payload {
         /// Identifies the unresolved grant.
         id: GateId,
     },
-    /// The sender stopped in order: its gates are closed, and it requests nothing until its next
+    /// The sender stopped cleanly: its gates are closed, and it requests nothing until its next
     /// run.
     Stopped,
     /// Shows a voter with a different file which part of it differs.

@@ -1,5 +1,5 @@
 //! Who votes: the record that the voters agree on, and the messages with which they choose the next
-//! one. `core::lease::record` decides what follows from them.
+//! one. `votes::record` decides what follows from them.
 //!
 //! ```text
 //! message   disk 8, record in force 16, kind 1, then by kind
@@ -143,7 +143,7 @@ pub enum Step {
     Accepted(Ballot),
     /// An operator or a fence device confirms that this host is off.
     Off(NameId),
-    /// vipd was stopped in order on this node, and nobody has heard it since.
+    /// vipd was stopped cleanly on this node, and nobody has heard it since.
     Stopped(NameId),
 }
 

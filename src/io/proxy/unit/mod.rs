@@ -89,7 +89,7 @@ struct Unit {
     reported: BTreeSet<ProxyNotice>,
 }
 
-/// An order that is not answered yet.
+/// A request that is still waiting for its reply.
 struct Pending {
     target: Target,
     limit: Deadline,
