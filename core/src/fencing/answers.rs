@@ -6,7 +6,7 @@ use crate::model::message::{self, Words};
 use crate::model::status::Condition;
 use crate::types::{DeviceIx, Instant, VoterIx};
 
-use super::target::sole_supplies;
+use super::steps::sole_supplies;
 use super::{Fencing, Run, devices};
 
 /// Whether a device had to switch anything; or its error, and whether another attempt can help.

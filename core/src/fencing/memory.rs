@@ -9,7 +9,7 @@ use crate::types::{Instant, VoterIx};
 use crate::wire::peer::power::PowerGoal;
 use crate::wire::peer::{Entry, Payload};
 
-use super::target::Target;
+use super::steps::Target;
 use super::{Fencing, devices};
 
 impl Fencing {

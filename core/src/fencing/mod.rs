@@ -3,7 +3,7 @@
 mod answers;
 mod memory;
 pub(crate) mod self_fence;
-pub mod target;
+pub mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::voting::loan::Loan;
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::{Entry, Message, Payload};
 
-use target::{FenceInput, FenceRequest, PowerPoll, Target, Trust, Turns, sole_supplies};
+use steps::{FenceInput, FenceRequest, PowerPoll, Target, Trust, Turns, sole_supplies};
 
 /// The time that a node with a stuck address or proxy has to recover or reset itself.
 const STUCK_DELAY: Duration = Duration::from_secs(1);

@@ -22,7 +22,7 @@ use futures_util::future::join_all;
 use crate::api::client::Client;
 use crate::api::output::{self, Finding};
 use crate::config::{Check, Config, Device, Effect, HookKind, Member, Sessions};
-use crate::core::fencing::target::sole_supplies;
+use crate::core::fencing::steps::sole_supplies;
 use crate::core::model::status::Status;
 use crate::daemon::rollout::obstacles::units;
 use crate::io::check::{ProbeError, Prober};
