@@ -104,12 +104,16 @@ impl<H: NodeHost> Rollout<H> {
         }
         let taken = hosts.iter().filter_map(|(_, file)| file.as_ref().ok()?.applied);
         let (numbers, taken): (Vec<_>, Vec<_>) = taken.unzip();
+        let (next, at) =
+            (numbers.into_iter().max().unwrap_or(0).saturating_add(1), self.host.wall_clock());
         Ok(Applied {
-            number: numbers.into_iter().max().unwrap_or(0).saturating_add(1),
+            // vipd 0.1.0 goes by the number alone, and a silent host may have a higher one than those
+            // that answer. If this clock is wrong, `Applied::overrule` corrects the order.
+            number: u64::try_from(at.as_second()).unwrap_or(0).max(next),
             hash: new.file_hash(),
             replaces: replaced([&here, known, &taken].concat(), last.as_ref()),
             by: format!("{} on {}", asked.by.as_deref().unwrap_or("root"), self.host.name()),
-            at: self.host.wall_clock(),
+            at,
             age: None,
             text,
             moved: moved(old, new, last.as_ref(), hosts),

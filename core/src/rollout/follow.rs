@@ -12,7 +12,7 @@ use crate::model::status::{Note, Status};
 
 use super::Rollout;
 use super::file::{Applied, Contact, HostFile, replaced};
-use super::host::{InForce, NodeHost, Request, ask, newer, newest};
+use super::host::{InForce, NodeHost, Request, ask, newer, newer_of_all};
 use super::report::{FileOfHost, FileState};
 
 /// How often to ask the nodes that may have a newer file, and how soon after the first time.
@@ -52,8 +52,17 @@ impl<H: NodeHost> Rollout<H> {
     async fn newest_of_others(&self) -> Option<Applied> {
         let in_force = self.host.in_force();
         in_force.keys.as_ref()?;
-        let last = self.host.last().await.map(|last| last.version());
-        newest(&self.host, &in_force.config, last).await
+        let (last, status) = (self.host.last().await, self.host.status().await.ok());
+        let own = last.as_ref().map(Applied::version);
+        // A node that no longer talks to this one may have a younger file with a lower number.
+        let is_heard = |node: &config::Node| status.as_ref().is_some_and(|s| hears(s, &node.name));
+        let mut others = in_force.config.nodes.iter().filter(|node| node.name != self.host.name());
+        let than = own.filter(|_| others.all(is_heard));
+        let if_newer = |file: Applied| {
+            if Some(file.version()) > own { Some(file) } else { file.overrule(last.as_ref()?) }
+        };
+        let all = newer_of_all(&self.host, &in_force.config, than).await;
+        all.into_iter().filter_map(if_newer).max_by_key(Applied::version)
     }
 
     /// Takes the newest applied file: the one of another node, or of an interrupted `vipctl apply`
@@ -101,11 +110,12 @@ impl<H: NodeHost> Rollout<H> {
 
     /// A node that hears no other host asks them whether their files still have it.
     async fn removal(&self) -> Option<Words> {
-        self.host.in_force().keys.as_ref()?;
-        if hears_another_host(&self.host.status().await.ok()?) {
+        let (in_force, status) = (self.host.in_force(), self.host.status().await.ok()?);
+        let is_heard = |name: &str| name != self.host.name() && hears(&status, name);
+        if in_force.keys.is_none() || in_force.config.voters().any(|voter| is_heard(voter.name)) {
             return None;
         }
-        let hosts = self.look_everywhere(&self.host.in_force().config, None).await;
+        let hosts = self.look_everywhere(&in_force.config, None).await;
         let lacks_me = |file: &HostFile| {
             config::parse(&file.text)
                 .is_ok_and(|(config, _)| config.find(self.host.name()).is_err())
@@ -188,6 +198,8 @@ impl<H: NodeHost> Rollout<H> {
         let send = async {
             loop {
                 self.host.sleep(PAUSE).await;
+                // It may have got a higher number meanwhile.
+                let file = self.last_in_force().await.unwrap_or_else(|| file.clone());
                 let sent = file.to_send(self.host.wall_clock());
                 let take = Request::Take { file: sent, overwrite: false };
                 if ask::<FileOfHost>(&self.host, old, &take).await.is_ok() {
@@ -211,11 +223,12 @@ impl<H: NodeHost> Rollout<H> {
     }
 }
 
-/// Adverts do not count: a holder sends them to hosts that its file does not have, too.
-fn hears_another_host(status: &Status) -> bool {
+/// Whether the vipd of another host talks to this one. Adverts do not count: a holder sends them to
+/// hosts that its file does not have, too.
+fn hears(status: &Status, host: &str) -> bool {
     let Some(voting) = &status.voting else {
-        let mut messages = status.builds.iter().filter_map(|build| build.heard);
-        return messages.any(|at| status.now < at + Status::SILENCE);
+        let heard = status.builds.iter().find(|build| build.host == host).and_then(|b| b.heard);
+        return heard.is_some_and(|at| status.now < at + Status::SILENCE);
     };
-    voting.voters.iter().any(|voter| voter.alive && !voter.me)
+    voting.voters.iter().any(|voter| voter.name == host && voter.alive)
 }

@@ -148,16 +148,15 @@ pub(super) async fn ask<T: DeserializeOwned>(
     serde_json::from_slice(&answer).map_err(|error| error.to_string())?
 }
 
-/// The newest applied file that another node of `config` uses, if it is newer than that version.
-pub(super) async fn newest(
+/// The applied files that the other nodes of `config` use, if they are newer than that version.
+pub(super) async fn newer_of_all(
     host: &impl Host,
     config: &Config,
     than: Option<Version>,
-) -> Option<Applied> {
+) -> Vec<Applied> {
     let others = config.nodes.iter().filter(|node| node.name != host.name());
     let others: Vec<_> = others.filter_map(|node| Contact::of(config, &node.name)).collect();
-    let all = join_all(others.iter().map(|to| newer(host, to, than))).await;
-    all.into_iter().flatten().max_by_key(Applied::version)
+    join_all(others.iter().map(|to| newer(host, to, than))).await.into_iter().flatten().collect()
 }
 
 /// The applied file that one node uses, if it is newer than that version.

@@ -9,8 +9,9 @@
 //! machine. They have no effects of their own: everything goes through the traits in [`host`], which
 //! the daemon implements, and the simulator with crashes between any two steps.
 //!
-//! No host compares its clock with that of another one. A file travels with its age, which the
-//! receiver turns into a time on its own clock.
+//! The clocks of the hosts need not agree. A file travels with its age, which the receiver turns into
+//! a time on its own clock. Its number begins as the time of day, and the ages correct that order
+//! where it is wrong. vipd 0.1.0 sends no age, so its clock is taken to be right.
 
 pub mod apply;
 pub mod file;

@@ -70,7 +70,8 @@ impl<H: NodeHost> Rollout<H> {
     }
 
     async fn try_take(&self, file: &Applied, overwrite: bool) -> Result<FileState, String> {
-        if let Some(own) = self.last_in_force().await.and_then(|last| last.overrule(file)) {
+        let own = self.last_in_force().await.filter(|_| !overwrite);
+        if let Some(own) = own.and_then(|own| own.overrule(file)) {
             self.host.store_last(&own).await;
             return Err(SUPERSEDED.to_owned());
         }

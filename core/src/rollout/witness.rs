@@ -10,7 +10,7 @@ use crate::config::{self, Config};
 use crate::model::status::{Status, VoterStatus};
 
 use super::file::Applied;
-use super::host::{Host, newest};
+use super::host::{Host, newer_of_all};
 
 /// What an applied file means for a witness.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub fn heard_nodes(status: &Status) -> impl Iterator<Item = &VoterStatus> {
 
 /// Fetches a file that the nodes use and this witness does not, and stores it.
 pub async fn fetch(host: &impl Host, own: &Config, in_force: &Config) -> Option<Fetched> {
-    let newest = newest(host, in_force, None).await;
+    let newest = newer_of_all(host, in_force, None).await.into_iter().max_by_key(Applied::version);
     let newest = newest.filter(|file| file.hash != in_force.file_hash())?;
     // A node that was away may still use an earlier one.
     let is_current = host.last().await.is_none_or(|stored| stored.version() <= newest.version());

@@ -184,18 +184,24 @@ fn random_faults(seed: u64, is_traced: bool) -> Outcome {
 fn removal(seed: u64, is_traced: bool) -> Outcome {
     let mut schedule = Schedule::new(seed, is_traced, &[0, 1, 2], true);
     let is_mistake = seed.is_multiple_of(2);
-    if is_mistake {
-        schedule.cut_off(0, true);
-    } else {
+    schedule.cut_off(0, true);
+    if schedule.draw(2) == 0 {
+        // hap1 misses a file.
+        schedule.apply(1, |_| {});
+        schedule.world.run(8000);
+    }
+    let of_majority = schedule.file_of(1).unwrap();
+    if !is_mistake {
         (1..3).for_each(|host| schedule.world.crash(host));
     }
     schedule.world.run(schedule.draw(20_000));
     schedule.world.state().hosts[0].has_confirmation = true;
     schedule.apply(0, |file| file.hosts = [0, 3, WITNESS].into());
     schedule.world.run(8000 + schedule.draw(20_000));
-    assert_eq!(schedule.file_of(0).unwrap().mark, 2);
+    let without = schedule.file_of(0).unwrap();
+    assert!(!without.hosts.contains(&1));
     schedule.repair();
-    let expected = &schedule.files[usize::from(!is_mistake)];
+    let expected = if is_mistake { &of_majority } else { &without };
     let running = (0..3).filter(|host| schedule.file_of(*host).is_some()).count();
     let stopped = (running == if is_mistake { 3 } else { 1 }).then_some(());
     let result = stopped.ok_or(format!("{running} nodes run")).and(schedule.expect(expected));
