@@ -113,6 +113,46 @@ pub enum Event<'a> {
     Reload(Arc<Config>, Secrets),
 }
 
+impl Event<'_> {
+    /// A copy for a trace; `None` for a packet and a reload, which a trace has in another form.
+    pub fn to_record(&self) -> Option<Event<'static>> {
+        Some(match self {
+            Self::Datagram { .. } | Self::Reload(..) => return None,
+            Self::Tick => Event::Tick,
+            Self::Neighbour { ifindex, ip, mac } => {
+                Event::Neighbour { ifindex: *ifindex, ip: *ip, mac: *mac }
+            }
+            Self::Link(link) => Event::Link(link.clone()),
+            Self::LinkGone(index) => Event::LinkGone(*index),
+            Self::Address(address) => Event::Address(*address),
+            Self::AddressGone(address) => Event::AddressGone(*address),
+            Self::ResyncBegin => Event::ResyncBegin,
+            Self::ResyncEnd => Event::ResyncEnd,
+            Self::Done(task, result) => Event::Done(task.clone(), *result),
+            Self::Proxy(group, event) => Event::Proxy(*group, event.clone()),
+            Self::Peer(from, message) => Event::Peer(*from, message.clone()),
+            Self::Record(from, message) => Event::Record(*from, message.clone()),
+            Self::RecordSaved(number, is_saved) => Event::RecordSaved(*number, *is_saved),
+            Self::PeerUp(from) => Event::PeerUp(*from),
+            Self::DuplicatePeer(from) => Event::DuplicatePeer(*from),
+            Self::PeerRefused(from, why) => Event::PeerRefused(*from, *why),
+            Self::Gate(event) => Event::Gate(event.clone()),
+            Self::GateOpened(gate) => Event::GateOpened(*gate),
+            Self::Watchdog(event) => Event::Watchdog(event.clone()),
+            Self::Move(group, to) => Event::Move(group.clone(), *to),
+            Self::Drill(group) => Event::Drill(group.clone()),
+            Self::CheckResult(event) => Event::CheckResult(event.clone()),
+            Self::ClientProbe(event) => Event::ClientProbe(event.clone()),
+            Self::Decide(order) => Event::Decide(order.clone()),
+            Self::Routing(event) => Event::Routing(event.clone()),
+            Self::Fence(event) => Event::Fence(event.clone()),
+            Self::LoanSaved(kept) => Event::LoanSaved(*kept),
+            Self::Stop => Event::Stop,
+            Self::Restart => Event::Restart,
+        })
+    }
+}
+
 /// An input of the client probe.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ProbeEvent {
@@ -594,6 +634,7 @@ impl Action {
         let why = || "vipd is overloaded; check the host's load".into();
         match self {
             Self::Kernel(task) => Overload::Fail(Event::Done(task.clone(), Err(Failure::TimedOut))),
+            Self::GuardAddresses(_) => Overload::Fail(Event::Gate(Err("vipd is too overloaded to update the kernel's gate".into()))),
             Self::Proxy(group, _) => {
                 Overload::Fail(Event::Proxy(*group, ProxyEvent::Failed { why: why() }))
             }
@@ -624,7 +665,6 @@ impl Action {
             | Self::Send { .. }
             | Self::Heartbeat { .. }
             | Self::SendRecord { .. }
-            | Self::GuardAddresses(_)
             | Self::Gate { .. }
             | Self::SaveVote { .. }
             | Self::SaveBorrowedVotes(_)

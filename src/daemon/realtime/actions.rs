@@ -97,7 +97,7 @@ impl Shell {
             Action::Kernel(Task::ClosePort(index)) => self.close(index),
             Action::Kernel(task) => self.ask_kernel(now, task, node, scratch),
             Action::Proxy(group, order) => self.order_proxy(now, (group, order), node, scratch),
-            Action::GuardAddresses(addresses) => self.guard(now, &addresses, node, scratch),
+            Action::GuardAddresses(addresses) => self.guard(now, addresses, node, scratch),
             Action::SetRoutes(wanted) => self.router.want(wanted),
             Action::Gate { group, until: Some(until) } => {
                 scratch.adverts.open.push((group, until));
@@ -159,10 +159,8 @@ impl Shell {
         if let Task::DelAddress { spec, .. } = &task {
             self.client_events.address_released(spec.ip);
         }
-        if self.worker.run(task.clone()).is_err()
-            && let Overload::Fail(failure) = Action::Kernel(task).on_overload()
-        {
-            node.step(now, failure, &mut scratch.actions);
+        if self.worker.run(task.clone()).is_err() {
+            fail(now, &Action::Kernel(task), node, scratch);
         }
     }
 
@@ -189,15 +187,14 @@ impl Shell {
     fn guard(
         &mut self,
         now: Instant,
-        addresses: &BTreeMap<IpAddr, GroupId>,
+        addresses: BTreeMap<IpAddr, GroupId>,
         node: &mut Node,
         scratch: &mut Scratch,
     ) {
         let Some(deadlines) = &mut self.deadlines else { return };
-        let slots = deadlines.assign(addresses, |id| node.group_name(id));
+        let slots = deadlines.assign(&addresses, |id| node.group_name(id));
         if self.worker.guard(slots).is_err() {
-            let why = "vipd is too overloaded to update the kernel's gate".into();
-            node.step(now, Event::Gate(Err(why)), &mut scratch.actions);
+            fail(now, &Action::GuardAddresses(addresses), node, scratch);
         }
     }
 
@@ -260,5 +257,12 @@ impl Shell {
             }
             (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => Ok(()),
         };
+    }
+}
+
+/// Tells the core that the worker has no room for an action.
+fn fail(now: Instant, action: &Action, node: &mut Node, scratch: &mut Scratch) {
+    if let Overload::Fail(failure) = action.on_overload() {
+        node.step(now, failure, &mut scratch.actions);
     }
 }

@@ -120,45 +120,10 @@ impl Node {
 
 /// A copy of the event. `text` is the latest configuration.
 fn to_recorded(event: &Event<'_>, text: &str) -> Recorded {
-    match event {
-        Event::Datagram { ifindex, meta, bytes } => {
-            Recorded::Datagram { ifindex: *ifindex, meta: *meta, bytes: bytes.to_vec() }
-        }
-        Event::Reload(..) => Recorded::Reload(text.to_owned()),
-        Event::Tick => Recorded::Event(Event::Tick),
-        Event::Neighbour { ifindex, ip, mac } => {
-            Recorded::Event(Event::Neighbour { ifindex: *ifindex, ip: *ip, mac: *mac })
-        }
-        Event::Link(link) => Recorded::Event(Event::Link(link.clone())),
-        Event::LinkGone(index) => Recorded::Event(Event::LinkGone(*index)),
-        Event::Address(address) => Recorded::Event(Event::Address(*address)),
-        Event::AddressGone(address) => Recorded::Event(Event::AddressGone(*address)),
-        Event::ResyncBegin => Recorded::Event(Event::ResyncBegin),
-        Event::ResyncEnd => Recorded::Event(Event::ResyncEnd),
-        Event::Done(task, result) => Recorded::Event(Event::Done(task.clone(), *result)),
-        Event::Proxy(group, event) => Recorded::Event(Event::Proxy(*group, event.clone())),
-        Event::Peer(from, message) => Recorded::Event(Event::Peer(*from, message.clone())),
-        Event::Record(from, message) => Recorded::Event(Event::Record(*from, message.clone())),
-        Event::RecordSaved(number, is_saved) => {
-            Recorded::Event(Event::RecordSaved(*number, *is_saved))
-        }
-        Event::PeerUp(from) => Recorded::Event(Event::PeerUp(*from)),
-        Event::DuplicatePeer(from) => Recorded::Event(Event::DuplicatePeer(*from)),
-        Event::PeerRefused(from, why) => Recorded::Event(Event::PeerRefused(*from, *why)),
-        Event::Gate(event) => Recorded::Event(Event::Gate(event.clone())),
-        Event::GateOpened(gate) => Recorded::Event(Event::GateOpened(*gate)),
-        Event::Watchdog(event) => Recorded::Event(Event::Watchdog(event.clone())),
-        Event::Move(group, to) => Recorded::Event(Event::Move(group.clone(), *to)),
-        Event::Drill(group) => Recorded::Event(Event::Drill(group.clone())),
-        Event::CheckResult(event) => Recorded::Event(Event::CheckResult(event.clone())),
-        Event::ClientProbe(event) => Recorded::Event(Event::ClientProbe(event.clone())),
-        Event::Decide(order) => Recorded::Event(Event::Decide(order.clone())),
-        Event::Routing(event) => Recorded::Event(Event::Routing(event.clone())),
-        Event::Fence(event) => Recorded::Event(Event::Fence(event.clone())),
-        Event::LoanSaved(kept) => Recorded::Event(Event::LoanSaved(*kept)),
-        Event::Stop => Recorded::Event(Event::Stop),
-        Event::Restart => Recorded::Event(Event::Restart),
+    if let Event::Datagram { ifindex, meta, bytes } = event {
+        return Recorded::Datagram { ifindex: *ifindex, meta: *meta, bytes: bytes.to_vec() };
     }
+    event.to_record().map_or_else(|| Recorded::Reload(text.to_owned()), Recorded::Event)
 }
 
 #[derive(Debug)]

@@ -24,7 +24,7 @@ fn tell(inbox: &Inbox, read: impl FnOnce() -> io::Result<ProbeEvent> + Send + 's
     let inbox = inbox.clone();
     tokio::task::spawn_blocking(move || {
         if let Ok(event) = read() {
-            let _ = inbox.try_send(Input::Event(Event::ClientProbe(event)));
+            inbox.send_blocking(Input::Event(Event::ClientProbe(event)));
         }
     });
 }
