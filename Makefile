@@ -40,7 +40,7 @@ fishdir = $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
 docdir = $(DESTDIR)$(PREFIX)/share/doc/vipd
 unitdir = $(DESTDIR)/usr/lib/systemd/system
 confdir = $(DESTDIR)/etc/vipd
-guide = $(CURDIR)/target/doc/vipd_core/core/index.html
+guide = $(CURDIR)/target/doc/vipd_core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:

@@ -1,10 +1,8 @@
 //! Decides which node may hold a group: the one that a majority of the voters grants the lease.
-//! PURE.
+//! The rules for one vote, one holder and the record are in [`votes`](crate::votes).
 //!
 //! | file | contents |
 //! |---|---|
-//! | `voter` | this node's vote for one list of addresses |
-//! | `holder` | how long this node's gate may stay open |
 //! | `group_lease` | one group: when this node requests votes (does not affect safety) |
 //! | `candidate` | requesting votes, counting them, releasing them |
 //! | `restart` | the longer term for a planned restart of a daemon |
@@ -12,8 +10,7 @@
 //! | `anti_affinity` | groups that are kept apart |
 //! | `lists` | the lists of addresses that votes are for, also those of other hosts |
 //! | `address_change` | changed addresses of a group that is held |
-//! | `record` | how the voters agree on who votes and for how long |
-//! | `membership` | when a change of that is proposed, and what it changes here |
+//! | `membership` | when a change of the voters or the term is proposed, and what it changes here |
 //! | `voter_choice` | which hosts should vote |
 //! | `confirmation` | service without a majority, when all other hosts are off |
 //! | `boot` | what a host must hear after its boot before it votes and serves |
@@ -36,7 +33,7 @@
 //! 4. A voter that may have forgotten a vote grants none for as long as that vote could last.
 //! 5. A vote is for a list of addresses. While one gate has it, no other gate gets a vote for a
 //!    list that shares an address with it.
-//! 6. A vote counts only under the record for which it was requested. See `record`.
+//! 6. A vote counts only under the record for which it was requested. See `votes::record`.
 
 mod address_change;
 mod anti_affinity;

@@ -73,45 +73,45 @@ const ROUNDS: usize = 16;
 
 /// The core thread's sockets, queues and handles.
 pub(crate) struct Shell {
-    pub(crate) epoll: Epoll,
+    pub(super) epoll: Epoll,
     timer: Timer,
     armed: Option<Instant>,
     /// The clock, as read after the last wait.
-    pub(crate) now: Instant,
+    pub(super) now: Instant,
     kernel: wake::Receiver<Event<'static>>,
-    pub(crate) worker: Worker,
+    pub(super) worker: Worker,
     completions: wake::Receiver<Completion>,
     inbox: wake::Receiver<Input>,
-    pub(crate) announcer: Announcer,
+    pub(super) announcer: Announcer,
     /// Receives the answers to the client probe, once a group has it.
-    pub(crate) answers: Option<Answers>,
-    pub(crate) ports: BTreeMap<IfIndex, Port>,
+    pub(super) answers: Option<Answers>,
+    pub(super) ports: BTreeMap<IfIndex, Port>,
     /// The last reported reason why a port could not be opened.
     port_error: Option<String>,
     /// When the current window began, and how many packets were read since.
-    pub(crate) window: (Instant, usize),
-    pub(crate) exit: bool,
+    pub(super) window: (Instant, usize),
+    pub(super) exit: bool,
     /// Whether it was reported that this kernel cannot close connections.
-    pub(crate) close_error_reported: bool,
+    pub(super) close_error_reported: bool,
     /// Until when the gate of each group is open.
-    pub(crate) deadlines: Option<Deadlines>,
+    pub(super) deadlines: Option<Deadlines>,
     /// The state of the gate.
-    pub(crate) gate: Option<GateStatus>,
+    pub(super) gate: Option<GateStatus>,
     /// The configuration that the gate knows.
     gate_config: Option<Arc<Config>>,
     /// The thread that keeps the routes and rules.
-    pub(crate) router: RoutingHandle,
+    pub(super) router: RoutingHandle,
     /// The watchdog of this host.
-    pub(crate) keepalive: Keepalive,
+    pub(super) keepalive: Keepalive,
     /// Events about client connections, for the service runtime.
-    pub(crate) client_events: ClientEvents,
+    pub(super) client_events: ClientEvents,
     pub(crate) voter: Voter,
     /// The votes that other nodes have lent to this one.
-    pub(crate) loans: NameList,
+    pub(super) loans: NameList,
     /// The groups with plain VRRP.
-    pub(crate) plain_groups: NameList,
+    pub(super) plain_groups: NameList,
     /// What this boot has learned about the other hosts, as one line of JSON.
-    pub(crate) memory: NameList,
+    pub(super) memory: NameList,
 }
 
 pub(crate) struct Start {
@@ -139,10 +139,10 @@ pub(crate) struct Start {
 
 /// Buffers that every turn uses again.
 pub(crate) struct Scratch {
-    pub(crate) actions: Vec<Action>,
-    pub(crate) spare: Vec<Action>,
-    pub(crate) packets: Buffers,
-    pub(crate) adverts: Adverts,
+    pub(super) actions: Vec<Action>,
+    pub(super) spare: Vec<Action>,
+    pub(super) packets: Buffers,
+    pub(super) adverts: Adverts,
 }
 
 impl Shell {

@@ -1,5 +1,5 @@
-//! The stored history of this node: its events, its fencings, the failures of its proxies, and which
-//! groups had a lease.
+//! The stored history of this node: its events, its fencings and what they require of the power of
+//! others, the failures of its proxies, and which groups had a lease.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};

@@ -16,10 +16,6 @@
 //! the proxy: an earlier `Stop` is still carried out.
 
 mod command;
-
-use crate::config::{Proxy, ProxyKind};
-use crate::core::model::event::{ProxyEvent, ProxyOrder};
-use crate::types::GroupId;
 pub mod unit;
 
 use std::collections::BTreeMap;
@@ -29,6 +25,10 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
+
+use crate::config::{Proxy, ProxyKind};
+use crate::core::model::event::{ProxyEvent, ProxyOrder};
+use crate::types::GroupId;
 
 pub use unit::{Bus, Unmanageable, may_manage};
 

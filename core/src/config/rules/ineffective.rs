@@ -77,7 +77,7 @@ fn idle_proxy(file: &FileKeys, check: &CheckKeys, found: &mut Vec<Diagnostic>) {
 }
 
 /// Finds weights that, all together, do not exceed the stickiness. This repeats the threshold of
-/// `TakeoverPolicy::advantage` in `core/takeover.rs`, because `config` may not use `core`.
+/// `TakeoverPolicy::advantage` in `health/takeover.rs`, which `config` may not use.
 fn scores(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
     let scores = |c: &&CheckKeys| c.effect.is("score");
     let scoring: Vec<_> =
