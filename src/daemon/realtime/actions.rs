@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use crate::core::model::event::{Action, BootMemory, Event, Overload, ProxyOrder, Task};
+use crate::core::model::event::{Action, BootMemory, Overload, ProxyOrder, Task};
 use crate::core::model::message;
 use crate::core::model::status::Note;
 use crate::daemon::mailbox::messages::Output;

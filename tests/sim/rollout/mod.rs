@@ -144,7 +144,9 @@ impl Schedule {
         let state = self.world.state();
         let is_removed = |host: usize| {
             let run = state.hosts[host].daemon.as_ref();
+            let mut others = (0..WITNESS).filter(|o| *o != host).filter_map(|o| state.config(o));
             run.is_some_and(|run| run.conditions.contains(&Name::HostRemoved))
+                || !others.any(|config| config.find(NAMES[host]).is_ok())
         };
         let counts = state.recorded.iter().filter(|(host, _)| !is_removed(*host));
         let recorded: BTreeSet<_> = counts.map(|(_, hash)| *hash).collect();
