@@ -63,11 +63,11 @@ impl Proof {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FenceEffect {
     /// Switch the node off with this device, and verify it. Answered by
-    /// [`Target::device_finished`].
+    /// `Target::device_finished`.
     Off(DeviceIx),
-    /// Switch the node on with this device. Answered by [`Target::device_finished`].
+    /// Switch the node on with this device. Answered by `Target::device_finished`.
     On(DeviceIx),
-    /// Ask this device whether the node has power. Answered by [`Target::power_reported`].
+    /// Ask this device whether the node has power. Answered by `Target::power_reported`.
     QueryPower(DeviceIx),
     /// The fencing started.
     Started(FenceReason),

@@ -1,7 +1,7 @@
 //! The routes and policy rules that come and go with the addresses, as the kernel has them.
 //!
 //! [`Node`](crate::Node) lists all routes and rules it needs, each time the list changes. A
-//! separate [`Reconciler`] makes the kernel match that list and sends a [`Report`]. Neither depends
+//! separate [`Reconciler`] makes the kernel match that list and sends a [`Report`](crate::model::routing::Report). Neither depends
 //! on how the kernel is asked.
 
 mod node;

@@ -52,7 +52,7 @@ impl Request {
 pub(crate) enum Answer {
     /// It was accepted. `job` is the path of systemd's job, if there is one.
     Done { job: Option<String> },
-    /// The list does not allow it. `flaws` are those of [`List::flaws`].
+    /// The list does not allow it. `flaws` are those of [`list::List::flaws`].
     NotListed { flaws: Vec<String> },
     /// It failed for good.
     Refused { why: String },
