@@ -25,12 +25,19 @@ struct Schedule {
     world: World,
     /// The files that the operator has tried to apply, in that order. The first one was installed.
     files: Vec<File>,
+    /// A limit: a new host that has taken no applied file does not know the earlier ones. If it applies
+    /// one, a host that was away may take its own file for an edited one, and reports that.
+    has_lost_history: bool,
 }
 
 impl Schedule {
     fn new(seed: u64, is_traced: bool, hosts: &[usize], has_lease: bool) -> Self {
         let first = File { hosts: hosts.iter().copied().collect(), has_lease, port: 8112, mark: 1 };
-        let this = Self { world: World::new(seed, is_traced), files: vec![first.clone()] };
+        let this = Self {
+            world: World::new(seed, is_traced),
+            files: vec![first.clone()],
+            has_lost_history: false,
+        };
         this.world.log(0, || format!("has {first:?}"));
         for host in 0..NAMES.len() {
             let range = [0, 60_000, YEAR][this.below(3)];
@@ -63,6 +70,8 @@ impl Schedule {
         let Some(mut file) = self.file_of(host) else { return };
         file.mark = u8::try_from(self.files.len() + 1).unwrap();
         edit(&mut file);
+        let is_new = !self.files[0].hosts.contains(&host);
+        self.has_lost_history |= is_new && self.world.state().hosts[host].last.is_none();
         self.world.log(host, || format!("applies {file:?}"));
         let rollout = Arc::clone(&self.world.state().hosts[host].run().rollout);
         let asked = ApplyRequest { by: Some(format!("file {}", file.mark)), ..Default::default() };
@@ -127,7 +136,8 @@ impl Schedule {
         for (host, name) in NAMES.iter().enumerate() {
             let Some(file) = self.file_of(host) else { continue };
             let conditions = self.world.state().hosts[host].run().conditions.clone();
-            if expected.hosts.contains(&host) && file.mark != expected.mark {
+            let is_excused = self.has_lost_history && conditions.contains(&Name::FileNotTaken);
+            if expected.hosts.contains(&host) && file.mark != expected.mark && !is_excused {
                 return Err(format!("{name} has {file:?}, not {expected:?}; {conditions:?}"));
             }
             // A limit: with another port than all the others, it can ask nobody.
