@@ -401,12 +401,13 @@ impl Lease {
             // Only this host knows that its stop needs a change, and it has little time.
             return Duration::ZERO;
         }
-        // The first voter may have lost its last attempt to a host that stops.
-        let after_attempt = if self.proposing.attempts > 0 { PATIENCE / 2 } else { Duration::ZERO };
+        // A host that stops goes first, and the first voter may have lost its last attempt to one.
+        let gives_way = self.has_strict_groups() || self.proposing.attempts > 0;
+        let after_stopping = if gives_way { PATIENCE / 2 } else { Duration::ZERO };
         let name = |voter: VoterIx| self.names.get(voter.index()).copied();
         let voters = self.heard(now).intersection(self.quorum.voters());
         let before = voters.iter().filter(|voter| name(*voter) < name(self.me));
-        PATIENCE * u32::try_from(before.count()).unwrap_or(u32::MAX) + after_attempt
+        PATIENCE * u32::try_from(before.count()).unwrap_or(u32::MAX) + after_stopping
     }
 
     /// The next record, if there should be another one.

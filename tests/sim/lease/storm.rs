@@ -306,6 +306,8 @@ fn the_holders_serve_on_while_the_safety_of_their_groups_changes() {
 #[test]
 fn the_last_node_serves_after_two_quick_stops_with_fencing() {
     check_scene(Scene::FencedStops, 300);
+    // In this one, the first voter and the host that stops want to change a new record at once.
+    assert_eq!(play(Scene::FencedStops, 43_727, Mutant::None, false).world.oracle.violation, None);
 }
 
 #[test]
