@@ -271,13 +271,14 @@ pub(super) async fn examine(common: &Common, args: &DoctorArgs) -> Result<u8, Fa
     let color = stdout_color(common.color);
     let (name, text) = file(&args.file)?;
     let config = match config::parse(&text) {
-        Ok((config, _)) => Arc::new(config),
+        Ok((config, _)) => config,
         Err(mistakes) => return refuse(common, &mistakes, &name, &text),
     };
     let host = match &args.node {
         Some(node) => node.clone(),
         None => cli::host_name().map_err(|e| Failure::Other(e.to_string()))?,
     };
+    let config = Arc::new(config.on_host(&host));
     if rights::is_another_user() {
         let text =
             format!("doctor tests with the rights of {DAEMON}: run it as root, or with sudo");

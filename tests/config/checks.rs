@@ -33,6 +33,7 @@ fn only(keys: &str) -> Check {
 #[test]
 fn a_check_with_one_key_has_defaults_for_the_rest() {
     let expected = Check {
+        nodes: Vec::new(),
         name: "tcp-127.0.0.1:5000".into(),
         what: Probe::Tcp("127.0.0.1:5000".parse().unwrap()),
         effect: Effect::Disqualify,

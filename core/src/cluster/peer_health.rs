@@ -247,8 +247,13 @@ impl PeerHealth {
     }
 
     /// The results of a group's checks on another node.
-    pub(crate) fn checks_on(&self, now: Instant, node: VoterIx, group: &Group) -> Vec<NodeCheck> {
-        let about = |name: &str| group.health.checks().iter().any(|k| &*k.name == name);
+    pub(crate) fn checks_on(
+        &self,
+        now: Instant,
+        node: VoterIx,
+        (config, group): (&Config, &Group),
+    ) -> Vec<NodeCheck> {
+        let about = |name: &str| config.checks_of(&group.config.name).any(|c| c.name == name);
         let status = |(name, check, since): (&str, &CheckHealth, Instant)| NodeCheck {
             name: name.to_owned(),
             verdict: check.verdict,
@@ -259,9 +264,14 @@ impl PeerHealth {
     }
 
     /// Why another node is not healthy, from its own reports: failing checks and proxy failures.
-    pub(crate) fn node_problems(&self, now: Instant, node: VoterIx, group: &Group) -> Vec<String> {
+    pub(crate) fn node_problems(
+        &self,
+        now: Instant,
+        node: VoterIx,
+        (config, group): (&Config, &Group),
+    ) -> Vec<String> {
         let counts = |name: &str| {
-            group.health.checks().iter().any(|k| &*k.name == name && k.effect != Effect::Warn)
+            config.checks_of(&group.config.name).any(|c| c.name == name && c.effect != Effect::Warn)
         };
         let checks = self.checks(now, node);
         let mut all: Vec<_> = checks

@@ -71,6 +71,7 @@ impl Edit {
                     _ => {}
                 }
                 rename_priorities(&mut file, name, None);
+                rename_in_lists(file.as_table_mut(), name, None);
             }
             Self::Replace { old, name, address, keys } => {
                 let ix = place(&mut file, old).ok_or_else(|| unknown(&mut file, old))?;
@@ -86,6 +87,7 @@ impl Edit {
                 }
                 set_keys(&mut file, name, keys)?;
                 rename_priorities(&mut file, old, Some(name));
+                rename_in_lists(file.as_table_mut(), old, Some(name));
             }
         }
         Ok(file.to_string())
@@ -93,7 +95,7 @@ impl Edit {
 }
 
 /// The tables of an array, in either of its two notations.
-fn tables<'f>(file: &'f mut DocumentMut, key: &str) -> Vec<&'f mut dyn TableLike> {
+fn tables<'f>(file: &'f mut dyn TableLike, key: &str) -> Vec<&'f mut dyn TableLike> {
     match file.get_mut(key) {
         Some(Item::ArrayOfTables(all)) => all.iter_mut().map(|t| t as &mut dyn TableLike).collect(),
         Some(Item::Value(Value::Array(all))) => {
@@ -105,7 +107,7 @@ fn tables<'f>(file: &'f mut DocumentMut, key: &str) -> Vec<&'f mut dyn TableLike
 }
 
 fn nodes(file: &mut DocumentMut) -> Vec<&mut dyn TableLike> {
-    tables(file, "node")
+    tables(file.as_table_mut(), "node")
 }
 
 fn names(file: &mut DocumentMut) -> Vec<String> {
@@ -119,7 +121,7 @@ fn place(file: &mut DocumentMut, name: &str) -> Option<usize> {
 
 fn unknown(file: &mut DocumentMut, name: &str) -> String {
     let is_named = |host: &mut dyn TableLike| host.get("name").and_then(Item::as_str) == Some(name);
-    if tables(file, "witness").into_iter().any(is_named) {
+    if tables(file.as_table_mut(), "witness").into_iter().any(is_named) {
         return format!(
             "{name} is a witness. Change its [[witness]] in a copy of the file, and run `vipctl \
              apply FILE`"
@@ -167,7 +169,7 @@ fn set(table: &mut dyn TableLike, key: &str, text: &str) {
 
 /// Groups may have priorities by the names of nodes.
 fn rename_priorities(file: &mut DocumentMut, old: &str, new: Option<&str>) {
-    for group in tables(file, "group") {
+    for group in tables(file.as_table_mut(), "group") {
         let Some(all) = group.get_mut("priorities").and_then(Item::as_table_like_mut) else {
             continue;
         };
@@ -180,9 +182,47 @@ fn rename_priorities(file: &mut DocumentMut, old: &str, new: Option<&str>) {
     }
 }
 
+/// Checks, hooks, routes and rules may be limited to `nodes`. Those that were only for a removed node
+/// go with it.
+fn rename_in_lists(table: &mut dyn TableLike, old: &str, new: Option<&str>) {
+    let is_old = |name: &Value| name.as_str().is_some_and(|name| name.eq_ignore_ascii_case(old));
+    let is_needed = |entry: &dyn TableLike| {
+        entry.get("nodes").and_then(Item::as_array).is_none_or(|nodes| !nodes.is_empty())
+    };
+    for key in ["check", "hook", "routes", "rules"] {
+        let entries = tables(table, key).into_iter();
+        for nodes in entries.filter_map(|entry| entry.get_mut("nodes")?.as_array_mut()) {
+            if nodes.iter().any(is_old) {
+                nodes.retain(|name| !is_old(name));
+                nodes.extend(new);
+                nodes.fmt();
+            }
+        }
+        match table.get_mut(key) {
+            Some(Item::ArrayOfTables(all)) => all.retain(|entry| is_needed(entry)),
+            Some(Item::Value(Value::Array(all))) => {
+                all.retain(|entry| entry.as_inline_table().is_none_or(|entry| is_needed(entry)));
+            }
+            _ => {}
+        }
+    }
+    for group in tables(table, "group") {
+        rename_in_lists(group, old, new);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_was_only_for_a_removed_node_goes_with_it() {
+        let file = "node = [{ name = \"a\" }, { name = \"b\" }]\n\
+                    [[group]]\nroutes = [{ to = \"x\", nodes = [\"b\"] }]\n\
+                    [[check]]\nnodes = [\"a\", \"b\"]\n[[hook]]\nnodes = [\"b\"]\n";
+        let left = Edit::Remove { name: "b".into() }.apply(file).unwrap();
+        assert!(left.ends_with("routes = []\n[[check]]\nnodes = [\"a\"]\n"), "{left}");
+    }
 
     const FILE: &str = r#"# The load balancers of the shop.
 cluster = { name = "lb", secret = "/etc/vipd/secret" }

@@ -203,9 +203,10 @@ fn check(check: &Check) -> String {
     };
     let (every, hung) = (show(check.interval), show(check.hung_after()));
     format!(
-        "check {}: {}, every {every}; after {looks}, {hung} if it hangs, {effect}",
+        "check {}: {}, every {every}; after {looks}, {hung} if it hangs, {effect}{}",
         check.name,
-        check.what.describe()
+        check.what.describe(),
+        super::local::only_on(&check.nodes)
     )
 }
 
@@ -218,10 +219,11 @@ fn hook(hook: &Hook) -> String {
     };
     let groups = if hook.groups.is_empty() { "every group".into() } else { hook.groups.join(", ") };
     format!(
-        "hook {}: {} is called for {groups} {input}, for at most {}",
+        "hook {}: {} is called for {groups} {input}, for at most {}{}",
         hook.name,
         hook.what.target(),
-        show(hook.timeout)
+        show(hook.timeout),
+        super::local::only_on(&hook.nodes)
     )
 }
 

@@ -15,6 +15,7 @@ mod form;
 mod host;
 mod lease;
 pub mod lint;
+mod local;
 mod rules;
 mod schema;
 mod secrets;

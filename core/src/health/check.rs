@@ -587,6 +587,7 @@ mod tests {
             fall: 2,
             restart_proxy: true,
             groups: Vec::new(),
+            nodes: Vec::new(),
         };
         let mut health = Health::new(at(0), &[check]);
         for (second, verdict) in (1..).zip(verdicts) {

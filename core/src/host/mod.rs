@@ -274,7 +274,12 @@ impl Host {
     }
 
     fn settings(&self, ix: usize, secrets: &Secrets) -> Settings {
-        let config = self.config.groups[ix].clone();
+        let mut config = self.config.groups[ix].clone();
+        let own = self.config.nodes.get(self.me.index());
+        if let Some(node) = own {
+            config.adapt_to(node);
+        }
+        let runs_here = |check: &&config::Check| own.is_none_or(|node| node.is_among(&check.nodes));
         let nodes = self.config.nodes.iter().enumerate().filter(|(n, _)| *n != self.me.index());
         let families: Vec<_> = config.families().collect();
         let destinations = nodes
@@ -289,7 +294,7 @@ impl Host {
             all.map(|ip| (ip, priority)).collect::<Vec<_>>()
         };
         Settings {
-            checks: self.config.checks_of(&config.name).cloned().collect(),
+            checks: self.config.checks_of(&config.name).filter(runs_here).cloned().collect(),
             rivals: nodes.clone().flat_map(rival).collect(),
             priority: config.priorities.get(self.me.index()).copied().unwrap_or(Priority::DEFAULT),
             password: secrets.0.get(ix).copied().flatten(),

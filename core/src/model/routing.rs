@@ -75,7 +75,8 @@ impl Entry {
 
     /// The entry on this host for a configured route over the interface `index`.
     pub(crate) fn of_route(route: &config::Route, index: IfIndex) -> Self {
-        let config::Route { kind, to, via, onlink, interface: _, source, table, metric } = *route;
+        let config::Route { kind, to, via, onlink, interface: _, source, table, metric, .. } =
+            *route;
         Self::Route(Route { table, to, metric, kind, via, onlink, index, source })
     }
 
@@ -98,14 +99,33 @@ impl fmt::Display for Entry {
             Self::Route(r) => {
                 let Route { table, to, metric, kind, via, onlink, index, source } = *r;
                 let interface = kind.is_unicast().then(|| format!("#{index}"));
-                let route =
-                    config::Route { kind, to, via, onlink, interface, source, table, metric };
+                let route = config::Route {
+                    nodes: Vec::new(),
+                    kind,
+                    to,
+                    via,
+                    onlink,
+                    interface,
+                    source,
+                    table,
+                    metric,
+                };
                 write!(f, "route {route}")
             }
             Self::Rule(r) => {
                 let Rule { family, priority, from, to, ref interface, fwmark, table } = *r;
                 let interface = interface.as_deref().map(Into::into);
-                config::Rule { family, priority, from, to, interface, fwmark, table }.fmt(f)
+                config::Rule {
+                    nodes: Vec::new(),
+                    family,
+                    priority,
+                    from,
+                    to,
+                    interface,
+                    fwmark,
+                    table,
+                }
+                .fmt(f)
             }
         }
     }

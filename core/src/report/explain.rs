@@ -272,14 +272,18 @@ impl View<'_> {
         let failures = self.peer_health.failures(now, node, &group.config.name);
         state.failures =
             failures.map(|(count, ago, last)| (count, now.before(ago), last.to_owned()));
-        state.checks = self.peer_health.checks_on(now, node, group);
+        state.checks = self.peer_health.checks_on(now, node, (self.host.config(), group));
         let phase = self.fencing.phase(node).and_then(fenced);
         state.against.extend(phase.map(str::to_owned));
         match self.host.lease().filter(|_| group.is_leased()) {
             Some(lease) => self.voter(now, lease, group, state),
             None => self.rival(now, group, state),
         }
-        state.against.extend(self.peer_health.node_problems(now, node, group));
+        state.against.extend(self.peer_health.node_problems(
+            now,
+            node,
+            (self.host.config(), group),
+        ));
     }
 
     /// Another node's state for a leased group, from its reports.

@@ -34,7 +34,7 @@ impl Uses {
     /// Those of the node with the index `me`.
     pub(crate) fn of(config: &Config, me: usize) -> Self {
         let mut uses = Self::default();
-        for group in &config.groups {
+        for group in &config.on_node(me).groups {
             for address in &group.addresses {
                 match address.interface.as_ref().or(group.interface.as_ref()) {
                     Some(name) => drop(uses.names.insert(name.clone())),

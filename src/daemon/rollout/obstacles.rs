@@ -23,7 +23,7 @@ pub(crate) fn units(config: &Config) -> impl Iterator<Item = &str> {
 /// Why the node `me` of `config` could not serve on this host: an interface, an address or a right
 /// is missing.
 pub(crate) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
-    let mut found = Vec::new();
+    let (mut found, config) = (Vec::new(), &config.on_node(me));
     let mut named: Vec<_> = config.groups.iter().flat_map(Group::named_interfaces).collect();
     named.sort_unstable();
     named.dedup();

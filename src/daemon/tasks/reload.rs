@@ -112,8 +112,9 @@ impl Reloader {
             let new = Listen::new(config, &self.shared.node);
             std::mem::replace(listen, new) != new
         });
-        self.shared.events.hooks.configure(config);
-        self.checks.configure(config);
+        let local = config.on_host(&self.shared.node);
+        self.shared.events.hooks.configure(&local);
+        self.checks.configure(&local);
     }
 
     /// Reads the files for a reload and prepares the state directory. `status` may forbid the

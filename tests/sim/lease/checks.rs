@@ -20,6 +20,7 @@ const RUNS: u32 = 2;
 /// The check connects over the network to a server that all hosts need.
 pub(crate) fn add_to(config: &mut Config) {
     config.checks.push(Check {
+        nodes: Vec::new(),
         name: "database".to_owned(),
         what: Probe::Tcp("10.0.9.9:5432".parse().unwrap()),
         effect: Effect::Disqualify,

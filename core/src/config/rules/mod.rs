@@ -27,6 +27,7 @@ pub(super) use voters::safety;
 pub(super) fn check(file: &FileKeys) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     nodes::check(file, &mut found);
+    nodes::limits(file, &mut found);
     voters::check(file, &mut found);
     fence::check(file, &mut found);
     sessions::check(file, &mut found);

@@ -177,6 +177,25 @@ pub(crate) fn overrides(file: &FileKeys, group: &GroupKeys) -> Vec<Option<Priori
     file.nodes.iter().map(of).collect()
 }
 
+/// Finds unknown names in the `nodes` of checks, hooks, routes and rules.
+pub(super) fn limits(file: &FileKeys, found: &mut Vec<Diagnostic>) {
+    let names: Vec<_> = file.nodes.iter().filter_map(|n| n.name.given()).collect();
+    let routes = file.groups.iter().flat_map(|g| &g.routes).map(|route| &route.nodes);
+    let rules = file.groups.iter().flat_map(|g| &g.rules).map(|rule| &rule.nodes);
+    let checks = file.checks.iter().map(|check| &check.nodes);
+    let hooks = file.hooks.iter().map(|hook| &hook.nodes);
+    for name in routes
+        .chain(rules)
+        .chain(checks)
+        .chain(hooks)
+        .flat_map(crate::config::value::Field::entries)
+    {
+        if !names.iter().any(|known| known.value.eq_ignore_ascii_case(&name.value)) {
+            found.push(unknown_node(name, &names));
+        }
+    }
+}
+
 /// Checks the priorities of one group.
 pub(super) fn group_priorities(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
     let names: Vec<_> = file.nodes.iter().filter_map(|n| n.name.given()).collect();

@@ -1,5 +1,6 @@
 //! Checks routes and policy rules.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::config::sections::group::GroupKeys;
@@ -61,7 +62,8 @@ fn route(group: &GroupKeys, route: &RouteKeys, found: &mut Vec<Diagnostic>) {
     }
     way(route, found);
     let ours = |ip: IpAddr| group.addresses.iter().any(|a| a.ip == ip);
-    if let Some(source) = route.source.given().filter(|s| !ours(s.value)) {
+    if let Some(source) = route.source.given().filter(|s| !ours(s.value) && !route.nodes.is_written)
+    {
         let of = Family::of(source.value);
         let one = group.addresses.iter().find(|a| Family::of(a.ip) == of);
         let d = source
@@ -178,9 +180,14 @@ type Same = (Option<Net>, Option<Net>, Option<String>, u32, u32, u32);
 
 /// Finds routes or rules that exist twice, in the same group or in two groups.
 pub(super) fn between(groups: &[GroupKeys], found: &mut Vec<Diagnostic>) {
-    let mut seen: Vec<(Same, Span)> = Vec::new();
-    let mut look = |same: Same, at: &Span, what: &str| {
-        if let Some((_, first)) = seen.iter().find(|(other, _)| *other == same) {
+    let mut seen: BTreeMap<Same, Vec<(Vec<String>, Span)>> = BTreeMap::new();
+    let mut look = |same: Same, nodes: Vec<String>, at: &Span, what: &str| {
+        let shares_a_node = |others: &[String]| {
+            let is_common = |name: &String| nodes.iter().any(|n| n.eq_ignore_ascii_case(name));
+            nodes.is_empty() || others.is_empty() || others.iter().any(is_common)
+        };
+        let earlier = seen.entry(same).or_default();
+        if let Some((_, first)) = earlier.iter().find(|(others, _)| shares_a_node(others)) {
             let d = Diagnostic::error(at.clone(), format!("a {what} exists twice"))
                 .label(
                     "the kernel keeps only one, which disappears with the first group that moves",
@@ -189,14 +196,14 @@ pub(super) fn between(groups: &[GroupKeys], found: &mut Vec<Diagnostic>) {
                 .help("remove one of them");
             found.push(d);
         } else {
-            seen.push((same, at.clone()));
+            earlier.push((nodes, at.clone()));
         }
     };
     for group in groups {
         for r in &group.routes {
             if let Some(route) = r.build() {
                 let same = (None, Some(route.to), None, route.table, route.metric, 0);
-                look(same, &r.at, "route with this destination, table and metric");
+                look(same, route.nodes, &r.at, "route with this destination, table and metric");
             }
         }
         for r in &group.rules {
@@ -204,7 +211,7 @@ pub(super) fn between(groups: &[GroupKeys], found: &mut Vec<Diagnostic>) {
             let mark = r.fwmark.value();
             let interface = r.interface.get().unwrap_or_default();
             let same = (r.from.get(), r.to.get(), Some(interface), 0, priority.value, mark);
-            look(same, &r.at, "rule with this priority for the same packets");
+            look(same, r.nodes.values(), &r.at, "rule with this priority for the same packets");
         }
     }
 }

@@ -27,7 +27,7 @@ const ROLE_NAMES: [&str; 8] = [
 const WITH_TLS: &[&str] = &["http", "patroni", "postgresql"];
 
 table! {
-    /// A check that runs regularly on every node and decides whether the node can serve. It needs
+    /// A check that runs regularly on a node and decides whether that node can serve. It needs
     /// exactly one of the keys from `tcp` to `run`.
     static CHECK = "[[check]]";
     struct CheckKeys {
@@ -136,6 +136,9 @@ table! {
         /// The groups that it concerns.
         groups: List<String> =
             key("groups", list(&Text(&NAME), 1, 256)).otherwise("all").example(r#"["postgres"]"#);
+        /// The nodes on which it runs. The others serve without it.
+        nodes: List<String> =
+            key("nodes", super::NODES).otherwise("all").example(r#"["hap1"]"#);
         /// The time from the end of a run to the start of the next one.
         interval: Field<Duration> = key("interval", time(100, HOUR)).default("1s").example("2s");
         /// The same after a failed run, until `fall` failures in a row make the check fail, or
@@ -229,6 +232,7 @@ impl CheckKeys {
             fall: self.fall.value(),
             restart_proxy: self.restart_proxy.value(),
             groups: self.groups.values(),
+            nodes: self.nodes.values(),
         })
     }
 
@@ -319,6 +323,8 @@ pub struct Check {
     pub restart_proxy: bool,
     /// The groups that it concerns; empty for all.
     pub groups: Vec<String>,
+    /// The nodes on which it runs; empty for all.
+    pub nodes: Vec<String>,
 }
 
 impl Check {

@@ -1,5 +1,7 @@
 //! `[cluster]`, `[[node]]` and `[[witness]]`: the hosts and what they share.
 
+use std::collections::BTreeMap;
+
 use super::PRIORITY;
 use super::fence::{DEVICE, Device, DeviceKeys};
 use super::prelude::*;
@@ -52,6 +54,10 @@ table! {
         /// address.
         priority: Field<Priority> = key("priority", PRIORITY)
             .otherwise("150 for the first node, then 10 less than the node above").example("150");
+        /// The names that interfaces have on this node, by the names that they have in this file.
+        interfaces: Field<Map<String>> =
+            key("interfaces", Kind::Map { name: "interface", of: &Text(&INTERFACE) })
+            .default("{}").example(r#"{ eth0 = "ens3" }"#);
         /// The device that cuts its power, or a list of devices.
         fence: Vec<DeviceKeys> = key("fence", Kind::Devices { of: &DEVICE, max: 32 })
             .otherwise(r#"none; needed by `safety = "lease+fence"`"#)
@@ -81,7 +87,9 @@ impl NodeKeys {
         let all = [&[address], &paths[..]].concat();
         let fence = self.fence.iter_mut().map(|device| device.build(&all)).collect();
         let (name, address6) = (self.name.value(), self.address6.get());
-        Some(Node { name, address, address6, paths, priority, fence })
+        let names = self.interfaces.entries().iter();
+        let interfaces = names.map(|(name, own)| (name.value.clone(), own.value.clone())).collect();
+        Some(Node { name, address, address6, paths, priority, interfaces, fence })
     }
 }
 
@@ -106,6 +114,8 @@ pub struct Node {
     pub paths: Vec<IpAddr>,
     /// Its priority in all groups that do not override it.
     pub priority: Priority,
+    /// Its own names of the interfaces that the file calls otherwise.
+    pub interfaces: BTreeMap<String, String>,
     /// The devices that can cut its power, in the order of the file.
     pub fence: Vec<Device>,
 }

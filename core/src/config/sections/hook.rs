@@ -27,6 +27,9 @@ table! {
         /// The groups it is called for.
         groups: List<String> =
             key("groups", list(&Text(&NAME), 1, 256)).otherwise("all").example(r#"["postgres"]"#);
+        /// The nodes on which it is called.
+        nodes: List<String> =
+            key("nodes", super::NODES).otherwise("all").example(r#"["hap1"]"#);
         /// The time limit of a call. After that, a script is killed with all its children.
         timeout: Field<Duration> = key("timeout", time(100, HOUR)).default("30s").example("10s");
         /// User that runs the script. With "root" it keeps root's rights, but only if vipd runs as
@@ -92,6 +95,7 @@ impl HookKeys {
             style,
             on: self.on.values(),
             groups: self.groups.values(),
+            nodes: self.nodes.values(),
             timeout: self.timeout.value(),
             recipient: self.recipient.get(),
         })
@@ -111,6 +115,8 @@ pub struct Hook {
     pub on: Vec<On>,
     /// The groups that it is called for; empty for all.
     pub groups: Vec<String>,
+    /// The nodes on which it is called; empty for all.
+    pub nodes: Vec<String>,
     /// The time limit of a call.
     pub timeout: Duration,
     /// The recipient that an alert agent receives.

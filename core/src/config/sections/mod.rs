@@ -46,6 +46,8 @@ use sessions::{SESSIONS, SessionsKeys};
 use watchdog::{WATCHDOG, WatchdogKeys};
 
 const PRIORITY: Kind = int(1, 255);
+static NODE_NAME: Kind = Text(&HOST);
+const NODES: Kind = list(&NODE_NAME, 1, 16);
 /// Internal indexes of groups have 16 bits.
 const MANY: usize = 65_535;
 
@@ -73,7 +75,7 @@ table! {
         checks: Vec<CheckKeys> = key("check", tables(&CHECK, 1000))
             .default("[]").example(r#"[{ tcp = "127.0.0.1:5000" }]"#);
         /// Scripts and webhooks that are called for events.
-        hooks: Vec<HookKeys> = key("hook", tables(&HOOK, 32))
+        hooks: Vec<HookKeys> = key("hook", tables(&HOOK, 1000))
             .default("[]").example(r#"[{ run = ["/etc/vipd/notify"] }]"#);
         /// PostgreSQL servers on which the sessions of a failed host are ended.
         sessions: Option<SessionsKeys> = key("sessions", Kind::Table(&SESSIONS))

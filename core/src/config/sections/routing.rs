@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::prelude::*;
+use crate::config::local::only_on;
 use crate::types::Family;
 
 /// The kernel's main table (`RT_TABLE_MAIN`).
@@ -31,7 +32,7 @@ table! {
             key("interface", Text(&INTERFACE))
             .otherwise("the one in the network of the gateway, else the group's").example("eth1");
         /// Source address for packets that the host itself sends on this route: an address of the
-        /// group.
+        /// group, or with `nodes` one that these nodes have.
         source: Field<IpAddr> = key("source", Text(&NODE_IP))
             .otherwise("none: the kernel chooses").example("192.168.34.85");
         /// Number of the routing table; 254 is the main one.
@@ -40,6 +41,9 @@ table! {
         /// never replaces another program's route with the same metric.
         metric: Field<u32> = key("metric", int(0, u32::MAX))
             .otherwise("the kernel's: 0 for IPv4, 1024 for IPv6").example("50");
+        /// The nodes that get this route.
+        nodes: List<String> =
+            key("nodes", super::NODES).otherwise("all").example(r#"["hap1"]"#);
     }
 }
 
@@ -63,6 +67,9 @@ table! {
             key("fwmark", int(1, u32::MAX)).otherwise("with any mark").example("5");
         /// Number of the routing table to use.
         table: Field<u32> = key("table", TABLE).required().example("100");
+        /// The nodes that get this rule.
+        nodes: List<String> =
+            key("nodes", super::NODES).otherwise("all").example(r#"["hap1"]"#);
     }
 }
 
@@ -98,6 +105,7 @@ impl RouteKeys {
             source: self.source.get(),
             table: self.table.value(),
             metric: if metric == 0 && to.ip.is_ipv6() { METRIC_V6 } else { metric },
+            nodes: self.nodes.values(),
         })
     }
 }
@@ -114,6 +122,7 @@ impl RuleKeys {
             interface: self.interface.get(),
             fwmark: self.fwmark.get(),
             table: self.table.value(),
+            nodes: self.nodes.values(),
         };
         families.iter().filter(|f| named.is_none_or(|named| named == **f)).map(rule).collect()
     }
@@ -233,6 +242,8 @@ pub struct Route {
     pub table: u32,
     /// The metric, as the kernel shows it.
     pub metric: u32,
+    /// The nodes that get it; empty for all.
+    pub nodes: Vec<String>,
 }
 
 /// A policy rule that exists while this host holds the group's addresses.
@@ -252,11 +263,13 @@ pub struct Rule {
     pub fwmark: Option<u32>,
     /// The routing table for these packets.
     pub table: u32,
+    /// The nodes that get it; empty for all.
+    pub nodes: Vec<String>,
 }
 
 impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { kind, to, via, onlink, interface, source, table, metric } = self;
+        let Self { kind, to, via, onlink, interface, source, table, metric, nodes } = self;
         if !kind.is_unicast() {
             write!(f, "{} ", kind.name())?;
         }
@@ -274,16 +287,17 @@ impl fmt::Display for Route {
             write!(f, " table {table}")?;
         }
         match *metric {
-            0 => Ok(()),
-            METRIC_V6 if to.ip.is_ipv6() => Ok(()),
-            metric => write!(f, " metric {metric}"),
+            0 => {}
+            METRIC_V6 if to.ip.is_ipv6() => {}
+            metric => write!(f, " metric {metric}")?,
         }
+        f.write_str(&only_on(nodes))
     }
 }
 
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { family, priority, from, to, interface, fwmark, table } = self;
+        let Self { family, priority, from, to, interface, fwmark, table, nodes } = self;
         write!(f, "rule {priority}:")?;
         if from.is_none() && to.is_none() {
             write!(f, " ({family})")?;
@@ -292,6 +306,6 @@ impl fmt::Display for Rule {
         to.iter().try_for_each(|to| write!(f, " to {to}"))?;
         interface.iter().try_for_each(|name| write!(f, " iif {name}"))?;
         fwmark.iter().try_for_each(|mark| write!(f, " fwmark {mark:#x}"))?;
-        write!(f, " lookup {table}")
+        write!(f, " lookup {table}{}", only_on(nodes))
     }
 }

@@ -339,6 +339,7 @@ fn expected(kind: &Kind) -> String {
         }
         Kind::List { .. } => "a list".to_owned(),
         Kind::Either(form, _) => format!("{} or a table", form.what),
+        Kind::Map { name, of: Kind::Text(_) } => format!("a table of names by {name}"),
         Kind::Map { name, .. } => format!("a table of numbers by {name}"),
         Kind::Table(_) => "a table".to_owned(),
         Kind::Tables { .. } => "a list of tables".to_owned(),

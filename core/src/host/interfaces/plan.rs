@@ -222,6 +222,7 @@ impl Plan {
                     source: None,
                     table: MAIN_TABLE,
                     metric: NETWORK_METRIC,
+                    nodes: Vec::new(),
                 };
                 self.routes.push((route, index));
             }

@@ -39,7 +39,7 @@ pub enum Finding {
 
 /// Finds out how the node `me` would use these interfaces and addresses.
 pub fn survey(config: &Config, me: usize, all: Vec<Link>, addresses: &[KernelAddress]) -> Survey {
-    let mut survey = Survey::default();
+    let (mut survey, config) = (Survey::default(), &config.on_node(me));
     let Some(node) = config.nodes.get(me) else { return survey };
     let has_several = all.iter().filter(|link| link.is_ethernet()).count() > 1;
     let mut links = Links::default();
