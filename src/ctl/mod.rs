@@ -137,8 +137,9 @@ fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 /// Reads a file. Returns its name for messages, and its text.
 fn file(path: &Path) -> Result<(String, String), Failure> {
     let name = path.display().to_string();
-    match std::fs::read_to_string(path) {
-        Ok(text) => Ok((name, text)),
+    match std::fs::read(path).map(crate::wire::text::decode) {
+        Ok(Ok(text)) => Ok((name, text)),
+        Ok(Err(why)) => Err(Failure::Other(format!("cannot read {name}: {why}"))),
         Err(e) => {
             let hint = if path == Path::new(CONFIG_FILE) { first_step() } else { "" };
             let hint = if hint.is_empty() { next_step(&e) } else { hint };

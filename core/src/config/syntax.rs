@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::diag::Diagnostic;
+use crate::wire::text::LookAlike;
 
 /// Combines the syntax errors with the other mistakes. Mistakes on lines with a syntax error are
 /// left out, because the parser only guesses what such a line means.
@@ -19,7 +20,8 @@ pub(super) fn beside(
     for error in syntax {
         let d = diagnostic(&error, text);
         // Further errors on the same line are usually consequences of the first one.
-        out.entry(line(d.span.start)).or_insert(d);
+        let number = line(d.span.start);
+        out.entry(number).or_insert_with(|| look_alike(text, starts[number - 1]).unwrap_or(d));
     }
     // Below an invalid header, keys seem to belong to the previous table.
     let header = |line: &usize| {
@@ -32,6 +34,17 @@ pub(super) fn beside(
         .filter(|d| line(d.span.start) < end && !out.contains_key(&line(d.span.start)))
         .collect();
     out.into_values().chain(found).collect()
+}
+
+/// Names a character that breaks the line at `start`, although it looks right.
+fn look_alike(text: &str, start: usize) -> Option<Diagnostic> {
+    let code = text.get(start..)?.split(['\n', '#']).next()?;
+    // A byte order mark is allowed at the very beginning.
+    let rest = code.strip_prefix('\u{feff}').filter(|_| start == 0).unwrap_or(code);
+    let (at, found) = LookAlike::find(rest)?;
+    let at = start + code.len() - rest.len() + at;
+    let d = Diagnostic::error(at..at + found.length(), format!("not TOML: this is {found}"));
+    Some(d.help(found.remedy()))
 }
 
 fn diagnostic(error: &toml::de::Error, text: &str) -> Diagnostic {

@@ -9,6 +9,7 @@
 //! * [`haproxy`], [`postgresql`]: the answers of these servers to checks.
 //! * [`icmp`]: echo requests and replies.
 //! * [`peer`]: the authenticated messages of the voters.
+//! * [`text`]: files as editors save them.
 //! * [`tickle`]: packets that make clients notice that their connection is gone.
 
 pub mod announce;
@@ -20,5 +21,6 @@ pub mod icmp;
 mod ip;
 pub mod peer;
 pub mod postgresql;
+pub mod text;
 pub mod tickle;
 pub mod vrrp;

@@ -98,7 +98,7 @@ fn read_all(file: File, longest: u64) -> io::Result<Vec<u8>> {
 /// As [`read`], or the file is not UTF-8.
 pub fn read_text(path: &Path, longest: u64) -> io::Result<String> {
     let bytes = read(path, longest)?;
-    String::from_utf8(bytes).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "not UTF-8"))
+    crate::wire::text::decode(bytes).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
+use crate::wire::text::{BYTE_ORDER_MARK, LookAlike, NotUtf8, is_utf16};
+
 use crate::types::{Incarnation, NameId};
 
 /// The fewest bytes of a key, so that nobody can guess it.
@@ -42,6 +44,17 @@ pub enum KeyError {
         /// The line.
         line: usize,
     },
+    /// A character that came with the key when it was copied.
+    #[error("line {line} has {found}: delete it")]
+    Character {
+        /// The line.
+        line: usize,
+        /// The character.
+        found: LookAlike,
+    },
+    /// The file is in UTF-16.
+    #[error("{}", NotUtf8::Utf16)]
+    Utf16,
     /// Fewer than [`MIN_KEY`] bytes.
     #[error("line {line}: the key has {bytes} bytes; at least {MIN_KEY} are needed")]
     TooShort {
@@ -102,6 +115,10 @@ impl Keyring {
     /// # Errors
     /// The first mistake. It does not contain a byte of a key.
     pub fn parse(file: &[u8]) -> Result<Self, KeyError> {
+        if is_utf16(file) {
+            return Err(KeyError::Utf16);
+        }
+        let file = file.strip_prefix(BYTE_ORDER_MARK).unwrap_or(file);
         // The vector never grows, because that would leave copies of keys in memory.
         let mut keys = Vec::with_capacity(Self::MOST);
         let mut lines = [0; Self::MOST];
@@ -173,6 +190,10 @@ pub(super) struct Key {
 impl Key {
     fn parse(code: &[u8], line: usize) -> Result<Self, KeyError> {
         let bytes = code.len() / 2;
+        if let Some((_, found)) = code.utf8_chunks().find_map(|part| LookAlike::find(part.valid()))
+        {
+            return Err(KeyError::Character { line, found });
+        }
         if code.len() % 2 == 1 || !code.iter().all(u8::is_ascii_hexdigit) {
             return Err(KeyError::NotHex { line });
         }
