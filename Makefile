@@ -168,13 +168,15 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 systemd/vipd-witness-remount.service $(unitdir)/vipd-witness-remount.service
 	install -Dm644 systemd/vipd-commands.socket $(unitdir)/vipd-commands.socket
 	install -Dm644 systemd/vipd-commands.service $(unitdir)/vipd-commands.service
+	install -Dm644 systemd/vipd-scripts.socket $(unitdir)/vipd-scripts.socket
+	install -Dm644 systemd/vipd-scripts.service $(unitdir)/vipd-scripts.service
 	install -Dm644 systemd/vipd-store.socket $(unitdir)/vipd-store.socket
 	install -Dm644 systemd/vipd-store@.service $(unitdir)/vipd-store@.service
 	install -Dm644 systemd/vipd-root.socket $(unitdir)/vipd-root.socket
 	install -Dm644 systemd/vipd-root@.service $(unitdir)/vipd-root@.service
 	sed -i -e 's|=/usr/bin/|=$(PREFIX)/bin/|' -e 's|+/usr/bin/vipd|+$(PREFIX)/bin/vipd|' $(unitdir)/vipd.service \
 	    $(unitdir)/vipd-cleanup.service $(unitdir)/vipd-witness.service $(unitdir)/vipd-commands.service \
-	    $(unitdir)/vipd-store@.service $(unitdir)/vipd-root@.service
+	    $(unitdir)/vipd-store@.service $(unitdir)/vipd-root@.service $(unitdir)/vipd-scripts.service
 	install -Dm644 systemd/vipd.allowed $(DESTDIR)/usr/lib/vipd/allowed
 	install -Dm644 systemd/vipd.sysusers $(DESTDIR)/usr/lib/sysusers.d/vipd.conf
 	install -Dm644 systemd/50-vipd.rules $(DESTDIR)/usr/share/polkit-1/rules.d/50-vipd.rules

@@ -140,6 +140,10 @@ pub struct Vipd {
     /// vipd-commands.socket
     #[arg(long, conflicts_with_all = ["check", "witness", "cleanup"])]
     pub commands: bool,
+    /// Run the scripts that /etc/vipd/allowed has for another vipd, as their users; started by
+    /// vipd-scripts.socket
+    #[arg(long, exclusive = true)]
+    pub scripts: bool,
     /// Replace the configuration file by the one on standard input, if that is valid; started by
     /// vipd-store.socket
     #[arg(long, conflicts_with_all = ["check", "witness", "cleanup", "commands"])]

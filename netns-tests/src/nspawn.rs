@@ -59,7 +59,7 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 const COMMAND_SECONDS: &str = "180";
 
 /// The files under `systemd/` that a service needs to manage a proxy unit.
-pub const SERVICE: [&str; 15] = [
+pub const SERVICE: [&str; 17] = [
     "vipd.service",
     "vipd-gate.service",
     "vipd-cleanup.service",
@@ -68,6 +68,8 @@ pub const SERVICE: [&str; 15] = [
     "vipd-remount.service",
     "vipd-commands.socket",
     "vipd-commands.service",
+    "vipd-scripts.socket",
+    "vipd-scripts.service",
     "vipd-store.socket",
     "vipd-store@.service",
     "vipd-root.socket",

@@ -13,6 +13,7 @@ use crate::gate::{self, Flaw, Obstacle};
 use crate::io::fence;
 use crate::io::fence::times::Times;
 use crate::io::net::vrf;
+use crate::io::process::root::{self, list::List};
 use crate::io::system::rights::{self, DAEMON, Rights};
 use crate::io::system::trust::{self, Distrust};
 
@@ -39,10 +40,12 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
     let host = this_host(&config, args.node.as_deref());
     let mut others = kernel(&config, &host);
     others.extend(interfaces(&config, &host));
+    let local = config.on_host(&host);
+    others.extend(scripts(&local));
+    others.extend(unlisted(&local).filter(|_| config.find_node(&host).is_some()));
     others.extend(secret_files(&config, &args.file)?);
     let systemd = runtime()?.block_on(doctor::systemd_faults(&config, &host));
     others.extend(systemd.into_iter().map(diagnosed));
-    others.extend(config.hooks.iter().filter_map(script));
     others.extend(devices(&config)?);
     others.extend(cut_times(&config)?);
     others.extend(runtime()?.block_on(doctor::untested_proxy(&config)).map(diagnosed));
@@ -183,24 +186,59 @@ fn diagnosed(look: Diagnosis) -> Finding {
     Finding { fix: look.fix, ..plain(look.name.to_owned(), look.verdict.into(), look.text) }
 }
 
-/// Checks the script of a hook: an error if vipd would refuse to run it.
-///
-/// Without `user`, vipd runs it as `nobody` or as its own user, so either may own it.
-fn script(hook: &config::Hook) -> Option<Finding> {
-    let config::HookKind::Run { argv, user } = &hook.what else { return None };
-    let path = Path::new(argv.first().map_or("", String::as_str));
-    let users = user.as_deref().map_or(vec!["nobody", "vipd"], |user| vec![user]);
+/// Checks the files of the scripts: an error if vipd would refuse to run that of a hook.
+pub(super) fn scripts(config: &config::Config) -> Vec<Finding> {
+    let hooks = config.hooks.iter().filter_map(|hook| {
+        let config::HookKind::Run { argv, user } = &hook.what else { return None };
+        script(("hook", &hook.name), argv, user.as_deref(), output::Verdict::Error)
+    });
+    let checks = config.checks.iter().filter_map(|check| {
+        let config::Probe::Run { argv, user: Some(user) } = &check.what else { return None };
+        script(("check", &check.name), argv, Some(user), output::Verdict::Warning)
+    });
+    hooks.chain(checks).collect()
+}
+
+/// Without `user`, vipd runs a script as `nobody` or as its own user, so either may own it.
+fn script(
+    (kind, name): (&str, &str),
+    argv: &[String],
+    user: Option<&str>,
+    refused: output::Verdict,
+) -> Option<Finding> {
+    let users = user.map_or(vec!["nobody", "vipd"], |user| vec![user]);
     let uids: Vec<_> = users.iter().filter_map(|user| trust::uid(user)).collect();
-    let (verdict, text) = match trust::check_program(path, &uids) {
+    let checked = match user.filter(|_| List::is_installed()) {
+        Some(user) => {
+            let (user, argv) = (user.to_owned(), argv.to_vec());
+            root::scripts::check_files(&config::Script { user, recipient: String::new(), argv })
+        }
+        None => trust::check_program(Path::new(argv.first()?), &uids),
+    };
+    let (verdict, text) = match checked {
         Ok(()) if user.is_some() && uids.is_empty() => {
             (output::Verdict::Warning, format!("this host has no user {}", users.concat()))
         }
         Ok(()) => return None,
         // The script need not exist on the host that runs the check.
         Err(why @ Distrust::Missing(_)) => (output::Verdict::Note, format!("{why} on this host")),
-        Err(why) => (output::Verdict::Error, format!("vipd would refuse to run it: {why}")),
+        Err(why @ Distrust::Unsafe { why: trust::Flaw::Unreadable(_), .. }) if user.is_some() => {
+            (output::Verdict::Note, format!("only root can check {why}"))
+        }
+        Err(why) => (refused, format!("vipd would refuse to run it: {why}")),
     };
-    Some(plain("hook".to_owned(), verdict, format!("hook {}: {text}", hook.name)))
+    Some(plain(kind.to_owned(), verdict, format!("{kind} {name}: {text}")))
+}
+
+/// Finds the scripts that the package would not run, because root's list does not have them.
+fn unlisted(config: &config::Config) -> impl Iterator<Item = Finding> + use<> {
+    let list = List::read();
+    let needed = config.scripts_with_user().into_iter();
+    let needed = needed.filter(|script| script.user != DAEMON && List::is_installed());
+    needed.filter_map(move |script| {
+        let text = format!("a script would not run: {}", list.check_script(&script).err()?);
+        Some(plain("script".to_owned(), output::Verdict::Warning, text))
+    })
 }
 
 /// Compares the settings of the fence devices with the options of their agents on this host.

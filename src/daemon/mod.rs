@@ -62,7 +62,7 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
             Err(error) => fail(exit::FAILED, &format!("cannot serve the request: {error}")),
         };
     }
-    let started = match startup::begin(!args.witness && !args.commands) {
+    let started = match startup::begin(!args.witness && !args.commands && !args.scripts) {
         Ok(started) => started,
         Err(error) => {
             return fail(
@@ -75,7 +75,10 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
         }
     };
     if args.commands {
-        return run_commands(started);
+        return run_commands(started, commands::Service::Commands);
+    }
+    if args.scripts {
+        return run_commands(started, commands::Service::Scripts);
     }
     if args.witness {
         return run_witness(args, started);
@@ -135,11 +138,11 @@ fn clean_up(args: &cli::Vipd) -> ExitCode {
 }
 
 /// Runs commands for a vipd that may not change users, until a signal arrives.
-fn run_commands((runtime, mut signals): Started) -> ExitCode {
+fn run_commands((runtime, mut signals): Started, service: commands::Service) -> ExitCode {
     use std::os::fd::AsFd as _;
     let socket = std::io::stdin().as_fd().try_clone_to_owned();
     let served = runtime.block_on(async {
-        let serve = commands::serve(socket?.into());
+        let serve = commands::serve(socket?.into(), service);
         tokio::select! {
             served = serve => served,
             _ = signals.next() => Ok(()),
@@ -151,7 +154,7 @@ fn run_commands((runtime, mut signals): Started) -> ExitCode {
             exit::FAILED,
             &format!(
                 "standard input is no socket: {error}. Only vipd-commands.service may run `vipd \
-                 --commands`"
+                 --commands`, and only vipd-scripts.service `vipd --scripts`"
             ),
         ),
     }

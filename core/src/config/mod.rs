@@ -5,6 +5,7 @@
 //! values with their places, `rules` compares them with each other, and each section builds its part
 //! of the [`Config`]. [`schema()`], [`reference()`] and [`changes()`] follow from the same declarations.
 
+mod allowed;
 mod build;
 mod changes;
 mod diag;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 
 use toml::de::DeTable;
 
+pub use allowed::Script;
 pub use changes::{Change, changes};
 pub use diag::{Diagnostic, Severity, Span, position, render};
 pub use digest::name_id;

@@ -53,7 +53,7 @@ pub fn call(hook: &Hook, event: &HookEvent, context: &CallContext<'_>) -> Option
     let mut body = None;
     match hook.style {
         Style::Vipd => body = Some(object(hook, event, context).to_string()),
-        Style::Keepalived { group } => argv.extend(arguments(event, group)?),
+        Style::Keepalived { group } => argv.extend(arguments(hook, event, group)?),
         Style::Pacemaker => env.extend(alert(hook, event, context)?),
     }
     for (_, value) in &mut env {
@@ -69,7 +69,7 @@ fn line(text: &str) -> String {
 }
 
 /// `[GROUP|INSTANCE] name STATE priority`. A sync group has no priority, so it gets 0.
-fn arguments(event: &HookEvent, group: bool) -> Option<[String; 4]> {
+fn arguments(hook: &Hook, event: &HookEvent, group: bool) -> Option<[String; 4]> {
     let EventKind::State { now, .. } = event.what else { return None };
     let state = match now {
         State::Active => "MASTER",
@@ -77,7 +77,7 @@ fn arguments(event: &HookEvent, group: bool) -> Option<[String; 4]> {
         State::Fault => "FAULT",
         State::Stop => "STOP",
     };
-    let name = event.note.group.clone()?;
+    let name = hook.argument.as_ref().or(event.note.group.as_ref())?.clone();
     let (kind, priority) = if group {
         ("GROUP", 0)
     } else {

@@ -20,6 +20,8 @@ use crate::core::model::message;
 use crate::core::model::status::{Condition, HookCall, HookStatus, Note};
 use crate::daemon::setup::load::private;
 use crate::io::hook::{self, Outcome, Post, Script};
+use crate::io::process::root::list::List;
+use crate::io::process::spawn;
 use crate::io::state::events::EventLog;
 use crate::io::system::clock;
 use crate::types::Instant;
@@ -100,7 +102,7 @@ impl Hooks {
             hook_stats.status.name.clone_from(&hook.name);
             hook_stats.status.target = hook.what.target();
             all.stats.insert(hook.name.clone(), hook_stats);
-            tokio::spawn(Arc::clone(&self.0).check_script(hook.clone()));
+            tokio::spawn(Arc::clone(&self.0).check_script(hook.clone(), config.scripts_of(hook)));
         }
     }
 
@@ -222,15 +224,21 @@ impl Shared {
     }
 
     /// Checks whether a script may be called.
-    async fn check_script(self: Arc<Self>, hook: Hook) {
+    async fn check_script(self: Arc<Self>, hook: Hook, lines: Vec<crate::config::Script>) {
         let HookKind::Run { argv, user } = &hook.what else { return };
         let (path, user) = (argv.first().cloned().unwrap_or_default(), user.clone());
-        let check_script = move || hook::check_script(Path::new(&path), user.as_deref());
+        let check_script = move || match user.as_deref() {
+            Some(user) if spawn::is_out_of_reach(user) && List::is_installed() => {
+                let list = List::read();
+                lines.iter().try_for_each(|line| list.check_script(line))
+            }
+            user => hook::check_script(Path::new(&path), user).map(drop),
+        };
         match tokio::task::spawn_blocking(check_script).await {
             Ok(Err(why)) => {
                 self.record(&hook, None, Duration::ZERO, failure(why));
             }
-            Ok(Ok(_)) => {
+            Ok(Ok(())) => {
                 let mut all = self.lock();
                 let is_check = |hook_stats: &&mut HookStats| {
                     hook_stats.status.last.as_ref().is_some_and(|last| last.kind == CHECKED)

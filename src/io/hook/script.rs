@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
+use crate::io::process::root::scripts::PATH;
 use crate::io::process::spawn::{self, Account, Child, Options, Spawned};
 use crate::io::system::trust::{self, Distrust};
 
@@ -21,8 +22,6 @@ use super::{Outcome, Tail};
 const GRACE: Duration = Duration::from_secs(1);
 /// How long to wait for the rest of the output after the script has ended.
 const OUTPUT_WAIT: Duration = Duration::from_millis(50);
-/// The search path of scripts.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const ROOT: &str = "root";
 
 /// A script and how to run it.
@@ -118,18 +117,26 @@ pub(in crate::io) async fn run_until_killed(
 
 async fn start(script: &Script) -> Result<Spawned, String> {
     let (path, user) = (script.argv.first().cloned().unwrap_or_default(), script.user.clone());
-    let trusted =
-        tokio::task::spawn_blocking(move || check_script(Path::new(&path), user.as_deref()));
-    let Trusted(account) = trusted.await.map_err(|e| e.to_string())??;
+    let trusted = tokio::task::spawn_blocking(move || match user.as_deref() {
+        // Root checks it, and can also see a script below /root.
+        Some(user) if spawn::is_out_of_reach(user) => Ok(None),
+        user => check_script(Path::new(&path), user).map(Some),
+    });
+    let trusted = trusted.await.map_err(|e| e.to_string())??;
     let mut env = vec![("PATH", PATH.to_owned()), ("LANG", "C.UTF-8".to_owned())];
     env.extend(script.env.iter().cloned());
     let options = Options {
         env: Some(env.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()),
         input: script.input.is_some(),
         keep_rights: script.user.as_deref() == Some(ROOT),
-        kill_with_parent: false,
+        ..Options::default()
     };
-    spawn::spawn(script.argv.clone(), account, options).await.map_err(|e| e.to_string())
+    let user = script.user.as_deref().unwrap_or_default();
+    let spawned = match trusted {
+        Some(Trusted(account)) => spawn::spawn(script.argv.clone(), account, options).await,
+        None => spawn::spawn_listed(&script.argv, user, &options).await,
+    };
+    spawned.map_err(|e| e.to_string())
 }
 
 /// Writes all input. A script need not read it.

@@ -4,6 +4,8 @@
 //! --commands` and as the other user, when vipd first connects to `SOCKET`. Each command has its
 //! own connection: the request is a line of JSON, and the answer carries the command's pipes. If
 //! vipd dies, its commands get SIGTERM.
+//!
+//! `vipd --scripts` does the same as root, for [scripts with a `user`](super::root::scripts).
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -22,10 +24,14 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Interest};
 use tokio::net::{UnixListener, UnixStream};
 
-use super::spawn::{self, Options, Spawned};
+use super::root::list::List;
+use super::root::scripts;
+use super::spawn::{self, LocalChild, Options, Spawned};
 
 /// The socket that systemd creates; `vipd-commands.socket` has the same path.
 const SOCKET: &str = "/run/vipd-commands.sock";
+/// The same for `vipd-scripts.socket`.
+const SCRIPTS_SOCKET: &str = "/run/vipd-scripts.sock";
 /// The most bytes that vipd may send over one connection.
 const MAX_INPUT: u64 = 1 << 20;
 const MAX_ANSWER: usize = 4096;
@@ -41,6 +47,18 @@ struct Request {
     argv: Vec<String>,
     env: Option<Vec<(String, String)>>,
     input: bool,
+    /// Only for [`Service::Scripts`].
+    #[serde(default)]
+    user: String,
+}
+
+/// The two processes that run commands for vipd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Service {
+    /// Runs any command, as its own user.
+    Commands,
+    /// Runs the commands on root's list, each as the user that is named there.
+    Scripts,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -75,13 +93,16 @@ pub(crate) struct Remote {
 /// The command could not be executed, or the other process does not answer.
 pub(super) async fn start(
     argv: &[String],
+    user: Option<&str>,
     options: &Options,
 ) -> io::Result<Option<Spawned<Remote>>> {
-    let mut stream = match UnixStream::connect(SOCKET).await {
+    let socket = if user.is_some() { SCRIPTS_SOCKET } else { SOCKET };
+    let mut stream = match UnixStream::connect(socket).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         connected => connected?,
     };
-    let request = Request { argv: argv.to_vec(), env: options.env.clone(), input: options.input };
+    let (argv, user) = (argv.to_vec(), user.unwrap_or_default().to_owned());
+    let request = Request { argv, env: options.env.clone(), input: options.input, user };
     stream.write_all(&line(&request)?).await?;
     let (answer, pipes) = loop {
         stream.readable().await?;
@@ -135,7 +156,7 @@ impl Remote {
             match self.stream.try_read(&mut bytes) {
                 Ok(0) => {
                     return Err(io::Error::other(
-                        "the command was killed because vipd-commands.service ended",
+                        "the command was killed because vipd-commands.service or vipd-scripts.service ended",
                     ));
                 }
                 Ok(count) => self.received.extend(bytes.iter().take(count)),
@@ -156,7 +177,7 @@ impl Drop for Remote {
 ///
 /// # Errors
 /// `listener` is not a valid socket.
-pub async fn serve(listener: std::os::unix::net::UnixListener) -> io::Result<()> {
+pub async fn serve(listener: std::os::unix::net::UnixListener, service: Service) -> io::Result<()> {
     listener.local_addr()?;
     listener.set_nonblocking(true)?;
     let listener = UnixListener::from_std(listener)?;
@@ -167,7 +188,7 @@ pub async fn serve(listener: std::os::unix::net::UnixListener) -> io::Result<()>
                 let running = Arc::clone(&running);
                 drop(tokio::spawn(async move {
                     // The client sees the end of the connection, whatever the result.
-                    drop(run(stream).await);
+                    drop(run(stream, service).await);
                     drop(running);
                 }));
             }
@@ -178,14 +199,32 @@ pub async fn serve(listener: std::os::unix::net::UnixListener) -> io::Result<()>
     }
 }
 
-async fn run(stream: UnixStream) -> io::Result<()> {
+async fn execute(request: Request, service: Service) -> io::Result<Spawned<LocalChild>> {
+    let Request { argv, env, input, user } = request;
+    let (account, options) = match service {
+        Service::Commands => (None, Options { env, input, ..Options::default() }),
+        Service::Scripts => {
+            let (argv, env) = (argv.clone(), env.unwrap_or_default());
+            let permit = move || scripts::permit(&List::read(), user, argv, &env);
+            tokio::task::spawn_blocking(permit).await?.map_err(io::Error::other)?
+        }
+    };
+    spawn::spawn_local(argv, account, options).await
+}
+
+/// Reads a pipe to its end, so that a daemon which a script has started can go on writing to it.
+async fn discard(pipe: OwnedFd) {
+    if let Ok(mut pipe) = tokio::net::unix::pipe::Receiver::from_owned_fd(pipe) {
+        let _ = tokio::io::copy(&mut pipe, &mut tokio::io::sink()).await;
+    }
+}
+
+async fn run(stream: UnixStream, service: Service) -> io::Result<()> {
     let (read, write) = stream.into_split();
     let mut lines = BufReader::new(read.take(MAX_INPUT)).lines();
     let Some(request) = lines.next_line().await? else { return Ok(()) };
-    let Request { argv, env, input } = serde_json::from_str(&request)?;
-    let options = Options { env, input, ..Options::default() };
-    let Spawned { mut child, input, out, err } = match spawn::spawn_local(argv, None, options).await
-    {
+    let request = serde_json::from_str(&request)?;
+    let Spawned { mut child, input, out, err } = match execute(request, service).await {
         Ok(spawned) => spawned,
         Err(error) => {
             let why: String = error.to_string().chars().take(MAX_ANSWER / 8).collect();
@@ -196,12 +235,19 @@ async fn run(stream: UnixStream) -> io::Result<()> {
     let mut pipes = vec![out.as_fd(), err.as_fd()];
     pipes.extend(input.as_ref().map(AsFd::as_fd));
     send(write.as_ref(), &Answer::Started { pid: child.id() }, &pipes).await?;
-    drop((input, out, err));
+    drop(input);
+    let output = (service == Service::Scripts).then_some((out, err));
     loop {
         tokio::select! {
             status = child.ended() => {
                 let status = status?.into_raw();
-                return send(write.as_ref(), &Answer::Ended { status }, &[]).await;
+                send(write.as_ref(), &Answer::Ended { status }, &[]).await?;
+                if let Some((out, err)) = output {
+                    // Until vipd hangs up, it reads the output itself.
+                    while let Ok(Some(_)) = lines.next_line().await {}
+                    tokio::join!(discard(out.into()), discard(err.into()));
+                }
+                return Ok(());
             }
             line = lines.next_line() => {
                 let Some(line) = line.unwrap_or_default() else { break };

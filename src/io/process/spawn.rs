@@ -125,6 +125,12 @@ pub(in crate::io) fn account(user: Option<&str>) -> Result<Option<Account>, Stri
     }))
 }
 
+/// Whether vipd needs root's help to run a command as `user`. May send network requests.
+pub fn is_out_of_reach(user: &str) -> bool {
+    let is_other = |uid| uid != Uid::effective().as_raw();
+    !may_change_user() && crate::io::system::trust::uid(user).is_some_and(is_other)
+}
+
 /// A running command. Dropping it kills its process group.
 #[derive(Debug)]
 pub(in crate::io) enum Child {
@@ -166,16 +172,21 @@ pub(in crate::io) struct LocalChild {
     pid: Pid,
     pidfd: Pidfd,
     reaped: bool,
+    leaves_children: bool,
 }
 
 #[derive(Clone, Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub(in crate::io) struct Options {
     /// Its environment variables, instead of vipd's.
     pub(in crate::io) env: Option<Vec<(String, String)>>,
     /// Whether its standard input is a pipe.
     pub(in crate::io) input: bool,
-    /// Whether it keeps root's rights, if it runs as root and vipd has them.
+    /// Whether it has all rights of its user: root keeps the capabilities of this process, and
+    /// another user may run `sudo`.
     pub(in crate::io) keep_rights: bool,
+    /// Whether the processes that it has started go on after its end.
+    pub(in crate::io) leaves_children: bool,
     /// Whether it gets SIGKILL instead of SIGTERM when vipd dies.
     pub(in crate::io) kill_with_parent: bool,
 }
@@ -210,7 +221,7 @@ pub(in crate::io) async fn spawn(
     // A fence agent receives secrets, so it must be a child of vipd itself.
     let may_be_remote =
         account.is_none() && !options.kill_with_parent && !Uid::effective().is_root();
-    if may_be_remote && let Some(spawned) = commands::start(&argv, &options).await? {
+    if may_be_remote && let Some(spawned) = commands::start(&argv, None, &options).await? {
         return Ok(spawned.map_child(Child::Remote));
     }
     let user = account.as_ref().map(|account| account.name.clone());
@@ -226,6 +237,24 @@ pub(in crate::io) async fn spawn(
         }
         (Err(error), _) => Err(error),
     }
+}
+
+/// Has root run `argv` as a `user` that is [out of reach](is_out_of_reach).
+///
+/// # Errors
+/// Root has not allowed that, or as [`spawn`].
+pub(in crate::io) async fn spawn_listed(
+    argv: &[String],
+    user: &str,
+    options: &Options,
+) -> io::Result<Spawned> {
+    let spawned = commands::start(argv, Some(user), options).await?.ok_or_else(|| {
+        io::Error::other(format!(
+            "vipd may not change to user {user}: that needs CAP_SETUID and CAP_SETGID, or in the \
+             package `systemctl start vipd-scripts.socket`"
+        ))
+    })?;
+    Ok(spawned.map_child(Child::Remote))
 }
 
 /// Like [`spawn`], but always as a child of this process.
@@ -298,7 +327,7 @@ fn execute(
         command.env("USER", &account.name).env("LOGNAME", &account.name);
         command.env("HOME", &account.home);
     }
-    let keep_rights = options.keep_rights && account.is_none_or(|a| a.uid.is_root());
+    let Options { keep_rights, leaves_children, .. } = options;
     let account = account.cloned();
     let parent = nix::unistd::getpid();
     let death_signal =
@@ -317,7 +346,7 @@ fn execute(
     let input = inner.stdin.take();
     match (pidfd::open(inner.id()), inner.stdout.take(), inner.stderr.take()) {
         (Ok(pidfd), Some(out), Some(err)) => {
-            let child = LocalChild { inner, pid, pidfd, reaped: false };
+            let child = LocalChild { inner, pid, pidfd, reaped: false, leaves_children };
             Ok(Spawned { child, input, out, err })
         }
         (opened, ..) => {
@@ -344,7 +373,9 @@ impl LocalChild {
     /// Waits until the child has ended, kills the rest of its group and reaps it.
     pub(in crate::io) async fn ended(&mut self) -> io::Result<ExitStatus> {
         let _ = self.pidfd.readable().await?;
-        self.signal(Signal::KILL);
+        if !self.leaves_children {
+            self.signal(Signal::KILL);
+        }
         self.reaped = true;
         self.inner.wait()
     }

@@ -65,12 +65,15 @@ fn misplaced(hook: &HookKeys, found: &mut Vec<Diagnostic>) {
     let user = hook.user.given().filter(|_| hook.url.given().is_some());
     let token = hook.token_file.given().filter(|_| hook.run.given().is_some());
     let recipient = hook.recipient.given().filter(|_| !hook.style.is(&Style::Pacemaker));
+    let is_notify = matches!(hook.style.value(), Style::Keepalived { .. });
+    let name = hook.argument.given().filter(|_| !is_notify);
     let is_plain = hook.url.given().is_some_and(|url| url.value.starts_with("http://"));
     let ca = hook.ca.given().filter(|_| is_plain || hook.run.given().is_some());
     let errors = [
         ca.map(|key| key.error("`ca` is for a `url` with https only")),
         user.map(|key| key.error("`user` is for `run` only")),
         token.map(|key| key.error("`token-file` is for `url` only")),
+        name.map(|key| key.error("`instance-name` is for the styles of keepalived only")),
         recipient.map(|key| key.error("`recipient` is for style \"pacemaker\" only")),
     ];
     found.extend(errors.into_iter().flatten().map(|d| d.label("has no effect here")));

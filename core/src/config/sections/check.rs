@@ -62,7 +62,7 @@ table! {
         postgresql: Field<SocketAddr> =
             key("postgresql", Text(&SOCKET)).probe().example("127.0.0.1:5000");
         /// For `postgresql`: the user in the start-up packet. For `run`: the user that runs the
-        /// script. With "root" it keeps root's rights, but only if vipd runs as root.
+        /// script, outside the sandbox. In the package, /etc/vipd/allowed must have the command.
         user: Field<String> = key("user", Text(&USER))
             .only_for(&["postgresql", "run"])
             .otherwise("for `postgresql` postgres; for `run` vipd-commands in the package, or \

@@ -32,11 +32,14 @@ table! {
             key("nodes", super::NODES).otherwise("all").example(r#"["hap1"]"#);
         /// The time limit of a call. After that, a script is killed with all its children.
         timeout: Field<Duration> = key("timeout", time(100, HOUR)).default("30s").example("10s");
-        /// User that runs the script. With "root" it keeps root's rights, but only if vipd runs as
-        /// root.
+        /// User that runs the script, outside the sandbox. In the package, /etc/vipd/allowed must
+        /// have the command.
         user: Field<String> = key("user", Text(&USER))
             .otherwise("vipd-commands in the package, or nobody if vipd runs as root")
             .example("notify");
+        /// For the styles of keepalived: the name that the script receives.
+        argument: Field<String> =
+            key("instance-name", Text(&WORD)).otherwise("that of the group").example("VI_1");
         /// For style "pacemaker": the value of CRM_alert_recipient.
         recipient: Field<String> = key("recipient", Text(&WORD)).example("ops@example.com");
         /// File with a token that is sent to the webhook as `Authorization: Bearer`.
@@ -97,6 +100,7 @@ impl HookKeys {
             groups: self.groups.values(),
             nodes: self.nodes.values(),
             timeout: self.timeout.value(),
+            argument: self.argument.get(),
             recipient: self.recipient.get(),
         })
     }
@@ -119,6 +123,8 @@ pub struct Hook {
     pub nodes: Vec<String>,
     /// The time limit of a call.
     pub timeout: Duration,
+    /// The name that a notify script receives instead of that of the group.
+    pub argument: Option<String>,
     /// The recipient that an alert agent receives.
     pub recipient: Option<String>,
 }

@@ -12,7 +12,9 @@ table! {
         command: List<String> = key("command", list(&Text(&WORD), 1, 256))
             .example(r#"["/usr/sbin/haproxy", "-db", "-f", "/etc/haproxy/haproxy.cfg"]"#);
         /// User that runs `command`.
-        user: Field<String> = key("user", Text(&USER)).otherwise("vipd's own").example("haproxy");
+        user: Field<String> = key("user", Text(&USER))
+            .otherwise("vipd-commands in the package, or nobody if vipd runs as root")
+            .example("haproxy");
         /// On every node all the time, or only on the holder.
         run: Field<Run> = key("run", Run::WORDS).default("always").example("active");
         /// HAProxy's configuration, read only to warn about binds that would fail.

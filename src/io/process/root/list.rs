@@ -1,4 +1,4 @@
-//! The list of what the root helper may do for vipd.
+//! The list of what root does for vipd.
 //!
 //! Each line is a kind and a name, such as `unit haproxy.service`, and `#` begins a comment. A line
 //! that this version does not understand allows nothing, and does not affect the others.
@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use crate::config::Script;
 use crate::io::system::file;
 use crate::io::system::trust::{self, Distrust};
 
@@ -22,6 +23,7 @@ const MAX_FLAWS: usize = 3;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct List {
     units: BTreeSet<String>,
+    scripts: Vec<Script>,
     flaws: Vec<String>,
 }
 
@@ -55,10 +57,14 @@ impl List {
                 ["unit", name] if name.ends_with(".service") => {
                     self.units.insert(name.to_owned());
                 }
-                _ => self.add_flaw(format!(
-                    "line {number} of {} is ignored, because it is not `unit NAME.service`",
-                    path.display()
-                )),
+                _ => match Script::parse(line) {
+                    Some(script) => self.scripts.push(script),
+                    None => self.add_flaw(format!(
+                        "line {number} of {} is ignored, because it is neither `unit \
+                         NAME.service` nor `script USER /PATH ARGUMENT...`",
+                        path.display()
+                    )),
+                },
             }
         }
     }
@@ -72,6 +78,23 @@ impl List {
     /// Whether vipd may start, stop and kill this unit.
     pub fn has_unit(&self, name: &str) -> bool {
         self.units.contains(name)
+    }
+
+    /// Checks that vipd may have this script run.
+    ///
+    /// # Errors
+    /// In words, with the line that is missing.
+    pub fn check_script(&self, script: &Script) -> Result<(), String> {
+        if self.scripts.iter().any(|listed| listed.allows(script)) {
+            return Ok(());
+        }
+        let flaws = self.flaws.iter().map(|flaw| format!(" ({flaw})")).collect::<Vec<_>>().concat();
+        Err(format!("root has not allowed it{flaws}. Add this line to {OWN_FILE}: {script}"))
+    }
+
+    /// Whether this host has the package, in which vipd needs the list.
+    pub fn is_installed() -> bool {
+        Path::new(PACKAGED_FILE).exists()
     }
 
     /// The first files and lines that do not count, each with the reason.
@@ -108,7 +131,7 @@ mod tests {
     fn the_packaged_list_has_the_units_of_the_polkit_rule() {
         let rule = include_str!("../../../../systemd/50-vipd.rules");
         let units = rule.split('"').filter(|word| word.ends_with(".service"));
-        let expected = List { units: units.map(str::to_owned).collect(), flaws: Vec::new() };
+        let expected = List { units: units.map(str::to_owned).collect(), ..List::default() };
         assert!(expected.has_unit("haproxy.service"));
         assert_eq!(list(include_str!("../../../../systemd/vipd.allowed")), expected);
     }

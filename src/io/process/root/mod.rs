@@ -4,8 +4,12 @@
 //! root. That process reads one request, a line of JSON, and writes one answer. It never reads
 //! vipd's configuration, so neither `vipctl apply` nor a vipd that was taken over can widen what it
 //! does.
+//!
+//! That process has no capabilities. [`scripts`] need them, so another service runs those, by the
+//! same list.
 
 pub mod list;
+pub mod scripts;
 
 use std::io;
 use std::time::Duration;
