@@ -64,6 +64,11 @@ impl Lab {
         self.switch.change_cuts(std::collections::BTreeSet::clear)
     }
 
+    /// Makes the switches forget every MAC address at once, so that each frame reaches all hosts.
+    pub fn flood(&self) -> Result {
+        self.switch.flood()
+    }
+
     /// Every host made so far.
     pub fn hosts(&self) -> Vec<Host> {
         self.hosts.lock().unwrap_or_else(PoisonError::into_inner).clone()

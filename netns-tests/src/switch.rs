@@ -59,6 +59,12 @@ impl Switch {
         ip_batch(&self.namespace, commands)
     }
 
+    pub(crate) fn flood(&self) -> Result {
+        let bridges = self.bridges.lock().unwrap_or_else(PoisonError::into_inner);
+        let command = |name| format!("link set {name} type bridge ageing_time 0\n");
+        self.ip(&bridges.iter().map(command).collect::<String>())
+    }
+
     /// Makes `bridge` if there is none.
     pub(crate) fn bridge(&self, bridge: &str) -> Result {
         let mut bridges = self.bridges.lock().unwrap_or_else(PoisonError::into_inner);

@@ -135,6 +135,8 @@ fn kernel(config: &config::Config, host: &str) -> Vec<Finding> {
     }
     let (verdict, effect) = if config.needs_lease() {
         (output::Verdict::Error, "this host would not serve groups with a lease")
+    } else if config.groups.iter().any(|group| group.virtual_mac) {
+        (output::Verdict::Error, "this host would not use the virtual MAC address")
     } else {
         (output::Verdict::Warning, "this host would go on answering if vipd is killed")
     };

@@ -10,6 +10,10 @@
 // packet for a frame to a virtual address, but only if somebody builds it that way; it is then
 // dropped while the gate is closed.
 //
+// A virtual MAC address needs no interface of its own. While its slot is open, frames to it count as
+// frames to this host, and ARP, neighbour discovery and adverts name it instead of the interface's
+// address. While the slot is closed, frames to and from it are dropped.
+//
 // The stack is written in a special way. The verifier remembers a value that is stored at the
 // beginning of a slot of 8 bytes. Without CAP_PERFMON, many kernels up to 6.12 then refuse a
 // shorter write to that slot, even by a helper; which values count differs between them. So the
@@ -34,7 +38,10 @@ enum { START_NET = 1 };
 static void *(*lookup)(void *map, const volatile void *key) = (void *)1;
 static long (*store_bytes)(struct __sk_buff *, u32 at, const void *from, u32 length, u64 flags) =
 	(void *)9;
+static long (*replace_in_checksum)(struct __sk_buff *, u32 at, u64 from, u64 to, u64 length) =
+	(void *)11;
 static long (*load_bytes)(const struct __sk_buff *, u32 at, void *to, u32 length) = (void *)26;
+static long (*change_type)(struct __sk_buff *, u32 type) = (void *)32;
 static long (*load_bytes_relative)(const struct __sk_buff *, u32 at, void *to, u32 length,
 				   u32 start) = (void *)68;
 static long (*route)(struct __sk_buff *, volatile void *wanted, int size, u32 flags) = (void *)69;
@@ -53,7 +60,7 @@ struct address {
 struct slot {
 	u64 deadline; // nanoseconds of the boot clock
 	u64 owner[2]; // for user space
-	u64 reserved;
+	u64 router; // for a virtual MAC address: the interface in the upper half, and the VRID
 };
 enum { SLOTS = 4096, ADDRESSES = 65536 };
 
@@ -79,7 +86,7 @@ enum verdict { NOTHING = 0, LET_IN, SHUT };
 // (deny.rs). It replaces the packet's priority, which matters only for outgoing packets and is then
 // set again.
 #define PROOF 0x56495000 // the last four bits select a queue's band: 0 is the default
-enum { OTHERHOST = 3 };
+enum { HOST = 0, OTHERHOST = 3 };
 
 #define BE16(n) ((u16)__builtin_bswap16(n))
 #define IPV4 BE16(0x0800)
@@ -99,7 +106,7 @@ struct route {
 enum { FAMILY4 = 2, FAMILY6 = 10 };
 enum { ROUTED = 0, NO_NEIGHBOUR = 7, TOO_LONG = 8 };
 
-enum { ICMPV6 = 58, SOLICITATION = 135, ADVERTISEMENT = 136 };
+enum { VRRP = 112, ICMPV6 = 58, SOLICITATION = 135, ADVERTISEMENT = 136 };
 
 // A frame, and where helpers put the bytes that are read from it.
 struct reader {
@@ -116,12 +123,18 @@ INLINE void *element(struct map *map, u64 index)
 	return lookup(map, &key);
 }
 
-INLINE enum verdict of_address(struct address address)
+// Looks up the number of the slot of an address.
+INLINE u32 *slot_number(struct address address)
 {
 	volatile u64 key[2];
 	key[0] = address.half[0];
 	key[1] = address.half[1];
-	u32 *number = lookup(&addresses, key);
+	return lookup(&addresses, key);
+}
+
+INLINE enum verdict of_address(struct address address)
+{
+	u32 *number = slot_number(address);
 	if (!number)
 		return NOTHING;
 	struct slot *slot = element(&slots, *number);
@@ -133,9 +146,14 @@ INLINE enum verdict of_address(struct address address)
 	return deadline <= now || deadline - now > CAP ? SHUT : LET_IN;
 }
 
+INLINE struct address mapped(u64 ip)
+{
+	return (struct address){ { 0, ip << 32 | __builtin_bswap32(0xffff) } };
+}
+
 INLINE enum verdict of_address4(u64 ip)
 {
-	return of_address((struct address){ { 0, ip << 32 | __builtin_bswap32(0xffff) } });
+	return of_address(mapped(ip));
 }
 
 // Reads 1, 2 or 4 bytes, in the order of the frame. Negative if the frame is too short.
@@ -259,30 +277,151 @@ INLINE int is_forwarded(struct reader net, int way)
 	return answer == ROUTED || answer == NO_NEIGHBOUR || answer == TOO_LONG;
 }
 
-INLINE int judge(struct __sk_buff *skb, int way)
+// A virtual MAC address is 00-00-5E-00-family-VRID. A `mac` is its last four bytes, as `load` reads
+// them.
+enum { MAC_FAMILY4 = 1, MAC_FAMILY6 = 2 };
+#define MAC(family, vrid) (0x5e | (family) << 16 | (u64)(u8)(vrid) << 24)
+// Offsets in a frame.
+enum { TO = 0, FROM = 6, TYPE = 12, NET = 14, ND = NET + 40 };
+
+// Its entry is an address of 100::/64 with the interface: see config/virtual_mac.rs.
+INLINE enum verdict of_mac(struct __sk_buff *skb, u64 mac)
 {
-	// It must be initialised: without CAP_PERFMON, Linux 7.3 refuses to read it otherwise.
-	struct { u32 unused, word; } __attribute__((aligned(8))) buffer;
-	buffer.word = 0;
-	struct reader from_frame = { skb, &buffer.word, 0 }, from_net = { skb, &buffer.word, 1 };
-	enum verdict frame = packet(from_frame, 14, load(from_frame, 12, 2), way);
-	enum verdict net = frame == SHUT ? SHUT : packet(from_net, 0, (u16)skb->protocol, way);
-	if (net != SHUT || is_forwarded(from_net, way)) {
-		if (way == IN && (frame || net))
-			skb->priority = PROOF;
-		return PASS;
+	return of_address((struct address){ { 1, mac << 32 | __builtin_bswap32(skb->ifindex) } });
+}
+
+INLINE enum verdict of_mac_at(struct reader frame, u32 at)
+{
+	// A frame with a tag belongs to another link.
+	if (frame.skb->vlan_present || load(frame, at, 2))
+		return NOTHING;
+	s64 mac = load(frame, at + 2, 4);
+	return mac < 0 || (u16)mac != 0x5e ? NOTHING : of_mac(frame.skb, mac);
+}
+
+// The virtual MAC address of an IP address on this interface; 0 if it has none.
+INLINE u64 mac_of(struct __sk_buff *skb, struct address address, u64 family)
+{
+	u32 *number = slot_number(address);
+	if (!number)
+		return 0;
+	struct slot *slot = element(&slots, *number);
+	if (!slot)
+		return 0;
+	u64 router = slot->router;
+	return router >> 32 == skb->ifindex ? MAC(family, router) : 0;
+}
+
+INLINE void store_mac(struct __sk_buff *skb, u32 at, u64 mac)
+{
+	volatile u64 bytes = mac << 16;
+	store_bytes(skb, at, (const void *)&bytes, 6, 0);
+}
+
+// Makes a virtual MAC address the source of the frame, if this host may use it. Returns whether.
+INLINE int send_from(struct __sk_buff *skb, u64 mac)
+{
+	if (!mac || of_mac(skb, mac) != LET_IN)
+		return 0;
+	store_mac(skb, FROM, mac);
+	return 1;
+}
+
+INLINE void virtual_arp(struct reader frame)
+{
+	enum { SENDER_MAC = NET + 8, SENDER = NET + 14, TARGET_MAC = NET + 18, TARGET = NET + 24 };
+	if (load(frame, NET + 2, 4) != (IPV4 | 6 << 16 | 4 << 24))
+		return;
+	s64 sender = load(frame, SENDER, 4);
+	if (sender < 0)
+		return;
+	u64 mac = mac_of(frame.skb, mapped(sender), MAC_FAMILY4);
+	if (!send_from(frame.skb, mac))
+		return;
+	store_mac(frame.skb, SENDER_MAC, mac);
+	if (load(frame, TARGET, 4) == sender)
+		store_mac(frame.skb, TARGET_MAC, mac);
+}
+
+// An advertisement names the MAC address of its target, and a solicitation that of its source.
+// Linux and vipd put that into the first option.
+INLINE void virtual_discovery(struct reader frame)
+{
+	enum { CHECKSUM = ND + 2, TARGET = ND + 8, OPTION = ND + 24, VALUE = OPTION + 2 };
+	struct address address;
+	s64 type = load(frame, ND, 1);
+	if (type != ADVERTISEMENT && type != SOLICITATION)
+		return;
+	if (!load_address(frame, type == ADVERTISEMENT ? TARGET : NET + 8, &address))
+		return;
+	u64 mac = mac_of(frame.skb, address, MAC_FAMILY6);
+	if (!send_from(frame.skb, mac))
+		return;
+	if (load(frame, OPTION, 2) != (type == ADVERTISEMENT ? BE16(0x0201) : BE16(0x0101)))
+		return;
+	s64 first = load(frame, VALUE, 2), rest = load(frame, VALUE + 2, 4);
+	if (first < 0 || rest < 0)
+		return;
+	replace_in_checksum(frame.skb, CHECKSUM, first, 0, 2);
+	replace_in_checksum(frame.skb, CHECKSUM, rest, mac, 4);
+	store_mac(frame.skb, VALUE, mac);
+}
+
+// Puts the virtual MAC address into an outgoing frame that speaks for a virtual router.
+INLINE void use_virtual_mac(struct reader frame)
+{
+	if (frame.skb->vlan_present)
+		return;
+	s64 type = load(frame, TYPE, 2);
+	if (type == ARP) {
+		virtual_arp(frame);
+	} else if (type == IPV4) {
+		if (load(frame, NET + 9, 1) == VRRP)
+			send_from(frame.skb, MAC(MAC_FAMILY4, load(frame, NET + 21, 1)));
+	} else if (type == IPV6) {
+		s64 next = load(frame, NET + 6, 1);
+		if (next == VRRP)
+			send_from(frame.skb, MAC(MAC_FAMILY6, load(frame, NET + 41, 1)));
+		else if (next == ICMPV6)
+			virtual_discovery(frame);
 	}
+}
+
+INLINE int drop(int way)
+{
 	u64 *count = element(&drops, way);
 	if (count)
 		__sync_fetch_and_add(count, 1);
 	return DROP;
 }
 
+INLINE int judge(struct __sk_buff *skb, int way)
+{
+	// It must be initialised: without CAP_PERFMON, Linux 7.3 refuses to read it otherwise.
+	struct { u32 unused, word; } __attribute__((aligned(8))) buffer;
+	buffer.word = 0;
+	struct reader from_frame = { skb, &buffer.word, 0 }, from_net = { skb, &buffer.word, 1 };
+	if (way == OUT || skb->pkt_type == OTHERHOST) {
+		enum verdict mac = of_mac_at(from_frame, way == IN ? TO : FROM);
+		if (mac == SHUT)
+			return drop(way);
+		// Frames for other hosts, received for a bridge or in promiscuous mode, do not matter.
+		if (way == IN && (mac == NOTHING || change_type(skb, HOST)))
+			return PASS;
+	}
+	enum verdict frame = packet(from_frame, NET, load(from_frame, TYPE, 2), way);
+	enum verdict net = frame == SHUT ? SHUT : packet(from_net, 0, (u16)skb->protocol, way);
+	if (net == SHUT && !is_forwarded(from_net, way))
+		return drop(way);
+	if (way == OUT)
+		use_virtual_mac(from_frame);
+	else if (frame || net)
+		skb->priority = PROOF;
+	return PASS;
+}
+
 SEC("classifier/in") int vipd_in(struct __sk_buff *skb)
 {
-	// Frames for other hosts, received for a bridge or in promiscuous mode, do not matter here.
-	if (skb->pkt_type == OTHERHOST)
-		return PASS;
 	return judge(skb, IN);
 }
 

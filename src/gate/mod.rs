@@ -19,8 +19,8 @@
 //! that have no room for the gate, if the groups do not need them.
 //!
 //! The gate does not see packet sockets that bypass queueing (`PACKET_QDISC_BYPASS`), XDP, hardware
-//! forwarding, packets that are only routed through a virtual address, and frames that were queued
-//! before the deadline.
+//! forwarding, packets that are only routed through a virtual address without a virtual MAC address,
+//! and frames that were queued before the deadline.
 
 mod bpf;
 mod clsact;

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::bpf::Memory;
+use crate::config::VirtualMac;
 use crate::types::Instant;
 
 /// The words of a slot, as in `struct slot` of the BPF program: deadline, two halves of the owner,
-/// and one that is reserved.
+/// and its virtual router.
 pub(super) const WORDS: usize = 4;
 
 /// The deadlines of all slots. Clones share the same slots.
@@ -34,6 +35,15 @@ impl Slots {
     pub fn open_until(&self, slot: u16, deadline: Instant) {
         if let Some(word) = self.word(slot, 0) {
             word.store(deadline.nanos(), Ordering::SeqCst);
+        }
+    }
+
+    /// Gives the addresses of a slot the virtual MAC addresses of the router of `mac`, on its
+    /// interface; or takes them away.
+    pub fn set_virtual_mac(&self, slot: u16, mac: Option<VirtualMac>) {
+        let router = mac.map_or(0, |mac| u64::from(mac.link) << 32 | u64::from(mac.vrid.get()));
+        if let Some(word) = self.word(slot, 3) {
+            word.store(router, Ordering::SeqCst);
         }
     }
 

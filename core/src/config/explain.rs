@@ -281,6 +281,9 @@ fn addresses(group: &Group, out: &mut Vec<String>) {
     if let Some(more) = group.addresses.len().checked_sub(SHOWN).filter(|n| *n > 0) {
         out.push(format!("  {:<13} and {more} more", ""));
     }
+    for mac in group.virtual_macs() {
+        out.push(format!("  {:<13} {} has the virtual MAC address {}", "", mac.family, mac.mac()));
+    }
     for family in group.families() {
         let of = group.addresses.iter().filter(|a| Family::of(a.ip) == family);
         let quiet = of.filter(|a| !a.advertise).count();

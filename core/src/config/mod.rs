@@ -24,6 +24,7 @@ mod sections;
 mod syntax;
 mod table;
 mod value;
+mod virtual_mac;
 mod walk;
 
 use std::path::{Path, PathBuf};
@@ -53,6 +54,7 @@ pub use sections::routing::{Net, Route, RouteKind, Rule};
 pub use sections::sessions::{Sessions, Tls};
 pub use sections::tls::{Identity, TlsClient, Trust};
 pub use sections::watchdog::Watchdog;
+pub use virtual_mac::VirtualMac;
 pub(crate) use sections::{check::Subject, fence::TICK};
 
 /// The maximum size of a file, in bytes.

@@ -460,6 +460,7 @@ impl Kernel {
         for address in wanted.flat_map(|group| &group.config.addresses) {
             guarded.entry(address.ip).or_insert(GroupId::NONE);
         }
+        guarded.extend(virtual_macs(host));
         // Addresses that an earlier run left behind, and that the file no longer has.
         let left = host.links.addresses().filter(|a| !host.links.is_loopback(a.index));
         for ip in left.map(|a| a.ip).filter(|ip| self.orphans.contains(ip)) {
@@ -541,6 +542,21 @@ fn resolve(
         }
     }
     all
+}
+
+/// The gate's entries for the virtual MAC addresses, each with the group that may use it.
+fn virtual_macs(host: &Host) -> Vec<(IpAddr, GroupId)> {
+    let mut entries = Vec::new();
+    // Votes go by the file, in which an interface has the same name for all nodes.
+    for (id, in_file) in host.order().iter().zip(&host.config().groups) {
+        for mac in in_file.virtual_macs() {
+            let link = host.groups().get(id).and_then(|group| host.interface(group).ok());
+            let Some(link) = link.filter(|link| link.is_ethernet()) else { continue };
+            let owner = if may_serve_address(host, *id, mac.entry()) { *id } else { GroupId::NONE };
+            entries.push((mac.on(link.index).entry(), owner));
+        }
+    }
+    entries
 }
 
 /// Whether votes allow a group to have an address. An address of a group that is not held needs

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::config::{Group, Safety};
+use crate::config::{Group, Safety, VirtualMac};
 use crate::types::ListId;
 
 /// The addresses that one vote is for.
@@ -34,10 +34,11 @@ impl AddressList {
         Self { id: list_id(hash), strict, addresses: all.into_iter().collect() }
     }
 
-    /// The list of a group.
+    /// The list of a group, with its virtual MAC addresses.
     pub fn of(group: &Group) -> Self {
         let strict = group.safety == Safety::LeaseFence;
-        Self::new(strict, group.addresses.iter().map(|a| a.ip))
+        let macs = group.virtual_macs().map(VirtualMac::entry);
+        Self::new(strict, group.addresses.iter().map(|a| a.ip).chain(macs))
     }
 
     /// Stands for the right to fence a node. It has no addresses.

@@ -7,17 +7,18 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::config::{Config, Group};
+use crate::config::{Config, Group, VirtualMac};
 use crate::core::model::event::KernelAddress;
 use crate::core::model::status::GateStatus;
 use crate::core::votes::stored::OpenGate;
 use crate::gate::{self, Cover, Deny, Gate, GateError, Mode, Resumed, Slots};
-use crate::io::net::netlink::Requests;
+use crate::io::net::netlink::{Change, Requests};
 use crate::io::net::worker::Gatekeeper;
 use crate::io::state::vote_store::name_hash;
 use crate::io::system::clock;
 use crate::types::{GateId, GroupId, IfIndex, Instant};
 
+use super::receiving::Receiving;
 use super::uses::Uses;
 
 /// How long the kernel may take to list its addresses.
@@ -69,23 +70,31 @@ pub(crate) fn open(dir: &Path, groups: &[Group]) -> Result<OpenedGate, GateError
         let Some((_, slot, until)) = last.copied() else { continue };
         let all = group.addresses.iter().map(|a| a.ip);
         let all = all.filter(|ip| addresses.get(&ip.to_canonical()) == Some(&slot));
-        let all: BTreeSet<_> = all.collect();
-        kept.extend(all.iter().map(|ip| (ip.to_canonical(), slot)));
-        left.insert(
-            group.name.clone(),
-            GroupSlots { slot, former: Vec::new(), addresses: all.clone() },
-        );
+        let (mut gated, mut granted): (BTreeSet<_>, BTreeSet<_>) = all.map(|ip| (ip, ip)).unzip();
+        for mac in group.virtual_macs() {
+            let is_same =
+                |ip: IpAddr| VirtualMac::of_entry(ip).is_some_and(|m| m.mac() == mac.mac());
+            if let Some((ip, _)) = addresses.iter().find(|(ip, of)| **of == slot && is_same(**ip)) {
+                gated.insert(*ip);
+                granted.insert(mac.entry());
+            }
+        }
+        kept.extend(gated.iter().map(|ip| (ip.to_canonical(), slot)));
+        left.insert(group.name.clone(), GroupSlots { slot, former: Vec::new(), addresses: gated });
         let until = clock::gate_open_until(until);
-        found.insert(group.name.clone(), OpenGate { addresses: all, until });
+        found.insert(group.name.clone(), OpenGate { addresses: granted, until });
     }
     let shut = |ip: &IpAddr| kept.get(ip).copied().unwrap_or(CLOSED);
     gate.set_addresses(&addresses.keys().map(|ip| (*ip, shut(ip))).collect())?;
+    let receiving =
+        Receiving::new(slots.clone(), &addresses.keys().map(|ip| (*ip, shut(ip))).collect());
     let deadlines = Deadlines { slots, groups: BTreeMap::new(), left };
     // Each network namespace has its own packet filters. There, each directory has its own rule.
     let deny = filter(dir).ok();
     let keeper = KernelGate {
         gate,
         deny,
+        receiving,
         // The rule of the earlier run protects them, until this run has its own list.
         addresses: addresses.into_keys().collect(),
         uses: Uses::default(),
@@ -157,6 +166,8 @@ impl Deadlines {
             let Some(name) = name(id) else { continue };
             let was = before.remove(&id).or_else(|| self.left.remove(name));
             if let Some(slots_of_group) = self.assign_slots(name, was, addresses, now) {
+                let mac = slots_of_group.addresses.iter().find_map(|ip| VirtualMac::of_entry(*ip));
+                self.slots.set_virtual_mac(slots_of_group.slot, mac);
                 self.groups.insert(id, slots_of_group);
             }
         }
@@ -216,6 +227,7 @@ pub(crate) struct KernelGate {
     gate: Gate,
     /// Drops packets that did not pass a gate; `None` on a kernel without nftables.
     deny: Option<Deny>,
+    receiving: Receiving,
     addresses: BTreeSet<IpAddr>,
     uses: Uses,
     /// The addresses of groups without a lease, which are also served without the gate.
@@ -324,7 +336,12 @@ impl Gatekeeper for KernelGate {
     fn guard(&mut self, addresses: &BTreeMap<IpAddr, u16>) -> Result<(), String> {
         self.gate.set_addresses(addresses).map_err(|e| format!("the kernel's gate: {e}"))?;
         self.addresses = addresses.keys().copied().collect();
+        self.receiving.set_addresses(addresses);
         Ok(())
+    }
+
+    fn prepare(&mut self, changes: &[Change<'_>]) {
+        self.receiving.update(changes);
     }
 
     fn configure(&mut self, config: &Config, me: usize) {
@@ -334,6 +351,7 @@ impl Gatekeeper for KernelGate {
     }
 
     fn cover(&mut self) -> Result<GateStatus, String> {
+        self.receiving.update(&[]);
         // A check that cannot run is no failure. Should an interface lose the gate meanwhile, the
         // packet filter drops its packets; the socket for that is already open.
         let before = self.verified.take().filter(|_| self.deny.is_some());
@@ -364,7 +382,9 @@ impl Gatekeeper for KernelGate {
             );
             return;
         }
-        let Self { gate, deny, .. } = *self;
+        let Self { gate, deny, mut receiving, .. } = *self;
+        receiving.set_addresses(&BTreeMap::new());
+        receiving.update(&[]);
         let removed = gate.dismantle().and_then(|()| deny.map_or(Ok(()), |mut deny| deny.remove()));
         if let Err(error) = removed {
             tracing::warn!(

@@ -2,4 +2,5 @@
 
 pub(crate) mod cleanup;
 pub(crate) mod gatekeeper;
+mod receiving;
 pub(crate) mod uses;

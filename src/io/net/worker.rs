@@ -40,6 +40,9 @@ pub trait Gatekeeper: Send {
     /// In words: some addresses may not be behind the gate.
     fn guard(&mut self, addresses: &BTreeMap<IpAddr, u16>) -> Result<(), String>;
 
+    /// Does what must come before these changes of the host's addresses.
+    fn prepare(&mut self, changes: &[Change<'_>]);
+
     /// Tells the next check which interfaces and addresses the node `me` uses.
     fn configure(&mut self, config: &Config, me: usize);
 
@@ -313,6 +316,9 @@ impl WorkerThread {
 
     fn apply(&mut self, batch: Vec<Task>) {
         let changes: Vec<_> = batch.iter().filter_map(change).collect();
+        if let Some(gate) = &mut self.setup.gate {
+            gate.prepare(&changes);
+        }
         let results = self.busy(|requests| requests.apply(&changes, LIMIT));
         for (task, result) in batch.into_iter().zip(results) {
             self.report(Completion::Done(task, result));

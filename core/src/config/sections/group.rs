@@ -33,6 +33,9 @@ table! {
         /// Interface for adverts, and for addresses that are not in the network of another one.
         interface: Field<String> = key("interface", Text(&INTERFACE))
             .otherwise("the interface that carries the node's address").example("eth0");
+        /// Whether the addresses on `interface` have the virtual MAC address of RFC 9568, which
+        /// moves with them. Then clients need not learn of a move. It needs the kernel's gate.
+        virtual_mac: Field<bool> = key("virtual-mac", Bool).default("false").example("true");
         /// VRRP version: 3 (RFC 9568), or 2 (RFC 3768; IPv4 only).
         version: Field<Version> = key("version", int(2, 3)).default("3");
         /// Time between adverts. With `safety = "vrrp"`, a failed holder is replaced after 3
@@ -192,6 +195,7 @@ impl GroupKeys {
             vrid,
             version,
             interface: self.interface.get(),
+            virtual_mac: self.virtual_mac.value(),
             interval: Centis::new(u16::try_from(self.interval.value().as_millis() / 10).ok()?)?,
             priorities,
             preempt: self.preempt.value(),
@@ -293,6 +297,7 @@ fn addresses(entries: &[AddressEntry], given: Option<Ipv6Addr>, vrid: VrId) -> V
 
 /// Addresses that move together with their proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a key of the file")]
 pub struct Group {
     /// Unique name.
     pub name: String,
@@ -304,6 +309,8 @@ pub struct Group {
     pub version: Version,
     /// The interface; `None` for the one with the node's address.
     pub interface: Option<String>,
+    /// Whether the addresses on that interface have the virtual MAC address.
+    pub virtual_mac: bool,
     /// The interval between adverts.
     pub interval: Centis,
     /// The priority of each node, in the order of [`crate::config::Config::nodes`].
@@ -370,6 +377,7 @@ impl Group {
         self.vrid != new.vrid
             || self.version != new.version
             || self.interface != new.interface
+            || self.virtual_mac != new.virtual_mac
             || self.transport != new.transport
             || !self.families().eq(new.families())
             || self.proxy != new.proxy

@@ -5,7 +5,8 @@
 //! * [`Requests`] adds and deletes addresses.
 //! * [`Routing`] lists, adds and deletes vipd's routes and rules; [`Changes`] reports when to list
 //!   them again.
-//! * [`neighbours()`] lists the machines that this host has talked to.
+//! * [`neighbours()`] lists the machines that this host has talked to; [`receive_for`] gives an
+//!   interface another MAC address to listen for.
 //! * `socket` and `attributes` are the base of these, of the gate and of [`super::sockdiag`].
 //!
 //! Requests and dumps wait for the kernel's network lock, so the core thread must not use them.
@@ -19,7 +20,7 @@ mod routing;
 pub(crate) mod socket;
 
 pub use monitor::{Monitor, WatchError, watch};
-pub use neighbours::neighbours;
+pub use neighbours::{neighbours, receive_for};
 pub use requests::{BATCH, Change, Requests};
 pub use routing::{Changes, Reason, Routing};
 
