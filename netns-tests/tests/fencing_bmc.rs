@@ -225,9 +225,10 @@ fn redfish_cuts_the_power_of_a_lost_holder() -> Result {
     assert!(history.len() == 1 && history[0].1 == names[holder] && !history[0].2, "{history:?}");
     let report = monitor.report(cut);
     let served = report.answers_of(&name).first().expect("it answers").at;
-    let done = rig.events(&rig.others(holder), "fence-done")?.remove(0).at;
+    // The other host may ask the device and take over before the one that switched has its answer.
+    let done = rig.wait_event(&rig.others(holder), "fence-done", 30 * SECOND)?.at;
     let off = history[0].0;
-    println!("cut to off {:.1?}, verified to served {:.1?}", off.since(cut), served.since(done));
+    println!("cut to off {:.1?}, off to served {:.1?}", off.since(cut), served.since(off));
     assert!(cut < off && off < done && off < served, "{cut:?} {off:?} {done:?} {served:?}");
     assert_eq!(report.overlaps(), []);
     Ok(())
