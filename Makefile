@@ -29,7 +29,7 @@ BENCH_PACKAGES = $(DEMO_PACKAGES) keepalived
 STACK_PACKAGES = $(BENCH_PACKAGES) systemd-container debootstrap dbus procps postgresql-15
 TEST_PACKAGES = $(STACK_PACKAGES) frr tshark iputils-ping polkitd clang llvm fence-agents openipmi ipmitool \
     python3-venv openssl qemu-system-x86 busybox-static cpio kmod e2fsprogs pgbouncer patroni python3-pysyncobj \
-    prometheus chromium fonts-dejavu-core
+    ipvsadm prometheus chromium fonts-dejavu-core
 SLOW_PACKAGES = $(TEST_PACKAGES) lintian rpm g++
 
 bindir = $(DESTDIR)$(PREFIX)/bin
@@ -148,7 +148,7 @@ doc: rustdoc ## document the code, and open the guide to the core
 
 lint: cargo ## check formatting, clippy, rustdoc and shellcheck; warnings are errors
 	@command -v shellcheck >/dev/null || scripts/deps.sh shellcheck
-	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh packaging/move-members packaging/post* packaging/prerm
+	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh tests/import/pacemaker/make.sh packaging/mail packaging/move-members packaging/post* packaging/prerm
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
@@ -178,6 +178,7 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	    $(unitdir)/vipd-cleanup.service $(unitdir)/vipd-witness.service $(unitdir)/vipd-commands.service \
 	    $(unitdir)/vipd-store@.service $(unitdir)/vipd-root@.service $(unitdir)/vipd-scripts.service
 	install -Dm644 systemd/vipd.allowed $(DESTDIR)/usr/lib/vipd/allowed
+	install -Dm755 packaging/mail $(DESTDIR)/usr/lib/vipd/mail
 	install -Dm644 systemd/vipd.sysusers $(DESTDIR)/usr/lib/sysusers.d/vipd.conf
 	install -Dm644 systemd/50-vipd.rules $(DESTDIR)/usr/share/polkit-1/rules.d/50-vipd.rules
 	install -d $(mandir)/man5 $(mandir)/man8 $(bashdir) $(zshdir) $(fishdir)

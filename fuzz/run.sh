@@ -24,7 +24,7 @@ while read -r escaped; do
 done < <(grep -o '_hex": "[0-9a-f]*"' ../tests/golden/vrrp.json | cut -d'"' -f3 | sed 's/../\\x&/g')
 [ "$n" -gt 0 ]
 # every configuration file, valid or broken,
-cp ../conf/*.toml ../tests/config/*.toml ../tests/import/*.conf "$seeds"
+cp ../conf/*.toml ../tests/config/*.toml ../tests/import/*.conf ../tests/import/pacemaker/*.xml "$seeds"
 # the state directories of earlier releases,
 for file in ../tests/stored/*/node/*; do cp "$file" "$seeds/$(tr -d ./ <<<"$file")"; done
 # a certificate,
@@ -32,6 +32,7 @@ openssl req -x509 -newkey ed25519 -nodes -subj /CN=pg1 -addext subjectAltName=DN
     -keyout /dev/null -outform DER -out "$seeds/certificate" 2>/dev/null
 # a list and a request for the root helper,
 cp ../systemd/vipd.allowed "$seeds"
+echo "script root recipient=a /bin/b 'c d' @STATE" >"$seeds/script"
 echo '{"unit":{"name":"haproxy.service","verb":"start"}}' >"$seeds/root"
 # and a table of HAProxy.
 printf '# pxname,svname,status,check_status,type,\nb,s,UP 1/2,"* L4OK",2,\n' >"$seeds/haproxy"

@@ -284,12 +284,12 @@ pub enum Command {
     /// number for the virtual router. If HAProxy is installed, vipd supervises and checks it. All
     /// hosts need the same file: the command prints how to copy it to the others.
     Init(InitArgs),
-    /// Convert keepalived's configuration files
+    /// Convert the configuration of keepalived or Pacemaker
     ///
-    /// Needs the file of every host. Writes one vipd.toml for all of them, and lists what works
-    /// differently, what vipd does not support, and which mistakes the old files had. With --keep,
-    /// some hosts can continue with keepalived for now. Changes nothing on other hosts. The exit
-    /// status is 1 if something could not be converted or the new file has an error.
+    /// Needs keepalived's file of every host, or the output of `cibadmin --query`. Writes one
+    /// vipd.toml for all hosts, lists what is different, left out, unchanged and not needed, and
+    /// prints what remains to do. With --keep, some hosts can continue with keepalived for now.
+    /// Changes nothing on other hosts. The exit status is 1 if something is left out or cannot work.
     Import(tools::ImportArgs),
     /// Show who serves each address, the state of each host, and all problems
     ///

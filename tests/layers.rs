@@ -54,6 +54,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("src/api", "view web"),
     ("src/ctl", "doctor init"),
     ("src/daemon", "setup kernel mailbox state realtime tasks rollout service witness"),
+    ("src/import", "keepalived pacemaker"),
     ("src/io", "system state net client process hook proxy check fence"),
     ("src/io/net", "netlink port"),
 ];

@@ -364,3 +364,58 @@ fn root_can_check_a_host_and_start_vipd_by_hand() -> Result {
     assert!(printed.contains("run `modprobe cls_bpf`"), "{printed}");
     Ok(())
 }
+
+/// The real server of LVS, with an address for each method. It answers with the one that was asked.
+const REAL_SERVER: &str = "link set lo up\nlink set eth0 up\naddr add 192.168.34.50/24 dev eth0\n\
+    addr add 192.168.34.85/32 dev lo\nlink set eth1 up\naddr add 10.1.0.50/24 dev eth1\n\
+    rule add from 10.1.0.50 table 7\nroute add default via 10.1.0.1 table 7";
+
+/// LVS works behind the gate with NAT and with direct routing, and so does a virtual MAC address.
+#[test]
+#[ignore = "takes minutes"]
+fn lvs_and_the_virtual_mac_work_on_debian_12() -> Result {
+    let mut cluster = boot("lvs", Release::Bookworm)?;
+    cluster.connect(Network::Flat)?;
+    cluster.machine.run("/usr/bin/ip netns add real")?;
+    let cable = |card| {
+        format!("link add real-{card} up master br0 type veth peer name {card} netns real\n")
+    };
+    cluster.ip("switch", &(cable("eth0") + &cable("eth1")))?;
+    cluster
+        .run("real", "sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2")?;
+    cluster.ip("real", REAL_SERVER)?;
+    cluster.machine.run("mkdir /run/www && echo served >/run/www/index.html")?;
+    cluster.run("real", "httpd -h /run/www")?;
+    for (n, host) in (2..).zip(HOSTS) {
+        cluster.ip(host, &format!("addr add 10.1.0.{n}/24 dev lan"))?;
+        cluster.run(host, "sysctl -w net.ipv4.ip_forward=1")?;
+        for (port, real) in [(80, "192.168.34.50 -g"), (81, "10.1.0.50:80 -m")] {
+            cluster.run(host, &format!("ipvsadm -A -t {VIP}:{port} -s rr"))?;
+            cluster.run(host, &format!("ipvsadm -a -t {VIP}:{port} -r {real}"))?;
+        }
+    }
+    cluster.ip("client", &format!("neigh add {VIP} lladdr 00:00:5e:00:01:55 dev lan"))?;
+    let config = Cluster::config("lease").replace("/24\", ", "/24\", \"10.1.0.1/24\", ");
+    cluster.start(&(config + "virtual-mac = true\n"))?;
+    let mut frozen = "";
+    for _ in 0..2 {
+        let mut holder = "";
+        cluster.wait("both methods", |cluster| {
+            let has = |cluster: &mut Cluster, host| {
+                cluster.run(host, "/usr/bin/ip addr").is_ok_and(|all| all.contains(VIP))
+            };
+            holder =
+                HOSTS.into_iter().find(|host| *host != frozen && has(cluster, host)).unwrap_or("");
+            let mut get =
+                |port| cluster.run("client", &format!("timeout 3 wget -qO- http://{VIP}:{port}/"));
+            Ok(!holder.is_empty()
+                && [80, 81]
+                    .into_iter()
+                    .all(|port| get(port).is_ok_and(|page| page.contains("served"))))
+        })?;
+        cluster.signal(holder, "STOP")?;
+        frozen = holder;
+    }
+    assert_eq!(cluster.rounds()?.1, 0);
+    Ok(())
+}

@@ -394,6 +394,25 @@ pub struct Findings {
     pub good: bool,
     /// The findings. `vipctl doctor` also lists what is in order.
     pub findings: Vec<Finding>,
+    /// `vipctl import`: the keywords that mean the same with vipd.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unchanged: Vec<String>,
+    /// `vipctl import`: the keywords that vipd has no use for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_needed: Vec<String>,
+    /// `vipctl import`: what remains to do.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<Step>,
+}
+
+/// Something that the operator has to do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Step {
+    /// Where, when and why.
+    pub text: String,
+    /// The commands for a shell.
+    pub commands: Vec<String>,
 }
 
 /// One finding.
@@ -434,7 +453,8 @@ impl Findings {
     /// Findings of an examination at `time`.
     pub fn new(findings: Vec<Finding>, time: Timestamp) -> Self {
         let good = findings.iter().all(|found| found.verdict != Verdict::Error);
-        Self { format: FORMAT, time, good, findings }
+        let (unchanged, not_needed, steps) = Default::default();
+        Self { format: FORMAT, time, good, findings, unchanged, not_needed, steps }
     }
 }
 

@@ -74,7 +74,8 @@ pub enum NodeCommand {
 /// `vipctl import`.
 #[derive(Clone, Debug, Args)]
 pub struct ImportArgs {
-    /// keepalived's file of each host, as HOST=FILE, HOST.conf or HOST/keepalived.conf
+    /// keepalived's file of each host, as HOST=FILE, HOST.conf or HOST/keepalived.conf; or the CIB of
+    /// Pacemaker
     #[arg(value_name = "HOST=FILE", required = true)]
     pub files: Vec<String>,
     /// Address of a host, if its file does not contain it and its name does not resolve
@@ -86,6 +87,9 @@ pub struct ImportArgs {
     /// Directory for the new configuration
     #[arg(long, value_name = "DIR", default_value = "/etc/vipd")]
     pub dir: PathBuf,
+    /// Replace the files of an earlier import; each is kept as FILE.old
+    #[arg(long)]
+    pub replace: bool,
 }
 
 /// `vipctl drill`.

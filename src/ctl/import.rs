@@ -1,84 +1,99 @@
-//! `vipctl import`: converts keepalived's files into `vipd.toml`, and reports the differences.
+//! `vipctl import`: converts the files of keepalived or Pacemaker into `vipd.toml`, and reports the
+//! differences.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::net::{IpAddr, ToSocketAddrs as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use crate::api::output::{Finding, Findings, Verdict};
+use jiff::Timestamp;
+
+use crate::api::output::{Finding, Findings, Step, Verdict};
 use crate::cli::tools::ImportArgs;
 use crate::cli::{self, Common, exit};
 use crate::config;
-use crate::import::{self, Import, ImportError, Source};
+use crate::import::{self, Content, Import, ImportError, Machine, Report, Request, Source};
 use crate::io::state::secret;
-use jiff::Timestamp;
+use crate::io::system::{file, trust};
 
+use super::check::scripts;
 use super::failure::{Failure, cannot_write};
 use super::init::own;
 use super::keygen::give_to_daemon;
 use super::terminal::{json, print, stdout_color};
 
 pub(super) fn import(common: &Common, args: &ImportArgs) -> Result<u8, Failure> {
-    let file = args.dir.join("vipd.toml");
-    if file.exists() {
-        let text = format!("{} already exists. Move it away, or use --dir", file.display());
-        return Err(Failure::Other(text));
-    }
-    let mut sources =
-        args.files.iter().map(|file| source(file, args)).collect::<Result<Vec<_>, _>>()?;
-    let unknown = args.keep.iter().chain(args.address.iter().map(|(host, _)| host));
-    if let Some(host) = unknown.into_iter().find(|host| !sources.iter().any(|s| s.host == **host)) {
-        return Err(Failure::Usage(format!(
-            "{host} has no file among the arguments. Add {host}=FILE, or correct the name"
-        )));
-    }
     let dir = std::path::absolute(&args.dir).map_err(|e| Failure::Other(e.to_string()))?;
-    let dir_text = dir.display().to_string();
-    let made = match import::import(&sources, &dir_text, &included) {
-        Err(ImportError::UnknownAddresses(mut hosts)) => {
-            // This host comes last, because its address depends on those of the others.
-            let me = cli::host_name().unwrap_or_default();
-            hosts.sort_by_key(|(host, _)| *host == me);
-            for (host, near) in hosts {
-                let others: Vec<_> = sources.iter().filter_map(|source| source.address).collect();
-                let own = (host == me).then(|| own::address_for(near, &others)).flatten();
-                let address = own.map_or_else(|| resolve(&host), Ok)?;
-                let of = sources.iter_mut().filter(|source| source.host == host);
-                of.for_each(|source| source.address = Some(address));
-            }
-            import::import(&sources, &dir_text, &included)
-        }
-        made => made,
+    let file = dir.join("vipd.toml");
+    let mut request = Request {
+        sources: args.files.iter().map(|file| source(file)).collect::<Result<_, _>>()?,
+        addresses: args.address.iter().cloned().collect(),
+        keep: args.keep.iter().cloned().collect(),
+        dir: dir.display().to_string(),
     };
-    let made = match made {
-        Ok(made) => made,
-        Err(ImportError::NoGroups(findings)) => {
-            print(findings_text(&findings).as_bytes())?;
-            return Err(Failure::Other(
-                "no file has a vrrp_instance with an address, so there is nothing to convert. \
-                 Name the keepalived.conf of each host"
-                    .to_owned(),
-            ));
+    let mut made = import::import(&request, &ThisHost);
+    if let Err(ImportError::UnknownAddresses(hosts)) = made {
+        find_addresses(&mut request, hosts)?;
+        made = import::import(&request, &ThisHost);
+    }
+    match made {
+        Ok(made) => {
+            write(&dir, &file, &made, args.replace)?;
+            report(common, &file, made)
         }
-        Err(why) => return Err(Failure::Usage(why.to_string())),
-    };
-    write(&dir, &file, &made)?;
-    report(common, &file, &made)
+        Err(ref why @ ImportError::Unusable(ref findings)) => {
+            let text = if common.json {
+                json(&Findings::new(findings.clone(), Timestamp::now()))
+            } else {
+                findings_text(findings)
+            };
+            print(text.as_bytes())?;
+            Err(Failure::Other(why.to_string()))
+        }
+        Err(why) => Err(Failure::Usage(why.to_string())),
+    }
+}
+
+/// The host on which `vipctl` runs.
+struct ThisHost;
+
+impl Machine for ThisHost {
+    fn list(&self, pattern: &str) -> Option<Vec<String>> {
+        let is_plain = |dir: &&Path| !dir.to_string_lossy().contains(['*', '?', '[']);
+        let dir = Path::new(pattern).ancestors().skip(1).find(is_plain)?;
+        let options =
+            glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
+        // To keepalived, `**` means no more than `*`.
+        let found = glob::glob_with(&pattern.replace("**", "*"), options).ok()?.flatten();
+        let found = found.filter(|path| !path.is_dir()).map(|path| path.display().to_string());
+        (dir.is_dir() || dir.as_os_str().is_empty()).then(|| found.collect())
+    }
+
+    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+        file::read(Path::new(path), import::LONGEST).map_err(|error| error.to_string())
+    }
+
+    fn has_user(&self, name: &str) -> bool {
+        trust::uid(name).is_some()
+    }
 }
 
 /// Reads a file, and finds the host that it belongs to.
-fn source(argument: &str, args: &ImportArgs) -> Result<Source, Failure> {
-    let (host, path) = match argument.split_once('=') {
-        Some((host, path)) => (Some(host.to_owned()), Path::new(path)),
-        None => (None, Path::new(argument)),
+fn source(argument: &str) -> Result<Source, Failure> {
+    use std::io::Read as _;
+    let (host, name) = match argument.split_once('=') {
+        Some((host, name)) => (host.to_owned(), name.to_owned()),
+        None => (host_of(Path::new(argument))?, argument.to_owned()),
     };
-    let host = match host {
-        Some(host) => host,
-        None => host_of(path)?,
-    };
-    let (name, text) = super::file(path)?;
-    let address = args.address.iter().find(|(name, _)| *name == host).map(|(_, ip)| *ip);
-    Ok(Source { address, keeps_keepalived: args.keep.contains(&host), name, text, host })
+    // It may be a pipe, as from `<(ssh HOST cat FILE)`.
+    let mut bytes = Vec::new();
+    let read = fs::File::open(&name)
+        .and_then(|file| file.take(import::LONGEST + 1).read_to_end(&mut bytes));
+    match read {
+        Ok(length) if length as u64 <= import::LONGEST => Ok(Source { host, name, bytes }),
+        Ok(_) => Err(Failure::Other(format!("cannot read {name}: it is longer than 4 MiB"))),
+        Err(error) => Err(Failure::Other(format!("cannot read {name}: {error}"))),
+    }
 }
 
 /// Derives the host from `hap1.conf` or `hap1/keepalived.conf`. The installed file is this host's.
@@ -97,76 +112,106 @@ fn host_of(path: &Path) -> Result<String, Failure> {
     })
 }
 
+/// Adds the addresses that the files do not show: this host knows its own, and the others have names.
+fn find_addresses(
+    request: &mut Request,
+    mut hosts: Vec<(String, Option<IpAddr>)>,
+) -> Result<(), Failure> {
+    // This host comes last, because its address depends on those of the others.
+    let me = cli::host_name().unwrap_or_default();
+    hosts.sort_by_key(|(host, _)| *host == me);
+    for (host, near) in hosts {
+        let others: Vec<_> = request.addresses.values().copied().collect();
+        let own = (host == me).then(|| own::address_for(near, &others)).flatten();
+        let address = own.map_or_else(|| resolve(&host), Ok)?;
+        request.addresses.insert(host, address);
+    }
+    Ok(())
+}
+
 /// Finds the address of a host by its name.
 fn resolve(host: &str) -> Result<IpAddr, Failure> {
     let all = (host, 0).to_socket_addrs().into_iter().flatten().map(|at| at.ip());
     // Debian resolves a host's own name to 127.0.1.1.
-    all.into_iter().find(|ip| !ip.is_loopback()).ok_or_else(|| {
+    all.filter(|ip| !ip.is_loopback()).min_by_key(IpAddr::is_ipv6).ok_or_else(|| {
         Failure::Usage(format!("the name {host} does not resolve. Add --address {host}=ADDRESS"))
     })
 }
 
-/// Reads the files that an `include` names. `*` and `?` are supported in the last part of the path.
-fn included(pattern: &str) -> Vec<(String, String)> {
-    let path = Path::new(pattern);
-    let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else { return Vec::new() };
-    let name: Vec<char> = name.to_string_lossy().chars().collect();
-    let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    let all = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let fits = |path: &PathBuf| {
-        let found = path.file_name().unwrap_or_default().to_string_lossy();
-        path.is_file() && fits(&name, &found.chars().collect::<Vec<_>>())
-    };
-    let mut all: Vec<_> = all.filter(fits).collect();
-    all.sort();
-    let read = |path: PathBuf| Some((path.display().to_string(), fs::read_to_string(path).ok()?));
-    all.into_iter().filter_map(read).collect()
-}
-
-fn fits(pattern: &[char], name: &[char]) -> bool {
-    match (pattern.split_first(), name.split_first()) {
-        (None, None) => true,
-        (Some(('*', rest)), _) => (0..=name.len()).any(|skip| fits(rest, &name[skip..])),
-        (Some(('?', rest)), Some((_, behind))) => fits(rest, behind),
-        (Some((c, rest)), Some((first, behind))) => c == first && fits(rest, behind),
-        (Some(_), None) | (None, Some(_)) => false,
+/// Writes all files, or none if one exists. With `replace`, such a one is renamed; a key stays.
+fn write(dir: &Path, file: &Path, made: &Import, replace: bool) -> Result<(), Failure> {
+    let others = made.files.iter().filter(|new| new.content != Content::Key);
+    let paths = [file].into_iter().chain(others.map(|new| Path::new(&new.path)));
+    for path in paths.filter(|path| path.exists()) {
+        let shown = path.display();
+        if !replace {
+            return Err(Failure::Other(format!(
+                "{shown} already exists. Use --replace, or another --dir"
+            )));
+        }
+        fs::rename(path, format!("{shown}.old")).map_err(|e| cannot_write(path, &e))?;
     }
-}
-
-fn write(dir: &Path, file: &Path, made: &Import) -> Result<(), Failure> {
     fs::create_dir_all(dir).map_err(|e| cannot_write(dir, &e))?;
-    for (path, password) in &made.secrets {
-        secret::create_private(Path::new(path), password.as_bytes())?;
-        give_to_daemon(Path::new(path))?;
+    for new in &made.files {
+        let path = Path::new(&new.path);
+        match &new.content {
+            Content::ToInstall(text) => {
+                secret::create_private(path, text)?;
+                continue;
+            }
+            Content::Key if path.exists() => continue,
+            Content::Key => drop(secret::create(path)?),
+            Content::Password(password) => secret::create_private(path, password)?,
+        }
+        give_to_daemon(path)?;
     }
     fs::write(file, &made.toml).map_err(|e| cannot_write(file, &e))
 }
 
-fn report(common: &Common, file: &Path, made: &Import) -> Result<u8, Failure> {
+fn report(common: &Common, file: &Path, made: Import) -> Result<u8, Failure> {
+    let Import { toml, files, steps, report } = made;
+    let Report { mut findings, unchanged, not_needed } = report;
     let name = file.display().to_string();
-    let (bad, diagnostics) = match config::parse(&made.toml) {
-        Ok((_, warnings)) => (false, warnings),
-        Err(mistakes) => (true, mistakes),
-    };
-    let findings = &made.findings;
-    let failed = bad || findings.iter().any(|found| found.verdict == Verdict::Error);
-    if common.json {
-        print(json(&Findings::new(findings.clone(), Timestamp::now())).as_bytes())?;
+    let (config, warnings) =
+        config::parse(&toml).map_err(|_| Failure::Other(format!("{name} has mistakes")))?;
+    // keepalived runs a script that others can change, but vipd does not.
+    let refused = scripts(&config.on_host(&cli::host_name().unwrap_or_default())).into_iter();
+    let refused = refused.filter(|finding| finding.text.contains("would refuse"));
+    findings.extend(refused.map(|finding| Finding { verdict: Verdict::Error, ..finding }));
+    let status = if findings.iter().any(|found| found.verdict == Verdict::Error) {
+        exit::FAILED
     } else {
-        let mut out = findings_text(findings);
-        out += &config::render(&diagnostics, &name, &made.toml, stdout_color(common.color));
-        let _ = writeln!(out, "wrote {name}");
-        for (secret, _) in &made.secrets {
-            let _ = writeln!(out, "wrote {secret}, which every host needs as well");
-        }
-        if !made.secrets.is_empty() && file.parent() != Some(Path::new("/etc/vipd")) {
-            out += "if you copy the files to another directory, correct `password-file` in \
-                    vipd.toml\n";
-        }
-        let _ = writeln!(out, "next, read {name} and run `vipctl check {name}`");
-        print(out.as_bytes())?;
+        exit::OK
+    };
+    if common.json {
+        let output =
+            Findings { unchanged, not_needed, steps, ..Findings::new(findings, Timestamp::now()) };
+        return print(json(&output).as_bytes()).map(|()| status);
     }
-    Ok(if failed { exit::FAILED } else { exit::OK })
+    let mut out = findings_text(&findings);
+    for (head, keywords) in [("Unchanged", unchanged), ("Not needed", not_needed)] {
+        if !keywords.is_empty() {
+            let _ =
+                writeln!(out, "{head}: {}\n", keywords.join(", ").replace(char::is_control, " "));
+        }
+    }
+    out += &config::render(&warnings, &name, &toml, stdout_color(common.color));
+    let _ = writeln!(out, "wrote {name}");
+    let is_secret = |content: &Content| !matches!(content, Content::ToInstall(_));
+    for new in &files {
+        let rest = if is_secret(&new.content) { ", which every host needs as well" } else { "" };
+        let _ = writeln!(out, "wrote {}{rest}", new.path);
+    }
+    if files.iter().any(|new| is_secret(&new.content))
+        && file.parent() != Some(Path::new("/etc/vipd"))
+    {
+        out += "if you copy the files to another directory, correct their paths in vipd.toml\n";
+    }
+    for Step { text, commands } in steps {
+        let _ = writeln!(out, "\n{text}:\n  {}", commands.join("\n  "));
+    }
+    let _ = writeln!(out, "\nnext, read {name} and run `vipctl check {name}`");
+    print(out.as_bytes()).map(|()| status)
 }
 
 /// Formats the findings, the worst first.
@@ -174,25 +219,18 @@ fn findings_text(findings: &[Finding]) -> String {
     let mut out = String::new();
     for (verdict, head) in [
         (Verdict::Error, "Not converted:"),
-        (Verdict::Warning, "Mistakes in keepalived's files that vipd does not repeat:"),
+        (Verdict::Warning, "Mistakes in the old files:"),
         (Verdict::Note, "Different with vipd:"),
     ] {
         let of = findings.iter().filter(|found| found.verdict == verdict);
         let lines = of.map(|found| match found.line {
             Some(line) => format!("  {}:{line}: {}\n", found.about, found.text),
-            None => format!("  {}\n", found.text),
+            None => format!("  {}: {}\n", found.about, found.text),
         });
         let lines: String = lines.collect();
         if !lines.is_empty() {
             let _ = writeln!(out, "{head}\n{lines}");
         }
-    }
-    let unchanged = findings.iter().filter(|found| found.verdict == Verdict::Ok);
-    let unchanged: std::collections::BTreeSet<_> =
-        unchanged.map(|found| found.text.as_str()).collect();
-    if !unchanged.is_empty() {
-        let _ =
-            writeln!(out, "Unchanged: {}\n", unchanged.into_iter().collect::<Vec<_>>().join(", "));
     }
     out
 }

@@ -1,52 +1,79 @@
-//! Converts keepalived's files of all hosts into one `vipd.toml`, and reports the result for each
-//! setting. PURE.
+//! Converts the files of keepalived, or Pacemaker's CIB, into one `vipd.toml`, and reports what became
+//! of each setting. PURE.
 //!
-//! `syntax` splits the text into statements, `host` reads the settings of one host, and `probe`
-//! recognizes common scripts. `merge` creates the groups, `checks_and_hooks` the checks and hooks,
-//! and `write` the file.
+//! `keepalived` and `pacemaker` each make a `plan`, and record their findings in `notes`. `write`
+//! turns the plan into a file that is valid.
 
-mod checks_and_hooks;
-mod host;
-mod interfaces;
-mod merge;
+mod keepalived;
 mod notes;
-mod probe;
-mod syntax;
+mod pacemaker;
+mod passwords;
+mod plan;
+mod text;
 mod write;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::api::output::{Finding, Verdict};
+use crate::api::output::{Finding, Step};
 
-use merge::Node;
 use notes::Notes;
-pub use syntax::Include;
+pub use notes::Report;
+pub use plan::{Content, NewFile};
 
-/// keepalived's file of one host.
+/// The most bytes that are read for one host.
+pub const LONGEST: u64 = 4 << 20;
+
+/// What to convert.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Request {
+    /// keepalived's file of each host, or one CIB.
+    pub sources: Vec<Source>,
+    /// The own addresses of hosts, as far as the files do not show them.
+    pub addresses: BTreeMap<String, IpAddr>,
+    /// The hosts that go on with keepalived for now. They become routers, not nodes.
+    pub keep: BTreeSet<String>,
+    /// The directory for the new files.
+    pub dir: String,
+}
+
+/// A file to convert.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// The name of the host.
+    /// The name of its host.
     pub host: String,
-    /// The host's own address; `None` if it must be found in the files.
-    pub address: Option<IpAddr>,
-    /// Whether the host keeps running keepalived for now. Then it becomes a router, not a node.
-    pub keeps_keepalived: bool,
-    /// The file name for the report.
+    /// Its path.
     pub name: String,
-    /// The content of the file.
-    pub text: String,
+    /// Its content.
+    pub bytes: Vec<u8>,
+}
+
+/// The host on which the import runs. It stands in for the others where their files say too little.
+pub trait Machine {
+    /// The files that match a pattern, in order; `None` if its directory does not exist.
+    fn list(&self, pattern: &str) -> Option<Vec<String>>;
+
+    /// The content of a file of at most [`LONGEST`] bytes.
+    ///
+    /// # Errors
+    /// In words.
+    fn read(&self, path: &str) -> Result<Vec<u8>, String>;
+
+    /// Whether there is a user with this name.
+    fn has_user(&self, name: &str) -> bool;
 }
 
 /// The result of a conversion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Import {
-    /// The text of `vipd.toml`.
+    /// The text of `vipd.toml`, which is valid.
     pub toml: String,
-    /// The password files that `vipd.toml` names: path and content.
-    pub secrets: Vec<(String, String)>,
-    /// The result for each setting.
-    pub findings: Vec<Finding>,
+    /// The other files to write.
+    pub files: Vec<NewFile>,
+    /// What the operator has to do before vipd starts.
+    pub steps: Vec<Step>,
+    /// What became of each setting.
+    pub report: Report,
 }
 
 /// The reason why the files could not be converted.
@@ -56,81 +83,37 @@ pub enum ImportError {
     /// addresses, which shows the network of the host.
     #[error("the files do not contain the address of a host")]
     UnknownAddresses(Vec<(String, Option<IpAddr>)>),
-    /// All hosts keep keepalived.
-    #[error("all hosts are listed with --keep, so no host is left for vipd: leave one out")]
-    NoNodes,
-    /// No file contains a virtual router.
-    #[error("no file has a vrrp_instance with an address")]
-    NoGroups(Vec<Finding>),
+    /// The command line is wrong.
+    #[error("{0}")]
+    Usage(String),
+    /// The findings say why nothing can be written.
+    #[error("the files cannot be converted, so nothing was written")]
+    Unusable(Vec<Finding>),
 }
 
-/// Converts the files. `dir` is the directory for `vipd.toml` and its password files.
+/// Converts the files.
 ///
 /// # Errors
 /// See [`ImportError`].
-pub fn import(sources: &[Source], dir: &str, include: &Include<'_>) -> Result<Import, ImportError> {
-    let mut notes = Notes::default();
-    let files = sources.iter().map(|source| {
-        let (statements, errors) =
-            syntax::read(&source.host, (&source.name, &source.text), include);
-        notes.syntax_errors(errors);
-        host::read(&statements, &mut notes)
-    });
-    let files: Vec<_> = files.collect();
-    let hosts = with_addresses(sources, files)?;
-    if hosts.iter().all(|node| node.keeps_keepalived) {
-        return Err(ImportError::NoNodes);
-    }
-    let virtual_routers = merge::virtual_routers(&hosts, &mut notes);
-    let mut groups: Vec<_> = virtual_routers
-        .into_iter()
-        .filter_map(|members| Some((merge::merge(&hosts, &members, &mut notes)?, members)))
-        .collect();
-    if groups.is_empty() {
-        return Err(ImportError::NoGroups(notes.0));
-    }
-    merge::align_syncs(&mut groups, &mut notes);
-    let checks = checks_and_hooks::checks(&hosts, &groups, &mut notes);
-    let hooks = checks_and_hooks::hooks(&groups, &mut notes);
-    let groups: Vec<_> = groups.into_iter().map(|(group, _)| group).collect();
-    let (toml, secrets) = write::file(&hosts, &groups, &checks, &hooks, dir);
-    // Many findings are the same for several files or groups. They are reported once.
-    let mut known = BTreeSet::new();
-    let mut findings = notes.0;
-    findings.retain(|f| f.verdict == Verdict::Ok || known.insert(f.text.clone()));
-    Ok(Import { toml, secrets, findings })
+pub fn import(request: &Request, machine: &dyn Machine) -> Result<Import, ImportError> {
+    let mut notes = Notes::new(!request.keep.is_empty());
+    let plan = match request.sources.iter().find(|source| pacemaker::is_cib(&source.bytes)) {
+        Some(cib) => pacemaker::plan(cib, request, &mut notes)?,
+        None => keepalived::plan(request, machine, &mut notes)?,
+    };
+    write::finish(plan, notes)
 }
 
-/// Adds the own address of each host: the given one, or the one in its file.
-fn with_addresses(sources: &[Source], files: Vec<host::Host>) -> Result<Vec<Node>, ImportError> {
-    let own = |source: &Source, host: &host::Host| {
-        let mut sources =
-            host.instances.iter().flat_map(|instance| instance.sources.iter().copied());
-        source.address.or_else(|| sources.find(IpAddr::is_ipv4)).or_else(|| sources.next())
-    };
-    let mut addresses: Vec<_> = sources.iter().zip(&files).map(|(s, h)| own(s, h)).collect();
-    let peers = files.iter().flat_map(|host| &host.instances).flat_map(|i| &i.peers).copied();
-    let unknown: BTreeSet<_> = peers.filter(|ip| !addresses.contains(&Some(*ip))).collect();
-    let missing = addresses.iter().filter(|address| address.is_none()).count();
-    // If one host has no address, and one peer address has no host, they belong together.
-    if let (1, 1, Some(ip)) = (missing, unknown.len(), unknown.first()) {
-        for address in &mut addresses {
-            *address = address.or(Some(*ip));
+impl Request {
+    /// Checks that the options name only these hosts.
+    fn check_names(&self, hosts: &[&str]) -> Result<(), ImportError> {
+        let mut named = self.keep.iter().chain(self.addresses.keys());
+        match named.find(|name| !hosts.contains(&name.as_str())) {
+            Some(name) => Err(ImportError::Usage(format!(
+                "{name} is not among the hosts, which are {}. Add {name}=FILE, or correct the name",
+                hosts.join(", ")
+            ))),
+            None => Ok(()),
         }
     }
-    let mut hosts = Vec::new();
-    let mut missing = Vec::new();
-    for ((source, host), address) in sources.iter().zip(files).zip(addresses) {
-        let Some(address) = address else {
-            let mut all = host.instances.iter().flat_map(|instance| &instance.addresses);
-            missing.push((source.host.clone(), all.next().map(|address| address.ip)));
-            continue;
-        };
-        let mut sources =
-            host.instances.iter().flat_map(|instance| instance.sources.iter().copied());
-        let address6 = sources.find(|ip| ip.is_ipv6() && address.is_ipv4());
-        let (name, keeps_keepalived) = (source.host.clone(), source.keeps_keepalived);
-        hosts.push(Node { name, address, address6, keeps_keepalived, host });
-    }
-    if missing.is_empty() { Ok(hosts) } else { Err(ImportError::UnknownAddresses(missing)) }
 }

@@ -1,221 +1,175 @@
-//! Writes `vipd.toml`.
+//! Turns a plan into a `vipd.toml` that is valid: what vipd would refuse is left out and reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
-use super::checks_and_hooks::{Check, Hook};
-use super::host::Address;
-use super::merge::{Group, Node};
-use super::probe::Probe;
+use toml::Value;
 
-/// Returns the text of `vipd.toml`, and its password files: path and content.
-pub(super) fn file(
-    nodes: &[Node],
-    groups: &[Group],
-    checks: &[Check],
-    hooks: &[Hook],
-    dir: &str,
-) -> (String, Vec<(String, String)>) {
-    let names: Vec<_> = nodes.iter().map(|node| node.name.as_str()).collect();
-    let mut out = format!(
-        "# Converted from keepalived's files of {}. All hosts have the same file. `vipctl check` \
-         explains it.\ncluster = {{ name = \"lb\" }}\n",
-        names.join(", ").replace(char::is_control, " ")
-    );
-    let common = groups.first().map(|group| &group.priorities);
-    let common = common.filter(|first| groups.iter().all(|group| group.priorities == **first));
-    let vipd_nodes = || nodes.iter().enumerate().filter(|(_, node)| !node.keeps_keepalived);
-    for (ix, node) in vipd_nodes() {
-        let Node { name, address, .. } = node;
-        let _ = write!(out, "\n[[node]]\nname = {}\naddress = \"{address}\"\n", quoted(name));
-        if let Some(address6) = node.address6 {
-            let _ = writeln!(out, "address6 = \"{address6}\"");
-        }
-        if let Some(priorities) = common {
-            let _ = writeln!(out, "priority = {}", priorities[ix]);
-        }
-    }
-    let mut secrets = Vec::new();
-    let delay = nodes.iter().map(|node| node.host.start_delay).max().unwrap_or_default();
-    for group in groups {
-        write_group(&mut out, group, groups);
-        if common.is_none() {
-            let all = vipd_nodes()
-                .map(|(ix, node)| format!("{} = {}", quoted(&node.name), group.priorities[ix]));
-            let _ = writeln!(out, "priorities = {{ {} }}", all.collect::<Vec<_>>().join(", "));
-        }
-        if delay > 0 {
-            let _ = writeln!(out, "start-delay = \"{delay}s\"");
-        }
-        if let Some(password) = &group.common.password {
-            let name = format!("{}.password", valid_name(&group.name));
-            let path = Path::new(dir).join(&name).display().to_string();
-            let _ = writeln!(out, "password-file = {}", quoted(&path));
-            secrets.push((path, password.clone()));
-        }
-    }
-    for check in checks {
-        write_check(&mut out, check, groups.len());
-    }
-    let mut used = BTreeSet::new();
-    for hook in hooks {
-        write_hook(&mut out, hook, groups.len(), &mut used);
-    }
-    (out, secrets)
-}
+use crate::config::{self, Config, Diagnostic, ProxyKind, Severity, Span};
 
-/// Formats a string as TOML.
-fn quoted(text: &str) -> String {
-    toml::Value::from(text).to_string()
-}
+use super::notes::{Notes, Place};
+use super::plan::{Content, Plan, Table, quoted};
+use super::{Import, ImportError};
 
-/// Formats milliseconds as a duration.
-fn duration(ms: u32) -> String {
-    if ms.is_multiple_of(1000) { format!("{}s", ms / 1000) } else { format!("{ms}ms") }
-}
+/// How often parts are left out. Each time can make another part invalid, such as a group without
+/// addresses.
+const ROUNDS: usize = 5;
+/// The units that vipd may manage without a further line.
+const PACKAGED_LIST: &str = include_str!("../../systemd/vipd.allowed");
 
-fn string_list<'a>(all: impl IntoIterator<Item = &'a String>) -> String {
-    let all: Vec<_> = all.into_iter().map(|item| quoted(item)).collect();
-    format!("[{}]", all.join(", "))
-}
+/// A table of the plan, or an entry of one of its lists, by their positions.
+type Part = (usize, Option<(usize, usize)>);
 
-/// Replaces characters that are not valid in the names of vipd.
-fn valid_name(name: &str) -> String {
-    let valid = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
-    let name: String = name.chars().take(64).map(valid).collect();
-    if name.is_empty() { "group".to_owned() } else { name }
-}
-
-fn write_group(out: &mut String, group: &Group, all: &[Group]) {
-    let common = &group.common;
-    let _ = write!(
-        out,
-        "\n[[group]]\nname = \"{}\"\nvrid = {}\n# Needed while some hosts still run keepalived, \
-         which does not support leases. Afterwards, remove\n# `safety`, `version`, `interval` and \
-         `password-file`, and add a `secret` to `cluster`.\nsafety = \"vrrp\"\nversion = \
-         {}\ninterval = \"{}\"\naddresses = [\n",
-        valid_name(&group.name),
-        common.vrid,
-        common.version,
-        duration(common.interval * 10)
-    );
-    for address in &common.addresses {
-        let _ = writeln!(out, "  {},", address_entry(address));
-    }
-    out.push_str("]\n");
-    if let Some(interface) = &common.interface {
-        let _ = writeln!(out, "interface = {}", quoted(interface));
-    }
-    if group.preempt {
-        out.push_str("preempt = true\n");
-        if common.preempt_delay > 0 {
-            let _ = writeln!(out, "preempt-delay = \"{}s\"", common.preempt_delay);
+pub(super) fn finish(mut plan: Plan, mut notes: Notes) -> Result<Import, ImportError> {
+    let first = plan.tables.first().map(|(_, table)| table.at.clone()).unwrap_or_default();
+    let whole = Place { line: 0, ..first };
+    for _ in 0..ROUNDS {
+        if !plan.tables.iter().any(|(header, _)| *header == "[[group]]") {
+            return Err(notes.fail(&whole, "there is no virtual address that vipd could hold"));
         }
-    }
-    if common.unicast {
-        out.push_str("transport = \"unicast\"\n");
-        let ipv6_hops = common.addresses.iter().any(|address| address.ip.is_ipv6()).then_some(64);
-        if let Some(hops) = common.hops.into_iter().chain(ipv6_hops).min() {
-            let _ = writeln!(out, "min-ttl = {hops}");
-        }
-    }
-    if !group.routers.is_empty() {
-        let all = group.routers.iter().map(|(ip, name)| match name {
-            Some(name) => format!("{{ name = {}, address = \"{ip}\" }}", quoted(name)),
-            None => format!("{{ address = \"{ip}\" }}"),
-        });
-        let _ = writeln!(out, "routers = [{}]", all.collect::<Vec<_>>().join(", "));
-    }
-    let sync = |of: &&Group| group.sync.is_some() && of.sync == group.sync;
-    if let Some(sync) = group.sync.as_ref().filter(|_| all.iter().filter(sync).count() > 1) {
-        let _ = writeln!(out, "sync = \"{}\"", valid_name(sync));
-    }
-    if let Some(refresh) = common.refresh {
-        let _ = writeln!(out, "announce = {{ refresh = \"{refresh}s\" }}");
-    }
-    write_entries(out, "routes", &common.routes);
-    write_entries(out, "rules", &common.rules);
-}
-
-fn write_entries(out: &mut String, name: &str, all: &[BTreeMap<&'static str, String>]) {
-    if all.is_empty() {
-        return;
-    }
-    let _ = writeln!(out, "{name} = [");
-    for entry in all {
-        let formatted = |key: &str, value: &str| match key {
-            "table" | "metric" | "priority" | "fwmark" => value.to_owned(),
-            _ => quoted(value),
+        let (toml, parts) = render(&plan);
+        let mistakes = match config::parse(&toml) {
+            Ok((config, _)) => {
+                add_lists(&mut plan, &config);
+                let named = config.secret_files();
+                plan.files.retain(|file| {
+                    matches!(file.content, Content::ToInstall(_))
+                        || named.contains(&Path::new(&file.path))
+                });
+                let Plan { files, steps, .. } = plan;
+                return Ok(Import { toml, files, steps, report: notes.finish() });
+            }
+            Err(mistakes) => mistakes,
         };
-        let all = entry.iter().map(|(key, value)| format!("{key} = {}", formatted(key, value)));
-        let _ = writeln!(out, "  {{ {} }},", all.collect::<Vec<_>>().join(", "));
+        let errors = mistakes.iter().filter(|mistake| mistake.severity == Severity::Error);
+        let refused = errors.map(|error| Some((part_at(&parts, error.span.start)?, cause(error))));
+        let Some(refused) = refused.collect() else { break };
+        leave_out(&mut plan, refused, &mut notes)?;
     }
-    out.push_str("]\n");
+    let mistakes = config::parse(&render(&plan).0).err().unwrap_or_default();
+    let error = mistakes.iter().find(|mistake| mistake.severity == Severity::Error);
+    let why = error.map_or_else(|| "too much is left out".to_owned(), cause);
+    Err(notes.fail(&whole, format!("vipd would refuse the result: {why}")))
 }
 
-fn address_entry(address: &Address) -> String {
-    let Address { ip, prefix, interface, label, advertised } = address;
-    let ip = format!("\"{ip}/{prefix}\"");
-    let mut more = Vec::new();
-    more.extend(interface.iter().map(|interface| format!("interface = {}", quoted(interface))));
-    more.extend(label.iter().map(|label| format!("label = {}", quoted(label))));
-    more.extend((!advertised).then(|| "advertise = false".to_owned()));
-    if more.is_empty() { ip } else { format!("{{ address = {ip}, {} }}", more.join(", ")) }
+fn cause(error: &Diagnostic) -> String {
+    let Diagnostic { message, label, .. } = error;
+    if label.is_empty() { message.clone() } else { format!("{message} ({label})") }
 }
 
-/// Writes the groups of a check or hook, unless it applies to all.
-fn write_group_names(out: &mut String, groups: &BTreeSet<String>, all: usize) {
-    if groups.len() < all {
-        let names: Vec<_> = groups.iter().map(|group| valid_name(group)).collect();
-        let _ = writeln!(out, "groups = {}", string_list(&names));
-    }
+/// The innermost part at an offset. `parts` are in the order of their beginnings.
+fn part_at(parts: &[(Span, Part)], offset: usize) -> Option<Part> {
+    let (span, part) = parts[..parts.partition_point(|(span, _)| span.start <= offset)].last()?;
+    Some(if span.contains(&offset) { *part } else { (part.0, None) })
 }
 
-fn write_check(out: &mut String, check: &Check, groups: usize) {
-    let tracker = &check.tracker;
-    let _ = write!(out, "\n[[check]]\nname = \"{}\"\n", valid_name(&check.name));
-    let _ = match &tracker.probe {
-        Probe::Unit(unit) => writeln!(out, "unit = {}", quoted(unit)),
-        Probe::Interface(interface) => writeln!(out, "interface = {}", quoted(interface)),
-        Probe::Tcp(at) => writeln!(out, "tcp = \"{at}\""),
-        Probe::Http(url, _) => writeln!(out, "http = {}", quoted(url)),
-        Probe::Run(run) => writeln!(out, "run = {}", string_list(run)),
-    };
-    if let Some(weight) = check.weight {
-        let _ = writeln!(out, "effect = \"score\"\nweight = {}", weight.clamp(1, 253));
+fn leave_out(
+    plan: &mut Plan,
+    refused: BTreeMap<Part, String>,
+    notes: &mut Notes,
+) -> Result<(), ImportError> {
+    // From the end, so that the positions stay valid.
+    for ((table, entry), why) in refused.into_iter().rev() {
+        let gone = match (entry, &mut plan.tables[table]) {
+            (Some((list, entry)), (_, table)) => table.lists[list].1.remove(entry),
+            (None, ("[cluster]" | "[[node]]", Table { at, label, .. })) => {
+                return Err(notes.fail(at, format!("{label}: {why}")));
+            }
+            (None, _) => plan.tables.remove(table).1,
+        };
+        let text = format!("{}: left out, because vipd would refuse it: {why}", gone.label);
+        notes.block_left_out(&gone.at, text);
     }
-    // vipd learns the state of units and interfaces from systemd and the kernel, without an
-    // interval.
-    if matches!(tracker.probe, Probe::Tcp(_) | Probe::Http(..) | Probe::Run(_)) {
-        let timeout = tracker.timeout.unwrap_or(tracker.interval);
-        let _ = writeln!(
-            out,
-            "interval = \"{}\"\ntimeout = \"{}\"\nrise = {}\nfall = {}",
-            duration(tracker.interval),
-            duration(timeout),
-            tracker.rise,
-            tracker.fall
+    let groups = plan.tables.iter().filter(|(header, _)| *header == "[[group]]");
+    let groups: BTreeSet<_> =
+        groups.filter_map(|(_, g)| g.text("name").map(String::from)).collect();
+    plan.tables.retain_mut(|(_, table)| {
+        let named = table.keys.iter_mut().find(|(key, _)| key == "groups");
+        let Some((_, Value::Array(named))) = named else { return true };
+        named.retain(|name| name.as_str().is_some_and(|name| groups.contains(name)));
+        !named.is_empty()
+    });
+    Ok(())
+}
+
+/// Adds the lines that each node needs in root's list.
+fn add_lists(plan: &mut Plan, config: &Config) {
+    let units = config.groups.iter().filter_map(|group| match &group.proxy.as_ref()?.what {
+        ProxyKind::Unit(unit) => Some(format!("unit {unit}")),
+        ProxyKind::Command { .. } => None,
+    });
+    let units: Vec<_> = units.filter(|line| !PACKAGED_LIST.lines().any(|l| l == line)).collect();
+    for (me, node) in config.nodes.iter().enumerate() {
+        let scripts = config.on_node(me).scripts_with_user();
+        let lines = units.iter().cloned().chain(scripts.iter().map(ToString::to_string));
+        let lines = lines.collect::<Vec<_>>().join("\n");
+        if lines.is_empty() {
+            continue;
+        }
+        let name = &node.name;
+        let text = format!("# What vipd may have done as root on {name}.\n{lines}\n");
+        let path = plan.add_file(&format!("allowed.{name}"), Content::ToInstall(text.into()));
+        let file = quoted(&path);
+        plan.add_step(
+            format!("On {name}, read {path}, and allow vipd what it lists"),
+            &[&format!("cat {file} >>/etc/vipd/allowed"), "chmod 644 /etc/vipd/allowed"],
         );
     }
-    write_group_names(out, &check.groups, groups);
 }
 
-fn write_hook(out: &mut String, hook: &Hook, groups: usize, used: &mut BTreeSet<String>) {
-    let script = &hook.script;
-    let file = script.run.first().and_then(|program| program.rsplit('/').next()).unwrap_or("hook");
-    let base = valid_name(&script.on.map_or_else(|| file.to_owned(), |on| format!("{file}-{on}")));
-    let mut number = 1;
-    let mut unique = base.clone();
-    while !used.insert(unique.clone()) {
-        number += 1;
-        unique = format!("{base}-{number}");
+fn render(plan: &Plan) -> (String, Vec<(Span, Part)>) {
+    let comment = plan.comment.replace(char::is_control, " ");
+    let mut out =
+        format!("# {comment} All hosts have the same file. `vipctl check` explains it.\n");
+    let mut parts = Vec::new();
+    for (ix, (header, table)) in plan.tables.iter().enumerate() {
+        parts.push((out.len()..out.len(), (ix, None)));
+        let _ = writeln!(out, "\n{}{header}", table.comment);
+        for (key, value) in &table.keys {
+            let _ = writeln!(out, "{} = {}", name(key), inline(value));
+        }
+        for (list, (key, entries)) in table.lists.iter().enumerate() {
+            if entries.is_empty() {
+                continue;
+            }
+            let _ = writeln!(out, "{key} = [");
+            for (nth, entry) in entries.iter().enumerate() {
+                let start = out.len();
+                let text = match entry.keys.as_slice() {
+                    [(_, address)] if *key == "addresses" => inline(address),
+                    keys => braces(keys.iter().map(|(key, value)| (key, value))),
+                };
+                let _ = writeln!(out, "  {text},");
+                parts.push((start..out.len(), (ix, Some((list, nth)))));
+            }
+            out.push_str("]\n");
+        }
     }
-    let _ = write!(out, "\n[[hook]]\nname = \"{unique}\"\nrun = {}\n", string_list(&script.run));
-    let _ = match script.on {
-        Some(on) => writeln!(out, "on = [\"{on}\"]"),
-        None if script.of_sync.is_some() => writeln!(out, "style = \"keepalived-group\""),
-        None => writeln!(out, "style = \"keepalived\""),
-    };
-    write_group_names(out, &hook.groups, groups);
+    (out, parts)
+}
+
+fn name(key: &str) -> String {
+    let is_bare = key.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
+    if is_bare && !key.is_empty() { key.to_owned() } else { inline(&key.into()) }
+}
+
+/// Formats a value in one line.
+fn inline(value: &Value) -> String {
+    if let Some(table) = value.as_table() {
+        braces(table.iter())
+    } else if let Some(all) = value.as_array() {
+        format!("[{}]", all.iter().map(inline).collect::<Vec<_>>().join(", "))
+    } else if let Some(text) = value.as_str() {
+        // A string of JSON is one of TOML, except for this character.
+        serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
+    } else {
+        value.to_string()
+    }
+}
+
+fn braces<'a>(keys: impl Iterator<Item = (&'a String, &'a Value)>) -> String {
+    let keys: Vec<_> =
+        keys.map(|(key, value)| format!("{} = {}", name(key), inline(value))).collect();
+    format!("{{ {} }}", keys.join(", "))
 }

@@ -45,6 +45,7 @@ pub use sections::check::{Check, Effect, Http, Postgresql, Probe, ServerRole, ch
 pub use sections::cluster::{Node, Witness};
 pub use sections::fence::{
     Device, FenceAction, Fencing, KDUMP, PING_TEST, POWER_TIMEOUT, Secret, SecretSource, When,
+    is_secret,
 };
 pub use sections::group::{Address, Announce, Checksum, Group, Router, Safety, Transport};
 pub use sections::hook::{Hook, HookKind, On, Style};
@@ -54,8 +55,8 @@ pub use sections::routing::{Net, Route, RouteKind, Rule};
 pub use sections::sessions::{Sessions, Tls};
 pub use sections::tls::{Identity, TlsClient, Trust};
 pub use sections::watchdog::Watchdog;
-pub use virtual_mac::VirtualMac;
 pub(crate) use sections::{check::Subject, fence::TICK};
+pub use virtual_mac::VirtualMac;
 
 /// The maximum size of a file, in bytes.
 const LONGEST: usize = 4 << 20;

@@ -17,7 +17,7 @@ pub const HOSTS: [&str; 3] = ["hap1", "hap2", "hap3"];
 pub const VIP: &str = "192.168.34.85";
 const VIP6: &str = "fd00:34::85";
 /// Programs of which `busybox` has no version, or one that can do too little.
-const TOOLS: [&str; 5] = ["ip", "tc", "nft", "prlimit", "setpriv"];
+const TOOLS: [&str; 6] = ["ipvsadm", "ip", "tc", "nft", "prlimit", "setpriv"];
 /// How long to wait for a state. Beside other emulated machines, a daemon needs over a minute to start.
 const PATIENCE: Duration = Duration::from_secs(100);
 /// The file with a line for each round of the client: the hardware addresses that answered.

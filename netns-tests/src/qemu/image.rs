@@ -39,7 +39,9 @@ const MODULES: [&str; 12] = [
 ];
 
 /// Further modules of a machine for tests of the network.
-const NETWORK_MODULES: [&str; 10] = [
+const NETWORK_MODULES: [&str; 12] = [
+    "ip_vs",
+    "ip_vs_rr",
     "bonding",
     "8021q",
     "vrf",

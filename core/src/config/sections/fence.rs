@@ -355,7 +355,7 @@ impl Config {
 }
 
 /// Whether the name of a parameter, written with `-`, indicates a secret.
-pub(crate) fn is_secret(name: &str) -> bool {
+pub fn is_secret(name: &str) -> bool {
     const NOT: [&str; 3] = ["-script", "-file", "-prompt"];
     const EXACT: [&str; 7] =
         ["community", "hexadecimal-kg", "apikey", "api-key", "secret-key", "pass", "psk"];

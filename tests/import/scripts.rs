@@ -1,0 +1,140 @@
+//! Checks, notify scripts and mail.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+
+use vipd::config::{Check, Effect, HookKind, Probe};
+
+use super::{Imported, PAIR, instance};
+use crate::check::rig::Dir;
+
+fn with_script(lines: &str, more: &str) -> String {
+    format!("vrrp_script c {{\n{lines}\n}}\n")
+        + &instance(&format!("track_script {{\nc\n}}\n{more}"))
+}
+
+fn check(lines: &str, more: &str) -> Check {
+    Imported::pair(with_script(lines, more)).working().checks.remove(0)
+}
+
+#[test]
+fn a_check_runs_as_root_only_if_it_may_need_to() {
+    let what = |command: &str| match check(&format!("script \"{command}\""), "").what {
+        Probe::Run { argv, user } => {
+            let program = argv[0].rsplit('/').next().unwrap();
+            format!("{}: {program} {}", user.unwrap_or_default(), argv[1..].join(","))
+        }
+        other => other.describe(),
+    };
+    for (command, expected) in [
+        ("killall -0 haproxy", ": pidof haproxy"),
+        ("/usr/bin/pgrep -f 'worker.py [a]'", ": pgrep -f,worker.py [a]"),
+        ("systemctl is-active --quiet pgbouncer", "pgbouncer.service is active"),
+        (
+            "curl -sf http://localhost:8008/primary",
+            "http://127.0.0.1:8008/primary gives the expected answer",
+        ),
+        ("/usr/bin/curl -s http://127.0.0.1/", ": curl -s,http://127.0.0.1/"),
+        ("</dev/tcp/127.0.0.1/80", "127.0.0.1:80 accepts connections"),
+        ("/root/check-token-service a", "root: check-token-service a"),
+        ("pidof a || exit 1", "root: bash -c,pidof a || exit 1"),
+    ] {
+        assert_eq!(what(command), expected);
+    }
+}
+
+#[test]
+fn a_check_keeps_its_times() {
+    let check = check("script \"killall -0 a\"\ninterval 3\nfall 4\nrise 6", "");
+    let seconds = [check.interval, check.fast_interval, check.timeout].map(|time| time.as_secs());
+    assert_eq!((seconds, check.fall, check.rise), ([3; 3], 4, 6));
+}
+
+#[test]
+fn a_weight_means_what_it_did() {
+    for (weight, more, effect) in [
+        (-60, "", Effect::Score(60)),
+        (-5, "", Effect::Disqualify),
+        (-60, "nopreempt", Effect::Disqualify),
+    ] {
+        assert_eq!(check(&format!("script /bin/true\nweight {weight}"), more).effect, effect);
+    }
+    let owner = Imported::pair(with_script(
+        "script /bin/true\nweight 3",
+        "@lb1 priority 255\n@lb2 priority 200",
+    ));
+    assert_eq!(owner.working().on_node(0).checks[0].effect, Effect::Warn);
+    let late =
+        Imported::pair(instance("track_script {\nc\n}") + "vrrp_script c {\nscript /bin/true\n}\n");
+    late.assert_said("warning", "defined only after it is used");
+}
+
+#[test]
+fn the_list_has_each_command_with_its_user() {
+    let made = Imported::pair(with_script(
+        "script \"/opt/probe 'a b'\"\nuser daemon",
+        "notify \"/opt/notify -v\" root\n@lb2 notify_stop /opt/stop",
+    ));
+    let config = made.working();
+    let argv = ["/opt/notify", "-v"].map(String::from).to_vec();
+    assert_eq!(config.on_node(0).hooks[0].what, HookKind::Run { argv, user: Some("root".into()) });
+    let lines =
+        |host: &str| made.file(&format!("allowed.{host}")).split_once('\n').unwrap().1.to_owned();
+    let both =
+        "script daemon /opt/probe 'a b'\nscript root /opt/notify -v INSTANCE A @STATE @PRIORITY\n";
+    assert_eq!(
+        [lines("lb1"), lines("lb2")],
+        [both.to_owned(), format!("{both}script root /opt/stop\n")]
+    );
+    assert!(
+        made.json["steps"][0]["commands"][0].as_str().unwrap().ends_with(">>/etc/vipd/allowed")
+    );
+    Imported::pair(instance("notify_master /opt/notify no-such-user"))
+        .assert_said("error", "in quotes");
+}
+
+#[test]
+fn a_password_in_a_command_reaches_neither_the_file_nor_the_report() {
+    let command = "\"/usr/bin/mysql -u me -ppear\"";
+    for text in [
+        with_script(&format!("script {command}"), ""),
+        instance(&format!("notify_master {command}")),
+    ] {
+        let made = Imported::pair(text);
+        made.assert_said("error", "contains a password");
+        assert!(!format!("{}{}", made.json, made.file("vipd.toml")).contains("pear"));
+    }
+}
+
+#[test]
+fn a_script_that_stops_keepalived_is_named_with_its_line() {
+    let text = with_script("script \"/bin/sh /etc/keepalived/probe.sh\"", "");
+    let script = b"#!/bin/sh\npidof nginx ||\n  systemctl stop keepalived\n";
+    let made = Imported::run(&[("k.conf", text.as_bytes()), ("probe.sh", script)], &PAIR);
+    made.assert_said("error", "probe.sh stops, starts or tests keepalived in line 3");
+    made.assert_said("error", "`exit 1`");
+}
+
+#[test]
+fn smtp_alert_becomes_a_hook_that_calls_sendmail() {
+    let globals = "global_defs {\nnotification_email {\na@example.org\nb@example.org\n}\n\
+                   notification_email_from lb@example.org\nsmtp_server 192.0.2.25\n}\n";
+    assert_eq!(Imported::pair(globals.to_owned() + &instance("")).working().hooks, []);
+    let hook =
+        Imported::pair(globals.to_owned() + &instance("smtp_alert")).working().hooks.remove(0);
+    let HookKind::Run { argv, .. } = hook.what else { panic!("{hook:?}") };
+    assert_eq!(argv[0], "/usr/lib/vipd/mail");
+
+    let dir = Dir::new("mail");
+    let sendmail = dir.write("sendmail", "#!/bin/sh\necho \"$*\"; cat\n");
+    std::fs::set_permissions(sendmail, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let mut mail = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/mail"));
+    mail.args(&argv[1..]).env("PATH", format!("{}:/usr/bin:/bin", dir.0.display()));
+    mail.envs(
+        ["NODE", "GROUP", "KIND", "REASON", "TIME"].map(|name| (format!("VIPD_{name}"), name)),
+    );
+    let sent = String::from_utf8(mail.output().unwrap().stdout).unwrap();
+    let head = "-i -f lb@example.org -- a@example.org b@example.org\nFrom: lb@example.org\n\
+                To: a@example.org,b@example.org\nSubject: [NODE] GROUP: KIND\n";
+    assert!(sent.starts_with(head) && sent.contains("\n\nREASON\n"), "{sent}");
+}
