@@ -41,7 +41,7 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
     let mut others = kernel(&config, &host);
     others.extend(interfaces(&config, &host));
     let local = config.on_host(&host);
-    others.extend(scripts(&local));
+    others.extend(scripts(&local, output::Verdict::Warning));
     others.extend(unlisted(&local).filter(|_| config.find_node(&host).is_some()));
     others.extend(secret_files(&config, &args.file)?);
     let systemd = runtime()?.block_on(doctor::systemd_faults(&config, &host));
@@ -188,15 +188,16 @@ fn diagnosed(look: Diagnosis) -> Finding {
     Finding { fix: look.fix, ..plain(look.name.to_owned(), look.verdict.into(), look.text) }
 }
 
-/// Checks the files of the scripts: an error if vipd would refuse to run that of a hook.
-pub(super) fn scripts(config: &config::Config) -> Vec<Finding> {
+/// Checks the files of the scripts. One that vipd would refuse to run is an error for a hook, and
+/// gets `refused_check` for a check.
+pub(super) fn scripts(config: &config::Config, refused_check: output::Verdict) -> Vec<Finding> {
     let hooks = config.hooks.iter().filter_map(|hook| {
         let config::HookKind::Run { argv, user } = &hook.what else { return None };
         script(("hook", &hook.name), argv, user.as_deref(), output::Verdict::Error)
     });
     let checks = config.checks.iter().filter_map(|check| {
         let config::Probe::Run { argv, user: Some(user) } = &check.what else { return None };
-        script(("check", &check.name), argv, Some(user), output::Verdict::Warning)
+        script(("check", &check.name), argv, Some(user), refused_check)
     });
     hooks.chain(checks).collect()
 }

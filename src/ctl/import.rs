@@ -175,9 +175,9 @@ fn report(common: &Common, file: &Path, made: Import) -> Result<u8, Failure> {
     let (config, warnings) =
         config::parse(&toml).map_err(|_| Failure::Other(format!("{name} has mistakes")))?;
     // keepalived runs a script that others can change, but vipd does not.
-    let refused = scripts(&config.on_host(&cli::host_name().unwrap_or_default())).into_iter();
-    let refused = refused.filter(|finding| finding.text.contains("would refuse"));
-    findings.extend(refused.map(|finding| Finding { verdict: Verdict::Error, ..finding }));
+    let here = config.on_host(&cli::host_name().unwrap_or_default());
+    let checked = scripts(&here, Verdict::Error).into_iter();
+    findings.extend(checked.filter(|found| found.verdict == Verdict::Error));
     let status = if findings.iter().any(|found| found.verdict == Verdict::Error) {
         exit::FAILED
     } else {
