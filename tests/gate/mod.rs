@@ -15,9 +15,10 @@ use std::time::Duration;
 use frames::{Cable, IPV4, OTHER4, VIP4, VIP6, Way, free, gated, ipv4, ipv4_with};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use vipd::config::VirtualMac;
 use vipd::gate::{Cover, Gate, GateError, GateLink, Mode, Resumed, Slots, list_links};
 use vipd::io::system::clock;
-use vipd::types::Instant;
+use vipd::types::{Family, Instant, VrId};
 
 /// Longer than any test takes.
 const LONG: Duration = Duration::from_secs(50);
@@ -89,6 +90,31 @@ fn frames_of_the_address_pass_only_while_the_gate_is_open() {
 #[test]
 fn frames_of_the_address_pass_only_while_a_clsact_gate_is_open() {
     check_every_frame(Some(Mode::Clsact));
+}
+
+/// These are the frames that a gateway forwards: they have none of the group's IP addresses.
+#[test]
+fn frames_of_a_virtual_mac_pass_only_while_the_gate_is_open() {
+    let cable = Cable::new();
+    let (mut gate, slots, slot) = gate(&Pins::new(), None);
+    for family in [Family::V4, Family::V6] {
+        let own = VirtualMac { link: cable.index.0, family, vrid: VrId::new(51).unwrap() };
+        let other_router = VirtualMac { vrid: VrId::new(52).unwrap(), ..own };
+        let other_link = VirtualMac { link: own.link + 100, ..other_router };
+        gate.set_addresses(&[(own.entry(), slot), (other_link.entry(), slot)].into()).unwrap();
+        for (way, place) in [(Way::In, 0..6), (Way::Out, 6..12)] {
+            let frame = |mac: VirtualMac| {
+                let mut frame = ipv4([0xff; 6], OTHER4, OTHER4);
+                frame[place.clone()].copy_from_slice(&mac.mac().0);
+                frame
+            };
+            slots.open_until(slot, clock::boot() + LONG);
+            assert!(cable.passes(&gate, way, &frame(own)), "{family:?} {way:?}, open");
+            slots.shut(slot);
+            assert!(!cable.passes(&gate, way, &frame(own)), "{family:?} {way:?}, shut");
+            assert!(cable.passes(&gate, way, &frame(other_router)), "{family:?} {way:?}, other");
+        }
+    }
 }
 
 #[test]

@@ -19,12 +19,11 @@ fn check(lines: &str, more: &str) -> Check {
 
 #[test]
 fn a_check_runs_as_root_only_if_it_may_need_to() {
-    let what = |command: &str| match check(&format!("script \"{command}\""), "").what {
-        Probe::Run { argv, user } => {
-            let program = argv[0].rsplit('/').next().unwrap();
-            format!("{}: {program} {}", user.unwrap_or_default(), argv[1..].join(","))
-        }
-        other => other.describe(),
+    let what = |command: &str| {
+        let what = check(&format!("script \"{command}\""), "").what;
+        let Probe::Run { argv, user } = what else { return what.describe() };
+        let program = argv[0].rsplit('/').next().unwrap();
+        format!("{}: {program} {}", user.unwrap_or_default(), argv[1..].join(","))
     };
     for (command, expected) in [
         ("killall -0 haproxy", ": pidof haproxy"),
