@@ -11,8 +11,6 @@ use super::plan::{MS, Mutant};
 use super::power::FenceCount;
 use super::scenes::{Outcome, SAFE_SCENES, Scene, play};
 
-const THREADS: usize = 2;
-
 /// The totals of many schedules.
 #[derive(Default)]
 struct Totals {
@@ -84,7 +82,7 @@ fn search(
     let found: Mutex<Option<(u64, String)>> = Mutex::new(None);
     let total = Mutex::new(Totals::default());
     std::thread::scope(|scope| {
-        for _ in 0..THREADS {
+        for _ in 0..std::thread::available_parallelism().map_or(2, usize::from) {
             scope.spawn(|| {
                 let mut sum = Totals::default();
                 loop {
@@ -508,25 +506,43 @@ fn faults_injected_on_purpose_are_noticed() {
     }
 }
 
-/// `make storm`: runs `VIPD_STORM` schedules of all scenes in turn.
+/// The scenes take turns. One is twenty times as long as the others and leaves little to chance, so
+/// it gives most of its turns to random faults.
+fn scene_in_storm(seed: u64) -> Scene {
+    let seed = usize::try_from(seed).unwrap();
+    match SAFE_SCENES[seed % SAFE_SCENES.len()] {
+        Scene::FrozenHolderOutlasts if seed / SAFE_SCENES.len() % 32 > 0 => Scene::FencingFaults,
+        scene => scene,
+    }
+}
+
+/// `make storm`: runs `VIPD_STORM` schedules, beginning with the seed `VIPD_STORM_FROM`. It goes on
+/// after a violation, so that one long run shows them all.
 #[test]
 #[ignore = "long: make storm, make test-slow"]
 fn storm() {
-    let count = number("VIPD_STORM").unwrap_or(1_000_000);
-    let from = number("VIPD_STORM_FROM").unwrap_or(0);
-    let scene = |seed: u64| SAFE_SCENES[usize::try_from(seed).unwrap() % SAFE_SCENES.len()];
-    let began = clock();
-    let (mut done, chunk) = (0, 20_000.min(count.max(1)));
-    let mut sum = Totals::default();
-    while done < count {
-        let range = from + done..from + (done + chunk).min(count);
-        done += chunk;
-        let (split_network, found) = search(scene, &range, Mutant::None, &[""]);
-        sum.join(&split_network);
+    const MAX_VIOLATIONS: usize = 50;
+    let mut from = number("VIPD_STORM_FROM").unwrap_or(0);
+    let end = from + number("VIPD_STORM").unwrap_or(1_000_000);
+    let (began, mut sum, mut violations) = (clock(), Totals::default(), Vec::new());
+    while from < end && violations.len() < MAX_VIOLATIONS {
+        let range = from..end.min(from + 20_000);
+        let (part, found) = search(scene_in_storm, &range, Mutant::None, &[""]);
+        sum.join(&part);
         if let Some((seed, what)) = found {
-            let trace = trace(scene(seed), seed, Mutant::None);
-            panic!("{trace}\n{:?}, seed {seed}: {what}", scene(seed));
+            print_line(&format!("{:?}, seed {seed}: {what}", scene_in_storm(seed)));
+            violations.push(seed);
+            from = seed + 1;
+        } else {
+            print_line(&describe(&sum, began));
+            from = range.end;
         }
-        print_line(&describe(&sum, began));
+    }
+    if let Some(&first) = violations.first() {
+        let trace = trace(scene_in_storm(first), first, Mutant::None);
+        panic!(
+            "{trace}\nThis was seed {first}. All seeds with a violation: {violations:?}\n\
+             Repeat one with VIPD_STORM_FROM=SEED make storm STORM=1"
+        );
     }
 }
