@@ -235,12 +235,14 @@ fn script(
 
 /// Finds the scripts that the package would not run, because root's list does not have them.
 fn unlisted(config: &config::Config) -> impl Iterator<Item = Finding> + use<> {
-    let list = List::read();
     let needed = config.scripts_with_user().into_iter();
     let needed = needed.filter(|script| script.user != DAEMON && List::is_installed());
-    needed.filter_map(move |script| {
-        let text = format!("a script would not run: {}", list.check_script(&script).err()?);
-        Some(plain("script".to_owned(), output::Verdict::Warning, text))
+    List::refusals(needed).into_iter().map(|why| {
+        plain(
+            "script".to_owned(),
+            output::Verdict::Warning,
+            format!("a script would not run: {why}"),
+        )
     })
 }
 

@@ -84,10 +84,10 @@ pub(crate) fn open(dir: &Path, groups: &[Group]) -> Result<OpenedGate, GateError
         let until = clock::gate_open_until(until);
         found.insert(group.name.clone(), OpenGate { addresses: granted, until });
     }
-    let shut = |ip: &IpAddr| kept.get(ip).copied().unwrap_or(CLOSED);
-    gate.set_addresses(&addresses.keys().map(|ip| (*ip, shut(ip))).collect())?;
-    let receiving =
-        Receiving::new(slots.clone(), &addresses.keys().map(|ip| (*ip, shut(ip))).collect());
+    let slot_now = |ip: &IpAddr| (*ip, kept.get(ip).copied().unwrap_or(CLOSED));
+    let guarded = addresses.keys().map(slot_now).collect();
+    gate.set_addresses(&guarded)?;
+    let receiving = Receiving::new(slots.clone(), &guarded);
     let deadlines = Deadlines { slots, groups: BTreeMap::new(), left };
     // Each network namespace has its own packet filters. There, each directory has its own rule.
     let deny = filter(dir).ok();

@@ -43,12 +43,8 @@ pub(crate) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
     let is_missing = |program: &&str| Path::new(program).try_exists().is_ok_and(|exists| !exists);
     let missing = programs(config).filter(is_missing);
     found.extend(missing.map(|program| format!("there is no program {program}")));
-    let list = List::read();
-    for script in config.scripts_with_user().iter().filter(|s| spawn::is_out_of_reach(&s.user)) {
-        found.extend(
-            list.check_script(script).err().map(|why| format!("a script cannot run: {why}")),
-        );
-    }
+    let needed = config.scripts_with_user().into_iter().filter(|s| spawn::is_out_of_reach(&s.user));
+    found.extend(List::refusals(needed).iter().map(|why| format!("a script cannot run: {why}")));
     found
 }
 

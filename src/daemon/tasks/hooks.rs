@@ -228,9 +228,8 @@ impl Shared {
         let HookKind::Run { argv, user } = &hook.what else { return };
         let (path, user) = (argv.first().cloned().unwrap_or_default(), user.clone());
         let check_script = move || match user.as_deref() {
-            Some(user) if spawn::is_out_of_reach(user) && List::is_installed() => {
-                let list = List::read();
-                lines.iter().try_for_each(|line| list.check_script(line))
+            Some(user) if spawn::is_out_of_reach(user) => {
+                List::refusals(lines).into_iter().next().map_or(Ok(()), Err)
             }
             user => hook::check_script(Path::new(&path), user).map(drop),
         };

@@ -107,11 +107,7 @@ pub(in crate::io) fn account(user: Option<&str>) -> Result<Option<Account>, Stri
         .map_err(|e| format!("user {name}: {e}"))?
         .ok_or_else(|| format!("there is no user {name}{advice}"))?;
     if !may_change {
-        return if found.uid == Uid::effective() {
-            Ok(None)
-        } else {
-            Err(format!("vipd may not change to user {name}: that needs CAP_SETUID and CAP_SETGID"))
-        };
+        return if found.uid == Uid::effective() { Ok(None) } else { Err(cannot_change_to(name)) };
     }
     let c_name = CString::new(name).map_err(|_| format!("user {name:?} contains a zero byte"))?;
     let groups = nix::unistd::getgrouplist(&c_name, found.gid)
@@ -123,6 +119,11 @@ pub(in crate::io) fn account(user: Option<&str>) -> Result<Option<Account>, Stri
         gid: found.gid,
         groups: groups.into_iter().map(Gid::as_raw).collect(),
     }))
+}
+
+/// The error for a `user` that is out of reach.
+pub(super) fn cannot_change_to(user: &str) -> String {
+    format!("vipd may not change to user {user}: that needs CAP_SETUID and CAP_SETGID")
 }
 
 /// Whether vipd needs root's help to run a command as `user`. May send network requests.
@@ -249,10 +250,8 @@ pub(in crate::io) async fn spawn_listed(
     options: &Options,
 ) -> io::Result<Spawned> {
     let spawned = commands::start(argv, Some(user), options).await?.ok_or_else(|| {
-        io::Error::other(format!(
-            "vipd may not change to user {user}: that needs CAP_SETUID and CAP_SETGID, or in the \
-             package `systemctl start vipd-scripts.socket`"
-        ))
+        let why = cannot_change_to(user);
+        io::Error::other(format!("{why}, or in the package `systemctl start vipd-scripts.socket`"))
     })?;
     Ok(spawned.map_child(Child::Remote))
 }

@@ -3,10 +3,12 @@
 //! Each line is a kind and a name, such as `unit haproxy.service`, and `#` begins a comment. A line
 //! that this version does not understand allows nothing, and does not affect the others.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::config::Script;
+use crate::io::process::spawn;
 use crate::io::system::file;
 use crate::io::system::trust::{self, Distrust};
 
@@ -84,12 +86,26 @@ impl List {
     ///
     /// # Errors
     /// In words, with the line that is missing.
-    pub fn check_script(&self, script: &Script) -> Result<(), String> {
+    pub(super) fn check_script(&self, script: &Script) -> Result<(), String> {
         if self.scripts.iter().any(|listed| listed.allows(script)) {
             return Ok(());
         }
         let flaws = self.flaws.iter().map(|flaw| format!(" ({flaw})")).collect::<Vec<_>>().concat();
         Err(format!("root has not allowed it{flaws}. Add this line to {OWN_FILE}: {script}"))
+    }
+
+    /// Why these scripts would not run, for a vipd that cannot change to their users by itself.
+    /// Without scripts, no file is read.
+    pub fn refusals(scripts: impl IntoIterator<Item = Script>) -> Vec<String> {
+        let list = LazyCell::new(Self::read);
+        let refusal = |script: Script| {
+            if Self::is_installed() {
+                list.check_script(&script).err()
+            } else {
+                Some(spawn::cannot_change_to(&script.user))
+            }
+        };
+        scripts.into_iter().filter_map(refusal).collect()
     }
 
     /// Whether this host has the package, in which vipd needs the list.
