@@ -116,6 +116,7 @@ impl World {
                 if !left && self.shape.strict > 0 {
                     // The kernel's gate is removed, and the next run makes another one.
                     self.hosts[host].gate = GateId(self.hosts[host].gate.0 + 1000);
+                    self.hosts[host].gates.clear();
                 }
                 if self.is_repaired {
                     self.schedule(host, 20 * MS, Arrival::Start);

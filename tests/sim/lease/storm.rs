@@ -351,6 +351,11 @@ fn voters_that_lost_their_votes_never_let_two_hosts_serve() {
 #[test]
 fn random_faults_with_fencing_never_let_two_hosts_serve() {
     check_scene(Scene::FencingFaults, 700);
+    // In this one, vipd stops while its gate is open but not attached, and starts again at once.
+    assert_eq!(
+        play(Scene::FencingFaults, 27_812, Mutant::None, false).world.oracle.violation,
+        None
+    );
 }
 
 #[test]
