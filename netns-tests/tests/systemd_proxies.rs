@@ -122,6 +122,8 @@ async fn haproxy_is_started_watched_and_stopped() {
     assert_eq!(rig.main_pid("haproxy.service"), "0");
 
     assert_eq!(rig.notices, [ProxyNotice::Enabled], "it is reported once");
+    rig.host.sh("systemctl disable haproxy.service");
+    assert_eq!(rig.next().await, ProxyEvent::NoticesEnded);
 }
 
 #[tokio::test]

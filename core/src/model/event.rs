@@ -806,6 +806,8 @@ pub enum ProxyEvent {
     },
     /// Not a state: a problem that the operator should solve. Reported once.
     Notice(ProxyNotice),
+    /// Not a state: the earlier notices no longer apply.
+    NoticesEnded,
 }
 
 /// A setting of a proxy that will cause trouble later.

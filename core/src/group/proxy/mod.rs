@@ -356,6 +356,10 @@ impl ProxySupervisor {
                 self.state = was;
                 return Some(ProxyChange::Notice(notice.clone()));
             }
+            ProxyEvent::NoticesEnded => {
+                (self.notice, self.state) = (None, was);
+                return None;
+            }
         };
         if state != was {
             self.since = now;

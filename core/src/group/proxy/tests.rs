@@ -61,6 +61,16 @@ fn the_addresses_move_when_the_failures_reach_the_threshold() {
 }
 
 #[test]
+fn a_notice_ends_without_a_change_of_the_state() {
+    let mut proxy = proxy(2);
+    proxy.handle_event(at(1), &ProxyEvent::Running { pid: 1 });
+    proxy.handle_event(at(2), &ProxyEvent::Notice(ProxyNotice::Enabled));
+    assert_eq!(proxy.notice, Some(ProxyNotice::Enabled));
+    proxy.handle_event(at(3), &ProxyEvent::NoticesEnded);
+    assert_eq!((proxy.notice, proxy.state), (None, State::Running(1)));
+}
+
+#[test]
 fn failures_far_apart_do_not_move_the_addresses() {
     let mut proxy = proxy(2);
     assert!(crash(&mut proxy, 1) && crash(&mut proxy, 601) && crash(&mut proxy, 1201));

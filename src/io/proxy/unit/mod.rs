@@ -35,6 +35,8 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 const SETUP: Duration = Duration::from_secs(5);
 /// How long to wait for systemd to report how the main process ended.
 const END_STATUS_WAIT: Duration = Duration::from_millis(50);
+/// How often a unit with a notice is read again. systemd sends no change of it when it is disabled.
+const NOTICE_RECHECK: Duration = Duration::from_secs(2);
 
 pub use bus::Bus;
 pub use control::{Unmanageable, may_manage};
@@ -204,6 +206,9 @@ impl Unit {
                     while session.changes.next().now_or_never().flatten().is_some() {}
                     self.refresh(session).await?;
                 }
+                () = tokio::time::sleep(NOTICE_RECHECK), if !self.reported.is_empty() => {
+                    self.refresh(session).await?;
+                }
                 _ = session.owner.next() => return Err(boxed("systemd left D-Bus")),
                 pid = process_ended(self.pidfd.as_ref()) => self.handle_end(session, pid).await?,
                 () = overdue(&mut self.pending) => self.handle_timeout(session).await?,
@@ -229,7 +234,12 @@ impl Unit {
     }
 
     async fn evaluate(&mut self, session: &Session, now: Snapshot) -> Result<(), Box<str>> {
-        for notice in now.findings(self.settings.active_only) {
+        let findings = now.findings(self.settings.active_only);
+        if self.reported.iter().any(|notice| !findings.contains(notice)) {
+            self.reported.clear();
+            self.report.notice(ProxyEvent::NoticesEnded).await;
+        }
+        for notice in findings {
             if self.reported.insert(notice.clone()) {
                 self.report.notice(ProxyEvent::Notice(notice)).await;
             }
@@ -284,7 +294,8 @@ impl Unit {
             ProxyEvent::Stopping
             | ProxyEvent::Stopped { .. }
             | ProxyEvent::Stuck { .. }
-            | ProxyEvent::Notice { .. } => match stage {
+            | ProxyEvent::Notice { .. }
+            | ProxyEvent::NoticesEnded => match stage {
                 Stage::Due => {
                     if now.active == "failed" {
                         // systemd refuses a start after a few failures. vipd has its own limits for

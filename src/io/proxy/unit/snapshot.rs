@@ -167,7 +167,7 @@ pub(super) fn start_failure(result: &str, now: &Snapshot) -> Box<str> {
         "done" if now.result == "success" => boxed("it ended at once: not a unit that stays up"),
         "done" | "failed" => now.end_reason(),
         "dependency" => boxed("a unit that it requires failed"),
-        "canceled" => boxed("another program cancelled the start"),
+        "canceled" => boxed("a unit that it is bound to stopped, or a program cancelled the start"),
         "skipped" => boxed("a Condition= of the unit is not met"),
         other => boxed(other),
     }
