@@ -37,6 +37,7 @@ pub(super) fn finish(mut plan: Plan, mut notes: Notes) -> Result<Import, ImportE
                     matches!(file.content, Content::ToInstall(_))
                         || named.contains(&Path::new(&file.path))
                 });
+                share_passwords(&mut plan);
                 let Plan { files, steps, .. } = plan;
                 return Ok(Import { toml, files, steps, report: notes.finish() });
             }
@@ -115,6 +116,19 @@ fn add_lists(plan: &mut Plan, config: &Config) {
             format!("On {name}, read {path}, and allow vipd what it lists"),
             &[&format!("cat {file} >>/etc/vipd/allowed"), "chmod 644 /etc/vipd/allowed"],
         );
+    }
+}
+
+/// A copy on another host belongs to root. Unlike the key, vipd cannot read a password then.
+fn share_passwords(plan: &mut Plan) {
+    let passwords = plan.files.iter().filter(|file| matches!(file.content, Content::Password(_)));
+    let paths = passwords.map(|file| quoted(&file.path)).collect::<Vec<_>>().join(" ");
+    if !paths.is_empty() {
+        plan.add_step(
+            "On every host that gets a copy of the passwords, let vipd read them".to_owned(),
+            &[&format!("chown root:vipd {paths}"), &format!("chmod 640 {paths}")],
+        );
+        plan.steps.rotate_right(1);
     }
 }
 

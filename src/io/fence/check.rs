@@ -1,7 +1,8 @@
 //! Compares the fence devices of a configuration with what their agents support.
 
 use crate::config::{Config, Device, Severity};
-use crate::io::state::passwords;
+use crate::io::state::{key_copies, passwords};
+use crate::io::system::rights::DAEMON;
 
 use super::Agents;
 use super::metadata::{Kind, Metadata, Parameter};
@@ -79,9 +80,12 @@ fn check_secrets(device: &Device) -> Problems {
                     .push((WARNING, format!("{path}: every user can read it: `chmod o= {path}`")));
             }
             Ok(false) => {
-                if let Err(why) = passwords::read(secret) {
-                    problems.push((ERROR, why));
-                }
+                let Err(why) = passwords::read(secret) else { continue };
+                let shown = path.display();
+                let remedy = key_copies::is_denied(&path).then(|| {
+                    format!("; vipd must read it: `chgrp {DAEMON} {shown}; chmod 640 {shown}`")
+                });
+                problems.push((ERROR, why + &remedy.unwrap_or_default()));
             }
             Err(why) => problems.push((WARNING, why)),
         }

@@ -89,7 +89,8 @@ pub fn awaits_copy(path: &Path) -> bool {
     path.parent() == Some(Path::new(ORIGINALS)) && is_denied(path) && copy_of(path).is_none()
 }
 
-fn is_denied(path: &Path) -> bool {
+/// Whether this process lacks the right to read `path`.
+pub fn is_denied(path: &Path) -> bool {
     file::open(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
