@@ -37,6 +37,17 @@ fn a_group_with_two_services_becomes_a_group_with_one_proxy() {
 }
 
 #[test]
+fn a_service_that_started_before_its_address_is_named() {
+    let cib = include_str!("pacemaker/fenced.xml");
+    assert!(!import(cib, 3).said("note").contains("adds the addresses first"));
+    let late = r#"<primitive class="ocf" id="late" provider="heartbeat" type="IPaddr2">
+        <instance_attributes><nvpair name="ip" value="192.0.2.99"/></instance_attributes>
+        </primitive></group>"#;
+    import(&cib.replace("</group>", late), 3)
+        .assert_said("note", "pooler: vipd adds the addresses first");
+}
+
+#[test]
 fn stickiness_that_outweighs_the_location_prevents_preemption() {
     let cib = include_str!("pacemaker/fenced.xml").replace("value=\"10\"", "value=\"40\"");
     assert!(!import(&cib, 3).working().groups[0].preempt, "each of three resources adds its own");
@@ -63,6 +74,8 @@ fn fence_devices_keep_their_levels_and_ports_but_not_their_passwords() {
         "2 fence_apc Some(\"2\") medlar",
     ];
     assert_eq!(shown.collect::<Vec<_>>(), expected);
+    let first = made.json["steps"][0]["commands"][0].as_str().unwrap();
+    assert!(first.starts_with("chown root:vipd ") && first.contains("bmc1.password"), "{first}");
     let public = format!("{}{}", made.json, made.file("vipd.toml"));
     assert!(!public.contains("quince") && !public.contains("medlar"));
 }

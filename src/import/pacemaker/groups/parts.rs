@@ -58,6 +58,12 @@ impl<'p> Builder<'p> {
         for primitive in own.iter().chain(&shared) {
             report(primitive, notes);
         }
+        let last_address = own.iter().rposition(|p| p.kind == Kind::Address).unwrap_or(0);
+        for service in own[..last_address].iter().filter(|p| unit(p).is_some()) {
+            let text = "vipd adds the addresses first and then starts this service, so clients are \
+                        refused while it starts";
+            notes.changed(&service.at, format!("{}: {text}", service.id));
+        }
         let active: Vec<_> = own.iter().copied().filter(|p| unit(p).is_some()).collect();
         if let Some(last) = active.last() {
             self.chain(&active, notes);
@@ -88,12 +94,6 @@ impl<'p> Builder<'p> {
         let mut proxy = BTreeMap::from([("unit", toml::Value::from(name))]);
         if is_active {
             proxy.insert("run", "active".into());
-            let text = format!(
-                "{}: vipd starts {name} before it adds the address. If it binds to that address, set \
-                 net.ipv4.ip_nonlocal_bind = 1",
-                service.id
-            );
-            notes.changed(&service.at, text);
         }
         for (operation, key) in [("start", "start-timeout"), ("stop", "stop-timeout")] {
             proxy.extend(
