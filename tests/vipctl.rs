@@ -255,6 +255,17 @@ async fn a_move_reports_its_gap_or_why_it_was_refused() {
     assert!(err.contains("no node \"hap9\"; the file has hap1, hap2"), "{err}");
 }
 
+#[tokio::test]
+async fn a_move_says_that_clients_also_wait_for_a_proxy_that_must_start() {
+    let daemon = Daemon::start("vmoveproxy");
+    let mut status = crate::fake::status();
+    let proxy = status.groups[0].proxy.get_or_insert_default();
+    (proxy.what, proxy.only_on_holder) = ("haproxy.service".into(), true);
+    *daemon.fake.status.lock().unwrap() = Ok(status);
+    let (_, out, _) = run(&daemon, &["move", "postgres", "hap2"]).await;
+    assert!(out.ends_with("clients also wait while hap2 starts haproxy.service\n"), "{out}");
+}
+
 /// hap1 holds `postgres` with a lease, and hap2 is able to take over.
 fn status_with_lease() -> Status {
     let mut status = serde_json::to_value(crate::fake::status()).unwrap();

@@ -31,7 +31,10 @@ pub(super) async fn hand_over(
     let text = if common.json {
         json_line(&Handover::new(&report, Timestamp::now()))
     } else {
-        view::moved(&report)
+        // The group has moved, whether or not the status can be read.
+        let more =
+            client.status().await.ok().and_then(|status| view::proxy_start(&report, &status));
+        view::moved(&report) + &more.unwrap_or_default()
     };
     print(text.as_bytes())?;
     Ok(exit::OK)

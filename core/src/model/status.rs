@@ -707,6 +707,9 @@ pub struct ProxyStatus {
     pub migration_threshold: u32,
     /// The text of the last failure.
     pub last_failure: Option<String>,
+    /// Whether it runs only on the holder, which starts it after it has added the addresses.
+    #[serde(default)]
+    pub only_on_holder: bool,
 }
 
 /// The severity, as a log level.

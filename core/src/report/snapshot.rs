@@ -7,7 +7,7 @@ use crate::cluster::client_probe::ClientProbe;
 use crate::cluster::holders::Holders;
 use crate::cluster::operator::{Operator, UNHEARD_GRACE};
 use crate::cluster::peer_health::PeerHealth;
-use crate::config::{Effect, ProxyKind};
+use crate::config::{Effect, ProxyKind, Run};
 use crate::fencing::Fencing;
 use crate::fencing::self_fence::SelfFence;
 use crate::group::addresses::{CONFLICT_LIFETIME, Op, Slot};
@@ -299,6 +299,7 @@ fn proxy_status(proxy: &ProxySupervisor) -> ProxyStatus {
         pid,
         failures: proxy.failure_count(),
         migration_threshold: proxy.config.migration_threshold,
+        only_on_holder: proxy.config.run == Run::Active,
         last_failure: proxy.last_failure.as_deref().map(str::to_owned),
     }
 }

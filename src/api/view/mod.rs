@@ -25,7 +25,7 @@ pub use events::event;
 pub use explain::explain;
 pub use files::{files, planned, taken};
 pub use hooks::{hook, hooks};
-pub use moving::{drained, draining, moved};
+pub use moving::{drained, draining, moved, proxy_start};
 pub use overview::overview;
 pub use status::status;
 pub use text::fold;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::api::{Connections, MoveReport};
 use crate::core::model::duration::format_duration;
+use crate::core::model::status::Status;
 
 /// The result of a move.
 pub fn moved(report: &MoveReport) -> String {
@@ -19,6 +20,18 @@ pub fn moved(report: &MoveReport) -> String {
             "{group} moved from {from} to {to}. How long clients got no answer is not known\n"
         ),
     }
+}
+
+/// What a move's gap leaves out: the start of a proxy that runs only on the holder.
+pub fn proxy_start(report: &MoveReport, status: &Status) -> Option<String> {
+    let MoveReport { group, from, to, .. } = report;
+    let proxy = status.groups.iter().find(|found| found.name == *group)?.proxy.as_ref()?;
+    (proxy.only_on_holder && from != to).then(|| {
+        format!(
+            "that counts only the address: clients also wait while {to} starts {}\n",
+            proxy.what
+        )
+    })
 }
 
 /// The progress of waiting for connections.
