@@ -515,8 +515,9 @@ fn faults_injected_on_purpose_are_noticed() {
 /// it gives most of its turns to random faults.
 fn scene_in_storm(seed: u64) -> Scene {
     let seed = usize::try_from(seed).unwrap();
+    let keeps_its_turn = (seed / SAFE_SCENES.len()).is_multiple_of(32);
     match SAFE_SCENES[seed % SAFE_SCENES.len()] {
-        Scene::FrozenHolderOutlasts if seed / SAFE_SCENES.len() % 32 > 0 => Scene::FencingFaults,
+        Scene::FrozenHolderOutlasts if !keeps_its_turn => Scene::FencingFaults,
         scene => scene,
     }
 }
