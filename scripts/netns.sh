@@ -21,9 +21,6 @@ ALONE="connections::many_clients scale:: storm:: service_lease:: partition::clie
     wire::priority_0 restored_address::a_deleted_address_is_back_within blind_spots::the_address_leaves_a_hung
     kernels::three_hosts_serve_with_the_rights_of_the_unit_on_debian_13"
 FIRST="kernels:: documents:: two_nodes:: fence_agents::redfish"
-# The slow tests with an emulator take turns, beside the others. Several would wait for their image
-# with idle processors, and then starve each other.
-EMULATED='^kernels::.*_on_debian_'
 # Only other tests, or this script, start a test with this in its name.
 HELPER=::helper_
 
@@ -73,6 +70,8 @@ fi
 if [ "${1:-}" = --slow ]; then
     shift
     wanted=-x JOBS=${JOBS:-6} seconds=1800
+    # Three emulated daemons need a whole processor. With less, they cannot keep their lease.
+    ALONE="$ALONE kernels::hosts_serve kernels::other_qdiscs kernels::lvs kernels::three_hosts"
 else
     wanted=-vx JOBS=${JOBS:-10} seconds=400
 fi
@@ -111,12 +110,6 @@ select_tests() {
     select_tests -v $ALONE $FIRST >>"$dir/parallel"
 }
 
-: >"$dir/emulated"
-if [ "$wanted" = -x ]; then
-    grep "$EMULATED" "$dir/parallel" >"$dir/emulated"
-fi
-grep -vxFf "$dir/emulated" "$dir/parallel" >"$dir/native"
-
 run() { # JOBS <TESTS
     xargs -r -n1 -P "$1" scripts/netns.sh --one "$dir" "$program" "$seconds"
 }
@@ -125,9 +118,7 @@ run() { # JOBS <TESTS
     cat "$dir/root"
     exit 1
 }
-# A pipeline, because a job in the background would ignore Ctrl-C.
-# shellcheck disable=SC2259 # nothing goes through the pipe
-{ run 1 <"$dir/emulated" >&3 | run "$JOBS" <"$dir/native"; } 3>&1
+run "$JOBS" <"$dir/parallel"
 run 1 <"$dir/alone"
 
 sed -n 's/^FAILED [0-9]* //p' "$dir/results" | while read -r name; do
