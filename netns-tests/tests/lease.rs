@@ -98,6 +98,16 @@ fn epoch(cluster: &mut ThreeNodes, n: usize) -> Result<u64> {
     epoch.ok_or_else(|| Error::Answer { what: "the epoch".into(), text: status.to_string() })
 }
 
+/// The epoch once all hosts vote for the holder. Before that, the holder may still raise it above that
+/// of a candidate that lost.
+fn settled_epoch(cluster: &mut ThreeNodes, holder: usize) -> Result<u64> {
+    wait_until("three votes for the holder", 10 * SECOND, || {
+        let group = cluster.vipd(holder).group(GROUP)?;
+        Ok(group["lease"]["granted-by"].as_array().is_some_and(|voters| voters.len() == 3))
+    })?;
+    epoch(cluster, holder)
+}
+
 /// Starts the daemons with the usual configuration, changed by `edit`.
 fn start_with(cluster: &mut ThreeNodes, edit: impl Fn(usize, String) -> String) -> Result {
     (0..3).try_for_each(|n| {
@@ -147,7 +157,7 @@ fn a_host_stops_serving_when_vipd_is_killed() -> Result {
 #[test]
 fn a_killed_vipd_that_is_started_within_its_lease_interrupts_nothing() -> Result {
     let (mut cluster, holder, monitor) = started_with("restart", Some(RESTART_LEASE))?;
-    let before = epoch(&mut cluster, holder)?;
+    let before = settled_epoch(&mut cluster, holder)?;
     let from = Stamp::now();
     for round in 0..3_u32 {
         cluster.kill(holder);
@@ -527,7 +537,7 @@ fn forged_datagrams_between_voters_are_counted_and_change_nothing() -> Result {
         .filter(|f| !f.outgoing)
         .map(|f| f.bytes[42..].to_vec())
         .collect();
-    let before = epoch(&mut cluster, holder)?;
+    let before = settled_epoch(&mut cluster, holder)?;
     let had = cluster.vipd(holder).status()?;
     let from = Stamp::now();
 
@@ -615,7 +625,7 @@ fn a_new_interface_does_not_answer_while_vipd_is_dead() -> Result {
 #[test]
 fn adding_and_deleting_queueing_disciplines_changes_nothing() -> Result {
     let (mut cluster, holder, monitor) = started("clsact", Kind::Lease)?;
-    let before = epoch(&mut cluster, holder)?;
+    let before = settled_epoch(&mut cluster, holder)?;
     let from = Stamp::now();
     let change_disciplines = |cluster: &ThreeNodes, n: usize| -> Result {
         for what in ["add", "del", "add", "del"] {
