@@ -20,6 +20,8 @@ SECONDS ?= 600
 SEED ?=
 # How many hosts may have faults at a time in `make storm-lab`.
 HOSTS ?= 4
+# SHORT=1 runs `make storm-lab` with the shortest lease.
+SHORT ?=
 # Number of schedules for `make storm`.
 STORM ?= 1000000
 
@@ -124,9 +126,10 @@ storm: cargo ## simulate STORM=1000000 random schedules of groups with a lease
 pictures: root cargo deps ## make the pictures of the documents again, with a browser (root)
 	@VIPD_PICTURES=$(CURDIR)/docs/pictures CARGO="$(CARGO)" scripts/netns.sh status_page::
 
-acceptance: root cargo build ## measure what clients of PostgreSQL notice, also with keepalived (root)
+acceptance: root cargo ## measure what clients of PostgreSQL notice, also with keepalived (root)
 	@scripts/deps.sh $(STACK_PACKAGES)
-	@target/debug/acceptance $(ACCEPTANCE)
+	@$(CARGO) build --locked --release --workspace --bin vipd --bin vipctl --bin acceptance
+	@target/release/acceptance $(ACCEPTANCE)
 
 bench: root cargo ## compare outages, CPU and memory of vipd and keepalived (root)
 	@scripts/deps.sh $(BENCH_PACKAGES)
@@ -134,7 +137,7 @@ bench: root cargo ## compare outages, CPU and memory of vipd and keepalived (roo
 	@target/release/bench $(BENCH)
 
 storm-lab: root cargo deps ## random faults for real daemons, for SECONDS=600; SEED=... repeats them (root)
-	@VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_HOSTS=$(HOSTS) \
+	@VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_HOSTS=$(HOSTS) VIPD_STORM_SHORT=$(SHORT) \
 	    $(CARGO) test --locked --workspace --test parts --test netns storm::random_faults -- --nocapture
 
 fuzz: cargo ## fuzz every parser for FUZZ_TIME=60 seconds

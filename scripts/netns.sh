@@ -16,7 +16,7 @@ CARGO=${CARGO:-cargo}
 
 # Beginnings of names. ALONE: tests that measure time or load. FIRST: the longest of the others.
 ALONE="connections::many_clients scale:: storm:: service_lease:: partition::clients package:: stack:: watchdog::
-    clocks:: hostile::a_flood hostile::a_few hostile::the_answers
+    clocks:: short_lease::two_hosts hostile::a_flood hostile::a_few hostile::the_answers
     blind_spots_host::a_killed_proxy lease::a_killed_vipd_can_keep drill:: wire::every_packet
     wire::priority_0 restored_address::a_deleted_address_is_back_within blind_spots::the_address_leaves_a_hung
     kernels::three_hosts_serve_with_the_rights_of_the_unit_on_debian_13"

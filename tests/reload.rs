@@ -87,6 +87,7 @@ const ROWS: &[Row] = &[
     ("cluster.voters", &[], "#cluster=>voters = \"fixed\"", ""),
     ("cluster.voter-timeout", &[], "#cluster=>voter-timeout = \"1h\"", ""),
     ("cluster.lease", &[], "#cluster=>lease = \"500ms\"", ""),
+    ("cluster.queue-time", &[], "#cluster=>queue-time = \"5ms\"", ""),
     ("node", &[], "#witness=>[[node]]\nname = \"hap4\"\naddress = \"192.0.2.14\"", "+ node hap4"),
     ("node.name", &[], "name = \"hap2\"=>name = \"hap9\"", "+ node hap9"),
     ("node.address", &[], "192.0.2.12=>192.0.2.19", ""),

@@ -57,6 +57,14 @@ impl Instant {
     pub fn before(self, ago: Duration) -> Self {
         Self(self.0.saturating_sub(i64::try_from(ago.as_nanos()).unwrap_or(i64::MAX)))
     }
+
+    /// The first multiple of `period` after this moment. Periodic work that is due then shares its
+    /// wake-up with all other work of the same period, and of its multiples.
+    #[must_use]
+    pub fn next_multiple(self, period: Duration) -> Self {
+        let period = u64::try_from(period.as_nanos()).unwrap_or(u64::MAX).max(1);
+        Self::from_nanos((self.nanos() / period + 1).saturating_mul(period))
+    }
 }
 
 impl Add<Duration> for Instant {

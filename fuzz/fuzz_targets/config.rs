@@ -14,7 +14,10 @@ fuzz_target!(|bytes: &[u8]| {
     let diagnostics = match config::parse(&text) {
         Ok((config, warnings)) => {
             assert!(!config.nodes.is_empty() && !config.groups.is_empty());
-            assert!(config.lease.is_safe() && (config.secret.is_some() || !config.needs_lease()));
+            assert!(
+                config.lease.is_safe(config.lease.queue())
+                    && (config.secret.is_some() || !config.needs_lease())
+            );
             let _ = (config.meaning(), config.proxy_files(), config.digest(), config.file_hash());
             let _ = config.find_node(&config.nodes[0].name).expect("a node finds itself");
             warnings

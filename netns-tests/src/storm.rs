@@ -17,7 +17,7 @@ use crate::process::signal_all;
 use crate::three_nodes::{Kind, ThreeNodes};
 use crate::{Disk, Error, Proc, Random, Result};
 
-use fault::{COMMON, Fault, LEASES, OF_VIPD, Part, WHOLE_HOST};
+use fault::{COMMON, Fault, OF_VIPD, Part, WHOLE_HOST};
 pub use log::StormLog;
 
 /// The longest pauses between two faults. Of eight pauses, three are short, three are longer, and
@@ -37,6 +37,14 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Three nodes, and one host that can be added.
 const HOSTS: usize = 4;
 
+/// The values of `lease` and `queue-time` that a storm changes between, in milliseconds. It begins
+/// with the first.
+pub type Leases = [(u32, u32); 3];
+/// The default, and longer ones.
+pub const USUAL_LEASES: Leases = [(220, 20), (300, 20), (400, 20)];
+/// The shortest lease, with times for queues that suit the lab's links.
+pub const SHORTEST_LEASES: Leases = [(20, 2), (20, 3), (20, 5)];
+
 /// A storm of random faults. The same seed gives nearly the same faults, at nearly the same times.
 #[derive(Debug)]
 pub struct Storm {
@@ -47,6 +55,7 @@ pub struct Storm {
     /// What has happened so far.
     pub log: StormLog,
     kind: Kind,
+    leases: Leases,
     random: Random,
     /// The newest file.
     file: File,
@@ -67,7 +76,7 @@ struct Disks {
 struct File {
     nodes: Vec<usize>,
     second_address: bool,
-    /// An index of [`LEASES`].
+    /// An index of [`Leases`].
     lease: usize,
 }
 
@@ -108,23 +117,26 @@ enum Undo {
 
 impl Storm {
     /// Makes the hosts, and starts the daemons of three of them.
-    pub fn new(label: &str, kind: Kind, seed: u64) -> Result<Self> {
+    pub fn new(label: &str, kind: Kind, leases: Leases, seed: u64) -> Result<Self> {
         let mut cluster = ThreeNodes::new(label, kind)?.with_lease(None);
         cluster.add_host()?;
         let disks = |host| Ok(Disks { runtime: Disk::runtime(host)?, state: Disk::state(host)? });
         let disks = cluster.hosts.iter().map(disks).collect::<Result<_>>()?;
-        cluster.start_all(&cluster.config())?;
-        Ok(Self {
+        let mut storm = Self {
             pending: Vec::new(),
             disks,
-            configs: vec![cluster.config(); HOSTS],
+            configs: Vec::new(),
             cluster,
             log: StormLog::default(),
             kind,
+            leases,
             random: Random::new(seed),
             file: File { nodes: vec![0, 1, 2], second_address: false, lease: 0 },
             reloads: Vec::new(),
-        })
+        };
+        storm.configs = vec![storm.config(); HOSTS];
+        storm.cluster.start_all(&storm.config())?;
+        Ok(storm)
     }
 
     /// Causes faults for `during`, on at most `hosts` hosts at a time. Then undoes them all.
@@ -295,7 +307,8 @@ impl Storm {
 
     /// The text of the newest file.
     fn config(&self) -> String {
-        let lease = format!("\nlease = \"{}ms\"\n\n", LEASES[self.file.lease]);
+        let (term, queue) = self.leases[self.file.lease];
+        let lease = format!("\nlease = \"{term}ms\"\nqueue-time = \"{queue}ms\"\n\n");
         let second = if self.file.second_address { "\"192.168.34.86/24\", " } else { "" };
         let text = self.cluster.config_of(&self.file.nodes).replacen("\n\n", &lease, 1);
         text.replace("addresses = [", &format!("addresses = [{second}"))

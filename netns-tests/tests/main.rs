@@ -62,6 +62,7 @@ mod service_proxy;
 mod service_scripts;
 mod service_witness;
 mod sessions;
+mod short_lease;
 mod signals;
 mod stack;
 mod status_page;

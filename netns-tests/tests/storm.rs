@@ -1,7 +1,8 @@
 //! Hosts with random faults and changes: two of them never serve at once, and service comes back.
 //!
 //! `VIPD_STORM_SEED` repeats the faults at nearly the same times, and `VIPD_STORM_SECONDS` makes it
-//! longer. `VIPD_STORM_HOSTS=1` leaves out the faults that could end the majority.
+//! longer. `VIPD_STORM_HOSTS=1` leaves out the faults that could end the majority, and
+//! `VIPD_STORM_SHORT=1` uses the shortest lease.
 //! keepalived gets the faults that apply to it, for comparison.
 
 #![allow(
@@ -13,7 +14,7 @@
 use std::time::Duration;
 
 use netns_tests::service_monitor::{Outage, Overlap, Report};
-use netns_tests::storm::{GRACE, Storm, StormLog};
+use netns_tests::storm::{GRACE, SHORTEST_LEASES, Storm, StormLog, USUAL_LEASES};
 use netns_tests::three_nodes::{Daemon, Kind, ThreeNodes};
 use netns_tests::{Result, ServiceMonitor, Stamp, pause};
 
@@ -48,7 +49,8 @@ impl StormResult {
 
 /// Runs one storm. After it, one host serves, and every daemon still runs.
 fn run_storm(label: &str, kind: Kind, seed: u64, during: Duration) -> Result<StormResult> {
-    let mut storm = Storm::new(label, kind, seed)?;
+    let leases = if number("VIPD_STORM_SHORT") == Some(1) { SHORTEST_LEASES } else { USUAL_LEASES };
+    let mut storm = Storm::new(label, kind, leases, seed)?;
     let monitor = storm.cluster.monitor(EVERY)?;
     monitor.wait_single(SECOND / 2, 20 * SECOND)?;
     let from = Stamp::now();

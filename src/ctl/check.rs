@@ -40,6 +40,8 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
     let host = this_host(&config, args.node.as_deref());
     let mut others = kernel(&config, &host);
     others.extend(interfaces(&config, &host));
+    others
+        .extend(runtime()?.block_on(doctor::too_short(&config, &host)).into_iter().map(diagnosed));
     let local = config.on_host(&host);
     others.extend(scripts(&local, output::Verdict::Warning));
     others.extend(unlisted(&local).filter(|_| config.find_node(&host).is_some()));

@@ -11,7 +11,7 @@ fn check_text(text: &str) {
             let _ = config.meaning();
             let _ = config.find("hap1");
             assert!(!config.needs_lease() || config.secret.is_some());
-            assert!(config.lease.is_safe());
+            assert!(config.lease.is_safe(config.lease.queue()));
             let _ = (config.digest(), config.file_hash());
             warnings
         }

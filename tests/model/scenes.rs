@@ -323,6 +323,18 @@ fn restarts() -> leases::Scene {
     }
 }
 
+/// The shortest lease, which is one tick, while the hosts get a file with less time for queues.
+fn shortest_lease() -> leases::Scene {
+    let short = file(&[0, 1, 2], 1, "A", 'A');
+    leases::Scene {
+        name: "shortest lease, less queue time",
+        files: vec![File { vote: 3, ..short.clone() }, short],
+        reloads: vec![0, 1],
+        denials: false,
+        ..base_leases()
+    }
+}
+
 pub(crate) fn lease_scenes() -> Vec<leases::Scene> {
     vec![
         base_leases(),
@@ -333,6 +345,7 @@ pub(crate) fn lease_scenes() -> Vec<leases::Scene> {
         back_to_old_voters(),
         shorter_terms(),
         shorter_terms_later(),
+        shortest_lease(),
         voter_replaced(),
         voter_replaced_by_restart(),
     ]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::Config;
 use super::digest::FileHashes;
 use super::rules::{assign, overrides, safety};
 use super::sections::FileKeys;
@@ -12,7 +13,6 @@ use super::sections::http::HttpKeys;
 use super::sections::sessions::SessionsKeys;
 use super::sections::watchdog::WatchdogKeys;
 use super::value::Value as _;
-use super::{Config, Lease};
 
 impl FileKeys {
     pub(super) fn build(mut self) -> Option<Config> {
@@ -26,7 +26,7 @@ impl FileKeys {
             cluster: cluster.name.value(),
             secret: cluster.secret.get(),
             port: cluster.port.value(),
-            lease: Lease::of(cluster.lease.value()),
+            lease: cluster.terms(),
             voter_timeout: (!cluster.voters.is("fixed")).then(|| cluster.voter_timeout.value()),
             nodes: nodes.map(|(node, priority)| node.build(priority)).collect::<Option<_>>()?,
             witnesses: self.witnesses.iter().map(WitnessKeys::build).collect::<Option<_>>()?,

@@ -215,6 +215,6 @@ fn terms(lease: &Lease) -> Bytes {
     out.number(lease.restart.as_nanos());
     out.number(lease.quiet.as_nanos());
     out.number(u128::from(Lease::DRIFT));
-    out.number(Lease::DRAIN.as_nanos());
+    out.number(lease.queue().as_nanos());
     out
 }

@@ -56,8 +56,8 @@ impl Config {
                 format!(
                     "  a holder that is cut off resets itself; the others treat it as off after {} \
                      s",
-                    // Six renewals until the host counts as silent, and a reserve for the clocks.
-                    (after + 6 * self.lease.renew).as_secs() + 2
+                    // With a reserve for the clocks.
+                    (after + self.lease.silence_limit()).as_secs() + 2
                 )
             }));
         }
@@ -96,7 +96,11 @@ impl Config {
             "  term          the holder serves for at most {} after its last renewal",
             show(lease.term)
         ));
-        out.push(format!("  vote          lasts {}", show(lease.vote)));
+        out.push(format!(
+            "  vote          lasts {}, of which {} are for frames in a queue",
+            show(lease.vote),
+            show(lease.queue())
+        ));
         out.push(format!(
             "  distance      votes count only if they arrive within {} (round trip)",
             show(lease.longest_answer())

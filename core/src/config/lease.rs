@@ -8,7 +8,7 @@ use super::Config;
 use super::sections::cluster::ClusterKeys;
 use crate::types::VoterIx;
 
-/// The terms of the majority lease. All of them are derived from one setting.
+/// The terms of the majority lease. They are derived from `lease` and `queue-time`.
 ///
 /// A holder may serve for [`term`](Self::term) after it sent the request for its votes. A voter
 /// keeps its vote for [`vote`](Self::vote) after it gave it, which is later than the request. So
@@ -33,10 +33,10 @@ pub struct Lease {
 impl Lease {
     /// The maximum error of a clock: one part in this number.
     pub const DRIFT: u32 = 1000;
-    /// How long a packet that passed the gate in time may still be in a queue behind it.
-    pub const DRAIN: Duration = Duration::from_millis(20);
-    /// The shortest term. An ordinary pause of a host would end a shorter one.
-    pub const SHORTEST: Duration = Duration::from_millis(100);
+    /// The default of [`queue`](Self::queue), and the only value that vipd 0.1.0 knows.
+    pub const QUEUE: Duration = Duration::from_millis(20);
+    /// The shortest term. Only hosts that never pause for more than 12 ms can keep it.
+    pub const SHORTEST: Duration = Duration::from_millis(20);
     /// The longest term. The addresses of a failed holder are unavailable for even longer.
     pub const LONGEST: Duration = Duration::from_secs(10);
     /// The minimum time for a restart of the daemon in the first record, on which hosts of every
@@ -46,11 +46,20 @@ impl Lease {
     pub const LONG_RESTART: Duration = Duration::from_secs(2);
     /// How many renewals fit into a term.
     const RENEWALS: u32 = 4;
+    /// Reports decide no failover, so a short lease does not make them more frequent than this.
+    const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(40);
 
-    /// Derives the terms from the holder's `term`. Votes are as short as is safe.
+    /// Derives the terms from the holder's `term`, with the default time for queues.
     pub fn of(term: Duration) -> Self {
+        Self::new(term, Self::QUEUE)
+    }
+
+    /// Derives the terms from the holder's `term` and the time for frames in a `queue`. Votes are as
+    /// short as is safe.
+    pub fn new(term: Duration, queue: Duration) -> Self {
         let restart = term.max(Self::RESTART);
-        let (vote, quiet) = (Self::vote_for(term), Self::vote_for(restart));
+        let queue = whole_micros(queue.as_nanos().div_ceil(1000));
+        let (vote, quiet) = (Self::vote_for(term, queue), Self::vote_for(restart, queue));
         Self { term, renew: term / Self::RENEWALS, vote, restart, quiet }
     }
 
@@ -60,7 +69,8 @@ impl Lease {
         if self.has_long_restart() {
             return self;
         }
-        Self { restart: Self::LONG_RESTART, quiet: Self::vote_for(Self::LONG_RESTART), ..self }
+        let quiet = Self::vote_for(Self::LONG_RESTART, self.queue());
+        Self { restart: Self::LONG_RESTART, quiet, ..self }
     }
 
     /// Whether a restart may take [`LONG_RESTART`](Self::LONG_RESTART).
@@ -68,22 +78,32 @@ impl Lease {
         self.restart >= Self::LONG_RESTART
     }
 
-    /// The shortest vote that outlives a holder's `term`.
-    fn vote_for(term: Duration) -> Duration {
+    /// How long a frame that passed the gate in time may still be in a queue behind it: `delta_e`.
+    ///
+    /// It is what a vote lasts longer than the term and the clocks demand. So the record, which has
+    /// both, carries it in a form that every release obeys.
+    pub fn queue(&self) -> Duration {
+        let drift = u128::from(Self::DRIFT);
+        let vote = self.vote.as_nanos() * drift * (drift - 1);
+        let spare = vote.saturating_sub(self.term.as_nanos() * drift * (drift + 1));
+        whole_micros(spare / ((drift + 1) * (drift - 1) * 1000))
+    }
+
+    /// The shortest vote that outlives a holder's `term` and the frames in a `queue`.
+    fn vote_for(term: Duration, queue: Duration) -> Duration {
         let drift = u128::from(Self::DRIFT);
         // (T_h / (1 - rho) + delta_e) * (1 + rho), over one denominator.
-        let all = Self::DRAIN.as_nanos() * (drift - 1) + term.as_nanos() * drift;
-        let micros = (all * (drift + 1)).div_ceil(drift * (drift - 1) * 1000);
-        Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
+        let all = queue.as_nanos() * (drift - 1) + term.as_nanos() * drift;
+        whole_micros((all * (drift + 1)).div_ceil(drift * (drift - 1) * 1000))
     }
 
     /// Whether a term ends before its votes, even with the maximum error of both clocks:
     /// `T_h / (1 - rho) + delta_e <= T_a / (1 + rho)`. The same must be true for a restart, and a
     /// voter that may have forgotten its votes must wait for the longest vote.
-    pub fn is_safe(&self) -> bool {
+    pub fn is_safe(&self, queue: Duration) -> bool {
         let drift = u128::from(Self::DRIFT);
         let outlives = |vote: Duration, term: Duration| {
-            let held = term.as_nanos() * drift + Self::DRAIN.as_nanos() * (drift - 1);
+            let held = term.as_nanos() * drift + queue.as_nanos() * (drift - 1);
             held * (drift + 1) <= vote.as_nanos() * drift * (drift - 1)
         };
         outlives(self.vote, self.term)
@@ -108,6 +128,46 @@ impl Lease {
         self.term.saturating_sub(2 * self.renew)
     }
 
+    /// How often a voter reports its state to the others: with every second renewal, unless the lease
+    /// is very short.
+    pub fn heartbeat(&self) -> Duration {
+        let renewals = Self::SHORTEST_HEARTBEAT.as_nanos().div_ceil(self.renew.as_nanos().max(1));
+        self.renew * u32::try_from(renewals).unwrap_or(u32::MAX).max(2)
+    }
+
+    /// How long a voter may be silent before it counts as unreachable.
+    pub fn silence_limit(&self) -> Duration {
+        3 * self.heartbeat()
+    }
+
+    /// How late a renewal may be granted before the gate closes and clients wait.
+    pub fn longest_delay(&self) -> Duration {
+        Self::gate_share(self.term).saturating_sub(self.renew)
+    }
+
+    /// The shortest term for renewals that are granted this late. Twice the delay leaves a fifth of
+    /// [`longest_delay`](Self::longest_delay) to spare.
+    pub fn term_for_delay(delay: Duration) -> Duration {
+        Self::round_up(delay.saturating_mul(2))
+    }
+
+    /// The shortest term for voters that answer after `round_trip`: it must fit into
+    /// [`longest_answer`](Self::longest_answer), with a quarter more for its variation.
+    pub fn term_for_round_trip(round_trip: Duration) -> Duration {
+        Self::round_up(round_trip.saturating_mul(5) / 2)
+    }
+
+    /// The shortest term for timers that fire only once in each `tick`: two ticks for each renewal.
+    pub fn term_for_tick(tick: Duration) -> Duration {
+        Self::round_up(tick.saturating_mul(2 * Self::RENEWALS))
+    }
+
+    /// The next term that a person would write.
+    fn round_up(term: Duration) -> Duration {
+        let step = if term <= Duration::from_millis(100) { 10_000 } else { 50_000 };
+        whole_micros(term.as_micros().next_multiple_of(step)).max(Self::SHORTEST)
+    }
+
     /// The average time until a failed holder can be replaced. Its votes were given up to one
     /// [`renew`](Self::renew) before the failure.
     pub fn average_failover(&self) -> Duration {
@@ -115,9 +175,13 @@ impl Lease {
     }
 }
 
+fn whole_micros(micros: u128) -> Duration {
+    Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
+}
+
 impl Default for Lease {
     fn default() -> Self {
-        Self::of(ClusterKeys::default().lease.value())
+        ClusterKeys::default().terms()
     }
 }
 
@@ -228,24 +292,43 @@ mod tests {
 
     #[test]
     fn the_vote_outlives_the_term_over_the_whole_range_and_not_by_more_than_it_must() {
-        let ms = (100..=10_000).map(Duration::from_millis);
-        let odd = (0..20_000).map(|n| Duration::from_nanos(100_000_000 + n * 494_999 + n % 7));
-        for term in ms.chain(odd) {
-            let lease = Lease::of(term);
-            assert!(lease.is_safe() && lease.with_long_restart().is_safe(), "{lease:?}");
+        let ms = (20..=10_000).map(Duration::from_millis);
+        let odd = (0..20_000).map(|n| Duration::from_nanos(20_000_000 + n * 494_999 + n % 7));
+        let queues = [1_000, 2_000, 2_501, 20_000, 1_000_000].map(Duration::from_micros);
+        for (term, queue) in ms.chain(odd).flat_map(|term| queues.map(|queue| (term, queue))) {
+            let lease = Lease::new(term, queue);
+            assert!(lease.is_safe(queue) && lease.with_long_restart().is_safe(queue), "{lease:?}");
+            assert_eq!(lease.queue(), queue, "the record carries it: {lease:?}");
             assert_eq!(lease.vote.subsec_nanos() % 1000, 0, "{lease:?}");
             assert!(lease.renew * 4 <= term, "{lease:?}");
             let less = lease.vote.saturating_sub(Duration::from_micros(1));
             let short = Lease { vote: less, ..lease };
-            assert!(!short.is_safe(), "{short:?}");
+            assert!(!short.is_safe(queue), "{short:?}");
             let forgetful = Lease { quiet: less, ..lease };
-            assert!(!forgetful.is_safe(), "{forgetful:?}");
+            assert!(!forgetful.is_safe(queue), "{forgetful:?}");
         }
+    }
+
+    #[test]
+    fn leases_that_an_earlier_release_accepts_keep_their_heartbeat() {
+        let heartbeat = |ms| Lease::of(Duration::from_millis(ms)).heartbeat().as_millis();
+        assert_eq!([20, 60, 100, 220, 10_000].map(heartbeat), [40, 45, 50, 110, 5000]);
+    }
+
+    #[test]
+    fn an_advised_term_has_room_for_what_was_measured() {
+        for measured in (0..4000).map(|n| Duration::from_micros(n * 997)) {
+            assert!(Lease::of(Lease::term_for_delay(measured)).longest_delay() > measured);
+            assert!(Lease::of(Lease::term_for_round_trip(measured)).longest_answer() > measured);
+        }
+        let advice = |us| Lease::term_for_delay(Duration::from_micros(us)).as_millis();
+        assert_eq!([0, 10_000, 10_001, 50_000, 50_001].map(advice), [20, 20, 30, 100, 150]);
     }
 
     #[test]
     fn the_default() {
         let lease = Lease::default();
+        assert_eq!(lease.queue(), Lease::QUEUE);
         assert_eq!(lease.renew, Duration::from_millis(55));
         assert_eq!(lease.vote, Duration::from_micros(240_461));
         assert_eq!(

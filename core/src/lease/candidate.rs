@@ -128,6 +128,9 @@ impl Lease {
         out: &mut Vec<Action>,
     ) {
         let (quorum, implied_votes) = (self.needed_votes(group), self.implied_votes(group));
+        // The number of a round is the time when it began.
+        let asked = Instant::from_nanos(round);
+        let next_due = self.renewal(asked);
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         // The lease has ended: the gate is closed first, and its requests are void.
         if group_lease.holder.is_open() && group_lease.holder.held_until(now).is_none() {
@@ -138,6 +141,10 @@ impl Lease {
         {
             group_lease.set_gate(Some(until), out);
             group_lease.won |= !was_open;
+            let due = group_lease.renewal_due.0.replace(next_due);
+            if let Some(due) = due.filter(|due| asked >= *due) {
+                self.renewals.0.granted(now, due, &self.terms);
+            }
             group_lease.handovers.finish(now, self.me);
             if let Some((_, epoch)) = group_lease.raised_epoch.filter(|(first, _)| round >= *first)
             {
@@ -215,6 +222,7 @@ impl Lease {
         // The next request is for all addresses.
         self.addresses_added |= more.is_some();
         group_lease.won = false;
+        group_lease.renewal_due.0 = None;
         group_lease.raised_epoch = None;
         group_lease.successor = None;
         group_lease.move_at = None;

@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use crate::types::Instant;
 use crate::votes::holder::Holder;
+use crate::wire::peer::{Entry, Message, Payload};
 
 use super::{GroupLease, Lease, LeaseKey};
 
-const URGENT_RENEWAL: Duration = Duration::from_millis(20);
+/// An urgent renewal is repeated after a quarter of what is left of the lease, within these limits.
+const URGENT_RENEWAL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 
 impl Lease {
     /// When a request sent at `at` is renewed. All groups renew at the same moments, to share
     /// datagrams.
     pub(super) fn renewal(&self, at: Instant) -> Instant {
-        let renew = u64::try_from(self.terms.renew.as_nanos()).unwrap_or(u64::MAX).max(1);
-        Instant::from_nanos((at.nanos() / renew + 1).saturating_mul(renew))
+        at.next_multiple(self.terms.renew)
     }
 
     /// When a holder requests its votes again. Under a new record with a longer lease, its gate may
@@ -23,7 +24,32 @@ impl Lease {
         let Some(at) = holder.requested_at() else { return now };
         let (due, renew) = (self.renewal(at), self.terms.renew);
         let is_urgent = at < self.digest_since.0 + renew && holder.until() < due + renew;
-        if is_urgent { due.min(at + URGENT_RENEWAL) } else { due }
+        let soon = (holder.until().since(at) / 4).clamp(URGENT_RENEWAL.0, URGENT_RENEWAL.1);
+        if is_urgent { due.min(at + soon) } else { due }
+    }
+
+    /// When the report after one at `now` is due: with a renewal, to share its datagrams.
+    pub(super) fn next_heartbeat(&self, now: Instant) -> Instant {
+        let (heartbeat, renew) = (self.terms.heartbeat(), self.terms.renew);
+        if self.hastened_at.0 == Some(now) {
+            // The request of the holder comes before that, unless it is lost.
+            now + heartbeat + renew / 2
+        } else {
+            self.renewal(now) + heartbeat.saturating_sub(renew)
+        }
+    }
+
+    /// A voter that holds nothing reports with its votes, which saves it and the holder a wake-up.
+    /// Returns whether `message` has made [`Lease::tick`] due for that.
+    pub fn hasten_heartbeat(&mut self, now: Instant, message: &Message) -> bool {
+        let is_request = |entry: &Entry| matches!(entry.payload, Payload::Request { .. });
+        let is_due = now + self.terms.renew >= self.heartbeat_at
+            && message.entries.iter().any(is_request)
+            && !self.group_leases.values().any(|lease| lease.holder.is_open());
+        if is_due {
+            (self.heartbeat_at, self.hastened_at.0) = (now, Some(now));
+        }
+        is_due
     }
 
     /// When [`Lease::tick`] is due.

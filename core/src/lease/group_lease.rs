@@ -29,6 +29,8 @@ const SLACK: Duration = Duration::from_micros(500);
 /// How soon a successor retries while the release of the previous holder is still on its way to
 /// some voters.
 const SUCCESSOR_RETRY: Duration = Duration::from_millis(2);
+/// A successor waits at least so long for its votes, however short the lease is.
+const SHORTEST_PATIENCE: Duration = Duration::from_millis(5);
 /// How long an ordered move waits, so that the successor can see which host has the addresses.
 pub(super) const MOVE_DELAY: Duration = Duration::from_millis(5);
 /// When one node wants the group, a holder waits this long for a still better one, which is
@@ -159,6 +161,8 @@ pub struct GroupLease {
     pub(super) move_at: Option<(Instant, VoterIx)>,
     /// The vote of this voter that another node had before this node took it, and did not release.
     pub(super) replaced: NotCompared<Option<Grant>>,
+    /// When the next renewal is due, while this node holds the group.
+    pub(super) renewal_due: NotCompared<Option<Instant>>,
     pub(super) reported: Option<Report>,
     /// Whether the last report is sent once more with the next request or answer.
     pub(super) repeat_report: bool,
@@ -199,6 +203,7 @@ impl GroupLease {
             handovers: Handovers::default(),
             wanted_since: None,
             move_at: None,
+            renewal_due: NotCompared(None),
             reported: None,
             repeat_report: false,
             drill_until: None,
@@ -356,7 +361,8 @@ impl GroupLease {
         terms: &config::Lease,
         round_trip: Duration,
     ) -> Duration {
-        let patience = if self.is_successor(now) { terms.renew / 4 } else { terms.renew };
+        let quick = (terms.renew / 4).max(SHORTEST_PATIENCE);
+        let patience = if self.is_successor(now) { quick } else { terms.renew };
         patience.max((2 * round_trip).min(terms.term))
     }
 

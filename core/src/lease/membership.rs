@@ -135,6 +135,7 @@ impl Lease {
     fn void_requests(&mut self) {
         for group_lease in self.group_leases.values_mut() {
             group_lease.holder.limit_until(group_lease.holder.until());
+            group_lease.renewal_due.0 = None;
             if let Some(growth) = &mut group_lease.growth {
                 growth.holder.close();
             }
@@ -352,7 +353,7 @@ impl Lease {
         }
         (self.proposing.since, self.proposing.attempts) = (None, 0);
         // Before that, the other voters do not know whether strict votes were renewed.
-        let renewed = now + self.longest_vote() + self.heartbeat_interval();
+        let renewed = now + self.longest_vote() + self.terms.heartbeat();
         self.proposing.not_before = if self.has_strict_groups() { renewed } else { now };
         self.heartbeat_at = now;
         self.request_missing_votes(now, out);
@@ -449,7 +450,8 @@ impl Lease {
         self.agreement.record().is_some_and(|record| {
             let named: BTreeSet<_> = record.voters.iter().map(|voter| voter.name).collect();
             let is_other = !named.iter().eq(self.names.iter().collect::<BTreeSet<_>>());
-            (is_other || record.times.term != self.file_times.term)
+            let (times, wanted) = (record.times, self.file_times);
+            (is_other || (times.term, times.vote) != (wanted.term, wanted.vote))
                 && self.quorum.has(self.heard(now))
                 && !self.files_agree(now)
         })

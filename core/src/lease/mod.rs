@@ -67,6 +67,7 @@ use crate::types::{
 };
 use crate::votes::list::AddressList;
 use crate::votes::record::{Agreement, Quorum};
+use crate::votes::renewals::Renewals;
 use crate::votes::stored::StoredVote;
 use crate::votes::voter::{VoteRequest, Voter};
 use crate::wire::peer::record::{LeaseTimes, Record};
@@ -127,6 +128,8 @@ pub struct Lease {
     group_leases: BTreeMap<LeaseKey, GroupLease>,
     /// When this node next reports its state to every voter.
     heartbeat_at: Instant,
+    /// When it last did that together with a vote.
+    hastened_at: NotCompared<Option<Instant>>,
     nodes: usize,
     lists: AddressLists,
     /// Until then a gate may be open by votes for addresses that a group had before a change.
@@ -153,6 +156,7 @@ pub struct Lease {
     /// How often this run has forgotten its proofs. Part of [`run_id`](Self::run_id), so that an
     /// earlier proof does not count after that.
     switch_count: u64,
+    renewals: NotCompared<Renewals>,
 }
 
 impl Lease {
@@ -189,6 +193,7 @@ impl Lease {
             peers: vec![Peer::default(); setup.names.len()],
             group_leases: BTreeMap::new(),
             heartbeat_at: now,
+            hastened_at: NotCompared(None),
             nodes: setup.nodes,
             lists: AddressLists::default(),
             old_lists_until: Instant::BOOT,
@@ -203,6 +208,7 @@ impl Lease {
             anti_affinity: NotCompared::default(),
             affinity: NotCompared::default(),
             switch_count: 0,
+            renewals: NotCompared::default(),
         };
         let possible_holders = if setup.remembers { Voters::NONE } else { lease.other_nodes() };
         for (group, list) in &setup.lists {
@@ -463,11 +469,12 @@ impl Lease {
 
     /// How long a voter may be silent before it counts as unreachable.
     pub fn silence_limit(&self) -> Duration {
-        3 * self.heartbeat_interval()
+        self.terms.silence_limit()
     }
 
-    fn heartbeat_interval(&self) -> Duration {
-        2 * self.terms.renew
+    /// How late the renewals of this node have come.
+    pub fn renewals(&self) -> &Renewals {
+        &self.renewals.0
     }
 
     /// How long a majority of the voters takes to answer; zero if the answers are prompt.
@@ -603,6 +610,10 @@ impl Lease {
         let over: Vec<_> =
             self.group_leases.iter().filter(|(_, s)| over(s)).map(|(g, _)| *g).collect();
         for group in &over {
+            let unrenewed = self.group_leases.get(group).filter(|lease| !lease.candidate.frozen);
+            if let Some(due) = unrenewed.and_then(|lease| lease.renewal_due.0) {
+                self.renewals.0.expired(now, due);
+            }
             self.close_gate(now, *group, None, out);
         }
         over
@@ -613,8 +624,7 @@ impl Lease {
         self.release_earlier_run(now, out);
         self.release_unused(now, out);
         if now >= self.heartbeat_at {
-            // Every second renewal, to share its datagrams.
-            self.heartbeat_at = self.renewal(now) + self.terms.renew;
+            self.heartbeat_at = self.next_heartbeat(now);
             self.report_to_all(now, out);
             self.ask_for_long_restarts(out);
             self.update_record(now, out);

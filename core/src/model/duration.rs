@@ -15,6 +15,16 @@ pub fn format_duration(d: Duration) -> String {
     }
 }
 
+/// The same, with tenths of a millisecond below a second: `240.5 ms`.
+pub fn format_precisely(d: Duration) -> String {
+    let tenths = (d.as_micros() + 50) / 100;
+    match (tenths / 10, tenths % 10) {
+        (1000.., _) => format_duration(d),
+        (millis, 0) => format!("{millis} ms"),
+        (millis, tenths) => format!("{millis}.{tenths} ms"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

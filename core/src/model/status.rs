@@ -473,6 +473,26 @@ pub struct VotingStatus {
     pub renew_us: u64,
     /// How long a vote is valid, in microseconds.
     pub vote_us: u64,
+    /// How late this node's renewals have come; `None` if it has never held a lease in this run.
+    #[serde(default)]
+    pub renewals: Option<RenewalStatus>,
+}
+
+/// How late the renewals of a node have come: from when one was due until a majority granted it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub struct RenewalStatus {
+    /// How many were granted since the start. Groups renew together, and count as one.
+    pub granted: u64,
+    /// How many of them came so late that clients had to wait.
+    pub late: u64,
+    /// How often the lease ran out since the start.
+    pub expired: u64,
+    /// The longest delay of the last day, in microseconds.
+    pub longest_delay_us: u64,
+    /// For how long this node has held a lease in the last day, in microseconds.
+    pub held_us: u64,
 }
 
 /// The votes of one set of voters.

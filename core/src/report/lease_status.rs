@@ -9,9 +9,10 @@ use crate::lease::{Lease, Peer};
 use crate::model::faults::Mismatch;
 use crate::model::message::{self, Name, NoMajority, Silent, Unheard, Voter};
 use crate::model::status::{
-    Condition, LeaseStatus, Majority, VoteStatus, VoterStatus, VotingStatus,
+    Condition, LeaseStatus, Majority, RenewalStatus, VoteStatus, VoterStatus, VotingStatus,
 };
 use crate::types::{FilePlace, Instant, Priority, VoterIx, Voters};
+use crate::votes::renewals::Delays;
 use crate::voting::refused::{self, RefusedVoters};
 
 use super::snapshot::View;
@@ -193,7 +194,19 @@ impl<'a> LeaseView<'a> {
             term_us: micros(lease.terms().term),
             renew_us: micros(lease.terms().renew),
             vote_us: micros(lease.terms().vote),
+            renewals: self.renewals(now),
         }
+    }
+
+    fn renewals(&self, now: Instant) -> Option<RenewalStatus> {
+        let (total, recent) = (self.lease.renewals().total(), self.lease.renewals().recent(now));
+        (total != Delays::default()).then(|| RenewalStatus {
+            granted: total.granted,
+            late: total.late,
+            expired: total.expired,
+            longest_delay_us: micros(recent.longest),
+            held_us: micros(recent.held),
+        })
     }
 
     /// The other voters: number, name, state.

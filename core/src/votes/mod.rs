@@ -4,5 +4,6 @@
 pub mod holder;
 pub mod list;
 pub mod record;
+pub mod renewals;
 pub mod stored;
 pub mod voter;

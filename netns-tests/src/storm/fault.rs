@@ -13,8 +13,6 @@ use crate::three_nodes::VIP;
 
 /// Number of programs that keep the processor busy.
 const BUSY_PROGRAMS: usize = 4;
-/// The values of `lease` in milliseconds. The first one is the default.
-pub(super) const LEASES: [u32; 3] = [220, 300, 400];
 
 /// A fault of a host, or a change by an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -239,7 +237,7 @@ impl Storm {
                 return Ok(None);
             }
             Fault::ChangeLease => {
-                self.file.lease = (self.file.lease + 1 + self.random.below(2)) % LEASES.len();
+                self.file.lease = (self.file.lease + 1 + self.random.below(2)) % self.leases.len();
                 self.roll_out();
                 return Ok(None);
             }

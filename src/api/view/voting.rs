@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use crate::core::model::duration::format_duration;
+use crate::core::model::duration::{format_duration, format_precisely};
 use crate::core::model::status::{
-    GateStatus, GroupStatus, LeaseStatus, Status, VoteStatus, VoterStatus, VotingStatus,
+    GateStatus, GroupStatus, LeaseStatus, RenewalStatus, Status, VoteStatus, VoterStatus,
+    VotingStatus,
 };
 
 use super::View;
@@ -37,6 +38,9 @@ pub(super) fn voting(
         let heads = ["VOTER", "HEARD", "HEARS US", "CONFIGURATION", "VOTES"];
         out += &table(&heads, &rows, view.width, view.color);
         out += &indented(&terms(voting, clocks), Tone::Dim, 0, view.width, view.color);
+        if let Some(renewals) = &voting.renewals {
+            out += &indented(&renewals_text(renewals), Tone::Dim, 0, view.width, view.color);
+        }
     }
     if let Some(gate) = &status.gate {
         out += &indented(&gate_text(gate), Tone::Dim, 0, view.width, view.color);
@@ -113,6 +117,15 @@ fn voter(voter: &VoterStatus, voting: &VotingStatus, clocks: &Clocks) -> Row {
     Row { cells: vec![cell(name, Tone::Plain), heard, both, same, counts], ..Row::default() }
 }
 
+fn renewals_text(renewals: &RenewalStatus) -> String {
+    let RenewalStatus { granted, late, expired, longest_delay_us, .. } = renewals;
+    format!(
+        "renewals of this node: {granted} granted, {late} of them so late that clients waited, \
+         {expired} missed; the longest delay of the last day was {}",
+        format_precisely(Duration::from_micros(*longest_delay_us))
+    )
+}
+
 fn terms(voting: &VotingStatus, clocks: &Clocks) -> String {
     let mut text = format!(
         "{} of {} votes are a majority; the holder renews every {} and serves for at most {} after \
@@ -146,13 +159,7 @@ fn gate_text(gate: &GateStatus) -> String {
 
 /// `172 ms`, `240.5 ms`, `1.0s`.
 fn micros(us: u64) -> String {
-    // Round to tenths of a millisecond.
-    let tenths = us.saturating_add(50) / 100;
-    if tenths < 10_000 && !tenths.is_multiple_of(10) {
-        format!("{}.{} ms", tenths / 10, tenths % 10)
-    } else {
-        format_duration(Duration::from_micros(us))
-    }
+    format_precisely(Duration::from_micros(us))
 }
 
 #[cfg(test)]

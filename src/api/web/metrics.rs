@@ -308,6 +308,18 @@ fn voters(sheet: &mut MetricSheet, status: &Status) {
     sheet.gauges("vipd_voter_heard", "Whether this host receives messages from a voter", heard);
     let majority = [(labels([]), number(voting.majority))];
     sheet.gauges("vipd_voters_needed", "How many votes are a majority", majority);
+    let seconds = |us| [(labels([]), Duration::from_micros(us).as_secs_f64())];
+    sheet.gauges("vipd_lease_seconds", "The lease in force", seconds(voting.term_us));
+    let renewals = voting.renewals.unwrap_or_default();
+    let help = "The longest time in the last day from when a renewal was due until it was granted";
+    sheet.gauges("vipd_renewal_longest_delay_seconds", help, seconds(renewals.longest_delay_us));
+    let results = [
+        ("in-time", renewals.granted.saturating_sub(renewals.late)),
+        ("late", renewals.late),
+        ("expired", renewals.expired),
+    ];
+    let results = results.map(|(result, count)| (labels([("result", result)]), count));
+    sheet.counters("vipd_renewals", "Renewals of this host's lease, by their result", results);
 }
 
 fn checks(sheet: &mut MetricSheet, status: &Status) {

@@ -3,9 +3,11 @@
 
 mod host;
 mod interfaces;
+mod lease;
 mod network;
 mod pair;
 mod proxy_check;
+mod queue_time;
 mod reach;
 mod systemd;
 mod tls_files;
@@ -36,6 +38,7 @@ use crate::io::system::{clock, timekeeping};
 
 pub use host::network as network_settings;
 pub use interfaces::before_start as interfaces_before_start;
+pub use lease::too_short;
 pub use pair::blind_pair;
 pub use proxy_check::{missing_check, untested_proxy};
 pub use systemd::faults as systemd_faults;
@@ -250,6 +253,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         results.extend(interfaces::run_tests(config, me, host.status.is_some()));
         results.push(gate(host.gate_dir, config.needs_lease()));
         results.extend(host::run_tests(config, host.status));
+        results.extend(lease::run_tests(config, me, host.status).await);
         results.extend(untested_proxy(config).await);
         results.extend(blind_pair(config, host.name));
     }

@@ -9,6 +9,7 @@ pub(crate) mod nftables;
 pub mod packet;
 pub mod peer;
 pub mod port;
+pub mod queues;
 pub(crate) mod raw_udp;
 pub mod sockdiag;
 pub mod tickle;

@@ -4,6 +4,8 @@
 use std::fs;
 use std::time::Duration;
 
+use nix::time::ClockId;
+
 use super::clock;
 use crate::types::Instant;
 
@@ -46,6 +48,11 @@ pub fn read() -> Reading {
 pub fn source() -> Option<String> {
     let path = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
     fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
+}
+
+/// How exact timers are: a nanosecond, or a tick of the kernel if its clock source is coarse.
+pub fn resolution() -> Duration {
+    ClockId::CLOCK_MONOTONIC.res().map(Duration::from).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ mod scenes;
 mod served;
 mod sessions;
 mod shell;
+mod short;
 mod storm;
 mod world;
 

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use vipd_core::config::{Lease, name_id};
+use vipd_core::config::name_id;
 use vipd_core::types::{GateId, GroupId, Instant, ListId, Priority, VoterIx};
 use vipd_core::votes::list::AddressList;
 use vipd_core::votes::stored::StoredVote;
 use vipd_core::wire::peer::{Entry, Payload};
 
-use super::plan::{Real, nanos};
+use super::plan::{MS, Real, nanos};
 use super::world::World;
 
 /// A vote that was given, even if the voter has forgotten it.
@@ -205,7 +205,7 @@ impl World {
             let gate = this.gates.get(name).filter(|_| self.is_leased(host, name))?;
             // The kernel closes a gate a little before the lease ends, and a new run relies on that.
             let open = this.is_open(self.now, name) && this.boot.local(self.now) < gate.shuts;
-            let shuts = this.clock.real(gate.until) + nanos(Lease::DRAIN);
+            let shuts = this.clock.real(gate.until) + self.shape.queue * MS;
             let voters = self.voters_for(this.gate, *ip, shuts, ListId::NONE);
             (open && !self.is_quorum(host, &voters)).then(|| {
                 format!("V8: {} serves {ip} in {name} with votes of only {voters:?}", this.name)
@@ -228,7 +228,7 @@ impl World {
         if is_plain || this.stored.plain.iter().any(|name| name == group) {
             return;
         }
-        let shuts = this.clock.real(until) + nanos(Lease::DRAIN);
+        let shuts = this.clock.real(until) + self.shape.queue * MS;
         let guarded = this.guard.iter().filter(|(_, by)| *by == group).map(|(ip, _)| *ip);
         let outlive = guarded.map(|ip| self.voters_for(gate, ip, shuts, ListId::NONE));
         let Some(outlive) = outlive.min_by_key(Vec::len) else { return };
@@ -248,7 +248,7 @@ impl World {
 
     fn check_epoch(&mut self, host: usize, group: &str, gate: GateId) {
         self.oracle.opened += 1;
-        let drain = nanos(Lease::DRAIN);
+        let drain = self.shape.queue * MS;
         if let Some((by, at)) = self.oracle.shut.get(group)
             && *by != host
             && self.now < at + drain
@@ -303,7 +303,7 @@ impl World {
                     let gate = leased.and_then(|name| this.gates.get(name));
                     // A new run knows only the kernel's deadline, which is the earlier one.
                     gate.filter(|gate| self.now < this.boot.real(gate.shuts)).is_some_and(|gate| {
-                        let shuts = this.clock.real(gate.until) + nanos(Lease::DRAIN);
+                        let shuts = this.clock.real(gate.until) + self.shape.queue * MS;
                         let voters = self.voters_for(this.gate, **ip, shuts, entry.list);
                         !self.is_quorum(host, &voters)
                     })

@@ -29,6 +29,8 @@ pub(crate) enum Mutant {
     None,
     /// A vote ends before the term that it is for.
     ShortVote,
+    /// Frames wait longer in a queue than the file says.
+    ShortQueueTime,
     /// A vote for a restart lasts no longer than any other.
     ShortRestart,
     /// A voter forgets that it has lent its vote.
@@ -116,6 +118,8 @@ pub(crate) struct Shape {
     /// The interval of the adverts in centiseconds.
     pub(crate) interval: u64,
     pub(crate) term: u64,
+    /// How long a frame may wait behind the gate, in ms.
+    pub(crate) queue: u64,
     /// Whether the voters have a second network.
     pub(crate) two_paths: bool,
     /// Whether adverts are delivered. With a lease they decide nothing, and cost time.
@@ -155,6 +159,7 @@ impl Shape {
             equal: false,
             interval: 10,
             term: 220,
+            queue: 20,
             two_paths: false,
             adverts: true,
             load: 0,
@@ -280,7 +285,8 @@ impl Shape {
         let mut config = READ.with_borrow_mut(|read| {
             read.entry(self.toml() + lines).or_insert_with_key(|text| parse(text)).clone()
         });
-        config.lease = Lease::of(Duration::from_millis(self.term));
+        config.lease =
+            Lease::new(Duration::from_millis(self.term), Duration::from_millis(self.queue));
         config.voter_timeout = self.voter_timeout;
         for (ix, group) in config.groups.iter_mut().enumerate() {
             group.safety = if ix < self.strict { Safety::LeaseFence } else { Safety::Lease };
@@ -331,8 +337,9 @@ pub(crate) fn successor(old: &Config, random: &mut Random) -> Config {
             }
         }
         3 => {
-            let term = random.pick(&[100, 160, 220, 300, 500]);
-            new.lease = Lease::of(Duration::from_millis(term));
+            let is_short = old.lease.queue() < Lease::QUEUE;
+            let terms = if is_short { [20, 20, 30, 50, 220] } else { [100, 160, 220, 300, 500] };
+            new.lease = Lease::new(Duration::from_millis(random.pick(&terms)), old.lease.queue());
         }
         4 if groups > 1 => new.groups.rotate_left(1),
         5 if groups > 1 => {

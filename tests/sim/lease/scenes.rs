@@ -17,6 +17,7 @@ use super::losses;
 use super::plan::{MS, Mutant, Random, Real, Shape, nanos, successor};
 use super::rules;
 use super::served;
+use super::short;
 use super::world::World;
 
 /// The kinds of schedules.
@@ -130,10 +131,14 @@ pub(crate) enum Scene {
     WitnessStops,
     /// A host whose old record gives it the only vote boots, and hears nobody.
     LoneBoot,
+    /// One of the scenes above, with a lease of 20 to 50 ms.
+    ShortLease,
+    /// The hosts get files with very short and with long times, one after the other.
+    ShortLeaseChanged,
 }
 
 /// The scenes that must pass. The others violate an assumption of the lease.
-pub(crate) const SAFE_SCENES: [Scene; 52] = [
+pub(crate) const SAFE_SCENES: [Scene; 54] = [
     Scene::RandomFaults,
     Scene::PowerLoss,
     Scene::Unreachable,
@@ -186,6 +191,8 @@ pub(crate) const SAFE_SCENES: [Scene; 52] = [
     Scene::EveryOrder,
     Scene::WitnessStops,
     Scene::LoneBoot,
+    Scene::ShortLease,
+    Scene::ShortLeaseChanged,
 ];
 
 /// The result of a schedule.
@@ -243,6 +250,8 @@ fn shape(scene: Scene, seed: u64) -> Shape {
         Scene::FencedHostReplaced => {
             Shape { nodes: 4, strict: 1, levels: vec![1], ..Shape::three() }
         }
+        Scene::ShortLease => short::shorten(shape(short::scene(seed), seed), &mut random),
+        Scene::ShortLeaseChanged => short::shorten(Shape::three(), &mut random),
         Scene::HostReplaced => Shape { nodes: 4, ..Shape::three() },
         _ => Shape { adverts: random.chance(50), ..Shape::three() },
     };
@@ -263,7 +272,8 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
     let about = world.shape.clone();
     world.note(usize::MAX, || format!("{about:?}"));
     let mut kinds = [0; KINDS];
-    match scene {
+    match if scene == Scene::ShortLease { short::scene(seed) } else { scene } {
+        Scene::ShortLease | Scene::ShortLeaseChanged => short::times_changed(&mut world),
         Scene::RandomFaults | Scene::SyncFaults | Scene::SpreadFaults => {
             random_faults(&mut world, &mut kinds);
         }
@@ -803,11 +813,16 @@ fn lease_changed(world: &mut World) {
         let file = world.write_file(config);
         install(world, holder, &hosts, file);
         serves_on(world, holder, 10_000 * MS, "the new lease times come into force");
-        let times = world.files[file].config.lease.with_long_restart().into();
-        let mut records = world.hosts.iter().map(|host| host.records[0].as_ref());
-        if !records.all(|record| record.is_some_and(|record| record.times == times)) {
-            world.fail("the new lease times are not in force");
-        }
+        check_times(world, file);
+    }
+}
+
+/// Every host must use the lease times of this file.
+pub(crate) fn check_times(world: &mut World, file: usize) {
+    let times = world.files[file].config.lease.with_long_restart().into();
+    let mut records = world.hosts.iter().map(|host| host.records[0].as_ref());
+    if !records.all(|record| record.is_some_and(|record| record.times == times)) {
+        world.fail("the new lease times are not in force");
     }
 }
 

@@ -189,6 +189,17 @@ fn an_unreachable_holder_is_replaced() {
 }
 
 #[test]
+fn a_short_lease_is_as_safe_as_a_long_one() {
+    check_scene(Scene::ShortLease, 1200);
+    assert_noticed(Mutant::ShortQueueTime, Scene::ShortLease, &(0..2000), &["I1:", "I2,", "V8:"]);
+}
+
+#[test]
+fn short_lease_times_are_rolled_out_without_a_gap() {
+    check_scene(Scene::ShortLeaseChanged, 160);
+}
+
+#[test]
 fn a_stopped_holder_is_replaced_within_milliseconds() {
     check_scene(Scene::Stop, 300);
 }

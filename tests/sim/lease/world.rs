@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::config::{Config, Member};
+use vipd_core::config::{Config, Lease, Member};
 use vipd_core::model::event::{Action, Event};
 use vipd_core::types::{Incarnation, ListId, VoterIx};
 use vipd_core::votes::list::AddressList;
@@ -113,6 +113,9 @@ impl World {
         if mutant == Mutant::ShortVote {
             config.lease.vote = config.lease.term.saturating_sub(Duration::from_millis(60));
             config.lease.quiet = config.lease.vote;
+        }
+        if mutant == Mutant::ShortQueueTime {
+            config.lease = Lease::new(config.lease.term, Duration::from_millis(1));
         }
         if mutant == Mutant::ShortVoterTimeout {
             config.voter_timeout = Some(Duration::from_secs(1));
@@ -561,7 +564,7 @@ impl World {
             _ => i64::try_from(self.random.draw(drift.unsigned_abs() * 2 + 1)).unwrap() - drift,
         };
         let offset = 1_000_000_000 + self.random.draw(1_000_000_000_000);
-        let frame_delay = self.random.draw(nanos(vipd_core::config::Lease::DRAIN) + 1);
+        let frame_delay = self.random.draw(self.shape.queue * MS + 1);
         let this = &mut self.hosts[host];
         this.powered = true;
         this.clock = Clock::new(self.now, offset, wrong);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::PRIORITY;
 use super::fence::{DEVICE, Device, DeviceKeys};
 use super::prelude::*;
+use crate::config::Lease;
 use crate::types::{Family, Priority};
 
 table! {
@@ -22,7 +23,10 @@ table! {
         port: Field<u16> = key("port", int(1, 65_535)).default("8112");
         /// How long a holder may serve after its last renewal. It renews four times in that time.
         /// After a holder has failed, its addresses are unavailable for about as long.
-        lease: Field<Duration> = key("lease", time(100, 10_000)).default("220ms");
+        lease: Field<Duration> = key("lease", time(20, 10_000)).default("220ms");
+        /// How long a frame may wait in the queues of a host before it is sent. The next holder waits
+        /// that much longer; if frames wait longer, two hosts may answer for the difference.
+        queue_time: Field<Duration> = key("queue-time", time(1, 1000)).default("20ms");
         /// "dynamic": a host that is silent for `voter-timeout` has no vote until it returns, and
         /// hosts that stop lend their votes, so the last host serves on. "fixed": any majority of
         /// all hosts serves, and nothing less.
@@ -78,6 +82,12 @@ table! {
         /// As for a node.
         paths: List<IpAddr> =
             key("paths", list(&Text(&VOTER_IP), 0, 3)).default("[]").example(r#"["10.0.0.140"]"#);
+    }
+}
+
+impl ClusterKeys {
+    pub(in crate::config) fn terms(&self) -> Lease {
+        Lease::new(self.lease.value(), self.queue_time.value())
     }
 }
 

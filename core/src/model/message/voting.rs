@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::Config;
+use crate::config::{self, Config};
 use crate::model::faults::Mismatch;
 use crate::model::fencing::Phase;
 use crate::types::Instant;
@@ -144,9 +144,8 @@ impl From<Voter<'_>> for Words {
                 }
             }
             Voter::Far { node, took, term } => {
+                let longer = config::Lease::term_for_round_trip(took).as_millis();
                 let (took, term) = (took.as_millis(), term.as_millis());
-                // Twice the round trip and a quarter more for variation, rounded up to 100 ms.
-                let longer = (took * 5 / 2).div_ceil(100) * 100;
                 warn(
                     Name::VoterFar,
                     format!("{node} takes {took} ms to answer, too long for a lease of {term} ms"),
