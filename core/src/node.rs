@@ -401,8 +401,9 @@ impl Node {
         self.kernel.reconcile(&mut self.host, now, &touched, out);
         self.kernel.announce(&mut self.host, now, &touched, out);
         presence::probe_peers(&mut self.host, now, out);
+        let renew = self.host.lease().map(|lease| lease.terms().renew);
         for group in self.host.groups_mut(&touched) {
-            group.update_due();
+            group.update_due(renew);
         }
         self.save_memory(out);
         self.lifecycle.finish_restart(&self.host, now, out);
@@ -598,6 +599,9 @@ impl Node {
             self.use_config(now, config, &secrets, &mut Vec::new(), out);
             return EVERY_GROUP;
         }
+        if self.host.lease_mut().is_some_and(|lease| lease.hasten_heartbeat(now, message)) {
+            return self.tick(now, out);
+        }
         for entry in &message.entries {
             if let Some(place) = self.host.lease().and_then(|lease| lease.place(entry.list)) {
                 self.leases.update_deadline(&self.host, now, place);
@@ -771,6 +775,9 @@ impl Node {
             Event::Restart => lease.renew_for_restart(now, out),
             Event::Peer(from, message) => {
                 lease.receive(now, from, &message, out);
+                if lease.hasten_heartbeat(now, &message) {
+                    lease.tick(now, out);
+                }
                 self.loan.receive(from, &message);
                 self.client_probe.receive(&self.host, now, from, &message);
             }

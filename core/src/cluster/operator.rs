@@ -127,7 +127,7 @@ impl Operator {
         if !host.config().has_channel() || now < self.next_hash_at {
             return;
         }
-        self.next_hash_at = now + HASH_INTERVAL;
+        self.next_hash_at = now.next_multiple(HASH_INTERVAL);
         let payload = Payload::DecisionsHash { hash: self.decisions.hash() };
         for to in host.others() {
             out.push(Action::Send { to, entry: Entry::general(payload) });

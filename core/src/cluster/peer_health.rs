@@ -190,7 +190,7 @@ impl PeerHealth {
         if !host.config().has_channel() || now < self.send_at {
             return None;
         }
-        (self.sent_at, self.send_at) = (now, now + INTERVAL);
+        (self.sent_at, self.send_at) = (now, now.next_multiple(INTERVAL));
         self.compare_checks(host, now);
         let mut all = proxy_entries(host, now);
         all.extend(group_entries(host, gate, now));

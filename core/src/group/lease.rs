@@ -92,6 +92,14 @@ impl Group {
         }
     }
 
+    /// When an advert that is planned for `at` is sent. With a lease it decides nothing, so it waits for
+    /// the next renewal, which wakes all hosts anyway. On average, the interval stays the same.
+    pub(super) fn advert_due(&self, at: Instant, renew: Option<Duration>) -> Instant {
+        // A router without the lease must not take over after one lost advert.
+        let is_soon = |renew: &Duration| 3 * *renew <= 2 * self.config.interval.duration();
+        renew.filter(|renew| self.is_leased() && is_soon(renew)).map_or(at, |r| at.next_multiple(r))
+    }
+
     /// Sends priority 0 once the gate is closed. Nothing is served any more, though the kernel may
     /// still be removing the addresses.
     pub(crate) fn send_priority0_advert(&mut self, out: &mut Out<'_>) {

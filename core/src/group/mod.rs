@@ -676,9 +676,10 @@ impl Group {
         self.due
     }
 
-    /// Call this at the end of each step that may have changed the group.
-    pub(crate) fn update_due(&mut self) {
-        self.due = self.deadline();
+    /// Call this at the end of each step that may have changed the group. `renew` is the interval in
+    /// which this node renews its leases.
+    pub(crate) fn update_due(&mut self, renew: Option<Duration>) {
+        self.due = self.deadline(renew);
     }
 
     /// Takes which checks pass on other hosts.
@@ -688,7 +689,7 @@ impl Group {
         }
     }
 
-    fn deadline(&self) -> Option<Instant> {
+    fn deadline(&self, renew: Option<Duration>) -> Option<Instant> {
         let own = self.effective_priority();
         let election = match self.state() {
             State::Init { .. } if self.resumed_until.is_some() && !self.is_leased() => {
@@ -698,7 +699,8 @@ impl Group {
             State::Backup if self.is_leased() || !self.may_take() => None,
             State::Backup => self.down_at(own),
             State::Active => {
-                self.elections.iter().filter_map(Election::advert_at).chain(self.yields_at()).min()
+                let adverts = self.elections.iter().filter_map(Election::advert_at);
+                adverts.map(|at| self.advert_due(at, renew)).chain(self.yields_at()).min()
             }
             State::Releasing { until, .. } if self.is_leased() => Some(until),
             State::Releasing { until, .. } => {

@@ -256,7 +256,7 @@ impl ClientProbe {
     }
 
     fn begin_round(&mut self, host: &Host, kernel: &Kernel, now: Instant) {
-        self.round_at = now + INTERVAL;
+        self.round_at = now.next_multiple(INTERVAL);
         let mut at = now;
         for (place, (id, group)) in self.groups.iter_mut().enumerate() {
             if place > 0 && place.is_multiple_of(BURST) {
