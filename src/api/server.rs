@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::io::system::file;
+use crate::io::system::{clock, file};
 
 use super::access::{Access, Caller};
 use super::route::{Shared, WAITERS, router};
@@ -136,12 +136,14 @@ impl Server {
         let (readers, operators) = (Arc::new(readers), Arc::new(operators));
         let mut connections = JoinSet::new();
         let mut stop = std::pin::pin!(stop);
-        let mut check = tokio::time::interval(CHECK_INTERVAL);
-        check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut check = std::pin::pin!(clock::next_period(CHECK_INTERVAL));
         loop {
             tokio::select! {
                 () = &mut stop => break,
-                _ = check.tick() => self.restore(),
+                () = &mut check => {
+                    self.restore();
+                    check.set(clock::next_period(CHECK_INTERVAL));
+                }
                 Some(_) = connections.join_next() => {}
                 accepted = accept(self.listener.as_ref()) => {
                     match accepted {

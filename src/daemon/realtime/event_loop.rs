@@ -286,14 +286,18 @@ impl Shell {
             self.now = clock::now();
             // After an interrupted wait there may be more.
             let mut more = !waited.is_ok_and(|count| count < READY);
+            // The timer stays readable until it is armed again.
+            let mut has_read = false;
             for event in ready.iter().take(waited.unwrap_or(0)) {
                 if let Some(token) = Token::from_bits(event.data()) {
+                    has_read |= !matches!(token, Token::Timer);
                     more |= self.handle(self.now, token, node, scratch);
                 }
             }
             self.voter.tick(self.now, &self.epoll);
             let Some(due) = node.deadline().filter(|at| self.now >= *at) else { return };
-            if !more && self.now < due + PROMPT {
+            let is_drained = !has_read && patience == EpollTimeout::ZERO;
+            if !more && (is_drained || self.now < due + PROMPT) {
                 return self.step(self.now, Event::Tick, node, scratch);
             }
             patience = EpollTimeout::ZERO;

@@ -98,7 +98,7 @@ impl FileOnDisk {
     pub(crate) async fn watch(&self) {
         let mut file = CachedFile::new(self.path.clone());
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            clock::next_period(INTERVAL).await;
             let config = Arc::clone(&self.loaded().config);
             let keys = tokio::task::spawn_blocking(move || keys_on_disk(&config)).await;
             if let (Ok(hash), Ok(keys)) = (file.get(hash).await, keys) {

@@ -23,7 +23,7 @@ use crate::io::system::clock;
 use crate::io::{fence, lock};
 
 /// The pause between two looks for copies.
-const INTERVAL: Duration = Duration::from_secs(3);
+const INTERVAL: Duration = Duration::from_secs(5);
 /// For how many seconds a copy is mentioned that needs no attention.
 const MENTIONED: i64 = 24 * 60 * 60;
 
@@ -152,7 +152,7 @@ impl StateDir {
             let this = Arc::clone(self);
             // On a disk that hangs, this takes one thread.
             let _ = tokio::task::spawn_blocking(move || this.refresh()).await;
-            tokio::time::sleep(INTERVAL).await;
+            clock::next_period(INTERVAL).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Checks the clocks every second, while any group is held by lease.
+//! Checks the clocks regularly, while any group is held by lease.
 
 use std::time::Duration;
 
@@ -7,28 +7,23 @@ use crate::core::model::status::Note;
 use crate::io::system::clock;
 use crate::io::system::timekeeping::{self, Reading};
 
-const PERIOD: Duration = Duration::from_secs(1);
+/// A jump is found however long ago the last reading was, and the hardware clock is slow to read.
+const PERIOD: Duration = Duration::from_secs(5);
 
 /// Reports problems with the clocks, until the task is aborted.
 pub(crate) async fn watch(leased: impl Fn() -> bool, report: impl Fn(Note)) {
     let mut before: Option<Reading> = None;
     let mut source_reported = false;
-    let mut interval = tokio::time::interval(PERIOD);
-    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        interval.tick().await;
-        if !leased() {
-            before = None;
-            continue;
-        }
-        if !std::mem::replace(&mut source_reported, true) {
+        let reading = leased().then(timekeeping::read);
+        if reading.is_some() && !std::mem::replace(&mut source_reported, true) {
             report_source(&report);
         }
-        let reading = timekeeping::read();
-        let jump = before.replace(reading).and_then(|before| timekeeping::jump(before, reading));
-        if let Some(seconds) = jump {
+        let both = std::mem::replace(&mut before, reading).zip(reading);
+        if let Some(seconds) = both.and_then(|(before, now)| timekeeping::jump(before, now)) {
             report(Note::new(clock::now(), message::Host::ClockJumped { seconds }));
         }
+        clock::next_period(PERIOD).await;
     }
 }
 

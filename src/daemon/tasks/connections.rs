@@ -21,6 +21,7 @@ use crate::daemon::mailbox::client_events::ClientEvent;
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
 use crate::io::net::sockdiag;
+use crate::io::net::tcp_counters::TcpCounters;
 use crate::io::net::tickle::Tickles;
 use crate::io::system::clock;
 use crate::types::{Instant, VoterIx};
@@ -34,6 +35,8 @@ const RESETS_PER_TICK: usize = 50;
 /// The kernel is asked for connections at most this often, and at most 1/`REST` of the time.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
 const REST: u32 = 50;
+/// While the kernel's counters show no change, it is asked only this often.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the kernel may take to list connections.
 const LIMIT: Duration = Duration::from_secs(2);
 /// Resets within this time are reported in one note.
@@ -52,6 +55,8 @@ struct State {
     peer_tables: PeerTables,
     resets: ResetQueue,
     report: Option<ResetReport>,
+    /// The kernel's counters before the last listing, and when that was; `None` if it is outdated.
+    listed: Option<(TcpCounters, Instant)>,
     /// Lists from peers that could not be decoded.
     malformed: u64,
 }
@@ -106,9 +111,8 @@ impl ClientConnections {
                 {
                     listing = None;
                     let now = clock::now();
-                    next_listing = now + LIST_INTERVAL;
                     if let Ok((asked, took, found)) = answer {
-                        next_listing = now + LIST_INTERVAL.max(took * REST);
+                        next_listing = next_listing.max(now + took * REST);
                         self.state().update_table(now, &asked, found);
                     }
                 }
@@ -116,7 +120,8 @@ impl ClientConnections {
                     let now = clock::now();
                     next_tick = now + TICK;
                     if list_at.is_some_and(|at| at <= now) {
-                        listing = Some(ask(self.state().held.clone()));
+                        next_listing = (now + TICK).next_multiple(LIST_INTERVAL);
+                        listing = self.state().begin_listing(now, TcpCounters::read()).map(ask);
                     }
                     if is_shared() {
                         self.share(now);
@@ -191,6 +196,20 @@ impl State {
         !self.held.is_empty() || self.table.has_released()
     }
 
+    /// The addresses whose connections are to be listed now; `None` if they cannot have changed.
+    fn begin_listing(
+        &mut self,
+        now: Instant,
+        counters: Option<TcpCounters>,
+    ) -> Option<BTreeSet<IpAddr>> {
+        let is_current = |(before, at)| Some(before) == counters && now < at + IDLE_INTERVAL;
+        if self.listed.is_some_and(is_current) {
+            return None;
+        }
+        self.listed = counters.map(|counters| (counters, now));
+        Some(self.held.clone())
+    }
+
     fn due(&self, now: Instant, is_shared: bool) -> Option<Instant> {
         let shared = self.table.due(now, !self.held.is_empty()).filter(|_| is_shared);
         let noted = self.report.as_ref().map(|report| report.since + REPORT_AFTER);
@@ -226,6 +245,9 @@ impl State {
                 if *is_here { (&mut added, &mut removed) } else { (&mut removed, &mut added) };
             from.remove(ip);
             to.insert(*ip);
+        }
+        if !removed.is_empty() || !added.is_subset(&self.held) {
+            self.listed = None;
         }
         self.held.retain(|ip| !removed.contains(ip));
         self.table.release(now, &removed, Vec::new());
@@ -269,6 +291,8 @@ impl State {
         if let Ok(found) = found {
             let held = self.held.intersection(asked).copied().collect();
             self.table.update(now, &held, found);
+        } else {
+            self.listed = None;
         }
     }
 

@@ -13,13 +13,15 @@ use crate::config::Config;
 use crate::daemon::kernel::gatekeeper;
 use crate::daemon::mailbox::messages::Input;
 use crate::io::lock;
-use crate::io::net::nat::{Channel, Exemption, RuleChanges};
-use crate::io::net::vrf::Vrfs;
+use crate::io::net::nat::{self, Channel, Exemption, RuleChanges};
+use crate::io::net::vrf::{self, Vrfs};
+use crate::io::system::clock;
 
 use super::shared::Shared;
 
-/// How often both are looked at, and how often while the firewall is being changed.
+/// How often vipd looks for changes that the kernel does not report.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between two looks while the firewall is being changed.
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct HostNetwork {
@@ -48,12 +50,15 @@ impl HostNetwork {
     pub(crate) async fn follow(self: Arc<Self>, shared: Arc<Shared>, known: watch::Sender<Vrfs>) {
         let (changes, mut reported) = (RuleChanges::open(), None);
         loop {
+            let seen = (shared.config(), nat::has_legacy_nat());
+            let mut is_done = false;
             let (this, of) = (Arc::clone(&self), Arc::clone(&shared));
             let look = move || {
                 let config = of.config();
                 (this.exempt(&config, &of.node), vrfs(&config, &of.node))
             };
             if let Ok((exempted, vrfs)) = tokio::task::spawn_blocking(look).await {
+                is_done = matches!(exempted, Ok(true)) && changes.is_subscribed();
                 let failure = exempted.err().map(|error| error.to_string());
                 if let Some(why) = failure.as_ref().filter(|_| failure != reported) {
                     tracing::warn!(
@@ -70,15 +75,32 @@ impl HostNetwork {
                 }
             }
             let soonest = tokio::time::sleep(PAUSE);
-            if tokio::time::timeout(INTERVAL, changes.next()).await.is_ok() {
-                soonest.await;
+            // None of this waits for the kernel, so it needs no other thread.
+            let is_current = || {
+                is_done
+                    && Arc::ptr_eq(&seen.0, &shared.config())
+                    && seen.1 == nat::has_legacy_nat()
+                    && !vrf::has_driver()
+            };
+            let outdated = async {
+                clock::next_period(INTERVAL).await;
+                while is_current() {
+                    clock::next_period(INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                () = changes.next() => soonest.await,
+                () = outdated => {}
             }
         }
     }
 
-    fn exempt(&self, config: &Config, node: &str) -> io::Result<()> {
+    /// Returns whether nothing is left to do until the rules change.
+    fn exempt(&self, config: &Config, node: &str) -> io::Result<bool> {
         let channel = Channel { addresses: addresses(config, node), port: config.port };
-        lock(&self.exemption).as_mut().map_or(Ok(()), |exemption| exemption.update(&channel))
+        lock(&self.exemption).as_mut().map_or(Ok(true), |exemption| {
+            exemption.update(&channel).map(|()| exemption.is_current())
+        })
     }
 
     /// Removes what was added to the kernel, for good.

@@ -12,6 +12,7 @@ pub mod port;
 pub mod queues;
 pub(crate) mod raw_udp;
 pub mod sockdiag;
+pub mod tcp_counters;
 pub mod tickle;
 pub mod transfer;
 pub mod vrf;

@@ -82,7 +82,10 @@ impl Exemption {
     /// The host has source NAT and the kernel refused the chain, or it refused its removal.
     pub fn update(&mut self, channel: &Channel) -> io::Result<()> {
         // Without nftables nothing can be seen or done.
-        let Ok(generation) = self.table.generation() else { return Ok(()) };
+        let Ok(generation) = self.table.generation() else {
+            self.seen = None;
+            return Ok(());
+        };
         let now = (generation, has_legacy_nat(), channel.clone());
         if self.seen.as_ref() == Some(&now) {
             return Ok(());
@@ -97,6 +100,11 @@ impl Exemption {
         }
         self.seen = Some(now);
         Ok(())
+    }
+
+    /// Whether the last [`update`](Self::update) could see the host's rules, and has followed them.
+    pub fn is_current(&self) -> bool {
+        self.seen.is_some()
     }
 
     /// Removes the chain, if it is there.
@@ -152,6 +160,11 @@ impl RuleChanges {
         Self(subscribe().ok())
     }
 
+    /// Whether changes are reported.
+    pub fn is_subscribed(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Waits for a change. Only the arrival of the messages matters, and so does their loss.
     pub async fn next(&self) {
         let Some(socket) = &self.0 else { return std::future::pending().await };
@@ -165,7 +178,7 @@ impl RuleChanges {
 }
 
 /// Whether iptables-legacy may translate: it has its table, and connections are tracked.
-fn has_legacy_nat() -> bool {
+pub fn has_legacy_nat() -> bool {
     let text = |path: &str| file::read_text(Path::new(path), 4096);
     // Only root may read the names of the tables.
     let has_table = |family: &str| match text(&format!("/proc/net/{family}_tables_names")) {

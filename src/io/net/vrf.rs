@@ -64,6 +64,11 @@ pub fn towards(other: IpAddr) -> Option<IfIndex> {
     vrf(&addresses().ok()?, |here| Net::of(here.ip, here.prefix) == Net::of(other, here.prefix))
 }
 
+/// Whether this host can have a VRF. This does not wait.
+pub fn has_driver() -> bool {
+    DRIVER.iter().any(|path| Path::new(path).exists())
+}
+
 /// Whether this host has the address, in a VRF or outside.
 pub fn is_own(ip: IpAddr) -> bool {
     // A socket can only be bound to an address that the host has.
@@ -87,7 +92,7 @@ fn vrf(
 /// The addresses of this host, each with its VRF. Empty on a host without VRFs.
 fn addresses() -> io::Result<Vec<(KernelAddress, Option<IfIndex>)>> {
     let mut members = BTreeMap::new();
-    if DRIVER.iter().any(|path| Path::new(path).exists()) {
+    if has_driver() {
         NetlinkSocket::open(NETLINK_ROUTE)?.dump(RTM_GETLINK, &[0; HEADER], |_, payload| {
             members.extend(member(payload));
         })?;

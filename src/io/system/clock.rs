@@ -10,6 +10,7 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{
@@ -73,6 +74,13 @@ pub fn gate_deadline(until: Instant) -> Instant {
 pub fn gate_open_until(deadline: Instant) -> Instant {
     let now = now();
     now + deadline.since(boot())
+}
+
+/// Waits until the next multiple of `period`, so that periodic tasks wake up together.
+pub async fn next_period(period: Duration) {
+    let now = now();
+    // The runtime's clock may be a little fast: a task that woke up early must not run twice.
+    tokio::time::sleep((now + period / 8).next_multiple(period).since(now)).await;
 }
 
 /// A deadline for epoll.
