@@ -5,7 +5,7 @@ PREFIX ?= /usr
 DESTDIR ?=
 # Directory with the programs for `make install`.
 BUILD ?= target/release
-# Options of `make bench`: --faults N, --json, --check.
+# Options of `make bench`: --faults N, --only PART, --all, --busy MINUTES, --json, --check.
 BENCH ?=
 # Options of `make acceptance`: --only-vipd, --short, --note TEXT.
 ACCEPTANCE ?=

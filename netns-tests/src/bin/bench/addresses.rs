@@ -1,0 +1,99 @@
+//! What thousands of addresses in one group cost: idle, in a reload, and in a takeover.
+
+use std::time::Duration;
+
+use netns_tests::usage::cpu_percent;
+use netns_tests::{Result, Stamp};
+
+use crate::bed::{BACKUP, Bed, HOLDER};
+use crate::idle::costs;
+use crate::measure::{GROWTH, Measure, PERCENT, Samples, Table};
+use crate::progress::Progress;
+use crate::setting::Setting::{self, Keepalived, Lease};
+use crate::setting::Size;
+
+const MANY: Size = Size { groups: 1, addresses: 5000 };
+const FEW: Size = Size { groups: 1, addresses: 500 };
+/// The most takeovers of each bed: one takes seconds.
+const TAKEOVERS: usize = 3;
+/// The daemons of a bed have finished their work when they use less of a core, in percent, ...
+const QUIET: f64 = 30.0;
+/// ... for this time.
+const QUIET_FOR: Duration = Duration::from_millis(100);
+
+pub(crate) fn measure(
+    chosen: &[Setting],
+    reloads: usize,
+    window: Duration,
+    progress: &Progress,
+) -> Result<Table> {
+    progress.show("addresses: starting the hosts");
+    let mut beds = Bed::start_all(&[(Keepalived, MANY), (Lease, MANY), (Lease, FEW)], chosen)?;
+    // Each reload makes a bed larger.
+    let keys: Vec<(Setting, Size)> = beds.iter().map(|bed| (bed.setting, bed.size)).collect();
+    let cpu = costs(&mut beds, window, "addresses", progress)?.cpu;
+    let mut in_turns = |what: &str, turns: usize, run: fn(&mut Bed) -> Result<Duration>| {
+        let mut times = Samples::new();
+        for turn in 1..=turns {
+            progress.show(&format!("addresses: {what} {turn}/{turns}"));
+            for (bed, key) in beds.iter_mut().zip(&keys) {
+                times.add_millis(*key, run(bed)?);
+                wait_until_quiet(bed)?;
+            }
+        }
+        Result::Ok(times)
+    };
+    let takeovers = reloads.min(TAKEOVERS);
+    let reload = in_turns("reload", reloads, add_an_address)?;
+    let takeover = in_turns("power loss", takeovers, take_over)?;
+
+    let growth = |row: Measure, few: Vec<f64>| {
+        row.against(&format!("{} addresses", FEW.addresses), few).target(GROWTH)
+    };
+    let reload_row = || reload.row("a reload adds one", "ms", Lease, MANY);
+    let takeover_row = || takeover.row("power loss, last address", "ms", Lease, MANY);
+    let cpu_row = || cpu.row("CPU, idle holder", PERCENT, Lease, (MANY, HOLDER));
+    let rows = vec![
+        reload_row().target(1.0),
+        growth(reload_row(), reload.of((Lease, FEW))),
+        takeover_row(),
+        growth(takeover_row(), takeover.of((Lease, FEW))),
+        cpu_row(),
+        growth(cpu_row(), cpu.of((Lease, (FEW, HOLDER)))),
+    ];
+    let title = format!(
+        "{} addresses in one group, {reloads} reloads and {takeovers} power losses: the time \
+         until the address answers",
+        MANY.addresses
+    );
+    Ok(Table::new(title, rows))
+}
+
+/// The time from the signal to all three daemons until the new address answers.
+fn add_an_address(bed: &mut Bed) -> Result<Duration> {
+    bed.size.addresses += 1;
+    bed.write_files()?;
+    let probe = bed.arp_probe(bed.last_address())?;
+    let at = Stamp::now();
+    bed.reload()?;
+    Ok(bed.wait_for_answer(&probe, HOLDER)?.since(at))
+}
+
+/// The time from a power loss until the last address answers. Then the host comes back.
+fn take_over(bed: &mut Bed) -> Result<Duration> {
+    let probe = bed.arp_probe(bed.last_address())?;
+    let _ended = bed.take_daemon(HOLDER)?;
+    let at = bed.hosts[HOLDER].power_loss()?;
+    let time = bed.wait_for_answer(&probe, BACKUP)?.since(at);
+    drop(probe);
+    bed.hosts[HOLDER].power_on()?;
+    bed.start_daemon(HOLDER)?;
+    bed.wait_for_holder()?;
+    Ok(time)
+}
+
+/// Waits until the work of this bed cannot slow the next one down.
+fn wait_until_quiet(bed: &mut Bed) -> Result {
+    let pids: Vec<i32> = (0..bed.hosts.len()).flat_map(|index| bed.pids(index)).collect();
+    bed.wait("the end of the daemons' work", |_| Ok(cpu_percent(&[&pids], QUIET_FOR)[0] < QUIET))
+}

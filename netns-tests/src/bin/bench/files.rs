@@ -1,0 +1,102 @@
+//! The addresses of the lab, and the configuration files of both programs.
+
+use std::fmt::Write as _;
+use std::io::Write as _;
+use std::net::Ipv4Addr;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::time::Duration;
+
+use netns_tests::peer::keepalived::{self, Instance};
+use netns_tests::{Error, Lab, Result};
+
+use crate::setting::{FAST_INTERVAL, INTERVAL, SHORTEST_LEASE, Setting, Size};
+
+/// Priorities of the three hosts. The first one holds everything while it can.
+pub(crate) const PRIORITIES: [u8; 3] = [200, 150, 100];
+/// The network of all virtual addresses.
+pub(crate) const VIRTUAL_NETWORK: &str = "10.34.0.0/16";
+
+/// Virtual address number `n`, from 0.
+pub(crate) const fn vip(n: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(Ipv4Addr::new(10, 34, 1, 1).to_bits() + n)
+}
+
+pub(crate) fn host_name(index: usize) -> String {
+    format!("hap{}", index + 1)
+}
+
+pub(crate) fn host_address(index: usize) -> String {
+    format!("192.168.34.{}", 132 + index)
+}
+
+/// The file of host number `index`.
+pub(crate) fn config(lab: &Lab, setting: Setting, size: Size, index: usize) -> Result<String> {
+    match setting {
+        Setting::Keepalived => Ok(of_keepalived(INTERVAL, size, index)),
+        Setting::FastKeepalived => Ok(of_keepalived(FAST_INTERVAL, size, index)),
+        Setting::Vrrp => Ok(with_vrrp(size)),
+        Setting::Lease => with_lease(lab, "", &PRIORITIES, size),
+        Setting::ShortLease => with_lease(lab, SHORTEST_LEASE, &PRIORITIES, size),
+    }
+}
+
+/// A cluster with a node for each of `priorities`, and with further `keys`. Writes its secret.
+pub(crate) fn with_lease(lab: &Lab, keys: &str, priorities: &[u8], size: Size) -> Result<String> {
+    let path = lab.dir().join("secret");
+    if !path.exists() {
+        let file = std::fs::OpenOptions::new().create_new(true).write(true).mode(0o600).open(&path);
+        file.and_then(|mut file| file.write_all("5a0f".repeat(16).as_bytes()))
+            .map_err(Error::io("write a secret"))?;
+    }
+    let cluster = format!("secret = \"{}\"\n{keys}", path.display());
+    Ok(of_vipd(&cluster, priorities, "safety = \"lease\"\n", size))
+}
+
+/// Sets the checksum that keepalived uses, so that both daemons send the same packets: by default,
+/// vipd sends each advert with both checksums until it has heard a peer. The restore limit is high
+/// because the benchmark deletes the address often.
+fn with_vrrp(size: Size) -> String {
+    let group = format!(
+        "safety = \"vrrp\"\ninterval = \"{}ms\"\nchecksum = \"pseudo\"\nrestore-limit = 100\n",
+        INTERVAL.as_millis()
+    );
+    of_vipd("", &PRIORITIES, &group, size)
+}
+
+fn of_vipd(cluster_keys: &str, priorities: &[u8], group_keys: &str, size: Size) -> String {
+    let mut text = format!("[cluster]\nname = \"lb\"\n{cluster_keys}");
+    for (index, priority) in priorities.iter().enumerate() {
+        let (name, address) = (host_name(index), host_address(index));
+        let _ = writeln!(
+            text,
+            "[[node]]\nname = \"{name}\"\naddress = \"{address}\"\npriority = {priority}"
+        );
+    }
+    for vrid in 1..=size.groups {
+        let _ = writeln!(
+            text,
+            "[[group]]\nname = \"g{vrid}\"\nvrid = {vrid}\npreempt = true\n{group_keys}\
+             addresses = {:?}",
+            addresses(size, vrid)
+        );
+    }
+    text
+}
+
+/// Makes keepalived real-time, with the priority and the limit of vipd. The default limit of
+/// keepalived, 10 ms, ends it while it adds 200 addresses.
+fn of_keepalived(interval: Duration, size: Size, index: usize) -> String {
+    let instance = |vrid| Instance {
+        interval,
+        addresses: addresses(size, vrid),
+        ..Instance::new(vrid, PRIORITIES[index], &[])
+    };
+    let instances: Vec<Instance> = (1..=size.groups).map(instance).collect();
+    let settings = "global_defs {\n  vrrp_rt_priority 50\n  vrrp_rlimit_rttime 2000000\n";
+    keepalived::config(&host_name(index), &instances).replacen("global_defs {\n", settings, 1)
+}
+
+fn addresses(size: Size, vrid: u8) -> Vec<String> {
+    let first = u32::from(vrid - 1) * size.addresses;
+    (first..first + size.addresses).map(|n| format!("{}/32", vip(n))).collect()
+}

@@ -1,0 +1,147 @@
+//! Benchmark of vipd and keepalived. Each setting has three hosts of its own. All run at the same
+//! time, with the same priorities and preemption, and get the same faults in turns. The result is
+//! the ratio of the medians.
+
+#![allow(clippy::print_stdout, reason = "the result is what it prints")]
+
+mod addresses;
+mod bed;
+mod busy;
+mod checks;
+mod files;
+mod groups;
+mod idle;
+mod measure;
+mod outages;
+mod print;
+mod progress;
+mod setting;
+mod voters;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Parser, ValueEnum};
+use netns_tests::Result;
+
+use measure::Table;
+use progress::Progress;
+use setting::Setting;
+
+/// Measures vipd against keepalived: outages, processor time, memory, reloads.
+#[derive(Parser)]
+struct Arguments {
+    /// Number of faults of each kind, and of reloads, for each setting
+    #[arg(long, default_value_t = 20, value_name = "N")]
+    faults: usize,
+    /// Seconds for each of the five measurements of processor time
+    #[arg(long, default_value_t = 2, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    window: u64,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+    /// Exit with 1 if a target is missed
+    #[arg(long)]
+    check: bool,
+    /// Measure only these programs or parts, separated by commas
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<Only>,
+    /// Also measure the parts `repairs`, `voters` and `checks`
+    #[arg(long)]
+    all: bool,
+    /// Instead, count the needless moves while all cores are busy for this time
+    #[arg(long, value_name = "MINUTES", value_parser = clap::value_parser!(u32).range(1..))]
+    busy: Option<u32>,
+}
+
+/// A program, or a part of the benchmark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Only {
+    /// The program keepalived
+    Keepalived,
+    /// The program vipd with plain VRRP
+    Vipd,
+    /// The program vipd with a lease
+    Lease,
+    /// The holder loses its power, or is stopped
+    Outages,
+    /// Processor time, wake-ups and memory with one group
+    Idle,
+    /// Processor time with hundreds of groups
+    Groups,
+    /// Reloads, takeovers and processor time with thousands of addresses
+    Addresses,
+    /// The address is deleted, or the daemon is killed
+    Repairs,
+    /// Processor time with seven nodes
+    Voters,
+    /// One host with hundreds of checks
+    Checks,
+}
+
+impl Arguments {
+    fn settings(&self) -> Vec<Setting> {
+        let program = |setting| match setting {
+            Setting::Keepalived | Setting::FastKeepalived => Only::Keepalived,
+            Setting::Vrrp => Only::Vipd,
+            Setting::Lease | Setting::ShortLease => Only::Lease,
+        };
+        let named = Setting::ALL.into_iter().filter(|s| self.only.contains(&program(*s)));
+        let named: Vec<Setting> = named.collect();
+        if named.is_empty() { Setting::ALL.to_vec() } else { named }
+    }
+
+    fn parts(&self) -> Vec<Only> {
+        let usual = [Only::Outages, Only::Idle, Only::Groups, Only::Addresses];
+        let all = usual.into_iter().chain([Only::Repairs, Only::Voters, Only::Checks]);
+        let named: Vec<Only> = all.clone().filter(|part| self.only.contains(part)).collect();
+        if named.is_empty() {
+            all.filter(|part| self.all || usual.contains(part)).collect()
+        } else {
+            named
+        }
+    }
+}
+
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    let (mut missed, mut errors) = (false, Vec::new());
+    for result in measure(&arguments) {
+        match result {
+            Ok(table) => {
+                missed |= table.missed();
+                if arguments.json { print::json(&table) } else { print::table(&table) }
+            }
+            Err(error) => errors.push(error),
+        }
+    }
+    for error in &errors {
+        eprintln!("\nbench: {error}");
+    }
+    ExitCode::from(u8::from(!errors.is_empty() || (arguments.check && missed)))
+}
+
+/// A part that fails does not end the others.
+fn measure(arguments: &Arguments) -> Vec<Result<Table>> {
+    let progress = Progress::start();
+    let (settings, faults) = (arguments.settings(), arguments.faults);
+    let window = Duration::from_secs(arguments.window);
+    if let Some(minutes) = arguments.busy {
+        return vec![busy::measure(&settings, minutes, &progress)];
+    }
+    let mut results = Vec::new();
+    for part in arguments.parts() {
+        results.push(match part {
+            Only::Outages => outages::of_failures(&settings, faults, &progress),
+            Only::Idle => idle::measure(&settings, window, &progress),
+            Only::Groups => groups::measure(&settings, window, &progress),
+            Only::Addresses => addresses::measure(&settings, faults, window, &progress),
+            Only::Repairs => outages::of_repairs(&settings, faults, &progress),
+            Only::Voters => voters::measure(window, &progress),
+            Only::Checks => checks::measure(window, &progress),
+            Only::Keepalived | Only::Vipd | Only::Lease => continue,
+        });
+    }
+    progress.show("done");
+    results
+}

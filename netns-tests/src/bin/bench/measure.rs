@@ -1,0 +1,149 @@
+//! Measured values, and their targets.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use netns_tests::stats::Summary;
+
+use crate::setting::Setting;
+
+/// The unit of processor time.
+pub(crate) const PERCENT: &str = "% of a core";
+/// Ten times the addresses or groups may cost this many times as much.
+pub(crate) const GROWTH: f64 = 12.0;
+
+/// The results of one part of the benchmark.
+pub(crate) struct Table {
+    pub(crate) title: String,
+    pub(crate) rows: Vec<Measure>,
+}
+
+impl Table {
+    /// Leaves out the rows in which nothing was measured.
+    pub(crate) fn new(title: impl Into<String>, mut rows: Vec<Measure>) -> Self {
+        rows.retain(|row| !(row.vipd.is_empty() && row.theirs.is_empty()));
+        Self { title: title.into(), rows }
+    }
+
+    pub(crate) fn missed(&self) -> bool {
+        self.rows.iter().any(Measure::missed)
+    }
+}
+
+/// One measurement of vipd and of what it is compared with.
+pub(crate) struct Measure {
+    pub(crate) name: String,
+    pub(crate) unit: &'static str,
+    /// Largest allowed ratio of the medians.
+    pub(crate) target: Option<f64>,
+    /// Largest allowed median of vipd.
+    pub(crate) limit: Option<f64>,
+    /// Whether every value of vipd must be zero.
+    pub(crate) never: bool,
+    /// What vipd is compared with.
+    pub(crate) peer: String,
+    pub(crate) theirs: Vec<f64>,
+    pub(crate) vipd: Vec<f64>,
+}
+
+impl Measure {
+    pub(crate) fn new(name: &str, unit: &'static str, vipd: Vec<f64>) -> Self {
+        let (name, peer, theirs) = (name.to_owned(), String::new(), Vec::new());
+        Self { name, unit, target: None, limit: None, never: false, peer, theirs, vipd }
+    }
+
+    pub(crate) fn against(self, peer: &str, theirs: Vec<f64>) -> Self {
+        Self { peer: peer.to_owned(), theirs, ..self }
+    }
+
+    pub(crate) fn target(self, ratio: f64) -> Self {
+        Self { target: Some(ratio), ..self }
+    }
+
+    pub(crate) fn limit(self, median: f64) -> Self {
+        Self { limit: Some(median), ..self }
+    }
+
+    pub(crate) fn never(self) -> Self {
+        Self { never: true, ..self }
+    }
+
+    /// The median of vipd divided by the median of its peer.
+    pub(crate) fn ratio(&self) -> Option<f64> {
+        let (theirs, ours) = (Summary::of(&self.theirs)?, Summary::of(&self.vipd)?);
+        (theirs.median > 0.0).then(|| ours.median / theirs.median)
+    }
+
+    /// Whether there is a target, and everything that it needs was measured.
+    pub(crate) fn is_judged(&self) -> bool {
+        let has_ratio = self.target.is_some() && !self.theirs.is_empty();
+        !self.vipd.is_empty() && (has_ratio || self.limit.is_some() || self.never)
+    }
+
+    pub(crate) fn missed(&self) -> bool {
+        let Some(ours) = Summary::of(&self.vipd) else { return false };
+        let by_peer = self.target.zip(Summary::of(&self.theirs)).map(|(t, peer)| t * peer.median);
+        by_peer.into_iter().chain(self.limit).any(|most| ours.median > most)
+            || (self.never && ours.max > 0.0)
+    }
+
+    pub(crate) fn goal(&self) -> String {
+        let ratio = self.target.map(|t| format!("<= {t}x"));
+        let limit = self.limit.map(|l| format!("<= {l}"));
+        let never = self.never.then(|| "always 0".to_owned());
+        [ratio, limit, never].into_iter().flatten().collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// The values of one quantity, by what was measured.
+pub(crate) struct Samples<K>(BTreeMap<K, Vec<f64>>);
+
+impl<K: Ord + Copy> Samples<K> {
+    pub(crate) const fn new() -> Self {
+        Self(BTreeMap::new())
+    }
+
+    pub(crate) fn add(&mut self, key: K, value: f64) {
+        self.0.entry(key).or_default().push(value);
+    }
+
+    pub(crate) fn add_millis(&mut self, key: K, time: Duration) {
+        self.add(key, time.as_secs_f64() * 1000.0);
+    }
+
+    pub(crate) fn of(&self, key: K) -> Vec<f64> {
+        self.0.get(&key).cloned().unwrap_or_default()
+    }
+}
+
+impl<K: Ord + Copy> Samples<(Setting, K)> {
+    /// `setting` against keepalived with the matching setting.
+    pub(crate) fn row(&self, what: &str, unit: &'static str, setting: Setting, key: K) -> Measure {
+        let (name, peer) = (format!("{}: {what}", setting.name()), setting.peer());
+        Measure::new(&name, unit, self.of((setting, key)))
+            .against(peer.name(), self.of((peer, key)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn measure(ours: &[f64], theirs: &[f64]) -> Measure {
+        Measure::new("a", "ms", ours.to_vec()).against("b", theirs.to_vec())
+    }
+
+    #[test]
+    fn a_ratio_is_missed_also_against_a_peer_with_zero() {
+        assert!(!measure(&[1.0, 2.0, 90.0], &[2.0]).target(1.0).missed());
+        assert!(measure(&[1.0], &[0.0]).target(1.0).missed());
+        assert!(!measure(&[0.0], &[0.0]).target(1.0).missed());
+        assert!(!measure(&[1.0], &[]).target(1.0).is_judged());
+    }
+
+    #[test]
+    fn what_must_never_happen_is_judged_by_the_worst_value() {
+        assert!(measure(&[0.0, 0.0, 1.0], &[]).never().missed());
+        assert!(!measure(&[0.0, 0.0], &[5.0]).never().missed());
+    }
+}

@@ -1,0 +1,204 @@
+//! How long a client waits after a fault, and how long two hosts answer at once.
+
+use std::time::Duration;
+
+use netns_tests::{ArpProbe, Probe, Proc, Random, Result, Stamp, pause};
+
+use crate::bed::{BACKUP, Bed, HOLDER};
+use crate::files::{host_name, vip};
+use crate::measure::{Measure, Samples, Table};
+use crate::progress::Progress;
+use crate::setting::Setting::{self, Keepalived, Lease, ShortLease, Vrrp};
+use crate::setting::{INTERVAL, Size};
+
+/// After three intervals and a skew, every backup has heard the holder.
+const CALM: Duration = INTERVAL.saturating_mul(4);
+/// The client goes on asking for this time after the first answer.
+const AFTERWARDS: Duration = Duration::from_millis(30);
+const EXIT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    PowerLoss,
+    Stop,
+    Deleted,
+    /// The daemon is killed, and started again at once.
+    Restart,
+    /// The daemon of a backup is killed and started again. Clients cannot notice this, so the
+    /// measured outage is the cost of a start on the shared processors.
+    Control,
+}
+
+impl Fault {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::PowerLoss => "power loss",
+            Self::Stop => "graceful stop",
+            Self::Deleted => "address deleted",
+            Self::Restart => "daemon killed",
+            Self::Control => "a backup's daemon killed",
+        }
+    }
+
+    const fn settings(self) -> &'static [Setting] {
+        match self {
+            Self::PowerLoss => &Setting::ALL,
+            Self::Stop => &[Keepalived, Vrrp, Lease],
+            Self::Deleted => &[Keepalived, Vrrp],
+            Self::Restart | Self::Control => &[Lease],
+        }
+    }
+}
+
+/// Milliseconds, for each fault.
+struct Seen {
+    waits: Samples<(Setting, Fault)>,
+    /// From the fault until the first host holds the address again.
+    two_holders: Samples<(Setting, Fault)>,
+}
+
+impl Seen {
+    fn wait(&self, setting: Setting, fault: Fault) -> Measure {
+        self.waits.row(fault.name(), "ms", setting, fault)
+    }
+
+    fn two(&self, setting: Setting, fault: Fault) -> Measure {
+        self.two_holders.row(&format!("two holders, {}", fault.name()), "ms", setting, fault)
+    }
+}
+
+/// Faults after which another host takes the address.
+pub(crate) fn of_failures(chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Table> {
+    let seen = run(&[Fault::PowerLoss, Fault::Stop], chosen, turns, progress)?;
+    let rows = vec![
+        seen.wait(ShortLease, Fault::PowerLoss).target(1.0),
+        seen.wait(Lease, Fault::PowerLoss).target(1.0),
+        seen.wait(Vrrp, Fault::PowerLoss).target(1.1),
+        seen.wait(Lease, Fault::Stop).target(0.25).limit(10.0),
+        seen.wait(Vrrp, Fault::Stop).target(1.1),
+        seen.two(ShortLease, Fault::PowerLoss).never(),
+        seen.two(Lease, Fault::PowerLoss).never(),
+        seen.two(Vrrp, Fault::PowerLoss),
+        seen.two(Lease, Fault::Stop).never(),
+    ];
+    let title = format!(
+        "The holder fails, {turns} times each: the longest wait of a client that asks every \
+         millisecond,\nand the time in which two hosts answer, until the holder is back"
+    );
+    Ok(Table::new(title, rows))
+}
+
+/// Faults that the holder repairs by itself.
+pub(crate) fn of_repairs(chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Table> {
+    let seen = run(&[Fault::Deleted, Fault::Restart, Fault::Control], chosen, turns, progress)?;
+    let control = seen.waits.of((Lease, Fault::Control));
+    let rows = vec![
+        seen.wait(Vrrp, Fault::Deleted).target(0.2),
+        seen.wait(Lease, Fault::Restart).against("a backup's", control).limit(2.0),
+    ];
+    let title = format!("The holder stays, {turns} times each: the longest wait of a client");
+    Ok(Table::new(title, rows))
+}
+
+/// In each turn, one bed after the other gets the fault while the others are quiet. Then all are
+/// repaired together.
+fn run(faults: &[Fault], chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Seen> {
+    let mut seen = Seen { waits: Samples::new(), two_holders: Samples::new() };
+    let is_used = |s: &Setting| turns > 0 && faults.iter().any(|f| f.settings().contains(s));
+    let wanted: Vec<_> = Setting::ALL.into_iter().filter(is_used).map(|s| (s, Size::ONE)).collect();
+    progress.show("faults: starting the hosts");
+    let mut beds = Bed::start_all(&wanted, chosen)?;
+    let mut random = Random::new(Stamp::now().nanos());
+    for turn in 1..=turns {
+        // Each time, another setting is first.
+        let first = 1.min(beds.len());
+        beds.rotate_left(first);
+        for &fault in faults {
+            progress.show(&format!("{} {turn}/{turns}", fault.name()));
+            pause(CALM);
+            let mut failed = Vec::new();
+            for bed in beds.iter_mut().filter(|bed| fault.settings().contains(&bed.setting)) {
+                pause(random.time_below(INTERVAL));
+                let outcome = fail(bed, fault)?;
+                seen.waits.add_millis((bed.setting, fault), outcome.wait);
+                failed.push((bed, outcome));
+            }
+            let probes = failed.iter_mut().map(|(bed, outcome)| repair(bed, fault, outcome));
+            let probes: Vec<ArpProbe> = probes.collect::<Result<_>>()?;
+            for ((bed, outcome), probe) in failed.into_iter().zip(probes) {
+                bed.wait_for_answer(&probe, HOLDER)?;
+                let both = outcome.two_holders + time_with_two_holders(&probe);
+                seen.two_holders.add_millis((bed.setting, fault), both);
+            }
+        }
+    }
+    Ok(seen)
+}
+
+struct Outcome {
+    wait: Duration,
+    two_holders: Duration,
+    /// The daemon that the fault has ended.
+    ended: Option<Proc>,
+}
+
+fn fail(bed: &mut Bed, fault: Fault) -> Result<Outcome> {
+    let (probe, holders) = (bed.probe()?, bed.arp_probe(vip(0))?);
+    wait_for_answer(bed, &probe, |host| host == host_name(HOLDER))?;
+    let at = Stamp::now();
+    let mut ended = None;
+    match fault {
+        Fault::PowerLoss => {
+            ended = Some(bed.take_daemon(HOLDER)?);
+            bed.hosts[HOLDER].power_loss()?;
+        }
+        Fault::Stop => ended.insert(bed.take_daemon(HOLDER)?).term()?,
+        Fault::Deleted => bed.hosts[HOLDER].ip(&format!("addr del {}/32 dev eth0\n", vip(0)))?,
+        Fault::Restart => restart(bed, HOLDER)?,
+        Fault::Control => restart(bed, BACKUP)?,
+    }
+    wait_for_answer(bed, &probe, |host| ended.is_none() || host != host_name(HOLDER))?;
+    pause(AFTERWARDS);
+    let wait = probe.timeline().outage_after(at).length();
+    Ok(Outcome { wait, two_holders: time_with_two_holders(&holders), ended })
+}
+
+/// Kills and starts a daemon, and waits until a lease that it did not renew would have ended.
+fn restart(bed: &mut Bed, index: usize) -> Result {
+    let mut killed = bed.take_daemon(index)?;
+    killed.kill()?;
+    killed.wait(EXIT)?;
+    bed.start_daemon(index)?;
+    pause(CALM);
+    Ok(())
+}
+
+/// Brings the first host back. The result watches its return.
+fn repair(bed: &mut Bed, fault: Fault, outcome: &mut Outcome) -> Result<ArpProbe> {
+    let holders = bed.arp_probe(vip(0))?;
+    if let Some(ended) = &mut outcome.ended {
+        ended.wait(EXIT)?;
+        if fault == Fault::PowerLoss {
+            bed.hosts[HOLDER].power_on()?;
+        }
+        bed.start_daemon(HOLDER)?;
+    }
+    Ok(holders)
+}
+
+/// Waits until a host that `is_wanted` answers a request that is sent from now on.
+fn wait_for_answer(bed: &mut Bed, probe: &Probe, is_wanted: impl Fn(&str) -> bool) -> Result {
+    let from = Stamp::now();
+    bed.wait("an answer to the client", |_| {
+        let last = probe.timeline().answers.pop();
+        Ok(last.is_some_and(|answer| answer.sent >= from && is_wanted(&answer.host)))
+    })
+}
+
+/// A request that two hosts answered counts until the next one.
+fn time_with_two_holders(probe: &ArpProbe) -> Duration {
+    let rounds = probe.rounds();
+    let ends = rounds.iter().skip(1).map(|next| next.at).chain([Stamp::now()]);
+    let contested = rounds.iter().zip(ends).filter(|(round, _)| round.macs.len() > 1);
+    contested.map(|(round, end)| end.since(round.at)).sum()
+}

@@ -1,0 +1,64 @@
+//! The programs and settings that are compared.
+
+use std::time::Duration;
+
+/// The interval of adverts, unless a setting has another one.
+pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
+/// The shortest interval that VRRP has.
+pub(crate) const FAST_INTERVAL: Duration = Duration::from_millis(10);
+/// The keys under `[cluster]` for the shortest lease, with a queue time that suits a lab.
+pub(crate) const SHORTEST_LEASE: &str = "lease = \"100ms\"\n";
+
+/// A program with its timing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Setting {
+    Keepalived,
+    FastKeepalived,
+    Vrrp,
+    Lease,
+    ShortLease,
+}
+
+impl Setting {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Keepalived, Self::FastKeepalived, Self::Vrrp, Self::Lease, Self::ShortLease];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Keepalived => "keepalived 100 ms",
+            Self::FastKeepalived => "keepalived 10 ms",
+            Self::Vrrp => "plain VRRP",
+            Self::Lease => "default lease",
+            Self::ShortLease => "shortest lease",
+        }
+    }
+
+    /// The setting of keepalived that this one is compared with.
+    pub(crate) const fn peer(self) -> Self {
+        match self {
+            Self::Keepalived | Self::Vrrp | Self::Lease => Self::Keepalived,
+            Self::FastKeepalived | Self::ShortLease => Self::FastKeepalived,
+        }
+    }
+
+    pub(crate) const fn is_keepalived(self) -> bool {
+        matches!(self, Self::Keepalived | Self::FastKeepalived)
+    }
+}
+
+/// How much the hosts serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Size {
+    pub(crate) groups: u8,
+    /// The addresses of each group.
+    pub(crate) addresses: u32,
+}
+
+impl Size {
+    pub(crate) const ONE: Self = Self { groups: 1, addresses: 1 };
+
+    /// The addresses of all groups.
+    pub(crate) fn total(self) -> u32 {
+        u32::from(self.groups) * self.addresses
+    }
+}
