@@ -9,7 +9,7 @@ use crate::bed::{BACKUP, Bed, HOLDER};
 use crate::idle::costs;
 use crate::measure::{GROWTH, Measure, PERCENT, Samples, Table};
 use crate::progress::Progress;
-use crate::setting::Setting::{self, Keepalived, Lease};
+use crate::setting::Setting::{self, Lease, SlowKeepalived};
 use crate::setting::Size;
 
 const MANY: Size = Size { groups: 1, addresses: 5000 };
@@ -28,38 +28,27 @@ pub(crate) fn measure(
     progress: &Progress,
 ) -> Result<Table> {
     progress.show("addresses: starting the hosts");
-    let mut beds = Bed::start_all(&[(Keepalived, MANY), (Lease, MANY), (Lease, FEW)], chosen)?;
-    // Each reload makes a bed larger.
-    let keys: Vec<(Setting, Size)> = beds.iter().map(|bed| (bed.setting, bed.size)).collect();
+    let mut beds = Bed::start_all(&[(SlowKeepalived, MANY), (Lease, MANY), (Lease, FEW)], chosen)?;
     let cpu = costs(&mut beds, window, "addresses", progress)?.cpu;
-    let mut in_turns = |what: &str, turns: usize, run: fn(&mut Bed) -> Result<Duration>| {
-        let mut times = Samples::new();
-        for turn in 1..=turns {
-            progress.show(&format!("addresses: {what} {turn}/{turns}"));
-            for (bed, key) in beds.iter_mut().zip(&keys) {
-                times.add_millis(*key, run(bed)?);
-                wait_until_quiet(bed)?;
-            }
-        }
-        Result::Ok(times)
-    };
+    let mut beds: Vec<(Size, Bed)> = beds.into_iter().map(|bed| (bed.size, bed)).collect();
+    let reload = in_turns(&mut beds, ("reload", reloads), add_an_address, progress)?;
+    // Nearly all of keepalived's time would be its three long intervals.
+    beds.retain(|(_, bed)| bed.setting == Lease);
     let takeovers = reloads.min(TAKEOVERS);
-    let reload = in_turns("reload", reloads, add_an_address)?;
-    let takeover = in_turns("power loss", takeovers, take_over)?;
+    let takeover = in_turns(&mut beds, ("power loss", takeovers), take_over, progress)?;
 
-    let growth = |row: Measure, few: Vec<f64>| {
+    let row = |what, unit, values| Measure::new(&format!("{}: {what}", Lease.name()), unit, values);
+    let growth = |row: Measure, few| {
         row.against(&format!("{} addresses", FEW.addresses), few).target(GROWTH)
     };
-    let reload_row = || reload.row("a reload adds one", "ms", Lease, MANY);
-    let takeover_row = || takeover.row("power loss, last address", "ms", Lease, MANY);
-    let cpu_row = || cpu.row("CPU, idle holder", PERCENT, Lease, (MANY, HOLDER));
+    let reload_row = || row("a reload adds one", "ms", reload.of((Lease, MANY)));
+    let takeover_row = row("power loss, last address", "ms", takeover.of((Lease, MANY)));
+    let cpu_row = row("CPU, idle holder", PERCENT, cpu.of((Lease, (MANY, HOLDER))));
     let rows = vec![
-        reload_row().target(1.0),
+        reload_row().against(SlowKeepalived.name(), reload.of((SlowKeepalived, MANY))).target(1.0),
         growth(reload_row(), reload.of((Lease, FEW))),
-        takeover_row(),
-        growth(takeover_row(), takeover.of((Lease, FEW))),
-        cpu_row(),
-        growth(cpu_row(), cpu.of((Lease, (FEW, HOLDER)))),
+        growth(takeover_row, takeover.of((Lease, FEW))),
+        growth(cpu_row, cpu.of((Lease, (FEW, HOLDER)))),
     ];
     let title = format!(
         "{} addresses in one group, {reloads} reloads and {takeovers} power losses: the time \
@@ -67,6 +56,24 @@ pub(crate) fn measure(
         MANY.addresses
     );
     Ok(Table::new(title, rows))
+}
+
+/// The milliseconds that `run` reports for each bed, which is known by the size that it began with.
+fn in_turns(
+    beds: &mut [(Size, Bed)],
+    (what, turns): (&str, usize),
+    run: fn(&mut Bed) -> Result<Duration>,
+    progress: &Progress,
+) -> Result<Samples<(Setting, Size)>> {
+    let mut times = Samples::new();
+    for turn in 1..=turns {
+        progress.show(&format!("addresses: {what} {turn}/{turns}"));
+        for (size, bed) in beds.iter_mut() {
+            times.add_millis((bed.setting, *size), run(bed)?);
+            wait_until_quiet(bed)?;
+        }
+    }
+    Ok(times)
 }
 
 /// The time from the signal to all three daemons until the new address answers.

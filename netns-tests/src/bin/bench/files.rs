@@ -32,8 +32,9 @@ pub(crate) fn host_address(index: usize) -> String {
 /// The file of host number `index`.
 pub(crate) fn config(lab: &Lab, setting: Setting, size: Size, index: usize) -> Result<String> {
     match setting {
-        Setting::Keepalived => Ok(of_keepalived(INTERVAL, size, index)),
-        Setting::FastKeepalived => Ok(of_keepalived(FAST_INTERVAL, size, index)),
+        Setting::Keepalived => Ok(real_time(&of_keepalived(INTERVAL, size, index))),
+        Setting::FastKeepalived => Ok(real_time(&of_keepalived(FAST_INTERVAL, size, index))),
+        Setting::SlowKeepalived => Ok(of_keepalived(Duration::from_secs(1), size, index)),
         Setting::Vrrp => Ok(with_vrrp(size)),
         Setting::Lease => with_lease(lab, "", &PRIORITIES, size),
         Setting::ShortLease => with_lease(lab, SHORTEST_LEASE, &PRIORITIES, size),
@@ -85,6 +86,11 @@ fn of_vipd(cluster_keys: &str, priorities: &[u8], group_keys: &str, size: Size) 
 
 /// Makes keepalived real-time, with the priority and the limit of vipd. The default limit of
 /// keepalived, 10 ms, ends it while it adds 200 addresses.
+fn real_time(config: &str) -> String {
+    let settings = "global_defs {\n  vrrp_rt_priority 50\n  vrrp_rlimit_rttime 2000000\n";
+    config.replacen("global_defs {\n", settings, 1)
+}
+
 fn of_keepalived(interval: Duration, size: Size, index: usize) -> String {
     let instance = |vrid| Instance {
         interval,
@@ -92,8 +98,7 @@ fn of_keepalived(interval: Duration, size: Size, index: usize) -> String {
         ..Instance::new(vrid, PRIORITIES[index], &[])
     };
     let instances: Vec<Instance> = (1..=size.groups).map(instance).collect();
-    let settings = "global_defs {\n  vrrp_rt_priority 50\n  vrrp_rlimit_rttime 2000000\n";
-    keepalived::config(&host_name(index), &instances).replacen("global_defs {\n", settings, 1)
+    keepalived::config(&host_name(index), &instances)
 }
 
 fn addresses(size: Size, vrid: u8) -> Vec<String> {

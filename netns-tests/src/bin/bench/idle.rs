@@ -28,7 +28,7 @@ pub(crate) struct Costs {
 /// Measures the daemons of all settings with one group.
 pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress) -> Result<Table> {
     progress.show("idle: starting the hosts");
-    let mut beds = Bed::start_all(&Setting::ALL.map(|setting| (setting, Size::ONE)), chosen)?;
+    let mut beds = Bed::start_all(&Setting::QUICK.map(|setting| (setting, Size::ONE)), chosen)?;
     let costs = costs(&mut beds, window, "idle", progress)?;
     let mut rows = Vec::new();
     for (setting, target) in [(Lease, Some(3.0)), (Vrrp, Some(1.0)), (ShortLease, None)] {

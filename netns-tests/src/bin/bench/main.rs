@@ -82,13 +82,16 @@ enum Only {
 impl Arguments {
     fn settings(&self) -> Vec<Setting> {
         let program = |setting| match setting {
-            Setting::Keepalived | Setting::FastKeepalived => Only::Keepalived,
+            Setting::Keepalived | Setting::FastKeepalived | Setting::SlowKeepalived => {
+                Only::Keepalived
+            }
             Setting::Vrrp => Only::Vipd,
             Setting::Lease | Setting::ShortLease => Only::Lease,
         };
-        let named = Setting::ALL.into_iter().filter(|s| self.only.contains(&program(*s)));
-        let named: Vec<Setting> = named.collect();
-        if named.is_empty() { Setting::ALL.to_vec() } else { named }
+        let all = Setting::QUICK.into_iter().chain([Setting::SlowKeepalived]);
+        let named: Vec<Setting> =
+            all.clone().filter(|s| self.only.contains(&program(*s))).collect();
+        if named.is_empty() { all.collect() } else { named }
     }
 
     fn parts(&self) -> Vec<Only> {

@@ -42,7 +42,7 @@ impl Fault {
 
     const fn settings(self) -> &'static [Setting] {
         match self {
-            Self::PowerLoss => &Setting::ALL,
+            Self::PowerLoss => &Setting::QUICK,
             Self::Stop => &[Keepalived, Vrrp, Lease],
             Self::Deleted => &[Keepalived, Vrrp],
             Self::Restart | Self::Control => &[Lease],
@@ -105,7 +105,8 @@ pub(crate) fn of_repairs(chosen: &[Setting], turns: usize, progress: &Progress) 
 fn run(faults: &[Fault], chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Seen> {
     let mut seen = Seen { waits: Samples::new(), two_holders: Samples::new() };
     let is_used = |s: &Setting| turns > 0 && faults.iter().any(|f| f.settings().contains(s));
-    let wanted: Vec<_> = Setting::ALL.into_iter().filter(is_used).map(|s| (s, Size::ONE)).collect();
+    let wanted: Vec<_> =
+        Setting::QUICK.into_iter().filter(is_used).map(|s| (s, Size::ONE)).collect();
     progress.show("faults: starting the hosts");
     let mut beds = Bed::start_all(&wanted, chosen)?;
     let mut random = Random::new(Stamp::now().nanos());

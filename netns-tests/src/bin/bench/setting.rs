@@ -14,19 +14,25 @@ pub(crate) const SHORTEST_LEASE: &str = "lease = \"100ms\"\n";
 pub(crate) enum Setting {
     Keepalived,
     FastKeepalived,
+    /// The defaults of keepalived: an advert a second, and no real-time priority. With thousands of
+    /// addresses, a short interval makes them move back and forth, and the limit for real-time
+    /// processes ends it in a reload.
+    SlowKeepalived,
     Vrrp,
     Lease,
     ShortLease,
 }
 
 impl Setting {
-    pub(crate) const ALL: [Self; 5] =
+    /// The settings whose failover is measured.
+    pub(crate) const QUICK: [Self; 5] =
         [Self::Keepalived, Self::FastKeepalived, Self::Vrrp, Self::Lease, Self::ShortLease];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Keepalived => "keepalived 100 ms",
             Self::FastKeepalived => "keepalived 10 ms",
+            Self::SlowKeepalived => "keepalived 1 s",
             Self::Vrrp => "plain VRRP",
             Self::Lease => "default lease",
             Self::ShortLease => "shortest lease",
@@ -38,11 +44,12 @@ impl Setting {
         match self {
             Self::Keepalived | Self::Vrrp | Self::Lease => Self::Keepalived,
             Self::FastKeepalived | Self::ShortLease => Self::FastKeepalived,
+            Self::SlowKeepalived => self,
         }
     }
 
     pub(crate) const fn is_keepalived(self) -> bool {
-        matches!(self, Self::Keepalived | Self::FastKeepalived)
+        matches!(self, Self::Keepalived | Self::FastKeepalived | Self::SlowKeepalived)
     }
 }
 
