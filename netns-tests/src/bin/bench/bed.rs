@@ -47,7 +47,13 @@ impl Bed {
         client.ip(&format!("route add {VIRTUAL_NETWORK} dev eth0\n"))?;
         let daemons = hosts.iter().map(|_| None).collect();
         let mut bed = Self { setting, size, daemons, hosts, client, lab };
-        (0..PRIORITIES.len()).try_for_each(|index| bed.start_daemon(index))?;
+        bed.start_daemon(HOLDER)?;
+        if !setting.has_lease() {
+            // Otherwise several hosts take the groups at first. With hundreds of them, their
+            // announcements keep keepalived too busy to end that.
+            bed.wait_for_holder()?;
+        }
+        (BACKUP..PRIORITIES.len()).try_for_each(|index| bed.start_daemon(index))?;
         bed.wait_for_holder()?;
         Ok(bed)
     }

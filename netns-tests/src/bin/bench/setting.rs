@@ -48,6 +48,10 @@ impl Setting {
         }
     }
 
+    pub(crate) const fn has_lease(self) -> bool {
+        matches!(self, Self::Lease | Self::ShortLease)
+    }
+
     pub(crate) const fn is_keepalived(self) -> bool {
         matches!(self, Self::Keepalived | Self::FastKeepalived | Self::SlowKeepalived)
     }
