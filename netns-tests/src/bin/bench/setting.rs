@@ -7,7 +7,7 @@ pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 /// The shortest interval that VRRP has.
 pub(crate) const FAST_INTERVAL: Duration = Duration::from_millis(10);
 /// The keys under `[cluster]` for the shortest lease, with a queue time that suits a lab.
-pub(crate) const SHORTEST_LEASE: &str = "lease = \"100ms\"\n";
+pub(crate) const SHORTEST_LEASE: &str = "lease = \"20ms\"\nqueue-time = \"2ms\"\n";
 
 /// A program with its timing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
