@@ -2,7 +2,7 @@
 
 pub(crate) mod peer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ pub(crate) struct Links {
     interfaces: BTreeMap<IfIndex, Link>,
     /// An interface can have an IPv4 address several times, with different prefix lengths.
     addresses: BTreeMap<AddressKey, KernelAddress>,
+    /// The keys of `addresses`, sorted by the address.
+    by_ip: BTreeSet<(IpAddr, IfIndex, u8)>,
     ports: BTreeMap<IfIndex, Port>,
     lookup_at: Option<Instant>,
     resync: Option<Seen>,
@@ -75,8 +77,10 @@ impl Links {
 
     pub(crate) fn link_gone(&mut self, index: IfIndex) -> Vec<KernelAddress> {
         self.interfaces.remove(&index);
-        let gone: Vec<_> = self.addresses.values().filter(|a| a.index == index).copied().collect();
-        self.addresses.retain(|(i, ..), _| *i != index);
+        let gone: Vec<_> = self.on(index).copied().collect();
+        for address in &gone {
+            self.address_gone(*address);
+        }
         gone
     }
 
@@ -86,10 +90,12 @@ impl Links {
             seen.addresses.push(key);
         }
         self.addresses.insert(key, address);
+        self.by_ip.insert((address.ip, address.index, address.prefix));
     }
 
     pub(crate) fn address_gone(&mut self, address: KernelAddress) {
         self.addresses.remove(&(address.index, address.ip, address.prefix));
+        self.by_ip.remove(&(address.ip, address.index, address.prefix));
     }
 
     /// Whether the kernel is still listing its interfaces and addresses.
@@ -157,9 +163,10 @@ impl Links {
         }
     }
 
-    /// The interface that carries `ip`.
+    /// The interface that carries `ip`; of several, the one with the lowest index.
     pub(crate) fn carrying(&self, ip: IpAddr) -> Option<&Link> {
-        self.addresses.values().find(|a| a.ip == ip).and_then(|a| self.interfaces.get(&a.index))
+        let (found, index, _) = self.by_ip.range((ip, IfIndex(0), 0)..).next()?;
+        self.interfaces.get(index).filter(|_| *found == ip)
     }
 
     pub(crate) fn addresses(&self) -> impl Iterator<Item = &KernelAddress> {
