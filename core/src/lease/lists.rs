@@ -34,7 +34,7 @@ pub(super) struct AddressLists {
     pub(super) others: BTreeMap<ListId, OtherList>,
     /// The groups of this host, by their list.
     places: BTreeMap<ListId, LeaseKey>,
-    /// For each list, the lists that share an address with it.
+    /// For each list, the lists that share an address with it. Empty while there are no others.
     overlapping: BTreeMap<ListId, BTreeSet<ListId>>,
     partial: BTreeMap<ListId, BTreeSet<IpAddr>>,
 }
@@ -69,24 +69,12 @@ impl Lease {
             .iter()
             .map(|(group, group_lease)| (group_lease.list.id(), *group))
             .collect();
-        lists.overlapping.clear();
         if lists.others.is_empty() {
-            return;
+            return lists.overlapping.clear();
         }
         let all = group_leases.values().map(|lease| &lease.list);
         let all = all.chain(lists.others.values().map(|other| &other.list));
-        let mut by_address: BTreeMap<IpAddr, Vec<ListId>> = BTreeMap::new();
-        for list in all {
-            for ip in list.addresses() {
-                by_address.entry(*ip).or_default().push(list.id());
-            }
-        }
-        for ids in by_address.into_values().filter(|ids| ids.len() > 1) {
-            for id in &ids {
-                let others = ids.iter().copied().filter(|other| other != id);
-                lists.overlapping.entry(*id).or_default().extend(others);
-            }
-        }
+        update_overlaps(&mut lists.overlapping, all);
     }
 
     // ---- votes ----
@@ -297,6 +285,36 @@ impl Lease {
     }
 }
 
+/// Makes `overlapping` describe exactly `lists`. The addresses of a list never change, so only a new
+/// list is compared with the others.
+fn update_overlaps<'a>(
+    overlapping: &mut BTreeMap<ListId, BTreeSet<ListId>>,
+    lists: impl Iterator<Item = &'a AddressList>,
+) {
+    let lists: BTreeMap<ListId, &AddressList> = lists.map(|list| (list.id(), list)).collect();
+    let gone: Vec<_> = overlapping.extract_if(.., |id, _| !lists.contains_key(id)).collect();
+    for (id, others) in gone {
+        for other in others {
+            if let Some(of_other) = overlapping.get_mut(&other) {
+                of_other.remove(&id);
+            }
+        }
+    }
+    for (id, list) in &lists {
+        if overlapping.contains_key(id) {
+            continue;
+        }
+        let mut found = BTreeSet::new();
+        for (other, of_other) in overlapping.iter_mut() {
+            if lists.get(other).is_some_and(|other| list.overlaps(other)) {
+                of_other.insert(*id);
+                found.insert(*other);
+            }
+        }
+        overlapping.insert(*id, found);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -321,5 +339,32 @@ mod tests {
         assert_eq!(two.intersection(&three), list(false, &[8]));
         assert_eq!(two.intersection(&two), two);
         assert!(two.intersection(&list(false, &[9])).addresses().is_empty());
+    }
+
+    /// Lists of any of these few addresses come and go.
+    #[test]
+    fn the_index_always_has_the_lists_that_share_an_address() {
+        let of = |bits: u8| list(false, &(0..5).filter(|n| bits >> n & 1 == 1).collect::<Vec<_>>());
+        let mut index = BTreeMap::new();
+        for step in 1..200_u32 {
+            let chosen = step.wrapping_mul(0x9e37_79b9);
+            let known: Vec<u8> = (0..32).filter(|bits| chosen >> bits & 1 == 1).collect();
+            update_overlaps(&mut index, known.iter().map(|b| of(*b)).collect::<Vec<_>>().iter());
+            let sharing = |bits: &u8| {
+                let others = known.iter().filter(|other| *other != bits && *other & bits != 0);
+                (of(*bits).id(), others.map(|other| of(*other).id()).collect())
+            };
+            assert_eq!(index, known.iter().map(sharing).collect(), "step {step}");
+        }
+    }
+
+    #[test]
+    fn lists_that_the_index_knows_are_not_compared_again() {
+        let (old, new) = ([list(false, &[7]), list(false, &[7, 8])], list(false, &[8, 9]));
+        // Only a comparison could find out that this is wrong.
+        let mut index = old.iter().map(|list| (list.id(), BTreeSet::new())).collect();
+        update_overlaps(&mut index, old.iter().chain([&new]));
+        assert_eq!(index[&old[0].id()], BTreeSet::new());
+        assert_eq!(index[&old[1].id()], BTreeSet::from([new.id()]));
     }
 }

@@ -1,6 +1,6 @@
 //! The addresses that one vote is for.
 
-use std::collections::BTreeSet;
+use std::cmp::Ordering;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -22,16 +22,21 @@ pub struct AddressList {
 impl AddressList {
     /// A list with these addresses, in any order; `strict` is whether its votes are strict.
     pub fn new(strict: bool, addresses: impl IntoIterator<Item = IpAddr>) -> Self {
-        let all: BTreeSet<_> = addresses.into_iter().map(|ip| ip.to_canonical()).collect();
+        let mut all: Vec<_> = addresses.into_iter().map(|ip| ip.to_canonical()).collect();
+        all.sort_unstable();
+        all.dedup();
         let mut hash = Sha256::new();
         hash.update(if strict { b"vipd strict list 1" } else { b"vipd simple list 1" });
+        let mut bytes = Vec::with_capacity(5 * all.len());
         for ip in &all {
+            bytes.push(if ip.is_ipv4() { 4 } else { 6 });
             match ip {
-                IpAddr::V4(ip) => hash.update([&[4][..], &ip.octets()].concat()),
-                IpAddr::V6(ip) => hash.update([&[6][..], &ip.octets()].concat()),
+                IpAddr::V4(ip) => bytes.extend_from_slice(&ip.octets()),
+                IpAddr::V6(ip) => bytes.extend_from_slice(&ip.octets()),
             }
         }
-        Self { id: list_id(hash), strict, addresses: all.into_iter().collect() }
+        hash.update(bytes);
+        Self { id: list_id(hash), strict, addresses: all.into() }
     }
 
     /// The list of a group, with its virtual MAC addresses.
@@ -70,10 +75,33 @@ impl AddressList {
     /// The list of those of its addresses that `others` contains, too.
     #[must_use]
     pub fn intersection(&self, others: &Self) -> Self {
-        if self.addresses.iter().all(|ip| others.has(*ip)) {
+        if self.common(others).count() == self.addresses.len() {
             return self.clone();
         }
-        Self::new(self.strict, self.addresses.iter().copied().filter(|ip| others.has(*ip)))
+        Self::new(self.strict, self.common(others))
+    }
+
+    /// Whether both lists have an address in common.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let (ours, theirs) = (&self.addresses, &other.addresses);
+        let are_apart = ours.last() < theirs.first() || theirs.last() < ours.first();
+        !are_apart && self.common(other).next().is_some()
+    }
+
+    /// The addresses of both lists, found in one pass through them.
+    fn common<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = IpAddr> + 'a {
+        let (mut ours, mut theirs) = (0, 0);
+        std::iter::from_fn(move || {
+            loop {
+                let ip = self.addresses.get(ours)?;
+                let order = ip.cmp(other.addresses.get(theirs)?);
+                ours += usize::from(order != Ordering::Greater);
+                theirs += usize::from(order != Ordering::Less);
+                if order == Ordering::Equal {
+                    return Some(*ip);
+                }
+            }
+        })
     }
 }
 
