@@ -69,7 +69,9 @@ impl Lease {
     /// The votes that this node counts in addition to its own. None if a group has strict votes:
     /// there, a clean stop is a proof instead.
     pub fn borrowed(&self) -> Voters {
-        if self.has_strict_groups() { Voters::NONE } else { self.lending.borrowed }
+        // Each vote is counted with this, so the groups are looked at only if there is a loan.
+        let borrowed = self.lending.borrowed;
+        if borrowed == Voters::NONE || self.has_strict_groups() { Voters::NONE } else { borrowed }
     }
 
     /// Since when the voters whose votes are borrowed are silent.
