@@ -34,7 +34,16 @@ pub(crate) struct VoteFile {
 struct State {
     /// A hash of the voters in the file.
     voters: u64,
+    /// The number of addresses in the file.
+    addresses: usize,
     trouble: Option<(String, Instant)>,
+}
+
+impl State {
+    fn configure(&mut self, config: &Config) {
+        self.voters = config.voters_hash();
+        self.addresses = config.groups.iter().map(|group| group.addresses.len()).sum();
+    }
 }
 
 impl VoteFile {
@@ -54,13 +63,14 @@ impl VoteFile {
         config: &Config,
     ) -> io::Result<(Self, Option<VoteStore>, Option<Votes>)> {
         let file = Self::new(path, boot);
-        file.state().voters = config.voters_hash();
+        file.state().configure(config);
         if !config.has_channel() {
             // After a reload there may be votes.
             vote_store::discard(&file.path)?;
             return Ok((file, None, None));
         }
-        let (vote_store, votes) = VoteStore::resume(&file.path, file.origin())?;
+        let addresses = file.state().addresses;
+        let (vote_store, votes) = VoteStore::resume(&file.path, file.origin(), addresses)?;
         let vote_store = file.record_outcome(vote_store);
         Ok((file, vote_store, votes))
     }
@@ -68,12 +78,13 @@ impl VoteFile {
     /// Opens a new file, with room for more lists. It replaces the file before when it is
     /// published.
     pub(crate) fn renew(&self, config: &Config) -> Option<VoteStore> {
-        self.state().voters = config.voters_hash();
+        self.state().configure(config);
         self.open()
     }
 
     fn open(&self) -> Option<VoteStore> {
-        self.record_outcome(VoteStore::open(&self.path, self.origin()))
+        let addresses = self.state().addresses;
+        self.record_outcome(VoteStore::open(&self.path, self.origin(), addresses))
     }
 
     fn origin(&self) -> Origin {

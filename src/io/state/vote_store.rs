@@ -40,6 +40,8 @@ const STAMP: usize = 8 + 16 + 8;
 const RECORD: usize = 2 + 1 + 8 + 1 + 1 + 16 + 8 + 8 + 8 + 16 + 4 + 8;
 /// Spare room for new lists, in addition to the size of the known ones.
 const SPARE: usize = 64 << 10;
+/// The size of an address in a record.
+const ADDRESS: usize = 16;
 /// The largest file that is read; no valid configuration has so many addresses.
 const MAX_FILE: u64 = 64 << 20;
 
@@ -90,9 +92,13 @@ impl VoteStore {
     ///
     /// # Errors
     /// The previous file can be neither replaced nor invalidated: this run must not vote.
-    pub fn resume(path: &Path, origin: Origin) -> io::Result<(io::Result<Self>, Option<Votes>)> {
+    pub fn resume(
+        path: &Path,
+        origin: Origin,
+        addresses: usize,
+    ) -> io::Result<(io::Result<Self>, Option<Votes>)> {
         let votes = read_file(path, origin);
-        let new = Self::open(path, origin);
+        let new = Self::open(path, origin, addresses);
         let new = new.and_then(|mut store| store.publish().map(|()| store));
         if new.is_err() {
             discard(path)?;
@@ -103,9 +109,12 @@ impl VoteStore {
     /// Creates the file that will replace `path`, with a copy of the votes there. `path` stays as
     /// it is until [`publish`](Self::publish).
     ///
+    /// The configuration has so many `addresses`. There is room for them twice: for the lists of
+    /// this host, and for those of a host that has the next file already.
+    ///
     /// # Errors
     /// The file cannot be created or mapped.
-    pub fn open(path: &Path, origin: Origin) -> io::Result<Self> {
+    pub fn open(path: &Path, origin: Origin, addresses: usize) -> io::Result<Self> {
         let known = read_file(path, origin);
         let mut image = Vec::from(if known.is_some() { *MAGIC } else { [0; MAGIC.len()] });
         image.extend(origin.bytes());
@@ -116,7 +125,7 @@ impl VoteStore {
             image.extend(record(&list, &vote));
         }
         let end = image.len();
-        image.resize(2 * end + SPARE, 0);
+        image.resize(2 * end + 2 * ADDRESS * addresses + SPARE, 0);
         let new = path.with_extension("new");
         // On a full disk, the incomplete file would take up even more room.
         let memory = map(&new, &image).inspect_err(|_| drop(fs::remove_file(&new)))?;
@@ -166,8 +175,10 @@ impl VoteStore {
 
     /// Writes a vote. Returns false if there was no room for it.
     pub fn write(&mut self, list: &AddressList, vote: &StoredVote) -> bool {
-        let bytes = record(list, vote);
         let known = self.offsets.get(&list.id()).copied();
+        // A list's addresses never change, so an existing record keeps them.
+        let bytes =
+            if known.is_some() { without_addresses(list, vote) } else { record(list, vote) };
         let offset = known.unwrap_or(self.end);
         if offset + bytes.len() > self.size.get() {
             self.full = true;
@@ -178,9 +189,7 @@ impl VoteStore {
             self.offsets.insert(list.id(), offset);
             self.end += bytes.len();
         }
-        // A list's addresses never change, so an existing record keeps them.
-        let length = if known.is_some() { RECORD } else { bytes.len() };
-        self.set(offset, &bytes[..length]);
+        self.set(offset, &bytes);
         self.written = true;
         true
     }
@@ -228,7 +237,20 @@ pub fn name_hash(name: &str) -> u128 {
 }
 
 fn record(list: &AddressList, vote: &StoredVote) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(RECORD + 16 * list.addresses().len());
+    let mut bytes = without_addresses(list, vote);
+    bytes.reserve(ADDRESS * list.addresses().len());
+    for ip in list.addresses().iter().take(u16::MAX.into()) {
+        bytes.extend_from_slice(&match ip {
+            IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
+            IpAddr::V6(ip) => ip.octets(),
+        });
+    }
+    bytes
+}
+
+/// The beginning of a record, which changes with each vote.
+fn without_addresses(list: &AddressList, vote: &StoredVote) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(RECORD);
     let count = u16::try_from(list.addresses().len()).unwrap_or(u16::MAX);
     bytes.extend(count.to_be_bytes());
     bytes.push(u8::from(list.is_strict()));
@@ -243,12 +265,6 @@ fn record(list: &AddressList, vote: &StoredVote) -> Vec<u8> {
     bytes.extend(vote.epoch.1.0.to_be_bytes());
     bytes.extend(vote.possible_holders.0.to_be_bytes());
     bytes.extend(checksum(&bytes));
-    for ip in list.addresses().iter().take(count.into()) {
-        bytes.extend(match ip {
-            IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
-            IpAddr::V6(ip) => ip.octets(),
-        });
-    }
     bytes
 }
 
@@ -318,7 +334,7 @@ fn read_one(rest: &mut &[u8]) -> Option<(AddressList, StoredVote)> {
     let mut addresses = Vec::with_capacity(count);
     for _ in 0..count {
         let ip;
-        (ip, after) = after.split_first_chunk::<16>()?;
+        (ip, after) = after.split_first_chunk::<ADDRESS>()?;
         addresses.push(IpAddr::V6(Ipv6Addr::from(*ip)));
     }
     *rest = after;
@@ -345,7 +361,7 @@ mod tests {
     }
 
     fn run(path: &Path, boot: u128) -> (VoteStore, Option<Votes>) {
-        let (store, votes) = VoteStore::resume(path, Origin { boot, voters: 5 }).unwrap();
+        let (store, votes) = VoteStore::resume(path, Origin { boot, voters: 5 }, 0).unwrap();
         (store.unwrap(), votes)
     }
 
@@ -439,7 +455,7 @@ mod tests {
         store.validate();
         // As on a full disk, the new file cannot be created.
         fs::create_dir_all(dir.join("votes.new/full")).unwrap();
-        let (store, before) = VoteStore::resume(&path, Origin { boot: 1, voters: 5 }).unwrap();
+        let (store, before) = VoteStore::resume(&path, Origin { boot: 1, voters: 5 }, 0).unwrap();
         assert!(store.is_err());
         assert_eq!(before.unwrap(), [(list(7), vote(7))], "this run still knows the last votes");
         // This run votes, but its votes are not written.
@@ -458,6 +474,22 @@ mod tests {
         assert!(lists.any(|list| !store.write(&list, &vote(1))));
         store.validate();
         assert_eq!(run(&path, 1).1, None);
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn the_first_file_has_room_for_the_addresses_of_a_large_configuration() {
+        let dir = dir("large");
+        let path = dir.join("votes");
+        let large =
+            |count: u32| AddressList::new(false, (0..count).map(|n| n.to_be_bytes().into()));
+        let mut store =
+            VoteStore::resume(&path, Origin { boot: 1, voters: 5 }, 5000).unwrap().0.unwrap();
+        assert!(store.write(&large(5000), &vote(1)));
+        assert!(store.write(&large(5001), &vote(2)));
+        assert!(store.write(&large(5000), &vote(3)));
+        store.validate();
+        assert_eq!(run(&path, 1).1, Some(vec![(large(5000), vote(3)), (large(5001), vote(2))]));
         fs::remove_dir_all(&dir).unwrap();
     }
 }
