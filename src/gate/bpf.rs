@@ -23,7 +23,6 @@ const MAP_CREATE: libc::c_int = 0;
 const MAP_LOOKUP_ELEM: libc::c_int = 1;
 const MAP_UPDATE_ELEM: libc::c_int = 2;
 const MAP_DELETE_ELEM: libc::c_int = 3;
-const MAP_GET_NEXT_KEY: libc::c_int = 4;
 const PROG_LOAD: libc::c_int = 5;
 const OBJ_PIN: libc::c_int = 6;
 const OBJ_GET: libc::c_int = 7;
@@ -31,14 +30,16 @@ const PROG_TEST_RUN: libc::c_int = 10;
 const PROG_GET_FD_BY_ID: libc::c_int = 13;
 const OBJ_GET_INFO_BY_FD: libc::c_int = 15;
 const PROG_QUERY: libc::c_int = 16;
+const MAP_LOOKUP_BATCH: libc::c_int = 24;
 const LINK_CREATE: libc::c_int = 28;
 const LINK_UPDATE: libc::c_int = 29;
 const LINK_GET_FD_BY_ID: libc::c_int = 30;
 const LINK_DETACH: libc::c_int = 34;
 const PROG_TYPE_SCHED_CLS: u32 = 3;
 const LINK_TYPE_TCX: u32 = 11;
+const HASH: u32 = 1;
 /// The map types with one value per key: hash and array.
-const PLAIN: [u32; 2] = [1, 2];
+const PLAIN: [u32; 2] = [HASH, 2];
 /// Attach before all other programs.
 const F_BEFORE: u32 = 1 << 3;
 
@@ -46,6 +47,8 @@ const F_BEFORE: u32 = 1 << 3;
 const PROGRAMS: usize = 64;
 /// The most maps of a program that are read; the gate's programs have three.
 const MAPS: usize = 8;
+/// The most entries of a map that one call reads.
+const BATCH: usize = 1024;
 /// The size of the buffer for the verifier's log. Before Linux 6.4, what does not fit is lost, and
 /// the reason for a refusal comes last.
 const LOG: usize = 4 << 20;
@@ -277,38 +280,58 @@ impl Map {
         }
     }
 
-    /// All keys of a hash that no other process changes.
-    pub(super) fn keys(&self) -> io::Result<Vec<Vec<u8>>> {
-        let mut keys: Vec<Vec<u8>> = Vec::new();
-        loop {
-            let mut next = vec![0; self.spec.key as usize];
-            let to = address(next.as_mut_ptr());
-            let got = match keys.last() {
-                Some(last) => self.element(MAP_GET_NEXT_KEY, last, to, 0),
-                None => self.command(MAP_GET_NEXT_KEY, 0, to, 0),
+    /// All keys and values of a hash that no other process changes.
+    pub(super) fn entries<const KEY: usize, const VALUE: usize>(
+        &self,
+    ) -> io::Result<Vec<([u8; KEY], [u8; VALUE])>> {
+        #[repr(C)]
+        struct Batch {
+            from: u64,
+            next: u64,
+            keys: u64,
+            values: u64,
+            count: u32,
+            fd: u32,
+        }
+        let MapSpec { kind, key, value, .. } = self.spec;
+        if (kind, key as usize, value as usize) != (HASH, KEY, VALUE) {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        let (mut keys, mut values) = (vec![[0; KEY]; BATCH], vec![[0; VALUE]; BATCH]);
+        let (mut all, mut bucket) = (Vec::new(), 0_u32);
+        while all.len() <= self.spec.entries as usize {
+            let from = bucket;
+            let mut batch = Batch {
+                from: address(&raw const from),
+                next: address(&raw mut bucket),
+                keys: address(keys.as_mut_ptr()),
+                values: address(values.as_mut_ptr()),
+                count: u32::try_from(BATCH).unwrap_or_default(),
+                fd: raw_fd(self.fd.as_fd()),
             };
-            match got {
-                Ok(()) if keys.len() < self.spec.entries as usize => keys.push(next),
-                Ok(()) => return Ok(keys),
-                Err(e) if e.raw_os_error() == Some(libc::ENOENT) => return Ok(keys),
+            // SAFETY: both buffers have room for `count` entries of the sizes that the kernel
+            // reported. The position in a hash is the 32-bit number of a bucket.
+            let is_last = match unsafe { call(MAP_LOOKUP_BATCH, &mut batch) } {
+                Ok(_) => false,
+                Err(e) if e.raw_os_error() == Some(libc::ENOENT) => true,
                 Err(e) => return Err(e),
+            };
+            all.extend(keys.iter().copied().zip(values.iter().copied()).take(batch.count as usize));
+            if is_last {
+                return Ok(all);
             }
         }
+        Err(io::ErrorKind::InvalidData.into())
     }
 
     fn element(&self, command: libc::c_int, key: &[u8], value: u64, flags: u64) -> io::Result<()> {
         if length(key) != self.spec.key || !PLAIN.contains(&self.spec.kind) {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        self.command(command, address(key.as_ptr()), value, flags)
-    }
-
-    /// `key` and `value` are 0 or the addresses of a key and a value of this map. For the next key,
-    /// `value` is the address of a key.
-    fn command(&self, command: libc::c_int, key: u64, value: u64, flags: u64) -> io::Result<()> {
-        let mut attribute = Element { fd: raw_fd(self.fd.as_fd()), _pad: 0, key, value, flags };
-        // SAFETY: the callers pass slices of the sizes that the kernel reported, and `element`
-        // refuses map types with several values per key.
+        let (fd, key) = (raw_fd(self.fd.as_fd()), address(key.as_ptr()));
+        let mut attribute = Element { fd, _pad: 0, key, value, flags };
+        // SAFETY: the key has the size that the kernel reported, and the callers pass 0 or a value
+        // of its size. Map types with several values per key were refused.
         unsafe { call(command, &mut attribute) }.map(drop)
     }
 

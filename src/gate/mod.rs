@@ -188,21 +188,17 @@ impl Gate {
 
     /// The addresses that are in the gate now.
     fn addresses(&self) -> Result<BTreeMap<IpAddr, u16>, GateError> {
-        let map = &self.maps.addresses;
-        let fail = |e| GateError::of("read the gated addresses", e);
-        let mut all = BTreeMap::new();
-        for key in map.keys().map_err(fail)? {
-            let value = map.lookup(&key).map_err(fail)?;
-            let slot = value.as_deref().and_then(|value| value.first_chunk());
-            if let (Ok(ip), Some(slot)) = (<[u8; 16]>::try_from(key.as_slice()), slot) {
-                let slot = u16::try_from(u32::from_ne_bytes(*slot)).unwrap_or(u16::MAX);
-                all.insert(IpAddr::from(ip).to_canonical(), slot);
-            }
-        }
-        Ok(all)
+        let all = self.maps.addresses.entries::<16, 4>();
+        let all = all.map_err(|e| GateError::of("read the gated addresses", e))?;
+        let entry = |(ip, slot): ([u8; 16], [u8; 4])| {
+            let slot = u16::try_from(u32::from_ne_bytes(slot)).unwrap_or(u16::MAX);
+            (IpAddr::from(ip).to_canonical(), slot)
+        };
+        Ok(all.into_iter().map(entry).collect())
     }
 
-    /// Puts exactly these addresses into the gate, each with its slot.
+    /// Puts exactly these addresses into the gate, each with its slot. Only those are written that
+    /// differ from what the kernel has. Returns how many were written or deleted.
     ///
     /// Addresses that stay in the gate are protected the whole time. An IPv4 address is the same as
     /// its mapped IPv6 address (`::ffff:192.0.2.1`).
@@ -210,7 +206,7 @@ impl Gate {
     /// # Errors
     /// There are too many addresses: nothing was changed. Or the kernel refused: there may be too
     /// many addresses in the gate, but a missing one is always reported.
-    pub fn set_addresses(&mut self, addresses: &BTreeMap<IpAddr, u16>) -> Result<(), GateError> {
+    pub fn set_addresses(&mut self, addresses: &BTreeMap<IpAddr, u16>) -> Result<usize, GateError> {
         let map = &self.maps.addresses;
         let capacity = usize::try_from(map.spec.entries).unwrap_or(usize::MAX);
         let full = || GateError::Full { capacity, wanted: addresses.len() };
@@ -218,19 +214,29 @@ impl Gate {
             return Err(full());
         }
         let fail = |e| GateError::of("change the gated addresses", e);
-        let before = map.keys().map_err(fail)?;
-        let mut wanted = BTreeSet::new();
+        let number = u128::from_be_bytes;
+        let mut before: Vec<_> = map.entries().map_err(fail)?;
+        before.sort_unstable_by_key(|(key, _)| number(*key));
+        let mut is_wanted = vec![false; before.len()];
+        let mut changes = 0;
         for (address, slot) in addresses {
-            let key = map_key(*address);
-            map.update(&key, &u32::from(*slot).to_ne_bytes()).map_err(|e| {
+            let (key, slot) = (map_key(*address), u32::from(*slot).to_ne_bytes());
+            if let Ok(at) = before.binary_search_by_key(&number(key), |(key, _)| number(*key)) {
+                is_wanted[at] = true;
+                if std::mem::replace(&mut before[at].1, slot) == slot {
+                    continue;
+                }
+            }
+            map.update(&key, &slot).map_err(|e| {
                 if e.raw_os_error() == Some(libc::E2BIG) { full() } else { fail(e) }
             })?;
-            wanted.insert(key);
+            changes += 1;
         }
-        let stale = before.iter().filter(|key| {
-            <&[u8; 16]>::try_from(key.as_slice()).is_ok_and(|key| !wanted.contains(key))
-        });
-        stale.into_iter().try_for_each(|key| map.delete(key)).map_err(fail)
+        for ((key, _), _) in before.iter().zip(is_wanted).filter(|(_, is_wanted)| !is_wanted) {
+            map.delete(key).map_err(fail)?;
+            changes += 1;
+        }
+        Ok(changes)
     }
 
     /// Puts the gate on all of `links` that are not marked `skip`, and removes it from the others.

@@ -250,6 +250,27 @@ fn an_address_obeys_the_slot_that_it_is_assigned_to() {
 }
 
 #[test]
+fn only_the_addresses_that_differ_from_the_kernels_are_written() {
+    crate::namespace::enter();
+    let pins = Pins::new();
+    let (mut gate, ..) = pins.open();
+    let ip = |n: u32| IpAddr::from((n | 10 << 24).to_be_bytes());
+    let mut wanted: BTreeMap<IpAddr, u16> = (0..5000).map(|n| (ip(n), 1)).collect();
+    assert_eq!(gate.set_addresses(&wanted).unwrap(), 5000);
+    assert_eq!(gate.set_addresses(&wanted).unwrap(), 0);
+    let before = wanted.clone();
+    wanted.extend([(ip(7), 2), (VIP6.into(), 1)]);
+    wanted.remove(&ip(8));
+    assert_eq!(gate.set_addresses(&wanted).unwrap(), 3);
+
+    let (mut other, _, resumed) = pins.open();
+    assert_eq!(resumed.addresses, wanted);
+    other.set_addresses(&before).unwrap();
+    assert_eq!(gate.set_addresses(&wanted).unwrap(), 3, "what another program changed");
+    assert_eq!(pins.open().2.addresses, wanted);
+}
+
+#[test]
 fn too_many_addresses_are_reported() {
     crate::namespace::enter();
     let (mut gate, _, slot) = gate(&Pins::new(), None);
