@@ -18,7 +18,9 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 
 use crate::io::net::netlink::attributes::ip_bytes;
-use crate::io::net::nftables::{ARP, Field, INET, IPV4, IPV6, POSTROUTING, Table, Tables, verdict};
+use crate::io::net::nftables::{
+    ARP, Field, INET, IPV4, IPV6, POSTROUTING, SetChange, Table, Tables, verdict,
+};
 use crate::types::IfIndex;
 
 use super::error::GateError;
@@ -79,16 +81,7 @@ impl Deny {
         addresses: &BTreeSet<IpAddr>,
         closed: &BTreeSet<IfIndex>,
     ) -> Result<(), GateError> {
-        let (mut v4, mut v6, mut groups) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        for address in addresses {
-            match address {
-                IpAddr::V4(address) => drop(v4.insert(address.octets().to_vec())),
-                IpAddr::V6(address) => {
-                    v6.insert(address.octets().to_vec());
-                    groups.insert(solicited(*address).octets().to_vec());
-                }
-            }
-        }
+        let [v4, v6, groups] = keys(addresses.iter());
         let (mut inet, mut arp) = (self.0.table(INET), self.0.table(ARP));
         inet.set("v4", IPV4_ADDRESS, &v4);
         inet.set("v6", IPV6_ADDRESS, &v6);
@@ -99,6 +92,34 @@ impl Deny {
             drop_outgoing(&mut inet, &mut arp, closed);
         }
         self.0.replace([inet, arp]).map_err(|e| failed("set the packet filter's rule", e))
+    }
+
+    /// Changes the addresses of the rule from `old` to `new` at once. The kernel gets only the
+    /// difference, so the rule must be [intact](Self::is_intact), and have the `old` ones.
+    ///
+    /// # Errors
+    /// The kernel refused; the earlier rule stays.
+    pub fn change(
+        &mut self,
+        old: &BTreeSet<IpAddr>,
+        new: &BTreeSet<IpAddr>,
+    ) -> Result<(), GateError> {
+        let [new_v4, new_v6, mut new_groups] = keys(new.difference(old));
+        let [old_v4, old_v6, mut old_groups] = keys(old.difference(new));
+        // Several addresses may have the same group.
+        if !(new_groups.is_empty() && old_groups.is_empty()) {
+            let [.., kept] = keys(old.intersection(new));
+            (new_groups, old_groups) =
+                (&(&new_groups - &kept) - &old_groups, &(&old_groups - &kept) - &new_groups);
+        }
+        let change = |family, set, added, removed| SetChange { family, set, added, removed };
+        let changes = [
+            change(INET, "v4", &new_v4, &old_v4),
+            change(INET, "v6", &new_v6, &old_v6),
+            change(INET, "solicited", &new_groups, &old_groups),
+            change(ARP, "v4", &new_v4, &old_v4),
+        ];
+        self.0.change(&changes).map_err(|e| failed("change the packet filter's rule", e))
     }
 
     /// Whether the rule is unchanged. Any program with the right to change the packet filter can
@@ -141,6 +162,21 @@ impl Deny {
     pub fn remove(&mut self) -> Result<(), GateError> {
         self.0.remove().map_err(|e| failed("remove the packet filter's rule", e))
     }
+}
+
+/// The keys of the sets `v4`, `v6` and `solicited` for these addresses.
+fn keys<'a>(addresses: impl Iterator<Item = &'a IpAddr>) -> [BTreeSet<Vec<u8>>; 3] {
+    let (mut v4, mut v6, mut groups) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for address in addresses {
+        match address {
+            IpAddr::V4(address) => drop(v4.insert(address.octets().to_vec())),
+            IpAddr::V6(address) => {
+                v6.insert(address.octets().to_vec());
+                groups.insert(solicited(*address).octets().to_vec());
+            }
+        }
+    }
+    [v4, v6, groups]
 }
 
 /// Adds the chains for incoming packets.

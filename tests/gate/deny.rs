@@ -99,6 +99,49 @@ fn thousands_of_addresses_can_be_blocked_at_once() {
 }
 
 #[test]
+fn a_change_of_the_addresses_leaves_the_same_rule_as_setting_them() {
+    crate::namespace::enter();
+    let set = |all: &str| all.split_whitespace().map(|ip| ip.parse().unwrap()).collect();
+    // nft lists the elements of a set in any order.
+    let words = |name: &str| {
+        let text =
+            nft(&format!("list table inet {name}")) + &nft(&format!("list table arp {name}"));
+        let words = text.split([' ', '\t', '\n', ',']).filter(|w| !w.is_empty() && *w != name);
+        let mut words: Vec<String> = words.map(str::to_owned).collect();
+        words.sort();
+        words
+    };
+    let (mut deny, mut whole) = (Deny::open("vipd-a").unwrap(), Deny::open("vipd-b").unwrap());
+    let mut old: BTreeSet<IpAddr> = set("10.0.0.1");
+    deny.set(&old).unwrap();
+    let heading = || nft("-a list table inet vipd-a").lines().next().unwrap().to_owned();
+    let first = heading();
+    // The addresses that end with ::9 have the same multicast group.
+    for new in ["10.0.0.1 10.0.0.2 fd00::9", "10.0.0.2 fd00::9 fd01::9", "fd01::9", "fd02::9", ""] {
+        let new = set(new);
+        deny.change(&old, &new).unwrap();
+        whole.set(&new).unwrap();
+        assert_eq!(words("vipd-a"), words("vipd-b"));
+        assert!(deny.is_intact().unwrap(), "{new:?}");
+        old = new;
+    }
+    assert_eq!(heading(), first, "a table that was made again has another handle");
+}
+
+#[test]
+fn a_change_of_the_addresses_does_not_hide_that_another_program_changed_the_rule() {
+    crate::namespace::enter();
+    let mut deny = Deny::open("vipd-test").unwrap();
+    let one = [VIP4.into()].into();
+    deny.set(&one).unwrap();
+    nft("flush chain arp vipd-test in");
+    deny.change(&one, &both()).unwrap();
+    assert!(!deny.is_intact().unwrap());
+    nft("flush ruleset");
+    assert!(deny.change(&both(), &one).is_err());
+}
+
+#[test]
 fn saved_and_restored_rules_let_clients_through_as_before() {
     let cable = host();
     let (_gate, slots, slot) = gate(&Pins::new(), None);

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Config, Group, VirtualMac};
@@ -96,7 +97,7 @@ pub(crate) fn open(dir: &Path, groups: &[Group]) -> Result<OpenedGate, GateError
         deny,
         receiving,
         // The rule of the earlier run protects them, until this run has its own list.
-        addresses: addresses.into_keys().collect(),
+        addresses: Arc::new(addresses.into_keys().collect()),
         uses: Uses::default(),
         plain: BTreeSet::new(),
         wanted: Rule::default(),
@@ -228,7 +229,8 @@ pub(crate) struct KernelGate {
     /// Drops packets that did not pass a gate; `None` on a kernel without nftables.
     deny: Option<Deny>,
     receiving: Receiving,
-    addresses: BTreeSet<IpAddr>,
+    /// Shared with the rules below, so that a check neither copies nor compares them.
+    addresses: Arc<BTreeSet<IpAddr>>,
     uses: Uses,
     /// The addresses of groups without a lease, which are also served without the gate.
     plain: BTreeSet<IpAddr>,
@@ -243,7 +245,7 @@ pub(crate) struct KernelGate {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Rule {
     /// Packets for these addresses, if they did not pass a gate.
-    addresses: BTreeSet<IpAddr>,
+    addresses: Arc<BTreeSet<IpAddr>>,
     /// Packets from them on these interfaces, which have no gate.
     closed: BTreeSet<IfIndex>,
 }
@@ -293,9 +295,9 @@ impl KernelGate {
         for (_, why) in failed.iter().filter(|(index, _)| !self.wanted.closed.contains(index)) {
             tracing::warn!("clients cannot reach the addresses by one interface, because {why}");
         }
-        self.wanted = Rule { addresses: self.addresses.clone(), closed };
+        self.wanted = Rule { addresses: Arc::clone(&self.addresses), closed };
         let Some((_, why)) = fatal.into_iter().next() else { return Ok(Ok(status)) };
-        self.wanted.addresses.retain(|ip| !self.plain.contains(ip));
+        Arc::make_mut(&mut self.wanted.addresses).retain(|ip| !self.plain.contains(ip));
         Ok(Err(why))
     }
 
@@ -303,10 +305,16 @@ impl KernelGate {
     fn deny(&mut self) -> Result<(), String> {
         let Some(deny) = &mut self.deny else { return Ok(()) };
         let fail = |e| format!("the kernel's packet filter: {e}");
-        if self.denied.as_ref() != Some(&self.wanted) || !deny.is_intact().unwrap_or(false) {
-            deny.set_and_close(&self.wanted.addresses, &self.wanted.closed).map_err(fail)?;
-            self.denied = Some(self.wanted.clone());
+        let Rule { addresses, closed } = &self.wanted;
+        let is_set = self.denied.take().is_some_and(|old| {
+            old.closed == *closed
+                && deny.is_intact().unwrap_or(false)
+                && (old.addresses == *addresses || deny.change(&old.addresses, addresses).is_ok())
+        });
+        if !is_set {
+            deny.set_and_close(addresses, closed).map_err(fail)?;
         }
+        self.denied = Some(self.wanted.clone());
         let others = match deny.others(&self.addresses) {
             Err(e) if e.is_busy() => return Ok(()),
             others => others.map_err(fail)?,
@@ -335,7 +343,7 @@ impl KernelGate {
 impl Gatekeeper for KernelGate {
     fn guard(&mut self, addresses: &BTreeMap<IpAddr, u16>) -> Result<(), String> {
         self.gate.set_addresses(addresses).map_err(|e| format!("the kernel's gate: {e}"))?;
-        self.addresses = addresses.keys().copied().collect();
+        self.addresses = Arc::new(addresses.keys().copied().collect());
         self.receiving.set_addresses(addresses);
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use netlink_packet_core::NLM_F_CREATE;
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::netlink::attributes::{Bytes, attribute, attributes, text_value};
@@ -23,6 +23,7 @@ const GET_RULE: u16 = NEW_TABLE + 7;
 const NEW_SET: u16 = NEW_TABLE + 9;
 const NEW_ELEMENTS: u16 = NEW_TABLE + 12;
 const GET_ELEMENTS: u16 = NEW_TABLE + 13;
+const DEL_ELEMENTS: u16 = NEW_TABLE + 14;
 const GET_GENERATION: u16 = NEW_TABLE + 16;
 const LIST_ELEMENT: u16 = 1;
 /// `NLM_F_APPEND`: add the rule after the existing ones.
@@ -61,6 +62,14 @@ struct Snapshot {
     content: Vec<Vec<u8>>,
 }
 
+/// The keys that a set gains and loses.
+pub(crate) struct SetChange<'a> {
+    pub(crate) family: u8,
+    pub(crate) set: &'a str,
+    pub(crate) added: &'a BTreeSet<Vec<u8>>,
+    pub(crate) removed: &'a BTreeSet<Vec<u8>>,
+}
+
 impl Tables {
     /// Changes nothing yet: the tables of an earlier daemon stay.
     pub(crate) fn open(
@@ -86,12 +95,46 @@ impl Tables {
 
     /// Replaces the tables at once. After an error, the earlier ones stay.
     pub(crate) fn replace(&mut self, tables: impl IntoIterator<Item = Table>) -> io::Result<()> {
-        let [high, low] = SUBSYSTEM.to_be_bytes();
-        let delimiter = [0, 0, high, low];
         let all: Vec<_> = tables.into_iter().flat_map(|table| table.requests).collect();
-        self.netlink.transaction((BATCH_BEGIN, &delimiter), &all, (BATCH_END, &delimiter))?;
+        self.commit(&all)?;
         self.known = self.read().ok().flatten();
         Ok(())
+    }
+
+    /// Adds and removes elements of sets at once, and touches nothing else. After an error, the
+    /// sets stay as they were.
+    pub(crate) fn change(&mut self, changes: &[SetChange<'_>]) -> io::Result<()> {
+        let mut requests = Vec::new();
+        for SetChange { family, set, added, removed } in changes {
+            let head = header(*family).text(1, &self.name);
+            requests.extend(elements(&head, set, removed).map(|some| (DEL_ELEMENTS, 0, some)));
+            let new = elements(&head, set, added);
+            requests.extend(new.map(|some| (NEW_ELEMENTS, NLM_F_CREATE | NLM_F_EXCL, some)));
+        }
+        if requests.is_empty() {
+            return Ok(());
+        }
+        self.commit(&requests)?;
+        let Some(known) = &mut self.known else { return Ok(()) };
+        // If another program has changed anything since the last check, the kernel's generation is
+        // higher than this, and the next check compares the content.
+        known.generation = known.generation.wrapping_add(1);
+        for SetChange { added, removed, .. } in changes {
+            let mut removed = (*removed).clone();
+            if !removed.is_empty() {
+                // Another set may have the same key, so only one goes.
+                known.content.retain(|key| !removed.remove(key));
+            }
+            known.content.extend(added.iter().cloned());
+        }
+        known.content.sort();
+        Ok(())
+    }
+
+    fn commit(&mut self, requests: &[(u16, u16, Bytes)]) -> io::Result<()> {
+        let [high, low] = SUBSYSTEM.to_be_bytes();
+        let delimiter = [0, 0, high, low];
+        self.netlink.transaction((BATCH_BEGIN, &delimiter), requests, (BATCH_END, &delimiter))
     }
 
     /// Removes the tables, if they exist.
@@ -212,21 +255,13 @@ impl Table {
     }
 
     /// Adds a set. `kind` is the type of its elements as nft(8) shows it, and their length.
-    pub(crate) fn set(&mut self, name: &str, kind: (u32, u32), elements: &BTreeSet<Vec<u8>>) {
+    pub(crate) fn set(&mut self, name: &str, kind: (u32, u32), keys: &BTreeSet<Vec<u8>>) {
         let id = u32::try_from(self.requests.len()).unwrap_or(u32::MAX);
         let mut message = self.head.clone().text(2, name);
         message.0.extend(numbers(&[(3, 0), (4, kind.0), (5, kind.1), (10, id)]).0);
         self.requests.push((NEW_SET, NLM_F_CREATE, message));
-        let elements: Vec<_> = elements.iter().collect();
-        for chunk in elements.chunks(ELEMENTS) {
-            let mut list = Bytes::default();
-            for element in chunk {
-                let key = Bytes::default().with(1, element);
-                list = list.nest(LIST_ELEMENT, &Bytes::default().nest(1, &key));
-            }
-            let message = self.head.clone().text(2, name).nest(3, &list);
-            self.requests.push((NEW_ELEMENTS, NLM_F_CREATE, message));
-        }
+        let messages = elements(&self.head, name, keys);
+        self.requests.extend(messages.map(|some| (NEW_ELEMENTS, NLM_F_CREATE, some)));
     }
 
     /// Appends a rule, which consists of the expressions of all `parts`.
@@ -238,6 +273,20 @@ impl Table {
         let message = self.head.clone().text(2, chain).nest(4, &list);
         self.requests.push((NEW_RULE, NLM_F_CREATE | APPEND, message));
     }
+}
+
+/// The messages that name these keys of a set; `head` names its table.
+fn elements(head: &Bytes, set: &str, keys: &BTreeSet<Vec<u8>>) -> impl Iterator<Item = Bytes> {
+    let mut keys = keys.iter().peekable();
+    std::iter::from_fn(move || {
+        keys.peek()?;
+        let mut list = Bytes::default();
+        for key in keys.by_ref().take(ELEMENTS) {
+            let key = Bytes::default().with(1, key);
+            list = list.nest(LIST_ELEMENT, &Bytes::default().nest(1, &key));
+        }
+        Some(head.clone().text(2, set).nest(3, &list))
+    })
 }
 
 /// What a rule can look at.
