@@ -124,7 +124,12 @@ impl<T: Value + Clone> Slot for Field<T> {
     fn fill(key: &Key, value: Option<&Toml<'_>>) -> Self {
         let mut default = None;
         if let Need::Default(text) = key.need {
-            default = DeValue::parse(&key.toml(text)).ok().and_then(|v| T::read(&v, &key.kind));
+            let read = |value: Toml<'_>| T::read(&value, &key.kind);
+            default = match (&key.kind, text.parse()) {
+                // Each of thousands of addresses has such keys, and the parser is slow to start.
+                (Kind::Bool, Ok(is)) => read(Spanned::new(0..text.len(), DeValue::Boolean(is))),
+                _ => DeValue::parse(&key.toml(text)).ok().and_then(read),
+            };
             debug_assert!(default.is_some(), "the default of `{}` has another type", key.name);
         }
         Self { given: Slot::fill(key, value), default, is_written: value.is_some() }
