@@ -55,7 +55,7 @@ pub(super) struct Planner<'a> {
     own: &'a OwnNetworks,
     before: &'a BTreeMap<Net, Elsewhere>,
     reports: &'a Reports,
-    needed: BTreeSet<Net>,
+    needed: Vec<Net>,
     elsewhere: BTreeMap<Net, Elsewhere>,
 }
 
@@ -66,12 +66,12 @@ impl<'a> Planner<'a> {
         before: &'a BTreeMap<Net, Elsewhere>,
         reports: &'a Reports,
     ) -> Self {
-        Self { links, own, before, reports, needed: BTreeSet::new(), elsewhere: BTreeMap::new() }
+        Self { links, own, before, reports, needed: Vec::new(), elsewhere: BTreeMap::new() }
     }
 
     /// The needed networks, and those of them that are not on the interface of their group.
     pub(super) fn finish(self) -> (BTreeSet<Net>, BTreeMap<Net, Elsewhere>) {
-        (self.needed, self.elsewhere)
+        (self.needed.into_iter().collect(), self.elsewhere)
     }
 
     /// `link` is the interface of the group, if this host has it.
@@ -127,7 +127,7 @@ impl<'a> Planner<'a> {
             return Ok(self.links.get(spec.index));
         }
         let Some(via) = route.via else { return Ok(usual_link) };
-        self.needed.insert(next);
+        self.needed.push(next);
         self.locate(via, next.prefix, usual)
     }
 

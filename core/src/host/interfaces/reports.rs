@@ -40,7 +40,7 @@ impl Reports {
 
     /// Whether a node has this network on another interface than that of its group.
     pub(super) fn is_elsewhere(&self, net: Net) -> bool {
-        self.nodes.values().any(|networks| networks.contains_key(&key(net)))
+        self.nodes.values().any(|networks| !networks.is_empty() && networks.contains_key(&key(net)))
     }
 
     /// Takes a health report. Returns whether a network was added or forgotten.
