@@ -265,6 +265,7 @@ const HISTORY: &[&str] = &[
     "vips",
     "counts",
     "due",
+    "repeats",
     "reachable",
     "requested",
     "queried_grants",

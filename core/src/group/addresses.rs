@@ -200,8 +200,10 @@ pub(crate) struct Addresses {
     want: bool,
     counts: Counts,
     queue: VecDeque<AddressIx>,
-    /// When to announce which address. An entry whose round has another time is outdated.
+    /// When to announce which address first in a round, and when again. An entry whose round has
+    /// another time is outdated.
     due: BTreeSet<(Instant, AddressIx)>,
+    repeats: BTreeSet<(Instant, AddressIx)>,
     forget_problems_at: Option<Instant>,
     /// When to ask next for other machines with one of the addresses, and for which address first.
     conflict_probe: (Instant, usize),
@@ -501,17 +503,18 @@ impl Addresses {
         out: &mut Vec<Action>,
     ) {
         while *allowance > 0
-            && let Some(&(at, ix)) = self.due.first()
+            && let Some((at, ix)) = self.next_announcement()
             && at <= now
         {
-            self.due.pop_first();
+            self.due.remove(&(at, ix));
+            self.repeats.remove(&(at, ix));
             let slot = self.slots.get_mut(ix.index()).filter(|s| s.have && !s.retired);
             let Some(slot) = slot else { continue };
             let Some(round) = slot.round.as_mut().filter(|r| r.due == at) else { continue };
             *allowance -= 1;
             out.push(Action::Announce { ifindex: slot.spec.index, ip: slot.spec.ip });
             if round.advance(now, schedule) {
-                self.due.insert((round.due, ix));
+                self.repeats.insert((round.due, ix));
             } else {
                 slot.round = None;
             }
@@ -542,7 +545,15 @@ impl Addresses {
     }
 
     pub(crate) fn announce_at(&self) -> Option<Instant> {
-        self.due.first().map(|(at, _)| *at)
+        self.next_announcement().map(|(at, _)| at)
+    }
+
+    /// No announcement is repeated while addresses wait for their turn to be added: their clients
+    /// have no answer yet.
+    fn next_announcement(&self) -> Option<(Instant, AddressIx)> {
+        let has_backlog = self.want && self.counts.pending > 0 && !self.queue.is_empty();
+        let repeat = self.repeats.first().filter(|_| !has_backlog);
+        self.due.first().into_iter().chain(repeat).min().copied()
     }
 
     /// Queues the requests that are due to be repeated.
@@ -592,5 +603,54 @@ impl Round {
                 return true;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COUNT: u32 = 100;
+    /// The requests that the kernel answers in a millisecond.
+    const AT_ONCE: usize = 2;
+
+    #[test]
+    fn a_takeover_adds_every_address_before_it_repeats_an_announcement() {
+        let spec = |n: u32| AddressSpec {
+            index: IfIndex(2),
+            ip: (0x0a00_0001 + n).to_be_bytes().into(),
+            prefix: 32,
+            label: None,
+            preferred: false,
+            shares_subnet: false,
+        };
+        let mut addresses = Addresses::new(true);
+        addresses.configure((0..COUNT).map(|n| (spec(n), true)).collect(), |_| false);
+        let schedule = [0, 10, 200].map(Duration::from_millis).to_vec();
+        let schedule = Announce { schedule, refresh: None };
+        let (mut requests, mut announced) = (Vec::new(), BTreeMap::<IpAddr, u32>::new());
+        for ms in 0..300 {
+            let now = Instant::BOOT + Duration::from_millis(ms);
+            let mut added = Vec::new();
+            for request in std::mem::take(&mut requests) {
+                if let Action::Kernel(Task::AddAddress { slot, spec, .. }) = request {
+                    addresses.done(now, slot, Op::Add, &spec, Ok(()));
+                    added.push(spec.ip);
+                }
+            }
+            let (mut tasks, mut frames, mut out) = (AT_ONCE, u32::MAX, Vec::new());
+            addresses.reconcile(now, GroupId::FIRST, &mut tasks, &mut requests);
+            addresses.announce(now, &schedule, &mut frames, &mut out);
+            for action in out {
+                if let Action::Announce { ip, .. } = action {
+                    *announced.entry(ip).or_default() += 1;
+                }
+            }
+            assert!(added.iter().all(|ip| announced.contains_key(ip)), "each at once, {ms} ms");
+            let is_repeated = announced.values().any(|count| *count > 1);
+            assert!(requests.is_empty() || !is_repeated, "{ms} ms");
+            assert!(addresses.announce_at().is_none_or(|at| at > now), "{ms} ms");
+        }
+        assert_eq!(announced, (0..COUNT).map(|n| (spec(n).ip, 3)).collect());
     }
 }
