@@ -382,6 +382,18 @@ impl Gatekeeper for KernelGate {
         denied.map(|()| self.verified.insert(status).clone())
     }
 
+    fn confirm(&mut self) -> Option<GateStatus> {
+        self.receiving.update(&[]);
+        let before = self.verified.clone()?;
+        let coverage = self.gate.verify();
+        if !coverage.is_complete() || !coverage.changed.is_empty() {
+            return None;
+        }
+        self.deny().ok()?;
+        let [dropped_in, dropped_out] = self.gate.drops().ok()?;
+        Some(self.verified.insert(GateStatus { dropped_in, dropped_out, ..before }).clone())
+    }
+
     fn remove(self: Box<Self>) {
         if let Some(ip) = self.left() {
             tracing::warn!(

@@ -31,6 +31,8 @@ const LIMIT: Duration = Duration::from_secs(2);
 const CLOSE_LIMIT: Duration = Duration::from_millis(250);
 /// How often the gate is checked when nothing happens.
 const GATE_INTERVAL: Duration = Duration::from_secs(1);
+/// After so many short checks comes a complete one.
+const SHORT_CHECKS: u8 = 4;
 
 /// Maintains the kernel's gate. Calls may wait for the kernel.
 pub trait Gatekeeper: Send {
@@ -51,6 +53,12 @@ pub trait Gatekeeper: Send {
     /// # Errors
     /// In words: it may not be on every interface.
     fn cover(&mut self) -> Result<GateStatus, String>;
+
+    /// The same at less cost, while no interface or address has changed. `None` if anything is not as
+    /// the last [`cover`](Self::cover) left it.
+    fn confirm(&mut self) -> Option<GateStatus> {
+        None
+    }
 
     /// Removes the gate, unless it still has to guard an address.
     fn remove(self: Box<Self>);
@@ -214,11 +222,16 @@ impl WorkerThread {
             self.report(Completion::Refused(refused));
         }
         self.check_gate();
+        let mut is_short = (0..=SHORT_CHECKS).map(|turn| turn < SHORT_CHECKS).cycle();
         loop {
             let first = match queue.recv_timeout(GATE_INTERVAL) {
                 Ok(first) => first,
                 Err(mpsc::RecvTimeoutError::Timeout) => {
-                    self.check_gate();
+                    let gate = self.setup.gate.as_mut().filter(|_| is_short.next() == Some(true));
+                    match gate.and_then(|gate| gate.confirm()) {
+                        Some(status) => self.report_gate(Ok(status)),
+                        None => self.check_gate(),
+                    }
                     continue;
                 }
                 Err(mpsc::RecvTimeoutError::Disconnected) => return,
@@ -295,6 +308,10 @@ impl WorkerThread {
     fn check_gate(&mut self) {
         let Some(gate) = &mut self.setup.gate else { return };
         let covered = gate.cover();
+        self.report_gate(covered);
+    }
+
+    fn report_gate(&mut self, covered: Result<GateStatus, String>) {
         let state = match (covered, &self.unguarded) {
             (Ok(_), Some(why)) => Err(why.as_str().into()),
             (Ok(status), None) => Ok(status),
