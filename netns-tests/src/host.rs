@@ -357,6 +357,14 @@ impl Host {
         Ok(Stamp::now())
     }
 
+    /// The part of a [power loss](Self::power_loss) that others notice: the ports go down, and no
+    /// process runs any more. The rest takes the kernel's network lock, for which all hosts would wait.
+    pub fn halt(&self) -> Result<Stamp> {
+        let at = self.set_ports("down")?;
+        signal_all(&self.processes(), Signal::SIGSTOP);
+        Ok(at)
+    }
+
     /// Cuts the power: everything on the host is gone at once. The ports go down first, so that no
     /// packet of a dying process gets out. Returns the time when the ports went down.
     pub fn power_loss(&self) -> Result<Stamp> {

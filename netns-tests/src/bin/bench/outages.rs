@@ -151,7 +151,7 @@ fn fail(bed: &mut Bed, fault: Fault) -> Result<Outcome> {
     match fault {
         Fault::PowerLoss => {
             ended = Some(bed.take_daemon(HOLDER)?);
-            bed.hosts[HOLDER].power_loss()?;
+            bed.hosts[HOLDER].halt()?;
         }
         Fault::Stop => ended.insert(bed.take_daemon(HOLDER)?).term()?,
         Fault::Deleted => bed.hosts[HOLDER].ip(&format!("addr del {}/32 dev eth0\n", vip(0)))?,
@@ -161,6 +161,9 @@ fn fail(bed: &mut Bed, fault: Fault) -> Result<Outcome> {
     wait_for_answer(bed, &probe, |host| ended.is_none() || host != host_name(HOLDER))?;
     pause(AFTERWARDS);
     let wait = probe.timeline().outage_after(at).length();
+    if fault == Fault::PowerLoss {
+        bed.hosts[HOLDER].power_loss()?;
+    }
     Ok(Outcome { wait, two_holders: time_with_two_holders(&holders), ended })
 }
 
