@@ -142,15 +142,26 @@ impl Node {
                 }
             }
             Event::Neighbour { ifindex, ip, mac } => {
-                receive::neighbour(host, &self.kernel, now, ifindex, ip, mac, out);
+                touched = receive::neighbour(host, &self.kernel, now, ifindex, ip, mac, out);
             }
             Event::Link(link) => kernel::link(host, now, link),
             Event::LinkGone(index) => self.kernel.link_gone(host, now, index, out),
-            Event::Address(address) => self.kernel.address(host, now, address, out),
-            Event::AddressGone(address) => self.kernel.address_gone(host, now, address, out),
+            Event::Address(address) => {
+                touched = self.kernel.groups_of(host, address.ip);
+                self.kernel.address(host, now, address, out);
+            }
+            Event::AddressGone(address) => {
+                touched = self.kernel.groups_of(host, address.ip);
+                self.kernel.address_gone(host, now, address, out);
+            }
             Event::ResyncBegin => host.links.resync_begin(),
             Event::ResyncEnd => self.kernel.resync_end(host, now, out),
-            Event::Done(task, result) => self.on_done(now, task, result, out),
+            Event::Done(task, result) => {
+                if let Task::AddAddress { group, .. } | Task::DelAddress { group, .. } = task {
+                    touched = group..=group;
+                }
+                self.on_done(now, task, result, out);
+            }
             Event::Proxy(id, event) => host.with_group(id, out, |group, out| {
                 group.proxy_changed(now, &event, out);
                 group.settle(now, out);
@@ -648,9 +659,10 @@ impl Node {
         }
         for place in 0..self.host.order().len() {
             let (id, place) = (self.host.order()[place], FilePlace::from_index(place));
-            let Some(group) = self.host.groups().get(&id).filter(|_| touched.contains(&id)) else {
+            if !touched.contains(&id) {
                 continue;
-            };
+            }
+            let Some(group) = self.host.groups().get(&id) else { continue };
             let has_begun = group.awaits_lease()
                 && safety_change::try_to_begin_lease(&mut self.host, &self.gate, now, place, out);
             if has_begun {

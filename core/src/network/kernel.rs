@@ -37,6 +37,8 @@ pub(crate) struct Kernel {
     /// The addresses that the gate protects, with their groups.
     guarded: BTreeMap<IpAddr, GroupId>,
     pending_tasks: usize,
+    /// Whether any group may have requests that had to wait for others.
+    has_backlog: bool,
     announce_rate: AnnounceRate,
 }
 
@@ -62,6 +64,12 @@ impl Kernel {
 
     pub(crate) fn group_of_address(&self, ip: IpAddr) -> Option<(GroupId, AddressIx)> {
         self.vips.get(&ip).copied()
+    }
+
+    /// The groups that a report of the kernel about `ip` may change.
+    pub(crate) fn groups_of(&self, host: &Host, ip: IpAddr) -> GroupRange {
+        let owner = self.group_of_address(ip).filter(|_| !self.has_no_group(host, ip));
+        owner.map_or(EVERY_GROUP, |(id, _)| id..=id)
     }
 
     /// When the next address must be announced.
@@ -92,9 +100,10 @@ impl Kernel {
     ) {
         let mut allowance = MAX_TASKS.saturating_sub(self.pending_tasks);
         let before = allowance;
-        for group in host.groups_mut(touched) {
+        for group in host.groups_mut(if self.has_backlog { &EVERY_GROUP } else { touched }) {
             group.addresses.reconcile(now, group.id, &mut allowance, out);
         }
+        self.has_backlog = allowance == 0;
         self.pending_tasks += before - allowance;
     }
 

@@ -7,6 +7,7 @@ use crate::host::{Host, presence};
 use crate::links::peer::Change;
 use crate::model::event::Action;
 use crate::model::message;
+use crate::model::range::{EVERY_GROUP, GroupRange};
 use crate::types::{Family, GroupId, IfIndex, Instant, Mac};
 use crate::wire::vrrp::{self, Meta};
 
@@ -88,7 +89,8 @@ fn log_drops(host: &mut Host, now: Instant, drops: &DropSummary, out: &mut Vec<A
     group.note(now, fact, &mut out);
 }
 
-/// Another machine answered ARP or neighbour discovery: `ip` is at `mac`.
+/// Another machine answered ARP or neighbour discovery: `ip` is at `mac`. Returns the groups that
+/// this may have changed.
 pub(crate) fn neighbour(
     host: &mut Host,
     kernel: &Kernel,
@@ -97,17 +99,30 @@ pub(crate) fn neighbour(
     ip: IpAddr,
     mac: Mac,
     out: &mut Vec<Action>,
-) {
+) -> GroupRange {
     if host.links.get(ifindex).is_some_and(|l| l.mac == mac) {
-        return;
+        return EVERY_GROUP;
     }
-    if let Some((id, slot)) = kernel.group_of_address(ip) {
-        host.with_group(id, out, |group, out| {
-            group.gap.answered(now, ip);
-            group.note_address_conflict(now, slot, ip, mac, out);
-        });
-        return;
-    }
+    let Some((id, slot)) = kernel.group_of_address(ip) else {
+        other_neighbour(host, now, ifindex, ip, mac, out);
+        return EVERY_GROUP;
+    };
+    host.with_group(id, out, |group, out| {
+        group.gap.answered(now, ip);
+        group.note_address_conflict(now, slot, ip, mac, out);
+    });
+    id..=id
+}
+
+/// The same for an address that is not virtual.
+fn other_neighbour(
+    host: &mut Host,
+    now: Instant,
+    ifindex: IfIndex,
+    ip: IpAddr,
+    mac: Mac,
+    out: &mut Vec<Action>,
+) {
     let own = host.links.port(ifindex).and_then(|p| p.source(Family::of(ip)));
     if own == Some(ip) {
         // The kernel drops adverts whose source is our own address, so this answer is the only
