@@ -249,7 +249,9 @@ impl State {
         if !removed.is_empty() || !added.is_subset(&self.held) {
             self.listed = None;
         }
-        self.held.retain(|ip| !removed.contains(ip));
+        for ip in &removed {
+            self.held.remove(ip);
+        }
         self.table.release(now, &removed, Vec::new());
         let held = &self.held;
         self.resets.retain(|ip| held.contains(&ip));
@@ -257,7 +259,7 @@ impl State {
         // clients.
         let mut clients = self.peer_tables.to(&added);
         clients.extend(self.table.to(&added));
-        self.held.append(&mut added);
+        self.held.extend(added);
         clients.sort_unstable();
         clients.dedup();
         self.reset(now, clients);

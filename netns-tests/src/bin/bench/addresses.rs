@@ -90,9 +90,10 @@ fn add_an_address(bed: &mut Bed) -> Result<Duration> {
 fn take_over(bed: &mut Bed) -> Result<Duration> {
     let probe = bed.arp_probe(bed.last_address())?;
     let _ended = bed.take_daemon(HOLDER)?;
-    let at = bed.hosts[HOLDER].power_loss()?;
+    let at = bed.hosts[HOLDER].halt()?;
     let time = bed.wait_for_answer(&probe, BACKUP)?.since(at);
     drop(probe);
+    bed.hosts[HOLDER].power_loss()?;
     bed.hosts[HOLDER].power_on()?;
     bed.start_daemon(HOLDER)?;
     bed.wait_for_holder()?;
