@@ -82,6 +82,20 @@ fn the_lease_has_defaults_and_its_term_can_be_set() {
 }
 
 #[test]
+fn a_short_lease_for_many_groups_is_warned_of_with_one_that_works() {
+    let advice = |term: &str| {
+        let mut text = FILE.replace("name = \"lb\"", &format!("name = \"lb\"\nlease = \"{term}\""));
+        text.extend((100..250).map(|n| {
+            format!("[[group]]\nname = \"g{n}\"\nvrid = {n}\naddresses = [\"10.1.0.{n}/32\"]\n")
+        }));
+        let (_, warnings) = parse(&text).unwrap();
+        warnings.into_iter().find(|d| d.message.contains("too many groups")).and_then(|d| d.help)
+    };
+    assert_eq!(advice("20ms").unwrap(), "write `lease = \"40ms\"`, or use fewer groups");
+    assert_eq!(advice("40ms"), None);
+}
+
+#[test]
 fn groups_use_the_lease_by_default_if_there_are_three_voters() {
     let router = "routers = [{ address = \"10.0.0.2\" }]";
     let (vrrp, lease) = (Some(Safety::Vrrp), Some(Safety::Lease));

@@ -157,7 +157,8 @@ impl Lease {
         Self::round_up(round_trip.saturating_mul(5) / 2)
     }
 
-    /// The shortest term for timers that fire only once in each `tick`: two ticks for each renewal.
+    /// The shortest term for a host that can renew only once in each `tick`, because its timers are
+    /// coarse or it has much to renew: two ticks for each renewal.
     pub fn term_for_tick(tick: Duration) -> Duration {
         Self::round_up(tick.saturating_mul(2 * Self::RENEWALS))
     }

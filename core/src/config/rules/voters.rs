@@ -1,6 +1,7 @@
 //! Checks the voters, and the requirements of a lease.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use crate::config::sections::FileKeys;
 use crate::config::sections::group::GroupKeys;
@@ -40,6 +41,7 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
             reachable(file, found);
             service_network(file, found);
             check_witness_count(file, found);
+            too_many_groups(file, found);
         }
         None => unused_settings(file, found),
     }
@@ -255,6 +257,21 @@ fn check_witness_count(file: &FileKeys, found: &mut Vec<Diagnostic>) {
                     count - 1
                 ))
                 .help("remove it, or add another voter: an odd number is best");
+        found.push(d);
+    }
+}
+
+/// Each renewal costs the holder up to 25 us for each group. That may fill half of its time.
+fn too_many_groups(file: &FileKeys, found: &mut Vec<Diagnostic>) {
+    const EACH: Duration = Duration::from_micros(25);
+    let Some(term) = file.cluster.as_ref().and_then(|c| c.lease.given()) else { return };
+    let count = file.groups.iter().filter(|g| safety(file, g).is_leased()).count();
+    let shortest = Lease::term_for_tick(EACH * u32::try_from(count).unwrap_or(u32::MAX));
+    if (Lease::SHORTEST..shortest).contains(&term.value) {
+        let d = term
+            .warning("too many groups for this lease time")
+            .label(format!("the holder of {count} groups may not renew them in time"))
+            .help(format!("write `lease = \"{}\"`, or use fewer groups", show(shortest)));
         found.push(d);
     }
 }
