@@ -610,7 +610,7 @@ impl Node {
             self.use_config(now, config, &secrets, &mut Vec::new(), out);
             return EVERY_GROUP;
         }
-        if self.host.lease_mut().is_some_and(|lease| lease.hasten_heartbeat(now, message)) {
+        if self.hasten_heartbeat(now, message) {
             return self.tick(now, out);
         }
         for entry in &message.entries {
@@ -622,6 +622,17 @@ impl Node {
         let groups =
             FilePlace::all().zip(self.host.order()).filter(|(place, _)| is_changed(*place));
         range_of(groups.map(|(_, id)| id))
+    }
+
+    /// Returns whether a tick must follow `message`, so that this node reports with its votes.
+    fn hasten_heartbeat(&mut self, now: Instant, message: &Message) -> bool {
+        let may = self.host.lease().is_some_and(|lease| lease.may_hasten_heartbeat(now, message));
+        // A timer that has run out in a pause must wait until all packets of that time are read.
+        let is_due = may && self.deadline().is_none_or(|at| now < at);
+        if let Some(lease) = self.host.lease_mut().filter(|_| is_due) {
+            lease.hasten_heartbeat(now);
+        }
+        is_due
     }
 
     fn on_peer_session(&mut self, now: Instant, from: VoterIx, out: &mut Vec<Action>) {
@@ -787,11 +798,11 @@ impl Node {
             Event::Restart => lease.renew_for_restart(now, out),
             Event::Peer(from, message) => {
                 lease.receive(now, from, &message, out);
-                if lease.hasten_heartbeat(now, &message) {
-                    lease.tick(now, out);
-                }
                 self.loan.receive(from, &message);
                 self.client_probe.receive(&self.host, now, from, &message);
+                if self.hasten_heartbeat(now, &message) {
+                    self.host.with_lease(out, |lease, out| lease.tick(now, out));
+                }
             }
             Event::Record(from, message) => lease.receive_record(now, from, *message, out),
             Event::RecordSaved(number, is_saved) => {

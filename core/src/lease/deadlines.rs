@@ -39,17 +39,18 @@ impl Lease {
         }
     }
 
-    /// A voter that holds nothing reports with its votes, which saves it and the holder a wake-up.
-    /// Returns whether `message` has made [`Lease::tick`] due for that.
-    pub fn hasten_heartbeat(&mut self, now: Instant, message: &Message) -> bool {
+    /// Whether this voter's next report can go with its answer to `message`. It does that while it
+    /// holds nothing, which saves it and the holder a wake-up.
+    pub fn may_hasten_heartbeat(&self, now: Instant, message: &Message) -> bool {
         let is_request = |entry: &Entry| matches!(entry.payload, Payload::Request { .. });
-        let is_due = now + self.terms.renew >= self.heartbeat_at
+        now + self.terms.renew >= self.heartbeat_at
             && message.entries.iter().any(is_request)
-            && !self.group_leases.values().any(|lease| lease.holder.is_open());
-        if is_due {
-            (self.heartbeat_at, self.hastened_at.0) = (now, Some(now));
-        }
-        is_due
+            && !self.group_leases.values().any(|lease| lease.holder.is_open())
+    }
+
+    /// Makes [`Lease::tick`] due now.
+    pub fn hasten_heartbeat(&mut self, now: Instant) {
+        (self.heartbeat_at, self.hastened_at.0) = (now, Some(now));
     }
 
     /// When [`Lease::tick`] is due.

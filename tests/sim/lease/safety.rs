@@ -4,7 +4,7 @@ use vipd_core::config::{Config, Safety};
 use vipd_core::model::event::Event;
 
 use super::host::Arrival;
-use super::plan::{Affinity, MS, Random, Real, Shape};
+use super::plan::{Affinity, MS, Mutant, Random, Real, Shape};
 use super::scenes::wait_for_holders;
 use super::world::World;
 
@@ -88,5 +88,34 @@ pub(crate) fn changes(world: &mut World) {
         world.isolate(holder);
         world.crash(holder, true);
         world.run(4000 * MS);
+    }
+}
+
+/// The first packet that it reads may be a request for its vote, which it answers with its reports.
+#[test]
+fn a_paused_backup_reads_the_adverts_of_a_plain_group_before_it_takes_over() {
+    for seed in 0..30 {
+        let shape = Shape { groups: 2, term: 1000, ..Shape::three() };
+        let mut world = World::new(seed, shape, Mutant::None, false);
+        let holder = wait_for_holders(&mut world);
+        let mut config = world.shape.edited_config("restore-limit = 1\n");
+        config.groups[1].safety = Safety::Vrrp;
+        world.roll_out(config, 100);
+        world.run(6000 * MS);
+        let backup = (0..3).find(|host| *host != holder && world.holders(1) != [*host]).unwrap();
+        let takeovers = |world: &World| {
+            let host = &world.hosts[backup];
+            let status = host.running().status(host.local(world.now));
+            assert_eq!(status.groups[1].safety, "vrrp");
+            let mut counters = status.groups[1].elections[0].counters.iter();
+            counters.find(|(name, _)| name == "active-transitions").unwrap().1
+        };
+        let before = takeovers(&world);
+        for _ in 0..10 {
+            world.freeze(backup, 400 * MS);
+            let time = world.random.between(500, 1500) * MS;
+            world.run(time);
+        }
+        assert_eq!((takeovers(&world), &world.oracle.violation), (before, &None), "seed {seed}");
     }
 }
