@@ -174,6 +174,9 @@ impl Holders {
             }
             measured.or(ended.map(|at| since.since(at)))
         };
+        // A holder that was paused gives the group up long after its gate has closed.
+        let closed = gate_closed.filter(|_| cause == Cause::LeaseLost);
+        let gap = gap.max(closed.map(|at| since.since(at)));
         // If no node has ever held the group, nobody has missed it.
         let is_first = self.groups.get(&id).is_none_or(|known| known.last.is_none());
         let outage = unserved.filter(|_| from.is_some() || !is_first).map(|at| since.since(at));
