@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use netns_tests::cluster::printed;
 use netns_tests::peer::vipd::ctl;
-use netns_tests::three_nodes::{Kind, ThreeNodes};
+use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
 use netns_tests::{Result, Stamp, pause, wait_until};
 use serde_json::Value;
 
@@ -87,11 +87,34 @@ fn doctor_names_a_lease_that_outlasts_the_pauses_of_the_holder() -> Result {
 }
 
 #[test]
+fn doctor_finds_no_other_router_if_the_address_moves_while_it_listens() -> Result {
+    let mut cluster = ThreeNodes::started("moving", Kind::Lease)?;
+    let holder = cluster.wait_ready()?;
+    let next = cluster.hosts[(holder + 1) % 3].clone();
+    let file = next.write("checked.toml", &cluster.config())?.display().to_string();
+    let runtime = next.run_dir()?.join("vipd");
+    let found = std::thread::scope(|scope| {
+        let doctor =
+            scope.spawn(|| ctl(&next, &runtime, &["doctor", "--node", next.name(), &file]));
+        // It listens for 2.5 s.
+        pause(SECOND);
+        cluster.ctl(holder, &["move", GROUP, next.name()])?;
+        doctor.join().expect("it does not panic")
+    })?;
+    let found = printed(&found);
+    assert!(found.contains("ok       address") && !found.contains("vrid:"), "{found}");
+    Ok(())
+}
+
+#[test]
 fn check_warns_of_a_queue_time_that_the_link_does_not_keep() -> Result {
     let cluster = ThreeNodes::new("queues", Kind::Lease)?;
     let short = config(&cluster, "queue-time = \"2ms\"");
     let found = examine(&cluster, 0, "check", &short)?;
-    assert!(found.contains("2ms are for frames") && !found.contains("`queue-time"), "{found}");
+    assert!(
+        found.contains("including 2ms for frames") && !found.contains("`queue-time"),
+        "{found}"
+    );
 
     // The link has 10 Gbit/s.
     cluster.hosts[0].ip("link set eth0 txqueuelen 10000\n")?;

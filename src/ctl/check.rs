@@ -22,6 +22,9 @@ use super::failure::Failure;
 use super::terminal::{json, print_text, stdout_color};
 use super::{file, runtime};
 
+/// How often `vipctl doctor` runs its tests if addresses move meanwhile.
+const DOCTOR_ATTEMPTS: u8 = 3;
+
 /// Checks the file and the files that it names, then explains what the configuration means.
 pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
     let color = stdout_color(common.color);
@@ -334,19 +337,30 @@ pub(super) async fn examine(common: &Common, args: &DoctorArgs) -> Result<u8, Fa
     let is_witness = matches!(member, Some(Member::Witness(_)));
     let socket = if is_witness { common.witness_socket() } else { common.socket() };
     // Only root can ask a witness, so this comes first.
-    let status = doctor::status(&socket).await;
+    let mut status = doctor::status(&socket).await;
     let rights = take_rights()?;
-    let here = HostInfo {
-        member,
-        name: &host,
-        gate_dir: &args.gate_dir,
-        state_dir: &args.state_dir,
-        file: &args.file,
-        network: &network,
-        rights,
-        status: status.as_ref(),
+    let mut attempts = 1..DOCTOR_ATTEMPTS;
+    let report = loop {
+        let here = HostInfo {
+            member,
+            name: &host,
+            gate_dir: &args.gate_dir,
+            state_dir: &args.state_dir,
+            file: &args.file,
+            network: &network,
+            rights,
+            status: status.as_ref(),
+        };
+        let report = doctor::examine(&config, &here).await;
+        if !report.is_bad() || attempts.next().is_none() {
+            break report;
+        }
+        // The tests compare what they see with the holders in the status.
+        match doctor::status_after_move(&socket, status.as_ref()).await {
+            Some(newer) => status = Some(newer),
+            None => break report,
+        }
     };
-    let report = doctor::examine(&config, &here).await;
     let text = if common.json {
         json(&Findings::new(report.findings(), Timestamp::now()))
     } else {

@@ -287,6 +287,15 @@ pub async fn status(socket: &Path) -> Option<Status> {
     }
 }
 
+/// The status of now, if a group has moved since the one `before`.
+pub async fn status_after_move(socket: &Path, before: Option<&Status>) -> Option<Status> {
+    let holders = |status: &Status| -> Vec<_> {
+        status.groups.iter().map(|group| (group.active.clone(), group.since)).collect()
+    };
+    let before = holders(before?);
+    Client::new(socket.to_owned()).status().await.ok().filter(|now| holders(now) != before)
+}
+
 /// How long this host may take to switch each of the others off, and what follows from that if two
 /// nodes lose each other.
 async fn cut_times(
