@@ -270,7 +270,7 @@ lease: 2 of 3 voters must agree, so 1 can fail
   silent host   keeps its vote for 15m
   renewal       every 55ms; 2 in a row may be lost
   term          the holder serves for at most 220ms after its last renewal
-  vote          lasts 240.461ms, of which 20ms are for frames in a queue
+  vote          lasts 240.461ms, including 20ms for frames in a queue
   distance      votes count only if they arrive within 110ms (round trip)
 
 group postgres: virtual router 85, version 3, an advert every 1s by multicast

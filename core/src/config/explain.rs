@@ -97,7 +97,7 @@ impl Config {
             show(lease.term)
         ));
         out.push(format!(
-            "  vote          lasts {}, of which {} are for frames in a queue",
+            "  vote          lasts {}, including {} for frames in a queue",
             show(lease.vote),
             show(lease.queue())
         ));

@@ -122,7 +122,7 @@ fn shown(lease: &Lease, renewals: RenewalStatus, floor: Duration) -> Diagnosis {
         return Diagnosis::good("lease", text);
     }
     let text = format!(
-        "{measured}, too late for a lease of {}: clients waited, or the address moved",
+        "{measured}, too late for a lease of {}: with it, clients wait or the address moves",
         format_precisely(lease.term)
     );
     let remedy = if shortest <= Lease::LONGEST {
@@ -130,7 +130,7 @@ fn shown(lease: &Lease, renewals: RenewalStatus, floor: Duration) -> Diagnosis {
     } else {
         "find out why this host paused for so long".to_owned()
     };
-    let fix = format!("unless `vipctl events` shows a real fault at that time, {remedy}");
+    let fix = format!("unless the delay came from a real fault (see `vipctl events`), {remedy}");
     Diagnosis::new("lease", Verdict::Warning, text).fix(fix)
 }
 

@@ -9,9 +9,8 @@ use crate::io::net::queues::{self, Queue};
 
 use super::{Diagnosis, Verdict};
 
-/// Queueing disciplines that send as fast as the link does. Any other may hold frames back.
-const PROMPT: [&str; 9] =
-    ["noqueue", "mq", "pfifo_fast", "pfifo", "prio", "fq", "fq_codel", "clsact", "ingress"];
+/// The kernel's usual queueing disciplines. Any other may hold frames back, or have more room.
+const PROMPT: [&str; 7] = ["noqueue", "mq", "pfifo_fast", "fq", "fq_codel", "clsact", "ingress"];
 /// `fq_codel` has more room than `txqueuelen`, and lets frames wait so long before it drops any.
 const CODEL_TARGET: Duration = Duration::from_millis(5);
 /// What Ethernet adds to a packet: header, checksum, preamble and gap.
@@ -42,7 +41,10 @@ fn judge(assumed: Duration, queues: &[Queue]) -> Option<Diagnosis> {
         (_, Some(text)) if assumed < Lease::QUEUE => warning(text, Lease::QUEUE),
         (_, Some(text)) => Diagnosis::good(
             "queue",
-            format!("{text}; `queue-time` allows {}", format_precisely(assumed)),
+            format!(
+                "{text}; vipd assumes that no frame waits for more than {} (`queue-time`)",
+                format_precisely(assumed)
+            ),
         ),
         (Some((time, text)), None) => Diagnosis::good(
             "queue",
@@ -107,6 +109,7 @@ mod tests {
             (20, vec![jumbo], Verdict::Warning, "\"73ms\""),
             (20, vec![link(0, "fq_codel")], Verdict::Good, "does not tell its speed"),
             (5, vec![link(0, "fq_codel")], Verdict::Warning, "\"20ms\""),
+            (5, vec![link(10_000, "pfifo")], Verdict::Warning, "\"20ms\""),
             (5, vec![link(10_000, "htb")], Verdict::Warning, "\"20ms\""),
         ] {
             let found = judge(Duration::from_millis(assumed), &queues).unwrap();
