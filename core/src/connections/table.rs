@@ -18,8 +18,8 @@ const RELEASED_FOR: Duration = Duration::from_secs(30);
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 /// The interval of refreshes while nothing changes.
 const REFRESH: Duration = Duration::from_secs(1);
-/// The pause after all buckets were refreshed.
-const REFRESH_PAUSE: Duration = Duration::from_secs(10);
+/// The same while there is no connection that a lost list could hide.
+const IDLE_REFRESH: Duration = Duration::from_secs(10);
 
 /// Whether a bucket has to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +168,7 @@ impl ConnectionTable {
     pub fn sent(&mut self, now: Instant, buckets: &RangeInclusive<u16>) {
         let next = (buckets.end() + 1) % BUCKETS;
         if self.due_count == 0 {
-            self.refresh = (now + if next == 0 { REFRESH_PAUSE } else { REFRESH }, next);
+            self.refresh = (now + if self.total == 0 { IDLE_REFRESH } else { REFRESH }, next);
             return;
         }
         let is_new = |bucket| self.due.get(usize::from(bucket)) == Some(&Due::Changed);
