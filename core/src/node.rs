@@ -156,12 +156,7 @@ impl Node {
             }
             Event::ResyncBegin => host.links.resync_begin(),
             Event::ResyncEnd => self.kernel.resync_end(host, now, out),
-            Event::Done(task, result) => {
-                if let Task::AddAddress { group, .. } | Task::DelAddress { group, .. } = task {
-                    touched = group..=group;
-                }
-                self.on_done(now, task, result, out);
-            }
+            Event::Done(task, result) => touched = self.on_done(now, task, result, out),
             Event::Proxy(id, event) => host.with_group(id, out, |group, out| {
                 group.proxy_changed(now, &event, out);
                 group.settle(now, out);
@@ -488,17 +483,23 @@ impl Node {
         self.holders.renumber(host, &old);
     }
 
+    /// Returns the groups that may have changed.
     fn on_done(
         &mut self,
         now: Instant,
         task: Task,
         result: Result<(), Failure>,
         out: &mut Vec<Action>,
-    ) {
+    ) -> GroupRange {
+        let mut touched = EVERY_GROUP;
+        if let Task::AddAddress { group, .. } | Task::DelAddress { group, .. } = task {
+            touched = group..=group;
+        }
         if self.kernel.done(&mut self.host, now, task, result, out) {
             // The other nodes must know the address from which this one advertises.
             self.peer_health.mark_changed();
         }
+        touched
     }
 
     /// Sends the periodic report to the other nodes, if it is due.
