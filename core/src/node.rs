@@ -530,6 +530,12 @@ impl Node {
     }
 
     fn on_fence_event(&mut self, now: Instant, event: &FenceEvent, out: &mut Vec<Action>) {
+        if matches!(event, FenceEvent::DeviceTime(_))
+            && self.host.lease().is_some_and(Lease::is_pair)
+        {
+            // Until the other node knows, the two count turns of different lengths.
+            self.peer_health.mark_changed();
+        }
         let Some((node, effects)) = self.fencing.on_event(&mut self.host, now, event, out) else {
             return;
         };

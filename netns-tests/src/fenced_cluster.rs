@@ -116,6 +116,9 @@ impl FencedCluster {
 
     /// Waits until one host has served for `lasting`. Returns its number and the service monitor.
     pub fn wait_serving(&self, lasting: Duration) -> Result<(usize, ServiceMonitor)> {
+        if self.nodes == 2 {
+            self.cluster.wait_devices_asked()?;
+        }
         let monitor = self.cluster.monitor(EVERY)?;
         let name = monitor.wait_single(lasting, Duration::from_secs(30))?;
         Ok((self.number(&name), monitor))

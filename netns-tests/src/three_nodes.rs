@@ -174,6 +174,18 @@ impl ThreeNodes {
         self.wait_holder(within)
     }
 
+    /// Waits until each daemon has asked the fence devices of the others. By then it knows how long
+    /// they take; before, two nodes fence each other in turns of half a minute.
+    pub fn wait_devices_asked(&self) -> Result {
+        for daemon in self.daemons.iter().flatten() {
+            let Daemon::Vipd(vipd) = daemon else { continue };
+            wait_until("an answer of a fence device", Duration::from_secs(30), || {
+                Ok(vipd.status()?["fencing"][0]["devices"][0]["answer"].is_object())
+            })?;
+        }
+        Ok(())
+    }
+
     /// The configuration of the daemons.
     pub fn config(&self) -> String {
         self.config_of(&[0, 1, 2])

@@ -95,6 +95,7 @@ fn a_dead_fence_device_delays_no_takeover_with_a_lease() -> Result {
 #[test]
 fn the_second_of_two_nodes_takes_over_from_a_dead_holder() -> Result {
     let mut bed = TestBed::new("pairdead", 2, "lease+fence")?;
+    bed.cluster.wait_devices_asked()?;
     let (holder, monitor) = bed.start_monitor()?;
     pause(SECOND);
     let from = Stamp::now();

@@ -98,7 +98,12 @@ pub(crate) fn both_serve(world: &mut World) {
         let host = world.random.below(2);
         world.deliver(host, device_time(1500));
     }
-    world.run(2_500 * MS);
+    // Less than the time between two regular reports.
+    world.run(300 * MS);
+    let turns = [0, 1].map(|host| world.hosts[host].stored.memory.other_node.map(|c| c.turn));
+    if turns[0] != turns[1] {
+        return world.fail(format!("F8: the nodes have turns of different lengths: {turns:?}"));
+    }
     let fails = world.random.chance(30);
     for outlet in world.grid.outlets.iter_mut().flatten().filter(|_| fails) {
         outlet.mode = world.random.pick(&[Mode::Fails, Mode::Hangs]);
