@@ -131,8 +131,12 @@ impl Lease {
     /// How often a voter reports its state to the others: with every second renewal, unless the lease
     /// is very short.
     pub fn heartbeat(&self) -> Duration {
+        // Each step asks many times, and the division is slow.
+        if 2 * self.renew >= Self::SHORTEST_HEARTBEAT {
+            return 2 * self.renew;
+        }
         let renewals = Self::SHORTEST_HEARTBEAT.as_nanos().div_ceil(self.renew.as_nanos().max(1));
-        self.renew * u32::try_from(renewals).unwrap_or(u32::MAX).max(2)
+        self.renew * u32::try_from(renewals).unwrap_or(u32::MAX)
     }
 
     /// How long a voter may be silent before it counts as unreachable.

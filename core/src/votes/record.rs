@@ -224,6 +224,8 @@ pub struct Agreement {
     /// Makes the ballots of this run unique.
     run: u64,
     state: StoredRecord,
+    /// That of the record in `state`. Each step needs it.
+    digest: Digest,
     /// Whether `state` is on the disk.
     is_saved: bool,
     /// What is being stored now.
@@ -252,6 +254,7 @@ impl Agreement {
             me,
             run,
             highest: state.promised.count,
+            digest: state.record.as_ref().map_or(Digest(0), Record::digest),
             state,
             is_saved: true,
             saving: None,
@@ -278,7 +281,7 @@ impl Agreement {
 
     /// Identifies the record in force; zero without one.
     pub fn digest(&self) -> Digest {
-        self.record().map_or(Digest(0), Record::digest)
+        self.digest
     }
 
     /// The state on the disk; `None` if the record in force is not there yet.
@@ -634,6 +637,7 @@ impl Agreement {
     fn put_in_force(&mut self, record: Record, out: &mut Vec<Output>) {
         let stored = self.upcoming.take().filter(|state| state.record.as_ref() == Some(&record));
         self.is_saved = stored.is_some();
+        self.digest = record.digest();
         self.state = stored.unwrap_or_else(|| self.state_with(record));
         self.proposal = None;
         self.told.values_mut().for_each(|told| told.is_undecided = false);
