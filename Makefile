@@ -109,18 +109,15 @@ test-slow: root cargo ## run all other tests: those that take minutes, a short s
 	@VIPD_STORM=5000 $(CARGO) test --locked --bins --test '*' -- --ignored --exact lease::storm::storm
 	@fuzz/run.sh 15
 
-# Unlike the programs, these searches spend all their time in the core.
-FAST = --release --config profile.release.opt-level=3
-
 sim: cargo ## run the simulator with many more seeds than `cargo test` does
-	@VIPD_SEEDS=5000 $(CARGO) test --locked $(FAST) --package vipd-core --test sim
+	@VIPD_SEEDS=5000 $(CARGO) test --locked --profile search --package vipd-core --test sim
 
 model: cargo ## search the model of the lease further than `cargo test` does, and print a table
-	@VIPD_MODEL=long $(CARGO) test --locked $(FAST) --package vipd-core --test model -- \
+	@VIPD_MODEL=long $(CARGO) test --locked --profile search --package vipd-core --test model -- \
 	    --nocapture --test-threads=1
 
 storm: cargo ## simulate STORM=1000000 random schedules of groups with a lease
-	@VIPD_STORM=$(STORM) $(CARGO) test --locked $(FAST) --package vipd-core --test sim -- \
+	@VIPD_STORM=$(STORM) $(CARGO) test --locked --profile search --package vipd-core --test sim -- \
 	    --ignored --exact --nocapture lease::storm::storm
 
 pictures: root cargo deps ## make the pictures of the documents again, with a browser (root)

@@ -13,12 +13,12 @@ use vipd_core::model::event::{
 use vipd_core::model::leased::Leased;
 use vipd_core::model::status::Note;
 use vipd_core::types::{
-    Family, GateId, GroupId, IfIndex, Incarnation, Instant, ListId, Mac, Priority, VoterIx,
+    Family, GateId, GroupId, IfIndex, Incarnation, Instant, ListId, Mac, Priority, VoterIx, Voters,
 };
 use vipd_core::votes::list::AddressList;
 use vipd_core::votes::record::StoredRecord;
 use vipd_core::votes::stored::{OpenGate, StoredVote, without_holders};
-use vipd_core::wire::peer::{Entry, Message};
+use vipd_core::wire::peer::Message;
 
 pub(crate) const ETH0: IfIndex = IfIndex(2);
 pub(crate) const ETH1: IfIndex = IfIndex(3);
@@ -243,7 +243,9 @@ impl Host {
             }
             Action::Gate { group, until: None } => drop(self.gates.remove(&name(group))),
             Action::SaveVote { list, vote } => {
-                self.stored.numbers = voter_names(daemon.config());
+                if !daemon.config().voters().map(|voter| voter.name).eq(&self.stored.numbers) {
+                    self.stored.numbers = voter_names(daemon.config());
+                }
                 self.stored.votes.get_or_insert_default().insert(list.id(), (list, vote));
             }
             Action::SaveBorrowedVotes(voters) => {
@@ -349,17 +351,19 @@ impl Host {
 
     /// The messages of a step. All entries for a voter share one.
     pub(crate) fn messages(&self, now: Instant, actions: &[Action]) -> Vec<(VoterIx, Message)> {
-        let mut all: BTreeMap<VoterIx, Vec<Entry>> = BTreeMap::new();
-        for action in actions {
-            match action {
-                Action::Send { to, entry } => all.entry(*to).or_default().push(*entry),
-                Action::Heartbeat { to } => drop(all.entry(*to).or_default()),
-                _ => {}
-            }
-        }
-        let head = self.daemon.as_ref().filter(|_| !all.is_empty()).and_then(|d| d.head(now));
-        let Some(head) = head else { return Vec::new() };
-        all.into_iter().map(|(to, entries)| (to, Message { head, entries })).collect()
+        let sent = actions.iter().filter_map(|action| match action {
+            Action::Send { to, entry } => Some((*to, Some(entry))),
+            Action::Heartbeat { to } => Some((*to, None)),
+            _ => None,
+        });
+        let receivers: Voters = sent.clone().map(|(to, _)| to).collect();
+        let daemon = self.daemon.as_ref().filter(|_| receivers != Voters::NONE);
+        let Some(head) = daemon.and_then(|daemon| daemon.head(now)) else { return Vec::new() };
+        let message = |voter| {
+            let entries = sent.clone().filter_map(|(to, entry)| entry.filter(|_| to == voter));
+            (voter, Message { head, entries: entries.copied().collect() })
+        };
+        receivers.iter().map(message).collect()
     }
 }
 

@@ -39,6 +39,9 @@ use std::time::Duration;
 use kit::host::ETH0;
 use kit::world::{Fault, World};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The properties of a cluster.
 #[derive(Clone, Copy)]
 struct Cluster {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
 use vipd_core::config::{Config, Member};
 use vipd_core::model::event::{Action, Event, Power, Task};
@@ -75,7 +76,7 @@ pub(crate) enum Arrival {
         to_incarnation: u32,
         message: Message,
         /// The voters of the sender's file.
-        numbers: Vec<usize>,
+        numbers: Arc<[usize]>,
     },
     Hello {
         from: usize,

@@ -25,7 +25,7 @@ const MAX_HOSTS: usize = 8;
 pub(crate) struct File {
     pub(crate) config: Arc<Config>,
     /// The number of each voter in the simulation.
-    voters: Vec<usize>,
+    voters: Arc<[usize]>,
     /// The name of each group, by its address list.
     groups: BTreeMap<ListId, String>,
 }
