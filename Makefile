@@ -28,11 +28,12 @@ STORM ?= 1000000
 # The Debian packages that the targets need.
 DEMO_PACKAGES = iproute2 nftables haproxy
 BENCH_PACKAGES = $(DEMO_PACKAGES) keepalived
+IMAGE_PACKAGES = umoci busybox-static curl jq ca-certificates
 STACK_PACKAGES = $(BENCH_PACKAGES) systemd-container debootstrap dbus procps postgresql-15
 TEST_PACKAGES = $(STACK_PACKAGES) frr tshark iputils-ping polkitd clang llvm fence-agents openipmi ipmitool \
     python3-venv openssl qemu-system-x86 busybox-static cpio kmod e2fsprogs pgbouncer patroni python3-pysyncobj \
-    ipvsadm prometheus chromium fonts-dejavu-core
-SLOW_PACKAGES = $(TEST_PACKAGES) lintian rpm g++
+    ipvsadm prometheus chromium fonts-dejavu-core $(IMAGE_PACKAGES) crun bird2
+SLOW_PACKAGES = $(TEST_PACKAGES) lintian rpm g++ resource-agents awscli
 
 bindir = $(DESTDIR)$(PREFIX)/bin
 mandir = $(DESTDIR)$(PREFIX)/share/man
@@ -46,7 +47,7 @@ guide = $(CURDIR)/target/doc/vipd_core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-netns test-slow storm-lab sim model storm pictures bench fuzz rustdoc doc lint install deb rpm rpmbuild tar clean
+.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-netns test-slow storm-lab sim model storm pictures bench bench-bgp fuzz rustdoc doc lint install deb rpm rpmbuild tar image clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -55,7 +56,7 @@ deps: ## install the Debian packages for `make test`; none of their daemons star
 	@scripts/deps.sh $(TEST_PACKAGES)
 
 root:
-	@scripts/root.sh $(or $(filter demo lab stack acceptance test bench test-slow test-netns storm-lab pictures,$(MAKECMDGOALS)),test)
+	@scripts/root.sh $(or $(filter demo lab stack acceptance test bench bench-bgp test-slow test-netns storm-lab pictures,$(MAKECMDGOALS)),test)
 
 cargo:
 	@command -v $(firstword $(CARGO)) >/dev/null || { \
@@ -133,6 +134,11 @@ bench: root cargo ## compare outages, CPU and memory of vipd and keepalived (roo
 	@$(CARGO) build --locked --release --workspace --bin vipd --bin vipctl --bin bench
 	@target/release/bench $(BENCH)
 
+bench-bgp: root cargo ## compare outages behind a router with vipd's BGP and with FRR on the hosts (root)
+	@scripts/deps.sh $(DEMO_PACKAGES) frr bird2
+	@$(CARGO) build --locked --release --workspace --bin vipd --bin vipctl --bin bench_bgp
+	@target/release/bench_bgp
+
 storm-lab: root cargo deps ## random faults for real daemons, for SECONDS=600; SEED=... repeats them (root)
 	@VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_HOSTS=$(HOSTS) VIPD_STORM_SHORT=$(SHORT) \
 	    $(CARGO) test --locked --workspace --test parts --test netns storm::random_faults -- --nocapture
@@ -149,7 +155,7 @@ doc: rustdoc ## document the code, and open the guide to the core
 
 lint: cargo ## check formatting, clippy, rustdoc and shellcheck; warnings are errors
 	@command -v shellcheck >/dev/null || scripts/deps.sh shellcheck
-	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh tests/import/pacemaker/make.sh packaging/mail packaging/move-members packaging/post* packaging/prerm
+	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh tests/import/pacemaker/make.sh packaging/attach/* packaging/mail packaging/move-members packaging/post* packaging/prerm
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
@@ -180,6 +186,8 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	    $(unitdir)/vipd-store@.service $(unitdir)/vipd-root@.service $(unitdir)/vipd-scripts.service
 	install -Dm644 systemd/vipd.allowed $(DESTDIR)/usr/lib/vipd/allowed
 	install -Dm755 packaging/mail $(DESTDIR)/usr/lib/vipd/mail
+	install -Dm755 -t $(DESTDIR)/usr/lib/vipd/attach packaging/attach/aws packaging/attach/hetzner
+	install -Dm644 -t $(DESTDIR)/usr/lib/vipd/attach packaging/attach/common
 	install -Dm644 systemd/vipd.sysusers $(DESTDIR)/usr/lib/sysusers.d/vipd.conf
 	install -Dm644 systemd/50-vipd.rules $(DESTDIR)/usr/share/polkit-1/rules.d/50-vipd.rules
 	install -d $(mandir)/man5 $(mandir)/man8 $(bashdir) $(zshdir) $(fishdir)
@@ -194,6 +202,8 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 conf/vipd.toml $(docdir)/examples/vipd.toml
 	install -Dm644 conf/minimal.toml $(docdir)/examples/minimal.toml
 	install -Dm644 -t $(docdir)/examples/reference conf/reference/*
+	install -Dm644 -t $(docdir)/examples/container conf/container/*
+	install -Dm644 conf/aws-policy.json $(docdir)/examples/aws-policy.json
 	install -Dm644 conf/active-active.toml $(docdir)/examples/active-active.toml
 	install -Dm644 -t $(docdir)/pictures docs/pictures/*
 	install -Dm644 -t $(docdir) docs/*.md README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE
@@ -215,6 +225,10 @@ rpmbuild:
 
 tar: portable ## make an archive of the release build for other distributions, in target/
 	@scripts/package.sh tar $(BUILD) target
+
+image: portable ## make a container image of the release build, as an OCI archive in target/
+	@scripts/deps.sh $(IMAGE_PACKAGES)
+	@scripts/image.sh $(BUILD) target
 
 clean: ## delete everything that cargo built
 	@$(CARGO) clean

@@ -448,7 +448,8 @@ pub enum Command {
 /// `vipctl init`.
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {
-    /// The other hosts, as NAME=ADDRESS, or as NAME if it resolves to an address
+    /// The other hosts, as NAME=ADDRESS, or as NAME if it resolves to an address. To begin with one host, name
+    /// only this one
     #[arg(value_name = "HOST")]
     pub hosts: Vec<String>,
     /// The address that clients connect to

@@ -46,8 +46,9 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "core/src",
         "types wire config health votes model lease links group host network voting fencing cluster \
-         report node requests rollout audit hook connections",
+         attach bgp report node requests rollout audit hook connections",
     ),
+    ("core/src/wire", "peer bgp"),
     ("core/src/config", "sections walk rules"),
     ("core/src/cluster", "holders client_probe"),
     ("src", "io gate cli api import daemon ctl bin"),
@@ -55,7 +56,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("src/ctl", "doctor init"),
     ("src/daemon", "setup kernel mailbox state realtime tasks rollout service witness"),
     ("src/import", "keepalived pacemaker"),
-    ("src/io", "system state net client process hook proxy check fence"),
+    ("src/io", "system state net client process hook proxy check fence attach bgp container"),
     ("src/io/net", "netlink port"),
 ];
 

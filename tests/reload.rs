@@ -73,6 +73,10 @@ const RULE: &str =
 const SESSIONS: &str = "#sessions=>[sessions]\nservers = [\"192.0.2.40:5432\"]\n#sessions";
 const WATCHDOG: &str = "#watchdog=>[watchdog]\ndevice = \"/dev/watchdog0\"\n#watchdog";
 const HTTP_SERVER: &str = "#watchdog=>[http]\nport = 8113\n#watchdog";
+const ATTACH: &str = "#group=>attach = { agent = \"aws\" }\n#group";
+const BGP: &str =
+    "#watchdog=>[bgp]\nas = 65100\npeers = [{ address = \"10.1.1.1\", as = 65000 }]\n#watchdog";
+const PEERS: &str = "#node=>bgp-peers = [{ address = \"10.2.2.1\", as = 65002 }]";
 const ROUTERS: &str = "#group=>routers = [{ address = \"192.0.2.30\" }]\n#group";
 
 /// A key of the reference; edits for both files; the edit for the new file; and the text expected
@@ -232,6 +236,26 @@ const ROWS: &[Row] = &[
     ("watchdog.timeout", &[WATCHDOG], "#watchdog=>timeout = \"9s\"", ""),
     ("watchdog.reboot", &[WATCHDOG], "#watchdog=>reboot = false", ""),
     ("watchdog.fence", &[WATCHDOG], "#watchdog=>fence = true", ""),
+    ("group.expire", &[], "#group=>expire = false", ""),
+    ("group.attach", &[LEASE], ATTACH, ""),
+    ("group.attach.agent", &[LEASE, ATTACH], "aws=>hetzner", "attach"),
+    ("group.attach.timeout", &[LEASE, ATTACH], "{ agent=>{ timeout = '5s', agent", "attach"),
+    ("group.attach.nat", &[LEASE, ATTACH], "{ agent=>{ nat = true, agent", "attach"),
+    ("group.bgp", &[LEASE, BGP], "#group=>bgp = true", ""),
+    ("bgp", &[], BGP, ""),
+    ("bgp.as", &[BGP], "65100=>65101", ""),
+    ("bgp.hold-time", &[BGP], "#watchdog=>hold-time = '9s'", ""),
+    ("bgp.password-file", &[BGP], "#watchdog=>password-file = '/etc/vipd/bgp'", ""),
+    ("bgp.peers", &[BGP], "65000 }=>65000 }, { address = '10.1.1.2', as = 65000 }", ""),
+    ("node.bgp-peers", &[BGP], PEERS, ""),
+    ("bgp.peers.address", &[BGP], "10.1.1.1=>10.9.9.9", "peers"),
+    ("bgp.peers.as", &[BGP], "65000=>65009", "peers"),
+    ("bgp.peers.port", &[BGP], "65000=>65000, port = 1179", "peers"),
+    ("bgp.peers.password-file", &[BGP], "65000=>65000, password-file = '/etc/vipd/bgp'", "peers"),
+    ("node.bgp-peers.address", &[BGP, PEERS], "10.2.2.1=>10.9.9.9", "peers"),
+    ("node.bgp-peers.as", &[BGP, PEERS], "65002=>65009", "peers"),
+    ("node.bgp-peers.port", &[BGP, PEERS], "65002=>65002, port = 1179", "peers"),
+    ("node.bgp-peers.password-file", &[BGP, PEERS], "65002=>65002, password-file = '/etc/vipd/bgp'", "peers"),
     ("http", &[], HTTP_SERVER, ""),
     ("http.port", &[HTTP_SERVER], "port = 8113=>port = 8114", ""),
     ("http.address", &[HTTP_SERVER], "#watchdog=>address = \"127.0.0.1\"", ""),
@@ -273,6 +297,9 @@ const HISTORY: &[&str] = &[
     "unanswered",
     "adverts_since_probe",
     "switch_count",
+    "last_call",
+    "conflict_probe",
+    "run",
 ];
 
 fn edit_text(text: &str, edit: &str) -> String {
@@ -291,15 +318,25 @@ fn run_checks(rig: &mut Rig, before: &Config, now: &Config) {
         .map(|check| check.name.clone())
         .collect();
     for _ in 0..8 {
-        for name in std::mem::take(&mut pending) {
-            rig.check(&name, true);
-        }
+        pass_checks(rig, now, &Vec::from_iter(std::mem::take(&mut pending)));
         rig.wait(ms(500));
         let requested = rig.take().into_iter().filter_map(|effect| match effect {
             Effect::RunChecksNow(names) => Some(names),
             _ => None,
         });
         pending.extend(requested.flatten().map(String::from));
+    }
+    if now.bgp.is_some() {
+        // No router answers, and the first attempt to connect ends.
+        rig.wait(ms(4000));
+    }
+}
+
+/// The daemon runs only the checks of the file.
+fn pass_checks(rig: &mut Rig, config: &Config, names: &[impl AsRef<str>]) {
+    for check in config.checks.iter().filter(|check| names.iter().any(|n| n.as_ref() == check.name))
+    {
+        rig.check(&check.name, true);
     }
 }
 
@@ -399,9 +436,7 @@ fn a_reload_gives_the_same_node_as_a_start_and_reports_the_key() {
             }
             for effect in answer {
                 if let Effect::RunChecksNow(names) = effect {
-                    for name in names {
-                        rig.check(&name, true);
-                    }
+                    pass_checks(&mut rig, &parse(to), &names);
                 }
             }
             run_checks(&mut rig, &parse(from), &parse(to));

@@ -36,7 +36,9 @@
 //! A witness is a [`Node`] without groups: only its lease runs. [`requests`], [`rollout`],
 //! [`connections`], [`hook`] and [`audit`] are pure, too, but the daemon runs them beside the node.
 
+mod attach;
 pub mod audit;
+mod bgp;
 mod cluster;
 pub mod config;
 pub mod connections;

@@ -4,6 +4,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use crate::attach::Attachments;
+use crate::bgp::Speaker;
 use crate::cluster::client_probe::ClientProbe;
 use crate::cluster::holders::Holders;
 use crate::cluster::operator::{self, Operator};
@@ -17,11 +19,12 @@ use crate::health::check::CheckResult;
 use crate::host::{Host, interfaces, presence};
 use crate::lease::{Lease, PlainRole, Verdict};
 use crate::model::event::{
-    Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, Resume, Secrets, Task,
+    Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, ProxyEvent, Resume, Secrets, Task,
 };
 use crate::model::fencing::FenceEffect;
 use crate::model::message::{self, ResetReason};
 use crate::model::range::{EVERY_GROUP, GroupRange, range_of, within};
+use crate::model::reach::AgentAnswer;
 use crate::model::status::Status;
 use crate::network::kernel::{self, Kernel};
 use crate::network::receive::{self, Receiver};
@@ -66,6 +69,8 @@ pub struct Node {
     safety: SafetyChange,
     affinity: Affinity,
     stale_sessions: StaleSessions,
+    attachments: Attachments,
+    bgp: Speaker,
     /// What is stored for the next run in this boot.
     memory: BootMemory,
 }
@@ -102,6 +107,8 @@ impl Node {
             safety,
             affinity: Affinity::default(),
             stale_sessions: StaleSessions::default(),
+            attachments: Attachments::default(),
+            bgp: Speaker::default(),
             memory: start.memory,
         };
         let host = &mut node.host;
@@ -117,6 +124,8 @@ impl Node {
         node.peer_health.restore_proxy_failures(host, now, &start.failures);
         node.holders.restore(host, now, &start.moves);
         node.safety.save(host, out);
+        node.attachments.load(host, now);
+        node.bgp.load(host, now, out);
         node
     }
 
@@ -157,17 +166,13 @@ impl Node {
             Event::ResyncBegin => host.links.resync_begin(),
             Event::ResyncEnd => self.kernel.resync_end(host, now, out),
             Event::Done(task, result) => touched = self.on_done(now, task, result, out),
-            Event::Proxy(id, event) => host.with_group(id, out, |group, out| {
-                group.proxy_changed(now, &event, out);
-                group.settle(now, out);
-            }),
+            Event::Proxy(id, event) => self.on_proxy_event(now, id, &event, out),
             Event::Peer(from, message) => touched = self.on_message(now, from, &message, out),
             Event::Record(from, message) => {
                 host.with_lease(out, |lease, out| lease.receive_record(now, from, *message, out));
             }
-            Event::RecordSaved(number, is_saved) => {
-                let saved = (number, is_saved);
-                host.with_lease(out, |lease, out| lease.record_saved(now, saved, out));
+            Event::RecordSaved(number, saved) => {
+                host.with_lease(out, |lease, out| lease.record_saved(now, (number, saved), out));
             }
             Event::PeerUp(from) => self.on_peer_session(now, from, out),
             Event::DuplicatePeer(from) => group_leases::on_duplicate_peer(host, now, from, out),
@@ -186,6 +191,8 @@ impl Node {
             Event::LoanSaved(kept) => self.loan.on_saved(host, now, kept),
             Event::Fence(event) => self.on_fence_event(now, &event, out),
             Event::Routing(report) => self.routing.on_report(host, now, report, out),
+            Event::Agent(run, answer) => self.on_agent_answer(now, run, &answer, out),
+            Event::Bgp(connection, event) => self.bgp.on_event(now, connection, event, out),
             Event::Decide(order) => self.operator.record(host, now, &order, out),
             Event::Stop => self.lifecycle.stop(host, now, out),
             Event::Restart => self.lifecycle.prepare_restart(host, &self.gate, now, out),
@@ -215,7 +222,9 @@ impl Node {
         let mut status = view.status(now);
         for group in &mut status.groups {
             self.client_probe.describe(&self.host, now, group);
+            self.attachments.describe(&self.host, &self.peer_health, now, group);
         }
+        self.bgp.describe(&mut status);
         status
     }
 
@@ -281,6 +290,9 @@ impl Node {
             self.leases.deadline(host),
             self.stale_sessions.deadline(),
             self.holders.deadline(),
+            self.kernel.lifetimes.deadline(),
+            self.attachments.deadline(),
+            self.bgp.deadline(),
             loan,
         ]
         .into_iter()
@@ -389,6 +401,16 @@ impl Node {
         }
         self.update_affinity(now, &mut touched, out);
         self.update_leases(now, &touched, out);
+        // After the leases, which may just have asked for these checks.
+        let results = self.bgp.results(&self.host, now);
+        if !results.is_empty() {
+            for result in &results {
+                self.on_check_result(now, result, out);
+            }
+            touched = EVERY_GROUP;
+            self.update_affinity(now, &mut touched, out);
+            self.update_leases(now, &touched, out);
+        }
         // A new vote of this node may allow a group to have more addresses.
         self.kernel.refresh_if_outdated(&mut self.host, now, out);
         self.update_fencing(now, out);
@@ -399,20 +421,23 @@ impl Node {
         moves::probe_gaps(&mut self.host, now, out);
         self.holders.update(&self.host, &self.fencing, now, &touched, out);
         self.client_probe.follow_holders((&self.host, &self.holders), now, &touched, out);
-        if self.host.interfaces.take_news() {
+        let has_new_role = self.attachments.update(&self.host, now, out);
+        if self.host.interfaces.take_news() || has_new_role {
             self.peer_health.mark_changed();
         }
         self.peer_health.save_proxy_failures(&mut self.host, now, &touched, out);
         self.routing.update(&self.host, &touched, out);
         self.kernel.reconcile(&mut self.host, now, &touched, out);
         self.kernel.announce(&mut self.host, now, &touched, out);
+        self.kernel.lifetimes.renew(&self.host, now, self.lifecycle.is_restarting(), out);
+        self.bgp.update(&self.host, now, out);
         presence::probe_peers(&mut self.host, now, out);
         let renew = self.host.lease().map(|lease| lease.terms().renew);
         for group in self.host.groups_mut(&touched) {
             group.update_due(renew);
         }
         self.save_memory(out);
-        self.lifecycle.finish_restart(&self.host, now, out);
+        self.lifecycle.finish_restart(&self.host, now, self.kernel.lifetimes.is_waiting(), out);
         self.finish_stop(now, out);
     }
 
@@ -428,6 +453,7 @@ impl Node {
     fn finish_stop(&mut self, now: Instant, out: &mut Vec<Action>) {
         if self.lifecycle.may_exit(&self.host) && !self.loan.lend_vote(&mut self.host, now, out) {
             fencing::announce_stop(&self.host, out);
+            self.bgp.stop(out);
             self.lifecycle.exit(out);
         }
     }
@@ -470,6 +496,8 @@ impl Node {
             host.reload_groups(now, secrets, changes, out);
             self.safety.save(host, out);
             self.affinity.load(host);
+            self.attachments.load(host, now);
+            self.bgp.load(host, now, out);
         }
         self.fencing.renumber(host, &old);
         self.stale_sessions.renumber(&old, host.config());
@@ -511,6 +539,7 @@ impl Node {
         all.extend(self.fencing.goal_entries(host));
         all.extend(presence::source_entries(host));
         all.extend(host.interfaces.entries());
+        all.extend(self.attachments.entries());
         for to in host.others() {
             out.extend(
                 all.iter().map(|payload| Action::Send { to, entry: Entry::general(*payload) }),
@@ -526,6 +555,32 @@ impl Node {
                 }
             }
             self.affinity.apply(&mut self.host, now, rule, out);
+        }
+    }
+
+    fn on_proxy_event(
+        &mut self,
+        now: Instant,
+        id: GroupId,
+        event: &ProxyEvent,
+        out: &mut Vec<Action>,
+    ) {
+        self.host.with_group(id, out, |group, out| {
+            group.proxy_changed(now, event, out);
+            group.settle(now, out);
+        });
+    }
+
+    fn on_agent_answer(
+        &mut self,
+        now: Instant,
+        run: u64,
+        answer: &AgentAnswer,
+        out: &mut Vec<Action>,
+    ) {
+        if let Some(result) = self.attachments.on_answer(now, run, answer, out) {
+            self.on_check_result(now, &result, out);
+            self.peer_health.mark_changed();
         }
     }
 
@@ -785,7 +840,7 @@ impl Node {
     /// Passes the result of a check to its groups, and logs a change once.
     fn on_check_result(&mut self, now: Instant, result: &CheckResult, out: &mut Vec<Action>) {
         let effect =
-            self.host.config().checks.iter().find(|c| *c.name == *result.name).map(|c| c.effect);
+            self.host.config().all_checks().find(|c| *c.name == *result.name).map(|c| c.effect);
         let mut is_first = None;
         self.host
             .each_group(out, |group, out| is_first = group.checked(now, result, out).or(is_first));

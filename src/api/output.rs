@@ -219,13 +219,16 @@ pub struct Handover {
     pub to: String,
     /// How long no host served the group, in microseconds; null if the new holder did not see that.
     pub gap_us: Option<u64>,
+    /// With `attach`: whether the cloud has confirmed the move within a minute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attached: Option<bool>,
 }
 
 impl Handover {
     /// A move that ended at `time`.
     pub fn new(report: &MoveReport, time: Timestamp) -> Self {
         let MoveReport { group, from, to, gap_us } = report.clone();
-        Self { format: FORMAT, time, group, from, to, gap_us }
+        Self { format: FORMAT, time, group, from, to, gap_us, attached: None }
     }
 }
 

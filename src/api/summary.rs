@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::model::decisions::{About, Topic};
 use crate::core::model::moves::Move;
+use crate::core::model::reach::BgpStatus;
 use crate::core::model::status::{
     AddressState, CandidateStatus, Cause, Condition, DecisionStatus, GroupStatus, Name, Role,
     Severity, Status, VoterStatus,
@@ -47,6 +48,9 @@ pub struct Summary {
     pub hosts: Vec<Host>,
     /// What is wrong or good to know: one entry for each cause, the most severe first.
     pub problems: Vec<Problem>,
+    /// The BGP sessions of the host that answered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bgp: Vec<BgpSession>,
     /// Further clusters, if the host is a witness in several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub further: Vec<Self>,
@@ -58,6 +62,20 @@ pub struct Summary {
         schemars(with = "Option<serde_json::Map<String, serde_json::Value>>")
     )]
     pub detail: Option<Box<Status>>,
+}
+
+/// A BGP session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct BgpSession {
+    /// The address of the router.
+    pub router: String,
+    /// Whether it is established.
+    pub established: bool,
+    /// Since when it is, or is not.
+    pub since: Timestamp,
+    /// How many addresses the host announces in it.
+    pub announced: usize,
 }
 
 /// A state for monitoring. `vipctl status` exits with 0, 1 or 2 respectively.
@@ -126,6 +144,10 @@ pub struct Group {
     pub maintenance: bool,
     /// Rises with every new holder, so it can serve as a fencing token. Null without a lease.
     pub epoch: Option<u64>,
+    /// With `attach`: whether the cloud has confirmed that it sends the addresses to the holder. Absent
+    /// without `attach`, and if that is not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attached: Option<bool>,
 }
 
 /// A host.
@@ -349,6 +371,12 @@ fn cluster(status: &Status, now: Now, only: Option<&str>) -> Summary {
     }
     let without_groups =
         if problems.iter().any(|p| wrong(&p)) { State::Warning } else { State::Ok };
+    let session = |s: &BgpStatus| BgpSession {
+        router: s.router.ip().to_string(),
+        established: s.established,
+        since: now.at(s.since),
+        announced: s.announced,
+    };
     Summary {
         format: FORMAT,
         time: now.wall,
@@ -358,6 +386,7 @@ fn cluster(status: &Status, now: Now, only: Option<&str>) -> Summary {
         groups,
         hosts,
         problems,
+        bgp: status.bgp.iter().map(session).collect(),
         further: Vec::new(),
         detail: None,
     }
@@ -394,6 +423,9 @@ fn failing_check(group: &GroupStatus) -> Option<String> {
     let disqualifies =
         |name: &str| group.checks.iter().any(|c| c.name == name && c.effect == "disqualify");
     let checks = group.candidates.iter().filter(|s| s.holds).flat_map(|s| &s.checks);
+    // A cloud goes on routing while its API is down.
+    let checks =
+        checks.filter(|c| group.attach.as_ref().is_none_or(|attach| attach.check != c.name));
     let mut failing = checks.filter(|c| c.verdict == Some(false) && disqualifies(&c.name));
     failing.next().map(|check| check.name.clone())
 }
@@ -431,7 +463,9 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
         |c: &Condition| c.name == Name::AddressUnanswered && c.severity == Severity::Error;
     let broken = broken || group.conditions.iter().any(is_lost);
     let second_holder = second_holder(group);
-    let is_wrong = broken || failing_check.is_some() || second_holder.is_some();
+    let attached = group.attach.as_ref().and_then(|attach| attach.attached);
+    let is_wrong =
+        broken || attached == Some(false) || failing_check.is_some() || second_holder.is_some();
     let state = if group.active.is_none() || is_wrong {
         State::NotServed
     } else if unfit || exposed {
@@ -462,6 +496,7 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
         routers: group.routers.clone(),
         maintenance,
         epoch: group.lease.as_ref().map(|lease| lease.epoch),
+        attached,
     }
 }
 

@@ -52,6 +52,7 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
     let systemd = runtime()?.block_on(doctor::systemd_faults(&config, &host));
     others.extend(systemd.into_iter().map(diagnosed));
     others.extend(devices(&config)?);
+    others.extend(doctor::unusable_agents(&config).map(diagnosed));
     others.extend(cut_times(&config)?);
     others.extend(runtime()?.block_on(doctor::untested_proxy(&config)).map(diagnosed));
     others.extend(doctor::blind_pair(&config, &host).map(diagnosed));

@@ -25,7 +25,7 @@ pub(super) async fn explain(common: &Common, name: &str) -> Result<u8, Failure> 
         return Ok(exit::OK);
     }
     if let Some(text) = manual::section(name) {
-        print_text(common, &text)?;
+        print_text(common, &crate::io::system::image::advice(text))?;
         return Ok(exit::OK);
     }
     // Without vipd, the names of the groups are unknown.

@@ -33,6 +33,7 @@ use clap_complete::env::CompleteEnv;
 use crate::api::client::ClientError;
 use crate::cli::{self, CONFIG_FILE, Command, Shape, Vipctl, exit};
 use crate::io::state::secret::SecretError;
+use crate::io::system::image;
 
 use check::examine;
 use failure::{Failure, cannot, cannot_write, first_step, next_step};
@@ -56,6 +57,7 @@ pub fn main() -> ExitCode {
             return if error.use_stderr() { exit::NOT_ASKED } else { exit::OK }.into();
         }
     };
+    image::join_groups();
     let failure = match run(&args) {
         Ok(status) => return status.into(),
         // The reader of our output has closed the pipe, which is no error.
@@ -74,7 +76,7 @@ pub fn main() -> ExitCode {
         Failure::Output(e) | Failure::Secret(SecretError::Io { source: e, .. }) => next_step(e),
         Failure::Client(_) | Failure::Secret(_) | Failure::Usage(_) | Failure::Other(_) => "",
     };
-    print_error(&args.common, &format!("{failure}{hint}"));
+    print_error(&args.common, &image::advice(format!("{failure}{hint}")));
     failure.exit_status().into()
 }
 

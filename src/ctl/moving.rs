@@ -9,9 +9,15 @@ use crate::api::client::Client;
 use crate::api::output::Handover;
 use crate::api::{draining, view};
 use crate::cli::{Common, exit};
+use crate::core::model::duration::format_duration;
+use crate::io::system::clock;
 
 use super::failure::Failure;
 use super::terminal::{json_line, print};
+
+/// How long a cloud may take to follow, and how often the status is read meanwhile.
+const CLOUD_LIMIT: Duration = Duration::from_mins(1);
+const CLOUD_LOOK: Duration = Duration::from_millis(100);
 
 /// Moves a group, if requested after its connections have ended, and prints how long that took.
 pub(super) async fn hand_over(
@@ -27,15 +33,49 @@ pub(super) async fn hand_over(
         let waited = draining::drain(&client, (group, node), limit, report).await?;
         waited.map_err(Failure::Other)?;
     }
+    let began = clock::now();
     let report = client.hand_over(group, node).await?;
-    let text = if common.json {
-        json_line(&Handover::new(&report, Timestamp::now()))
-    } else {
-        // The group has moved, whether or not the status can be read.
-        let more =
-            client.status().await.ok().and_then(|status| view::proxy_start(&report, &status));
-        view::moved(&report) + &more.unwrap_or_default()
-    };
-    print(text.as_bytes())?;
+    // The group has moved, whether or not the status can be read.
+    let status = client.status().await.ok();
+    if !common.json {
+        let more = status.as_ref().and_then(|status| view::proxy_start(&report, status));
+        print((view::moved(&report) + &more.unwrap_or_default()).as_bytes())?;
+    }
+    let is_in_cloud =
+        status.iter().flat_map(|s| &s.groups).any(|g| g.name == group && g.attach.is_some());
+    let attached =
+        if is_in_cloud { Some(wait_for_cloud(&client, group, node).await) } else { None };
+    if common.json {
+        print(
+            json_line(&Handover { attached, ..Handover::new(&report, Timestamp::now()) })
+                .as_bytes(),
+        )?;
+    } else if attached == Some(true) {
+        let took = format_duration(clock::now().since(began));
+        print(
+            format!("{group} is attached to {node}: the cloud confirmed that after {took}\n")
+                .as_bytes(),
+        )?;
+    }
+    if attached == Some(false) {
+        return Err(Failure::Other(format!(
+            "the cloud has not attached {group} to {node}, so clients may get no answer. vipd keeps \
+             trying, also on other hosts: see `vipctl status`, and `vipctl events` on {node}"
+        )));
+    }
     Ok(exit::OK)
+}
+
+/// Whether the cloud follows in time, and while `node` holds the group.
+async fn wait_for_cloud(client: &Client, group: &str, node: &str) -> bool {
+    let end = clock::now() + CLOUD_LIMIT;
+    while clock::now() < end {
+        let mut groups = client.status().await.into_iter().flat_map(|status| status.groups);
+        match groups.find(|found| found.name == group).and_then(|g| g.active.zip(g.attach)) {
+            Some((holder, _)) if holder != node => return false,
+            Some((_, attach)) if attach.attached == Some(true) => return true,
+            _ => tokio::time::sleep(CLOUD_LOOK).await,
+        }
+    }
+    false
 }

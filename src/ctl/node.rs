@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Component, Path, PathBuf};
 use std::process::Command as Program;
+use std::time::Duration;
 
 use crate::api::client::Client;
 use crate::api::output::{Apply, Invite};
@@ -16,10 +17,12 @@ use crate::config::edit::Edit;
 use crate::core::rollout::file;
 use crate::core::rollout::report::{ApplyReport, FileState};
 use crate::daemon::rollout::joining::{Joining, Token, Welcome};
+use crate::io::container;
 use crate::io::net::vrf;
 use crate::io::state::durable;
 use crate::io::state::secret::{self, SecretError};
 use crate::io::system::rights::DAEMON;
+use crate::io::system::{clock, image};
 
 use super::decisions::operator;
 use super::failure::{Failure, cannot, cannot_write};
@@ -57,8 +60,10 @@ pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, F
     } else {
         let costs = invitation.costs.iter().map(|cost| format!("\nWhen it joins, {cost}.\n"));
         let costs = costs.collect::<Vec<_>>().concat();
+        let prepare =
+            if image::is_inside() { "start the container" } else { "install the package vipd" };
         format!(
-            "On {}, install the package vipd. Then run `vipctl join` there as root, within 10 \
+            "On {}, {prepare}. Then run `vipctl join` there as root, within 10 \
              minutes. It asks for this token:\n\n  {}\n\nIt fetches the configuration and the \
              keys, starts vipd, and adds the host to the cluster. The token works once.\n{costs}",
             invitation.name, invitation.token
@@ -102,6 +107,8 @@ pub(super) async fn join(common: &Common) -> Result<u8, Failure> {
             token.name
         )));
     }
+    let hold = image::is_inside().then(|| container::hold_start(CONFIG_FILE.as_ref())).transpose();
+    let hold = hold.map_err(|e| cannot("lock /etc/vipd", &e))?;
     let begun = Joining::begin(&token).await.map_err(|e| {
         Failure::Other(format!(
             "{} does not let this host join: {e}\nA token works once, and for 10 minutes. Ask for \
@@ -113,7 +120,8 @@ pub(super) async fn join(common: &Common) -> Result<u8, Failure> {
     let (joining, welcome, secrets) = begun;
     check_address(&welcome.file, &token.name)?;
     store(&welcome, &secrets)?;
-    let report = start_and_finish(joining, &welcome, &token.name).await?;
+    let report =
+        start_and_finish(joining, &welcome, &token.name, start_daemon(common, hold)).await?;
     let failed = report.has_failed();
     if common.json {
         print(json(&Apply::new(report, Timestamp::now())).as_bytes())?;
@@ -123,23 +131,44 @@ pub(super) async fn join(common: &Common) -> Result<u8, Failure> {
     Ok(if failed { exit::FAILED } else { exit::OK })
 }
 
+/// Has systemd start vipd, or the container that waits for `hold`. Returns whether it runs.
+async fn start_daemon(common: &Common, hold: Option<fs::File>) -> bool {
+    const LIMIT: Duration = Duration::from_secs(30);
+    const LOOK: Duration = Duration::from_millis(100);
+    let Some(hold) = hold else {
+        let started = Program::new("systemctl").args(["enable", "--now", "vipd"]).status();
+        return started.is_ok_and(|status| status.success());
+    };
+    drop(hold);
+    let end = clock::now() + LIMIT;
+    while clock::now() < end {
+        if Client::new(common.socket()).status().await.is_ok() {
+            return true;
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    false
+}
+
 /// Starts vipd on this host, which is called `name`, and lets the others load the file with it.
 async fn start_and_finish(
     joining: Joining,
     welcome: &Welcome,
     name: &str,
+    daemon: impl Future<Output = bool>,
 ) -> Result<ApplyReport, Failure> {
-    let start = |step: &str| {
-        let started = Program::new("systemctl").args(["enable", "--now", "vipd"]).status();
+    let mut daemon = std::pin::pin!(daemon);
+    let mut start = async |step: &str| {
         let why =
             || Failure::Other(format!("vipd does not start: see `systemctl status vipd`. {step}"));
-        started.is_ok_and(|status| status.success()).then_some(()).ok_or_else(why)
+        daemon.as_mut().await.then_some(()).ok_or_else(why)
     };
     if !welcome.starts_last {
         start(
             "The other hosts do not know this one yet. Repair it, remove /etc/vipd/vipd.toml, \
                and join with another token",
-        )?;
+        )
+        .await?;
     }
     let report = joining.finish().await.map_err(|e| e.to_string()).and_then(|report| report);
     let mut report = report.map_err(|why| {
@@ -149,7 +178,7 @@ async fn start_and_finish(
         ))
     })?;
     if welcome.starts_last {
-        start("The other hosts already know this one. Repair it, and start vipd")?;
+        start("The other hosts already know this one. Repair it, and start vipd").await?;
         for host in report.hosts.iter_mut().filter(|host| host.name == name) {
             (host.state, host.details) = (FileState::Takes, Vec::new());
         }

@@ -23,10 +23,11 @@ mod witness;
 use std::process::ExitCode;
 
 use crate::cli::{self, exit};
+use crate::io::container;
 use crate::io::process::commands;
 use crate::io::proxy::unit::root_helper;
 use crate::io::state::{config_file, key_copies};
-use crate::io::system::{log, rights, systemd_job};
+use crate::io::system::{image, log, rights, systemd_job};
 
 use kernel::cleanup;
 use service::start::start;
@@ -36,7 +37,12 @@ use setup::startup::{self, Started};
 
 /// Runs vipd until it is stopped.
 pub fn run(args: &cli::Vipd) -> ExitCode {
+    image::join_groups();
     if args.cleanup {
+        if image::is_inside() {
+            // Root may not open the files of the daemon there. If this fails, the clean-up says so.
+            let _ = rights::become_service();
+        }
         return clean_up(args);
     }
     if args.copy_keys {
@@ -62,6 +68,25 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
             Err(error) => fail(exit::FAILED, &format!("cannot serve the request: {error}")),
         };
     }
+    let is_daemon = !args.check && !args.commands && !args.scripts;
+    is_daemon.then(|| enter_container(args)).flatten().unwrap_or_else(|| run_with_threads(args))
+}
+
+/// Returns an exit code if this process is not to be the daemon.
+fn enter_container(args: &cli::Vipd) -> Option<ExitCode> {
+    let mut dirs = vec![&*args.runtime_dir, &args.state_dir];
+    dirs.extend(args.cache_dir.as_deref());
+    dirs.extend(args.gate_dir.ancestors().find(|dir| dir.exists()).filter(|_| !args.witness));
+    match container::enter(args.config.first()?, &dirs) {
+        Ok(status) => status.map(ExitCode::from),
+        Err(error) => Some(fail(
+            exit::FAILED,
+            &format!("{error}. Compare the container's settings with containers.md"),
+        )),
+    }
+}
+
+fn run_with_threads(args: &cli::Vipd) -> ExitCode {
     let started = match startup::begin(!args.witness && !args.commands && !args.scripts) {
         Ok(started) => started,
         Err(error) => {
@@ -246,5 +271,5 @@ fn fail(code: u8, why: &str) -> ExitCode {
 fn print_error(text: &str) {
     use std::io::Write as _;
     // Standard error may be closed.
-    let _ = writeln!(std::io::stderr(), "vipd: {text}");
+    let _ = writeln!(std::io::stderr(), "vipd: {}", image::advice(text.to_owned()));
 }

@@ -4,8 +4,11 @@
 //! [to the voters](net::peer) and an open [port](net::port), which never block. Anything that may
 //! wait for the kernel's network lock runs on the threads of [`net::worker`] and [`net::netlink`].
 
+pub mod attach;
+pub mod bgp;
 pub mod check;
 pub mod client;
+pub mod container;
 pub mod fence;
 pub mod hook;
 pub mod net;

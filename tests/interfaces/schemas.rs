@@ -61,7 +61,8 @@ fn sample(root: &Value, schema: &Value) -> Value {
     if let Some(first) = schema["anyOf"].get(0).or(schema["oneOf"].get(0)) {
         return of(first);
     }
-    if let Some(word) = schema.get("const").or(schema["enum"].get(0)) {
+    if let Some(word) = schema.get("const").or(schema["enum"].get(0)).or(schema["examples"].get(0))
+    {
         return word.clone();
     }
     match schema["type"].get(0).unwrap_or(&schema["type"]).as_str().unwrap() {

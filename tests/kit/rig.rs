@@ -293,7 +293,9 @@ impl Rig {
                         Task::OpenPort(spec) => Effect::Open(spec.clone()),
                         Task::AddAddress { spec, .. } => Effect::Add(spec.ip),
                         Task::DelAddress { spec, .. } => Effect::Del(spec.ip),
-                        Task::ClosePort(_) | Task::Disconnect { .. } => continue,
+                        Task::ClosePort(_) | Task::Disconnect { .. } | Task::SetLifetimes(_) => {
+                            continue;
+                        }
                     };
                     if self.delay_answers {
                         self.delayed.push(task);

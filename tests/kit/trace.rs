@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use serde_json::json;
 use vipd_core::Node;
 use vipd_core::model::event::{Action, Power, ProxyOrder, Task};
+use vipd_core::model::reach::BgpOrder;
 use vipd_core::types::{Instant, VoterIx};
 use vipd_core::wire::peer::decisions::Text;
 use vipd_core::wire::peer::{Message, Payload, codec, record};
@@ -119,6 +120,14 @@ fn describe(node: Option<&Node>, action: &Action) -> Option<String> {
             };
             format!("fence {power} {}", json!([node, device, check_gateway]))
         }
+        Action::RunAgents(calls) => {
+            let verbs: Vec<_> = calls.iter().map(|call| (&call.group, call.verb.name())).collect();
+            format!("agents {}", text(&verbs))
+        }
+        Action::Bgp(to, BgpOrder::Connect(_)) => format!("bgp-connect {}", to.router),
+        Action::Bgp(to, BgpOrder::Send(bytes)) => format!("bgp {} {}", to.router, hex(bytes)),
+        Action::Bgp(to, BgpOrder::Close) => format!("bgp-close {}", to.router),
+        Action::Routed(addresses) => format!("routed {}", text(addresses)),
         Action::RunChecksNow(names) => format!("run-checks {}", names.join(" ")),
         Action::EndSessions { of } => format!("end-sessions {}", text(of)),
         Action::SetRoutes(_) => "routes".to_owned(),
@@ -138,6 +147,10 @@ fn describe_task(task: &Task) -> String {
         Task::ClosePort(index) => format!("close {}", index.0),
         Task::AddAddress { spec, .. } => format!("add {}/{}", spec.ip, spec.length()),
         Task::DelAddress { spec, .. } => format!("delete {}", spec.ip),
+        Task::SetLifetimes(all) => {
+            let all: Vec<_> = all.iter().map(|(spec, seconds)| (spec.ip, seconds)).collect();
+            format!("lifetimes {}", text(&all))
+        }
         Task::Disconnect { addresses, .. } => format!("disconnect {}", text(addresses)),
     }
 }

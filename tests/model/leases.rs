@@ -358,6 +358,9 @@ impl Scene {
                 | Action::ProbeIp(..)
                 | Action::ListNeighbours(_)
                 | Action::ListPorts
+                | Action::RunAgents(_)
+                | Action::Bgp(..)
+                | Action::Routed(_)
                 | Action::Kernel(_)
                 | Action::Proxy(..)
                 | Action::GuardAddresses(_)

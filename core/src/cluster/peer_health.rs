@@ -38,6 +38,11 @@ fn group_check(group: &str) -> String {
     format!("group {group}")
 }
 
+/// The same for whether a cloud sends the group to that host.
+pub(crate) fn attached_check(group: &str) -> String {
+    format!("attached {group}")
+}
+
 /// The health that the other nodes have reported.
 #[derive(Debug, Default)]
 pub(crate) struct PeerHealth {
@@ -63,7 +68,9 @@ struct NodeHealth {
 impl PeerHealth {
     fn of(config: &Config) -> Self {
         let groups = config.groups.iter().map(|g| name_hash(&g.name));
-        let checks = config.checks.iter().map(|c| c.name.clone());
+        let in_cloud = config.groups.iter().filter(|g| g.attach.is_some());
+        let checks = config.all_checks().map(|c| c.name.clone());
+        let checks = checks.chain(in_cloud.map(|g| attached_check(&g.name)));
         let checks = checks.chain(config.groups.iter().map(|g| group_check(&g.name)));
         let checks = checks.map(|name| (name_hash(&name), name));
         let mut nodes = Vec::new();

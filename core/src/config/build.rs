@@ -6,7 +6,8 @@ use super::Config;
 use super::digest::FileHashes;
 use super::rules::{assign, overrides, safety};
 use super::sections::FileKeys;
-use super::sections::check::CheckKeys;
+use super::sections::bgp::BgpKeys;
+use super::sections::check::{Check, CheckKeys};
 use super::sections::cluster::WitnessKeys;
 use super::sections::hook::HookKeys;
 use super::sections::http::HttpKeys;
@@ -21,6 +22,8 @@ impl FileKeys {
         let derived: Vec<_> = self.groups.iter().map(derive).collect::<Option<_>>()?;
         let nodes = self.nodes.iter_mut().zip(assign(&explicit).ok()?);
         let groups = self.groups.iter_mut().zip(derived);
+        let groups: Vec<_> =
+            groups.map(|(g, (all, safety))| g.build(all, safety)).collect::<Option<_>>()?;
         let cluster = self.cluster.as_ref()?;
         Some(Config {
             cluster: cluster.name.value(),
@@ -30,13 +33,15 @@ impl FileKeys {
             voter_timeout: (!cluster.voters.is("fixed")).then(|| cluster.voter_timeout.value()),
             nodes: nodes.map(|(node, priority)| node.build(priority)).collect::<Option<_>>()?,
             witnesses: self.witnesses.iter().map(WitnessKeys::build).collect::<Option<_>>()?,
-            groups: groups.map(|(g, (all, safety))| g.build(all, safety)).collect::<Option<_>>()?,
+            built_in_checks: groups.iter().filter_map(Check::of_routed).collect(),
+            groups,
             fencing: self.fencing.get_or_insert_default().build(),
             checks: self.checks.iter_mut().map(CheckKeys::build).collect::<Option<_>>()?,
             hooks: self.hooks.iter_mut().map(HookKeys::build).collect::<Option<_>>()?,
             sessions: self.sessions.as_ref().map(SessionsKeys::build),
             watchdog: self.watchdog.as_ref().map(WatchdogKeys::build),
             http: self.http.as_ref().map(HttpKeys::build),
+            bgp: self.bgp.as_ref().map(BgpKeys::build),
             hashes: FileHashes::default(),
             // This comes last, because the lines above set the defaults that depend on other keys.
             settings: Arc::new(self.setting()),

@@ -12,6 +12,8 @@ use super::{Config, Lease, Voter};
 
 /// Names the encoding of the digest. Change it with the encoding.
 const FORM: &str = "vipd configuration 2";
+/// Tables that 0.1.0 does not know. A file without them must have the same hash there.
+const LATER_TABLES: [&str; 1] = ["bgp"];
 
 /// An unambiguous encoding: each value is preceded by its length.
 #[derive(Default)]
@@ -103,7 +105,7 @@ impl FileHashes {
                     bytes.value(value.get_ref());
                     entries.push((format!("{} {name}", key.name), bytes.hash()));
                 }
-            } else {
+            } else if value.is_some() || !LATER_TABLES.contains(&key.name) {
                 if let Some(value) = value {
                     bytes.value(value);
                 }

@@ -136,7 +136,30 @@ impl Config {
         out.push(format!("  {:<13} vipd asks every device for its status {check}", "check"));
     }
 
-    fn group(&self, group: &Group, out: &mut Vec<String>) {
+    /// How clients find the holder.
+    fn group_heading(&self, group: &Group, out: &mut Vec<String>) {
+        if let Some(attach) = &group.attach {
+            out.push(format!("group {}: attached by {}", group.name, attach.path().display()));
+            out.push(
+                "  cloud         each move also takes the time that the cloud needs".to_owned(),
+            );
+            if attach.nat {
+                out.push(
+                    "  not gated     an old holder answers until the cloud has followed".to_owned(),
+                );
+            }
+            return;
+        }
+        if let Some(bgp) = self.bgp.as_ref().filter(|_| group.bgp) {
+            out.push(format!("group {}: announced by BGP from AS {}", group.name, bgp.asn));
+            for (ix, node) in self.nodes.iter().enumerate() {
+                let peers = self.bgp_peers(ix).into_iter();
+                let peers: Vec<_> =
+                    peers.map(|p| format!("{} (AS {})", p.address.ip(), p.asn)).collect();
+                out.push(format!("  {:<13} to {}", node.name, peers.join(", ")));
+            }
+            return;
+        }
         out.push(format!(
             "group {}: virtual router {}, version {}, an advert every {} by {}",
             group.name,
@@ -148,6 +171,10 @@ impl Config {
                 Transport::Unicast { .. } => "unicast",
             }
         ));
+    }
+
+    fn group(&self, group: &Group, out: &mut Vec<String>) {
+        self.group_heading(group, out);
         let mut order: Vec<_> = self.nodes.iter().zip(&group.priorities).collect();
         order.sort_by_key(|(_, p)| std::cmp::Reverse(**p));
         let ranked: Vec<_> = order.iter().map(|(n, p)| format!("{} ({p})", n.name)).collect();

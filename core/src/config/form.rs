@@ -65,6 +65,10 @@ pub(super) static SECRET: Form =
     Form { what: "the path of a file", check: path, pattern: Some("^/"), hide: true };
 pub(super) static AGENT: Form =
     form("the name of a fence agent, or its path", agent, Some("^(/.*|[A-Za-z0-9._-]+)$"));
+pub(super) static CLOUD_AGENT: Form =
+    form("\"aws\", \"hetzner\" or the path of an agent", cloud_agent, Some("^(/.*|aws|hetzner)$"));
+pub(super) static ROUTER_IP: Form =
+    form("an IP address without prefix length", router_ip, Some("^[0-9a-fA-F.:]+$"));
 pub(super) static CREDENTIAL: Form =
     Form { what: "the name of a credential", check: credential, pattern: None, hide: true };
 pub(super) static WORD: Form = form("a string", word, None);
@@ -236,6 +240,23 @@ fn agent(s: &str) -> Result<(), Refusal> {
         return Err(Refusal::new("no program has this name"));
     }
     name(s, 64)
+}
+
+fn cloud_agent(s: &str) -> Result<(), Refusal> {
+    match s.strip_prefix("ocf:").and_then(|name| name.split_once(':')) {
+        Some((provider, name)) => Err(Refusal::write(
+            "this is its name in Pacemaker",
+            format!("/usr/lib/ocf/resource.d/{provider}/{name}"),
+        )),
+        None if matches!(s, "aws" | "hetzner") => Ok(()),
+        None => {
+            path(s).map_err(|_| Refusal::new("vipd has no such agent, and a path begins with `/`"))
+        }
+    }
+}
+
+fn router_ip(s: &str) -> Result<(), Refusal> {
+    if ip(s).is_ok_and(|ip| ip.is_loopback()) { Ok(()) } else { voter_ip(s).map(drop) }
 }
 
 fn credential(s: &str) -> Result<(), Refusal> {

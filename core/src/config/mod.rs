@@ -41,6 +41,8 @@ pub use host::HostError;
 pub use lease::{Lease, Member, Voter};
 pub use schema::{manual, reference, schema};
 pub use secrets::{json_without_secrets, without_secrets};
+pub use sections::attach::Attach;
+pub use sections::bgp::{Bgp, BgpPeer};
 pub use sections::check::{Check, Effect, Http, Postgresql, Probe, ServerRole, check_kinds};
 pub use sections::cluster::{Node, Witness};
 pub use sections::fence::{
@@ -129,6 +131,9 @@ pub struct Config {
     pub watchdog: Option<Watchdog>,
     /// Metrics, health checks and a status page.
     pub http: Option<HttpServer>,
+    /// The BGP speaker.
+    pub bgp: Option<Bgp>,
+    built_in_checks: Vec<Check>,
     /// To compare the file with that of another host.
     hashes: digest::FileHashes,
     /// The value of every key, for [`changes()`].
@@ -144,15 +149,18 @@ impl Config {
             HookKind::Run { .. } => None,
         });
         let devices = self.nodes.iter().flat_map(|node| &node.fence).flat_map(|d| &d.secrets);
-        let devices = devices.filter_map(|secret| match &secret.source {
-            SecretSource::File(path) => Some(path.as_path()),
-            SecretSource::Credential(_) => None,
-        });
+        let devices = devices.filter_map(Secret::file).chain(self.reach_secrets());
         let all = self.secret.as_deref().into_iter().chain(groups).chain(self.database_passwords());
         let mut all: Vec<_> = all.chain(hooks).chain(devices).collect();
         all.sort_unstable();
         all.dedup();
         all
+    }
+
+    /// The files with secrets for clouds and BGP routers.
+    pub fn reach_secrets(&self) -> impl Iterator<Item = &Path> {
+        let agents = self.groups.iter().flat_map(|group| &group.attach).flat_map(|a| &a.secrets);
+        agents.filter_map(Secret::file).chain(self.bgp_passwords().map(PathBuf::as_path))
     }
 
     /// The TLS settings of checks and webhooks that name files.

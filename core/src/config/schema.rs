@@ -78,12 +78,13 @@ fn kind(kind: &Kind) -> Value {
             json!({ "type": "object", "additionalProperties": self::kind(of) })
         }
         Kind::Table(t) => table(t),
-        Kind::Devices { of, max } => {
+        Kind::Agent(of) => {
             let mut one = table(of);
-            if let Value::Object(map) = &mut one {
-                let value = json!({ "type": ["string", "integer", "boolean"] });
-                map.insert("additionalProperties".to_owned(), value);
-            }
+            one["additionalProperties"] = json!({ "type": ["string", "integer", "boolean"] });
+            one
+        }
+        Kind::Devices { of, max } => {
+            let one = self::kind(&Kind::Agent(of));
             json!({ "anyOf": [one.clone(), { "type": "array", "items": one, "maxItems": max }] })
         }
         Kind::Tables { of, max } => {

@@ -80,7 +80,13 @@ impl Table {
     /// All tables below this one, in the order of the reference.
     pub(super) fn descendants(&self) -> Vec<&'static Self> {
         let children = self.keys.iter().filter_map(|key| key.kind.table());
-        children.flat_map(|child| [child].into_iter().chain(child.descendants())).collect()
+        let mut all: Vec<&Self> = Vec::new();
+        for table in children.flat_map(|child| [child].into_iter().chain(child.descendants())) {
+            // Two keys may share a table.
+            all.retain(|known| known.header != table.header);
+            all.push(table);
+        }
+        all
     }
 }
 
@@ -97,6 +103,8 @@ pub(crate) struct Key {
     pub(super) is_probe: bool,
     /// The kinds of checks that it applies to; empty for all.
     pub(super) only_for: &'static [&'static str],
+    /// It is required unless the table has one of these keys.
+    required_without: &'static [&'static str],
 }
 
 /// Whether a key is required, and what applies without it.
@@ -111,12 +119,31 @@ pub(super) enum Need {
 /// An optional key. Its default and its example are TOML, but a single string has no quotes.
 pub(super) const fn key(name: &'static str, kind: Kind) -> Key {
     let need = Need::Optional("none");
-    Key { name, kind, need, example: "", doc: "", is_probe: false, only_for: &[] }
+    Key {
+        name,
+        kind,
+        need,
+        example: "",
+        doc: "",
+        is_probe: false,
+        only_for: &[],
+        required_without: &[],
+    }
 }
 
 impl Key {
     pub(super) const fn required(self) -> Self {
         Self { need: Need::Required, ..self }
+    }
+
+    pub(super) const fn required_without(self, keys: &'static [&'static str]) -> Self {
+        Self { required_without: keys, ..self }
+    }
+
+    /// Whether a table needs this key, if it `has` certain others.
+    pub(super) fn is_required(&self, has: impl Fn(&str) -> bool) -> bool {
+        let others = self.required_without;
+        matches!(self.need, Need::Required) || !others.is_empty() && !others.iter().any(|k| has(k))
     }
 
     /// Sets the default, which is also the example unless one follows.
@@ -191,6 +218,8 @@ pub(crate) enum Kind {
         of: &'static Table,
         max: usize,
     },
+    /// A table whose unknown keys are parameters of an agent.
+    Agent(&'static Table),
     /// A table or a list of tables. Unknown keys are parameters of a fence agent.
     Devices {
         of: &'static Table,
@@ -203,6 +232,7 @@ impl Kind {
     fn table(&self) -> Option<&'static Table> {
         match self {
             Self::Table(of)
+            | Self::Agent(of)
             | Self::Either(_, of)
             | Self::Tables { of, .. }
             | Self::Devices { of, .. } => Some(of),

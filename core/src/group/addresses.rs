@@ -124,6 +124,7 @@ impl Slot {
     fn set_have(&mut self, have: bool, counts: &mut Counts) {
         counts.have = counts.have + usize::from(have) - usize::from(self.have);
         self.have = have;
+        counts.revision += 1;
         if !have {
             self.round = None;
             // It is gone, whatever the kernel answered.
@@ -168,6 +169,7 @@ struct Counts {
     have: usize,
     pending: usize,
     trouble: usize,
+    revision: u64,
     /// No later than the earliest `retry_at` or end of a problem.
     retry_at: Option<Instant>,
 }
@@ -255,6 +257,17 @@ impl Addresses {
     /// Whether all addresses that can be added are on this host and no request is open.
     pub(crate) fn settled(&self) -> bool {
         self.counts.have > 0 && self.counts.pending == 0 && self.queue.is_empty()
+    }
+
+    /// The addresses that are on this host, and shall stay.
+    pub(crate) fn held(&self) -> impl Iterator<Item = &AddressSpec> {
+        let stays = |slot: &&Slot| slot.have && !slot.retired && slot.pending != Some(Op::Del);
+        self.slots.iter().take_while(|_| self.want).filter(stays).map(|slot| &slot.spec)
+    }
+
+    /// Rises whenever an address comes or goes.
+    pub(crate) fn revision(&self) -> u64 {
+        self.counts.revision
     }
 
     pub(crate) fn has(&self, ip: IpAddr) -> bool {
@@ -509,7 +522,7 @@ impl Addresses {
             self.due.remove(&(at, ix));
             self.repeats.remove(&(at, ix));
             let slot = self.slots.get_mut(ix.index()).filter(|s| s.have && !s.retired);
-            let Some(slot) = slot else { continue };
+            let Some(slot) = slot.filter(|_| !schedule.schedule.is_empty()) else { continue };
             let Some(round) = slot.round.as_mut().filter(|r| r.due == at) else { continue };
             *allowance -= 1;
             out.push(Action::Announce { ifindex: slot.spec.index, ip: slot.spec.ip });

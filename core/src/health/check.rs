@@ -142,6 +142,11 @@ impl CheckState {
         if self.verdict == Some(true) { "" } else { &self.found }
     }
 
+    /// What a built-in check requires. The daemon describes those that it runs.
+    pub(crate) fn built_in(&self) -> &str {
+        if let config::Probe::BuiltIn(what) = &self.config.what { what } else { "" }
+    }
+
     /// Whether the check fails and the failure counts for the host's rank.
     fn is_counted(&self) -> bool {
         self.verdict == Some(false) && !self.awaits_restart
@@ -155,6 +160,9 @@ impl CheckState {
     /// When a failure probably began, if the run that began at `last` has changed the verdict: in
     /// the middle of the interval before the first failed run.
     fn failure_start(&self, now: Instant, last: Instant) -> Instant {
+        if !self.built_in().is_empty() {
+            return now;
+        }
         let config::Check { interval, fast_interval, fall, .. } = self.config;
         last.before((now.since(last) + fast_interval) * (fall.max(1) - 1) + interval / 2)
     }
@@ -249,6 +257,16 @@ impl Health {
 
     pub(crate) fn checks(&self) -> &[CheckState] {
         &self.checks
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&CheckState> {
+        self.checks.iter().find(|check| &*check.name == name)
+    }
+
+    /// Since when the group waits for a run of this check: the first one, or one before a takeover.
+    pub(crate) fn awaits(&self, name: &str) -> Option<Instant> {
+        let recheck = self.recheck.as_ref().filter(|r| r.pending.iter().any(|is| &**is == name));
+        recheck.map(|r| r.since).or_else(|| Some(self.get(name).filter(|k| !k.ran)?.since))
     }
 
     pub(crate) fn not_run(&self) -> impl Iterator<Item = &str> {

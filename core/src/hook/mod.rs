@@ -122,6 +122,7 @@ impl HookEvent {
             EventKind::State { now, .. } => now.on(),
             EventKind::Fencing(_) => On::Fencing,
             EventKind::Peer { .. } => On::Peer,
+            EventKind::Other if self.note.kind == Name::Attached => On::Attached,
             EventKind::Other => On::Any,
         };
         let of = |group: &String| hook.groups.is_empty() || hook.groups.contains(group);

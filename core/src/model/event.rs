@@ -24,6 +24,7 @@ use super::decisions::{Decision, Order};
 use super::faults::Mismatch;
 use super::leased::Leased;
 use super::moves::PastMove;
+use super::reach::{AgentAnswer, AgentCall, BgpConnection, BgpEvent, BgpOrder};
 use super::routing::{Report, Wanted};
 use super::status::{Note, WatchdogStatus};
 
@@ -98,6 +99,10 @@ pub enum Event<'a> {
     ClientProbe(ProbeEvent),
     /// An operator's order about fencing, or the result of a fence device.
     Fence(FenceEvent),
+    /// The result of the [`AgentCall`] with this number.
+    Agent(u64, AgentAnswer),
+    /// News of a connection to a BGP router.
+    Bgp(BgpConnection, BgpEvent),
     /// An operator's decision.
     Decide(Order),
     /// The state of the routes and rules of the last [`Action::SetRoutes`].
@@ -143,6 +148,8 @@ impl Event<'_> {
             Self::Drill(group) => Event::Drill(group.clone()),
             Self::CheckResult(event) => Event::CheckResult(event.clone()),
             Self::ClientProbe(event) => Event::ClientProbe(event.clone()),
+            Self::Agent(run, answer) => Event::Agent(*run, answer.clone()),
+            Self::Bgp(connection, event) => Event::Bgp(*connection, event.clone()),
             Self::Decide(order) => Event::Decide(order.clone()),
             Self::Routing(event) => Event::Routing(event.clone()),
             Self::Fence(event) => Event::Fence(event.clone()),
@@ -564,6 +571,13 @@ pub enum Action {
         /// Whether this host must reach its gateway before it switches anything off.
         check_gateway: bool,
     },
+    /// Let exactly these calls run: start the new ones, and kill those that are no longer listed.
+    /// Each is answered by [`Event::Agent`].
+    RunAgents(Vec<AgentCall>),
+    /// Use a connection to a BGP router. Answered by [`Event::Bgp`].
+    Bgp(BgpConnection, BgpOrder),
+    /// Clients now reach these addresses here, although they got no [`Action::Announce`].
+    Routed(Vec<IpAddr>),
     /// Run these checks at once, and report each run until one passes. Answered by
     /// [`Event::CheckResult`].
     RunChecksNow(Vec<Box<str>>),
@@ -604,6 +618,8 @@ pub enum Task {
         /// The address.
         spec: AddressSpec,
     },
+    /// Let the kernel delete each of these addresses after so many seconds, or never.
+    SetLifetimes(Vec<(AddressSpec, Option<u32>)>),
     /// End the connections to released addresses. Has no [`Event::Done`].
     Disconnect {
         /// The group.
@@ -642,6 +658,9 @@ impl Action {
                 let result = Err((why(), true));
                 Overload::Fail(Event::Fence(FenceEvent::DeviceFinished { run: *run, result }))
             }
+            Self::Bgp(connection, _) => {
+                Overload::Fail(Event::Bgp(*connection, BgpEvent::Closed(why())))
+            }
             Self::SaveLoan(_)
             | Self::SavePower(_)
             | Self::SaveSafety { .. }
@@ -649,6 +668,7 @@ impl Action {
             | Self::SaveDecisions(_)
             | Self::SaveProxyFailures(_)
             | Self::SetRoutes(_)
+            | Self::RunAgents(_)
             | Self::Exit { .. } => Overload::Wait,
             // These are repeated on a schedule, or only save time.
             Self::ListNeighbours(_)
@@ -660,6 +680,7 @@ impl Action {
             // The core thread does these itself, so they pass no such queue.
             | Self::Advertise { .. }
             | Self::Announce { .. }
+            | Self::Routed(_)
             | Self::Probe { .. }
             | Self::ProbeIp(..)
             | Self::Send { .. }

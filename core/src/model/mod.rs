@@ -10,6 +10,7 @@ pub mod leased;
 pub mod message;
 pub mod moves;
 pub(crate) mod range;
+pub mod reach;
 pub(crate) mod reason;
 pub(crate) mod renamed;
 pub mod routing;

@@ -13,6 +13,7 @@ use crate::types::{Family, Instant, Priority, Version, VoterIx, VrId};
 use super::decisions::Topic;
 use super::fencing::FenceReason;
 use super::moves::Move;
+use super::reach::{AttachStatus, BgpStatus};
 use super::renamed::{Candidates, Epoch};
 
 pub use super::candidate_status::{CandidateStatus, NodeCheck};
@@ -62,6 +63,9 @@ pub struct Status {
     /// The TCP connections to the holders of the groups, as far as this node knows them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub connections: Vec<ConnectionsStatus>,
+    /// The BGP sessions of this node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bgp: Vec<BgpStatus>,
     /// On a witness: the other clusters in which it votes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub further: Vec<Status>,
@@ -311,7 +315,7 @@ pub struct GroupStatus {
     pub since: Instant,
     /// The reason for the role, as text.
     pub why: String,
-    /// Virtual router identifier.
+    /// Virtual router identifier. It means nothing in a group with `attach` or `bgp`.
     pub vrid: VrId,
     /// Protocol version.
     pub version: Version,
@@ -369,6 +373,9 @@ pub struct GroupStatus {
     /// What each backup finds when it asks for the addresses as a client does.
     #[serde(default)]
     pub probes: Vec<ProbeStatus>,
+    /// What the cloud says, for a group with `attach`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attach: Option<AttachStatus>,
     /// Warnings and errors that concern the group.
     pub conditions: Vec<Condition>,
 }

@@ -17,6 +17,8 @@ use crate::model::range::{EVERY_GROUP, GroupRange};
 use crate::model::status::Condition;
 use crate::types::{AddressIx, Family, GroupId, IfIndex, Instant, VrId};
 
+use super::lifetimes::Lifetimes;
+
 /// The maximum number of kernel requests in progress, so that many addresses do not delay others.
 const MAX_TASKS: usize = 256;
 /// The maximum number of announcements per millisecond, so that thousands of them never delay an
@@ -40,6 +42,7 @@ pub(crate) struct Kernel {
     /// Whether any group may have requests that had to wait for others.
     has_backlog: bool,
     announce_rate: AnnounceRate,
+    pub(crate) lifetimes: Lifetimes,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -286,6 +289,10 @@ impl Kernel {
                 }
                 return is_needed;
             }
+            Task::SetLifetimes(_) => {
+                self.lifetimes.done();
+                return false;
+            }
             Task::ClosePort(_) | Task::Disconnect { .. } => return false,
             Task::AddAddress { group, slot, spec } => (group, slot, Op::Add, spec),
             Task::DelAddress { group, slot, spec } => (group, slot, Op::Del, spec),
@@ -338,6 +345,7 @@ impl Kernel {
         host.remove_retired_groups(out);
         self.index_addresses(host);
         host.links.update_loopback(now, |ip| self.vips.contains_key(ip));
+        self.lifetimes.plan(host, |ip| self.vips.contains_key(&ip));
         self.guard(host, out);
     }
 
@@ -349,6 +357,9 @@ impl Kernel {
         let mut wanted: BTreeMap<IfIndex, PortSpec> = BTreeMap::new();
         for (id, link) in found {
             let (Ok(link), Some(group)) = (link, host.groups().get(id)) else { continue };
+            if group.config.is_routed() {
+                continue;
+            }
             if !link.up {
                 if let Some(spec) = host.links.port(link.index) {
                     wanted.insert(link.index, spec.clone());

@@ -2,5 +2,6 @@
 //! the groups.
 
 pub(crate) mod kernel;
+mod lifetimes;
 pub(crate) mod receive;
 pub mod routing;

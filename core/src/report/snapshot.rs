@@ -84,6 +84,7 @@ impl View<'_> {
             dropped: vec![("vrid-errors".to_owned(), self.receiver.unknown_vrid())],
             hooks: Vec::new(),
             connections: Vec::new(),
+            bgp: Vec::new(),
             further: Vec::new(),
             version: None,
             commit: None,
@@ -202,6 +203,7 @@ impl View<'_> {
             outlook,
             routing: self.routing.status(self.host, group),
             probes: Vec::new(),
+            attach: None,
             conditions: {
                 let mut all = group_conditions(now, group, &self.host.links);
                 all.extend(self.peer_conditions(now, group));
@@ -312,7 +314,7 @@ fn check_status(check: &CheckState) -> CheckStatus {
     };
     CheckStatus {
         name: check.name.to_string(),
-        what: String::new(),
+        what: check.built_in().to_owned(),
         effect: effect.to_owned(),
         weight,
         verdict: check.verdict,

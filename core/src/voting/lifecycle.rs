@@ -51,6 +51,10 @@ impl Lifecycle {
         matches!(self.phase, Phase::Stopping { .. } | Phase::Exited)
     }
 
+    pub(crate) fn is_restarting(&self) -> bool {
+        matches!(self.phase, Phase::Restarting { .. })
+    }
+
     pub(crate) fn has_exited(&self) -> bool {
         self.phase == Phase::Exited
     }
@@ -66,7 +70,7 @@ impl Lifecycle {
     }
 
     pub(crate) fn exit(&mut self, out: &mut Vec<Action>) {
-        out.push(Action::Exit { left: matches!(self.phase, Phase::Restarting { .. }) });
+        out.push(Action::Exit { left: self.is_restarting() });
         self.phase = Phase::Exited;
     }
 
@@ -139,11 +143,17 @@ impl Lifecycle {
         host.with_lease(out, |lease, out| lease.renew_for_restart(now, out));
     }
 
-    /// Exits once all leases are renewed, or the time for that is over.
-    pub(crate) fn finish_restart(&mut self, host: &Host, now: Instant, out: &mut Vec<Action>) {
+    /// Exits once all leases and lifetimes are renewed, or the time for that is over.
+    pub(crate) fn finish_restart(
+        &mut self,
+        host: &Host,
+        now: Instant,
+        awaits_kernel: bool,
+        out: &mut Vec<Action>,
+    ) {
         let Phase::Restarting { since } = self.phase else { return };
         let renewed = host.lease().is_none_or(|lease| lease.is_renewed(since));
-        if renewed || now >= since + renewal_limit(host) {
+        if renewed && !awaits_kernel || now >= since + renewal_limit(host) {
             out.push(Action::note(now, message::Lifecycle::Restart));
             self.exit(out);
         }

@@ -74,6 +74,7 @@ pub(crate) fn receive(host: &mut Host, now: Instant, message: &Message, out: &mu
 fn watch_gap(host: &mut Host, now: Instant, place: FilePlace) {
     if let Some(group) = host.group_at_mut(place)
         && !group.is_active()
+        && !group.config.is_routed()
         && let Some(first) = group.config.addresses.iter().find(|a| !a.derived)
     {
         group.gap.begin(now, first.ip);

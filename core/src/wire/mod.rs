@@ -4,6 +4,7 @@
 //!   §7.1 that needs no state.
 //! * [`announce`]: gratuitous ARP, unsolicited neighbour advertisements, probes, and what other
 //!   hosts answer.
+//! * [`bgp`]: the messages of a speaker that only announces and withdraws.
 //! * [`certificate`]: the certificates of servers.
 //! * [`client_probe`]: the packets with which a backup asks for a virtual address.
 //! * [`haproxy`], [`postgresql`]: the answers of these servers to checks.
@@ -13,6 +14,7 @@
 //! * [`tickle`]: packets that make clients notice that their connection is gone.
 
 pub mod announce;
+pub mod bgp;
 pub mod certificate;
 mod checksum;
 pub mod client_probe;

@@ -153,8 +153,11 @@ fn failure(proxy: &ProxyStatus) -> Option<Line> {
 /// Protocol details of one group.
 pub(super) fn details(group: &GroupStatus, clocks: &Clocks) -> Vec<String> {
     let interface = group.interface.as_deref().unwrap_or("not found");
-    let mut lines =
-        vec![format!("vrid {}, VRRPv{}, interface {interface}", group.vrid, group.version)];
+    let mut lines = vec![if group.elections.is_empty() {
+        format!("no adverts, interface {interface}")
+    } else {
+        format!("vrid {}, VRRPv{}, interface {interface}", group.vrid, group.version)
+    }];
     if let Some(proxy) = &group.proxy {
         let pid = proxy.pid.map_or_else(String::new, |pid| format!(", pid {pid}"));
         let since = clocks.since(proxy.since);

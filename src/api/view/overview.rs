@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use jiff::{Timestamp, Zoned};
 
 use crate::api::summary::{
-    Group, Host, HostState, Level, Problem, State, Summary, refuses_clients,
+    BgpSession, Group, Host, HostState, Level, Problem, State, Summary, refuses_clients,
 };
 use crate::core::model::duration::format_duration;
 
@@ -105,6 +105,17 @@ fn cluster(page: &mut Page, summary: &Summary, view: &View) {
         page.line(LineKind::Frame, String::new());
         hosts(page, summary, view);
     }
+    if !summary.bgp.is_empty() {
+        page.line(LineKind::Frame, String::new());
+    }
+    for BgpSession { router, established, since, announced } in &summary.bgp {
+        let (state, tone) =
+            if *established { ("established", Tone::Good) } else { ("down", Tone::Bad) };
+        let (node, since) = (&summary.node, clock(*since, &view.now));
+        let text =
+            format!("{router}: {state} since {since}; {node} announces {announced} address(es)");
+        page.item(LineKind::Healthy, ("BGP", tone), &text, view);
+    }
     let shown = |p: &&Problem| p.severity >= Level::Info;
     if summary.problems.iter().any(|p| shown(&p)) {
         page.line(LineKind::Frame, String::new());
@@ -165,6 +176,11 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
         return format!(
             "{name} is NOT SERVED: {holder} has the address, but its proxy is {proxy}, so clients \
              are refused"
+        );
+    }
+    if group.attached == Some(false) {
+        return format!(
+            "{name} is NOT ATTACHED: {holder} holds it{since}, but the cloud has not followed"
         );
     }
     if let Some(check) = &group.failing_check {

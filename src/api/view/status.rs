@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::core::model::duration::format_duration;
+use crate::core::model::reach::BgpStatus;
 use crate::core::model::status::{
     Condition, GroupStatus, PeerKind, PeerStatus, Severity, Status, WatchdogStatus,
 };
@@ -45,6 +46,7 @@ fn cluster(status: &Status, group: Option<&str>, view: &View) -> Option<String> 
         peer_failures(&shown, view, &clocks),
         checks(&shown, view, &clocks),
         client_probes(&shown, view),
+        bgp_sessions(&status.bgp, view, &clocks),
         connections(&status.connections, &shown, view),
     ] {
         if !section.is_empty() {
@@ -82,6 +84,28 @@ fn cluster(status: &Status, group: Option<&str>, view: &View) -> Option<String> 
     out.push_str(&conditions(status, &shown, view, &clocks));
     out.push_str(&drops(&status.dropped));
     Some(out)
+}
+
+fn bgp_sessions(sessions: &[BgpStatus], view: &View, clocks: &Clocks) -> String {
+    let row = |session: &BgpStatus| {
+        let families: Vec<_> = session.families.iter().map(ToString::to_string).collect();
+        let cells = vec![
+            cell(session.router.ip().to_string(), Tone::Head),
+            cell(session.asn.to_string(), Tone::Plain),
+            if session.established {
+                cell("established", Tone::Good)
+            } else {
+                cell("down", Tone::Bad)
+            },
+            cell(clocks.since(session.since), Tone::Plain),
+            cell(families.join(", "), Tone::Plain),
+            cell(session.announced.to_string(), Tone::Plain),
+        ];
+        Row { cells, prose: None, below: Vec::new() }
+    };
+    let rows: Vec<Row> = sessions.iter().map(row).collect();
+    let head = ["BGP ROUTER", "AS", "SESSION", "SINCE", "CARRIES", "ANNOUNCED"];
+    if rows.is_empty() { String::new() } else { table(&head, &rows, view.width, view.color) }
 }
 
 fn header(status: &Status, view: &View, clocks: &Clocks) -> String {

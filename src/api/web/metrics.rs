@@ -175,6 +175,7 @@ pub fn text(
     checks(&mut sheet, status);
     fencing(&mut sheet, status);
     network(&mut sheet, status);
+    reach(&mut sheet, status);
     if keepalived_names {
         keepalived(&mut sheet, status);
     }
@@ -320,6 +321,20 @@ fn voters(sheet: &mut MetricSheet, status: &Status) {
     ];
     let results = results.map(|(result, count)| (labels([("result", result)]), count));
     sheet.counters("vipd_renewals", "Renewals of this host's lease, by their result", results);
+}
+
+fn reach(sheet: &mut MetricSheet, status: &Status) {
+    let attached = status.groups.iter().filter_map(|group| {
+        Some((labels([("group", &group.name)]), flag(group.attach.as_ref()?.attached?)))
+    });
+    sheet.gauges("vipd_group_attached", "Whether the cloud sends a group to its holder", attached);
+    let sessions = || status.bgp.iter().map(|s| (labels([("router", &s.router.to_string())]), s));
+    let up = sessions().map(|(of, session)| (of, flag(session.established)));
+    sheet.gauges("vipd_bgp_session_up", "Whether a BGP session of this host is established", up);
+    let announced = sessions().map(|(of, session)| (of, number(session.announced)));
+    sheet.gauges("vipd_bgp_announced", "Addresses that this host announces to a router", announced);
+    let losses = sessions().map(|(of, session)| (of, session.losses));
+    sheet.counters("vipd_bgp_session_losses", "Ends of an established BGP session", losses);
 }
 
 fn checks(sheet: &mut MetricSheet, status: &Status) {

@@ -9,6 +9,7 @@ mod pair;
 mod proxy_check;
 mod queue_time;
 mod reach;
+mod routed;
 mod systemd;
 mod tls_files;
 
@@ -34,13 +35,14 @@ use crate::io::fence::{Agents, Outcome, Run};
 use crate::io::state::key_copies;
 use crate::io::state::secret::{self, SecretError};
 use crate::io::system::rights::{DAEMON, Rights};
-use crate::io::system::{clock, timekeeping};
+use crate::io::system::{clock, image, timekeeping};
 
 pub use host::network as network_settings;
 pub use interfaces::before_start as interfaces_before_start;
 pub use lease::too_short;
 pub use pair::blind_pair;
 pub use proxy_check::{missing_check, untested_proxy};
+pub use routed::unusable_agents;
 pub use systemd::faults as systemd_faults;
 
 /// How long vipd may take to hear the other hosts, and how often it is asked.
@@ -88,7 +90,7 @@ impl Diagnosis {
     }
 
     fn fix(self, fix: impl Into<String>) -> Self {
-        Self { fix: Some(fix.into()), ..self }
+        Self { fix: Some(image::advice(fix.into())), ..self }
     }
 }
 
@@ -256,6 +258,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         results.extend(lease::run_tests(config, me, host.status).await);
         results.extend(untested_proxy(config).await);
         results.extend(blind_pair(config, host.name));
+        results.extend(routed::run_tests(config, host.status).await);
     }
     if let Some(status) = host.status.filter(|_| host.member.is_some()) {
         results.extend(reach::run_tests(config, status).await);
@@ -397,9 +400,9 @@ pub fn secrets(config: &Config, rights: Rights) -> Vec<Diagnosis> {
         HookKind::Run { .. } => None,
     });
     let passwords = config.groups.iter().filter_map(|group| group.password_file.as_deref());
-    let databases = config.database_passwords();
+    let others = config.database_passwords().chain(config.reach_secrets());
     let refused = passwords.chain(tokens).map(|path| (path, Verdict::Bad));
-    results.extend(refused.chain(databases.map(|path| (path, Verdict::Warning))).map(
+    results.extend(refused.chain(others.map(|path| (path, Verdict::Warning))).map(
         |(path, public)| {
             let read = std::fs::File::open(path).and_then(|file| file.metadata());
             let read = read.map(|about| about.permissions().mode() & 0o007 != 0);

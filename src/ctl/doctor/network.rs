@@ -64,7 +64,7 @@ pub(super) fn gather(config: &Config, here: Member) -> Facts {
     }
     // The same number on another interface is another virtual router.
     let mut vrids: BTreeMap<u32, Vec<VrId>> = BTreeMap::new();
-    for group in &config.groups {
+    for group in config.groups.iter().filter(|group| !group.is_routed()) {
         let name = group.interface.as_deref().or(carrying.as_deref());
         if let Some(index) = name.and_then(|name| if_nametoindex(name).ok()) {
             vrids.entry(index).or_default().push(group.vrid);
@@ -99,7 +99,8 @@ fn test_firewall(
     own: Ipv4Addr,
     facts: &mut Facts,
 ) -> std::io::Result<()> {
-    let mut kinds = vec![Traffic::Vrrp];
+    let mut kinds = Vec::new();
+    kinds.extend(config.groups.iter().any(|group| !group.is_routed()).then_some(Traffic::Vrrp));
     kinds.extend(config.has_channel().then_some(Traffic::Udp(config.port)));
     for (n, node) in config.nodes.iter().enumerate().filter(|(n, _)| *n != me) {
         let IpAddr::V4(from) = node.address else { continue };
@@ -269,7 +270,7 @@ fn foreign_routers(
     status: Option<&Status>,
 ) -> Vec<Diagnosis> {
     let mut results = Vec::new();
-    for group in &config.groups {
+    for group in config.groups.iter().filter(|group| !group.is_routed()) {
         let (name, vrid) = (&group.name, group.vrid);
         let now = status.and_then(|s| s.groups.iter().find(|g| g.name == *name));
         for router in facts.advertisers.iter().filter(|router| router.vrid == vrid) {

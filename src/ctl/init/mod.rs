@@ -235,6 +235,14 @@ fn write(file: &Path, key: &Path, text: &str) -> Result<(), Failure> {
 /// Describes the next steps.
 fn next_steps(dir: &Path, hosts: &[(String, IpAddr)], me: &str) -> String {
     let others: Vec<_> = hosts.iter().filter(|(name, _)| name != me).collect();
+    if crate::io::system::image::is_inside() {
+        let step = if others.is_empty() {
+            "Add further hosts with `vipctl node add`"
+        } else {
+            "Copy both files to the other hosts, the key first"
+        };
+        return format!("A running container now starts vipd. {step}.\n");
+    }
     let mut out = "Start vipd on this host:\n  systemctl enable --now vipd\n".to_owned();
     if others.is_empty() {
         return out + "\nThere is no other host yet: if this one fails, no other takes over.\n";

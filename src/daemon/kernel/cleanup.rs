@@ -54,7 +54,7 @@ fn addresses() -> Result<Vec<KernelAddress>, String> {
 /// host would answer for them, and another host may serve them.
 pub(crate) fn run(runtime_dir: &Path, gate_dir: &Path) -> Result<Vec<String>, String> {
     if let Some(name) = instance::running().first() {
-        return Err(format!("{name} runs on this host: stop it first (systemctl stop vipd)"));
+        return Err(format!("{name} runs on this host: run `systemctl stop vipd` first"));
     }
     let mut removed = remove_addresses(&instance::stored_addresses(runtime_dir))?;
     removed.extend(remove_routes()?);

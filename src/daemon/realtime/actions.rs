@@ -90,6 +90,11 @@ impl Shell {
                 });
             }
             Action::Announce { ifindex, ip } => self.announce(ifindex, ip, node),
+            Action::Routed(addresses) => {
+                for ip in addresses {
+                    self.client_events.address_served(ip);
+                }
+            }
             Action::Probe { ifindex, source, target, mac } => {
                 self.probe(ifindex, source, target, mac, node);
             }

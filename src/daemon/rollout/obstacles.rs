@@ -43,6 +43,8 @@ pub(crate) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
     let is_missing = |program: &&str| Path::new(program).try_exists().is_ok_and(|exists| !exists);
     let missing = programs(config).filter(is_missing);
     found.extend(missing.map(|program| format!("there is no program {program}")));
+    let agents = config.groups.iter().flat_map(|group| &group.attach);
+    found.extend(agents.filter_map(|agent| crate::io::attach::check_agent(agent).err()));
     let needed = config.scripts_with_user().into_iter().filter(|s| spawn::is_out_of_reach(&s.user));
     found.extend(List::refusals(needed).iter().map(|why| format!("a script cannot run: {why}")));
     found

@@ -38,7 +38,8 @@ impl Events {
     }
 
     pub(crate) fn note(&self, note: Note) {
-        let Some(note) = lock(&self.limiter).pass(note) else { return };
+        let Some(mut note) = lock(&self.limiter).pass(note) else { return };
+        note.text = crate::io::system::image::advice(note.text);
         self.hooks.queue_event(&note);
         if let (Some(group), Some(moved)) = (&note.group, &note.moved)
             && moved.to == self.node

@@ -31,7 +31,7 @@ use super::shared::Shared;
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Fencing {
-    agents: Agents,
+    pub(super) agents: Agents,
     shared: Arc<Shared>,
     /// The last answer of each device, by node and index.
     answers: Mutex<BTreeMap<(String, usize), Answer>>,

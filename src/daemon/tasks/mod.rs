@@ -12,6 +12,7 @@ pub(crate) mod host_shutdown;
 pub(crate) mod late_gate;
 pub(crate) mod lookups;
 pub(crate) mod moving;
+mod reach;
 pub(crate) mod reload;
 pub(crate) mod shared;
 pub(crate) mod stale_sessions;

@@ -23,6 +23,7 @@ use crate::types::GroupId;
 use super::checks::Checks;
 use super::fencing::Fencing;
 use super::lookups::{list_neighbours, list_ports};
+use super::reach::Reach;
 use super::shared::Shared;
 use super::{stale_sessions, watchdog};
 
@@ -52,6 +53,7 @@ impl Work {
     pub(crate) async fn carry_out(&self, mut outbox: mpsc::Receiver<Output>) -> End {
         let (reports, proxy_events) = mpsc::channel(PROXY_EVENTS);
         let mut proxies = Supervisor::new(reports);
+        let mut reach = Reach::default();
         let mut forwarding = JoinSet::new();
         forwarding.spawn(forward_proxy_events(self.shared.inbox.clone(), proxy_events));
         let (events, mut is_clean) = (&self.shared.events, true);
@@ -75,10 +77,10 @@ impl Work {
                 // This leaves the units as they are.
                 Output::Work(Action::Exit { left: true }, _) => return End::Left,
                 Output::Work(Action::Exit { left: false }, _) => {
-                    tokio::join!(proxies.shutdown(), events.hooks.end());
+                    tokio::join!(proxies.shutdown(), events.hooks.end(), reach.end());
                     return if is_clean { End::Clean } else { End::Failed };
                 }
-                Output::Work(action, config) => self.begin(action, &config),
+                Output::Work(action, config) => self.begin(action, &config, &mut reach),
             }
         }
         // The core thread has panicked.
@@ -86,12 +88,16 @@ impl Work {
     }
 
     /// Begins the work for an action, whose numbers refer to `config`.
-    fn begin(&self, action: Action, config: &Config) {
+    fn begin(&self, action: Action, config: &Config, reach: &mut Reach) {
         let (files, inbox) = (&self.files, &self.shared.inbox);
         match action {
             Action::Fence { run, node, device, power, check_gateway } => {
                 self.fencing.begin(config, run, (node, device), (power, check_gateway));
             }
+            Action::RunAgents(calls) => {
+                reach.run_agents(&self.shared, &self.fencing.agents, config, calls);
+            }
+            Action::Bgp(connection, order) => reach.bgp(&self.shared, connection, order),
             Action::RunChecksNow(checks) => self.checks.run_now(&checks),
             Action::EndSessions { of } => stale_sessions::begin(&self.shared, config, of),
             Action::ListNeighbours(index) => list_neighbours(index, inbox),
@@ -104,6 +110,7 @@ impl Work {
             // These never arrive here: the core thread or `carry_out` does them.
             Action::Advertise { .. }
             | Action::Announce { .. }
+            | Action::Routed(_)
             | Action::Probe { .. }
             | Action::ProbeIp(..)
             | Action::Kernel(_)

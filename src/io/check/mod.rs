@@ -132,6 +132,7 @@ impl Prober {
             Probe::Interface(name) => Box::new(interface::Interface::new(name)),
             Probe::Neighbour(ip) => Box::new(neighbour::Neighbour::new(ip)),
             Probe::Ping(ip) => Box::new(ping::Ping::new(ip)),
+            Probe::BuiltIn(_) => Box::new(BuiltIn),
             Probe::Run { argv, user } => Box::new(run::Run { argv, user, unkillable: None }),
         })
     }
@@ -156,6 +157,15 @@ impl Prober {
     /// pending changes.
     pub async fn changed(&mut self) {
         self.0.boxed_changed().await;
+    }
+}
+
+/// The results of such a check come from the core.
+struct BuiltIn;
+
+impl Kind for BuiltIn {
+    async fn probe(&mut self, _: &mut Limit) -> ProbeResult {
+        Err(ProbeError::Unknown("only a running vipd knows that".to_owned()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Runs a fence agent once.
+//! Runs a fence agent, or the agent of a cloud, once.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -22,18 +22,18 @@ const OUTPUT_WAIT: Duration = Duration::from_millis(50);
 const MAX_SHOWN: usize = 4096;
 /// How much of each output is kept: what is shown, and one secret of maximum length, so that no
 /// part of a secret is shown.
-pub(super) const TAIL: Keep = Keep::Last(MAX_SHOWN + crate::io::state::passwords::LONGEST);
+pub(in crate::io) const TAIL: Keep = Keep::Last(MAX_SHOWN + crate::io::state::passwords::LONGEST);
 /// For metadata: everything, up to a limit.
 pub(super) const WHOLE: Keep = Keep::First(1 << 20);
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Keep {
+pub(in crate::io) enum Keep {
     First(usize),
     Last(usize),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(in crate::io) enum Ended {
     Exited(i32),
     /// By a signal that vipd did not send.
     Killed(String),
@@ -41,8 +41,8 @@ pub(super) enum Ended {
 }
 
 #[derive(Debug)]
-pub(super) struct AgentOutput {
-    pub(super) ended: Ended,
+pub(in crate::io) struct AgentOutput {
+    pub(in crate::io) ended: Ended,
     pub(super) stdout: Vec<u8>,
     pub(super) stderr: Vec<u8>,
     /// For each output, whether its beginning was dropped.
@@ -115,6 +115,19 @@ pub(super) async fn execute(
     limit: Duration,
     keep: Keep,
 ) -> io::Result<AgentOutput> {
+    execute_with(vec![program.to_string_lossy().into_owned()], Vec::new(), tag, input, limit, keep)
+        .await
+}
+
+/// The same with arguments, and with variables that add to the usual ones or replace them.
+pub(in crate::io) async fn execute_with(
+    argv: Vec<String>,
+    more: Vec<(String, String)>,
+    tag: &str,
+    input: Zeroizing<String>,
+    limit: Duration,
+    keep: Keep,
+) -> io::Result<AgentOutput> {
     let variables = [
         ("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),
         ("LC_ALL", "C.UTF-8"),
@@ -123,12 +136,12 @@ pub(super) async fn execute(
         ("PYTHONWARNINGS", "ignore"),
         (processes::VARIABLE, tag),
     ];
-    let argv = [program.to_string_lossy().into_owned()];
-    let env = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+    let env = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let env = env.into_iter().chain(more).collect();
     let options =
         Options { env: Some(env), input: true, kill_with_parent: true, ..Options::default() };
     let over = tokio::time::sleep(limit).deadline();
-    let spawned = tokio::time::timeout_at(over, spawn::spawn(argv.to_vec(), None, options)).await;
+    let spawned = tokio::time::timeout_at(over, spawn::spawn(argv, None, options)).await;
     let Ok(spawned) = spawned else {
         let (ended, cut) = (Ended::TimedOut, [false; 2]);
         return Ok(AgentOutput { ended, cut, stdout: Vec::new(), stderr: Vec::new() });
@@ -215,7 +228,7 @@ impl Capture {
 }
 
 /// What an agent printed, as text for people: errors first, without `secrets`.
-pub(super) fn printable(output: &AgentOutput, secrets: &[&Zeroizing<String>]) -> String {
+pub(in crate::io) fn printable(output: &AgentOutput, secrets: &[&Zeroizing<String>]) -> String {
     let parts = [(&output.stderr, output.cut[1]), (&output.stdout, output.cut[0])];
     let mut text = String::new();
     for (bytes, cut) in parts {
@@ -241,7 +254,7 @@ fn masked(text: &str, secrets: &[&Zeroizing<String>]) -> String {
 }
 
 /// The line of `output` that names the error, or `otherwise` if there is none.
-pub(super) fn error_line(output: &str, otherwise: &str) -> String {
+pub(in crate::io) fn error_line(output: &str, otherwise: &str) -> String {
     const LONGEST: usize = 300;
     let lines = || output.lines().rev().map(str::trim).filter(|l| !l.is_empty());
     let line = lines().find(|l| l.contains("ERROR")).or_else(|| lines().next());

@@ -4,13 +4,13 @@
 //! runs without arguments, in its own session, and with a time limit, after which it and all
 //! processes that it started are killed. Secrets are read for each run and given only to the agent.
 
-mod agent;
+pub(super) mod agent;
 pub mod check;
 pub mod metadata;
 mod ping;
 mod processes;
 pub mod times;
-mod trust;
+pub(super) mod trust;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -291,7 +291,8 @@ impl Agents {
         metadata
     }
 
-    fn new_tag(&self) -> String {
+    /// Marks the processes of one run, so that [`Agents::reap`] finds them after a crash.
+    pub(crate) fn new_tag(&self) -> String {
         let run = self.runs.fetch_add(1, Ordering::Relaxed);
         format!("{}#{}#{run}", self.scope, std::process::id())
     }

@@ -11,7 +11,7 @@ use crate::io::system::trust::{self, Distrust, Flaw};
 ///
 /// # Errors
 /// In words: it does not exist, is not executable, or other users can change it.
-pub(super) fn check_program(path: &Path) -> Result<(SystemTime, u64), String> {
+pub(in crate::io) fn check_program(path: &Path) -> Result<(SystemTime, u64), String> {
     let fail = |why: String| format!("{}: {why}", path.display());
     let me = nix::unistd::geteuid().as_raw();
     trust::check_program(path, &[me]).map_err(|distrust| fail(describe(path, distrust)))?;

@@ -223,10 +223,12 @@ impl WorkerThread {
         }
         self.check_gate();
         let mut is_short = (0..=SHORT_CHECKS).map(|turn| turn < SHORT_CHECKS).cycle();
+        let mut check_at = clock::now() + GATE_INTERVAL;
         loop {
-            let first = match queue.recv_timeout(GATE_INTERVAL) {
+            let first = match queue.recv_timeout(check_at.since(clock::now())) {
                 Ok(first) => first,
                 Err(mpsc::RecvTimeoutError::Timeout) => {
+                    check_at = clock::now() + GATE_INTERVAL;
                     let gate = self.setup.gate.as_mut().filter(|_| is_short.next() == Some(true));
                     match gate.and_then(|gate| gate.confirm()) {
                         Some(status) => self.report_gate(Ok(status)),
@@ -236,12 +238,17 @@ impl WorkerThread {
                 }
                 Err(mpsc::RecvTimeoutError::Disconnected) => return,
             };
+            // Renewals never pause for so long.
+            let is_renewal = matches!(first, Job::Do(Task::SetLifetimes(_)));
             // The first address forms its own batch, so that it does not wait for the following
             // ones.
             let mut next = self.run(first, &mut std::iter::empty());
             let mut rest = queue.try_iter();
             while let Some(job) = next.take().or_else(|| rest.next()) {
                 next = self.run(job, &mut rest);
+            }
+            if !is_renewal {
+                check_at = clock::now() + GATE_INTERVAL;
             }
         }
     }
@@ -264,6 +271,11 @@ impl WorkerThread {
             Job::Do(Task::Disconnect { group, addresses }) => {
                 let ended = self.busy(|_| sockdiag::end_connections(&addresses, CLOSE_LIMIT));
                 self.report(Completion::Disconnected(group, addresses, ended));
+                None
+            }
+            Job::Do(Task::SetLifetimes(all)) => {
+                let result = self.busy(|requests| requests.set_lifetimes(&all, LIMIT));
+                self.report(Completion::Done(Task::SetLifetimes(all), result));
                 None
             }
             Job::Close(port) => {
@@ -365,7 +377,10 @@ fn change(task: &Task) -> Option<Change<'_>> {
     match task {
         Task::AddAddress { spec, .. } => Some(Change::Add(spec)),
         Task::DelAddress { spec, .. } => Some(Change::Delete(spec)),
-        Task::OpenPort(_) | Task::ClosePort(_) | Task::Disconnect { .. } => None,
+        Task::OpenPort(_)
+        | Task::ClosePort(_)
+        | Task::Disconnect { .. }
+        | Task::SetLifetimes(_) => None,
     }
 }
 

@@ -24,6 +24,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Interest};
 use tokio::net::{UnixListener, UnixStream};
 
+use crate::io::system::image;
+
 use super::root::list::List;
 use super::root::scripts;
 use super::spawn::{self, LocalChild, Options, Spawned};
@@ -86,6 +88,11 @@ pub(crate) struct Remote {
     received: Vec<u8>,
 }
 
+/// Where the process for commands listens. In the image, `/run` itself may be read-only.
+pub(in crate::io) fn socket() -> &'static str {
+    if image::is_inside() { "/run/vipd/commands.sock" } else { SOCKET }
+}
+
 /// Runs `argv` in the other process. `None` if systemd does not provide the socket, because vipd
 /// was not installed from a package.
 ///
@@ -96,7 +103,7 @@ pub(super) async fn start(
     user: Option<&str>,
     options: &Options,
 ) -> io::Result<Option<Spawned<Remote>>> {
-    let socket = if user.is_some() { SCRIPTS_SOCKET } else { SOCKET };
+    let socket = if user.is_some() { SCRIPTS_SOCKET } else { socket() };
     let mut stream = match UnixStream::connect(socket).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         connected => connected?,
@@ -193,7 +200,8 @@ pub async fn serve(listener: std::os::unix::net::UnixListener, service: Service)
                 }));
             }
             Ok(Err(_)) => tokio::time::sleep(PAUSE).await,
-            Err(_) if Arc::strong_count(&running) == 1 => return Ok(()),
+            // In the image, nobody would start it again.
+            Err(_) if Arc::strong_count(&running) == 1 && !image::is_inside() => return Ok(()),
             Err(_) => {}
         }
     }

@@ -36,6 +36,8 @@ use nix::unistd::{Gid, Uid, User};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::io::system::rights::may_change_user;
+
 use super::commands::{self, Remote};
 use super::pidfd::{self, Pidfd};
 
@@ -64,8 +66,6 @@ const SYSTEMD_VARIABLES: [&str; 14] = [
     "STATE_DIRECTORY",
 ];
 
-const CAP_SETGID: u32 = 6;
-const CAP_SETUID: u32 = 7;
 /// Higher than any capability number; the loop over them stops at the kernel's last one.
 const CAP_END: libc::c_ulong = 64;
 
@@ -250,6 +250,11 @@ pub(in crate::io) async fn spawn_listed(
     options: &Options,
 ) -> io::Result<Spawned> {
     let spawned = commands::start(argv, Some(user), options).await?.ok_or_else(|| {
+        if crate::io::system::image::is_inside() {
+            return io::Error::other(
+                "in the image, all scripts run as vipd-commands: remove `user`",
+            );
+        }
         let why = cannot_change_to(user);
         io::Error::other(format!("{why}, or in the package `systemctl start vipd-scripts.socket`"))
     })?;
@@ -436,15 +441,6 @@ fn close_descriptors(last: RawFd) {
             unsafe { libc::close(fd) };
         }
     }
-}
-
-/// Whether this thread may change to any user.
-fn may_change_user() -> bool {
-    let mut sets = CapSets::default();
-    // SAFETY: the kernel reads the header and writes two sets, as defined for version 3.
-    let got = unsafe { libc::syscall(libc::SYS_capget, &CapHeader::SELF, &raw mut sets) };
-    let wanted = 1 << CAP_SETUID | 1 << CAP_SETGID;
-    got == 0 && sets.0[0].effective & wanted == wanted
 }
 
 /// `struct __user_cap_header_struct`.

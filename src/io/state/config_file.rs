@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::durable;
 use crate::config;
+use crate::io::system::image;
 
 /// The file of `vipd-store@.service`. Another vipd replaces its file itself, if it may.
 const FILE: &str = "/etc/vipd/vipd.toml";
@@ -54,12 +55,23 @@ pub async fn store(path: &Path, text: String) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let path = path.to_owned();
                 let stored = move || durable::rewrite(&path, text.as_bytes());
-                tokio::task::spawn_blocking(stored).await?
+                tokio::task::spawn_blocking(stored).await?.map_err(with_advice)
             }
             Err(error) => Err(error),
         }
     };
     timeout(LIMIT, stored).await?
+}
+
+fn with_advice(error: io::Error) -> io::Error {
+    let step = if error.kind() == io::ErrorKind::ReadOnlyFilesystem {
+        "Mount its directory writable, or change the file on every host and run `vipctl reload`"
+    } else if error.kind() == io::ErrorKind::PermissionDenied && image::is_inside() {
+        "Run `vipctl reload` in that container, which gives the file back to vipd"
+    } else {
+        return error;
+    };
+    io::Error::new(error.kind(), format!("{error}. {step}"))
 }
 
 fn absent() -> io::Result<UnixStream> {

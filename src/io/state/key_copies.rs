@@ -12,15 +12,14 @@ use std::path::{Path, PathBuf};
 use nix::unistd::{Group, geteuid};
 use zeroize::Zeroizing;
 
-use crate::io::system::file;
 use crate::io::system::rights::DAEMON;
+use crate::io::system::{file, image};
 use crate::wire::peer::Keyring;
 
 use super::durable;
 
 /// Only keys in this directory are copied: whoever may apply a file can name any path in it.
 pub const ORIGINALS: &str = "/etc/vipd";
-const COPIES: &str = "/run/vipd-keys";
 /// The largest file that can be one of keys.
 const LONGEST: u64 = 1 << 16;
 
@@ -30,13 +29,18 @@ const LONGEST: u64 = 1 << 16;
 /// # Errors
 /// A directory cannot be read or written.
 pub fn refresh() -> io::Result<()> {
-    let is_safe =
-        fs::metadata(ORIGINALS).is_ok_and(|dir| dir.uid() == 0 && dir.mode() & 0o022 == 0);
+    // The image has no other secret to which a link could lead.
+    let is_closed = |dir: Metadata| dir.uid() == 0 && dir.mode() & 0o022 == 0 || image::is_inside();
+    let is_safe = fs::metadata(ORIGINALS).is_ok_and(is_closed);
     if !geteuid().is_root() || !is_safe {
         return Ok(());
     }
     let Some(group) = Group::from_name(DAEMON)? else { return Ok(()) };
-    refresh_in(Path::new(ORIGINALS), Path::new(COPIES), group.gid.as_raw())
+    refresh_in(Path::new(ORIGINALS), copies(), group.gid.as_raw())
+}
+
+fn copies() -> &'static Path {
+    Path::new(if image::is_inside() { "/run/vipd/keys" } else { "/run/vipd-keys" })
 }
 
 fn refresh_in(originals: &Path, copies: &Path, group: u32) -> io::Result<()> {
@@ -76,7 +80,7 @@ fn name(original: &Metadata) -> String {
 
 /// The current copy of the key in `path`, if there is one.
 pub fn copy_of(path: &Path) -> Option<PathBuf> {
-    Some(Path::new(COPIES).join(name(&fs::metadata(path).ok()?))).filter(|copy| copy.exists())
+    Some(copies().join(name(&fs::metadata(path).ok()?))).filter(|copy| copy.exists())
 }
 
 /// The file from which this process reads `path`: its copy, if it may not read the original.

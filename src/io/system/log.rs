@@ -200,7 +200,7 @@ impl Fields {
     fn put(&mut self, name: &'static str, mut value: String) {
         value.truncate(value.floor_char_boundary(MAX_LENGTH));
         if name == "message" {
-            self.message = value;
+            self.message = super::image::advice(value);
         } else {
             self.others.push((name, value));
         }

@@ -36,11 +36,31 @@ pub enum Rights {
 /// # Errors
 /// The kernel refuses, or this host's users cannot be read.
 pub fn become_daemon() -> io::Result<Rights> {
+    become_daemon_with(CAPABILITIES)
+}
+
+/// The same with all capabilities of the packaged unit, as far as this process has them.
+///
+/// # Errors
+/// See [`become_daemon`].
+pub fn become_service() -> io::Result<Rights> {
+    become_daemon_with(
+        CAPABILITIES | CapabilitySet::BPF | CapabilitySet::SYS_NICE | CapabilitySet::IPC_LOCK,
+    )
+}
+
+/// Whether this thread may change to any user.
+pub fn may_change_user() -> bool {
+    capabilities(None)
+        .is_ok_and(|own| own.effective.contains(CapabilitySet::SETUID | CapabilitySet::SETGID))
+}
+
+fn become_daemon_with(wanted: CapabilitySet) -> io::Result<Rights> {
     if !geteuid().is_root() {
         return Ok(Rights::Own);
     }
     let Some(user) = User::from_name(DAEMON)? else { return Ok(Rights::NoSuchUser) };
-    let kept = capabilities(None)?.permitted & CAPABILITIES;
+    let kept = capabilities(None)?.permitted & wanted;
     set_keep_capabilities(true)?;
     initgroups(&CString::new(DAEMON)?, user.gid)?;
     setgid(user.gid)?;
@@ -83,6 +103,9 @@ pub fn give_to_daemon(file: &Path) -> io::Result<Rights> {
         return Ok(Rights::Own);
     }
     let Some(user) = User::from_name(DAEMON)? else { return Ok(Rights::NoSuchUser) };
+    if super::image::is_inside() {
+        return super::image::share(file, 0o040).map(|()| Rights::Daemon);
+    }
     chown(file, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?;
     Ok(Rights::Daemon)
 }

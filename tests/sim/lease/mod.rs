@@ -12,6 +12,7 @@
 mod affinity;
 mod any_two;
 mod checks;
+mod cloud;
 mod faults;
 mod fences;
 mod host;
@@ -19,6 +20,7 @@ mod losses;
 mod oracle;
 mod plan;
 mod power;
+mod router;
 mod rules;
 mod safety;
 mod scenes;

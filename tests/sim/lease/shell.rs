@@ -132,6 +132,8 @@ impl World {
                 let boot = self.random.between(300, 600) * MS;
                 self.schedule(host, boot, Arrival::PowerOn);
             }
+            Action::RunAgents(calls) => self.run_agents(host, &calls),
+            Action::Bgp(connection, order) => self.reach_router(host, connection, &order),
             Action::RunChecksNow(_) => self.run_check_now(host),
             action => drop(self.hosts[host].apply(action)),
         }

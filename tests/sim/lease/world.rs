@@ -30,9 +30,18 @@ pub(crate) struct File {
     groups: BTreeMap<ListId, String>,
 }
 
+/// Notices whether a datagram from one host to another overtakes an earlier one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct WatchedPath {
+    pub(crate) ends: (usize, usize),
+    pub(crate) last_arrival: Real,
+    pub(crate) has_reordered: bool,
+}
+
 /// The state of the network.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Net {
+    pub(crate) watched: Option<WatchedPath>,
     pub(crate) loss: u64,
     pub(crate) twice: u64,
     /// The percentage of slow datagrams, and their longest delay.
@@ -70,6 +79,8 @@ pub(crate) struct World {
     pub(crate) sequence: u64,
     runs: u64,
     pub(crate) grid: super::power::Grid,
+    pub(crate) cloud: super::cloud::Cloud,
+    pub(crate) router: super::router::Router,
     pub(crate) unserved: super::served::Unserved,
     /// A host that stays broken although everything else is repaired.
     pub(crate) gone: Option<usize>,
@@ -93,6 +104,8 @@ impl World {
             sequence: 0,
             runs: 0,
             grid: super::power::Grid::default(),
+            cloud: super::cloud::Cloud::default(),
+            router: super::router::Router::default(),
             unserved: super::served::Unserved::default(),
             gone: None,
             names,
@@ -130,6 +143,21 @@ impl World {
             let boot = world.random.draw(30 * MS);
             world.schedule(voter, boot, Arrival::PowerOn);
         }
+        world
+    }
+
+    /// Three nodes with a lease of `term` ms, whose only group ends with `lines`.
+    pub(crate) fn routed(seed: u64, term: u64, lines: &str) -> Self {
+        let node = |n| format!("{{ name = 'hap{n}', address = '10.0.0.{n}' }}");
+        let text = format!(
+            "cluster = {{ name = 'sim', secret = '/s', lease = '{term}ms' }}\nnode = [{}]\n\
+             [[group]]\nname = 'g0'\naddresses = ['192.0.2.85/32']\n{lines}",
+            [1, 2, 3].map(node).join(", ")
+        );
+        let mut world = Self::new(seed, Shape { term, ..Shape::three() }, Mutant::None, false);
+        world.files.clear();
+        world.write_file(vipd_core::config::parse(&text).unwrap().0);
+        world.run(10_000 * MS);
         world
     }
 
@@ -464,6 +492,12 @@ impl World {
                 delay += self.random.draw(longest);
             }
             self.count.datagrams += 1;
+            if let Some(path) = self.net.watched.as_mut().filter(|path| path.ends == (from, to))
+                && matches!(what, Arrival::Peer { .. })
+            {
+                path.has_reordered |= self.now + delay < path.last_arrival;
+                path.last_arrival = self.now + delay;
+            }
             // The receiver checks whether the message is for its current run.
             self.schedule(to, delay, what.clone());
         }

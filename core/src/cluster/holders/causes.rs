@@ -181,8 +181,14 @@ impl Holders {
         let is_first = self.groups.get(&id).is_none_or(|known| known.last.is_none());
         let outage = unserved.filter(|_| from.is_some() || !is_first).map(|at| since.since(at));
         let gap = gap.filter(|_| from.is_some()).max(outage);
-        let gap_ms = gap.and_then(|gap| u64::try_from(gap.as_millis()).ok());
+        let gap_ms = gap.and_then(|gap| gap_of_clients(host, id, gap));
         let to = host.name().to_owned();
         Move { to, from, since, gap_ms, cause, detail, number: since.nanos() }
     }
+}
+
+/// The gap in milliseconds, unless clients also wait for a cloud: the event `attached` has that time.
+fn gap_of_clients(host: &Host, id: GroupId, gap: std::time::Duration) -> Option<u64> {
+    let is_whole = host.groups().get(&id).is_none_or(|group| group.config.attach.is_none());
+    u64::try_from(gap.as_millis()).ok().filter(|_| is_whole)
 }

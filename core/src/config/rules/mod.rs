@@ -9,6 +9,7 @@ mod hooks;
 mod ineffective;
 mod nodes;
 mod proxy;
+mod reach;
 mod routing;
 mod sessions;
 mod voters;
@@ -32,6 +33,7 @@ pub(super) fn check(file: &FileKeys) -> Vec<Diagnostic> {
     fence::check(file, &mut found);
     sessions::check(file, &mut found);
     watchdog::check(file, &mut found);
+    reach::check(file, &mut found);
     for group in &file.groups {
         voters::group(file, group, &mut found);
         fence::group(file, group, &mut found);

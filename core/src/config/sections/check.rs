@@ -2,7 +2,9 @@
 //! the kinds of checks from this file.
 
 use super::prelude::*;
-use crate::config::{Config, Identity, TlsClient, Trust, secrets, without_secrets};
+use crate::config::{
+    Attach, Bgp, Config, Group, Identity, TlsClient, Trust, secrets, without_secrets,
+};
 
 /// The default time limit of a run, in tenths of its interval, and its bounds. Together with
 /// [`FAST`] this detects a service that hangs within two intervals, including jitter, if `interval`
@@ -328,11 +330,50 @@ pub struct Check {
 }
 
 impl Check {
+    /// The check by which a failed agent or lost BGP sessions count against a node. No other check has
+    /// its name, because names have no spaces.
+    pub(in crate::config) fn of_routed(group: &Group) -> Option<Self> {
+        let (name, what, interval) = match &group.attach {
+            Some(attach) => (
+                group.attach_check(),
+                format!("the agent {} works", attach.agent),
+                Attach::LONGEST_RETRY,
+            ),
+            None if group.bgp => {
+                (group.bgp_check(), "a BGP router takes routes".to_owned(), Bgp::LONGEST_RETRY)
+            }
+            None => return None,
+        };
+        Some(Self {
+            name,
+            what: Probe::BuiltIn(what),
+            effect: Effect::Disqualify,
+            interval,
+            fast_interval: interval,
+            timeout: Duration::ZERO,
+            rise: 1,
+            fall: 1,
+            restart_proxy: false,
+            groups: vec![group.name.clone()],
+            nodes: Vec::new(),
+        })
+    }
+
     /// The longest time, without jitter, until the check fails when the service hangs. In the worst
     /// case it hangs just after a successful run, and each further run takes its full time.
     pub fn hung_after(&self) -> Duration {
         let falls = self.fall.max(1);
         self.interval + self.fast_interval * (falls - 1) + self.timeout * falls
+    }
+}
+
+impl Group {
+    pub(crate) fn attach_check(&self) -> String {
+        format!("attach {}", self.name)
+    }
+
+    pub(crate) fn bgp_check(&self) -> String {
+        format!("bgp {}", self.name)
     }
 }
 
@@ -384,6 +425,8 @@ pub enum Probe {
     Neighbour(IpAddr),
     /// A host answers ICMP echo.
     Ping(IpAddr),
+    /// The core itself finds out whether this holds.
+    BuiltIn(String),
     /// A program ends with status 0.
     Run {
         /// Its path and arguments; no shell.
@@ -427,6 +470,7 @@ impl Probe {
             Self::File { path, value: None } => format!("{} does not exist", path.display()),
             Self::Interface(name) => format!("{name} is up and has carrier"),
             Self::Neighbour(ip) => format!("{ip} answers ARP/ND"),
+            Self::BuiltIn(condition) => condition.clone(),
             Self::Ping(ip) => format!("{ip} answers ping"),
             Self::Run { argv, .. } => {
                 format!("{} succeeds", argv.first().map_or("", String::as_str))
@@ -454,7 +498,9 @@ impl Probe {
             Self::Patroni(_) => Subject::Database { via_proxy: false },
             Self::Neighbour(ip) | Self::Ping(ip) => Subject::Network(Some(*ip)),
             Self::Interface(_) => Subject::Network(None),
-            Self::Unit(_) | Self::Process(_) | Self::File { .. } => Subject::Host,
+            Self::Unit(_) | Self::Process(_) | Self::File { .. } | Self::BuiltIn(_) => {
+                Subject::Host
+            }
         }
     }
 
@@ -563,6 +609,11 @@ impl Config {
     /// The checks that concern a group.
     pub fn checks_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Check> {
         let about = move |c: &&Check| c.groups.is_empty() || c.groups.iter().any(|g| g == group);
-        self.checks.iter().filter(about)
+        self.all_checks().filter(about)
+    }
+
+    /// The checks of the file, and those that come with `attach` and `bgp`.
+    pub(crate) fn all_checks(&self) -> impl Iterator<Item = &Check> {
+        self.checks.iter().chain(&self.built_in_checks)
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::PRIORITY;
+use super::bgp::{BgpPeer, PEERS, PeerKeys};
 use super::fence::{DEVICE, Device, DeviceKeys};
 use super::prelude::*;
 use crate::config::Lease;
@@ -67,6 +68,9 @@ table! {
             .otherwise(r#"none; needed by `safety = "lease+fence"`"#)
             .example("{ agent = \"fence_ipmilan\", ip = \"10.0.0.11\", username = \"vipd\", \
                 password-file = \"/etc/vipd/bmc1\" }");
+        /// Its own BGP routers.
+        bgp_peers: Vec<PeerKeys> = key("bgp-peers", PEERS)
+            .otherwise("the `peers` of `[bgp]`").example(r#"[{ address = "10.1.1.1", as = 65000 }]"#);
     }
 }
 
@@ -99,7 +103,8 @@ impl NodeKeys {
         let (name, address6) = (self.name.value(), self.address6.get());
         let names = self.interfaces.entries().iter();
         let interfaces = names.map(|(name, own)| (name.value.clone(), own.value.clone())).collect();
-        Some(Node { name, address, address6, paths, priority, interfaces, fence })
+        let bgp_peers = self.bgp_peers.iter().filter_map(PeerKeys::build).collect();
+        Some(Node { name, address, address6, paths, priority, interfaces, fence, bgp_peers })
     }
 }
 
@@ -128,6 +133,8 @@ pub struct Node {
     pub interfaces: BTreeMap<String, String>,
     /// The devices that can cut its power, in the order of the file.
     pub fence: Vec<Device>,
+    /// Its own routers; see [`Config::bgp_peers`](crate::config::Config::bgp_peers).
+    pub bgp_peers: Vec<BgpPeer>,
 }
 
 impl Node {

@@ -130,12 +130,17 @@ impl DeviceKeys {
 /// The keys of a device that its agent receives, with the agent's names, in the order of the file.
 #[derive(Debug)]
 pub(crate) struct AgentInput {
-    parameters: Map<String>,
+    pub(super) parameters: Map<String>,
     pub(crate) secrets: Vec<At<Secret>>,
 }
 
 impl AgentInput {
     fn new(map: &DeTable<'_>) -> Self {
+        Self::beside(&DEVICE, map)
+    }
+
+    /// The secrets in `map`, and its keys that `table` does not have.
+    pub(super) fn beside(table: &Table, map: &DeTable<'_>) -> Self {
         let (mut parameters, mut secrets) = (Vec::new(), Vec::new());
         for (name, value) in map {
             let plain = name.get_ref().to_lowercase().replace('_', "-");
@@ -149,7 +154,7 @@ impl AgentInput {
             if let Some((of, source)) = source {
                 let secret = Secret { parameter: of.replace('-', "_"), source };
                 secrets.push(At { at: name.span(), value: secret });
-            } else if DEVICE.key(name.get_ref()).is_none()
+            } else if table.key(name.get_ref()).is_none()
                 && let Some(text) = written(value.get_ref())
             {
                 let name = At { at: name.span(), value: name.get_ref().replace('-', "_") };
@@ -161,7 +166,7 @@ impl AgentInput {
         Self { parameters, secrets }
     }
 
-    fn setting(&self) -> Setting {
+    pub(super) fn setting(&self) -> Setting {
         let secrets = self.secrets.iter().map(|s| Setting::Text(format!("{:?}", s.value)));
         Setting::List(secrets.chain([self.parameters.setting()]).collect())
     }
@@ -313,6 +318,15 @@ pub struct Secret {
     pub parameter: String,
     /// Where the value is stored.
     pub source: SecretSource,
+}
+
+impl Secret {
+    pub(in crate::config) fn file(&self) -> Option<&std::path::Path> {
+        match &self.source {
+            SecretSource::File(path) => Some(path),
+            SecretSource::Credential(_) => None,
+        }
+    }
 }
 
 /// Where a secret is stored.

@@ -1,5 +1,6 @@
 //! `[[group]]`: addresses that move together.
 
+use super::attach::{ATTACH, Attach, AttachKeys};
 use super::prelude::*;
 use super::proxy::{PROXY, Proxy, ProxyKeys};
 use super::routing::{ROUTE, RULE, Route, RouteKeys, Rule, RuleKeys};
@@ -18,7 +19,8 @@ table! {
         /// Unique name, in commands, logs and metrics.
         name: Field<String> = key("name", Text(&NAME)).required().example("postgres");
         /// Virtual router identifier, 1 to 255, unique on the link.
-        vrid: Field<VrId> = key("vrid", int(1, 255)).required().example("85");
+        vrid: Field<VrId> = key("vrid", int(1, 255)).required_without(&["attach", "bgp"])
+            .otherwise("required, except with `attach` or `bgp`").example("85");
         /// The virtual addresses, each with its prefix length, or a table that says more.
         addresses: Vec<AddressEntry> =
             key("addresses", list(&Kind::Either(&VIRTUAL, &ADDRESS), 1, MANY))
@@ -108,6 +110,17 @@ table! {
         /// Policy rules that come and go with the addresses.
         rules: Vec<RuleKeys> = key("rules", tables(&RULE, 64))
             .default("[]").example(r#"[{ priority = 1000, from = "192.168.34.85", table = 100 }]"#);
+        /// In a cloud: the agent that has the addresses sent to their holder, instead of ARP.
+        attach: Option<AttachKeys> =
+            key("attach", Kind::Agent(&ATTACH)).example(r#"{ agent = "aws" }"#);
+        /// Whether the holder announces each address by BGP, as a /32 or /128, instead of ARP.
+        bgp: Field<bool> = key("bgp", Bool).default("false").example("true");
+        /// Whether the kernel deletes the addresses about a second after vipd has died or frozen, so
+        /// that a routing daemon on the host withdraws them.
+        expire: Field<bool> = key("expire", Bool)
+            .otherwise("true for a /32 or /128 outside the host's networks, if its interface has no \
+                ARP or the nodes are in different networks; false with `attach` or `bgp`")
+            .example("true");
     }
 }
 
@@ -172,6 +185,11 @@ impl GroupKeys {
         self.addresses.iter().any(|a| Family::of(a.ip) == family)
     }
 
+    /// See [`Group::is_routed`].
+    pub(crate) fn is_routed(&self) -> bool {
+        self.attach.is_some() || self.bgp.value()
+    }
+
     pub(crate) fn router_addresses(&self) -> impl Iterator<Item = &At<IpAddr>> {
         self.routers.iter().filter_map(|router| router.address.given())
     }
@@ -181,7 +199,12 @@ impl GroupKeys {
         priorities: Vec<Priority>,
         safety: Safety,
     ) -> Option<Group> {
-        let (vrid, version) = (self.vrid.get()?, self.version.get()?);
+        let (vrid, version, is_routed) = (self.vrid.value(), self.version.get()?, self.is_routed());
+        let addresses = if is_routed {
+            self.addresses.iter().map(AddressEntry::build).collect()
+        } else {
+            addresses(&self.addresses, self.link_local.get(), vrid)
+        };
         if version == Version::V3 && !safety.is_leased() {
             self.interval.or(Centis::DEFAULT_V3.duration());
         }
@@ -195,7 +218,7 @@ impl GroupKeys {
             vrid,
             version,
             interface: self.interface.get(),
-            virtual_mac: self.virtual_mac.value(),
+            virtual_mac: self.virtual_mac.value() && !is_routed,
             interval: Centis::new(u16::try_from(self.interval.value().as_millis() / 10).ok()?)?,
             priorities,
             preempt: self.preempt.value(),
@@ -205,17 +228,23 @@ impl GroupKeys {
             transport: if self.transport.is("unicast") { unicast } else { Transport::Multicast },
             routers: self.routers.iter_mut().map(RouterKeys::build).collect::<Option<_>>()?,
             password_file: self.password_file.get(),
-            addresses: addresses(&self.addresses, self.link_local.get(), vrid),
-            announce: Announce { schedule: schedule.values(), refresh: refresh.value() },
+            addresses,
+            announce: Announce {
+                schedule: if is_routed { Vec::new() } else { schedule.values() },
+                refresh: refresh.value(),
+            },
             sync: self.sync.get(),
             spread: self.spread.get(),
             stickiness: self.stickiness.value(),
             recovery_delay: self.recovery_delay.get(),
             restore_limit: self.restore_limit.value(),
-            client_probe: self.client_probe.value(),
+            client_probe: self.client_probe.value() && !is_routed,
             proxy: self.proxy.as_mut().map(ProxyKeys::build),
             routes: self.routes.iter().map(RouteKeys::build).collect::<Option<_>>()?,
             rules: self.rules.iter().flat_map(|rule| rule.build(&families)).collect(),
+            attach: self.attach.as_mut().map(AttachKeys::build),
+            bgp: self.bgp.value(),
+            expire: self.expire.get(),
         })
     }
 }
@@ -354,14 +383,26 @@ pub struct Group {
     pub routes: Vec<Route>,
     /// Policy rules that exist while this host holds the addresses.
     pub rules: Vec<Rule>,
+    /// The agent for a cloud.
+    pub attach: Option<Attach>,
+    /// Whether the holder announces the addresses by BGP.
+    pub bgp: bool,
+    /// Whether the addresses get a lifetime in the kernel; `None` lets the host's networks decide.
+    pub expire: Option<bool>,
 }
 
 impl Group {
-    /// The address families of the group, IPv4 first. Each has its own election.
+    /// Whether a cloud or BGP leads clients to the holder. Such a group is no virtual router.
+    pub fn is_routed(&self) -> bool {
+        self.attach.is_some() || self.bgp
+    }
+
+    /// The address families in which the group is a virtual router, IPv4 first. Each has its own
+    /// election.
     pub fn families(&self) -> impl Iterator<Item = Family> + '_ {
         [Family::V4, Family::V6]
             .into_iter()
-            .filter(|f| self.addresses.iter().any(|a| Family::of(a.ip) == *f))
+            .filter(|f| !self.is_routed() && self.addresses.iter().any(|a| Family::of(a.ip) == *f))
     }
 
     /// The interfaces that the file names for the adverts, the addresses and the routes.
@@ -460,7 +501,7 @@ pub struct Address {
 /// When gratuitous ARP and unsolicited neighbour advertisements are sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Announce {
-    /// Times after the address was added, ascending, beginning with zero.
+    /// Times after the address was added, ascending, beginning with zero; empty for no announcements.
     pub schedule: Vec<Duration>,
     /// The interval of further announcements; `None` for never.
     pub refresh: Option<Duration>,

@@ -20,8 +20,8 @@ table! {
         /// "pacemaker": the variables of an alert agent.
         style: Field<Style> = key("style", Style::WORDS).default("vipd").example("keepalived");
         /// The events that it is called for: the new state of a group on this node, fencing, a peer
-        /// that is lost or back, or any event.
-        on: List<On> = key("on", list(&On::WORDS, 1, 7))
+        /// that is lost or back, a cloud's confirmation for `attach`, or any event.
+        on: List<On> = key("on", list(&On::WORDS, 1, 8))
             .otherwise("the new state of a group, and fencing if the style supports it")
             .example(r#"["active", "fault"]"#);
         /// The groups it is called for.
@@ -65,6 +65,7 @@ words!(On {
     "stop" => Stop,
     "fencing" => Fencing,
     "peer" => Peer,
+    "attached" => Attached,
     "any" => Any,
 });
 
@@ -190,6 +191,8 @@ pub enum On {
     Fencing,
     /// A peer became silent, or is back.
     Peer,
+    /// The cloud has confirmed that it sends a group to this node.
+    Attached,
     /// Any event.
     Any,
 }

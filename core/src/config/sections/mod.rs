@@ -1,6 +1,8 @@
 //! The sections of the file. Each module declares the keys of a section, the public type that they
 //! become, and `build`, which makes that type from a file without errors.
 
+pub(super) mod attach;
+pub(super) mod bgp;
 pub(super) mod check;
 pub(super) mod cluster;
 pub(super) mod fence;
@@ -35,6 +37,7 @@ mod prelude {
     };
 }
 
+use bgp::{BGP, BgpKeys};
 use check::{CHECK, CheckKeys};
 use cluster::{CLUSTER, ClusterKeys, NODE, NodeKeys, WITNESS, WitnessKeys};
 use fence::{FENCING, FencingKeys};
@@ -86,6 +89,9 @@ table! {
         /// Metrics, health checks and a status page.
         http: Option<HttpKeys> = key("http", Kind::Table(&HTTP))
             .otherwise("no HTTP port is open").example("{ port = 8113 }");
+        /// How the groups with `bgp = true` are announced.
+        bgp: Option<BgpKeys> = key("bgp", Kind::Table(&BGP)).otherwise("no BGP")
+            .example(r#"{ as = 65100, peers = [{ address = "10.1.1.1", as = 65000 }] }"#);
     }
 }
 

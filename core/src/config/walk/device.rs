@@ -1,11 +1,11 @@
-//! Checks the table of a fence device. Unknown keys are parameters of the agent.
+//! Checks the table of a fence device or of `attach`. Unknown keys are parameters of the agent.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::config::diag::{Diagnostic, Span};
 use crate::config::form;
-use crate::config::sections::fence::{is_secret, secret_file};
+use crate::config::sections::fence::{DEVICE, is_secret, secret_file};
 use crate::config::table::Table;
 use crate::config::value::integer;
 
@@ -97,12 +97,14 @@ fn refused(
     at: &Span,
     value: &Spanned<DeValue<'_>>,
 ) -> Option<Diagnostic> {
-    if let Some((_, help)) = OURS.iter().find(|(name, _)| *name == plain) {
+    let is_device = table.header == DEVICE.header;
+    if let Some((_, help)) = OURS.iter().find(|(name, _)| is_device && *name == plain) {
         let d = Diagnostic::error(at.clone(), format!("`{text}` cannot be set in this file"));
         return Some(d.label("vipd itself passes it to the agent").help(*help));
     }
     if is_secret(plain) {
         let key = if plain == "passwd" { "password" } else { plain };
+        let file = if is_device { "bmc1" } else { key };
         let d = Diagnostic::error(
             at.clone(),
             format!("`{text}`: secrets are not allowed in this file"),
@@ -111,7 +113,7 @@ fn refused(
         .hide(value.span());
         return Some(d.help(format!(
             "all hosts have this file, and many people can read it: put the secret into a file of \
-             mode 0600 and write `{key}-file = \"/etc/vipd/bmc1\"`"
+             mode 0600 and write `{key}-file = \"/etc/vipd/{file}\"`"
         )));
     }
     if let Some(key) = table.key(plain) {

@@ -14,7 +14,7 @@ use crate::config::value::{integer, show};
 use super::diag::{Diagnostic, Span};
 use super::form::{self, Form};
 use super::sections::FILE;
-use super::table::{Key, Kind, Need, Table};
+use super::table::{Key, Kind, Table};
 use foreign_keys::{FOREIGN, INLINE_SECRETS};
 
 /// The key that a value belongs to.
@@ -59,7 +59,8 @@ impl Walk<'_> {
 
     /// Reports missing keys, except those that were probably `meant` by an unknown key.
     fn required(&mut self, table: &Table, map: &DeTable<'_>, meant: &[&str], at: &Span) {
-        for key in table.keys.iter().filter(|k| matches!(k.need, Need::Required)) {
+        let has = |name: &str| map.get(name).is_some_and(|v| v.get_ref().as_bool() != Some(false));
+        for key in table.keys.iter().filter(|k| k.is_required(has)) {
             if !map.contains_key(key.name) && !meant.contains(&key.name) {
                 self.found.push(missing(table, key, at));
             }
@@ -99,7 +100,9 @@ impl Walk<'_> {
                 let of = Place { each: true, ..of };
                 map.values().for_each(|v| self.value(of, each, v));
             }
-            (Kind::Devices { of: table, .. }, DeValue::Table(map)) => self.device(table, map, &at),
+            (Kind::Devices { of: table, .. } | Kind::Agent(table), DeValue::Table(map)) => {
+                self.device(table, map, &at);
+            }
             (Kind::Devices { of: table, max }, DeValue::Array(list)) => {
                 self.count(of, list, 1, *max, at);
                 for v in list {
@@ -230,7 +233,7 @@ impl Walk<'_> {
 fn missing(table: &Table, key: &Key, at: &Span) -> Diagnostic {
     if let Kind::Table(t) | Kind::Tables { of: t, .. } = &key.kind {
         let d = Diagnostic::error(at.start..at.start, format!("there is no `{}`", t.header));
-        let lines = t.keys.iter().filter(|k| matches!(k.need, Need::Required));
+        let lines = t.keys.iter().filter(|k| k.is_required(|_| false));
         let lines: Vec<_> = lines.map(Key::line).collect();
         return d.help(format!("write\n{}\n{}", t.header, lines.join("\n")));
     }
@@ -269,6 +272,9 @@ fn unknown(
         }
         let (key, place) = match table.key("token-file") {
             Some(_) => ("token-file = \"/etc/vipd/hook.token\"", "[[hook]]"),
+            None if table.key("as").is_some() => {
+                ("password-file = \"/etc/vipd/bgp.password\"", "[bgp]")
+            }
             None if table.key("servers").is_some() => {
                 ("password-file = \"/etc/vipd/sessions.password\"", table.header)
             }
@@ -341,7 +347,7 @@ fn expected(kind: &Kind) -> String {
         Kind::Either(form, _) => format!("{} or a table", form.what),
         Kind::Map { name, of: Kind::Text(_) } => format!("a table of names by {name}"),
         Kind::Map { name, .. } => format!("a table of numbers by {name}"),
-        Kind::Table(_) => "a table".to_owned(),
+        Kind::Table(_) | Kind::Agent(_) => "a table".to_owned(),
         Kind::Tables { .. } => "a list of tables".to_owned(),
         Kind::Devices { .. } => "a table, or a list of tables".to_owned(),
     }

@@ -76,7 +76,10 @@ pub fn survey(config: &Config, me: usize, all: Vec<Link>, addresses: &[KernelAdd
             else {
                 continue;
             };
-            let is_guess = has_several && address.interface.is_none() && group.interface.is_none();
+            let is_guess = has_several
+                && !group.is_routed()
+                && address.interface.is_none()
+                && group.interface.is_none();
             let doubt = doubt(&links, &own, link, spec).filter(|d| is_guess || *d != Doubt::Alone);
             if let Some(doubt) = doubt.filter(|doubt| seen.insert((link.index, *doubt))) {
                 survey.findings.push(doubt.describe(spec.ip, &link.name));

@@ -14,6 +14,7 @@ mod group;
 mod health;
 mod name;
 mod network;
+mod reach;
 mod stored;
 mod voting;
 
@@ -24,6 +25,7 @@ pub(crate) use group::{Group, Lifecycle, Operator};
 pub(crate) use health::{Check, Fitness, LeftAlone, Proxy, ProxyState};
 pub use name::Name;
 pub(crate) use network::{Address, Advert, Dropped, Neighbour, Route};
+pub(crate) use reach::{Bgp, Cloud};
 pub use stored::{Purpose, Stored, Unused};
 pub(crate) use voting::{Gate, Majority, NoMajority, OldSafety, Silent, Unheard, Unserved, Voter};
 

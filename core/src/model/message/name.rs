@@ -46,6 +46,13 @@ names! {
     PeerStopped = "peer-stopped",
     NeverHeardPeer = "never-heard-peer",
     Netlink = "netlink",
+    // Clouds and BGP
+    Attached = "attached",
+    NotAttached = "not-attached",
+    AttachFailed = "attach-failed",
+    NotGated = "not-gated",
+    BgpUp = "bgp-up",
+    BgpDown = "bgp-down",
     // Other routers
     Rival = "rival",
     PrioritiesDiffer = "priorities-differ",

@@ -120,6 +120,23 @@ impl Requests {
         results
     }
 
+    /// Lets the kernel delete each address after so many seconds, or never.
+    ///
+    /// # Errors
+    /// The first one; the other addresses are changed nevertheless.
+    pub fn set_lifetimes(
+        &mut self,
+        all: &[(AddressSpec, Option<u32>)],
+        limit: Duration,
+    ) -> Result<(), Failure> {
+        let (deadline, mut results) = (clock::now() + limit, Vec::new());
+        for batch in all.chunks(BATCH) {
+            let requests = batch.iter().map(|(spec, time)| replace(spec, time.unwrap_or(INFINITE)));
+            results.extend(self.exchange(requests.collect(), deadline));
+        }
+        results.into_iter().collect()
+    }
+
     /// Deletes addresses whatever their prefix length is. Returns the results with the numbers that
     /// the addresses have in `left`.
     ///
@@ -176,7 +193,7 @@ impl Requests {
         };
         let mut answers = match found {
             Some(found) if found.prefix == spec.length() => {
-                self.exchange(vec![replace(spec)], deadline)
+                self.exchange(vec![replace(spec, INFINITE)], deadline)
             }
             // Replacing it would keep the wrong prefix length, and vipd could not delete it later.
             Some(found) => self.exchange(vec![delete(&found.spec()), add(spec)], deadline),
@@ -295,11 +312,11 @@ fn failure(error: &io::Error) -> Failure {
 pub(super) type Request = (u16, RouteNetlinkMessage);
 
 fn add(spec: &AddressSpec) -> Request {
-    (NLM_F_CREATE | NLM_F_EXCL, RouteNetlinkMessage::NewAddress(full_message(spec)))
+    (NLM_F_CREATE | NLM_F_EXCL, RouteNetlinkMessage::NewAddress(full_message(spec, INFINITE)))
 }
 
-fn replace(spec: &AddressSpec) -> Request {
-    (NLM_F_REPLACE, RouteNetlinkMessage::NewAddress(full_message(spec)))
+fn replace(spec: &AddressSpec, lifetime: u32) -> Request {
+    (NLM_F_REPLACE, RouteNetlinkMessage::NewAddress(full_message(spec, lifetime)))
 }
 
 fn delete(spec: &AddressSpec) -> Request {
@@ -357,7 +374,7 @@ fn identity(spec: &AddressSpec) -> AddressMessage {
 
 /// The complete address to add. An IPv6 address must be usable at once (no duplicate check),
 /// and not be preferred as a source unless requested. vipd adds the route to its network itself.
-fn full_message(spec: &AddressSpec) -> AddressMessage {
+fn full_message(spec: &AddressSpec, lifetime: u32) -> AddressMessage {
     let mut message = identity(spec);
     let attributes = &mut message.attributes;
     attributes.push(AddressAttribute::Protocol(AddressProtocol::Other(PROTO)));
@@ -367,11 +384,11 @@ fn full_message(spec: &AddressSpec) -> AddressMessage {
         (IpAddr::V6(_), _) => {
             let flags = AddressFlags::Nodad | AddressFlags::Noprefixroute;
             attributes.push(AddressAttribute::Flags(flags));
-            let mut lifetimes = CacheInfo::default();
-            lifetimes.ifa_valid = INFINITE;
-            lifetimes.ifa_preferred = if spec.preferred { INFINITE } else { 0 };
-            attributes.push(AddressAttribute::CacheInfo(lifetimes));
         }
     }
+    let mut lifetimes = CacheInfo::default();
+    lifetimes.ifa_valid = lifetime;
+    lifetimes.ifa_preferred = if spec.preferred || spec.ip.is_ipv4() { lifetime } else { 0 };
+    attributes.push(AddressAttribute::CacheInfo(lifetimes));
     message
 }
