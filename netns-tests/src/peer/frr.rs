@@ -50,17 +50,7 @@ impl Frr {
              addr add {address}/32 dev vrrp4-2-{vrid}\n\
              link set vrrp4-2-{vrid} up\n"
         ))?;
-        let zebra_conf = host.write("frr/zebra.conf", "log stdout informational\n")?;
-        let vrrpd_conf = host.write("frr/vrrpd.conf", &config(instance))?;
-        let dir = host.dir().join("frr");
-        make_writable(&dir)?;
-        let dir = dir.to_string_lossy().into_owned();
-        let api = format!("{dir}/zserv.api");
-        // The socket of an earlier zebra would be taken for the new one.
-        let _ = std::fs::remove_file(&api);
-        let zebra = daemon(host, "zebra", &zebra_conf, &dir)?;
-        wait_until("zebra's socket", Duration::from_secs(5), || Ok(Path::new(&api).exists()))?;
-        let vrrpd = daemon(host, "vrrpd", &vrrpd_conf, &dir)?;
+        let (vrrpd, zebra, dir) = with_zebra(host, "vrrpd", &config(instance))?;
         Ok(Self { vrrpd, zebra, dir, namespace: host.namespace().to_owned() })
     }
 
@@ -86,6 +76,21 @@ impl Frr {
         self.vrrpd.wait(Duration::from_secs(5))?;
         self.zebra.term()
     }
+}
+
+/// Starts zebra and the daemon `name`. Returns that daemon, zebra, and their directory.
+pub(super) fn with_zebra(host: &Host, name: &str, config: &str) -> Result<(Proc, Proc, String)> {
+    let zebra_conf = host.write("frr/zebra.conf", "log stdout informational\n")?;
+    let conf = host.write(&format!("frr/{name}.conf"), config)?;
+    let dir = host.dir().join("frr");
+    make_writable(&dir)?;
+    let dir = dir.to_string_lossy().into_owned();
+    let api = format!("{dir}/zserv.api");
+    // The socket of an earlier zebra would be taken for the new one.
+    let _ = std::fs::remove_file(&api);
+    let zebra = daemon(host, "zebra", &zebra_conf, &dir)?;
+    wait_until("zebra's socket", Duration::from_secs(5), || Ok(Path::new(&api).exists()))?;
+    Ok((daemon(host, name, &conf, &dir)?, zebra, dir))
 }
 
 fn config(instance: &Instance) -> String {

@@ -5,7 +5,6 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -21,8 +20,6 @@ pub const USER: (&str, &str) = ("admin", "s3cret-word");
 
 /// The packages to install.
 const PACKAGES: [&str; 2] = ["sushy-tools==2.2.0", "bcrypt"];
-/// Time limit for the installation.
-const INSTALL_TIMEOUT: Duration = Duration::from_mins(5);
 const PORT: u16 = 8443;
 /// The emulator takes a random time to switch, 1 s to 11 s. With this it always takes 1 s.
 const FAST_SWITCH: &str = "import random; random.randint = lambda least, most: least; ";
@@ -59,7 +56,7 @@ impl Redfish {
     fn begin(rack: &Host, address: &str, systems: &[(&str, bool)], hosts: &[Host]) -> Result<Self> {
         let history = PowerHistory::default();
         let worker = (!hosts.is_empty()).then(|| listen(rack, hosts, &history)).transpose()?;
-        let python = environment()?;
+        let python = super::python::environment("sushy", &PACKAGES)?;
         let dir = rack.dir().join("redfish");
         std::fs::create_dir_all(&dir).map_err(Error::io(format!("make {}", dir.display())))?;
         let at = |name: &str| dir.join(name).to_string_lossy().into_owned();
@@ -179,29 +176,4 @@ fn handle(mut stream: TcpStream, hosts: &[Host], history: &PowerHistory) -> Resu
     }
     let answer = b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n";
     stream.write_all(answer).map_err(failed())
-}
-
-/// The Python of a virtual environment with the emulator, below `target/`. It is made if it does
-/// not exist.
-fn environment() -> Result<PathBuf> {
-    let here = std::env::current_exe().map_err(Error::io("find this program"))?;
-    let target = here.ancestors().find(|dir| dir.ends_with("target"));
-    let dir = target.unwrap_or(Path::new("/tmp")).join("sushy");
-    let python = dir.join("bin/python");
-    if !dir.join("bin/sushy-emulator").exists() {
-        let [dir, pip] = [&dir, &dir.join("bin/pip")].map(|p| p.to_string_lossy().into_owned());
-        let mut install = vec![pip.as_str(), "install", "--quiet"];
-        install.extend(PACKAGES);
-        for argv in [vec!["python3", "-m", "venv", &dir], install] {
-            let output = run::output(&argv, "", INSTALL_TIMEOUT)?;
-            if !output.status.success() {
-                return Err(Error::Command {
-                    command: argv.join(" "),
-                    status: output.status.to_string(),
-                    output: String::from_utf8_lossy(&output.stderr).into_owned(),
-                });
-            }
-        }
-    }
-    Ok(python)
 }

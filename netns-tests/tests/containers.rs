@@ -1,0 +1,131 @@
+//! The image on three hosts, with a read-only root and five capabilities.
+
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::time::Duration;
+
+use netns_tests::cluster::printed;
+use netns_tests::container::{Container, unpack_image};
+use netns_tests::three_nodes::{KEY, Kind, ThreeNodes};
+use netns_tests::{Result, Stamp, wait_until};
+use nix::sys::signal::Signal;
+
+use crate::common::{MS, SECOND};
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// It passes only without the key, and leaves an orphan each time.
+const CHECK: &str = "[[check]]\ninterval = '500ms'\ntimeout = '20s'\nrun = ['/bin/sh', '-c', \
+                     'sleep 9 & ! cat /etc/vipd/secret /run/vipd/keys/* | grep .']\n";
+
+fn sh(container: &Container, command: &str) -> String {
+    let output = container.run(command, "").unwrap();
+    assert!(output.status.success(), "{command}: {}", printed(&output));
+    printed(&output)
+}
+
+fn wait_status(container: &Container, words: &str) -> String {
+    let mut text = String::new();
+    let found = wait_until(words, LIMIT, || {
+        text = sh(container, "COLUMNS=999 vipctl status || true");
+        Ok(text.contains(words))
+    });
+    assert!(found.is_ok(), "{words}: {text}");
+    text
+}
+
+fn wait_safe(all: &[Container]) {
+    for container in all {
+        wait_status(container, "Safe if 1 more host fails");
+    }
+}
+
+/// This line of `/proc/PID/status` for each process.
+fn field(container: &Container, name: &str) -> Vec<String> {
+    let read = |pid| {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        Some(status.lines().find_map(|line| line.strip_prefix(name))?.trim().to_owned())
+    };
+    container.processes().into_iter().filter_map(read).collect()
+}
+
+#[test]
+fn three_containers_serve_without_root_through_an_upgrade_and_a_kill() -> Result {
+    let cluster = ThreeNodes::new("image", Kind::Lease)?.with_lease(Some(5 * SECOND));
+    let image = unpack_image(cluster.lab.dir())?;
+    let config = cluster.config().replace(cluster.lab.dir().to_str().unwrap(), "/etc/vipd") + CHECK;
+    let start = |n: usize| Container::start(&cluster.hosts[n], &image, "ro");
+    for host in &cluster.hosts {
+        host.write("etc/vipd.toml", &config)?;
+        fs::set_permissions(host.write("etc/secret", KEY)?, Permissions::from_mode(0o600)).unwrap();
+    }
+    let mut all = (0..3).map(start).collect::<Result<Vec<_>>>()?;
+    wait_safe(&all);
+    let (monitor, holder) = (cluster.monitor(5 * MS)?, cluster.wait_holder(LIMIT)?);
+    let (name, from) = (monitor.wait_single(SECOND, LIMIT)?, Stamp::now());
+
+    assert!(field(&all[0], "Uid:").iter().all(|ids| ids.split('\t').all(|id| id != "0")));
+    let mut capable = field(&all[0], "CapPrm:");
+    capable.retain(|set| set != "0000000000000000");
+    assert_eq!(capable, ["0000008000003000"], "only the daemon, with NET_ADMIN, NET_RAW and BPF");
+    wait_until("no zombie", LIMIT, || {
+        Ok(field(&all[0], "State:").iter().all(|state| !state.starts_with('Z')))
+    })?;
+    let applied = all[0].run(
+        "sed s/500ms/600ms/ /etc/vipd/vipd.toml >/dev/new && vipctl apply --yes /dev/new",
+        "",
+    )?;
+    assert!(
+        !applied.status.success() && printed(&applied).contains("Mount its"),
+        "{}",
+        printed(&applied)
+    );
+
+    for n in 0..3 {
+        assert_eq!(all[n].end(Signal::SIGQUIT)?, Some(0));
+        all[n] = start(n)?;
+        wait_safe(&all);
+    }
+    monitor.assert_undisturbed("the upgrade", &name, from);
+
+    all[holder].end(Signal::SIGKILL)?;
+    let next = cluster.wait_holder_but(Some(holder), LIMIT)?;
+    assert_ne!(monitor.wait_single(SECOND, LIMIT)?, name);
+    let advice = wait_status(&all[next], "Look at the container");
+    assert!(!advice.contains("systemctl"), "{advice}");
+    all[holder] = start(holder)?;
+    wait_safe(&all);
+    assert_eq!(all[next].end(Signal::SIGTERM)?, Some(0));
+    assert_ne!(cluster.wait_holder(LIMIT)?, next);
+    assert_eq!(monitor.report(from).overlaps(), []);
+    Ok(())
+}
+
+#[test]
+fn one_container_grows_to_three_as_kubeadm_needs() -> Result {
+    let cluster = ThreeNodes::new("grow", Kind::Lease)?;
+    let image = unpack_image(cluster.lab.dir())?;
+    let all = cluster.hosts.iter().map(|host| Container::start(host, &image, "rw"));
+    let mut all = all.collect::<Result<Vec<_>>>()?;
+    assert!(!sh(&all[0], "vipctl init --address 192.168.34.85 hap1").contains("systemctl"));
+    let monitor = cluster.monitor(5 * MS)?;
+    assert_eq!(monitor.wait_single(SECOND, LIMIT)?, "hap1");
+    for n in [1, 2] {
+        let token = sh(
+            &all[0],
+            &format!("vipctl node add hap{} 192.168.34.{} --json | jq -r .token", n + 1, 132 + n),
+        );
+        let joined = all[n].run("vipctl join", &token)?;
+        assert!(joined.status.success(), "{}", printed(&joined));
+        wait_status(&all[n], "is served by");
+    }
+    wait_safe(&all);
+    let holder = cluster.wait_holder(LIMIT)?;
+    all[holder].end(Signal::SIGKILL)?;
+    cluster.wait_holder_but(Some(holder), LIMIT)?;
+    assert_ne!(monitor.wait_single(SECOND, LIMIT)?, cluster.hosts[holder].name());
+    assert_eq!(monitor.report(Stamp::default()).overlaps(), []);
+    Ok(())
+}
