@@ -8,7 +8,7 @@ use vipd_core::types::{Priority, VoterIx};
 use super::checks;
 use super::plan::{Affinity, MS, Random, Shape};
 use super::scenes::{Scene, takeover_limit, wait_for_holders};
-use super::world::World;
+use super::world::{WatchedPath, World};
 
 pub(crate) fn shape(scene: Scene, random: &mut Random) -> Shape {
     let drawn = Shape::draw(random);
@@ -188,7 +188,15 @@ pub(crate) fn spread_failure(world: &mut World) {
     let spare = (0..3).find(|host| !holders.contains(host));
     world.set_check_fails(holders[failing], true);
     let there = |w: &World| w.holders(failing).first().copied() == spare;
+    let watch = |spare| WatchedPath { ends: (holders[failing], spare), ..WatchedPath::default() };
+    world.net.watched = spare.map(watch);
     if !world.run_until(checks::detection_time() + 50 * MS, there) {
+        // A report that is overtaken is lost. Clients should not wait for the next one.
+        let is_report_lost = world.net.watched.as_ref().is_some_and(|path| path.has_reordered);
+        if is_report_lost && world.all_held() && world.holders(failing) != [holders[failing]] {
+            world.run(3000 * MS);
+            return world.check_affinity();
+        }
         world.fail(format!("the free host did not take the group: {:?}", world.all_holders()));
     }
     world.run(3000 * MS);

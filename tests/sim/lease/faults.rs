@@ -65,6 +65,22 @@ impl World {
         kind
     }
 
+    /// Makes the holder of the first group lose it, in one of five ways. It is back after `away`.
+    pub(crate) fn unseat(&mut self, holder: usize, away: Real) {
+        match self.random.draw(5) {
+            0 => self.power_off(holder),
+            1 => self.kill(holder),
+            2 => self.freeze(holder, away),
+            3 => self.deliver(holder, Event::Stop),
+            _ => {
+                let to = self.ix_of(holder, (holder + 1) % self.shape.nodes).unwrap();
+                self.deliver(holder, Event::Move("g0".into(), to));
+            }
+        }
+        self.schedule(holder, away, Arrival::PowerOn);
+        self.schedule(holder, away, Arrival::Start);
+    }
+
     /// Kills the daemon, and starts it again soon or later.
     pub(crate) fn crash(&mut self, host: usize, remembers: bool) {
         if self.hosts[host].daemon.is_none() {
@@ -439,7 +455,17 @@ impl World {
 
     /// With preemption, the best healthy host must hold the group.
     fn check_preferred(&mut self) {
-        let config = Arc::clone(&self.files[self.latest()].config);
+        if self.misplaced_group().is_some() {
+            // After handovers to it have failed, a node is passed over for 1, 2, 4 and 8 s.
+            self.run(8000 * MS);
+        }
+        if let Some(what) = self.misplaced_group() {
+            self.fail(what);
+        }
+    }
+
+    fn misplaced_group(&self) -> Option<String> {
+        let config = &self.files[self.latest()].config;
         for (ix, group) in
             config.groups.iter().enumerate().filter(|(_, g)| g.preempt && g.spread.is_none())
         {
@@ -455,12 +481,13 @@ impl World {
                 && held < best
             {
                 let names = (self.hosts[holder].name.clone(), self.hosts[by].name.clone());
-                self.fail(format!(
+                return Some(format!(
                     "I18: {} holds {}, although {} is better",
                     names.0, group.name, names.1
                 ));
             }
         }
+        None
     }
 
     /// Another host must hold the group within this time.

@@ -110,6 +110,24 @@ impl World {
         false
     }
 
+    /// If one host was left with the only vote, a majority of the hosts is not enough: it may be the
+    /// failed one, or wait for that after its boot. See docs/voters.md. Returns whether that is the
+    /// case, and an operator ends it who switches the failed host off and confirms that.
+    fn recovers_with_operator(&mut self) -> bool {
+        let Some(gone) = self.gone else { return false };
+        let has_one_voter = |host: usize| {
+            let record = self.hosts[host].stored.record.record.as_ref();
+            record.is_some_and(|record| record.voters.len() == 1 || record.next.len() == 1)
+        };
+        if !(0..self.names.len()).filter(|host| *host != gone).all(has_one_voter) {
+            return false;
+        }
+        self.power_off(gone);
+        self.run(3000 * MS);
+        super::losses::confirm_silent(self);
+        self.recovers_within(40_000 * MS)
+    }
+
     /// Repairs everything except one host, which fails completely. The others are a majority, and
     /// its fence devices work. Returns whether there is such a host.
     fn repair_all_but_one(&mut self) -> bool {
@@ -161,7 +179,7 @@ pub(crate) fn random_fencing_faults(world: &mut World, kinds: &mut [u64; super::
     }
     if world.repair_all_but_one() {
         let since = world.now;
-        if !world.recovers_within(40_000 * MS) {
+        if !world.recovers_within(40_000 * MS) && !world.recovers_with_operator() {
             world.fail("I14: not every group is held while one host has failed");
         }
         world.oracle.slowest = world.oracle.slowest.max(world.now - since);

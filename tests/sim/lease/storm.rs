@@ -533,6 +533,19 @@ fn scene_in_storm(seed: u64) -> Scene {
     }
 }
 
+/// Schedules that only a long search finds.
+#[test]
+fn rare_schedules_end_with_every_group_in_its_place() {
+    for (scene, seed, what) in [
+        (Scene::SpreadFailure, 117_698, "the report of the failure is overtaken"),
+        (Scene::FencingFaults, 152_942, "the only voter boots beside a silent node"),
+        (Scene::FencingFaults, 235_346, "a stop leaves the only vote with a host that fails"),
+        (Scene::ShortLease, 153_142, "handovers to the preferred node have failed"),
+    ] {
+        assert_eq!(play(scene, seed, Mutant::None, false).world.oracle.violation, None, "{what}");
+    }
+}
+
 /// `make storm`: runs `VIPD_STORM` schedules, beginning with the seed `VIPD_STORM_FROM`. It goes on
 /// after a violation, so that one long run shows them all.
 #[test]
