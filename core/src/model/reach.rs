@@ -104,7 +104,7 @@ pub enum BgpEvent {
 #[serde(rename_all = "kebab-case")]
 pub struct BgpStatus {
     /// The address and port of the router.
-    #[schemars(example = &"192.0.2.1:179")]
+    #[cfg_attr(feature = "schema", schemars(example = &"192.0.2.1:179"))]
     pub router: SocketAddr,
     /// Its AS number.
     #[serde(rename = "as")]
