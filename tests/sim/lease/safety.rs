@@ -62,6 +62,8 @@ pub(crate) fn changes(world: &mut World) {
                 world.deliver(host, Event::Restart);
                 let start = world.random.between(60, 450) * MS;
                 world.schedule(host, start, Arrival::Start);
+                // The old daemon may still run then, while it waits for longer leases.
+                world.schedule(host, 450 * MS, Arrival::Start);
                 pause += 2000 * MS;
             } else {
                 world.roll_out_to(host, file, 0);

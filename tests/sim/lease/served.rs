@@ -34,7 +34,7 @@ impl World {
             return;
         }
         self.unserved.checked_at = self.now;
-        let default = self.vote().max(240 * MS) / (240 * MS);
+        let limit = MAX_UNSERVED * (self.vote() / MS).max(240) / 240;
         for group in 0..self.files[self.latest()].config.groups.len().min(4) {
             let unserved = self.unserved.groups[group];
             let unserved = if !self.holders(group).is_empty() {
@@ -45,7 +45,7 @@ impl World {
                 0
             };
             self.unserved.groups[group] = unserved;
-            if unserved > MAX_UNSERVED * default.max(1) {
+            if unserved > limit {
                 return self
                     .fail(format!("I19: no host serves group {group}, although one is able to"));
             }

@@ -540,6 +540,8 @@ fn rare_schedules_end_with_every_group_in_its_place() {
         (Scene::SpreadFailure, 117_698, "the report of the failure is overtaken"),
         (Scene::FencingFaults, 152_942, "the only voter boots beside a silent node"),
         (Scene::FencingFaults, 235_346, "a stop leaves the only vote with a host that fails"),
+        (Scene::RandomFaults, 262_656, "an address changes its group during a restart"),
+        (Scene::SafetyChanges, 312_978, "a restart waits for a lease that is not yet granted"),
         (Scene::ShortLease, 153_142, "handovers to the preferred node have failed"),
     ] {
         assert_eq!(play(scene, seed, Mutant::None, false).world.oracle.violation, None, "{what}");
