@@ -55,9 +55,11 @@ impl Schedule {
         self.verdict
     }
 
-    /// Whether this host holds the group, and the cloud has confirmed that.
+    /// Whether this host holds the group, and the cloud has confirmed that. After a restart that is
+    /// unknown, until the agent has answered or failed twice.
     pub(super) fn is_attached(&self) -> Option<bool> {
-        (self.phase != Phase::Resumed).then_some(self.phase == Phase::Attached)
+        (self.phase != Phase::Resumed || self.failures >= 2)
+            .then_some(self.phase == Phase::Attached)
     }
 
     /// Returns whether that is new.

@@ -155,3 +155,13 @@ fn a_restart_only_asks() {
     assert!(world.cloud.calls.iter().all(|call| call.2 == AgentVerb::Monitor));
     assert_eq!((world.holder(), world.reported()), (Some(holder), vec![Some(true); 3]));
 }
+
+#[test]
+fn a_restart_does_not_hide_that_the_cloud_confirms_nothing() {
+    let (mut world, holder) = started(4);
+    world.cloud.errors = 100;
+    world.deliver(holder, Event::Restart);
+    world.schedule(holder, 500 * MS, Arrival::Start);
+    world.run(8 * SECOND);
+    assert_eq!((world.holder(), world.reported()), (Some(holder), vec![Some(false); 3]));
+}
