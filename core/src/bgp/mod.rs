@@ -7,6 +7,7 @@ mod session;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use crate::config::{BgpPeer, Config, name_id};
 use crate::group::Group;
@@ -21,6 +22,8 @@ use crate::wire::bgp::{Notification, Open};
 use session::{RESTART_TIME, Routes, Session, Settings};
 
 const FAMILIES: [Family; 2] = [Family::V4, Family::V6];
+/// How long a takeover waits at most for a message of a router: a bit more than its default pause.
+const CONFIRMATION: Duration = Duration::from_millis(1200);
 
 #[derive(Debug, Default)]
 pub(crate) struct Speaker {
@@ -128,7 +131,12 @@ impl Speaker {
             |family| self.sessions.iter().flat_map(Session::families).any(|f| f == family);
         let missing = this.families.iter().find(|family| !is_carried(**family));
         let is_early = missing.is_some() && self.sessions.iter().any(Session::is_starting);
-        let is_awaited = missing.is_none() && group.health.awaits(&this.check).is_some();
+        // The router that the holder has lost may be gone for this host, too.
+        let is_confirmed = |since| {
+            now >= since + CONFIRMATION || self.sessions.iter().any(|s| s.was_heard_after(since))
+        };
+        let is_awaited =
+            missing.is_none() && group.health.awaits(&this.check).is_some_and(is_confirmed);
         let verdict = Some(missing.is_none());
         let is_new = group.health.get(&this.check)?.verdict != verdict;
         (is_awaited || is_new && !is_early).then(|| {
@@ -162,6 +170,12 @@ impl Speaker {
 /// Falls with the epoch, and wraps. Some routers take the highest value for "unreachable".
 fn med(epoch: u64) -> u32 {
     u32::MAX - 1 - u32::try_from(epoch % u64::from(u32::MAX)).unwrap_or_default()
+}
+
+/// Whether any session of a node outlasts a new file. Each file comes with the node's index in it.
+pub(crate) fn keeps_a_session(old: (&Config, usize), new: (&Config, usize)) -> bool {
+    let before = settings(old.0, old.1);
+    settings(new.0, new.1).iter().any(|session| before.contains(session))
 }
 
 /// The sessions of the node `me`. Each carries the family of its router's address, and the other one

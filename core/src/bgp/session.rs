@@ -106,6 +106,10 @@ impl Session {
             .map(|ip| Family::of(*ip))
     }
 
+    pub(super) fn was_heard_after(&self, time: Instant) -> bool {
+        self.established().is_some_and(|agreed| self.until > time + agreed.hold_time)
+    }
+
     /// Whether it is too early to say that the session is down.
     pub(super) fn is_starting(&self) -> bool {
         self.established().is_none() && self.error.is_none()

@@ -132,17 +132,18 @@ fn the_route_stays_during_a_restart() {
 fn the_address_leaves_a_host_without_a_session() {
     let (mut world, holder) = started(1);
     world.router.0[holder].is_cut = true;
-    assert!(world.run_until(HOLD + 500 * MS, |w| w.is_reached_without(holder)));
+    assert!(world.run_until(HOLD + 1500 * MS, |w| w.is_reached_without(holder)));
 }
 
 #[test]
-fn the_holder_announces_again_when_the_router_is_back() {
-    let (mut world, _) = started(2);
-    world.router.0.iter_mut().for_each(|neighbour| neighbour.is_cut = true);
-    world.run(20 * HOLD);
-    let holder = world.holder().unwrap();
-    assert_eq!(world.next_hops(), [0; 0]);
-    world.router.0.iter_mut().for_each(|neighbour| neighbour.is_cut = false);
-    world.run(10 * HOLD);
-    assert_eq!(world.next_hops(), [holder]);
+fn the_address_stays_while_the_router_is_down_for_all_and_is_announced_again() {
+    let (mut world, holder) = started(2);
+    // The hold times end up to one keepalive apart.
+    world.router.0[holder].is_cut = true;
+    world.run(950 * MS);
+    for is_cut in [true, false] {
+        world.router.0.iter_mut().for_each(|neighbour| neighbour.is_cut = is_cut);
+        assert!(!world.run_until(20 * HOLD, |w| w.holder() != Some(holder)));
+        assert_eq!(world.next_hops(), Vec::from_iter((!is_cut).then_some(holder)));
+    }
 }
