@@ -109,6 +109,16 @@ fn doctor_names_a_wrong_token() -> Result {
 }
 
 #[test]
+fn apply_refuses_a_token_that_cannot_be_read() -> Result {
+    let (mut site, _cloud) = hetzner("apply")?;
+    site.wait_ready()?;
+    let file = site.router.write("new.toml", &site.config.replace("/token'", "/missing'"))?;
+    let applied = site.cluster.vipd(0).ctl(&["apply", "--yes", file.to_str().unwrap()])?;
+    assert!(!applied.status.success() && printed(&applied).contains("/missing"), "{applied:?}");
+    Ok(())
+}
+
+#[test]
 fn an_agent_is_killed_at_its_limit_and_with_the_lease_and_its_token_is_in_no_log() -> Result {
     let mut site = Routed::new("hung")?;
     let token = site.secret("token", TOKEN)?;

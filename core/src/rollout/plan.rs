@@ -230,6 +230,9 @@ pub fn costs(old: &Config, new: &Config) -> Vec<String> {
                 is.name
             ));
         }
+        if is.attach.is_some() && was.attach.is_none() {
+            costs.push(format!("{} may get no clients until its agent has attached it", is.name));
+        }
         if was.needs_restart(is) {
             // With plain VRRP, a router that starts waits for three adverts and a bit.
             let pause = is.interval.duration() * 7 / 2;
@@ -243,5 +246,23 @@ pub fn costs(old: &Config, new: &Config) -> Vec<String> {
             ));
         }
     }
+    costs.extend(new_sessions(old, new));
     costs
+}
+
+/// Says so if some nodes keep none of their BGP sessions.
+fn new_sessions(old: &Config, new: &Config) -> Option<String> {
+    new.groups.iter().find(|is| is.bgp && old.groups.iter().any(|was| was.name == is.name))?;
+    let nodes = new.nodes.iter().enumerate().filter(|(is, node)| {
+        old.node_ix(&node.name)
+            .is_some_and(|was| !crate::bgp::keeps_a_session((old, was), (new, *is)))
+    });
+    let names: Vec<_> = nodes.map(|(_, node)| node.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "all BGP sessions of {} begin anew: clients get no answer there until a router accepts \
+             the new settings",
+            names.join(", ")
+        )
+    })
 }

@@ -115,6 +115,20 @@ fn plan_with_groups(
 }
 
 #[test]
+fn the_plan_warns_of_new_bgp_sessions_and_agents() {
+    let file = |lines: &str| config::parse(&(FILE.replace("vrid = 85", "") + lines)).unwrap().0;
+    let bgp = "bgp = true\n[bgp]\nas = 1\npeers = [{ address = '10.0.0.1', as = 2 }]\n";
+    let to = |lines: &str| costs(&file(bgp), &file(lines)).concat();
+    assert_eq!(to(&bgp.replace("}]", "}, { address = '10.0.0.2', as = 2 }]")), "");
+    for new in
+        [bgp.replace("= 1", "= 3"), bgp.replace("= 2", "= 3"), format!("{bgp}password-file = '/p'")]
+    {
+        assert!(to(&new).contains("BGP sessions of hap1, hap2, hap3 begin anew"), "{new}");
+    }
+    assert!(to("attach = { agent = 'aws' }").contains("until its agent"));
+}
+
+#[test]
 fn the_plan_says_what_clients_notice() {
     let costs = |old: &str, new: &str| plan(&FILE.replace(old, new), &[], None).unwrap().costs;
     assert_eq!(costs("vrid = 85", "vrid = 85\npreempt = true"), [""; 0]);

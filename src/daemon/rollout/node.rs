@@ -132,7 +132,11 @@ impl NodeHost for ThisNode {
     async fn obstacles(&self, config: Config, me: usize) -> Vec<String> {
         let config = Arc::new(config);
         let with_secrets = Arc::clone(&config);
-        let secrets = on_disk(move || Ok(unusable_secrets(&with_secrets))).await;
+        let secrets = on_disk(move || {
+            Ok(unusable_secrets(&with_secrets)
+                .or_else(|| obstacles::unusable_login(&with_secrets, me)))
+        })
+        .await;
         let missing = secrets.unwrap_or_else(|| Some("the disk does not answer".to_owned()));
         missing.into_iter().chain(obstacles::obstacles(&config, me).await).collect()
     }

@@ -6,6 +6,8 @@ use crate::config::{Config, Group, HookKind, Probe, ProxyKind};
 use crate::io::process::root::list::List;
 use crate::io::process::spawn;
 use crate::io::proxy::may_manage;
+use crate::io::state::passwords;
+use crate::io::system::image;
 
 /// The systemd units of proxies that vipd starts and stops.
 pub(crate) fn units(config: &Config) -> impl Iterator<Item = &str> {
@@ -40,6 +42,11 @@ pub(crate) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
             why.map(|why| format!("vipd cannot start or stop {unit}: {why}; {}", why.remedy(unit))),
         );
     }
+    if image::is_inside() && config.checks.iter().any(|check| matches!(check.what, Probe::Unit(_)))
+    {
+        found
+            .push("a container cannot run a `unit` check: test the service by its port".to_owned());
+    }
     let is_missing = |program: &&str| Path::new(program).try_exists().is_ok_and(|exists| !exists);
     let missing = programs(config).filter(is_missing);
     found.extend(missing.map(|program| format!("there is no program {program}")));
@@ -48,6 +55,16 @@ pub(crate) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
     let needed = config.scripts_with_user().into_iter().filter(|s| spawn::is_out_of_reach(&s.user));
     found.extend(List::refusals(needed).iter().map(|why| format!("a script cannot run: {why}")));
     found
+}
+
+/// Why the node `me` could not log in to its cloud or its routers. This reads the disk.
+pub(crate) fn unusable_login(config: &Config, me: usize) -> Option<String> {
+    let agents = config.groups.iter().flat_map(|group| &group.attach);
+    let tokens =
+        agents.flat_map(|agent| &agent.secrets).map(|secret| passwords::read(secret).err());
+    let files = config.bgp_peers(me).into_iter().filter_map(|peer| peer.password_file);
+    let why = tokens.chain(files.map(|file| passwords::read_file(&file).err())).flatten().next()?;
+    Some(format!("{why}; `vipctl check FILE` there says what to do"))
 }
 
 /// The programs that vipd runs itself: checks, hooks and proxies.

@@ -1,6 +1,9 @@
 //! Runs the agent of a cloud, with the interface of OCF: the action is its argument, the parameters are
 //! variables, and it answers by its exit status. It has the rights and the limits of a fence agent.
 
+use std::path::Path;
+
+use nix::unistd::{AccessFlags, eaccess};
 use zeroize::Zeroizing;
 
 use crate::config::{Attach, Group};
@@ -9,17 +12,30 @@ use crate::io::fence::agent::{self, Ended};
 use crate::io::fence::trust;
 use crate::io::state::passwords::{self, SecretValue};
 
+/// What the agents of the package run.
+const TOOLS: [&str; 2] = ["curl", "jq"];
+const TOOL_DIRS: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
 /// `OCF_NOT_RUNNING`.
 const NOT_HERE: i32 = 7;
 /// Begins the line with which an agent of OCF names its error.
 const REASON: &str = "ocf-exit-reason:";
 
-/// Checks that the agent exists, and that no other user can change it.
+/// Checks that this user can run the agent, and that no other user can change it.
 ///
 /// # Errors
 /// In words.
 pub fn check_agent(attach: &Attach) -> Result<(), String> {
-    trust::check_program(&attach.path()).map(drop)
+    let path = attach.path();
+    trust::check_program(&path)?;
+    eaccess(&path, AccessFlags::X_OK)
+        .map_err(|_| format!("vipd may not run its agent: run `chmod 755 {}`", path.display()))?;
+    let is_missing = |tool: &&str| !TOOL_DIRS.iter().any(|dir| Path::new(dir).join(tool).exists());
+    match TOOLS.into_iter().filter(|_| !attach.agent.starts_with('/')).find(is_missing) {
+        Some(tool) => {
+            Err(format!("the agent {} needs {tool}, which is not installed", attach.agent))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Runs the agent of `group` once. `tag` marks its processes, all of which are killed at its time

@@ -47,7 +47,7 @@ pub(crate) fn read(secret: &Secret) -> Result<SecretValue, String> {
 ///
 /// # Errors
 /// In words, without any part of the secret.
-pub(in super::super) fn read_file(path: &Path) -> Result<Zeroizing<String>, String> {
+pub(crate) fn read_file(path: &Path) -> Result<Zeroizing<String>, String> {
     let fail = |why: String| format!("{}: {why}", path.display());
     let file = file::open(path).map_err(|e| fail(e.to_string()))?;
     let mut bytes = Zeroizing::new(Vec::with_capacity(LONGEST + 2));
