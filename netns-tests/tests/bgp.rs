@@ -130,7 +130,7 @@ fn the_address_leaves_a_host_with_a_wrong_as_number_and_a_wrong_password_is_name
             &name,
             file.to_str().unwrap(),
         ])?);
-        assert!(doctor.contains(words), "{doctor}");
+        assert!(doctor.contains(words) && doctor.contains("announces nothing"), "{doctor}");
         assert!(!site.cluster.process(n).log().contains(PASSWORD));
     }
     site.clients(&VIPS, 50 * MS)?.wait_served_by(|n| n != holder && n != other)

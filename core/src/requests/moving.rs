@@ -74,8 +74,8 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
     match new {
         None => Err(format!("{node} cannot hold {group} now. `vipctl status` on {node} says why")),
         Some(1) => Err(format!(
-            "{node} is unfit (a check, its proxy or an address fails), so {group} would not stay \
-             there. `vipctl explain {group}` says what to repair"
+            "{node} is unfit (a check, its proxy or an address fails), or was until a moment ago, so \
+             {group} would not stay there. `vipctl explain {group}` says what to repair"
         )),
         Some(p) if lease.preempt && current.is_some_and(|higher| higher > p) => Err(format!(
             "{holder} has a higher priority than {node} and preempt = true: it would take {group} \

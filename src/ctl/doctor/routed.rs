@@ -14,7 +14,7 @@ pub fn unusable_agents(config: &Config) -> impl Iterator<Item = Diagnosis> {
     let agents = config.groups.iter().flat_map(|group| &group.attach);
     agents.filter_map(|agent| attach::check_agent(agent).err()).map(|why| {
         Diagnosis::new("attach", Verdict::Warning, why)
-            .fix("install the agent on every node, as root")
+            .fix("install the agent and what it needs on every node, as root")
     })
 }
 
@@ -24,7 +24,31 @@ pub(super) async fn run_tests(config: &Config, status: Option<&Status>) -> Vec<D
     let mut results =
         join_all(config.groups.iter().filter(|g| g.attach.is_some()).map(agent)).await;
     results.extend(status.iter().flat_map(|status| &status.bgp).filter_map(session));
+    results.extend(status.into_iter().flat_map(refused_starts));
+    let sessions = status.map_or(&[][..], |status| &status.bgp);
+    if !sessions.is_empty() && sessions.iter().all(|session| session.error.is_some()) {
+        let result = Diagnosis::bad(
+            "bgp",
+            "this host announces nothing: all its sessions are down".to_owned(),
+        );
+        results.push(
+            result.fix("read the router's log, and compare its settings with `vipctl check`"),
+        );
+    }
     results
+}
+
+/// `doctor` only asks the cloud. Whether this host may move the addresses shows when vipd tries.
+fn refused_starts(status: &Status) -> impl Iterator<Item = Diagnosis> {
+    status.groups.iter().filter_map(|group| {
+        let name = &group.attach.as_ref()?.check;
+        let check = group.checks.iter().find(|check| check.name == *name)?;
+        (check.verdict == Some(false)).then(|| {
+            let text = format!("vipd has failed to attach {}: {}", group.name, check.found);
+            Diagnosis::bad("attach", text)
+                .fix("check that its credentials may also move the addresses")
+        })
+    })
 }
 
 async fn agent(group: &Group) -> Diagnosis {
@@ -36,7 +60,7 @@ async fn agent(group: &Group) -> Diagnosis {
         AgentAnswer::Elsewhere => "not here",
         AgentAnswer::Failed(why) => {
             return Diagnosis::bad("attach", format!("this host could not attach {name}: {why}"))
-                .fix("correct its credentials, their rights, or the parameters of `attach`");
+                .fix("correct what the error names; clouds.md says what each agent needs");
         }
     };
     Diagnosis::good("attach", format!("the agent of {name} answers: the addresses are {place}"))

@@ -54,7 +54,8 @@ pub(super) fn for_clients(all: &[Own], address: IpAddr) -> Result<&Own, Failure>
         } else {
             format!(
                 "no interface of this host is in the network of {address}. Choose an address in a \
-                 network that `ip address` shows, or give this host an address there"
+                 network that `ip address` shows, or give this host an address there. For a routed \
+                 address, write the file as bgp.md or clouds.md shows"
             )
         })
     })

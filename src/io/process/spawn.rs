@@ -123,6 +123,9 @@ pub(in crate::io) fn account(user: Option<&str>) -> Result<Option<Account>, Stri
 
 /// The error for a `user` that is out of reach.
 pub(super) fn cannot_change_to(user: &str) -> String {
+    if crate::io::system::image::is_inside() {
+        return format!("vipd may not change to user {user} in a container: remove `user`");
+    }
     format!("vipd may not change to user {user}: that needs CAP_SETUID and CAP_SETGID")
 }
 

@@ -58,7 +58,7 @@ pub fn share(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(fs::metadata(path)?.mode() | mode))
 }
 
-/// In the image, replaces the commands of systemd in a message.
+/// In the image, replaces the commands in a message that do not work there.
 pub fn advice(text: String) -> String {
     if is_inside() { without_systemd(&text) } else { text }
 }
@@ -71,6 +71,10 @@ fn without_systemd(mut rest: &str) -> String {
         let plain = command.replace("enable --now", "start");
         let found = INSTEAD.iter().find(|(start, ..)| plain.starts_with(start));
         match (found, before.strip_suffix("Run "), before.strip_suffix("run ")) {
+            (None, ..) if command.starts_with("chgrp vipd ") => {
+                let command = command.replacen("vipd", &DAEMON.to_string(), 1);
+                out.extend([before, "`", &command, "` on the host"]);
+            }
             (None, ..) => out.extend([before, "`", command, "`"]),
             (Some((_, step, _)), Some(before), _) => {
                 out.extend([before, &step[..1].to_uppercase(), &step[1..]]);
@@ -99,6 +103,7 @@ mod tests {
                 "`systemctl enable --now vipd`, then `vipctl doctor`",
                 "start the container, then `vipctl doctor`",
             ),
+            ("Run `chgrp vipd /etc/vipd/t`", "Run `chgrp 8112 /etc/vipd/t` on the host"),
             ("then run `systemctl restart vipd`; a lone `", "then restart the container; a lone `"),
         ] {
             assert_eq!(without_systemd(text), wanted);

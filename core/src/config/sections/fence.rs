@@ -60,7 +60,7 @@ table! {
         attempts: Field<u32> = key("attempts", int(1, 10)).default("2").example("1");
         /// How long to wait before this device cuts the power.
         delay: Field<Duration> = key("delay", time(0, 10 * MINUTE)).default("0s").example("5s");
-        /// File with the password of the device, of mode 0600.
+        /// File with the password of the device, which only vipd may read.
         password_file: Field<PathBuf> =
             key("password-file", Text(&SECRET)).otherwise("no password").example("/etc/vipd/bmc1");
         /// The name of a systemd credential with the password (`LoadCredential=`).

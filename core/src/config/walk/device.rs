@@ -112,8 +112,8 @@ fn refused(
         .label("write the secret into a separate file")
         .hide(value.span());
         return Some(d.help(format!(
-            "all hosts have this file, and many people can read it: put the secret into a file of \
-             mode 0600 and write `{key}-file = \"/etc/vipd/{file}\"`"
+            "all hosts have this file, and many people can read it: put the secret into a file that \
+             only vipd can read, and write `{key}-file = \"/etc/vipd/{file}\"`"
         )));
     }
     if let Some(key) = table.key(plain) {

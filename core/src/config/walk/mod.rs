@@ -134,7 +134,7 @@ impl Walk<'_> {
             // It may contain a secret, but most mistakes in it have nothing to do with that.
             d = d.help(example(of.key)).hide(at);
         } else if form.hide {
-            let help = "this file must not contain secrets: put it into a file of mode 0600 and";
+            let help = "this file must not contain secrets: put it into a file that only vipd can read, and";
             d = d.help(format!("{help} write `{}`", of.key.line())).hide(at);
         } else if let Some(instead) = refusal.write {
             d = d.help(format!("write `{instead}`"));
@@ -280,7 +280,9 @@ fn unknown(
             }
             None => ("password-file = \"/etc/vipd/postgres.password\"", "[[group]]"),
         };
-        let help = format!("put it into a file of mode 0600 and write `{key}` under `{place}`");
+        let help = format!(
+            "put it into a file that only vipd can read, and write `{key}` under `{place}`"
+        );
         return (d.help(help), None);
     }
     let d = Diagnostic::error(at.clone(), format!("unknown key `{}`", brief(name)));

@@ -39,6 +39,9 @@ impl Unmanageable {
     /// What an administrator can do.
     pub fn remedy(&self, unit: &str) -> String {
         match self {
+            _ if crate::io::system::image::is_inside() => {
+                "a container has no units: remove `[group.proxy]`, and add a check".to_owned()
+            }
             Self::Missing => format!("install {unit}, or correct its name in the file"),
             Self::NotListed(_) => format!("as root, add the line `unit {unit}` to {OWN_FILE}"),
             Self::NoHelper(_) => format!(
