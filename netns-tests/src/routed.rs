@@ -51,6 +51,8 @@ pub struct Routed {
     /// The routing daemons.
     pub routing: Vec<Proc>,
     has_frr_on_nodes: bool,
+    /// Further lines for a group with `bgp`.
+    pub group_keys: &'static str,
     /// Further lines for `[bgp]`.
     pub bgp_keys: &'static str,
     /// The configuration of vipd.
@@ -99,6 +101,7 @@ impl Routed {
         Ok(Self {
             routing: Vec::new(),
             has_frr_on_nodes: false,
+            group_keys: "",
             bgp_keys: "",
             config: String::new(),
             router,
@@ -144,8 +147,8 @@ impl Routed {
             &VIPS,
             peers,
             &format!(
-                "bgp = true\n[bgp]\nas = {NODE_AS}\npassword-file = '{password}'\n{}",
-                self.bgp_keys
+                "bgp = true\n{}\n[bgp]\nas = {NODE_AS}\npassword-file = '{password}'\n{}",
+                self.group_keys, self.bgp_keys
             ),
         );
         self.cluster.start_all(&self.config)

@@ -24,6 +24,8 @@ impl Site {
     fn start(kind: Router, has_speaker: bool) -> Result<Self> {
         let mut routed = Routed::new("bench")?;
         routed.cluster.lease = None;
+        // It doubles with each lost session, and would only put off the next fault for minutes.
+        routed.group_keys = "recovery-delay = '0s'";
         if has_speaker {
             routed.start_speakers(kind, ROUTER_AS, 2)
         } else {
