@@ -39,6 +39,12 @@ pub(super) struct AddressLists {
     partial: BTreeMap<ListId, BTreeSet<IpAddr>>,
 }
 
+/// What a list without a group releases. A reload in the same tick of the clock may give it a group again,
+/// whose first round must not count as released.
+fn last_past_round(now: Instant) -> u64 {
+    now.nanos().saturating_sub(1)
+}
+
 impl Lease {
     /// The group of this host that has this list.
     pub fn place(&self, list: ListId) -> Option<FilePlace> {
@@ -262,7 +268,7 @@ impl Lease {
         let unused: Vec<_> =
             others.map(|(id, _)| *id).filter(|id| self.is_unused(now, *id)).collect();
         for list in unused {
-            self.release(now, list, now.nanos(), None, out);
+            self.release(now, list, last_past_round(now), None, out);
         }
     }
 
@@ -279,7 +285,7 @@ impl Lease {
         if let Some(group) = self.key(list) {
             self.announce_closed(now, group, out);
         } else if self.knows(list) && self.is_unused(now, list) {
-            let payload = Payload::Release { gate, round: now.nanos(), successor: None };
+            let payload = Payload::Release { gate, round: last_past_round(now), successor: None };
             out.push(Action::Send { to: from, entry: Entry { list, payload } });
         }
     }
