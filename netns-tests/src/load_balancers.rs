@@ -144,11 +144,13 @@ impl LoadBalancers {
     /// Starts keepalived on every host with the usual check: every second it tests whether the
     /// process exists and the port accepts connections.
     pub fn start_keepalived(&mut self) -> Result<usize> {
-        (0..3).try_for_each(|n| self.start_one_keepalived(n))?;
-        let holder = self.cluster.wait_holder(Duration::from_secs(10))?;
+        for n in 0..3 {
+            self.cluster.wait_turn(n)?;
+            self.start_one_keepalived(n)?;
+        }
         // Two rounds of the script.
         pause(Duration::from_secs(3));
-        Ok(holder)
+        self.cluster.wait_ready()
     }
 
     /// Starts keepalived on host number `n`.

@@ -254,7 +254,17 @@ impl ThreeNodes {
 
     /// Starts the daemon on every host, with this configuration.
     pub fn start_all(&mut self, config: &str) -> Result {
-        (0..3).try_for_each(|n| self.start_with(n, config))
+        (0..3).try_for_each(|n| self.wait_turn(n).and_then(|()| self.start_with(n, config)))
+    }
+
+    /// At the first start, keepalived on host number `n` waits until the first host, which has the
+    /// highest priority, is master. Otherwise the timers of two can end together, and a test takes
+    /// the one that is about to give way for the holder.
+    pub fn wait_turn(&self, n: usize) -> Result {
+        if self.kind == Kind::Keepalived && n > 0 {
+            self.wait_holder(Duration::from_secs(10))?;
+        }
+        Ok(())
     }
 
     /// Kills the daemon on host number `n`. Its addresses stay.

@@ -71,6 +71,7 @@ impl Stack {
         let proxies = cluster.hosts.iter().map(start).collect::<Result<_>>()?;
         let config = both_families(&cluster.config());
         for n in 0..3 {
+            cluster.wait_turn(n)?;
             if kind == Kind::Keepalived {
                 cluster.daemons[n] =
                     Some(Daemon::Keepalived(keepalived_of_both(&cluster.hosts[n], n)?));
