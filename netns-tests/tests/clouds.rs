@@ -109,12 +109,17 @@ fn doctor_names_a_wrong_token() -> Result {
 }
 
 #[test]
-fn apply_refuses_a_token_that_cannot_be_read() -> Result {
+fn apply_refuses_a_token_or_an_agent_that_cannot_be_used() -> Result {
     let (mut site, _cloud) = hetzner("apply")?;
     site.wait_ready()?;
-    let file = site.router.write("new.toml", &site.config.replace("/token'", "/missing'"))?;
-    let applied = site.cluster.vipd(0).ctl(&["apply", "--yes", file.to_str().unwrap()])?;
-    assert!(!applied.status.success() && printed(&applied).contains("/missing"), "{applied:?}");
+    site.router.write("attach/plain", "#!/bin/sh\n")?;
+    for (old, new, cause) in
+        [("/token'", "/missing'", "/missing"), ("/hetzner'", "/plain'", "is not executable")]
+    {
+        let file = site.router.write("new.toml", &site.config.replace(old, new))?;
+        let applied = site.cluster.vipd(0).ctl(&["apply", "--yes", file.to_str().unwrap()])?;
+        assert!(!applied.status.success() && printed(&applied).contains(cause), "{applied:?}");
+    }
     Ok(())
 }
 

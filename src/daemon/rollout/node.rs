@@ -15,7 +15,7 @@ use crate::core::rollout::Rollout;
 use crate::core::rollout::file::{Applied, Contact};
 use crate::core::rollout::host::{Host, InForce, NodeHost};
 use crate::core::rollout::report::{FileOfHost, compare, of_witnesses};
-use crate::daemon::setup::load::{CONFIG_FILE, unusable_secrets};
+use crate::daemon::setup::load::CONFIG_FILE;
 use crate::daemon::state::state_dir::{APPLIED, APPLYING, REMOVED};
 use crate::daemon::tasks::ending;
 use crate::daemon::tasks::reload::Reloader;
@@ -130,15 +130,7 @@ impl NodeHost for ThisNode {
     }
 
     async fn obstacles(&self, config: Config, me: usize) -> Vec<String> {
-        let config = Arc::new(config);
-        let with_secrets = Arc::clone(&config);
-        let secrets = on_disk(move || {
-            Ok(unusable_secrets(&with_secrets)
-                .or_else(|| obstacles::unusable_login(&with_secrets, me)))
-        })
-        .await;
-        let missing = secrets.unwrap_or_else(|| Some("the disk does not answer".to_owned()));
-        missing.into_iter().chain(obstacles::obstacles(&config, me).await).collect()
+        obstacles::obstacles(Arc::new(config), me).await
     }
 
     async fn taken_addresses(&self, old: &Config, new: &Config) -> Vec<String> {

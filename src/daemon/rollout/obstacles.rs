@@ -1,13 +1,17 @@
 //! Finds out whether this host could use a configuration, before it is applied.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::config::{Config, Group, HookKind, Probe, ProxyKind};
+use crate::daemon::setup::load::unusable_secrets;
 use crate::io::process::root::list::List;
 use crate::io::process::spawn;
 use crate::io::proxy::may_manage;
 use crate::io::state::passwords;
 use crate::io::system::image;
+
+use super::exchange::on_disk;
 
 /// The systemd units of proxies that vipd starts and stops.
 pub(crate) fn units(config: &Config) -> impl Iterator<Item = &str> {
@@ -24,10 +28,13 @@ pub(crate) fn units(config: &Config) -> impl Iterator<Item = &str> {
     units.into_iter()
 }
 
-/// Why the node `me` of `config` could not serve on this host: an interface, an address or a right
-/// is missing.
-pub(crate) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
-    let (mut found, config) = (Vec::new(), &config.on_node(me));
+/// Why the node `me` of `config` could not serve on this host: a file, an interface, an address or
+/// a right is missing.
+pub(crate) async fn obstacles(config: Arc<Config>, me: usize) -> Vec<String> {
+    let whole = Arc::clone(&config);
+    let files = on_disk(move || Ok(unusable_files(&whole, me))).await;
+    let mut found = files.unwrap_or_else(|| vec!["the disk does not answer".to_owned()]);
+    let config = &config.on_node(me);
     let mut named: Vec<_> = config.groups.iter().flat_map(Group::named_interfaces).collect();
     named.sort_unstable();
     named.dedup();
@@ -47,6 +54,13 @@ pub(crate) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
         found
             .push("a container cannot run a `unit` check: test the service by its port".to_owned());
     }
+    found
+}
+
+/// The secrets and programs that the node `me` could not use. This reads the disk, which may hang.
+fn unusable_files(config: &Config, me: usize) -> Vec<String> {
+    let mut found = Vec::from_iter(unusable_secrets(config).or_else(|| unusable_login(config, me)));
+    let config = &config.on_node(me);
     let is_missing = |program: &&str| Path::new(program).try_exists().is_ok_and(|exists| !exists);
     let missing = programs(config).filter(is_missing);
     found.extend(missing.map(|program| format!("there is no program {program}")));
@@ -57,8 +71,8 @@ pub(crate) async fn obstacles(config: &Config, me: usize) -> Vec<String> {
     found
 }
 
-/// Why the node `me` could not log in to its cloud or its routers. This reads the disk.
-pub(crate) fn unusable_login(config: &Config, me: usize) -> Option<String> {
+/// Why the node `me` could not log in to its cloud or its routers.
+fn unusable_login(config: &Config, me: usize) -> Option<String> {
     let agents = config.groups.iter().flat_map(|group| &group.attach);
     let tokens =
         agents.flat_map(|agent| &agent.secrets).map(|secret| passwords::read(secret).err());
