@@ -185,6 +185,11 @@ fn the_commands_of_the_readme_make_three_new_hosts_serve_an_address() -> Result 
     // A key that only root can read is used, and stays as it is.
     let first = &scene.machines[0];
     first.sh("chown root:root /etc/vipd/secret; systemctl restart vipd");
+    // The run that ends can read it, too, and so prepares for the next one.
+    wait_until("a restart that keeps the addresses", 10 * SECOND, || {
+        Ok(first.sh("journalctl -u vipd").contains("vipd ends for a restart"))
+    })?;
+    assert!(!first.sh("journalctl -u vipd").contains("instead of keeping them"));
     first.sh("vipctl keygen /etc/vipd/secret --add; systemctl reload vipd");
     first.sh("sed -i 1d /etc/vipd/secret; vipctl reload");
     scene.wait_well(0)?;

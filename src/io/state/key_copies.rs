@@ -1,6 +1,6 @@
 //! Lets the services use a key in `/etc/vipd` that only its owner may read.
 //!
-//! Before each start and reload, root copies such keys to a directory in memory that the group `vipd`
+//! Before each start, stop and reload, root copies such keys to a directory in memory that the group `vipd`
 //! may read. The original keeps its owner and mode, so configuration management finds nothing to
 //! correct. A copy is named after the state of its original, so an outdated one is never used.
 
