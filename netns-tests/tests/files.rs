@@ -109,6 +109,33 @@ fn a_file_is_refused_if_a_host_that_runs_would_not_get_it() -> Result {
 }
 
 #[test]
+fn other_adverts_are_refused_while_an_unheard_backup_is_on_the_network() -> Result {
+    let mut cluster = ThreeNodes::new("unheard", Kind::Vrrp)?;
+    let rules = "table inet closed {\nchain input {\ntype filter hook input priority 0\n\
+                 tcp dport 8112 drop\nudp dport 8112 drop\n}\n}\n";
+    let old = cluster.config_of(&[0, 1]);
+    for (n, role) in [(0, "active"), (1, "backup")] {
+        let rules = cluster.hosts[n].write("closed.nft", rules)?;
+        assert!(cluster.hosts[n].run(&["nft", "-f", &rules.to_string_lossy()])?.status.success());
+        cluster.start_with(n, &old)?;
+        cluster.vipd(n).wait_role(GROUP, role, 10 * SECOND)?;
+    }
+    let new = format!("{old}version = 2\ninterval = \"1s\"\n");
+    let path = cluster.hosts[0].write("new.toml", &new)?;
+    let apply = ["apply", "--yes", &path.to_string_lossy()];
+    let refused = cluster.vipd(0).ctl(&apply)?;
+    let text = printed(&refused);
+    assert!(!refused.status.success() && text.contains("TCP port 8112"), "{text}");
+    assert_eq!([0, 1].map(|n| stored(&cluster, n)), [old.clone(), old]);
+
+    // A host that is off is no obstacle.
+    cluster.power_loss(1)?;
+    cluster.ctl(0, &apply)?;
+    assert_eq!(stored(&cluster, 0), new);
+    Ok(())
+}
+
+#[test]
 fn apply_warns_of_a_new_address_that_another_machine_has() -> Result {
     let mut cluster = started("inuse")?;
     let old = cluster.config();

@@ -1,5 +1,7 @@
 //! Whether a file may be applied, and what clients notice.
 
+use std::collections::BTreeSet;
+
 use crate::config::{self, Config, Safety};
 use crate::model::status::{CandidateStatus, GroupStatus, VotingStatus};
 use crate::requests::reloading::{check_leaving_borrowers, check_leaving_voters};
@@ -180,6 +182,18 @@ impl Plan<'_> {
         }
         costs
     }
+}
+
+/// A group that a host with the file `old` would serve beside one with `new`: it has plain VRRP, and
+/// would ignore the adverts for one of its addresses.
+pub(super) fn divided_group<'a>(old: &'a Config, new: &Config) -> Option<&'a str> {
+    let mut plain = old.groups.iter().filter(|was| was.safety == Safety::Vrrp);
+    let divided = plain.find(|was| {
+        let ips: BTreeSet<_> = was.addresses.iter().map(|address| address.ip).collect();
+        let others = new.groups.iter().filter(|is| was.ignores_adverts_of(is));
+        others.flat_map(|is| &is.addresses).any(|address| ips.contains(&address.ip))
+    });
+    divided.map(|group| group.name.as_str())
 }
 
 /// Whether another host could take a group that its holder hands over, or that is not known.

@@ -129,6 +129,22 @@ fn the_plan_warns_of_new_bgp_sessions_and_agents() {
 }
 
 #[test]
+fn only_other_adverts_divide_a_group_with_plain_vrrp() {
+    let plain = format!("{FILE}safety = 'vrrp'\nversion = 2\ninterval = '1s'\n");
+    let parse = |text: &str| config::parse(text).unwrap().0;
+    let divides = |file: &str, old, new| {
+        divided_group(&parse(file), &parse(&file.replace(old, new))).is_some()
+    };
+    assert!(divides(&plain, "version = 2", "version = 3"));
+    assert!(divides(&plain, "'1s'", "'2s'"));
+    assert!(divides(&plain, "'1s'", "'1s'\npassword-file = '/p'"));
+    assert!(divides(&plain, "postgres\"\nvrid = 85", "renamed\"\nvrid = 86"));
+    assert!(!divides(&plain, "'1s'", "'1s'\npreempt = true"));
+    assert!(!divides(&plain, "85", "86"), "another address");
+    assert!(!divides(FILE, "vrid = 85", "vrid = 86"), "a lease");
+}
+
+#[test]
 fn the_plan_says_what_clients_notice() {
     let costs = |old: &str, new: &str| plan(&FILE.replace(old, new), &[], None).unwrap().costs;
     assert_eq!(costs("vrid = 85", "vrid = 85\npreempt = true"), [""; 0]);

@@ -415,13 +415,22 @@ impl Group {
     /// Whether the group must stop and start again to become `new`: other routers would not
     /// understand both at once, or the proxy is another one.
     pub fn needs_restart(&self, new: &Self) -> bool {
+        self.is_other_router(new) || self.virtual_mac != new.virtual_mac || self.proxy != new.proxy
+    }
+
+    /// Whether a host that still has this group would ignore the adverts of `new`.
+    pub fn ignores_adverts_of(&self, new: &Self) -> bool {
+        self.is_other_router(new)
+            || self.password_file != new.password_file
+            || (self.version == Version::V2 && self.interval != new.interval)
+    }
+
+    fn is_other_router(&self, new: &Self) -> bool {
         self.vrid != new.vrid
             || self.version != new.version
             || self.interface != new.interface
-            || self.virtual_mac != new.virtual_mac
             || self.transport != new.transport
             || !self.families().eq(new.families())
-            || self.proxy != new.proxy
     }
 }
 
