@@ -704,6 +704,24 @@ async fn check_compares_fence_devices_with_their_agents() {
 }
 
 #[tokio::test]
+async fn check_names_the_missing_program_of_a_check() {
+    let daemon = Daemon::start("check-program");
+    let file = file_with_fence_devices(&daemon, "{ agent = \"fence_elsewhere\", port = 1 }");
+    let program = daemon.dir.join("raid-is-well");
+    let check = format!("\n[[check]]\nname = \"raid\"\nrun = [\"{}\"]\n", program.display());
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + &check).unwrap();
+    let args = ["check", "--strict", file.to_str().unwrap()];
+    let note = format!("note: check raid: {} is not there on this host\n", program.display());
+
+    let (code, out, _) = run(&daemon, &args).await;
+    assert_eq!((code, out.contains(&note)), (0, true), "{out}");
+
+    std::os::unix::fs::symlink("/bin/true", &program).unwrap();
+    let (code, out, _) = run(&daemon, &args).await;
+    assert_eq!((code, out.contains(&note)), (0, false), "{out}");
+}
+
+#[tokio::test]
 async fn doctor_asks_every_fence_device() {
     let daemon = Daemon::start("doctor");
     let secret = daemon.dir.join("secret");

@@ -202,8 +202,10 @@ pub(super) fn scripts(config: &config::Config, refused_check: output::Verdict) -
         script(("hook", &hook.name), argv, user.as_deref(), output::Verdict::Error)
     });
     let checks = config.checks.iter().filter_map(|check| {
-        let config::Probe::Run { argv, user: Some(user) } = &check.what else { return None };
-        script(("check", &check.name), argv, Some(user), refused_check)
+        let config::Probe::Run { argv, user } = &check.what else { return None };
+        // vipd runs a check without `user` whoever owns its program, so it refuses none.
+        script(("check", &check.name), argv, user.as_deref(), refused_check)
+            .filter(|found| user.is_some() || found.verdict == output::Verdict::Note)
     });
     hooks.chain(checks).collect()
 }
