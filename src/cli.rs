@@ -153,7 +153,7 @@ pub struct Vipd {
     #[arg(long, conflicts_with_all = ["check", "witness", "cleanup", "commands", "store"])]
     pub root_helper: bool,
     /// Copy the keys in /etc/vipd that only their owner may read to where the services can read them;
-    /// run as root before each start and reload
+    /// run as root before each start, reload and stop
     #[arg(long, conflicts_with_all = ["check", "witness", "cleanup", "commands", "store", "root_helper"])]
     pub copy_keys: bool,
 }
