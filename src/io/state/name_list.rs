@@ -1,7 +1,7 @@
 //! A list of names that the next run of the daemon in the same boot relies on.
 //!
 //! An outdated list could let two hosts serve. So the file names its boot and its own
-//! [identity](durable::identity), and is emptied before it is replaced: a copy or a link that is
+//! [identity](durable::identity), and is emptied once it is replaced: a copy or a link that is
 //! put back counts as empty.
 
 use std::fs::File;
@@ -55,7 +55,14 @@ impl NameList {
     /// The old file is still there.
     pub fn write(&self, names: &[&str]) -> io::Result<()> {
         let flags = libc::O_NONBLOCK | libc::O_NOFOLLOW;
-        let _ = File::options().write(true).truncate(true).custom_flags(flags).open(&self.path);
+        let old = File::options().write(true).custom_flags(flags).open(&self.path);
+        let replaced = self.replace(names);
+        // Not earlier: a run that is killed meanwhile must leave the old list or the new one.
+        let _ = old.and_then(|old| old.set_len(0));
+        replaced
+    }
+
+    fn replace(&self, names: &[&str]) -> io::Result<()> {
         if names.is_empty() {
             return file::remove(&self.path);
         }
@@ -68,6 +75,7 @@ impl NameList {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::os::unix::fs::MetadataExt as _;
 
     use super::*;
 
@@ -85,6 +93,23 @@ mod tests {
         assert_eq!(NameList::new(path.clone(), 8).read(), [""; 0]);
         list.write(&[]).unwrap();
         assert!(!path.exists());
+    }
+
+    /// What another thread sees at any moment is what the next run finds after a kill at that moment.
+    #[test]
+    fn a_list_is_never_empty_while_it_is_replaced() {
+        let (path, list) = list("replaced-names");
+        list.write(&["hap2"]).unwrap();
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| (0..2000).for_each(|_| list.write(&["hap2"]).unwrap()));
+            while !writer.is_finished() {
+                let file = File::open(&path).unwrap();
+                let is_empty = file.metadata().unwrap().len() == 0;
+                let is_current = file.metadata().unwrap().nlink() > 0;
+                assert!(!(is_empty && is_current));
+            }
+        });
+        list.write(&[]).unwrap();
     }
 
     #[test]
