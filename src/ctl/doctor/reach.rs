@@ -12,7 +12,7 @@ use crate::config::{Config, Node};
 use crate::core::model::status::Status;
 use crate::types::is_link_local;
 
-use super::Diagnosis;
+use super::{Diagnosis, Verdict};
 
 /// How long another host may take to accept a connection.
 const LIMIT: Duration = Duration::from_secs(2);
@@ -23,24 +23,34 @@ pub(super) async fn run_tests(config: &Config, status: &Status) -> Vec<Diagnosis
     files.into_iter().chain(clients).collect()
 }
 
-/// Whether the hosts on which vipd runs accept configuration files.
+/// Whether the hosts on which vipd runs, or may run unheard, accept configuration files.
 async fn files(config: &Config, status: &Status) -> Vec<Diagnosis> {
     let port = config.port;
     let runs = |node: &&Node| match &status.voting {
         Some(voting) => voting.voters.iter().any(|v| v.name == node.name && v.alive && !v.me),
         None => config.has_channel() && status.has_just_heard(&node.name),
     };
-    let test = async |Node { name, address, .. }: &Node| {
+    // A VRRP backup sends no adverts, so a firewall can hide it from everything but ARP.
+    let may_run = |node: &&Node| {
+        let mut peers = status.peers.iter().filter(|peer| peer.name == node.name);
+        config.has_channel() && status.voting.is_none() && peers.any(|p| p.reachable == Some(true))
+    };
+    let test = async |node @ Node { name, address, .. }: &Node| {
         let why = connect(SocketAddr::new(*address, port)).await.err()?;
         let text = format!(
             "this host cannot connect to TCP port {port} of {name}: {why}. So `vipctl apply` does \
              not reach it"
         );
-        let fix =
-            format!("check that TCP port {port} may pass the firewalls of this host and of {name}");
-        Some(Diagnosis::bad("firewall", text).fix(fix))
+        let open = format!("TCP port {port} may pass the firewalls of this host and of {name}");
+        Some(if runs(&node) || why.kind() != io::ErrorKind::ConnectionRefused {
+            Diagnosis::bad("firewall", text).fix(format!("check that {open}"))
+        } else {
+            let fix = format!("check that vipd runs there with a `secret`, and that {open}");
+            Diagnosis::new("firewall", Verdict::Warning, text).fix(fix)
+        })
     };
-    join_all(config.nodes.iter().filter(runs).map(test)).await.into_iter().flatten().collect()
+    let nodes = config.nodes.iter().filter(|node| runs(node) || may_run(node));
+    join_all(nodes.map(test)).await.into_iter().flatten().collect()
 }
 
 /// Whether clients reach the proxies on the hosts that serve. The ports are those of the checks that
