@@ -109,7 +109,7 @@ fn a_file_is_refused_if_a_host_that_runs_would_not_get_it() -> Result {
 }
 
 #[test]
-fn other_adverts_are_refused_while_an_unheard_backup_is_on_the_network() -> Result {
+fn other_adverts_are_refused_while_a_host_would_miss_them() -> Result {
     let mut cluster = ThreeNodes::new("unheard", Kind::Vrrp)?;
     let rules = "table inet closed {\nchain input {\ntype filter hook input priority 0\n\
                  tcp dport 8112 drop\nudp dport 8112 drop\n}\n}\n";
@@ -120,18 +120,31 @@ fn other_adverts_are_refused_while_an_unheard_backup_is_on_the_network() -> Resu
         cluster.start_with(n, &old)?;
         cluster.vipd(n).wait_role(GROUP, role, 10 * SECOND)?;
     }
+    let file = cluster.hosts[0].write("old.toml", &old)?;
+    wait_until("doctor names the closed port", 20 * SECOND, || {
+        let seen = cluster.vipd(0).ctl(&["doctor", "--node", "hap1", &file.to_string_lossy()])?;
+        Ok(printed(&seen).contains("cannot connect to TCP port 8112"))
+    })?;
     let new = format!("{old}version = 2\ninterval = \"1s\"\n");
     let path = cluster.hosts[0].write("new.toml", &new)?;
     let apply = ["apply", "--yes", &path.to_string_lossy()];
-    let refused = cluster.vipd(0).ctl(&apply)?;
-    let text = printed(&refused);
-    assert!(!refused.status.success() && text.contains("TCP port 8112"), "{text}");
-    assert_eq!([0, 1].map(|n| stored(&cluster, n)), [old.clone(), old]);
+    for is_off in [false, true] {
+        if is_off {
+            cluster.power_loss(1)?;
+        }
+        let refused = cluster.vipd(0).ctl(&apply)?;
+        let text = printed(&refused);
+        assert!(!refused.status.success() && text.contains("TCP port 8112"), "{text}");
+        assert_eq!([0, 1].map(|n| stored(&cluster, n)), [old.as_str(); 2]);
+    }
 
-    // A host that is off is no obstacle.
-    cluster.power_loss(1)?;
-    cluster.ctl(0, &apply)?;
-    assert_eq!(stored(&cluster, 0), new);
+    // A host that is gone for good is removed first.
+    let alone = cluster.config_of(&[0]);
+    for file in [alone.clone(), new.replace(&old, &alone)] {
+        cluster.hosts[0].write("new.toml", &file)?;
+        cluster.ctl(0, &apply)?;
+        assert_eq!(stored(&cluster, 0), file);
+    }
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use crate::requests::errors::ReloadError;
 use super::Rollout;
 use super::file::{Answer, Applied, Contact, hash, moved, replaced};
 use super::host::{NodeHost, Request, ask};
-use super::plan::{Plan, divided_group};
+use super::plan::Plan;
 use super::report::{ApplyReport, ApplyRequest, FileOfHost, FileState};
 
 impl<H: NodeHost> Rollout<H> {
@@ -73,7 +73,6 @@ impl<H: NodeHost> Rollout<H> {
             overwrite: asked.overwrite,
         };
         let mut report = plan.report(&file).map_err(ReloadError::Refused)?;
-        self.check_unheard_routers(&hosts, &in_force.config, &new).await?;
         report.costs.extend(self.host.taken_addresses(&in_force.config, &new).await);
         if !asked.dry_run && !report.call_off_if_edited() {
             let _sending = self.applying.lock().await;
@@ -182,29 +181,6 @@ impl<H: NodeHost> Rollout<H> {
             self.host.sleep(Status::SILENCE / 10).await;
             status = self.host.status().await?;
         }
-    }
-
-    /// A VRRP backup sends nothing, so behind a firewall it looks like a host that is off. Refuses the
-    /// file `new` if such a host is on the link, and would then take over beside the holder.
-    async fn check_unheard_routers(
-        &self,
-        hosts: &[Answer],
-        old: &Config,
-        new: &Config,
-    ) -> Result<(), ReloadError> {
-        let Some(group) = divided_group(old, new) else { return Ok(()) };
-        for (name, answer) in hosts {
-            let (Err(why), Some(node)) = (answer, old.node_ix(name)) else { continue };
-            if self.host.is_on_link(old.nodes[node].address).await {
-                return Err(refuse(format!(
-                    "{name} is on the network, but does not take the file on TCP port {}: {why}. \
-                     With its old file it would serve {group} beside the holder, so nothing was \
-                     changed. Start vipd there, and let that port pass the firewalls of all hosts",
-                    old.port
-                )));
-            }
-        }
-        Ok(())
     }
 
     /// Sends an applied file to the nodes that take it. Those that leave go first: they hand over

@@ -1,6 +1,5 @@
 //! What the rollout needs from the world, and what hosts ask each other. Every call has a time limit.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,9 +102,6 @@ pub trait NodeHost: Host {
 
     /// Why this node, number `me` of `config`, could not use that configuration.
     fn obstacles(&self, config: Config, me: usize) -> impl Future<Output = Vec<String>> + Send;
-
-    /// Whether a machine answers ARP or neighbour discovery for `ip`.
-    fn is_on_link(&self, ip: IpAddr) -> impl Future<Output = bool> + Send;
 
     /// A warning for each address that `new` adds and another machine has.
     fn taken_addresses(

@@ -42,6 +42,7 @@ impl Plan<'_> {
             return Err(format!("this file cannot be used on every host\n{}", failed.join("\n")));
         }
         self.check_majority()?;
+        self.check_silent_routers()?;
         if let Some((group, holder)) = self.moving_groups().find(|(g, _)| !has_successor(g)) {
             return Err(format!(
                 "{holder} serves {0} and is not in this file, but no other host could take over \
@@ -140,6 +141,23 @@ impl Plan<'_> {
         let check =
             if self.new.needs_lease() { check_leaving_voters } else { check_leaving_borrowers };
         check(voting, self.new)
+    }
+
+    /// Refuses other adverts while a node would miss them. It may run behind a firewall, as a VRRP
+    /// backup sends nothing; and if it is off, nothing ensures that it fetches the file in time.
+    fn check_silent_routers(&self) -> Result<(), String> {
+        let mut nodes = self.hosts.iter().filter(|(name, _)| self.old.node_ix(name).is_some());
+        let silent = nodes.find_map(|(name, file)| Some((name, file.as_ref().err()?)));
+        let Some(((name, why), group)) = silent.zip(divided_group(self.old, self.new)) else {
+            return Ok(());
+        };
+        Err(format!(
+            "{name} does not answer on TCP port {}: {why}. With its old file it would ignore the new \
+             adverts and serve {group} beside the holder, so nothing was changed. Start vipd there, \
+             and let that port pass the firewalls of all hosts. If {name} is gone for good, run \
+             `vipctl node remove {name}` first",
+            self.old.port
+        ))
     }
 
     /// What clients notice.

@@ -1,7 +1,6 @@
 //! The disk, the network and the rest of the daemon, as the rollout of a node sees them.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -132,10 +131,6 @@ impl NodeHost for ThisNode {
 
     async fn obstacles(&self, config: Config, me: usize) -> Vec<String> {
         obstacles::obstacles(Arc::new(config), me).await
-    }
-
-    async fn is_on_link(&self, ip: IpAddr) -> bool {
-        address_in_use::answer(ip).await.is_some()
     }
 
     async fn taken_addresses(&self, old: &Config, new: &Config) -> Vec<String> {

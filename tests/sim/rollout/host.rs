@@ -2,7 +2,6 @@
 //! can fall between any two.
 
 use std::future::{pending, poll_fn};
-use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -126,11 +125,6 @@ impl NodeHost for SimHost {
     async fn obstacles(&self, _: Config, _: usize) -> Vec<String> {
         self.pause(20).await;
         Vec::new()
-    }
-
-    /// A silent host is off or cut off here; no firewall closes a single port.
-    async fn is_on_link(&self, _: IpAddr) -> bool {
-        false
     }
 
     async fn taken_addresses(&self, _: &Config, _: &Config) -> Vec<String> {
