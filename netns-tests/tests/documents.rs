@@ -195,6 +195,13 @@ fn the_commands_of_the_readme_make_three_new_hosts_serve_an_address() -> Result 
     first.sh("sed -i 1d /etc/vipd/secret; vipctl reload");
     scene.wait_well(0)?;
     assert_eq!(first.sh("stat -c '%U:%G %a' /etc/vipd/secret"), "root:root 600");
+    // A mistake in it is not blamed on its mode.
+    first.sh("echo oops >>/etc/vipd/secret");
+    for command in ["reload", "check", "doctor"] {
+        let text = first.sh(&format!("! vipctl {command} 2>&1"));
+        assert!(text.contains(": line ") && !text.contains("chgrp"), "{command}: {text}");
+    }
+    first.sh("sed -i /oops/d /etc/vipd/secret; vipctl reload");
     // In another directory, it is found before it matters.
     first.sh("install -m 600 /etc/vipd/secret /etc/key");
     first.sh(&format!("sed s,/etc/vipd/secret,/etc/key, {FILE} >/etc/other.toml"));

@@ -210,6 +210,9 @@ impl Answer {
 fn witness(config: &Config) -> Vec<Diagnosis> {
     let text = format!("votes in cluster {}, and serves no address", config.cluster);
     let key = config.secret.as_deref().map(|path| {
+        if let Some(invalid) = invalid_keys(path) {
+            return invalid;
+        }
         let shown = path.display();
         match std::fs::metadata(path).map(|about| about.permissions().mode() & 0o040 != 0) {
             Ok(is_shared) if is_shared || key_copies::copy_of(path).is_some() => {
@@ -382,18 +385,11 @@ pub fn secrets(config: &Config, rights: Rights) -> Vec<Diagnosis> {
                 .fix("`systemd-sysusers`, unless you start vipd by hand as root"),
         );
     }
-    results.extend(config.secret.as_deref().map(|path| match secret::read(path) {
-        Err(error @ SecretError::Keys { .. }) => {
-            Diagnosis::bad("secret", error.to_string()).fix(format!(
-                "copy the file from another host. If no host has a key yet: `rm {0}; vipctl keygen \
-                 {0}`",
-                path.display()
-            ))
-        }
-        read => {
-            let is_public = read.map(|found| found.is_public).map_err(|error| error.to_string());
-            secret_file("secret", path, Verdict::Bad, is_public)
-        }
+    results.extend(config.secret.as_deref().map(|path| {
+        invalid_keys(path).unwrap_or_else(|| {
+            let is_public = secret::read(path).map(|found| found.is_public);
+            secret_file("secret", path, Verdict::Bad, is_public.map_err(|error| error.to_string()))
+        })
     }));
     let tokens = config.hooks.iter().filter_map(|hook| match &hook.what {
         HookKind::Post { token_file, .. } => token_file.as_deref(),
@@ -429,6 +425,18 @@ async fn session_access(server: SocketAddr, with: &Sessions) -> Diagnosis {
         return result;
     }
     result.fix(format!("let {} log in there, with the right to end sessions", with.user))
+}
+
+/// A result if the file of keys has a mistake.
+fn invalid_keys(path: &Path) -> Option<Diagnosis> {
+    let why = match secret::read(path) {
+        Err(SecretError::Keys { source, .. }) => source.to_string(),
+        _ => key_copies::mistake_in(path)?,
+    };
+    let shown = path.display();
+    Some(Diagnosis::bad("secret", format!("{shown}: {why}")).fix(format!(
+        "copy the file from another host. If no host has a key yet: `rm {shown}; vipctl keygen {shown}`"
+    )))
 }
 
 /// `read` says whether everybody can read the file, or why vipd cannot. `public` is the verdict on

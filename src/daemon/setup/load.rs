@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use crate::config::{self, Config, HostError};
 use crate::core::model::event::Secrets;
+use crate::io::state::key_copies;
 use crate::io::system::file;
 use crate::wire::peer::Keyring;
 
@@ -111,9 +112,12 @@ pub(crate) fn keys(config: &Config) -> Result<Option<Keyring>, LoadError> {
 }
 
 fn keyring(path: &Path) -> Result<Keyring, LoadError> {
+    let refuse = |why: String| LoadError::Secret { path: path.to_owned(), why };
+    if let Some(why) = key_copies::mistake_in(path) {
+        return Err(refuse(why));
+    }
     let bytes = private(path, SECRET_FILE)
         .map_err(|source| LoadError::Unreadable { path: path.to_owned(), source })?;
-    let refuse = |why: String| LoadError::Secret { path: path.to_owned(), why };
     Keyring::parse(&bytes).map_err(|e| refuse(e.to_string()))
 }
 
@@ -130,7 +134,7 @@ pub(crate) fn private(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
         let why = format!("every user can read it (mode {mode:03o}): run `chmod o=` for it");
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
-    file::read(&crate::io::state::key_copies::readable(path), longest).map_err(|error| {
+    file::read(&key_copies::readable(path), longest).map_err(|error| {
         if error.kind() != io::ErrorKind::PermissionDenied {
             return error;
         }

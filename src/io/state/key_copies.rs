@@ -3,6 +3,7 @@
 //! Before each start, stop and reload, root copies such keys to a directory in memory that the group `vipd`
 //! may read. The original keeps its owner and mode, so configuration management finds nothing to
 //! correct. A copy is named after the state of its original, so an outdated one is never used.
+//! Of a file without valid keys, the services learn only what is wrong with it.
 
 use std::fs::{self, DirBuilder, Metadata, Permissions};
 use std::io::{self, ErrorKind};
@@ -14,7 +15,7 @@ use zeroize::Zeroizing;
 
 use crate::io::system::rights::DAEMON;
 use crate::io::system::{file, image};
-use crate::wire::peer::Keyring;
+use crate::wire::peer::{KeyError, Keyring};
 
 use super::durable;
 
@@ -22,6 +23,8 @@ use super::durable;
 pub const ORIGINALS: &str = "/etc/vipd";
 /// The largest file that can be one of keys.
 const LONGEST: u64 = 1 << 16;
+/// Ends the name of a file that says why its original was not copied.
+const MISTAKE: &str = "-mistake";
 
 /// Copies the keys that a service could not read, and removes earlier copies. Does nothing unless root
 /// calls it on a host with the package.
@@ -53,19 +56,31 @@ fn refresh_in(originals: &Path, copies: &Path, group: u32) -> io::Result<()> {
         if is_shared || about.mode() & 0o007 != 0 {
             continue;
         }
-        let keys = file::read(&path, LONGEST).map(Zeroizing::new).ok();
-        let Some(keys) = keys.filter(|keys| Keyring::parse(keys).is_ok()) else { continue };
-        let copy = copies.join(name(&about));
+        let Ok(text) = file::read(&path, LONGEST).map(Zeroizing::new) else { continue };
+        let (copy, text) = match Keyring::parse(&text) {
+            Ok(_) => (copies.join(name(&about)), text),
+            Err(why) => (copies.join(name(&about) + MISTAKE), describe(why).into_bytes().into()),
+        };
         DirBuilder::new().recursive(true).mode(0o700).create(copies)?;
         share(copies, group, 0o750)?;
         if !copy.exists() {
-            durable::replace(&copy, 0o600, &keys)?;
+            durable::replace(&copy, 0o600, &text)?;
         }
         share(&copy, group, 0o640)?;
         current.push(copy);
     }
     let earlier = fs::read_dir(copies).into_iter().flatten().flatten().map(|entry| entry.path());
     earlier.filter(|copy| !current.contains(copy)).try_for_each(|copy| file::remove(&copy))
+}
+
+/// Names no character: the file may hold a password that the services must not know.
+fn describe(why: KeyError) -> String {
+    if let KeyError::Character { line, .. } = why {
+        return format!(
+            "line {line} has a character that is no hexadecimal digit, and may be invisible"
+        );
+    }
+    why.to_string()
 }
 
 fn share(path: &Path, group: u32, mode: u32) -> io::Result<()> {
@@ -81,6 +96,12 @@ fn name(original: &Metadata) -> String {
 /// The current copy of the key in `path`, if there is one.
 pub fn copy_of(path: &Path) -> Option<PathBuf> {
     Some(copies().join(name(&fs::metadata(path).ok()?))).filter(|copy| copy.exists())
+}
+
+/// What is wrong with the keys in `path`, if only root could find that out.
+pub fn mistake_in(path: &Path) -> Option<String> {
+    let about = fs::metadata(path).ok().filter(|_| is_denied(path))?;
+    file::read_text(&copies().join(name(&about) + MISTAKE), LONGEST).ok()
 }
 
 /// The file from which this process reads `path`: its copy, if it may not read the original.
@@ -121,10 +142,12 @@ mod tests {
         write("secret", &old, 0o600);
         write("shared", &new, 0o640);
         write("public", &new, 0o604);
-        write("password", "no key", 0o600);
         assert_eq!(refreshed(), [old]);
         write("secret", &new, 0o400);
         assert_eq!(refreshed(), [new]);
+        write("secret", "a password", 0o600);
+        let [mistake] = &refreshed()[..] else { panic!("not one file") };
+        assert!(mistake.starts_with("line 1") && !mistake.contains("a password"), "{mistake}");
         fs::remove_dir_all(&dir).unwrap();
     }
 }
