@@ -28,6 +28,13 @@ pub fn check_fence(status: &Status, node: &str, order: FenceOrder) -> Result<Vot
     }
     let voters = status.voting.as_ref().map_or(&[][..], |voting| &voting.voters);
     let voter = voters.iter().find(|voter| voter.name == node);
+    if order == FenceOrder::Confirm && voter.is_some_and(|voter| voter.refused) {
+        return Err(format!(
+            "{node} is running: it sends messages, though with another key or file. Nothing was \
+             confirmed, because it may serve. Copy the current key and file to the host that lacks \
+             them, and run `vipctl reload` there"
+        ));
+    }
     let sign = voter.filter(|_| order == FenceOrder::Confirm).and_then(|v| sign_of_life(status, v));
     if let Some(sign) = sign {
         return Err(format!(
@@ -66,9 +73,6 @@ pub fn check_fence(status: &Status, node: &str, order: FenceOrder) -> Result<Vot
 
 /// What shows that a host is not off.
 fn sign_of_life(status: &Status, voter: &VoterStatus) -> Option<String> {
-    if voter.refused {
-        return Some("it sends messages, though with another key or file".to_owned());
-    }
     let since = voter.started.filter(|_| voter.alive).map_or_else(String::new, |at| {
         format!(" ({} for {})", status.node, format_duration(status.now.since(at)))
     });
@@ -125,7 +129,7 @@ mod tests {
             ("hap1", FenceOrder::Off, Err("this host")),
             ("hap2", FenceOrder::Confirm, Err("reach hap1 and hap5 (hap1 for 3m 20s)")),
             ("hap5", FenceOrder::Confirm, Err("hap5 is running: its messages reach hap2.")),
-            ("hap6", FenceOrder::Confirm, Err("with another key")),
+            ("hap6", FenceOrder::Confirm, Err("Copy the current key")),
             ("hap7", FenceOrder::Confirm, Err("no host waits")),
             ("hap4", FenceOrder::Off, Err("no fence devices")),
             ("hap7", FenceOrder::Off, Err("no fence devices")),
