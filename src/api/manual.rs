@@ -7,6 +7,8 @@ const MANUAL: &str = include_str!("../../docs/conditions.md");
 /// status: `NO ANSWER`.
 pub fn section(name: &str) -> Option<String> {
     let name = name.to_lowercase().replace(' ', "-");
+    // The name of this state in vipd 0.1.0.
+    let name = if name == "not-ready-yet" { "not-ready" } else { &name };
     let is_name = name.chars().all(|c| c.is_ascii_lowercase() || c == '-') && !name.is_empty();
     let heading = format!("\n### {name}\n");
     let (_, rest) = MANUAL.split_once(&heading).filter(|_| is_name)?;
@@ -44,7 +46,7 @@ mod tests {
         let text = section("no-majority").expect("a section");
         assert!(text.starts_with("no-majority\n\nERROR. "), "{text}");
         assert!(!text.contains("**") && !text.contains("](") && !text.contains('#'), "{text}");
-        assert_eq!(section("not ready yet"), section("not-ready-yet"));
+        assert_eq!(section("not ready yet").unwrap(), section("not-ready").unwrap());
         assert!(section("NO ANSWER").is_some());
         assert_eq!((section("nonsense"), section(""), section("The lease")), (None, None, None));
     }

@@ -452,6 +452,7 @@ fn the_history_says_how_long_nobody_served() {
         let is_close = |gap: u64| gap.abs_diff(outage) < 1000;
         assert!(moved.gap_ms.is_some_and(is_close), "{moved:?}");
         assert!(moved.words().contains(&lost), "{}", moved.words());
+        assert!(!restarts_all || moved.words().contains("or was shut down"), "{}", moved.words());
     }
 }
 

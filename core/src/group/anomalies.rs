@@ -11,6 +11,8 @@ use crate::types::{GroupId, Instant, Mac};
 
 /// How long an anomaly is shown after it was last seen.
 pub(crate) const ANOMALY_LIFETIME: Duration = Duration::from_mins(1);
+/// A second holder has given up after this time without an advert, or after three intervals.
+const SECOND_HOLDER_LIFETIME: Duration = Duration::from_secs(5);
 /// A pause longer than this ends a streak.
 const STREAK_GAP: Duration = Duration::from_secs(1);
 /// A streak of this length is not a coincidence.
@@ -126,8 +128,13 @@ pub(crate) struct Anomalies {
 }
 
 impl Anomalies {
-    /// The conditions for the recent anomalies.
-    pub(crate) fn conditions(&self, now: Instant, is_active: bool) -> Vec<Condition> {
+    /// The conditions for the recent anomalies of a group that advertises at this `interval`.
+    pub(crate) fn conditions(
+        &self,
+        now: Instant,
+        is_active: bool,
+        interval: Duration,
+    ) -> Vec<Condition> {
         let mut all = Vec::new();
         for (anomaly, fact) in [
             (self.rival, Advert::Rival(None)),
@@ -147,7 +154,8 @@ impl Anomalies {
         if let Some(seen) = self.unwanted.repeated(now) {
             all.push(Condition::new(seen.since, Address::AddedByOther(seen.from)));
         }
-        if let Some(seen) = self.two_holders.recent(now).filter(|_| is_active) {
+        let lasts = |seen: &Sighting| now <= seen.last + SECOND_HOLDER_LIFETIME.max(3 * interval);
+        if let Some(seen) = self.two_holders.recent(now).filter(|seen| is_active && lasts(seen)) {
             let from = &seen.from.to_string();
             all.push(Condition::new(seen.since, Dropped::OfSecondHolder { from, why: None }));
         }
@@ -216,6 +224,17 @@ impl DropLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_second_holder_is_reported_only_while_it_advertises() {
+        let mut anomalies = Anomalies::default();
+        anomalies.two_holders.record(Instant::BOOT, IpAddr::from([192, 0, 2, 1]));
+        for (interval, silence, reports) in [(1, 4, 1), (1, 6, 0), (10, 29, 1), (10, 31, 0)] {
+            let now = Instant::BOOT + Duration::from_secs(silence);
+            let conditions = anomalies.conditions(now, true, Duration::from_secs(interval));
+            assert_eq!(conditions.len(), reports, "{interval} {silence}");
+        }
+    }
 
     #[test]
     fn alternating_sources_are_logged_once_a_second() {

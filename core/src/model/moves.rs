@@ -16,7 +16,8 @@ pub(crate) fn describe_move(to: &str, from: Option<&str>, cause: Cause, words: &
     let why = match cause {
         Cause::Free if is_known => format!("no host had held it after {from}"),
         Cause::Free => "no other host held it".to_owned(),
-        Cause::HostSilent => format!("{from} lost power or its network"),
+        Cause::HostSilent if words.is_empty() => format!("{from} lost power or its network"),
+        Cause::HostSilent => format!("{from} lost power or its network, {words}"),
         Cause::DaemonSilent => {
             format!("vipd on {from} crashed or hangs; the host itself still answers")
         }

@@ -359,7 +359,11 @@ fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition
             all.push(Condition::new(group.since(), words.is(ProxyState::Notice(notice))));
         }
     }
-    all.extend(group.anomalies.conditions(now, group.is_active()));
+    all.extend(group.anomalies.conditions(
+        now,
+        group.is_active(),
+        group.config.interval.duration(),
+    ));
     all
 }
 

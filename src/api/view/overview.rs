@@ -229,6 +229,9 @@ fn safety_text(group: &Group, summary: &Summary) -> String {
             ". If it fails, the other host takes over once it is fenced or confirmed off".to_owned()
         }
         (false, Some(0)) => ". NOT SAFE IF ANOTHER HOST FAILS".to_owned(),
+        (false, Some(_)) if summary.hosts.iter().any(|host| host.state == HostState::Unknown) => {
+            ". vipd does not know whether every backup can take over".to_owned()
+        }
         (false, Some(1)) => ". Safe if 1 more host fails".to_owned(),
         (false, Some(n)) => format!(". Safe if {n} more hosts fail"),
     }
@@ -308,7 +311,7 @@ fn state_text(host: &Host, several: bool, view: &View) -> (String, Tone) {
         HostState::Ready => (format!("ready{next}"), Tone::Plain),
         HostState::Unfit => ("UNHEALTHY".to_owned(), Tone::Bad),
         HostState::Recovering => (format!("recovering{next}"), Tone::Warn),
-        HostState::NotReady => ("not ready yet".to_owned(), Tone::Warn),
+        HostState::NotReady => ("not ready".to_owned(), Tone::Warn),
         HostState::Standby => ("in standby".to_owned(), Tone::Warn),
         HostState::Banned => ("banned".to_owned(), Tone::Warn),
         HostState::Maintenance => ("in maintenance".to_owned(), Tone::Warn),

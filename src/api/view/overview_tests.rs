@@ -129,6 +129,14 @@ Seen from hap2 at 06:12:45. Details: vipctl status --all
 }
 
 #[test]
+fn an_unknown_backup_makes_nothing_safe() {
+    let mut summary = healthy();
+    summary.hosts[1].state = HostState::Unknown;
+    let text = squeezed(&overview(&summary, &view(23)));
+    assert!(text.contains("does not know whether") && !text.contains("Safe"), "{text}");
+}
+
+#[test]
 fn a_silent_host_is_a_warning() {
     let text = overview(&degraded(), &view(23));
     let lines: Vec<_> = text.lines().collect();

@@ -47,8 +47,13 @@ fn silence_cause(
     // does not run.
     let peer = host.peers.iter().filter(|peer| Some(&*peer.name) == node);
     let mut answers = peer.filter_map(|peer| peer.answered);
-    let is_on = answers.any(|at| at > since);
-    (if is_on { Cause::DaemonSilent } else { Cause::HostSilent }, String::new())
+    if answers.any(|at| at > since) {
+        return (Cause::DaemonSilent, String::new());
+    }
+    // After a cold start, nobody has seen how it ended.
+    let voter = host.node_ix(node).zip(host.lease());
+    let was_heard = voter.is_none_or(|(voter, lease)| lease.was_heard(voter));
+    (Cause::HostSilent, if was_heard { "" } else { "or was shut down" }.to_owned())
 }
 
 impl Holders {
