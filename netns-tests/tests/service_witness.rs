@@ -100,6 +100,9 @@ fn the_second_node_serves_with_the_vote_of_the_witness() -> Result {
     let ctl = "vipctl --runtime-dir /run/vipd-witness";
     wait_for(&machine, &format!("{ctl} status --all --json | grep -q '\"settled\": *true'"));
 
+    // The option is needed only if the usual file does not name this host as a witness.
+    machine.sh("vipctl status --all --json | grep -q '\"settled\": *true' && vipctl reload");
+
     // `doctor` asks the running witness, and misses nothing that only a node needs. The files of the
     // nodes have another path of the key.
     let doctor: Value = serde_json::from_str(&machine.sh("! vipctl doctor --json")).expect("JSON");

@@ -31,7 +31,8 @@ use clap::CommandFactory as _;
 use clap_complete::env::CompleteEnv;
 
 use crate::api::client::ClientError;
-use crate::cli::{self, CONFIG_FILE, Command, Shape, Vipctl, exit};
+use crate::cli::{self, CONFIG_FILE, Command, Common, Shape, Vipctl, exit};
+use crate::config::{self, Member};
 use crate::io::state::secret::SecretError;
 use crate::io::system::image;
 
@@ -48,7 +49,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub fn main() -> ExitCode {
     // If the shell asks for completions, this prints them and exits.
     CompleteEnv::with_factory(Vipctl::command).complete();
-    let args = match Vipctl::from_command_line() {
+    let mut args = match Vipctl::from_command_line() {
         Ok(args) => args,
         Err(error) => {
             // If printing fails, there is nowhere to report it.
@@ -58,6 +59,9 @@ pub fn main() -> ExitCode {
         }
     };
     image::join_groups();
+    if !matches!(args.command, Command::Join | Command::Init(_)) && is_witness(&args.common) {
+        args.common.socket = Some(args.common.witness_socket());
+    }
     let failure = match run(&args) {
         Ok(status) => return status.into(),
         // The reader of our output has closed the pipe, which is no error.
@@ -68,7 +72,7 @@ pub fn main() -> ExitCode {
     };
     let hint = match &failure {
         Failure::Client(ClientError::NoSocket(_))
-            if Path::new(cli::WITNESS_RUNTIME_DIR).exists() =>
+            if args.common.socket.is_none() && Path::new(cli::WITNESS_RUNTIME_DIR).exists() =>
         {
             "\nA witness runs on this host. To ask it, add `--runtime-dir /run/vipd-witness`"
         }
@@ -78,6 +82,17 @@ pub fn main() -> ExitCode {
     };
     print_error(&args.common, &image::advice(format!("{failure}{hint}")));
     failure.exit_status().into()
+}
+
+/// Whether only a witness runs here. It must not answer for a node whose vipd has ended.
+fn is_witness(common: &Common) -> bool {
+    let is_in_file = || {
+        let (config, _) = config::parse(&file(CONFIG_FILE.as_ref()).ok()?.1).ok()?;
+        Some(matches!(config.find(&cli::host_name().ok()?), Ok(Member::Witness(_))))
+    };
+    Path::new(cli::WITNESS_RUNTIME_DIR).exists()
+        && !common.socket().exists()
+        && is_in_file() == Some(true)
 }
 
 fn run(args: &Vipctl) -> Result<u8, Failure> {
