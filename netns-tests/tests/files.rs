@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use netns_tests::cluster::{conditions, printed, wait_condition};
-use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
+use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
 use netns_tests::{Result, Stamp, pause, wait_until};
 
 use crate::common::{MS, SECOND};
@@ -138,13 +138,45 @@ fn other_adverts_are_refused_while_a_host_would_miss_them() -> Result {
         assert_eq!([0, 1].map(|n| stored(&cluster, n)), [old.as_str(); 2]);
     }
 
-    // A host that is gone for good is removed first.
+    // A host that is gone for good is removed first, and the next file cannot bring it back.
     let alone = cluster.config_of(&[0]);
-    for file in [alone.clone(), new.replace(&old, &alone)] {
-        cluster.hosts[0].write("new.toml", &file)?;
-        cluster.ctl(0, &apply)?;
-        assert_eq!(stored(&cluster, 0), file);
+    for (file, is_taken) in [(&alone, true), (&new, false), (&new.replace(&old, &alone), true)] {
+        cluster.hosts[0].write("new.toml", file)?;
+        assert_eq!(cluster.vipd(0).ctl(&apply)?.status.success(), is_taken, "{file}");
+        assert_eq!(stored(&cluster, 0) == *file, is_taken);
     }
+    Ok(())
+}
+
+#[test]
+fn a_host_that_could_connect_fetches_other_adverts_before_it_takes_over() -> Result {
+    let mut cluster = ThreeNodes::new("fetches", Kind::Vrrp)?;
+    let with =
+        |version| format!("{}version = {version}\ninterval = \"1s\"\n", cluster.config_of(&[0, 1]));
+    let (old, new) = (with(2), with(3));
+    for (n, role) in [(0, "active"), (1, "backup")] {
+        cluster.start_with(n, &old)?;
+        cluster.vipd(n).wait_role(GROUP, role, 10 * SECOND)?;
+    }
+    wait_until("an answer of hap1", FOLLOW, || {
+        Ok(cluster.vipd(1).ctl(&["config"])?.status.success())
+    })?;
+    cluster.power_loss(1)?;
+    let file = cluster.hosts[0].write("new.toml", &new)?;
+    cluster.ctl(0, &["apply", "--yes", &file.to_string_lossy()])?;
+    cluster.vipd(0).wait_role(GROUP, "active", 10 * SECOND)?;
+    cluster.hosts[1].power_on()?;
+    cluster.watch.follow(&cluster.hosts[1])?;
+    cluster.start_with(1, &old)?;
+    wait_until("hap2 accepts the adverts of hap1", FOLLOW, || {
+        Ok(cluster.vipd(1).status()?["groups"][0]["active"] == "hap1")
+    })?;
+    assert_eq!((stored(&cluster, 1), cluster.watch.two_holders(VIP.into())), (new, vec![]));
+
+    // A reload changes only one host, and says what that means.
+    cluster.hosts[1].write("vipd/vipd.toml", &old)?;
+    let text = printed(&cluster.vipd(1).ctl(&["reload"])?);
+    assert!(text.contains("two hosts serve until all have this file"), "{text}");
     Ok(())
 }
 

@@ -10,8 +10,9 @@ use crate::requests::errors::ReloadError;
 
 use super::Rollout;
 use super::file::{Answer, Applied, Contact, hash, moved, replaced};
+use super::follow::INTERVAL;
 use super::host::{NodeHost, Request, ask};
-use super::plan::Plan;
+use super::plan::{Plan, divided_group};
 use super::report::{ApplyReport, ApplyRequest, FileOfHost, FileState};
 
 impl<H: NodeHost> Rollout<H> {
@@ -73,6 +74,7 @@ impl<H: NodeHost> Rollout<H> {
             overwrite: asked.overwrite,
         };
         let mut report = plan.report(&file).map_err(ReloadError::Refused)?;
+        self.check_silent_routers(&hosts, &status, (&in_force.config, &new)).await?;
         report.costs.extend(self.host.taken_addresses(&in_force.config, &new).await);
         if !asked.dry_run && !report.call_off_if_edited() {
             let _sending = self.applying.lock().await;
@@ -181,6 +183,43 @@ impl<H: NodeHost> Rollout<H> {
             self.host.sleep(Status::SILENCE / 10).await;
             status = self.host.status().await?;
         }
+    }
+
+    /// Refuses the file `new` if a silent node would keep its old one, ignore the new adverts, and so
+    /// take over beside the holder.
+    async fn check_silent_routers(
+        &self,
+        hosts: &[Answer],
+        status: &Status,
+        (old, new): (&Config, &Config),
+    ) -> Result<(), ReloadError> {
+        let Some(group) = divided_group(old, new) else { return Ok(()) };
+        for (name, answer) in hosts {
+            let Err(why) = answer else { continue };
+            if let Some(doubt) = self.may_miss_file(name, status, old).await {
+                return Err(refuse(format!(
+                    "{name} does not answer on TCP port {}: {why}; {doubt}. With an old file it \
+                     would serve {group} beside the holder, so nothing was changed. Start vipd there, \
+                     and let that port pass the firewalls of all hosts. A host that is gone for good \
+                     must be in neither file: `vipctl node remove` takes it out of the one in force",
+                    old.port
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Why a silent node cannot be expected to fetch a file at its next start.
+    async fn may_miss_file(&self, name: &str, status: &Status, old: &Config) -> Option<&str> {
+        let Some(node) = old.node_ix(name) else { return Some("it is new in this file") };
+        // A VRRP backup sends nothing, so behind a firewall it looks like a host that is off.
+        if self.host.is_on_link(old.nodes[node].address).await {
+            return Some("but it is on the network");
+        }
+        // While it ran, it asked for newer files at every interval, unless the port was closed.
+        let until_its_end = |at| status.last_heard(name) <= Some(at + 3 * INTERVAL);
+        let could_connect = self.host.last_connection(name).is_some_and(until_its_end);
+        (!could_connect).then_some("it is not known to reach that port of this host")
     }
 
     /// Sends an applied file to the nodes that take it. Those that leave go first: they hand over

@@ -1,5 +1,6 @@
 //! What the rollout needs from the world, and what hosts ask each other. Every call has a time limit.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,6 +103,12 @@ pub trait NodeHost: Host {
 
     /// Why this node, number `me` of `config`, could not use that configuration.
     fn obstacles(&self, config: Config, me: usize) -> impl Future<Output = Vec<String>> + Send;
+
+    /// When `node` last connected to this run with the cluster's key.
+    fn last_connection(&self, node: &str) -> Option<Instant>;
+
+    /// Whether a machine answers ARP or neighbour discovery for `ip`.
+    fn is_on_link(&self, ip: IpAddr) -> impl Future<Output = bool> + Send;
 
     /// A warning for each address that `new` adds and another machine has.
     fn taken_addresses(

@@ -42,7 +42,6 @@ impl Plan<'_> {
             return Err(format!("this file cannot be used on every host\n{}", failed.join("\n")));
         }
         self.check_majority()?;
-        self.check_silent_routers()?;
         if let Some((group, holder)) = self.moving_groups().find(|(g, _)| !has_successor(g)) {
             return Err(format!(
                 "{holder} serves {0} and is not in this file, but no other host could take over \
@@ -143,23 +142,6 @@ impl Plan<'_> {
         check(voting, self.new)
     }
 
-    /// Refuses other adverts while a node would miss them. It may run behind a firewall, as a VRRP
-    /// backup sends nothing; and if it is off, nothing ensures that it fetches the file in time.
-    fn check_silent_routers(&self) -> Result<(), String> {
-        let mut nodes = self.hosts.iter().filter(|(name, _)| self.old.node_ix(name).is_some());
-        let silent = nodes.find_map(|(name, file)| Some((name, file.as_ref().err()?)));
-        let Some(((name, why), group)) = silent.zip(divided_group(self.old, self.new)) else {
-            return Ok(());
-        };
-        Err(format!(
-            "{name} does not answer on TCP port {}: {why}. With its old file it would ignore the new \
-             adverts and serve {group} beside the holder, so nothing was changed. Start vipd there, \
-             and let that port pass the firewalls of all hosts. If {name} is gone for good, run \
-             `vipctl node remove {name}` first",
-            self.old.port
-        ))
-    }
-
     /// What clients notice.
     fn costs(&self) -> Vec<String> {
         let Self { old, new, .. } = self;
@@ -197,6 +179,16 @@ impl Plan<'_> {
                  serve the same address: make sure that it is off",
                 silent.join(", ")
             ));
+            costs.extend(silent.iter().map(|name| match new.node_ix(name) {
+                Some(_) => format!(
+                    "{name} keeps its old file until it reaches TCP port {} of another host: check \
+                     `vipctl config` when it is back",
+                    new.port
+                ),
+                None => {
+                    format!("{name} still has its file: uninstall vipd there before it returns")
+                }
+            }));
         }
         costs
     }
@@ -204,7 +196,7 @@ impl Plan<'_> {
 
 /// A group that a host with the file `old` would serve beside one with `new`: it has plain VRRP, and
 /// would ignore the adverts for one of its addresses.
-pub(super) fn divided_group<'a>(old: &'a Config, new: &Config) -> Option<&'a str> {
+pub fn divided_group<'a>(old: &'a Config, new: &Config) -> Option<&'a str> {
     let mut plain = old.groups.iter().filter(|was| was.safety == Safety::Vrrp);
     let divided = plain.find(|was| {
         let ips: BTreeSet<_> = was.addresses.iter().map(|address| address.ip).collect();

@@ -1,4 +1,4 @@
-//! Asks the network whether another machine has an address that a new file adds.
+//! Asks the network whether another machine has an address.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -13,11 +13,15 @@ const MOST: usize = 64;
 /// How long a machine may take to answer.
 const LIMIT: Duration = Duration::from_millis(500);
 
-/// A warning for each address that `new` adds, and for which a machine answers ARP or neighbour
-/// discovery.
+/// Which machine answers ARP or neighbour discovery for `ip`, in words.
+pub(crate) async fn answer(ip: IpAddr) -> Option<String> {
+    Prober::new(&Probe::Neighbour(ip)).probe(LIMIT).await.ok()
+}
+
+/// A warning for each address that `new` adds, and for which a machine answers.
 pub(crate) async fn warnings(old: &Config, new: &Config) -> Vec<String> {
     let ask = async |ip: IpAddr| {
-        let found = Prober::new(&Probe::Neighbour(ip)).probe(LIMIT).await.ok()?;
+        let found = answer(ip).await?;
         Some(format!(
             "a new address is in use: {found}. Remove it from that machine first, or clients reach \
              either of the two"

@@ -105,7 +105,13 @@ async fn open(
 ) -> io::Result<(Connection, Option<Valid>)> {
     let in_force = rollout.host.in_force();
     let members = in_force.keys.as_ref().map(|keys| keys.transfer_keys(&in_force.config.cluster));
-    joining::accept(stream, &members.unwrap_or_default(), &rollout.host.tokens, clock::now()).await
+    let (from, members) = (stream.peer_addr()?.ip(), members.unwrap_or_default());
+    let (connection, token) =
+        joining::accept(stream, &members, &rollout.host.tokens, clock::now()).await?;
+    if token.is_none() {
+        rollout.host.record_connection(from);
+    }
+    Ok((connection, token))
 }
 
 async fn answer(

@@ -1,6 +1,7 @@
 //! The disk, the network and the rest of the daemon, as the rollout of a node sees them.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ pub(crate) struct ThisNode {
     pub(super) lock: ChangeLock,
     pub(super) tokens: Tokens,
     problems: Mutex<BTreeMap<Name, Condition>>,
+    /// When each other node last connected with the cluster's key.
+    connections: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl ThisNode {
@@ -51,7 +54,17 @@ impl ThisNode {
         vrfs: watch::Receiver<Vrfs>,
     ) -> Self {
         let (lock, tokens) = (ChangeLock::default(), Tokens::default());
-        Self { shared, reloader, vrfs, lock, tokens, problems: Mutex::default() }
+        let (problems, connections) = Default::default();
+        Self { shared, reloader, vrfs, lock, tokens, problems, connections }
+    }
+
+    /// A host with the cluster's key has connected from this address.
+    pub(super) fn record_connection(&self, from: IpAddr) {
+        let in_force = self.in_force();
+        let host = in_force.config.voters().find(|host| host.addresses().any(|ip| ip == from));
+        let mut all = lock(&self.connections);
+        all.extend(host.map(|host| (host.name.to_owned(), clock::now())));
+        all.retain(|name, _| in_force.config.node_ix(name).is_some());
     }
 
     pub(super) fn vrfs(&self) -> Vrfs {
@@ -131,6 +144,14 @@ impl NodeHost for ThisNode {
 
     async fn obstacles(&self, config: Config, me: usize) -> Vec<String> {
         obstacles::obstacles(Arc::new(config), me).await
+    }
+
+    fn last_connection(&self, node: &str) -> Option<Instant> {
+        lock(&self.connections).get(node).copied()
+    }
+
+    async fn is_on_link(&self, ip: IpAddr) -> bool {
+        address_in_use::answer(ip).await.is_some()
     }
 
     async fn taken_addresses(&self, old: &Config, new: &Config) -> Vec<String> {

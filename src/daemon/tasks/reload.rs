@@ -1,5 +1,6 @@
 //! Puts the configuration file in force, in the core and in every task.
 
+use std::fmt::Write as _;
 use std::future::Future;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use crate::core::model::message;
 use crate::core::model::status::{Condition, Status};
 use crate::core::requests::reloading::check_reload;
 use crate::core::rollout::host::InForce;
+use crate::core::rollout::plan::divided_group;
 use crate::daemon::mailbox::messages::{Input, NewConfig};
 use crate::daemon::setup::load::{Loaded, load};
 use crate::daemon::setup::waiting::{RELOAD, blocking};
@@ -124,8 +126,18 @@ impl Reloader {
         status: Option<&Status>,
     ) -> Result<(Box<NewConfig>, String), ReloadError> {
         let loaded = load(&self.shared.options).map_err(|e| ReloadError::Refused(e.to_string()))?;
-        let Loaded { config, secrets, keys, text, warnings, .. } = loaded;
+        let Loaded { config, secrets, keys, text, mut warnings, .. } = loaded;
         status.map_or(Ok(()), |now| check_reload(now, &config)).map_err(ReloadError::Refused)?;
+        let old = self.shared.in_force();
+        // `vipctl apply`, which forces its reloads, changes all hosts at once.
+        let is_one_of_several = status.is_some() && config.nodes.len() > 1;
+        if let Some(group) = divided_group(&old.config, &config).filter(|_| is_one_of_several) {
+            let _ = writeln!(
+                warnings,
+                "warning: a host with the old file ignores the new adverts of {group}, so two hosts \
+                 serve until all have this file. Reload the others now"
+            );
+        }
         self.files.instance.store_addresses(&config);
         let vote_file = self.files.votes.get().filter(|_| config.has_channel());
         let vote_store = vote_file.and_then(|file| file.renew(&config));

@@ -2,6 +2,7 @@
 //! can fall between any two.
 
 use std::future::{pending, poll_fn};
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -125,6 +126,16 @@ impl NodeHost for SimHost {
     async fn obstacles(&self, _: Config, _: usize) -> Vec<String> {
         self.pause(20).await;
         Vec::new()
+    }
+
+    /// No firewall closes a single port here.
+    fn last_connection(&self, _: &str) -> Option<Instant> {
+        Some(self.now())
+    }
+
+    /// A silent host is off or cut off here.
+    async fn is_on_link(&self, _: IpAddr) -> bool {
+        false
     }
 
     async fn taken_addresses(&self, _: &Config, _: &Config) -> Vec<String> {
