@@ -93,6 +93,10 @@ const PREFIX: &str = "vlab";
 
 /// Kills the processes in the namespaces that begin with `$1`, and deletes these namespaces and the
 /// directory `$2`.
+///
+/// The links of the gates are released one by one. For each, the kernel holds the RTNL lock, which
+/// all namespaces share, for about 16 ms. Released together, they keep the hosts of other tests from
+/// changing an address, and a keepalived that waits for the lock sends no adverts.
 const CLEANUP_SCRIPT: &str = r#"
 names() { ip netns list | cut -d' ' -f1 | grep "^$1-"; }
 for turn in 1 2; do
@@ -100,9 +104,12 @@ for turn in 1 2; do
         for pid in $(ip netns pids "$ns"); do kill -9 "$pid" 2>/dev/null; done
     done
 done
+for at in $(grep -o " $2/[^ ]* bpf " /proc/mounts | cut -d' ' -f2); do
+    find "$at" -name 'link-*' -delete -exec sleep 0.03 ';'
+    umount "$at"
+done
 for ns in $(names "$1"); do ip netns del "$ns" 2>/dev/null; done
 rmdir /sys/fs/cgroup/"$1"-* /sys/fs/cgroup/unified/"$1"-* 2>/dev/null
-for at in $(grep -o " $2/[^ ]* bpf " /proc/mounts | cut -d' ' -f2); do umount "$at"; done
 [ -n "$VIPD_LAB_KEEP" ] || rm -rf "$2"
 "#;
 
