@@ -12,7 +12,7 @@ use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, PEERS_KNOWN, SHORT
 use netns_tests::freezer::Unkillable;
 use netns_tests::peer::bmc::Fault;
 use netns_tests::peer::vipd::binary;
-use netns_tests::three_nodes::GROUP;
+use netns_tests::three_nodes::{BUSY_LEASE, GROUP};
 use netns_tests::{Host, Result, Stamp, pause, wait_until};
 
 use crate::common::SECOND;
@@ -65,6 +65,31 @@ fn a_host_whose_proxy_cannot_be_stopped_is_fenced_by_the_others() -> Result {
     println!("off after {:.1?}, outage {:.1?}", off.0.since(from), report.longest_outage());
     assert_eq!(report.overlaps(), []);
     rig.wait_power_changes(holder, &[false, true], 10 * SECOND)?;
+    Ok(())
+}
+
+/// With a long lease, the last report of the host outlasts its fencing.
+#[test]
+fn a_stuck_host_is_not_fenced_again_by_the_node_that_waited() -> Result {
+    let mut rig = FencedCluster::new("stuckonce", 3, "lease+fence", FAST_DEVICE, PROXY)?;
+    let lease = format!("lease = \"{}ms\"", BUSY_LEASE.as_millis());
+    assert!(rig.config.contains(&lease), "{}", rig.config);
+    rig.config = rig.config.replace(&lease, "lease = \"3s\"");
+    (0..3).try_for_each(|n| rig.start(n))?;
+    let (holder, monitor) = rig.wait_serving(PEERS_KNOWN)?;
+    let pid = proxy(&mut rig, holder)?;
+    let _stuck = Unkillable::make(rig.cluster.lab.dir(), pid)?;
+    let others = rig.others(holder);
+    let to = rig.name(others[0]);
+    rig.vipd(holder).ctl(&["move", GROUP, &to])?;
+    rig.wait_event(&others, "fence-switched-on", 30 * SECOND)?;
+    for n in &others {
+        wait_condition(rig.vipd(*n), "voter-silent", 20 * SECOND)?;
+    }
+    assert_ne!(rig.number(&monitor.wait_single(SECOND, 10 * SECOND)?), holder);
+    let started = rig.events(&others, "fence-started")?;
+    assert_eq!(started.len(), 1, "{started:?}");
+    assert_eq!(rig.power_changes(holder), [false, true]);
     Ok(())
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::config::{Config, Device, POWER_TIMEOUT, Safety, Subject, When};
 use crate::group::Group;
+use crate::group::anomalies::STREAK_GAP;
 use crate::health::rank::Rank;
 use crate::host::Host;
 use crate::lease::{Candidate, Lease, LeaseKey, Verdict};
@@ -61,6 +62,8 @@ pub(super) struct Fencing {
     last_run: u64,
     /// Nodes that an operator ordered to be fenced.
     orders: BTreeSet<VoterIx>,
+    /// When another node last reported that the node is off.
+    reported_off: BTreeMap<VoterIx, Instant>,
     /// Since when a majority of the voters, which hear each other, have not heard the node. Of two
     /// nodes, since when this one has not heard the other, and the length of the turns, as both knew
     /// it then.
@@ -152,8 +155,10 @@ impl Fencing {
     /// Applies the node numbers of a new configuration.
     pub(super) fn renumber(&mut self, host: &Host, was: &Config) {
         let place = |node| host.config().renumber(was, node);
-        let Fencing { targets, trust, runs, orders, silent_since, poll, .. } = self;
+        let Fencing { targets, trust, runs, orders, reported_off, silent_since, poll, .. } = self;
         silent_since.clear();
+        let old = std::mem::take(reported_off);
+        reported_off.extend(old.into_iter().filter_map(|(node, at)| Some((place(node)?, at))));
         *poll = PowerPoll::default();
         let old = std::mem::take(targets);
         targets.extend(old.into_iter().filter_map(|(node, target)| Some((place(node)?, target))));
@@ -406,6 +411,9 @@ impl Fencing {
         {
             return request(FenceReason::Lost, delay);
         }
+        if self.was_just_off(host, now, node) {
+            return None;
+        }
         if when.contains(&When::Rival) && is_rival(host, now, node) {
             return request(FenceReason::Rival, Duration::ZERO);
         }
@@ -413,6 +421,13 @@ impl Fencing {
             return request(FenceReason::Stuck, STUCK_DELAY);
         }
         None
+    }
+
+    /// Whether the node's last report and adverts may be from before another node switched it off.
+    /// They are no reason to cut its power again.
+    fn was_just_off(&self, host: &Host, now: Instant, node: VoterIx) -> bool {
+        let off = self.reported_off.get(&node).zip(host.lease());
+        off.is_some_and(|(at, lease)| now <= *at + lease.silence_limit().max(STREAK_GAP))
     }
 
     /// Whether this node has been up long enough to judge another one. A node that has only just
@@ -551,6 +566,7 @@ impl Fencing {
             }
         }
         for node in fenced {
+            self.reported_off.insert(node, now);
             // An order that waits for the permission is carried out by that.
             if !self.targets.get(&node).is_some_and(Target::is_device_in_use) {
                 self.orders.remove(&node);

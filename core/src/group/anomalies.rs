@@ -14,7 +14,7 @@ pub(crate) const ANOMALY_LIFETIME: Duration = Duration::from_mins(1);
 /// A second holder has given up after this time without an advert, or after three intervals.
 const SECOND_HOLDER_LIFETIME: Duration = Duration::from_secs(5);
 /// A pause longer than this ends a streak.
-const STREAK_GAP: Duration = Duration::from_secs(1);
+pub(crate) const STREAK_GAP: Duration = Duration::from_secs(1);
 /// A streak of this length is not a coincidence.
 const PERSISTENT_AFTER: Duration = Duration::from_secs(2);
 /// The minimum time between log lines about the same kind of anomaly from different sources.
