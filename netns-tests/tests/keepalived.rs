@@ -194,6 +194,9 @@ fn vipd_between_keepaliveds(wire: Wire) -> Result {
     vipd.process.term()?;
     assert_followed_stop(scene.moves_to(2, "vipd stops", at)?, wire.interval);
     vipd.process.wait(3 * SECOND)?;
+    let log = vipd.process.log();
+    let by_address = format!("moved: now on {}", wire.source(FIRST));
+    assert!(log.contains("moved: now on ka1") && !log.contains(&by_address), "{log}");
 
     let at = Stamp::now();
     let _vipd = scene.vipd(1, &nodes)?;

@@ -10,7 +10,7 @@ use crate::types::{GroupId, Instant, VoterIx};
 use crate::wire::peer::moved::{Cause, Moved, Step};
 
 use super::exchange::{moved_message, send_moved};
-use super::{Holders, PendingMove, REASON_AGE, add_to_history, holder_name};
+use super::{Holder, Holders, PendingMove, REASON_AGE, add_to_history, holder_name};
 
 /// Whether vipd on a node was restarted after the node had lost a group at `since`.
 fn has_restarted(host: &Host, since: Instant, node: Option<&str>) -> bool {
@@ -101,7 +101,8 @@ impl Holders {
     ) {
         let (Some(holder), Some(known)) = (holder, self.groups.get(&id)) else { return };
         let seen = known.previous.filter(|(seen, _)| holder_name(host, *seen) == holder);
-        let Some((_, since)) = seen else { return };
+        // A move to another router was recorded at its first advert.
+        let Some((Holder::Node(_), since)) = seen else { return };
         // A holder that is still running reports the move itself.
         let goes_on =
             is_reachable(host, now, Some(holder)) && !has_restarted(host, since, Some(holder));
