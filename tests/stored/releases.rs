@@ -18,7 +18,7 @@ use vipd::io::state::decisions::DecisionFile;
 use vipd::io::state::failures::{FailureFile, Moment};
 use vipd::io::state::history::History;
 use vipd::io::state::membership::MembershipRecord;
-use vipd::io::state::{durable, lease_trace, reset_reason, stored};
+use vipd::io::state::{durable, lease_trace, power, reset_reason, stored};
 use vipd::types::Instant;
 
 use super::{Dir, files, names, recorded};
@@ -112,6 +112,12 @@ fn rewrite(dir: &Dir, name: &str) -> Vec<Value> {
             let trace = lease_trace::read(path).unwrap();
             durable::replace_json(&path.join(name), lease_trace::parse(&trace)).unwrap();
         }
+        "power" => {
+            let written =
+                old.first().map(|line| line["written"].as_str().unwrap().parse().unwrap());
+            let now = written.unwrap_or_default();
+            power::write(path, now, &power::read(path, now)).unwrap();
+        }
         "fence-times" => Times::open(path).write().unwrap(),
         "leased" => rewrite_value::<Leased>(dir, name),
         "applied" | "applying" => rewrite_value::<Applied>(dir, name),
@@ -158,8 +164,8 @@ fn a_start_finds_no_flaw_in_the_files_of_a_release_and_changes_none() {
         }
         assert!(files(&dir.path) == expected, "{of} was changed");
     }
-    // These need a later release, 4 MB of leases, and a host that vipd may reset.
-    seen.extend(["format", "power", "leases.1", "reset"].map(str::to_owned));
+    // These need 4 MB of leases, and a host that vipd may reset.
+    seen.extend(["leases.1", "reset"].map(str::to_owned));
     assert_eq!(seen, NODE.iter().map(|(file, _)| file.name.to_owned()).collect());
 }
 
