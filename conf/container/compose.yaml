@@ -1,7 +1,7 @@
 # vipd with Docker Compose or Podman, the same on every host. See containers.md.
 services:
   vipd:
-    image: localhost/vipd:0.2.0
+    image: localhost/vipd:0.3.0
     container_name: vipd
     restart: always
     network_mode: host
