@@ -280,6 +280,17 @@ impl Config {
         self.needs_lease() || (self.secret.is_some() && self.voters().count() > 1)
     }
 
+    /// For how long the holder of a group may be silent before another host replaces it: the lease,
+    /// or three advert intervals. Nothing else that judges a silence may be less patient.
+    pub fn patience(&self, group: &super::Group) -> Duration {
+        if group.safety.is_leased() { self.lease.term } else { 3 * group.interval.duration() }
+    }
+
+    /// The [`patience`](Self::patience) of the most patient group.
+    pub fn longest_patience(&self) -> Duration {
+        self.groups.iter().map(|group| self.patience(group)).max().unwrap_or(self.lease.term)
+    }
+
     /// Whether a group has the client probe, and a host that could be its backup.
     pub fn probes(&self, group: &super::Group) -> bool {
         group.client_probe && self.nodes.len() + group.routers.len() > 1
