@@ -432,7 +432,7 @@ impl Node {
         self.kernel.lifetimes.renew(&self.host, now, self.lifecycle.is_restarting(), out);
         self.bgp.update(&self.host, now, out);
         presence::probe_peers(&mut self.host, now, out);
-        let renew = self.host.lease().map(|lease| lease.terms().renew);
+        let renew = self.host.lease().map(|lease| lease.terms().renewal_interval());
         for group in self.host.groups_mut(&touched) {
             group.update_due(renew);
         }

@@ -268,7 +268,7 @@ cluster lb: hap1, hap2
 lease: 2 of 3 voters must agree, so 1 can fail
   voters        hap1, hap2, tie.example.com (a witness)
   silent host   keeps its vote for 15m
-  renewal       every 55ms; 2 in a row may be lost
+  renewal       every 55ms, so a pause of up to 140ms changes nothing
   term          the holder serves for at most 220ms after its last renewal
   vote          lasts 240.461ms, including 20ms for frames in a queue
   distance      votes count only if they arrive within 110ms (round trip)

@@ -88,9 +88,11 @@ impl Config {
             out.push(format!("  silent host   keeps its vote for {}", show(timeout)));
         }
         out.push(format!(
-            "  renewal       every {}; {} in a row may be lost",
-            show(lease.renew),
-            lease.spare_renewals()
+            "  renewal       every {}, so a pause of up to {} changes nothing",
+            show(lease.renewal_interval()),
+            show(Duration::from_millis(
+                u64::try_from(lease.longest_delay().as_millis()).unwrap_or(0)
+            ))
         ));
         out.push(format!(
             "  term          the holder serves for at most {} after its last renewal",

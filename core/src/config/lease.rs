@@ -18,7 +18,8 @@ use crate::types::VoterIx;
 pub struct Lease {
     /// How long a holder may serve after it requested its last renewal, by its own clock: `T_h`.
     pub term: Duration,
-    /// The interval of renewals: `R`, a quarter of the term.
+    /// A quarter of the term: `R`. It is part of the record, and hosts before 0.3.0 renew at this
+    /// interval. See [`renewal_interval`](Self::renewal_interval).
     pub renew: Duration,
     /// How long a vote lasts, by the clock of the voter: `T_a`, in whole microseconds.
     pub vote: Duration,
@@ -44,8 +45,10 @@ impl Lease {
     const RESTART: Duration = Duration::from_millis(600);
     /// The same in later records. A busy host needs more than a second for a restart.
     pub const LONG_RESTART: Duration = Duration::from_secs(2);
-    /// How many renewals fit into a term.
+    /// How many renewals fit into a term at least.
     const RENEWALS: u32 = 4;
+    /// A long lease is renewed this often, so that nearly all of it is left when a pause begins.
+    const LONGEST_INTERVAL: Duration = Duration::from_millis(100);
     /// Reports decide no failover, so a short lease does not make them more frequent than this.
     const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(40);
 
@@ -117,15 +120,14 @@ impl Lease {
         left * 8 / 9
     }
 
-    /// How many renewals in a row may be lost before the holder stops serving. The next one still
-    /// has a whole [`renew`](Self::renew) for its answers.
-    pub fn spare_renewals(&self) -> u32 {
-        Self::RENEWALS - 2
+    /// How often a holder renews its lease.
+    pub fn renewal_interval(&self) -> Duration {
+        self.renew.min(Self::LONGEST_INTERVAL)
     }
 
     /// How late a voter's answer may arrive if its vote should still count after one lost renewal.
     pub fn longest_answer(&self) -> Duration {
-        self.term.saturating_sub(2 * self.renew)
+        self.term.saturating_sub(2 * self.renewal_interval())
     }
 
     /// How often a voter reports its state to the others: with every second renewal, unless the lease
@@ -133,26 +135,29 @@ impl Lease {
     pub fn heartbeat(&self) -> Duration {
         // Each step asks many times, and the division is slow.
         if 2 * self.renew >= Self::SHORTEST_HEARTBEAT {
-            return 2 * self.renew;
+            return 2 * self.renewal_interval();
         }
         let renewals = Self::SHORTEST_HEARTBEAT.as_nanos().div_ceil(self.renew.as_nanos().max(1));
         self.renew * u32::try_from(renewals).unwrap_or(u32::MAX)
     }
 
-    /// How long a voter may be silent before it counts as unreachable.
+    /// How long a voter may be silent before it counts as unreachable: for three reports, and for one
+    /// and a half terms.
     pub fn silence_limit(&self) -> Duration {
-        3 * self.heartbeat()
+        3 * self.heartbeat().max(2 * self.renew)
     }
 
     /// How late a renewal may be granted before the gate closes and clients wait.
     pub fn longest_delay(&self) -> Duration {
-        Self::gate_share(self.term).saturating_sub(self.renew)
+        Self::gate_share(self.term).saturating_sub(self.renewal_interval())
     }
 
-    /// The shortest term for renewals that are granted this late. Twice the delay leaves a fifth of
+    /// The shortest term for renewals that are granted this late. It leaves about a fifth of
     /// [`longest_delay`](Self::longest_delay) to spare.
     pub fn term_for_delay(delay: Duration) -> Duration {
-        Self::round_up(delay.saturating_mul(2))
+        let short = delay.saturating_mul(2);
+        let long = delay.saturating_add(Self::LONGEST_INTERVAL).saturating_mul(4) / 3;
+        Self::round_up(short.min(long))
     }
 
     /// The shortest term for voters that answer after `round_trip`: it must fit into
@@ -174,9 +179,9 @@ impl Lease {
     }
 
     /// The average time until a failed holder can be replaced. Its votes were given up to one
-    /// [`renew`](Self::renew) before the failure.
+    /// [`renewal_interval`](Self::renewal_interval) before the failure.
     pub fn average_failover(&self) -> Duration {
-        self.vote.saturating_sub(self.renew / 2)
+        self.vote.saturating_sub(self.renewal_interval() / 2)
     }
 }
 
@@ -326,9 +331,11 @@ mod tests {
     }
 
     #[test]
-    fn leases_that_an_earlier_release_accepts_keep_their_heartbeat() {
-        let heartbeat = |ms| Lease::of(Duration::from_millis(ms)).heartbeat().as_millis();
-        assert_eq!([20, 60, 100, 220, 10_000].map(heartbeat), [40, 45, 50, 110, 5000]);
+    fn a_long_lease_is_renewed_often_and_still_waits_for_the_reports_of_earlier_releases() {
+        let leases = [20, 60, 100, 220, 10_000].map(|ms| Lease::of(Duration::from_millis(ms)));
+        assert_eq!(leases.map(|l| l.renewal_interval().as_millis()), [5, 15, 25, 55, 100]);
+        assert_eq!(leases.map(|l| l.heartbeat().as_millis()), [40, 45, 50, 110, 200]);
+        assert_eq!(leases.map(|l| l.silence_limit().as_millis()), [120, 135, 150, 330, 15_000]);
     }
 
     #[test]
@@ -351,9 +358,6 @@ mod tests {
             (lease.restart, lease.quiet),
             (Duration::from_millis(600), Duration::from_micros(621_222))
         );
-        assert_eq!(
-            (lease.spare_renewals(), lease.average_failover()),
-            (2, Duration::from_micros(212_961))
-        );
+        assert_eq!(lease.average_failover(), Duration::from_micros(212_961));
     }
 }

@@ -141,6 +141,7 @@ impl Lease {
         {
             group_lease.set_gate(Some(until), out);
             group_lease.won |= !was_open;
+            group_lease.answer_time.0 = now.since(asked);
             let due = group_lease.renewal_due.0.replace(next_due);
             if let Some(due) = due.filter(|due| asked >= *due) {
                 self.renewals.0.granted(now, due, &self.terms);
@@ -175,7 +176,7 @@ impl Lease {
         // Do not wait for silent voters. Otherwise two candidates that share the remaining votes
         // would take turns in holding them until a timeout, and neither would win.
         let possible = self.heard(now).union(self.implied_votes(group));
-        let soon = self.terms.renew;
+        let soon = self.terms.renewal_interval();
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         if round != group_lease.holder.last_round() || !group_lease.holder.is_requesting() {
             return;

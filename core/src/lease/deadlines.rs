@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::types::Instant;
-use crate::votes::holder::Holder;
+
 use crate::wire::peer::{Entry, Message, Payload};
 
 use super::{GroupLease, Lease, LeaseKey};
@@ -11,18 +11,29 @@ use super::{GroupLease, Lease, LeaseKey};
 /// An urgent renewal is repeated after a quarter of what is left of the lease, within these limits.
 const URGENT_RENEWAL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 
+/// An unanswered renewal is repeated this often before the next one is due, but not sooner than this.
+const ATTEMPTS: u32 = 4;
+const SHORTEST_RETRY: Duration = Duration::from_millis(2);
+
 impl Lease {
     /// When a request sent at `at` is renewed. All groups renew at the same moments, to share
     /// datagrams.
     pub(super) fn renewal(&self, at: Instant) -> Instant {
-        at.next_multiple(self.terms.renew)
+        at.next_multiple(self.terms.renewal_interval())
     }
 
-    /// When a holder requests its votes again. Under a new record with a longer lease, its gate may
-    /// close before the next renewal, and voters that adopt the record a moment later refuse at first.
-    pub(super) fn next_request(&self, now: Instant, holder: &Holder) -> Instant {
+    /// When a holder requests its votes again.
+    pub(super) fn next_request(&self, now: Instant, group_lease: &GroupLease) -> Instant {
+        let holder = &group_lease.holder;
         let Some(at) = holder.requested_at() else { return now };
-        let (due, renew) = (self.renewal(at), self.terms.renew);
+        let (mut due, renew) = (self.renewal(at), self.terms.renew);
+        if group_lease.renewal_due.0.is_some_and(|unanswered| at >= unanswered) {
+            // Voters that are far away or overloaded get their usual time, instead of more requests.
+            let retry = (self.terms.renewal_interval() / ATTEMPTS).max(SHORTEST_RETRY);
+            due = due.min(at + retry.max(2 * group_lease.answer_time.0));
+        }
+        // Under a new record with a longer lease, the gate may close before the next renewal, and
+        // voters that adopt the record a moment later refuse at first.
         let is_urgent = at < self.digest_since.0 + renew && holder.until() < due + renew;
         let soon = (holder.until().since(at) / 4).clamp(URGENT_RENEWAL.0, URGENT_RENEWAL.1);
         if is_urgent { due.min(at + soon) } else { due }
@@ -30,7 +41,7 @@ impl Lease {
 
     /// When the report after one at `now` is due: with a renewal, to share its datagrams.
     pub(super) fn next_heartbeat(&self, now: Instant) -> Instant {
-        let (heartbeat, renew) = (self.terms.heartbeat(), self.terms.renew);
+        let (heartbeat, renew) = (self.terms.heartbeat(), self.terms.renewal_interval());
         if self.hastened_at.0 == Some(now) {
             // The request of the holder comes before that, unless it is lost.
             now + heartbeat + renew / 2
@@ -43,7 +54,7 @@ impl Lease {
     /// holds nothing, which saves it and the holder a wake-up.
     pub fn may_hasten_heartbeat(&self, now: Instant, message: &Message) -> bool {
         let is_request = |entry: &Entry| matches!(entry.payload, Payload::Request { .. });
-        now + self.terms.renew >= self.heartbeat_at
+        now + self.terms.renewal_interval() >= self.heartbeat_at
             && message.entries.iter().any(is_request)
             && !self.group_leases.values().any(|lease| lease.holder.is_open())
     }
@@ -83,7 +94,7 @@ impl Lease {
             return Some(group_lease.holder.until());
         }
         if group_lease.holder.is_open() {
-            let renew = self.next_request(now, &group_lease.holder);
+            let renew = self.next_request(now, group_lease);
             let ordered = group_lease.move_at.map(|(at, _)| at);
             let defers = group_lease.waits_until().filter(|at| *at > now);
             return ordered

@@ -31,6 +31,8 @@ const SLACK: Duration = Duration::from_micros(500);
 const SUCCESSOR_RETRY: Duration = Duration::from_millis(2);
 /// A successor waits at least so long for its votes, however short the lease is.
 const SHORTEST_PATIENCE: Duration = Duration::from_millis(5);
+/// After a refusal that names no time, a candidate waits at most so long, however long the lease is.
+const LONGEST_RETRY: Duration = Duration::from_millis(250);
 /// How long an ordered move waits, so that the successor can see which host has the addresses.
 pub(super) const MOVE_DELAY: Duration = Duration::from_millis(5);
 /// When one node wants the group, a holder waits this long for a still better one, which is
@@ -163,6 +165,8 @@ pub struct GroupLease {
     pub(super) replaced: NotCompared<Option<Grant>>,
     /// When the next renewal is due, while this node holds the group.
     pub(super) renewal_due: NotCompared<Option<Instant>>,
+    /// How long the last granted request took to get its majority.
+    pub(super) answer_time: NotCompared<Duration>,
     pub(super) reported: Option<Report>,
     /// Whether the last report is sent once more with the next request or answer.
     pub(super) repeat_report: bool,
@@ -204,6 +208,7 @@ impl GroupLease {
             wanted_since: None,
             move_at: None,
             renewal_due: NotCompared(None),
+            answer_time: NotCompared::default(),
             reported: None,
             repeat_report: false,
             drill_until: None,
@@ -361,8 +366,9 @@ impl GroupLease {
         terms: &config::Lease,
         round_trip: Duration,
     ) -> Duration {
-        let quick = (terms.renew / 4).max(SHORTEST_PATIENCE);
-        let patience = if self.is_successor(now) { quick } else { terms.renew };
+        let usual = terms.renewal_interval();
+        let quick = (terms.renew / 4).min(usual).max(SHORTEST_PATIENCE);
+        let patience = if self.is_successor(now) { quick } else { usual };
         patience.max((2 * round_trip).min(terms.term))
     }
 
@@ -393,9 +399,9 @@ impl GroupLease {
                 self.record_epoch(highest.saturating_add(1));
                 Duration::ZERO
             }
-            Denial::Unsettled | Denial::Config | Denial::OneWay | Denial::Unresolved { .. } => {
-                Duration::MAX
-            }
+            // This answer shows that the way back works again.
+            Denial::OneWay => CANDIDATE_STEP,
+            Denial::Unsettled | Denial::Config | Denial::Unresolved { .. } => LONGEST_RETRY,
             Denial::Reserved { .. } => RESERVATION,
         };
         self.denials.push((from, left));
@@ -416,7 +422,8 @@ impl GroupLease {
         let mut left: Vec<_> = self.denials.iter().map(|(_, left)| *left).collect();
         left.sort_unstable();
         let needed = majority.saturating_sub(voters).max(1);
-        let wait = left.get(needed - 1).copied().unwrap_or(terms.renew).min(terms.vote);
+        let wait =
+            left.get(needed - 1).copied().unwrap_or(terms.renewal_interval()).min(terms.vote);
         self.retry_at = now + if self.is_successor(now) { SUCCESSOR_RETRY } else { wait + SLACK };
         self.denials.clear();
     }

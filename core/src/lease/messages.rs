@@ -177,7 +177,7 @@ impl Lease {
 
     /// Measures the round trip: a round's number is the time when it began.
     fn measure_answer(&mut self, now: Instant, from: VoterIx, round: u64) {
-        let prompt = self.terms.renew;
+        let prompt = self.terms.renewal_interval();
         self.peers[from.index()].handle_answer(now, Instant::from_nanos(round), prompt);
     }
 

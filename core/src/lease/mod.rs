@@ -522,7 +522,7 @@ impl Lease {
         } else if now < quiet {
             Some(Denial::Quiet { left: quiet.since(now) })
         } else if self.is_listening(now) {
-            Some(Denial::Quiet { left: self.terms.renew })
+            Some(Denial::Quiet { left: self.terms.renewal_interval() })
         } else {
             None
         }
@@ -679,7 +679,7 @@ impl Lease {
                 self.group_leases.get_mut(&group)?.successor = Some((to, why));
                 return Some(Verdict::Yield { to, why });
             }
-            if now >= self.next_request(now, &self.group_leases.get(&group)?.holder) {
+            if now >= self.next_request(now, self.group_leases.get(&group)?) {
                 self.request_votes(now, group, out);
                 self.request_all(now, group, out);
             }

@@ -26,7 +26,7 @@ impl Lease {
 
     /// Another voter is about to restart.
     pub(super) fn renew_for_other_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
-        self.normal_terms_from = Some(now + self.terms.renew);
+        self.normal_terms_from = Some(now + self.terms.renewal_interval());
         self.request_long_terms(now, out);
     }
 

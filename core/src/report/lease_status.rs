@@ -192,7 +192,7 @@ impl<'a> LeaseView<'a> {
                 .waits_for_files(now)
                 .then(|| waits_for.map(|(_, name, _)| name).collect()),
             term_us: micros(lease.terms().term),
-            renew_us: micros(lease.terms().renew),
+            renew_us: micros(lease.terms().renewal_interval()),
             vote_us: micros(lease.terms().vote),
             renewals: self.renewals(now),
         }

@@ -11,8 +11,8 @@ use crate::types::{Instant, VoterIx, Voters};
 
 use super::record::Quorum;
 
-/// Rounds that can be under way. A holder renews a few times within a term.
-const ROUNDS: usize = 8;
+/// Rounds that can be under way. That is enough for all repetitions within the longest term.
+const ROUNDS: usize = 512;
 
 /// This node's lease for one list of addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -81,6 +81,11 @@ impl Holder {
     /// The voters that granted the last round.
     pub fn votes(&self) -> Voters {
         self.rounds.back().map_or(Voters::NONE, |r| r.votes)
+    }
+
+    /// Whether `voter` has granted a round whose term has not ended by this node's clock.
+    pub fn has_vote_of(&self, now: Instant, voter: VoterIx) -> bool {
+        self.rounds.iter().any(|round| round.votes.has(voter) && now < round.sent + round.term)
     }
 
     /// Begins a round for the given term and returns its number. Read `now` before anything is

@@ -60,7 +60,7 @@ impl Renewals {
             late: is_late.into(),
             expired: 0,
             longest: delay,
-            held: if is_first { terms.renew } else { Duration::ZERO },
+            held: if is_first { terms.renewal_interval() } else { Duration::ZERO },
         };
         self.add(now, &one);
     }

@@ -23,7 +23,7 @@ pub(super) fn check(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnost
 }
 
 /// A reload takes up to 5 us for each address, and the holder cannot renew its lease during that
-/// time. It must take less than the time between two renewals, a quarter of the term.
+/// time. It must take less than a quarter of the term.
 pub(super) fn too_many(file: &FileKeys, found: &mut Vec<Diagnostic>) {
     const EACH: Duration = Duration::from_micros(5);
     let leased = file.groups.iter().filter(|g| safety(file, g).is_leased());

@@ -22,8 +22,8 @@ table! {
             .otherwise(r#"none; needed by `safety = "lease"`"#).example("/etc/vipd/secret");
         /// Port between the hosts: UDP for votes, TCP for configuration files.
         port: Field<u16> = key("port", int(1, 65_535)).default("8112");
-        /// How long a holder may serve after its last renewal. It renews four times in that time.
-        /// After a holder has failed, its addresses are unavailable for about as long.
+        /// How long a holder may serve after its last renewal, and so how long it may pause. After a
+        /// holder has failed, its addresses are unavailable for about as long.
         lease: Field<Duration> = key("lease", time(20, 10_000)).default("220ms");
         /// How long a frame may wait in the queues of a host before it is sent. The next holder waits
         /// that much longer; if frames wait longer, two hosts may answer for the difference.
