@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::attach::Attachments;
 use crate::bgp::Speaker;
 use crate::cluster::client_probe::ClientProbe;
+use crate::cluster::hiccups::Hiccups;
 use crate::cluster::holders::Holders;
 use crate::cluster::operator::{self, Operator};
 use crate::cluster::peer_health::PeerHealth;
@@ -63,6 +64,7 @@ pub struct Node {
     client_probe: ClientProbe,
     refused: RefusedVoters,
     holders: Holders,
+    hiccups: Hiccups,
     routing: Routing,
     kernel: Kernel,
     leases: GroupLeases,
@@ -101,6 +103,7 @@ impl Node {
             client_probe: ClientProbe::default(),
             refused: RefusedVoters::default(),
             holders: Holders::default(),
+            hiccups: Hiccups::default(),
             routing: Routing::default(),
             kernel: Kernel::new(start.orphans.clone()),
             leases: GroupLeases::new(start.record.clone()),
@@ -225,6 +228,7 @@ impl Node {
             self.attachments.describe(&self.host, &self.peer_health, now, group);
         }
         self.bgp.describe(&mut status);
+        status.conditions.extend(self.hiccups.condition(&self.host, now));
         status
     }
 
@@ -291,6 +295,7 @@ impl Node {
             self.stale_sessions.deadline(),
             self.holders.deadline(),
             self.kernel.lifetimes.deadline(),
+            self.kernel.missing.deadline(),
             self.attachments.deadline(),
             self.bgp.deadline(),
             loan,
@@ -332,6 +337,13 @@ impl Node {
         }
     }
 
+    /// From when on the clients that earlier holders had at `ip` are reset. `None` if this host has got
+    /// the address back, and they are its own.
+    pub fn resets_from(&self, ip: IpAddr) -> Option<Instant> {
+        let (id, _) = self.kernel.group_of_address(ip)?;
+        self.host.groups().get(&id)?.resets_from()
+    }
+
     /// The hardware address of an interface.
     pub fn mac(&self, ifindex: IfIndex) -> Option<Mac> {
         self.host.links.get(ifindex).map(|l| l.mac)
@@ -364,6 +376,7 @@ impl Node {
         if self.host.links.deadline().is_some_and(|at| now >= at) {
             self.host.request_refresh();
         }
+        self.kernel.forget_missing(&mut self.host, now, out);
         self.receiver.tick(&mut self.host, now, out);
         presence::ask_silent_voters(&self.host, now, out);
         self.host.with_lease(out, |lease, out| lease.tick(now, out));
@@ -421,6 +434,7 @@ impl Node {
         moves::probe_gaps(&mut self.host, now, out);
         self.holders.update(&self.host, &self.fencing, now, &touched, out);
         self.client_probe.follow_holders((&self.host, &self.holders), now, &touched, out);
+        self.hiccups.update(&mut self.host, now, &touched);
         let has_new_role = self.attachments.update(&self.host, now, out);
         if self.host.interfaces.take_news() || has_new_role {
             self.peer_health.mark_changed();
@@ -535,6 +549,7 @@ impl Node {
         let host = &mut self.host;
         let Some(mut all) = self.peer_health.report_if_due(host, &self.gate, now) else { return };
         all.extend(self.holders.moves(host, now));
+        all.extend(self.hiccups.entry(host, now));
         all.extend(self.fencing.turn_entry(host));
         all.extend(self.fencing.goal_entries(host));
         all.extend(presence::source_entries(host));
@@ -665,6 +680,7 @@ impl Node {
         self.peer_health.receive(&mut self.host, now, from, message);
         self.client_probe.receive(&self.host, now, from, message);
         presence::record_message(&mut self.host, from);
+        self.hiccups.receive(&self.host, now, message);
         interfaces::receive(&mut self.host, now, from, message);
         self.holders.receive(&self.host, &self.fencing, now, from, message, out);
         let file = self.safety.receive(&self.host, from, &message.head, out);
@@ -783,9 +799,16 @@ impl Node {
             if verdict == Verdict::Won {
                 self.stale_sessions.check_old_holder(&self.host, now, id, before);
             }
+            let lapsed = self.host.lease().and_then(|lease| lease.lapsed_holder(place));
             self.host.with_group(id, out, |group, out| match &verdict {
                 Verdict::Won => group.become_active(now, why, out),
-                Verdict::Lost(_) | Verdict::Yield { .. } => group.lose_lease(now, why, out),
+                Verdict::Yield { .. } => group.lose_lease(now, why, out),
+                Verdict::Lost(_) => {
+                    group.lose_lease(now, why, out);
+                    if let Some((_, renewed_at)) = lapsed {
+                        group.record_lapse(renewed_at);
+                    }
+                }
             });
             if let Verdict::Yield { to, .. } = verdict {
                 self.move_partners(now, place, to, out);
@@ -793,9 +816,11 @@ impl Node {
         }
         let closed = self.host.lease().is_none_or(|l| l.held_until(now, place).is_none());
         if closed {
+            let elsewhere = self.host.lease().and_then(|lease| lease.held_elsewhere_at(now, place));
             self.host.with_group(id, out, |group, out| {
                 group.end_resume(now);
                 group.send_priority0_advert(out);
+                group.observe_successor(now, elsewhere, out);
             });
         }
         self.leases.update_deadline(&self.host, now, place);

@@ -238,6 +238,7 @@ impl Scene {
             | Payload::FencingNote { .. }
             | Payload::AdvertSource(_)
             | Payload::ClientProbe(_)
+            | Payload::Hiccup { .. }
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

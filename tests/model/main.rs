@@ -5,6 +5,7 @@
 //! * `votes`: single votes and gates. Small enough to visit every state.
 //! * `strict`: votes that need a proof, with gates that no deadline closes.
 //! * `leases`: complete leases through restarts and reloads, searched up to a limit.
+//! * `lapses`: who serves after hosts have paused, and whether connections are ended.
 //! * `records`: how the voters choose the next record.
 //! * `changes`: votes during several changes of the voters, and confirmations that hosts are off.
 //! * `mutants`: breaks each rule in turn. The test fails if a search does not find the damage.
@@ -18,6 +19,7 @@
 )]
 
 mod changes;
+mod lapses;
 mod leases;
 mod mutants;
 mod records;
@@ -155,6 +157,14 @@ fn leases_never_open_two_gates() {
 }
 
 #[test]
+fn a_lapse_ends_no_connection_unless_another_host_has_served() {
+    let found = search(lapses::Scene { mutant: None }, 1_000_000, None);
+    print(lapses::Scene::NAME, &found);
+    assert_safe(lapses::Scene::NAME, &found);
+    assert!(found.exhaustive);
+}
+
+#[test]
 fn voters_never_choose_two_records() {
     for scene in records::scenes() {
         let name = scene.name;
@@ -246,6 +256,9 @@ fn search_mutant(row: &Row) -> (&'static str, SearchResult) {
         }
         AnyScene::Leases(scene) => {
             (scene.name, search(scene.clone(), 1_000_000, Some(row.property)))
+        }
+        AnyScene::Lapses(scene) => {
+            (lapses::Scene::NAME, search(scene.clone(), 1_000_000, Some(row.property)))
         }
         AnyScene::Changes(scene) => {
             (scene.name, search(scene.clone(), 4_000_000, Some(row.property)))

@@ -1,6 +1,6 @@
 //! The rules of the lease, each broken by a mutant.
 
-use super::{changes, leases, records, scenes, strict, votes};
+use super::{changes, lapses, leases, records, scenes, strict, votes};
 
 /// A mutant breaks one rule. The shipped code is not changed: the model gives it wrong input, or
 /// does something wrong with its output.
@@ -44,6 +44,8 @@ pub(crate) enum Mutant {
     NoProofAfterLoss,
     KeepForgottenVotes,
     StartAlone,
+    LapseDeposes,
+    NoFirstChance,
 }
 
 /// The scene in which the mutant must be found.
@@ -52,6 +54,7 @@ pub(crate) enum AnyScene {
     Strict(strict::Scene),
     Leases(leases::Scene),
     Records(records::Scene),
+    Lapses(lapses::Scene),
     Changes(changes::Scene),
 }
 
@@ -95,6 +98,7 @@ pub(crate) fn rows() -> Vec<Row> {
     rows.extend(record_rows());
     rows.extend(change_rows());
     rows.extend(confirmation_rows());
+    rows.extend(lapse_rows());
     rows
 }
 
@@ -267,6 +271,25 @@ fn lease_rows() -> Vec<Row> {
         "a vote is for the name of a group, not for its addresses",
         scenes::address_changes_group(),
     )]
+}
+
+fn lapse_rows() -> [Row; 2] {
+    let row = |mutant, behaviour, property| {
+        let scene = AnyScene::Lapses(lapses::Scene { mutant: Some(mutant) });
+        Row { mutant, behaviour, flaw: "L1", property, scene }
+    };
+    [
+        row(
+            Mutant::LapseDeposes,
+            "a holder whose lease has lapsed assumes that another host serves",
+            lapses::KEEPS_CONNECTIONS,
+        ),
+        row(
+            Mutant::NoFirstChance,
+            "backups that lost contact do not wait for the last holder",
+            lapses::FIRST_CHANCE,
+        ),
+    ]
 }
 
 fn record_rows() -> Vec<Row> {

@@ -335,6 +335,7 @@ impl Scene {
             | Payload::FencingNote { .. }
             | Payload::AdvertSource(_)
             | Payload::ClientProbe(_)
+            | Payload::Hiccup { .. }
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

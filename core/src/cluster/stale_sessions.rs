@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::config::{Config, Sessions, Subject};
+use crate::group::Group;
 use crate::host::Host;
 use crate::model::event::Action;
 use crate::types::{FilePlace, GroupId, Instant, VoterIx};
@@ -12,7 +13,7 @@ use crate::wire::peer::health::CheckHealth;
 
 use super::peer_health::PeerHealth;
 
-/// How long this node waits until a replaced holder counts as silent. A lease ends before that.
+/// How long this node waits at least until a replaced holder counts as silent. A lease ends before that.
 const WAIT_FOR_SILENCE: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -52,7 +53,8 @@ impl StaleSessions {
     ) {
         let last = self.holders.remove(&group);
         if let Some(before) = silent.or(last).filter(|_| host.config().sessions.is_some()) {
-            self.replaced.entry(before).or_insert((now + CHECK_INTERVAL, now + WAIT_FOR_SILENCE));
+            let wait = WAIT_FOR_SILENCE.max(host.config().lease.silence_limit());
+            self.replaced.entry(before).or_insert((now + CHECK_INTERVAL, now + wait));
         }
     }
 
@@ -76,7 +78,9 @@ impl StaleSessions {
                 return true;
             }
             *check_at = now + CHECK_INTERVAL;
-            let gone = lease.is_gone(now, *node) || cut_off.contains(node);
+            // A node that has lost contact itself cannot tell whether the other one is gone.
+            let is_suspended = host.groups().values().any(Group::is_suspended);
+            let gone = !is_suspended && lease.is_gone(now, *node) || cut_off.contains(node);
             if gone {
                 out.push(Action::EndSessions { of: *node });
             }

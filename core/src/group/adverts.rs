@@ -96,6 +96,14 @@ impl Group {
         advert: &Advert<'_>,
         out: &mut Out<'_>,
     ) {
+        if let Reason::Silent { span: Some(span), .. } = *self.why()
+            && !self.is_leased()
+            && self.rival(from).is_some()
+            && advert.priority != Priority::RELEASE
+        {
+            // The holder that this node has replaced is still there.
+            self.hiccup = Some(span + now.since(self.since()));
+        }
         let source = out.source(self.port, family);
         let (rank, theirs) = self.ranks_against(from, advert.priority);
         let rival = match advert.priority {
@@ -144,7 +152,7 @@ impl Group {
         let why = Reason::Outranked { by: out.name(from), how, problems: why::problems(self) };
         if let [election] = self.elections.as_mut_slice() {
             election.start_down_timer(now, advert.interval);
-            self.must_end_connections = true;
+            self.leave_connections(now, &why);
             self.enter(now, State::Backup, why, out);
             return;
         }

@@ -117,7 +117,7 @@ impl Group {
     pub(crate) fn end_resume(&mut self, now: Instant) {
         if self.resumed_until.take().is_some() {
             self.addresses.set_wanted(now, false);
-            self.must_end_connections = true;
+            self.leave_inherited_connections(now);
         }
     }
 

@@ -14,6 +14,7 @@
 //! | `FitnessHistory` | past failures that still count |
 //! | `OperatorLimits`, `GroupAffinity` | what operators and other groups forbid |
 //! | `ClientLimits` | what the client probe has found out about this host |
+//! | `Connections` | whether client connections are ended or kept |
 //! | `Disputes` | other nodes that do not give way |
 
 pub(crate) mod addresses;
@@ -21,6 +22,7 @@ mod adverts;
 mod affinity;
 pub(crate) mod anomalies;
 mod clients;
+mod connections;
 mod decisions;
 mod dispute;
 pub(crate) mod election;
@@ -43,7 +45,7 @@ use std::time::Duration;
 use crate::config::{self, Run, Safety, Transport};
 use crate::health::check::Health;
 use crate::health::takeover::Takeover;
-use crate::model::event::{Action, Task};
+use crate::model::event::Action;
 use crate::model::faults::NotReady;
 use crate::model::message::{self, Words};
 use crate::model::reason::Reason;
@@ -53,6 +55,7 @@ use crate::wire::vrrp::Expect;
 
 use addresses::Addresses;
 use anomalies::Anomalies;
+use connections::Connections;
 use dispute::Disputes;
 use election::{Election, Heard};
 use gap::GapMeter;
@@ -107,9 +110,11 @@ pub(crate) struct Group {
     must_send_priority0: bool,
     /// How much later than the first node this one takes over while it is unfit.
     stagger: Duration,
-    /// Client connections must be ended once the addresses are gone: the node gave way at once, or
-    /// gives up the addresses of an earlier run.
-    must_end_connections: bool,
+    connections: Connections,
+    /// After a lapse, until this host is in contact again: when it last renewed the lease.
+    lapsed_since: Option<Instant>,
+    /// See [`Group::take_hiccup`].
+    hiccup: Option<Duration>,
     /// [`Group::deadline`] after the last step that changed the group.
     due: Option<Instant>,
     lifecycle: Lifecycle,
@@ -163,7 +168,9 @@ impl Group {
             must_send_priority0: false,
             stagger,
             due: None,
-            must_end_connections: false,
+            connections: Connections::Normal,
+            lapsed_since: None,
+            hiccup: None,
             lifecycle: Lifecycle::new(now, State::Init { start_at: None }, Reason::Starting),
             removal: Removal::None,
             ready: Err(NotReady::Opening("the interface".to_owned())),
@@ -245,7 +252,7 @@ impl Group {
         self.port = port.as_ref().ok().copied();
         if found > 0 && !self.is_active() && !self.is_resuming() {
             self.note(now, message::Address::Leftover { count: found }, out);
-            self.must_end_connections = true;
+            self.leave_inherited_connections(now);
         }
         let ready = port.and(lack.map_or(Ok(()), Err));
         if self.is_leased() && ready.as_ref().is_err_and(|why| out.links.is_link_fault(why)) {
@@ -465,6 +472,7 @@ impl Group {
             self.history.schedule_yield(now);
         }
         self.enter(now, State::Active, why, out);
+        self.resume_connections(now, out);
         out.advertised_on(self.port);
     }
 
@@ -476,6 +484,7 @@ impl Group {
     /// [`Group::send_priority0_advert`].
     fn release(&mut self, now: Instant, then: AfterRelease, why: Reason, out: &mut Out<'_>) {
         self.must_send_priority0 = self.is_leased();
+        self.leave_connections(now, &why);
         self.enter(now, State::Releasing { until: now + RELEASE_LIMIT, then }, why, out);
     }
 
@@ -534,13 +543,7 @@ impl Group {
         {
             self.finish_release(now, then, out);
         }
-        if self.must_end_connections && (self.state() == State::Active || self.addresses.all_gone())
-        {
-            self.must_end_connections = false;
-            if self.state() != State::Active {
-                self.end_connections(out);
-            }
-        }
+        self.settle_connections(now, out);
         if self.state() == State::Active && !self.is_leased() {
             self.yield_if_unfit(now, out);
         }
@@ -563,13 +566,6 @@ impl Group {
         if self.is_stopped() && (self.retired || self.replacement.is_some()) {
             self.cleanup_at.get_or_insert(now);
         }
-    }
-
-    /// Ends the client connections to the addresses that this host gave up, so that clients
-    /// reconnect. This is ordered before any address is added again; the worker keeps the order.
-    fn end_connections(&self, out: &mut Out<'_>) {
-        let addresses = self.addresses.slots().iter().map(|s| s.spec.ip).collect();
-        out.push(Action::Kernel(Task::Disconnect { group: self.id, addresses }));
     }
 
     fn finish_release(&mut self, now: Instant, then: AfterRelease, out: &mut Out<'_>) {
@@ -713,6 +709,6 @@ impl Group {
         let removal_deadline = self.removal.deadline();
         let all =
             [election, proxy, self.addresses.retry_at(), cleanup_at, removal_deadline, recovers_at];
-        all.into_iter().flatten().min()
+        all.into_iter().flatten().chain(self.suspended_until()).min()
     }
 }

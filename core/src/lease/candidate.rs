@@ -2,6 +2,7 @@
 //! sure that no late vote opens a gate that was closed.
 
 use crate::model::event::Action;
+use crate::model::reason::LossReason;
 use crate::types::{Instant, ListId, VoterIx};
 use crate::votes::voter::VoteRequest;
 use crate::wire::peer::{Denial, Entry, Payload};
@@ -40,7 +41,14 @@ impl Lease {
         let restart =
             restart || stays_long && group_lease.holder.requests_longer_than(self.terms.term);
         let term = if restart { self.terms.restart } else { self.terms.term };
+        let previous = group_lease.holder.requested_at();
         let round = group_lease.holder.begin_round(now, term);
+        let interval = self.terms.renewal_interval();
+        if group_lease.holder.is_open()
+            && previous.is_some_and(|at| now >= at.next_multiple(interval))
+        {
+            self.peers.iter_mut().for_each(|peer| peer.loss.0.ask(now, round));
+        }
         let requested = group_lease.raised_epoch.map_or(group_lease.epoch, |(_, epoch)| epoch);
         if group_lease.highest_epoch > requested {
             group_lease.raised_epoch = Some((round, group_lease.highest_epoch + 1));
@@ -140,7 +148,10 @@ impl Lease {
         if let Some(until) = group_lease.holder.count_vote(now, from, round, quorum, implied_votes)
         {
             group_lease.set_gate(Some(until), out);
-            group_lease.won |= !was_open;
+            if !was_open {
+                group_lease.won = true;
+                group_lease.lapsed = group_lease.last_holder.clone();
+            }
             group_lease.answer_time.0 = now.since(asked);
             let due = group_lease.renewal_due.0.replace(next_due);
             if let Some(due) = due.filter(|due| asked >= *due) {
@@ -151,6 +162,7 @@ impl Lease {
             {
                 (group_lease.epoch, group_lease.raised_epoch) = (epoch, None);
             }
+            self.record_holder(now, group, self.me, until);
         }
     }
 
@@ -163,7 +175,10 @@ impl Lease {
         why: Denial,
         out: &mut Vec<Action>,
     ) {
-        if self.meets_newer_holder(now, group, from, round) {
+        if self.is_replaced(now, group, from, round, why) {
+            self.group_leases
+                .entry(group)
+                .and_modify(|own| own.loss.0 = Some(LossReason::Replaced));
             // It is not off, whatever was said, so this node needs its vote again.
             self.proofs.peer_votes(from);
             return self.close_gate(now, group, None, out);
@@ -214,6 +229,7 @@ impl Lease {
         if self.gate.is_none() {
             return;
         }
+        self.record_release(now, group, self.me, successor);
         let Some(group_lease) = self.group_leases.get_mut(&group) else { return };
         let requested = (group_lease.active_list().id(), group_lease.holder.close());
         let more = group_lease

@@ -19,10 +19,11 @@ use crate::votes::voter::{self, Grant, RESERVATION, Voter};
 use crate::wire::peer::{Denial, Report};
 
 use super::handover::Handovers;
+use super::lapse::LastHolder;
 use super::peers::NotCompared;
 
 /// Each better candidate delays this node's request by this much.
-const CANDIDATE_STEP: Duration = Duration::from_millis(10);
+pub(super) const CANDIDATE_STEP: Duration = Duration::from_millis(10);
 /// Votes end at slightly different moments. A retry waits this much longer, to cover different
 /// delays of datagrams to the voters.
 const SLACK: Duration = Duration::from_micros(500);
@@ -167,6 +168,11 @@ pub struct GroupLease {
     pub(super) renewal_due: NotCompared<Option<Instant>>,
     /// How long the last granted request took to get its majority.
     pub(super) answer_time: NotCompared<Duration>,
+    pub(super) last_holder: NotCompared<Option<LastHolder>>,
+    /// The last holder at the moment when this node won the group, or lost it by a lapse.
+    pub(super) lapsed: NotCompared<Option<LastHolder>>,
+    /// Why this node's lease has ended, until the group is told.
+    pub(super) loss: NotCompared<Option<LossReason>>,
     pub(super) reported: Option<Report>,
     /// Whether the last report is sent once more with the next request or answer.
     pub(super) repeat_report: bool,
@@ -209,6 +215,9 @@ impl GroupLease {
             move_at: None,
             renewal_due: NotCompared(None),
             answer_time: NotCompared::default(),
+            last_holder: NotCompared(None),
+            lapsed: NotCompared(None),
+            loss: NotCompared(None),
             reported: None,
             repeat_report: false,
             drill_until: None,
@@ -244,6 +253,7 @@ impl GroupLease {
     pub(super) fn renumber(&mut self, places: &BTreeMap<VoterIx, VoterIx>) {
         let place = |voter: VoterIx| places.get(&voter).copied();
         self.handovers = Handovers::default();
+        (self.last_holder.0, self.lapsed.0) = (None, None);
         self.successor = self.successor.and_then(|(to, why)| Some((place(to)?, why)));
         self.move_at = self.move_at.and_then(|(at, to)| Some((at, place(to)?)));
         let replaced = self.replaced.0;

@@ -48,6 +48,7 @@ impl Lease {
         message: &Message,
         out: &mut Vec<Action>,
     ) -> ChangedGroups {
+        let lost_contact = self.lost_contact(now, from);
         let alive = self.silence_limit();
         let Some(peer) = self.peers.get_mut(from.index()).filter(|_| from != self.me) else {
             return ChangedGroups::NOTHING;
@@ -59,7 +60,10 @@ impl Lease {
         self.receive_from_borrower(now, from, out);
         let was_alone = self.must_meet_majority();
         self.update_boot(now);
-        let known = known && was_alone == self.must_meet_majority();
+        if let Some(silence) = lost_contact {
+            self.regain_contact(now, silence);
+        }
+        let known = known && was_alone == self.must_meet_majority() && lost_contact.is_none();
         // A vote counts only between hosts with the same record.
         let same = message.head.active == self.digest;
         if fresh {
@@ -168,6 +172,7 @@ impl Lease {
             | Payload::Borrowed
             | Payload::AdvertSource(_)
             | Payload::ClientProbe(_)
+            | Payload::Hiccup { .. }
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }
@@ -199,6 +204,7 @@ impl Lease {
         });
         for group in self.keys(list) {
             self.peers[from.index()].released_list(group, list);
+            self.record_release(now, group, from, successor);
             let Some(group_lease) = self.group_leases.get_mut(&group) else { continue };
             // The node released its votes as a candidate. It never held the group.
             if group_lease.replaced.0.is_some_and(|vote| vote.to == from) {
@@ -234,6 +240,9 @@ impl Lease {
         }
         if !group_lease.holder.is_open() {
             group_lease.record_epoch(report.epoch);
+            if !report.holds.is_zero() {
+                self.record_holder(now, group, from, now + report.holds);
+            }
         }
     }
 

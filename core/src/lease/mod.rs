@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `group_lease` | one group: when this node requests votes (does not affect safety) |
 //! | `candidate` | requesting votes, counting them, releasing them |
+//! | `lapse` | a lease that ends without a release: who asks first, and what the holder keeps |
 //! | `restart` | the longer term for a planned restart of a daemon |
 //! | `handover` | to which node a holder gives a group |
 //! | `anti_affinity` | groups that are kept apart |
@@ -44,6 +45,7 @@ mod deadlines;
 mod drill;
 mod group_lease;
 mod handover;
+mod lapse;
 mod lending;
 mod lists;
 mod membership;
@@ -73,13 +75,14 @@ use crate::votes::voter::{VoteRequest, Voter};
 use crate::wire::peer::record::{LeaseTimes, Record};
 use crate::wire::peer::{Denial, Entry, Head, Payload};
 
-use group_lease::Growth;
+use group_lease::{CANDIDATE_STEP, Growth};
 use lending::Lending;
 use lists::AddressLists;
 use peers::NotCompared;
 use unresolved::Proofs;
 
 pub use group_lease::{Candidate, GroupLease, PlainRole, Verdict, YieldReason};
+pub use lapse::{LONGEST_SUSPENSION, PROBATION, Suspension};
 pub use lending::Borrower;
 pub use membership::Transition;
 pub use peers::Peer;
@@ -157,6 +160,7 @@ pub struct Lease {
     /// earlier proof does not count after that.
     switch_count: u64,
     renewals: NotCompared<Renewals>,
+    reunion: NotCompared<lapse::Reunion>,
 }
 
 impl Lease {
@@ -209,6 +213,7 @@ impl Lease {
             affinity: NotCompared::default(),
             switch_count: 0,
             renewals: NotCompared::default(),
+            reunion: NotCompared::default(),
         };
         let possible_holders = if setup.remembers { Voters::NONE } else { lease.other_nodes() };
         for (group, list) in &setup.lists {
@@ -614,6 +619,7 @@ impl Lease {
             if let Some(due) = unrenewed.and_then(|lease| lease.renewal_due.0) {
                 self.renewals.0.expired(now, due);
             }
+            self.record_lapse(now, *group);
             self.close_gate(now, *group, None, out);
         }
         over
@@ -685,13 +691,14 @@ impl Lease {
             }
             return None;
         }
+        let loss = group_lease.loss.0.take();
         if candidate.keeps {
             return Some(Verdict::Lost(if group_lease.drill_until.is_some() {
                 LossReason::Drill
             } else if candidate.frozen {
                 LossReason::NoGate
             } else {
-                LossReason::Unrenewed
+                loss.unwrap_or(LossReason::Unrenewed)
             }));
         }
         if candidate.able {
@@ -727,14 +734,20 @@ impl Lease {
     fn request_at(&self, now: Instant, group: LeaseKey, group_lease: &GroupLease) -> Instant {
         let others = self.candidates(now, group).map(|(voter, rank, _)| (voter, rank));
         let last = self.last_vote(group);
-        let position = group_lease.candidates_before(self.me, others, last);
+        let mut position = group_lease.candidates_before(self.me, others, last);
+        let mut first_chance_ends = None;
+        match self.first_chance(now, group_lease) {
+            Some((node, _)) if node == self.me => position = 0,
+            Some((_, until)) => first_chance_ends = Some(until + CANDIDATE_STEP * position),
+            None => {}
+        }
         let turn = group_lease.earliest_request(now, self.me, position, last);
         let partners = group.place().and_then(|place| self.affinity.0.get(&place));
         let affinity = partners.into_iter().flatten().copied().map(LeaseKey::Group);
         let held = affinity
             .chain([group])
             .flat_map(|group| self.peers.iter().filter_map(move |e| e.holds_until(group)));
-        let held = held.max();
+        let held = held.chain(first_chance_ends).max();
         held.filter(|_| !group_lease.is_successor(now)).map_or(turn, |held| held.max(turn))
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::types::{Digest, Instant, ListId, VoterIx, Voters};
+use crate::votes::loss::Loss;
 use crate::wire::peer::{Head, Report};
 
 use super::LeaseKey;
@@ -27,6 +28,7 @@ pub struct Peer {
     active_since: NotCompared<Option<Instant>>,
     /// How long its last two answers took; zero for a prompt answer.
     answer_times: [Duration; 2],
+    pub(super) loss: NotCompared<Loss>,
     config_hashes: NotCompared<BTreeMap<u32, u64>>,
     last_heard: NotCompared<Option<Instant>>,
     /// When its current run was first heard.
@@ -201,7 +203,13 @@ impl Peer {
     /// It answered a request that was sent at `asked`. Answers within `prompt` count as immediate.
     pub fn handle_answer(&mut self, now: Instant, asked: Instant, prompt: Duration) {
         let took = Some(now.since(asked)).filter(|took| *took > prompt).unwrap_or_default();
+        self.loss.0.answer(asked.nanos());
         self.answer_times = [took, self.answer_times[0]];
+    }
+
+    /// How many renewals of this node it leaves unanswered.
+    pub fn loss(&self) -> &Loss {
+        &self.loss.0
     }
 
     /// How long it takes to answer; zero if it answers promptly. The shorter of the last two
@@ -289,6 +297,15 @@ impl Peer {
         let group = group.into();
         let (at, _, report) = self.reports.get(&group)?;
         Some(*at + report.holds).filter(|_| !report.holds.is_zero())
+    }
+
+    /// Forgets that it holds a group, if that lease has ended.
+    pub(super) fn forget_ended_lease(&mut self, now: Instant, group: LeaseKey) {
+        if let Some((at, _, report)) = self.reports.get_mut(&group)
+            && now >= *at + report.holds
+        {
+            report.holds = Duration::ZERO;
+        }
     }
 
     /// It released a list that shares addresses with a group.

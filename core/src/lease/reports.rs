@@ -75,6 +75,7 @@ impl Lease {
             | Payload::LongRestarts
             | Payload::AdvertSource(_)
             | Payload::ClientProbe(_)
+            | Payload::Hiccup { .. }
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

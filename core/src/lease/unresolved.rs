@@ -108,29 +108,6 @@ impl Lease {
         }
     }
 
-    /// Only for two nodes: whether the other one, which has refused `round`, holds the group, too, and
-    /// took it later. That needs a false proof that this node was off. As each holder needs only its
-    /// own vote, both would go on for ever.
-    pub(super) fn meets_newer_holder(
-        &self,
-        now: Instant,
-        group: LeaseKey,
-        other: VoterIx,
-        round: u64,
-    ) -> bool {
-        let Some(own) = self.group_leases.get(&group).filter(|own| own.is_held(now)) else {
-            return false;
-        };
-        let theirs = self.peers[other.index()].report_on(now, group, self.silence_limit());
-        let is_newer = |theirs: &Report| {
-            !theirs.holds.is_zero() && (theirs.epoch, other) > (own.voter.epoch().0, self.me)
-        };
-        self.is_pair()
-            && self.is_strict(group)
-            && round == own.holder.last_round()
-            && theirs.is_some_and(is_newer)
-    }
-
     /// Whether a voter was heard since the start.
     pub fn was_heard(&self, voter: VoterIx) -> bool {
         self.heard_since_start.has(voter)

@@ -16,7 +16,9 @@ pub(crate) fn describe_move(to: &str, from: Option<&str>, cause: Cause, words: &
     let why = match cause {
         Cause::Free if is_known => format!("no host had held it after {from}"),
         Cause::Free => "no other host held it".to_owned(),
-        Cause::HostSilent if words.is_empty() => format!("{from} lost power or its network"),
+        Cause::HostSilent if words.is_empty() => {
+            format!("{from} stopped answering: it is off, cut off or paused")
+        }
         Cause::HostSilent => format!("{from} lost power or its network, {words}"),
         Cause::DaemonSilent => {
             format!("vipd on {from} crashed or hangs; the host itself still answers")
@@ -34,7 +36,7 @@ pub(crate) fn describe_move(to: &str, from: Option<&str>, cause: Cause, words: &
             format!("{from} holds a group that must be kept apart from this one")
         }
         Cause::Placement => format!("it must be on the same host as other groups{detail}"),
-        Cause::LeaseLost => format!("{from} could not reach a majority of the voters"),
+        Cause::LeaseLost => format!("{from} did not renew its lease in time{detail}"),
         Cause::Reconfigured => format!("the configuration was changed on {from}"),
         Cause::Resumed => "vipd was restarted there and continued".to_owned(),
         Cause::RestartFailed => {

@@ -68,6 +68,8 @@ pub(crate) enum Reason {
     // Holding.
     /// This run continues where an earlier run of vipd held the group.
     Resumed,
+    /// This node has got the group back, and no other one has served it meanwhile.
+    Regained,
     /// The addresses belong to this host (priority 255).
     Owner,
     /// No other router was heard.
@@ -145,12 +147,19 @@ impl Reason {
             Self::LeaseLost { why: LossReason::Drill, .. } => {
                 (Cause::Ordered, "a drill".to_owned())
             }
+            Self::LeaseLost { why: LossReason::Paused, .. } => {
+                (Cause::LeaseLost, "vipd or its host was paused".to_owned())
+            }
+            Self::LeaseLost { why: LossReason::Unrenewed, .. } => {
+                (Cause::LeaseLost, "no majority of the voters answered it".to_owned())
+            }
             Self::LeaseLost { .. } | Self::LeaseEnded { .. } => bare(Cause::LeaseLost),
             Self::Resumed => bare(Cause::Resumed),
             Self::Owner => bare(Cause::Preferred),
             Self::Silent { .. } => bare(Cause::HostSilent),
             Self::GivenUp { .. } => bare(Cause::GivenUp),
-            Self::NobodyHeard
+            Self::Regained
+            | Self::NobodyHeard
             | Self::Free { .. }
             | Self::Starting
             | Self::FirstResult(_)
@@ -165,6 +174,10 @@ impl Reason {
 pub enum LossReason {
     /// No majority renewed it in time.
     Unrenewed,
+    /// vipd did not run, so it did not ask for a renewal.
+    Paused,
+    /// Another node holds the group, although the lease lasts by this host's clock.
+    Replaced,
     /// The gate was unreliable, so the lease was not renewed.
     NoGate,
     /// An operator ordered a drill.
@@ -176,6 +189,10 @@ impl LossReason {
     pub const fn words(self) -> &'static str {
         match self {
             Self::Unrenewed => "no majority of the voters renewed the lease in time",
+            Self::Paused => "the lease ended while this host or vipd was paused",
+            Self::Replaced => {
+                "another host has taken over, although the lease lasts by the clock of this host"
+            }
             Self::NoGate => "the lease ended because the kernel's gate was unreliable",
             Self::Drill => "an operator ordered a drill on this host",
         }
@@ -214,6 +231,7 @@ impl fmt::Display for Reason {
             }
             Self::Ready => f.write_str("ready to take over"),
             Self::Resumed => f.write_str("continued after a restart of vipd"),
+            Self::Regained => f.write_str("got its lease back"),
             Self::Owner => f.write_str("owner of the addresses (priority 255)"),
             Self::NobodyHeard => f.write_str("no other router was heard"),
             Self::Free { votes, of } => {

@@ -18,6 +18,7 @@ use crate::model::status::Condition;
 use crate::types::{AddressIx, Family, GroupId, IfIndex, Instant, VrId};
 
 use super::lifetimes::Lifetimes;
+use super::missing::MissingAddresses;
 
 /// The maximum number of kernel requests in progress, so that many addresses do not delay others.
 const MAX_TASKS: usize = 256;
@@ -43,6 +44,7 @@ pub(crate) struct Kernel {
     has_backlog: bool,
     announce_rate: AnnounceRate,
     pub(crate) lifetimes: Lifetimes,
+    pub(crate) missing: MissingAddresses,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -155,6 +157,8 @@ impl Kernel {
             host.links.update_loopback(now, |ip| self.vips.contains_key(ip));
         }
         let Some(&(id, slot)) = self.vips.get(&address.ip) else {
+            self.missing.appear(now, address);
+            self.forget_missing(host, now, out);
             if affects_groups(host, &address) {
                 host.request_refresh();
             }
@@ -169,6 +173,27 @@ impl Kernel {
     }
 
     pub(crate) fn address_gone(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        address: KernelAddress,
+        out: &mut Vec<Action>,
+    ) {
+        let is_virtual = |ip| self.vips.contains_key(&ip) || self.orphans.contains(&ip);
+        let is_needed = !is_virtual(address.ip) && affects_groups(host, &address);
+        if !(is_needed && self.missing.hold_back(host, now, address, is_virtual)) {
+            self.forget_address(host, now, address, out);
+        }
+    }
+
+    /// Stops waiting for own addresses whose time is over.
+    pub(crate) fn forget_missing(&mut self, host: &mut Host, now: Instant, out: &mut Vec<Action>) {
+        for address in self.missing.take_overdue(now) {
+            self.forget_address(host, now, address, out);
+        }
+    }
+
+    fn forget_address(
         &mut self,
         host: &mut Host,
         now: Instant,

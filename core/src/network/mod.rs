@@ -3,5 +3,6 @@
 
 pub(crate) mod kernel;
 mod lifetimes;
+mod missing;
 pub(crate) mod receive;
 pub mod routing;

@@ -469,6 +469,11 @@ impl<'a> LeaseView<'a> {
         found.extend(self.deaf(now));
         found.extend(self.unusual_voters(now, started));
         found.extend(self.missing_votes(now, started));
+        for (_, name, peer) in self.other_voters() {
+            if let Some((since, percent)) = peer.loss().notable(now) {
+                found.push(Condition::new(since, message::Hiccup::Loss { voter: &name, percent }));
+            }
+        }
         if lease.waits_for_files(now) {
             found.push(Condition::new(lease.file_since(), message::Majority::ReloadWaits));
         }

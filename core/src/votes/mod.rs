@@ -3,6 +3,7 @@
 
 pub mod holder;
 pub mod list;
+pub mod loss;
 pub mod record;
 pub mod renewals;
 pub mod stored;

@@ -10,7 +10,7 @@ use crate::lease::{Lease, Setup, Transition, Verdict, YieldReason};
 use crate::model::event::{Action, Resume};
 use crate::model::message;
 use crate::model::range::{EVERY_GROUP, GroupRange, range_of};
-use crate::model::reason::Reason;
+use crate::model::reason::{LossReason, Reason};
 use crate::types::{FilePlace, Instant, VoterIx, Voters};
 use crate::votes::list::AddressList;
 use crate::votes::record::StoredRecord;
@@ -181,9 +181,13 @@ pub(crate) fn verdict_reason(
     verdict: &Verdict,
 ) -> Reason {
     let Some(lease) = host.lease() else { return Reason::Ready };
+    // After a lapse, a holder releases its votes, too. It did not choose to.
+    let lapsed =
+        lease.lapsed_holder(place).map(|(node, _)| node).filter(|node| lease.is_alive(now, *node));
     let group = host.group_at(place);
     match verdict {
-        Verdict::Won => match before {
+        Verdict::Won if group.is_some_and(Group::is_suspended) => Reason::Regained,
+        Verdict::Won => match before.or(lapsed) {
             Some(voter) if lease.is_alive(now, voter) => {
                 Reason::LeaseEnded { holder: host.voter_name(voter) }
             }
@@ -196,6 +200,10 @@ pub(crate) fn verdict_reason(
                 last_holder.map_or(free, |by| Reason::GivenUp { by: by.to_owned() })
             }
         },
+        // A host that did not run has heard nobody, which says nothing about the others.
+        Verdict::Lost(why @ LossReason::Paused) => {
+            Reason::LeaseLost { why: *why, silent: Vec::new() }
+        }
         Verdict::Lost(why) => {
             let silent = lease.silent_voters(now).map(|v| host.voter_name(v)).collect();
             Reason::LeaseLost { why: *why, silent }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use tokio::sync::mpsc;
 
-use crate::types::{Incarnation, VoterIx};
+use crate::types::{Incarnation, Instant, VoterIx};
 use crate::wire::peer::connections::Connection;
 
 /// Events that may wait. A list that a peer sent is dropped when the queue is full; the peer sends
@@ -14,8 +14,8 @@ const WAITING: usize = 1024;
 
 #[derive(Debug)]
 pub(crate) enum ClientEvent {
-    /// Addresses that this host has announced (`true`) or given up, in this order.
-    AddressesChanged(Vec<(IpAddr, bool)>),
+    /// What has become of addresses on this host, in this order.
+    AddressesChanged(Vec<(IpAddr, Change)>),
     /// The kernel has reset these connections to these addresses.
     ConnectionsReset(Vec<IpAddr>, Vec<Connection>),
     /// A list of connections from a peer.
@@ -24,12 +24,22 @@ pub(crate) enum ClientEvent {
     PeerUp,
 }
 
+/// What has become of an address on this host.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Change {
+    /// It is served, and the clients of earlier holders are reset from this time on.
+    Taken(Instant),
+    /// It is served again, with the connections that this host has kept.
+    Regained,
+    Released,
+}
+
 /// The core thread's end of the queue. It never blocks.
 #[derive(Debug)]
 pub(crate) struct ClientEvents {
     to: mpsc::Sender<ClientEvent>,
     served: BTreeSet<IpAddr>,
-    changes: Vec<(IpAddr, bool)>,
+    changes: Vec<(IpAddr, Change)>,
 }
 
 pub(crate) fn client_events() -> (ClientEvents, mpsc::Receiver<ClientEvent>) {
@@ -39,17 +49,17 @@ pub(crate) fn client_events() -> (ClientEvents, mpsc::Receiver<ClientEvent>) {
 
 impl ClientEvents {
     /// This host has announced `ip`, and serves it.
-    pub(crate) fn address_served(&mut self, ip: IpAddr) {
+    pub(crate) fn address_served(&mut self, ip: IpAddr, resets_from: Option<Instant>) {
         if !self.served.contains(&ip) {
             self.served.insert(ip);
-            self.changes.push((ip, true));
+            self.changes.push((ip, resets_from.map_or(Change::Regained, Change::Taken)));
         }
     }
 
     /// This host gives `ip` up.
     pub(crate) fn address_released(&mut self, ip: IpAddr) {
         if self.served.remove(&ip) {
-            self.changes.push((ip, false));
+            self.changes.push((ip, Change::Released));
         }
     }
 

@@ -92,7 +92,7 @@ impl Shell {
             Action::Announce { ifindex, ip } => self.announce(ifindex, ip, node),
             Action::Routed(addresses) => {
                 for ip in addresses {
-                    self.client_events.address_served(ip);
+                    self.client_events.address_served(ip, node.resets_from(ip));
                 }
             }
             Action::Probe { ifindex, source, target, mac } => {
@@ -230,7 +230,7 @@ impl Shell {
 
     fn announce(&mut self, ifindex: IfIndex, ip: IpAddr, node: &Node) {
         let Some(mac) = node.mac(ifindex) else { return };
-        self.client_events.address_served(ip);
+        self.client_events.address_served(ip, node.resets_from(ip));
         // Announcements are repeated on a schedule.
         let _ = match ip {
             IpAddr::V4(ip) => self.announcer.send(ifindex, &announce::gratuitous_arp(mac, ip)),

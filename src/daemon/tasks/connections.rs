@@ -4,7 +4,7 @@
 //! This runs on the service runtime; the kernel is asked from threads that may block. There is a
 //! limit for datagrams, for segments, and for the time spent listing connections.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,7 +17,7 @@ use crate::api::Connections;
 use crate::core::connections::{ConnectionTable, Count, PeerTables, ResetQueue};
 use crate::core::model::message;
 use crate::core::model::status::{ConnectionsStatus, GroupStatus, Note, Role, Status};
-use crate::daemon::mailbox::client_events::ClientEvent;
+use crate::daemon::mailbox::client_events::{Change, ClientEvent};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
 use crate::io::net::sockdiag;
@@ -54,6 +54,8 @@ struct State {
     table: ConnectionTable,
     peer_tables: PeerTables,
     resets: ResetQueue,
+    /// Addresses that this host lost while it was still resetting the clients of an earlier holder.
+    interrupted: BTreeSet<IpAddr>,
     report: Option<ResetReport>,
     /// The kernel's counters before the last listing, and when that was; `None` if it is outdated.
     listed: Option<(TcpCounters, Instant)>,
@@ -238,31 +240,43 @@ impl State {
         }
     }
 
-    fn change_addresses(&mut self, now: Instant, changes: &[(IpAddr, bool)]) {
-        let (mut added, mut removed) = (BTreeSet::new(), BTreeSet::new());
-        for (ip, is_here) in changes {
-            let (to, from) =
-                if *is_here { (&mut added, &mut removed) } else { (&mut removed, &mut added) };
-            from.remove(ip);
-            to.insert(*ip);
+    fn change_addresses(&mut self, now: Instant, changes: &[(IpAddr, Change)]) {
+        let latest: BTreeMap<IpAddr, Change> = changes.iter().copied().collect();
+        let (mut taken, mut removed) = (BTreeSet::new(), BTreeSet::new());
+        let mut resets_from = now;
+        for (ip, change) in latest {
+            match change {
+                Change::Taken(from) => {
+                    resets_from = resets_from.max(from);
+                    taken.insert(ip);
+                    self.held.insert(ip);
+                }
+                Change::Regained => {
+                    if self.interrupted.contains(&ip) {
+                        taken.insert(ip);
+                    }
+                    self.held.insert(ip);
+                }
+                Change::Released => {
+                    removed.insert(ip);
+                    self.held.remove(&ip);
+                }
+            }
         }
-        if !removed.is_empty() || !added.is_subset(&self.held) {
-            self.listed = None;
-        }
-        for ip in &removed {
-            self.held.remove(ip);
-        }
+        self.listed = None;
         self.table.release(now, &removed, Vec::new());
-        let held = &self.held;
-        self.resets.retain(|ip| held.contains(&ip));
+        self.interrupted.retain(|ip| !self.held.contains(ip));
+        if self.resets.due().is_some() {
+            self.interrupted.extend(removed);
+        }
+        self.resets.retain(|ip| self.held.contains(&ip));
         // Also those in this host's own table: when it gave the address up, it could not tell the
         // clients.
-        let mut clients = self.peer_tables.to(&added);
-        clients.extend(self.table.to(&added));
-        self.held.extend(added);
+        let mut clients = self.peer_tables.to(&taken);
+        clients.extend(self.table.to(&taken));
         clients.sort_unstable();
         clients.dedup();
-        self.reset(now, clients);
+        self.reset(resets_from, clients);
     }
 
     /// Resets connections that clients had to an earlier holder.

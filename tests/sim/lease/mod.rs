@@ -15,6 +15,7 @@ mod checks;
 mod cloud;
 mod faults;
 mod fences;
+mod hiccups;
 mod host;
 mod losses;
 mod oracle;

@@ -92,6 +92,10 @@ pub(crate) enum Mutant {
     WitnessJustEnds,
     /// The gate lets an address pass as soon as the file assigns it to a group that is held.
     UncoveredAddress,
+    /// A holder ends its connections as soon as its lease lapses.
+    EndConnectionsAtLapse,
+    /// The backups do not learn who holds a group, so they give no host the first chance.
+    NoFirstChance,
 }
 
 /// How the file demands that groups are placed.

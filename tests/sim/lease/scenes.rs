@@ -135,10 +135,12 @@ pub(crate) enum Scene {
     ShortLease,
     /// The hosts get files with very short and with long times, one after the other.
     ShortLeaseChanged,
+    /// The switch, the backups or all hosts pause.
+    Hiccup,
 }
 
 /// The scenes that must pass. The others violate an assumption of the lease.
-pub(crate) const SAFE_SCENES: [Scene; 54] = [
+pub(crate) const SAFE_SCENES: [Scene; 55] = [
     Scene::RandomFaults,
     Scene::PowerLoss,
     Scene::Unreachable,
@@ -193,6 +195,7 @@ pub(crate) const SAFE_SCENES: [Scene; 54] = [
     Scene::LoneBoot,
     Scene::ShortLease,
     Scene::ShortLeaseChanged,
+    Scene::Hiccup,
 ];
 
 /// The result of a schedule.
@@ -252,6 +255,7 @@ fn shape(scene: Scene, seed: u64) -> Shape {
         }
         Scene::ShortLease => short::shorten(shape(short::scene(seed), seed), &mut random),
         Scene::ShortLeaseChanged => short::shorten(Shape::three(), &mut random),
+        Scene::Hiccup => super::hiccups::shape(&mut random),
         Scene::HostReplaced => Shape { nodes: 4, ..Shape::three() },
         _ => Shape { adverts: random.chance(50), ..Shape::three() },
     };
@@ -284,6 +288,7 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
         Scene::SyncMove => affinity::sync_move(&mut world),
         Scene::SpreadReturn => affinity::spread_return(&mut world),
         Scene::SpreadFailure => affinity::spread_failure(&mut world),
+        Scene::Hiccup => super::hiccups::everybody_loses_contact(&mut world),
         Scene::PowerLoss => power_loss(&mut world),
         Scene::Unreachable => unreachable(&mut world),
         Scene::Stop => stopped(&mut world),

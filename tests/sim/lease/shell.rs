@@ -2,6 +2,7 @@
 
 use vipd_core::config::Lease;
 use vipd_core::model::event::{Action, BootMemory, Event, Failure, ProxyOrder, Task};
+use vipd_core::model::status::Name;
 use vipd_core::types::{Family, GateId, GroupId, Instant, Priority, VoterIx};
 use vipd_core::wire::peer::{Message, Payload};
 use vipd_core::wire::vrrp::Meta;
@@ -39,6 +40,13 @@ impl World {
             if self.mutant == Mutant::HideStop {
                 entries.retain(|entry| entry.payload != Payload::Stopped);
             }
+            for entry in &mut entries {
+                if let (Mutant::NoFirstChance, Payload::Report(report)) =
+                    (self.mutant, &mut entry.payload)
+                {
+                    report.holds = std::time::Duration::ZERO;
+                }
+            }
             for entry in &entries {
                 self.check_message((host, to), entry, &entries);
                 if !matches!(entry.payload, Payload::Report(_)) {
@@ -59,6 +67,7 @@ impl World {
             let node = self.hosts[host].node();
             trace::action(self.now, host, node, &action);
         }
+        self.watch_clients(host, &action, late);
         match action {
             Action::Advertise { group, family, priority } => {
                 self.advertise(host, group, family, priority, late);
@@ -136,6 +145,38 @@ impl World {
             Action::Bgp(connection, order) => self.reach_router(host, connection, &order),
             Action::RunChecksNow(_) => self.run_check_now(host),
             action => drop(self.hosts[host].apply(action)),
+        }
+    }
+
+    /// Follows what an action means for client connections, before it is carried out.
+    fn watch_clients(&mut self, host: usize, action: &Action, late: bool) {
+        if let Action::Note(note) = action {
+            if note.kind == Name::SelfFencing {
+                self.clients.excuse(host, self.now);
+            }
+            return self.clients.notes.push(note.kind.clone());
+        }
+        let (Action::Gate { group, .. } | Action::Kernel(Task::Disconnect { group, .. })) = action
+        else {
+            return;
+        };
+        let this = &self.hosts[host];
+        let Some(name) = this.node().and_then(|node| node.group_name(*group)).map(str::to_owned)
+        else {
+            return;
+        };
+        match action {
+            Action::Gate { until: Some(_), .. } => self.clients.gate_opened(host, &name),
+            Action::Gate { .. } => {
+                if !late
+                    && this.gates.contains_key(&name)
+                    && !this.is_open(self.now, &name)
+                    && !this.gates_stuck
+                {
+                    self.lease_lapsed(host, &name);
+                }
+            }
+            _ => self.check_disconnect(host, &name),
         }
     }
 

@@ -109,17 +109,18 @@ fn idle_backups_send_their_reports_with_their_votes() {
 }
 
 #[test]
-fn the_gap_after_a_pause_of_the_holder_begins_when_its_gate_closed() {
+fn the_gap_after_a_pause_of_the_holder_begins_with_the_pause() {
     for (seed, term, queue, pause) in [(0, 20, 2, 40), (1, 20, 2, 300), (2, 220, 20, 600)] {
         let shape = Shape { term, queue, ..Shape::three() };
         let mut world = World::new(seed, shape, Mutant::None, false);
         let old = wait_for_holders(&mut world);
         world.freeze(old, pause * MS);
+        let outage = world.expect_successor(old, pause * MS, "I15") / MS;
         world.run(3000 * MS);
         let new = &world.hosts[world.holder().unwrap()];
         let moved = new.running().status(new.local(world.now)).groups[0].moved.clone().unwrap();
-        // The gate closes a ninth before the end of the lease.
-        let expected = term / 9 + queue;
-        assert!(moved.gap_ms.is_some_and(|gap| gap.abs_diff(expected) <= 3), "{moved:?}, {term}");
+        // The others know the last renewal only from the last report.
+        let expected = outage - 1..outage + term.max(50);
+        assert!(moved.gap_ms.is_some_and(|gap| expected.contains(&gap)), "{moved:?}, {outage}");
     }
 }

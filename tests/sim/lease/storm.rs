@@ -189,6 +189,13 @@ fn an_unreachable_holder_is_replaced() {
 }
 
 #[test]
+fn a_pause_in_which_everybody_loses_contact_ends_no_connection() {
+    check_scene(Scene::Hiccup, 400);
+    assert_noticed(Mutant::EndConnectionsAtLapse, Scene::Hiccup, &(0..100), &["I23:"]);
+    assert_noticed(Mutant::NoFirstChance, Scene::Hiccup, &(0..100), &["I24:"]);
+}
+
+#[test]
 fn a_short_lease_is_as_safe_as_a_long_one() {
     check_scene(Scene::ShortLease, 1200);
     assert_noticed(Mutant::ShortQueueTime, Scene::ShortLease, &(0..2000), &["I1:", "I2,", "V8:"]);

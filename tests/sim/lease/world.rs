@@ -80,6 +80,7 @@ pub(crate) struct World {
     runs: u64,
     pub(crate) grid: super::power::Grid,
     pub(crate) cloud: super::cloud::Cloud,
+    pub(crate) clients: super::hiccups::Clients,
     pub(crate) router: super::router::Router,
     pub(crate) unserved: super::served::Unserved,
     /// A host that stays broken although everything else is repaired.
@@ -105,6 +106,7 @@ impl World {
             runs: 0,
             grid: super::power::Grid::default(),
             cloud: super::cloud::Cloud::default(),
+            clients: super::hiccups::Clients::default(),
             router: super::router::Router::default(),
             unserved: super::served::Unserved::default(),
             gone: None,
@@ -552,6 +554,9 @@ impl World {
         }
         if this.daemon.is_none() {
             return;
+        }
+        if matches!(event, Event::Stop | Event::Gate(Err(_))) {
+            self.clients.excuse(host, self.now);
         }
         let mut out = this.step(now, event);
         if this.records[0].as_ref() != this.running().record() {

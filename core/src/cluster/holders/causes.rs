@@ -1,5 +1,7 @@
 //! Finds out why a group moved, and how long nobody served it.
 
+use std::time::Duration;
+
 use crate::fencing::Fencing;
 use crate::host::Host;
 use crate::model::decisions::name_hash;
@@ -25,6 +27,17 @@ fn announced_restart(host: &Host, node: VoterIx) -> bool {
     peer.is_some_and(crate::lease::Peer::announced_restart)
 }
 
+/// When a network returns, a host answers ARP at once. Its vipd is heard within this time.
+const RETURN_TIME: Duration = Duration::from_millis(500);
+
+/// Whether vipd on a node was heard after `since`.
+fn is_heard_since(host: &Host, since: Instant, node: Option<&str>) -> bool {
+    let voter = host.lease().zip(host.node_ix(node));
+    let peers = host.peers.iter().filter(|peer| Some(&*peer.name) == node);
+    let adverts = peers.filter_map(|peer| peer.last_advert);
+    adverts.chain(voter.and_then(|(lease, voter)| lease.heard_at(voter))).any(|at| at > since)
+}
+
 /// Whether a node is heard as a voter.
 fn is_reachable(host: &Host, now: Instant, node: Option<&str>) -> bool {
     let voter = host.node_ix(node);
@@ -47,7 +60,7 @@ fn silence_cause(
     // does not run.
     let peer = host.peers.iter().filter(|peer| Some(&*peer.name) == node);
     let mut answers = peer.filter_map(|peer| peer.answered);
-    if answers.any(|at| at > since) {
+    if answers.any(|at| at > since) && !is_heard_since(host, since, node) {
         return (Cause::DaemonSilent, String::new());
     }
     // After a cold start, nobody has seen how it ended.
@@ -65,6 +78,17 @@ impl Holders {
         now: Instant,
         out: &mut Vec<Action>,
     ) {
+        for known in self.groups.values_mut().filter(|known| known.held.is_some()) {
+            if let Some(pending) = &mut known.pending
+                && now >= pending.until
+                && !pending.is_extended
+                && matches!(pending.cause, Cause::HostSilent | Cause::LeaseLost)
+                && silence_cause(host, fencing, pending.from.as_deref(), pending.since).0
+                    == Cause::DaemonSilent
+            {
+                (pending.until, pending.is_extended) = (now + RETURN_TIME, true);
+            }
+        }
         let all = &mut self.groups;
         let done = all.iter_mut().filter(|(_, known)| {
             known.pending.as_ref().is_some_and(|pending| now >= pending.until)
@@ -133,7 +157,15 @@ impl Holders {
         given: Option<(Instant, VoterIx, Moved)>,
     ) -> Move {
         let PendingMove {
-            from, since, heard, gate_closed, unserved, mut cause, mut detail, ..
+            from,
+            since,
+            heard,
+            gate_closed,
+            renewed,
+            unserved,
+            mut cause,
+            mut detail,
+            ..
         } = pending;
         let before = host.node_ix(from.as_deref());
         let ended = unserved.unwrap_or(since);
@@ -141,11 +173,17 @@ impl Holders {
         let is_said = |at: Instant, by: VoterIx| {
             ended <= at + REASON_AGE && before.is_none_or(|before| before == by)
         };
-        let given = given.filter(|(at, by, _)| is_said(*at, *by));
+        let mut given = given.filter(|(at, by, _)| is_said(*at, *by));
+        if matches!(cause, Cause::LeaseLost | Cause::HostSilent) {
+            // A VRRP holder that returns and gives way has a reason, too, but not that of this move.
+            given.take_if(|(_, _, moved)| moved.cause == Cause::Preferred);
+        }
         if matches!(cause, Cause::LeaseLost | Cause::HostSilent) {
             // A lease ends before its holder counts as silent. If the holder is reachable again,
             // its daemon may have crashed.
-            cause = match is_reachable(host, now, from.as_deref()) {
+            let is_back = is_reachable(host, now, from.as_deref())
+                && is_heard_since(host, since, from.as_deref());
+            cause = match is_back {
                 _ if from.is_none() => Cause::Free,
                 false => Cause::HostSilent,
                 true if has_restarted(host, since, from.as_deref()) => Cause::DaemonSilent,
@@ -180,9 +218,9 @@ impl Holders {
             }
             measured.or(ended.map(|at| since.since(at)))
         };
-        // A holder that was paused gives the group up long after its gate has closed.
-        let closed = gate_closed.filter(|_| cause == Cause::LeaseLost);
-        let gap = gap.max(closed.map(|at| since.since(at)));
+        // A holder that was paused or cut off may have served nobody since its last renewal.
+        let lapsed = if cause == Cause::LeaseLost { renewed.or(heard) } else { None };
+        let gap = gap.max(lapsed.map(|at| since.since(at)));
         // If no node has ever held the group, nobody has missed it.
         let is_first = self.groups.get(&id).is_none_or(|known| known.last.is_none());
         let outage = unserved.filter(|_| from.is_some() || !is_first).map(|at| since.since(at));
@@ -194,7 +232,7 @@ impl Holders {
 }
 
 /// The gap in milliseconds, unless clients also wait for a cloud: the event `attached` has that time.
-fn gap_of_clients(host: &Host, id: GroupId, gap: std::time::Duration) -> Option<u64> {
+fn gap_of_clients(host: &Host, id: GroupId, gap: Duration) -> Option<u64> {
     let is_whole = host.groups().get(&id).is_none_or(|group| group.config.attach.is_none());
     u64::try_from(gap.as_millis()).ok().filter(|_| is_whole)
 }

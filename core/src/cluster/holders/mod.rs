@@ -21,6 +21,7 @@ use crate::model::event::Action;
 use crate::model::message;
 use crate::model::moves::{Move, PastMove};
 use crate::model::range::{GroupRange, within};
+use crate::model::reason::Reason;
 use crate::model::status::{Note, PeerKind};
 use crate::types::{FilePlace, GroupId, Instant, VoterIx};
 use crate::wire::peer::decisions::Text;
@@ -87,11 +88,15 @@ struct PendingMove {
     heard: Option<Instant>,
     /// When its kernel stopped serving, if only vipd had ended there.
     gate_closed: Option<Instant>,
+    /// When it had last renewed its lease, if that has lapsed.
+    renewed: Option<Instant>,
     /// Since when no node had held the group, if that was long ago.
     unserved: Option<Instant>,
     cause: Cause,
     detail: String,
     until: Instant,
+    /// Whether the last holder's daemon has had more time to be heard.
+    is_extended: bool,
 }
 
 impl GroupHistory {
@@ -170,6 +175,10 @@ impl Holders {
         let known = self.groups.entry(id).or_default();
         if let Some(node) = host.config().nodes.get(holder.index()) {
             known.record_holder(now, Holder::Node(holder), &node.name);
+            // It has got its lease back, so the lapse explains no later move.
+            known.given.take_if(|(at, by, moved)| {
+                *by == holder && *at < now && moved.cause == Cause::LeaseLost
+            });
         }
     }
 
@@ -316,7 +325,8 @@ impl Holders {
         let last = previous.map_or(Instant::BOOT, |(_, since)| since);
         known.given = known.given.filter(|(at, ..)| *at >= last);
         let before = previous.map(|(holder, _)| holder);
-        if cause == Cause::Resumed && known.last.as_ref().is_some_and(|last| last.to == *name) {
+        let goes_on = cause == Cause::Resumed || *group.why() == Reason::Regained;
+        if goes_on && known.last.as_ref().is_some_and(|last| last.to == *name) {
             return;
         }
         let before = before.filter(|holder| *holder != me && cause != Cause::Free);
@@ -342,8 +352,20 @@ impl Holders {
         } else {
             since + REASON_DELAY
         };
-        let pending =
-            PendingMove { from, since, heard, gate_closed, unserved, cause, detail, until };
+        let lapsed = host.lease().zip(host.place(id)).and_then(|(l, place)| l.lapsed_holder(place));
+        let renewed = lapsed.map(|(_, at)| at);
+        let pending = PendingMove {
+            from,
+            since,
+            heard,
+            gate_closed,
+            renewed,
+            unserved,
+            cause,
+            detail,
+            until,
+            is_extended: false,
+        };
         self.groups.entry(id).or_default().pending = Some(pending);
         self.due = self.due.into_iter().chain([until]).min();
         self.finish_moves(host, fencing, now, out);

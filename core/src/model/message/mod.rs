@@ -12,6 +12,7 @@ mod daemon;
 mod fencing;
 mod group;
 mod health;
+mod hiccup;
 mod name;
 mod network;
 mod reach;
@@ -23,6 +24,7 @@ pub use daemon::{Applied, Clients, Disk, File, Hook, Host, Port, Power, hook_cal
 pub(crate) use fencing::{Fencing, ResetReason, Watchdog, fence_effect, fence_phase};
 pub(crate) use group::{Group, Lifecycle, Operator};
 pub(crate) use health::{Check, Fitness, LeftAlone, Proxy, ProxyState};
+pub(crate) use hiccup::Hiccup;
 pub use name::Name;
 pub(crate) use network::{Address, Advert, Dropped, Neighbour, Route};
 pub(crate) use reach::{Bgp, Cloud};

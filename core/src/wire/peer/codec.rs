@@ -33,6 +33,7 @@
 //! 25 confirmed off  voter 1
 //! 27 client probe   see `client_probe`
 //! 28 power goal     voter 1, wanted 1, number 8
+//! 30 hiccup         group 8, silence 4, seconds ago 8
 //! 14 stopped, 19 drill, 21 lend, 22 borrowed, 26 restarting, 29 long restarts   nothing
 //! ```
 //!
@@ -97,6 +98,7 @@ const RESTARTING: u8 = 26;
 const CLIENT_PROBE: u8 = 27;
 const POWER_GOAL: u8 = 28;
 const LONG_RESTARTS: u8 = 29;
+const HICCUP: u8 = 30;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -271,6 +273,12 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
         Payload::PowerGoal { node, goal } => put_power_goal(node, goal, out),
         Payload::FencingTurn { length } => out.extend([FENCING_TURN].iter().chain(&micros(length))),
         Payload::AdvertSource(ip) => put_advert_source(&ip, out),
+        Payload::Hiccup { group, silence, seconds_ago } => {
+            out.push(HICCUP);
+            out.extend(group.to_be_bytes());
+            out.extend(micros(silence));
+            out.extend(seconds_ago.to_be_bytes());
+        }
         Payload::DecisionsHash { hash } => {
             out.push(DECISIONS_HASH);
             out.extend(hash.to_be_bytes());
@@ -574,6 +582,11 @@ impl Input<'_> {
                 Payload::PowerGoal { node, goal: PowerGoal { wanted, number: self.u64()? } }
             }
             FENCING_TURN => Payload::FencingTurn { length: self.time()? },
+            HICCUP => Payload::Hiccup {
+                group: self.u64()?,
+                silence: self.time()?,
+                seconds_ago: self.u64()?,
+            },
             ADVERT_SOURCE => Payload::AdvertSource(self.ip()?),
             DECISIONS_HASH => Payload::DecisionsHash { hash: self.u64()? },
             FAILED => Payload::ProxyHealth(health::take_proxy(self)?),
@@ -780,6 +793,9 @@ mod tests {
             decision().prop_map(Payload::Decision),
             any::<u64>().prop_map(|hash| Payload::DecisionsHash { hash }),
             time().prop_map(|length| Payload::FencingTurn { length }),
+            (any::<u64>(), time(), any::<u64>()).prop_map(|(group, silence, seconds_ago)| {
+                Payload::Hiccup { group, silence, seconds_ago }
+            }),
             voter().prop_map(|node| Payload::ConfirmedOff { node }),
             (voter(), any::<u64>(), 0..Wanted::ALL.len()).prop_map(|(node, number, wanted)| {
                 Payload::PowerGoal { node, goal: PowerGoal { number, wanted: Wanted::ALL[wanted] } }

@@ -174,6 +174,15 @@ pub enum Payload {
         /// The length, to the microsecond.
         length: Duration,
     },
+    /// A silence that cost a holder its group, although it came back. It is only shown to people.
+    Hiccup {
+        /// The hash of the group's name.
+        group: u64,
+        /// How long it lasted.
+        silence: Duration,
+        /// When it ended.
+        seconds_ago: u64,
+    },
     /// An operator confirmed that a node is off, so no host may switch it on.
     ConfirmedOff {
         /// The node.

@@ -68,6 +68,7 @@ impl Message {
                 | Payload::LongRestarts
                 | Payload::AdvertSource(_)
                 | Payload::ClientProbe(_)
+                | Payload::Hiccup { .. }
                 | Payload::FencingTurn { .. } => {}
             }
         }

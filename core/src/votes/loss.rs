@@ -1,0 +1,58 @@
+//! How many renewals a voter leaves unanswered. It decides nothing: it shows packet loss to an
+//! operator before the loss moves an address.
+
+use std::time::Duration;
+
+use crate::types::Instant;
+
+/// The loss is judged after so many renewals.
+const SAMPLE: u32 = 200;
+/// Less than this is not reported.
+const NOTABLE_PERCENT: u32 = 3;
+/// How long a result counts. A holder has the next one sooner.
+const LIFETIME: Duration = Duration::from_secs(45);
+
+/// The answers of one voter.
+#[derive(Clone, Debug, Default)]
+pub struct Loss {
+    /// The round of the last regular renewal. Repetitions do not count.
+    round: u64,
+    is_answered: bool,
+    /// Whether the renewal before was answered. Only then does this one count, so that a pause is a
+    /// single loss, and a voter that is off has none.
+    counts: bool,
+    asked: u32,
+    lost: u32,
+    /// When the last sample was complete, and its result in per cent.
+    result: Option<(Instant, u32)>,
+}
+
+impl Loss {
+    /// A regular renewal begins.
+    pub fn ask(&mut self, now: Instant, round: u64) {
+        // All groups renew in the same round.
+        if round == self.round {
+            return;
+        }
+        if self.counts {
+            self.asked += 1;
+            self.lost += u32::from(!self.is_answered);
+        }
+        if self.asked == SAMPLE {
+            self.result = Some((now, 100 * self.lost / SAMPLE));
+            (self.asked, self.lost) = (0, 0);
+        }
+        self.round = round;
+        self.counts = std::mem::take(&mut self.is_answered);
+    }
+
+    /// The voter has answered a round.
+    pub fn answer(&mut self, round: u64) {
+        self.is_answered |= round == self.round;
+    }
+
+    /// When a notable loss was last measured, and how many per cent it was.
+    pub fn notable(&self, now: Instant) -> Option<(Instant, u32)> {
+        self.result.filter(|(at, percent)| *percent >= NOTABLE_PERCENT && now < *at + LIFETIME)
+    }
+}
