@@ -105,6 +105,7 @@ test-netns: root cargo deps
 test-slow: root cargo ## run all other tests: those that take minutes, a short storm, and the fuzzers (root)
 	@scripts/deps.sh $(SLOW_PACKAGES)
 	@CARGO="$(CARGO)" scripts/old-package.sh 8abf4a6 >/dev/null
+	@CARGO="$(CARGO)" scripts/old-package.sh c0ab011 >/dev/null
 	@CARGO="$(CARGO)" scripts/portable.sh dev
 	@CARGO="$(CARGO)" scripts/netns.sh --slow
 	@VIPD_STORM=5000 $(CARGO) test --locked --bins --test '*' -- --ignored --exact lease::storm::storm

@@ -26,10 +26,9 @@ pub const VRID: u8 = 85;
 /// The key of the cluster.
 pub const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
-/// The lease of tests that measure no time. It outlasts a pause of a busy machine, and is the
-/// longest one with which the first start takes as long as with the default.
-pub const BUSY_LEASE: Duration = Duration::from_millis(600);
-/// The lease of tests in which a daemon must start before its lease ends.
+/// The lease of a file that names none, and that of `vipctl init --fast`.
+pub const BUSY_LEASE: Duration = Duration::from_millis(220);
+/// The lease that `vipctl init` writes. A killed daemon is back before it ends.
 pub const RESTART_LEASE: Duration = Duration::from_secs(3);
 
 /// The `voter-timeout` of tests that wait until a silent host has lost its vote.

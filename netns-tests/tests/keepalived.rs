@@ -152,6 +152,14 @@ impl Scene {
         // The kernel may report an address more than once.
         added.dedup();
         assert_eq!(added, names);
+        // Two hosts have it for no longer than an advert and its answer take.
+        for (from, to) in self.watch.two_holders(self.wire.ip()) {
+            assert!(
+                to.since(from) < self.wire.interval + crate::common::SLACK,
+                "two holders for {:?}",
+                to.since(from)
+            );
+        }
     }
 }
 

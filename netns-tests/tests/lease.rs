@@ -133,6 +133,25 @@ fn a_holder_without_power_is_replaced_and_returns_as_backup() -> Result {
     Ok(())
 }
 
+/// The simulator holds the exact time. This shows that the real daemon adds little to it.
+#[test]
+fn the_default_lease_replaces_a_dead_holder_in_a_quarter_of_a_second() -> Result {
+    let (mut cluster, mut holder, monitor) = started_with("failover", None)?;
+    let mut outages = Vec::new();
+    for _ in 0..5 {
+        let from = Stamp::now();
+        cluster.power_loss(holder)?;
+        assert_taken_over("power loss", &cluster, &monitor, holder, from)?;
+        outages.push(monitor.report(from).longest_outage());
+        cluster.power_on(holder)?;
+        cluster.vipd(holder).wait_role(GROUP, "backup", 5 * SECOND)?;
+        holder = cluster.wait_ready()?;
+    }
+    outages.sort_unstable();
+    assert!(outages[2] < 270 * MS, "{outages:?}");
+    Ok(())
+}
+
 #[test]
 fn a_host_stops_serving_when_vipd_is_killed() -> Result {
     let (mut cluster, holder, monitor) = started("kill-9", Kind::Lease)?;
@@ -177,7 +196,7 @@ fn a_killed_vipd_that_is_started_within_its_lease_interrupts_nothing() -> Result
 fn a_killed_vipd_can_keep_the_address_with_the_default_lease() -> Result {
     let (mut cluster, mut holder, monitor) = started_with("restart-usual", None)?;
     let from = Stamp::now();
-    let mut kept = false;
+    let mut kept = 0;
     // Whether a start fits into what is left of the lease depends on the moment of the kill.
     for _ in 0..20 {
         let before = epoch(&mut cluster, holder)?;
@@ -190,14 +209,11 @@ fn a_killed_vipd_can_keep_the_address_with_the_default_lease() -> Result {
         let now = cluster.wait_holder(5 * SECOND)?;
         let own = now == holder && epoch(&mut cluster, holder)? == before;
         println!("kill -9 and start: {lost} of {} lost, same epoch: {own}", report.asked());
-        kept = own && lost == 0;
-        if kept {
-            break;
-        }
+        kept += usize::from(own && lost == 0);
         holder = now;
     }
     assert_one_at_a_time(&monitor.report(from));
-    assert!(kept, "a start takes less than what is left of the lease");
+    assert!(kept >= 15, "only {kept} of 20 starts took less than what was left of the lease");
     Ok(())
 }
 

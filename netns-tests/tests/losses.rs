@@ -48,7 +48,7 @@ impl Cluster {
         std::fs::set_permissions(&key, PermissionsExt::from_mode(0o600))
             .expect("a file of the lab");
         let mut tables = vec![format!(
-            "[cluster]\nname = \"lb\"\nsecret = \"{}\"\nlease = \"600ms\"\n{keys}\n\
+            "[cluster]\nname = \"lb\"\nsecret = \"{}\"\n{keys}\n\
              [[group]]\nname = \"{GROUP}\"\nvrid = {VRID}\naddresses = [\"{VIP}/24\"]\n",
             key.display()
         )];

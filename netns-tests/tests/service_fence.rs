@@ -34,7 +34,7 @@ const PING: &str = "{ agent = \"fence_heuristics_ping\", ping_targets = \"192.16
 /// The file of two nodes; `device` fences the second one.
 fn config(secret: &str, device: &str) -> String {
     format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"{secret}\"\nlease = \"600ms\"\n\
+        "[cluster]\nname = \"lb\"\nsecret = \"{secret}\"\n\
          [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"\n\
          fence = {{ agent = \"/bin/false\" }}\n\
          [[node]]\nname = \"hap2\"\naddress = \"192.168.34.133\"\nfence = {device}\n\

@@ -29,7 +29,7 @@ fn vip() -> IpAddr {
 /// The configuration, with the key at `secret`: the witness has it elsewhere than the lab.
 fn config(secret: &Path) -> String {
     format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"{}\"\nlease = \"600ms\"\n\
+        "[cluster]\nname = \"lb\"\nsecret = \"{}\"\n\
          [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"\n\
          [[node]]\nname = \"hap2\"\naddress = \"192.168.34.133\"\n\
          [[witness]]\nname = \"tie\"\naddress = \"192.168.34.140\"\n\

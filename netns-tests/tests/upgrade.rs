@@ -28,8 +28,10 @@ const EVERY: Duration = Duration::from_millis(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const FILE: &str = "/etc/vipd/vipd.toml";
 
-/// Outlasts a restart of vipd, also on a busy machine.
-const LONG_LEASE: &str = "5s";
+/// The default lease. A restart of vipd gets a longer term.
+const DEFAULT_LEASE: &str = "220ms";
+/// The lease of `vipctl init`. Beside 8abf4a6, a restart would otherwise get only 0.6 s.
+const PATIENT_LEASE: &str = "3s";
 
 /// No client asks for the second group.
 fn config(lease: &str) -> String {
@@ -113,7 +115,8 @@ impl<'a> Site<'a> {
     /// On host number `n`, applies a changed file, and bans the host from the second group.
     fn operate(&mut self, n: usize) -> Result {
         let (machine, count) = (&self.machines[n], self.reasons.len());
-        self.file = format!("{}restore-limit = {}\n", config(LONG_LEASE), 200 + count);
+        let unchanged = self.file.split("restore-limit").next().unwrap();
+        self.file = format!("{unchanged}restore-limit = {}\n", 200 + count);
         machine.write("/root/new.toml", self.file.as_bytes(), 0o644).unwrap();
         machine.sh("vipctl apply --yes /root/new.toml");
         let reason = format!("decided with {}", self.releases[n].name);
@@ -240,10 +243,10 @@ fn assert_nothing_lost(what: &str, timeline: impl Fn() -> Timeline) {
     assert!(answered.is_ok() && seen.asked > 0, "{what}: longest gap {:?}", seen.longest_gap());
 }
 
-fn upgrade_and_roll_back(earlier: &Release) -> Result {
+fn upgrade_and_roll_back(earlier: &Release, lease: &str) -> Result {
     let lab = Lab::new("upgrade")?;
     let current = Release::current(&lab);
-    let mut site = Site::start(&lab, earlier, config(LONG_LEASE))?;
+    let mut site = Site::start(&lab, earlier, config(lease))?;
     let holder = site.holder();
     let (second, third) = ((holder + 1) % 3, (holder + 2) % 3);
     site.operate(second)?;
@@ -284,7 +287,19 @@ fn upgrade_and_roll_back(earlier: &Release) -> Result {
 #[test]
 #[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_8abf4a6_to_this_build_and_back_and_lose_no_request() -> Result {
-    upgrade_and_roll_back(&Release::earlier("8abf4a6", "0.1.0")?)
+    upgrade_and_roll_back(&Release::earlier("8abf4a6", "0.1.0")?, PATIENT_LEASE)
+}
+
+#[test]
+#[ignore = "builds an earlier release: make test-slow"]
+fn three_hosts_go_from_c0ab011_to_this_build_and_back_with_the_default_lease() -> Result {
+    upgrade_and_roll_back(&Release::earlier("c0ab011", "0.2.0")?, DEFAULT_LEASE)
+}
+
+#[test]
+#[ignore = "builds an earlier release: make test-slow"]
+fn three_hosts_go_from_c0ab011_to_this_build_and_back_with_a_patient_lease() -> Result {
+    upgrade_and_roll_back(&Release::earlier("c0ab011", "0.2.0")?, PATIENT_LEASE)
 }
 
 #[test]

@@ -98,10 +98,10 @@ pub(crate) fn watch(hosts: &[&Host]) -> Result<Watch> {
 }
 
 /// Asserts that a router has followed an advert with priority 0 instead of waiting for silence.
-/// Only a long interval tells the two apart on a busy machine.
+/// Silence would take more than two intervals from the stop.
 #[track_caller]
 pub(crate) fn assert_followed_stop(took: Duration, interval: Duration) {
-    assert!(interval < SECOND || took < 2 * interval, "{took:?}");
+    assert!(took < 2 * interval, "{took:?}");
 }
 
 /// The sum of the counter called `name` over the elections and the packets of no group.
