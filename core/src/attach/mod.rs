@@ -113,6 +113,7 @@ impl Attachments {
             .values_mut()
             .find(|of| of.call.as_ref().is_some_and(|call| call.run == run))?;
         this.call = None;
+        let passed = !this.schedule.is_recovering() && !matches!(answer, AgentAnswer::Failed(_));
         let (found, note) = this.schedule.answered(now, answer);
         out.extend(note.map(|words| Action::group_note(now, Some(&this.name), words)));
         if this.schedule.is_attached() == Some(true) {
@@ -121,7 +122,7 @@ impl Attachments {
         Some(CheckResult {
             name: this.check.as_str().into(),
             began: this.began,
-            passed: Some(!matches!(answer, AgentAnswer::Failed(_))),
+            passed: Some(passed),
             verdict: this.schedule.verdict(),
             found: found.into(),
         })

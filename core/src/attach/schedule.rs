@@ -62,6 +62,12 @@ impl Schedule {
             .then_some(self.phase == Phase::Attached)
     }
 
+    /// Whether this is a backup whose last run has failed. If the next one works, the cloud may be back
+    /// for the holder, too. So that run is no reason yet to take over.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.phase == Phase::Backup && self.failures > 0
+    }
+
     /// Returns whether that is new.
     pub(super) fn set_holding(&mut self, now: Instant, holds: bool) -> bool {
         let is_new = holds == (self.phase == Phase::Backup);
@@ -89,6 +95,8 @@ impl Schedule {
                 self.failed(now);
                 return (why, note);
             }
+            // By then, the holder has tried again.
+            _ if self.is_recovering() => (now + Attach::LONGEST_RETRY + SECOND, AgentVerb::Monitor),
             (_, Phase::Backup) => (now + BACKUP_PAUSE, AgentVerb::Monitor),
             (AgentAnswer::Accepted, _) | (AgentAnswer::Here, Phase::Attached) => {
                 self.look_again(now)
