@@ -69,6 +69,10 @@ impl Lab {
         self.switch.flood()
     }
 
+    pub(crate) fn switch(&self) -> &Switch {
+        &self.switch
+    }
+
     /// Every host made so far.
     pub fn hosts(&self) -> Vec<Host> {
         self.hosts.lock().unwrap_or_else(PoisonError::into_inner).clone()

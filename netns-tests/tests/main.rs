@@ -28,6 +28,7 @@ mod files;
 mod frr;
 mod gate;
 mod health;
+mod hiccups;
 mod history;
 mod hooks;
 mod hostile;

@@ -81,6 +81,13 @@ pub fn config(router: &str, instances: &[Instance]) -> String {
     format!("global_defs {{\n  router_id {router}\n}}\n{instances}")
 }
 
+/// Makes keepalived real-time, with the priority and the limit of vipd. The default limit of
+/// keepalived, 10 ms, ends it while it adds 200 addresses.
+pub fn real_time(config: &str) -> String {
+    let settings = "global_defs {\n  vrrp_rt_priority 50\n  vrrp_rlimit_rttime 2000000\n";
+    config.replacen("global_defs {\n", settings, 1)
+}
+
 /// Starts keepalived on `host`, in the foreground, with pid files and log of its own.
 pub fn start(host: &Host, instances: &[Instance]) -> Result<Proc> {
     start_with(host, &config(host.name(), instances))

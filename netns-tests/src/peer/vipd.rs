@@ -38,12 +38,22 @@ impl Vipd {
         more: &[&str],
         env: &[(&str, &str)],
     ) -> Result<Self> {
+        Self::start_program(&binary("vipd")?, host, config, more, env)
+    }
+
+    /// The same with another build of vipd.
+    pub fn start_program(
+        program: &Path,
+        host: &Host,
+        config: &str,
+        more: &[&str],
+        env: &[(&str, &str)],
+    ) -> Result<Self> {
         let file = host.write("vipd/vipd.toml", config)?;
         let runtime = host.run_dir()?.join("vipd");
-        let program = binary("vipd")?;
         let (gate, state) = (host.gate_dir()?, host.dir().join("state"));
         let [program, file, dir, gate, state] =
-            [&program, &file, &runtime, &gate, &state].map(|p| p.to_string_lossy().into_owned());
+            [program, &file, &runtime, &gate, &state].map(|p| p.to_string_lossy().into_owned());
         let mut argv = vec![
             program.as_str(),
             "--config",
