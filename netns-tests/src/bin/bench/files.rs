@@ -6,10 +6,11 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
-use netns_tests::peer::keepalived::{self, Instance};
+use netns_tests::hiccups::PATIENT_LEASE;
+use netns_tests::peer::keepalived::{self, Instance, real_time};
 use netns_tests::{Error, Lab, Result};
 
-use crate::setting::{FAST_INTERVAL, INTERVAL, SHORTEST_LEASE, Setting, Size};
+use crate::setting::{FAST_INTERVAL, INTERVAL, SHORTEST_LEASE, SLOW_INTERVAL, Setting, Size};
 
 /// Priorities of the three hosts. The first one holds everything while it can.
 pub(crate) const PRIORITIES: [u8; 3] = [200, 150, 100];
@@ -34,9 +35,10 @@ pub(crate) fn config(lab: &Lab, setting: Setting, size: Size, index: usize) -> R
     match setting {
         Setting::Keepalived => Ok(real_time(&of_keepalived(INTERVAL, size, index))),
         Setting::FastKeepalived => Ok(real_time(&of_keepalived(FAST_INTERVAL, size, index))),
-        Setting::SlowKeepalived => Ok(of_keepalived(Duration::from_secs(1), size, index)),
+        Setting::SlowKeepalived => Ok(of_keepalived(SLOW_INTERVAL, size, index)),
         Setting::Vrrp => Ok(with_vrrp(size)),
         Setting::Lease => with_lease(lab, "", &PRIORITIES, size),
+        Setting::PatientLease => with_lease(lab, PATIENT_LEASE, &PRIORITIES, size),
         Setting::ShortLease => with_lease(lab, SHORTEST_LEASE, &PRIORITIES, size),
     }
 }
@@ -82,13 +84,6 @@ fn of_vipd(cluster_keys: &str, priorities: &[u8], group_keys: &str, size: Size) 
         );
     }
     text
-}
-
-/// Makes keepalived real-time, with the priority and the limit of vipd. The default limit of
-/// keepalived, 10 ms, ends it while it adds 200 addresses.
-fn real_time(config: &str) -> String {
-    let settings = "global_defs {\n  vrrp_rt_priority 50\n  vrrp_rlimit_rttime 2000000\n";
-    config.replacen("global_defs {\n", settings, 1)
 }
 
 fn of_keepalived(interval: Duration, size: Size, index: usize) -> String {

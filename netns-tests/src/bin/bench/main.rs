@@ -8,6 +8,7 @@ mod addresses;
 mod bed;
 mod busy;
 mod checks;
+mod disturbances;
 mod files;
 mod groups;
 mod idle;
@@ -18,6 +19,7 @@ mod progress;
 mod setting;
 mod voters;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -28,12 +30,18 @@ use measure::Table;
 use progress::Progress;
 use setting::Setting;
 
-/// Measures vipd against keepalived: outages, processor time, memory, reloads.
+/// Measures vipd against keepalived: outages, connections cut, processor time, memory, reloads.
 #[derive(Parser)]
 struct Arguments {
     /// Number of faults of each kind, and of reloads, for each setting
     #[arg(long, default_value_t = 20, value_name = "N")]
     faults: usize,
+    /// Number of runs of each disturbance
+    #[arg(long, default_value_t = 5, value_name = "N")]
+    runs: usize,
+    /// Add columns for the vipd in this directory to the table of disturbances
+    #[arg(long, value_name = "DIRECTORY", value_parser = vipd_in)]
+    before: Option<PathBuf>,
     /// Seconds for each of the five measurements of processor time
     #[arg(long, default_value_t = 2, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
     window: u64,
@@ -54,6 +62,11 @@ struct Arguments {
     busy: Option<u32>,
 }
 
+fn vipd_in(directory: &str) -> std::result::Result<PathBuf, String> {
+    let program = PathBuf::from(directory).join("vipd");
+    program.canonicalize().map_err(|error| format!("{}: {error}", program.display()))
+}
+
 /// A program, or a part of the benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Only {
@@ -65,6 +78,10 @@ enum Only {
     Lease,
     /// The holder loses its power, or is stopped
     Outages,
+    /// Of the outages, only the power losses with the default lease and that of `vipctl init`
+    Power,
+    /// Connections cut by pauses, loss, a full link, a firewall reload, a restart and a crash
+    Disturbances,
     /// Processor time, wake-ups and memory with one group
     Idle,
     /// Processor time with hundreds of groups
@@ -86,18 +103,19 @@ impl Arguments {
                 Only::Keepalived
             }
             Setting::Vrrp => Only::Vipd,
-            Setting::Lease | Setting::ShortLease => Only::Lease,
+            Setting::Lease | Setting::ShortLease | Setting::PatientLease => Only::Lease,
         };
-        let all = Setting::QUICK.into_iter().chain([Setting::SlowKeepalived]);
+        let all = Setting::QUICK.into_iter().chain(Setting::PATIENT);
         let named: Vec<Setting> =
             all.clone().filter(|s| self.only.contains(&program(*s))).collect();
         if named.is_empty() { all.collect() } else { named }
     }
 
     fn parts(&self) -> Vec<Only> {
-        let usual = [Only::Outages, Only::Idle, Only::Groups, Only::Addresses];
+        let usual = [Only::Outages, Only::Disturbances, Only::Idle, Only::Groups, Only::Addresses];
         let all = usual.into_iter().chain([Only::Repairs, Only::Voters, Only::Checks]);
-        let named: Vec<Only> = all.clone().filter(|part| self.only.contains(part)).collect();
+        let named: Vec<Only> =
+            all.clone().chain([Only::Power]).filter(|part| self.only.contains(part)).collect();
         if named.is_empty() {
             all.filter(|part| self.all || usual.contains(part)).collect()
         } else {
@@ -136,6 +154,12 @@ fn measure(arguments: &Arguments) -> Vec<Result<Table>> {
     for part in arguments.parts() {
         results.push(match part {
             Only::Outages => outages::of_failures(&settings, faults, &progress),
+            Only::Power => outages::of_power(&settings, faults, &progress),
+            Only::Disturbances => {
+                let before = arguments.before.as_deref();
+                results.extend(disturbances::measure(&settings, arguments.runs, before, &progress));
+                continue;
+            }
             Only::Idle => idle::measure(&settings, window, &progress),
             Only::Groups => groups::measure(&settings, window, &progress),
             Only::Addresses => addresses::measure(&settings, faults, window, &progress),

@@ -15,14 +15,30 @@ pub(crate) const GROWTH: f64 = 12.0;
 /// The results of one part of the benchmark.
 pub(crate) struct Table {
     pub(crate) title: String,
+    /// A line for each disturbance, with a cell for each setting. Other parts have none.
+    pub(crate) grid: Vec<Vec<Cell>>,
     pub(crate) rows: Vec<Measure>,
+}
+
+/// What all runs of one disturbance have cost with one setting.
+#[derive(Default, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Cell {
+    pub(crate) disturbance: String,
+    pub(crate) setting: String,
+    pub(crate) runs: usize,
+    pub(crate) idle_cut: usize,
+    pub(crate) busy_cut: usize,
+    pub(crate) moves: usize,
+    pub(crate) longest_wait_ms: f64,
+    pub(crate) two_holders_ms: f64,
 }
 
 impl Table {
     /// Leaves out the rows in which nothing was measured.
     pub(crate) fn new(title: impl Into<String>, mut rows: Vec<Measure>) -> Self {
         rows.retain(|row| !(row.vipd.is_empty() && row.theirs.is_empty()));
-        Self { title: title.into(), rows }
+        Self { title: title.into(), grid: Vec::new(), rows }
     }
 
     pub(crate) fn missed(&self) -> bool {
@@ -109,6 +125,12 @@ impl<K: Ord + Copy> Samples<K> {
 
     pub(crate) fn add_millis(&mut self, key: K, time: Duration) {
         self.add(key, time.as_secs_f64() * 1000.0);
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        for (key, values) in other.0 {
+            self.0.entry(key).or_default().extend(values);
+        }
     }
 
     pub(crate) fn of(&self, key: K) -> Vec<f64> {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use netns_tests::{ArpProbe, Probe, Proc, Random, Result, Stamp, pause};
+use netns_tests::{ArpProbe, Probe, Proc, Random, Result, Stamp, pause, side_by_side};
 
 use crate::bed::{BACKUP, Bed, HOLDER};
 use crate::files::{host_name, vip};
 use crate::measure::{Measure, Samples, Table};
 use crate::progress::Progress;
-use crate::setting::Setting::{self, Keepalived, Lease, ShortLease, Vrrp};
+use crate::setting::Setting::{self, Keepalived, Lease, PatientLease, ShortLease, Vrrp};
 use crate::setting::{INTERVAL, Size};
 
 /// After three intervals and a skew, every backup has heard the holder.
@@ -16,6 +16,8 @@ const CALM: Duration = INTERVAL.saturating_mul(4);
 /// The client goes on asking for this time after the first answer.
 const AFTERWARDS: Duration = Duration::from_millis(30);
 const EXIT: Duration = Duration::from_secs(10);
+/// A turn of the patient settings is ten seconds of waiting, so several sets of hosts share the turns.
+const PATIENT_SETS: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
@@ -40,12 +42,12 @@ impl Fault {
         }
     }
 
-    const fn settings(self) -> &'static [Setting] {
+    const fn is_for(self, setting: Setting) -> bool {
         match self {
-            Self::PowerLoss => &Setting::QUICK,
-            Self::Stop => &[Keepalived, Vrrp, Lease],
-            Self::Deleted => &[Keepalived, Vrrp],
-            Self::Restart | Self::Control => &[Lease],
+            Self::PowerLoss => true,
+            Self::Stop => matches!(setting, Keepalived | Vrrp | Lease),
+            Self::Deleted => matches!(setting, Keepalived | Vrrp),
+            Self::Restart | Self::Control => matches!(setting, Lease),
         }
     }
 }
@@ -69,15 +71,45 @@ impl Seen {
 
 /// Faults after which another host takes the address.
 pub(crate) fn of_failures(chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Table> {
-    let seen = run(&[Fault::PowerLoss, Fault::Stop], chosen, turns, progress)?;
+    let mut seen = run(&[Fault::PowerLoss, Fault::Stop], &Setting::QUICK, chosen, turns, progress)?;
+    add_patient(&mut seen, chosen, turns, progress)?;
+    Ok(table_of_failures(&seen, turns))
+}
+
+/// Only the power losses, with the default lease and that of `vipctl init`.
+pub(crate) fn of_power(chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Table> {
+    let mut seen = run(&[Fault::PowerLoss], &[Keepalived, Lease], chosen, turns, progress)?;
+    add_patient(&mut seen, chosen, turns, progress)?;
+    let mut table = table_of_failures(&seen, turns);
+    table.rows.retain(|row| !row.name.starts_with(Vrrp.name()));
+    Ok(table)
+}
+
+/// Measures the power losses of the patient settings.
+fn add_patient(seen: &mut Seen, chosen: &[Setting], turns: usize, progress: &Progress) -> Result {
+    let sets = side_by_side(0..PATIENT_SETS, |set| {
+        let share = (turns + set) / PATIENT_SETS;
+        run(&[Fault::PowerLoss], &Setting::PATIENT, chosen, share, progress)
+    });
+    for set in sets {
+        let Seen { waits, two_holders } = set?;
+        seen.waits.merge(waits);
+        seen.two_holders.merge(two_holders);
+    }
+    Ok(())
+}
+
+fn table_of_failures(seen: &Seen, turns: usize) -> Table {
     let rows = vec![
         seen.wait(ShortLease, Fault::PowerLoss).target(1.0),
-        seen.wait(Lease, Fault::PowerLoss).target(1.0),
+        seen.wait(Lease, Fault::PowerLoss).target(0.85),
+        seen.wait(PatientLease, Fault::PowerLoss).target(1.1),
         seen.wait(Vrrp, Fault::PowerLoss).target(1.1),
         seen.wait(Lease, Fault::Stop).target(0.25).limit(10.0),
         seen.wait(Vrrp, Fault::Stop).target(1.1),
         seen.two(ShortLease, Fault::PowerLoss).never(),
         seen.two(Lease, Fault::PowerLoss).never(),
+        seen.two(PatientLease, Fault::PowerLoss).never(),
         seen.two(Vrrp, Fault::PowerLoss),
         seen.two(Lease, Fault::Stop).never(),
     ];
@@ -85,12 +117,13 @@ pub(crate) fn of_failures(chosen: &[Setting], turns: usize, progress: &Progress)
         "The holder fails, {turns} times each: the longest wait of a client that asks every \
          millisecond,\nand the time in which two hosts answer, until the holder is back"
     );
-    Ok(Table::new(title, rows))
+    Table::new(title, rows)
 }
 
 /// Faults that the holder repairs by itself.
 pub(crate) fn of_repairs(chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Table> {
-    let seen = run(&[Fault::Deleted, Fault::Restart, Fault::Control], chosen, turns, progress)?;
+    let faults = [Fault::Deleted, Fault::Restart, Fault::Control];
+    let seen = run(&faults, &Setting::QUICK, chosen, turns, progress)?;
     let control = seen.waits.of((Lease, Fault::Control));
     let rows = vec![
         seen.wait(Vrrp, Fault::Deleted).target(0.2),
@@ -102,11 +135,16 @@ pub(crate) fn of_repairs(chosen: &[Setting], turns: usize, progress: &Progress) 
 
 /// In each turn, one bed after the other gets the fault while the others are quiet. Then all are
 /// repaired together.
-fn run(faults: &[Fault], chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Seen> {
+fn run(
+    faults: &[Fault],
+    settings: &[Setting],
+    chosen: &[Setting],
+    turns: usize,
+    progress: &Progress,
+) -> Result<Seen> {
     let mut seen = Seen { waits: Samples::new(), two_holders: Samples::new() };
-    let is_used = |s: &Setting| turns > 0 && faults.iter().any(|f| f.settings().contains(s));
-    let wanted: Vec<_> =
-        Setting::QUICK.into_iter().filter(is_used).map(|s| (s, Size::ONE)).collect();
+    let is_used = |s: &Setting| turns > 0 && faults.iter().any(|f| f.is_for(*s));
+    let wanted: Vec<_> = settings.iter().copied().filter(is_used).map(|s| (s, Size::ONE)).collect();
     progress.show("faults: starting the hosts");
     let mut beds = Bed::start_all(&wanted, chosen)?;
     let mut random = Random::new(Stamp::now().nanos());
@@ -118,8 +156,8 @@ fn run(faults: &[Fault], chosen: &[Setting], turns: usize, progress: &Progress) 
             progress.show(&format!("{} {turn}/{turns}", fault.name()));
             pause(CALM);
             let mut failed = Vec::new();
-            for bed in beds.iter_mut().filter(|bed| fault.settings().contains(&bed.setting)) {
-                pause(random.time_below(INTERVAL));
+            for bed in beds.iter_mut().filter(|bed| fault.is_for(bed.setting)) {
+                pause(random.time_below(bed.setting.period()));
                 let outcome = fail(bed, fault)?;
                 seen.waits.add_millis((bed.setting, fault), outcome.wait);
                 failed.push((bed, outcome));

@@ -3,10 +3,13 @@
 use netns_tests::paint::{Paint, Tone, left, right};
 use netns_tests::stats::{Summary, short};
 
-use crate::measure::{Measure, Table};
+use crate::measure::{Cell, Measure, Table};
 
-/// Prints a line of JSON for each row.
+/// Prints a line of JSON for each cell and each row.
 pub(crate) fn json(table: &Table) {
+    for cell in table.grid.iter().flatten() {
+        println!("{}", serde_json::json!(cell));
+    }
     for measure in &table.rows {
         let line = serde_json::json!({
             "name": measure.name,
@@ -44,11 +47,37 @@ pub(crate) fn table(table: &Table) {
         row.iter().enumerate().map(cell).collect::<Vec<_>>().join("  ")
     };
     let heading = format!("{}  target", line(&heading));
-    println!("\n{}\n\n{heading}", paint.tone(Tone::Strong, &table.title));
+    println!("\n{}\n", paint.tone(Tone::Strong, &table.title));
+    grid(&table.grid, paint);
+    println!("{heading}");
     println!("{}", paint.rule(heading.len()));
     for (measure, row) in table.rows.iter().zip(&rows) {
         println!("{}", format!("{}  {}", line(row), verdict(measure, paint)).trim_end());
     }
+}
+
+fn grid(lines: &[Vec<Cell>], paint: Paint) {
+    const NAME_WIDTH: usize = 25;
+    const COLUMNS: &str = "    idle busy moves  wait";
+    let Some(first) = lines.first() else { return };
+    let settings: String = first.iter().map(|cell| right(&cell.setting, COLUMNS.len())).collect();
+    let heading = left("disturbance", NAME_WIDTH) + &COLUMNS.repeat(first.len());
+    println!("{}{settings}\n{heading}\n{}", left("", NAME_WIDTH), paint.rule(heading.len()));
+    for line in lines {
+        print!("{}", left(&line[0].disturbance, NAME_WIDTH));
+        for Cell { runs, idle_cut, busy_cut, moves, longest_wait_ms, .. } in line {
+            let text = format!("{idle_cut:8} {busy_cut:4} {moves:5} {longest_wait_ms:5.0}");
+            if *runs == 0 {
+                print!("{}", right("not measured", COLUMNS.len()));
+            } else if idle_cut + busy_cut + moves > 0 {
+                print!("{}", paint.tone(Tone::Note, &text));
+            } else {
+                print!("{text}");
+            }
+        }
+        println!();
+    }
+    println!();
 }
 
 fn cells(measure: &Measure) -> [String; 8] {

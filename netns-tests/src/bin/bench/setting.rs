@@ -6,6 +6,8 @@ use std::time::Duration;
 pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 /// The shortest interval that VRRP has.
 pub(crate) const FAST_INTERVAL: Duration = Duration::from_millis(10);
+/// The default interval of keepalived.
+pub(crate) const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 /// The keys under `[cluster]` for the shortest lease, with a queue time that suits a lab.
 pub(crate) const SHORTEST_LEASE: &str = "lease = \"20ms\"\nqueue-time = \"2ms\"\n";
 
@@ -21,12 +23,16 @@ pub(crate) enum Setting {
     Vrrp,
     Lease,
     ShortLease,
+    /// The lease that `vipctl init` writes.
+    PatientLease,
 }
 
 impl Setting {
-    /// The settings whose failover is measured.
+    /// The settings whose failover takes less than a second.
     pub(crate) const QUICK: [Self; 5] =
         [Self::Keepalived, Self::FastKeepalived, Self::Vrrp, Self::Lease, Self::ShortLease];
+    /// The settings that outlast a pause of the holder.
+    pub(crate) const PATIENT: [Self; 2] = [Self::SlowKeepalived, Self::PatientLease];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -36,6 +42,7 @@ impl Setting {
             Self::Vrrp => "plain VRRP",
             Self::Lease => "default lease",
             Self::ShortLease => "shortest lease",
+            Self::PatientLease => "lease of 3 s",
         }
     }
 
@@ -44,12 +51,17 @@ impl Setting {
         match self {
             Self::Keepalived | Self::Vrrp | Self::Lease => Self::Keepalived,
             Self::FastKeepalived | Self::ShortLease => Self::FastKeepalived,
-            Self::SlowKeepalived => self,
+            Self::SlowKeepalived | Self::PatientLease => Self::SlowKeepalived,
         }
     }
 
+    /// A fault comes at a random moment within this time, which covers an advert or a renewal.
+    pub(crate) fn period(self) -> Duration {
+        if Self::PATIENT.contains(&self) { SLOW_INTERVAL } else { INTERVAL }
+    }
+
     pub(crate) const fn has_lease(self) -> bool {
-        matches!(self, Self::Lease | Self::ShortLease)
+        matches!(self, Self::Lease | Self::ShortLease | Self::PatientLease)
     }
 
     pub(crate) const fn is_keepalived(self) -> bool {
