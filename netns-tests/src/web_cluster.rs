@@ -60,13 +60,15 @@ impl WebCluster {
         self.nodes.start_with(n, &config)
     }
 
-    /// Waits until one host holds the address, the others are backups, and every proxy runs.
+    /// Waits until one host holds the address, the others are backups, every proxy runs, and every
+    /// host votes. A host that has lost its votes in a stop or a boot gives none for two seconds.
     pub fn settle(&mut self) -> Result {
         wait_until("one holder and two backups", Duration::from_secs(15), || {
             let mut roles = Vec::new();
             for n in 0..3 {
                 let vipd = self.nodes.vipd(n);
-                if vipd.proxy_runs(GROUP)? {
+                let votes = vipd.status()?["voting"]["quiet-until"].is_null();
+                if votes && vipd.proxy_runs(GROUP)? {
                     roles.push(vipd.role(GROUP)?);
                 }
             }
