@@ -5,7 +5,7 @@ PREFIX ?= /usr
 DESTDIR ?=
 # Directory with the programs for `make install`.
 BUILD ?= target/release
-# Options of `make bench`: --faults N, --only PART, --all, --busy MINUTES, --json, --check.
+# Options of `make bench`: --faults N, --runs N, --only PART, --before DIRECTORY, --all, --busy MINUTES, --json, --check.
 BENCH ?=
 # Options of `make acceptance`: --only-vipd, --short, --note TEXT.
 ACCEPTANCE ?=
@@ -78,7 +78,7 @@ portable: cargo
 # The demo and the lab do without the optimised core, which only the simulator needs.
 PLAY = $(CARGO) build --locked --workspace --config profile.dev.package.vipd-core.opt-level=0 --bin vipd --bin vipctl
 
-demo: root cargo ## show what a client notices when a load balancer fails (root)
+demo: root cargo ## show what a client notices when a load balancer fails or pauses (root)
 	@scripts/deps.sh $(DEMO_PACKAGES)
 	@$(PLAY) --bin demo
 	@target/debug/demo
@@ -130,7 +130,7 @@ acceptance: root cargo ## measure what clients of PostgreSQL notice, also with k
 	@$(CARGO) build --locked --release --workspace --bin vipd --bin vipctl --bin acceptance
 	@target/release/acceptance $(ACCEPTANCE)
 
-bench: root cargo ## compare outages, CPU and memory of vipd and keepalived (root)
+bench: root cargo ## compare outages, connections cut, CPU and memory of vipd and keepalived (root)
 	@scripts/deps.sh $(BENCH_PACKAGES)
 	@$(CARGO) build --locked --release --workspace --bin vipd --bin vipctl --bin bench
 	@target/release/bench $(BENCH)

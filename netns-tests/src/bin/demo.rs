@@ -1,5 +1,6 @@
 //! The demo: three load balancers with HAProxy, two web servers and a client, in network
-//! namespaces. The holder fails in several ways, and the demo shows what the client noticed.
+//! namespaces. The holder fails in several ways, and the demo shows what the client noticed. Then
+//! it shows what a pause does to open connections, with a long lease and with a short one.
 
 #![allow(clippy::print_stdout, reason = "the output is for a person")]
 
@@ -8,18 +9,21 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use netns_tests::hiccups::{
+    CONNECTIONS, Disturbance, Noticed, Paused, ProxyCluster, Setup, Timing,
+};
 use netns_tests::paint::{Paint, Tone, left, right};
 use netns_tests::service_monitor::ServiceMonitor;
 use netns_tests::three_nodes::VIP;
 use netns_tests::web_cluster::{PORT, Safety, WebCluster};
-use netns_tests::{Error, Gap, HttpProbe, Random, Result, Stamp, pause, stats};
+use netns_tests::{Error, Gap, HttpProbe, Random, Result, Stamp, pause, side_by_side, stats};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two requests of the client.
 const EVERY: Duration = Duration::from_millis(2);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Shows what a client notices when a load balancer fails in seven ways
+/// Shows what a client notices when a load balancer fails in seven ways, and when it only pauses
 #[derive(Parser)]
 struct Arguments {
     /// What prevents two hosts from serving at once
@@ -95,7 +99,8 @@ fn show(paint: Paint, safety: Safety) -> Result {
     println!("\n{}", paint.tone(Tone::Strong, &title));
     println!("{}", demo.web.nodes.ctl(holder, &["status"])?.trim_end());
     println!(
-        "\nA client asks http://{VIP}:{PORT}/ on a new connection every {} ms.\n",
+        "\nA client asks http://{VIP}:{PORT}/ on a new connection every {} ms.\n\
+         The hosts have the short times of `vipctl init --fast`.\n",
         EVERY.as_millis()
     );
     let mut outcomes = Vec::new();
@@ -104,14 +109,55 @@ fn show(paint: Paint, safety: Safety) -> Result {
         outcomes.push(progress(paint, &what, || demo.fail(fault))?);
     }
     print_table(paint, &outcomes);
+    drop(demo);
     if safety == Safety::Lease {
+        show_pauses(paint)?;
         println!(
-            "with VRRP alone: {}",
+            "\nthe faults with VRRP alone: {}",
             paint.tone(Tone::Strong, "target/debug/demo --safety vrrp")
         );
     }
-    drop(demo);
     println!("{}", paint.tone(Tone::Dim, "Everything is cleaned up."));
+    Ok(())
+}
+
+/// Two pauses, and the fault that a long lease makes longer.
+const DISTURBANCES: [Disturbance; 3] = [
+    Disturbance::Pause(Paused::Switch, SECOND),
+    Disturbance::Pause(Paused::Holder, Duration::from_secs(2)),
+    Disturbance::PowerLoss,
+];
+
+/// Shows the trade between the two leases that `vipctl init` can write.
+fn show_pauses(paint: Paint) -> Result {
+    println!("\nNow clients keep {CONNECTIONS} idle and {CONNECTIONS} busy connections open.\n");
+    let what = "two new clusters: one with a long lease, one with a short lease";
+    let mut clusters: Vec<ProxyCluster> = progress(paint, what, || {
+        let start = |timing| ProxyCluster::start("demo", Setup::new(timing));
+        side_by_side([Timing::PatientLease, Timing::DefaultLease], start).into_iter().collect()
+    })?;
+    let mut lines = Vec::new();
+    for disturbance in DISTURBANCES {
+        let name = disturbance.to_string();
+        let both: Vec<Noticed> = progress(paint, &name, || {
+            side_by_side(&mut clusters, |cluster| cluster.disturb(disturbance))
+                .into_iter()
+                .collect()
+        })?;
+        let mut line = left(&name, 22);
+        for noticed in both {
+            let tone = if noticed.cut() == 0 { Tone::Good } else { Tone::Note };
+            let text = format!("{:18} {:10} ms", noticed.cut(), noticed.longest_wait.as_millis());
+            line += &paint.tone(tone, &text);
+        }
+        lines.push(line);
+    }
+    let settings = right("vipctl init (3 s)", 54) + &right("vipctl init --fast (220 ms)", 32);
+    let heading = left("disturbance", 22) + &"   connections cut  longest wait".repeat(2);
+    println!("\n{}", paint.tone(Tone::Strong, &format!("{settings}\n{heading}")));
+    println!("{}\n{}\n{}", paint.rule(86), lines.join("\n"), paint.rule(86));
+    let note = "a wait can outlast the pause: TCP doubles the time between its attempts";
+    println!("{}", paint.tone(Tone::Dim, note));
     Ok(())
 }
 
