@@ -185,10 +185,9 @@ fn the_commands_of_the_readme_make_three_new_hosts_serve_an_address() -> Result 
     // A key that only root can read is used, and stays as it is.
     let first = &scene.machines[0];
     first.sh("chown root:root /etc/vipd/secret; systemctl restart vipd");
-    // The run that ends can read it, too. It also stops if a busy systemd is late to name its job.
-    wait_until("the end of the last run in the journal", 10 * SECOND, || {
-        let log = first.sh("journalctl -u vipd");
-        Ok(log.contains("vipd ends for a restart") || log.contains("vipd is stopping"))
+    // The run that ends can read it, too, and so prepares for the next one.
+    wait_until("a restart that keeps the addresses", 10 * SECOND, || {
+        Ok(first.sh("journalctl -u vipd").contains("vipd ends for a restart"))
     })?;
     assert!(!first.sh("journalctl -u vipd").contains("instead of keeping them"));
     first.sh("vipctl keygen /etc/vipd/secret --add; systemctl reload vipd");

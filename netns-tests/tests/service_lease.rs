@@ -20,8 +20,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Interval of the requests.
 const EVERY: Duration = Duration::from_millis(5);
 
-const FILES: [&str; 4] =
-    ["vipd.service", "vipd-gate.service", "vipd-cleanup.service", "vipd.sysusers"];
+const FILES: [&str; 5] =
+    ["vipd.service", "vipd-gate.service", "vipd-cleanup.service", "vipd.sysusers", "50-vipd.rules"];
 
 fn vip() -> IpAddr {
     VIP.into()
@@ -52,6 +52,10 @@ struct ServiceCluster {
 impl ServiceCluster {
     /// Without `lease`, they have the default.
     fn start(label: &str, lease: Option<Duration>) -> Result<Self> {
+        Self::with_file(label, &config(lease))
+    }
+
+    fn with_file(label: &str, file: &str) -> Result<Self> {
         let lab = Lab::new(label)?;
         let watch = Watch::new();
         let (mut hosts, mut machines) = (Vec::new(), Vec::new());
@@ -60,7 +64,7 @@ impl ServiceCluster {
             let host = lab.host(&name, &[&format!("192.168.34.{}/24", 131 + n)])?;
             host.echo(PORT)?;
             watch.follow(&host)?;
-            machines.push(machine(&name, host.namespace(), &config(lease)));
+            machines.push(machine(&name, host.namespace(), file));
             hosts.push(host);
         }
         let client = lab.host("client", &["192.168.34.10/24"])?;
@@ -160,6 +164,34 @@ fn clients_do_not_notice_a_restart() -> Result {
     cluster.monitor.assert_undisturbed("three restarts", holder.name(), from);
     cluster.assert_never_two();
     assert_eq!(cluster.watch.holders_now(vip()).len(), 1);
+    Ok(())
+}
+
+#[test]
+fn a_restart_needs_either_d_bus_or_the_signal_of_the_unit() -> Result {
+    let proxy = "proxy = { unit = 'haproxy.service' }\n[[check]]\nunit = 'haproxy.service'\n";
+    let cluster = ServiceCluster::with_file("dbus", &(config(Some(RESTART_LEASE)) + proxy))?;
+    let holder = cluster.holder();
+    holder.wait_until("vipctl status | grep -q 'Safe if 1'");
+    let serve = |host: &Host| Database::start(host, DATABASE);
+    let _databases: Vec<_> = cluster.hosts.iter().map(serve).collect::<Result<_>>()?;
+    let client = cluster.hosts.last().expect("the client");
+    let session = Session::open(client, (vip(), DATABASE).into(), Activity::Idle)?;
+    let proxy_pid = holder.sh("systemctl show -P MainPID haproxy");
+    let from = Stamp::now();
+
+    holder.sh("systemctl kill -s STOP dbus.service; systemctl restart vipd");
+    holder.wait_until("vipctl status --all | grep -q proxy-unknown");
+    holder.sh("systemctl kill -s CONT dbus.service");
+    holder.wait_until("vipctl status");
+    cluster.monitor.assert_undisturbed("a restart without D-Bus", holder.name(), from);
+
+    holder.sh("sed -i /^RestartKillSignal/d $(systemctl show -P FragmentPath vipd)");
+    holder.sh("systemctl daemon-reload; systemctl restart vipd");
+    holder.wait_until("vipctl status");
+    cluster.monitor.assert_undisturbed("a restart with an old unit", holder.name(), from);
+    assert!(session.end().is_none());
+    assert_eq!(holder.sh("systemctl show -P MainPID haproxy"), proxy_pid);
     Ok(())
 }
 

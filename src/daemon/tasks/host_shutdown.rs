@@ -20,23 +20,29 @@ pub(crate) struct HostShutdown {
     delay: ShutdownDelay,
     /// Counts from the announcement, so that no order to stop is missed.
     stop: Signal,
+    restart: Signal,
 }
 
 impl HostShutdown {
     /// Waits until somebody shuts this host down or reboots it.
     pub(crate) async fn announced() -> Option<Self> {
         let delay = shutdown_delay::announced().await;
-        Some(Self { delay, stop: signal(SignalKind::terminate()).ok()? })
+        let stop = signal(SignalKind::terminate()).ok()?;
+        Some(Self { delay, stop, restart: signal(SignalKind::quit()).ok()? })
     }
 
     /// Lets the host go on with its shutdown, and waits until systemd orders vipd to stop. systemd
     /// would start vipd again if it ended before.
     pub(crate) async fn wait_for_stop(self) {
-        let Self { delay, mut stop } = self;
+        let Self { delay, mut stop, mut restart } = self;
         drop(delay);
         let ordered = async {
-            while tokio::time::timeout(PING, stop.recv()).await.is_err() {
-                notify::alive();
+            loop {
+                tokio::select! {
+                    _ = stop.recv() => break,
+                    _ = restart.recv() => break,
+                    () = tokio::time::sleep(PING) => notify::alive(),
+                }
             }
         };
         // After a cancelled shutdown systemd starts vipd again.

@@ -1,4 +1,5 @@
-//! Asks systemd why it stops this process.
+//! Asks systemd why it stops this process. Only a unit without `RestartKillSignal=` needs that: a
+//! copy of an old one, or that of the earlier release during a roll-back.
 
 use std::time::Duration;
 
