@@ -289,6 +289,20 @@ fn a_reload_applies_a_good_file_and_a_bad_one_changes_nothing() {
 }
 
 #[test]
+fn systemd_leaves_vipd_alone_in_a_pause_that_the_file_tolerates() {
+    let address = format!("\"{VIP}/24\"");
+    let host = serving(&address, "");
+    let pid = main_pid(&host);
+    host.sh(&format!("kill -STOP {pid}; sleep 2; kill -CONT {pid}"));
+    configure(&host, &config(&address, "interval = '2s'"));
+    host.sh("systemctl reload vipd");
+    host.wait_until("test $(systemctl show -P WatchdogUSec vipd) = 7s");
+    host.sh(&format!("systemctl daemon-reload; kill -STOP {pid}; sleep 4; kill -CONT {pid}"));
+    host.wait_until(&has_address());
+    assert_eq!(main_pid(&host), pid);
+}
+
+#[test]
 fn systemd_restarts_a_daemon_that_hangs() {
     let host = serving(&format!("\"{VIP}/24\""), "");
     let pid = main_pid(&host);

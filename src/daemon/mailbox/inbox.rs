@@ -81,14 +81,15 @@ pub(crate) async fn ping(inboxes: &[Inbox]) -> Option<Instant> {
     answers.ok()?.into_iter().min()
 }
 
-/// Reports to systemd's watchdog, but only while all these core threads answer.
-pub(crate) async fn notify_watchdog(inboxes: Vec<Inbox>) {
+/// Reports to systemd's watchdog, but only while all these core threads answer. `patience` gives the
+/// longest pause that the configuration in force tolerates.
+pub(crate) async fn notify_watchdog(inboxes: Vec<Inbox>, patience: impl Fn() -> Duration) {
     let Some(watchdog) = Watchdog::from_env() else { return };
     let mut interval = tokio::time::interval(watchdog.period());
     loop {
         interval.tick().await;
         if let Some(answered) = ping(&inboxes).await {
-            watchdog.ping(answered, clock::now());
+            watchdog.ping(answered, clock::now(), patience());
         }
     }
 }

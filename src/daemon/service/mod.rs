@@ -72,7 +72,9 @@ impl Service {
             reloader.clone(),
             signals,
         ));
-        tasks.spawn(inbox::notify_watchdog(vec![shared.inbox.clone()]));
+        let in_force = shared.in_force.subscribe();
+        let patience = move || in_force.borrow().config.longest_patience();
+        tasks.spawn(inbox::notify_watchdog(vec![shared.inbox.clone()], patience));
         tasks.spawn(self.fencing.clone().check_devices());
         tasks.spawn(files.clone().watch(shared.inbox.clone()));
         tasks.spawn(late_gate::retry(shared.clone(), files.clone(), reloader.clone()));

@@ -57,6 +57,8 @@ pub(super) struct Cluster {
     vote_file: VoteFile,
     /// The witness's own file, and the configuration in force.
     files: Mutex<(ThisWitness, Arc<Config>)>,
+    /// The lease in force. `files` may be locked for long.
+    patience: std::sync::Mutex<Duration>,
     /// Set while the file of the nodes does not have this witness.
     removed: std::sync::Mutex<Option<Condition>>,
 }
@@ -73,6 +75,7 @@ impl Cluster {
         let state = StateDir::open(&dir, options.cache_dir.as_deref(), state_dir::WITNESS);
         let witness = ThisWitness::new(loaded, &dir);
         let Loaded { config, me, keys, .. } = witness.choose();
+        let patience = std::sync::Mutex::new(config.lease.term);
         let files = Mutex::new((witness, Arc::clone(&config)));
         let outdated = options.runtime_dir.join(format!("record-outdated-{name}"));
         let (membership, stored) =
@@ -92,8 +95,24 @@ impl Cluster {
         let core = CoreThread { node, actions, voter, phase: Phase::Voting };
         let (inbox, thread) = core.spawn().map_err(io_error("the core thread"))?;
         let (outbox, removed) = (Mutex::new(outbox), std::sync::Mutex::default());
-        let this = Self { name, file, inbox, outbox, state, membership, vote_file, files, removed };
+        let this = Self {
+            name,
+            file,
+            inbox,
+            outbox,
+            state,
+            membership,
+            vote_file,
+            files,
+            patience,
+            removed,
+        };
         Ok((this, thread))
+    }
+
+    /// The longest pause that this cluster tolerates.
+    pub(super) fn patience(&self) -> Duration {
+        *lock(&self.patience)
     }
 
     /// Carries out the orders of the core thread and watches the files, until that thread ends.
@@ -171,6 +190,7 @@ impl Cluster {
         in_force: &mut Arc<Config>,
     ) -> Result<Vec<String>, ReloadError> {
         let (vote_store, secrets) = (self.vote_file.renew(&config), Secrets::default());
+        *lock(&self.patience) = config.lease.term;
         *in_force = Arc::clone(&config);
         let new = NewConfig { config, secrets, keys: Some(keys), vote_store, text: String::new() };
         let changes = self.inbox.ask(|to| Input::Reload(Box::new(new), to)).await?;

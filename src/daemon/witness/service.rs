@@ -117,7 +117,10 @@ impl Service {
             tracing::info!(clusters = names.join(", "), "this witness has started to vote");
             notify::ready("voting");
         }
-        tokio::spawn(inbox::notify_watchdog(inboxes));
+        let this = Arc::clone(&self);
+        let patience =
+            move || this.clusters.iter().map(Cluster::patience).max().unwrap_or_default();
+        tokio::spawn(inbox::notify_watchdog(inboxes, patience));
         let this = Arc::clone(&self);
         let report = move |note| {
             this.events.append(Timestamp::now(), note);

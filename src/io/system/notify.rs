@@ -7,6 +7,10 @@ use sd_notify::NotifyState;
 
 use crate::types::Instant;
 
+/// A pause of this length never makes systemd kill vipd. Even with a short lease, it cuts no
+/// connection if it hits a backup or all hosts.
+const HARMLESS_PAUSE: Duration = Duration::from_secs(2);
+
 /// The daemon is ready: it has read its configuration, and its sockets and its API are open.
 pub fn ready(status: &str) {
     send(&[NotifyState::Ready, NotifyState::Status(&one_line(status))]);
@@ -58,14 +62,25 @@ impl Watchdog {
         self.limit / 3
     }
 
-    /// Pings if the core answered recently, at `answered`. Returns whether it did.
+    /// The limit that outlasts a pause of `patience`, even one that begins just before a ping. It is
+    /// never shorter than that of the unit.
+    fn limit_for(self, patience: Duration) -> Duration {
+        self.limit.max(patience.max(HARMLESS_PAUSE) + self.limit / 2)
+    }
+
+    /// Pings if the core answered recently, at `answered`. Returns whether it did. Each ping also
+    /// sets the limit, which thus follows a reload.
     ///
     /// The service runtime must not ping on its own: the core thread may hang while the runtime
     /// works.
-    pub fn ping(self, answered: Instant, now: Instant) -> bool {
+    pub fn ping(self, answered: Instant, now: Instant, patience: Duration) -> bool {
         let is_fresh = now.since(answered) <= self.period();
         if is_fresh {
-            send(&[NotifyState::Watchdog]);
+            match u32::try_from(self.limit_for(patience).as_micros()) {
+                Ok(limit) => send(&[NotifyState::WatchdogUsec(limit), NotifyState::Watchdog]),
+                // The unit already allows more than an hour.
+                Err(_) => alive(),
+            }
         }
         is_fresh
     }
@@ -90,13 +105,26 @@ mod tests {
     fn only_a_recent_answer_of_the_core_causes_a_ping() {
         let watchdog = Watchdog::new(Duration::from_secs(3));
         let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
-        assert!(watchdog.ping(at(5000), at(6000)));
-        assert!(!watchdog.ping(at(5000), at(6001)));
-        assert!(watchdog.ping(at(6000), at(5000)), "answered after the clock was read");
+        assert!(watchdog.ping(at(5000), at(6000), Duration::ZERO));
+        assert!(!watchdog.ping(at(5000), at(6001), Duration::ZERO));
+        assert!(
+            watchdog.ping(at(6000), at(5000), Duration::ZERO),
+            "answered after the clock was read"
+        );
     }
 
     #[test]
     fn a_status_cannot_contain_another_message() {
         assert_eq!(one_line("Active\nMAINPID=1"), "Active MAINPID=1");
+    }
+
+    #[test]
+    fn the_limit_follows_the_patience_and_is_never_below_that_of_the_unit() {
+        for (unit, patience, limit) in
+            [(3000, 220, 3500), (3000, 10_000, 11_500), (60_000, 3000, 60_000)]
+        {
+            let watchdog = Watchdog::new(Duration::from_millis(unit));
+            assert_eq!(watchdog.limit_for(Duration::from_millis(patience)).as_millis(), limit);
+        }
     }
 }
