@@ -28,7 +28,10 @@ struct Scene {
 
 impl Scene {
     fn new(label: &str, kind: Kind, effect: &str) -> Result<Self> {
-        let mut cluster = ThreeNodes::new(label, kind)?;
+        Self::on(ThreeNodes::new(label, kind)?, effect)
+    }
+
+    fn on(mut cluster: ThreeNodes, effect: &str) -> Result<Self> {
         let database = cluster.lab.host("pg1", &["192.168.34.10/24"])?;
         let backend = Backend::start(&database, DATABASE)?;
         let config = cluster.config()
@@ -105,6 +108,23 @@ fn a_holder_that_cannot_reach_the_database_is_replaced() -> Result {
 #[test]
 fn a_holder_that_cannot_reach_the_database_is_replaced_in_plain_vrrp() -> Result {
     only_the_holder_fails("alone-vrrp", Kind::Vrrp, "")
+}
+
+#[test]
+fn a_check_without_an_answer_moves_the_address_only_after_the_lease_time() -> Result {
+    let cluster = ThreeNodes::new("hiccup", Kind::Lease)?.with_lease(Some(3 * SECOND));
+    let mut scene = Scene::on(cluster, "")?;
+    let holder = scene.cluster.wait_ready()?;
+    let monitor = scene.cluster.monitor(SECOND / 100)?;
+    let from = scene.cluster.hosts[holder].cut_between(&scene.database)?;
+    pause(2 * SECOND);
+    scene.cluster.hosts[holder].heal()?;
+    wait_until("a run that passes", 5 * SECOND, || {
+        Ok(scene.cluster.vipd(holder).group(GROUP)?["checks"][0]["passed"] == true)
+    })?;
+    monitor.assert_undisturbed("a pause", scene.cluster.hosts[holder].name(), from);
+    scene.cluster.hosts[holder].cut_between(&scene.database)?;
+    scene.cluster.wait_holder_but(Some(holder), 20 * SECOND).map(drop)
 }
 
 /// A weight counts even if it is smaller than the gap between the priorities.

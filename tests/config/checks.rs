@@ -217,3 +217,14 @@ fn a_postgresql_check_logs_in_only_to_ask_for_one_of_two_roles() {
         assert!(parse(&text.replace("role = \"primary\"", wrong)).is_err());
     }
 }
+
+#[test]
+fn the_printed_time_for_a_hang_includes_a_long_lease() {
+    let lines = include_str!("../../conf/minimal.toml").lines();
+    let rest = lines.filter(|line| !line.starts_with("cluster")).collect::<Vec<_>>().join("\n");
+    for (lease, time) in [("220ms", "1.8s"), ("3s", "4.3s")] {
+        let text = format!("cluster = {{ name = 'lb', secret = '/s', lease = '{lease}' }}\n{rest}");
+        let meaning = parse(&text).unwrap().0.meaning().join("\n");
+        assert!(meaning.contains(&format!("{time} if it hangs")), "{meaning}");
+    }
+}

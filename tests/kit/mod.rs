@@ -45,7 +45,14 @@ pub(crate) fn reload(config: impl Into<Arc<Config>>) -> Event<'static> {
 /// A run of a check that also decides its verdict.
 pub(crate) fn check_result(name: &str, began: Instant, is_ok: bool) -> Event<'static> {
     let (passed, found) = (Some(is_ok), if is_ok { "accepts" } else { "refused" }.into());
-    Event::CheckResult(CheckResult { name: name.into(), began, passed, verdict: passed, found })
+    Event::CheckResult(CheckResult {
+        name: name.into(),
+        began,
+        passed,
+        verdict: passed,
+        found,
+        silent_since: None,
+    })
 }
 
 /// An operator begins or ends a decision.

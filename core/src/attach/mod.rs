@@ -125,6 +125,7 @@ impl Attachments {
             passed: Some(passed),
             verdict: this.schedule.verdict(),
             found: found.into(),
+            silent_since: None,
         })
     }
 

@@ -150,6 +150,7 @@ impl Speaker {
                 passed: verdict,
                 verdict,
                 found,
+                silent_since: None,
             }
         })
     }

@@ -30,7 +30,7 @@ impl Config {
         if !self.checks.is_empty() {
             out.push(String::new());
         }
-        out.extend(self.checks.iter().map(check));
+        out.extend(self.checks.iter().map(|one| check(one, self.check_patience(one))));
         if !self.hooks.is_empty() {
             out.push(String::new());
         }
@@ -217,7 +217,7 @@ impl Config {
     }
 }
 
-fn check(check: &Check) -> String {
+fn check(check: &Check, patience: Duration) -> String {
     let groups = (!check.groups.is_empty()).then(|| check.groups.join(", "));
     let effect = match (check.effect, groups) {
         (Effect::Disqualify, groups) => {
@@ -234,7 +234,7 @@ fn check(check: &Check) -> String {
         1 => "one failure".to_owned(),
         n => format!("{n} failures in a row"),
     };
-    let (every, hung) = (show(check.interval), show(check.hung_after()));
+    let (every, hung) = (show(check.interval), show(check.hung_after_patience(patience)));
     format!(
         "check {}: {}, every {every}; after {looks}, {hung} if it hangs, {effect}{}",
         check.name,

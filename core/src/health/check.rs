@@ -20,6 +20,9 @@ const PEER_REPORT_TIME: Duration = Duration::from_millis(500);
 /// on no host.
 const BACKUP_RESTART_DELAY: Duration = Duration::from_secs(10);
 
+/// If a run ends this long after its time limit, this host has paused.
+const OVERRUN: Duration = Duration::from_millis(100);
+
 /// Turns single runs into a verdict: a number of equal runs in a row (rise or fall) changes it. The
 /// first run only decides the first verdict, so that a starting host is ready quickly.
 ///
@@ -41,6 +44,10 @@ pub struct Debounce {
     ran: bool,
     /// The core has asked for a run, and none that began since has passed.
     report_until_pass: bool,
+    /// When the first of the latest runs began, if all of them have timed out.
+    silent_since: Option<Instant>,
+    /// A run was discarded, and none has ended in time since.
+    has_discarded: bool,
 }
 
 impl Debounce {
@@ -54,6 +61,8 @@ impl Debounce {
             unknown_runs: 0,
             ran: false,
             report_until_pass: false,
+            silent_since: None,
+            has_discarded: false,
         }
     }
 
@@ -69,14 +78,37 @@ impl Debounce {
 
     /// Notes the result of a run. Returns whether to report it to the core.
     pub fn end(&mut self, passed: impl Into<Option<bool>>) -> bool {
-        let (passed, was, ran) = (passed.into(), self.verdict(), self.ran);
+        (self.silent_since, self.has_discarded) = (None, false);
+        self.finish(passed.into(), true)
+    }
+
+    /// The same for a run that got no answer in time. The network may only have paused, so the
+    /// check fails only by a run that `began` when the silence had already lasted for `patience`.
+    pub fn end_unanswered(&mut self, began: Instant, patience: Duration) -> bool {
+        let since = *self.silent_since.get_or_insert(began);
+        self.finish(Some(false), began >= since + patience)
+    }
+
+    /// Whether to repeat a failed run that ended `overrun` after its time limit, instead of counting
+    /// it. That happens only once in a row, so that a check can still fail on an overloaded host.
+    pub fn discards(&mut self, overrun: Duration) -> bool {
+        overrun >= OVERRUN && !std::mem::replace(&mut self.has_discarded, true)
+    }
+
+    /// Since when no run has got an answer.
+    pub fn silent_since(&self) -> Option<Instant> {
+        self.silent_since
+    }
+
+    fn finish(&mut self, passed: Option<bool>, may_decide: bool) -> bool {
+        let (was, ran) = (self.verdict(), self.ran);
         let requested = self.report_until_pass;
         self.report_until_pass &= passed != Some(true);
         self.ran = true;
         match passed {
             Some(passed) => {
                 self.unknown_runs = 0;
-                self.count(passed);
+                self.count(passed, may_decide);
             }
             None => self.unknown_runs = self.unknown_runs.saturating_add(1),
         }
@@ -91,11 +123,11 @@ impl Debounce {
     }
 
     /// Counts a run that has a result.
-    fn count(&mut self, passed: bool) {
+    fn count(&mut self, passed: bool, may_decide: bool) {
         let verdict = *self.verdict.get_or_insert(passed);
         self.contrary_runs = if passed == verdict { 0 } else { self.contrary_runs + 1 };
         let needed = if verdict { self.fall } else { self.rise };
-        if self.contrary_runs >= needed.max(1) {
+        if may_decide && self.contrary_runs >= needed.max(1) {
             (self.verdict, self.contrary_runs) = (Some(passed), 0);
         }
     }
@@ -114,6 +146,9 @@ pub struct CheckResult {
     pub verdict: Option<bool>,
     /// The details, as text.
     pub found: Box<str>,
+    /// When the first run began, if this one and those before it have timed out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_since: Option<Instant>,
 }
 
 /// A group's view of one check on this host.
@@ -347,6 +382,9 @@ impl Health {
             check.config.restart_proxy && !first && result.verdict == Some(false);
         (check.verdict, check.since) = (result.verdict, now);
         check.down_since = check.failure_start(now, result.began);
+        if let Some(since) = result.silent_since {
+            check.down_since = check.down_since.min(since.before(check.config.interval / 2));
+        }
         Some((check.clone(), first))
     }
 
@@ -569,6 +607,7 @@ mod tests {
             passed: None,
             verdict: None,
             found: "permission denied".into(),
+            silent_since: None,
         };
         health.record(at(2), &result);
         assert_eq!((health.penalty(), health.unknown_penalty()), (0, Rank::LAST_RESORT));
@@ -611,7 +650,7 @@ mod tests {
         for (second, verdict) in (1..).zip(verdicts) {
             let (name, began, found) = ("admin".into(), at(second), "no answer".into());
             let (passed, verdict) = (Some(*verdict), Some(*verdict));
-            let result = CheckResult { name, began, passed, verdict, found };
+            let result = CheckResult { name, began, passed, verdict, found, silent_since: None };
             health.record(at(second), &result);
         }
         health
@@ -674,5 +713,42 @@ mod tests {
         }
         flap_damping.update(at(now + 128 * 8), 0, 4 * S);
         assert_eq!(flap_damping.relapses(), 0);
+    }
+
+    #[test]
+    fn silence_must_outlast_the_patience_but_a_refusal_need_not() {
+        let mut check = Debounce::new(1, 2);
+        for start in [10, 20] {
+            check.end(true);
+            for second in start..start + 3 {
+                assert!(!check.end_unanswered(at(second), 3 * S));
+                assert_eq!(check.pause(S, S / 5), S / 5);
+            }
+        }
+        let mut refused = check.clone();
+        assert!(refused.end(false) && check.end_unanswered(at(23), 3 * S));
+        assert_eq!([refused.verdict(), check.verdict()], [Some(false); 2]);
+    }
+
+    #[test]
+    fn a_run_that_spans_a_pause_is_repeated_once() {
+        let mut check = Debounce::new(1, 1);
+        assert_eq!([Duration::ZERO, S, S].map(|late| check.discards(late)), [false, true, false]);
+        check.end(true);
+        assert!(check.discards(S));
+    }
+
+    #[test]
+    fn a_failure_counts_from_the_start_of_the_silence() {
+        let mut health = hung(&[true]);
+        let result = CheckResult {
+            name: "admin".into(),
+            began: at(13),
+            passed: Some(false),
+            verdict: Some(false),
+            found: "no answer".into(),
+            silent_since: Some(at(10)),
+        };
+        assert!(health.record(at(13), &result).unwrap().0.down_since < at(10));
     }
 }

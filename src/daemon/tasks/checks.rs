@@ -60,6 +60,8 @@ impl Drop for Running {
 struct Shared {
     run_now_requested: AtomicBool,
     wake: Notify,
+    /// See [`Config::check_patience`]. The check keeps its verdict when this changes.
+    patience: Mutex<Duration>,
     results: Mutex<Results>,
 }
 
@@ -96,6 +98,7 @@ impl Checks {
         for check in &config.checks {
             let same = was.remove(&check.name).filter(|r| r.check == *check);
             let runs = same.unwrap_or_else(|| self.start(check.clone()));
+            *lock(&runs.shared.patience) = config.check_patience(check);
             running.insert(check.name.clone(), runs);
         }
     }
@@ -153,7 +156,13 @@ async fn run(check: config::Check, shared: Arc<Shared>, inbox: Inbox) {
             Err(ProbeError::Unknown(found)) => (None, found),
         };
         let found = Box::<str>::from(found);
-        let is_reported = debounce.end(passed);
+        let took = clock::now().since(began);
+        let overrun = took.checked_sub(check.timeout).filter(|_| passed == Some(false));
+        let is_reported = match overrun {
+            Some(overrun) if debounce.discards(overrun) => continue,
+            Some(_) => debounce.end_unanswered(began, *lock(&shared.patience)),
+            None => debounce.end(passed),
+        };
         let verdict = debounce.verdict();
         // Report a new reason, too: operators need the current one.
         let is_reported =
@@ -162,17 +171,13 @@ async fn run(check: config::Check, shared: Arc<Shared>, inbox: Inbox) {
             let mut results = lock(&shared.results);
             results.runs += 1;
             results.failures += u64::from(passed == Some(false));
-            results.last = Some(LastRun {
-                at: began,
-                took: clock::now().since(began),
-                passed,
-                found: found.clone(),
-            });
+            results.last = Some(LastRun { at: began, took, passed, found: found.clone() });
         }
         if is_reported {
             reported_reason.clone_from(&found);
             let name = check.name.as_str().into();
-            let checked = CheckResult { name, began, passed, verdict, found };
+            let silent_since = debounce.silent_since();
+            let checked = CheckResult { name, began, passed, verdict, found, silent_since };
             inbox.report(Event::CheckResult(checked)).await;
         }
         let pause = debounce.pause(check.interval, check.fast_interval);

@@ -97,7 +97,14 @@ impl World {
         if is_reported {
             let found = if passed { "accepts" } else { "no answer" }.into();
             let passed = Some(passed);
-            let result = CheckResult { name: "database".into(), began, passed, verdict, found };
+            let result = CheckResult {
+                name: "database".into(),
+                began,
+                passed,
+                verdict,
+                found,
+                silent_since: None,
+            };
             self.step(host, Event::CheckResult(result));
         }
     }

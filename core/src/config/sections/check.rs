@@ -13,6 +13,8 @@ const TIMEOUT: (u32, u32) = (3, 10);
 const TIMEOUTS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(300)];
 /// How much shorter than `interval` the default of `fast-interval` is.
 const FAST: u32 = 5;
+/// Checks do not follow a patience up to that of the default times: such a pause fails only one run.
+const BRIEF_PAUSE: Duration = Duration::from_millis(300);
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The roles of a Patroni member.
 const ROLE_NAMES: [&str; 8] = [
@@ -146,7 +148,8 @@ table! {
         /// The same after a failed run, until `fall` failures in a row make the check fail, or
         /// until a run succeeds. A service that hangs is detected after `interval` +
         /// `fast-interval` x (`fall` - 1) + `timeout` x `fall`, plus or minus an eighth of the
-        /// pauses.
+        /// pauses. With a `lease` (or three advert intervals) above 300 ms, runs that time out go on
+        /// for at least that long; `vipctl check` prints the sum.
         fast_interval: Field<Duration> = key("fast-interval", time(10, HOUR))
             .otherwise("a fifth of `interval`").example("200ms");
         /// The time limit of a run. After that the run has failed, and a script is killed with all
@@ -364,6 +367,14 @@ impl Check {
     pub fn hung_after(&self) -> Duration {
         let falls = self.fall.max(1);
         self.interval + self.fast_interval * (falls - 1) + self.timeout * falls
+    }
+
+    /// The same if the runs go on until one has begun `patience` after the first.
+    pub fn hung_after_patience(&self, patience: Duration) -> Duration {
+        let cycle = self.timeout + self.fast_interval;
+        let cycles = patience.as_nanos().div_ceil(cycle.as_nanos().max(1));
+        let waiting = cycle * u32::try_from(cycles).unwrap_or(u32::MAX);
+        self.hung_after().max(self.interval + waiting + self.timeout)
     }
 }
 
@@ -610,6 +621,13 @@ impl Config {
     pub fn checks_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Check> {
         let about = move |c: &&Check| c.groups.is_empty() || c.groups.iter().any(|g| g == group);
         self.all_checks().filter(about)
+    }
+
+    /// For how long a passing check may get no answer: the patience of its most patient group.
+    pub fn check_patience(&self, check: &Check) -> Duration {
+        let is_about = |g: &&Group| check.groups.is_empty() || check.groups.contains(&g.name);
+        let longest = self.groups.iter().filter(is_about).map(|g| self.patience(g)).max();
+        longest.filter(|patience| *patience > BRIEF_PAUSE).unwrap_or_default()
     }
 
     /// The checks of the file, and those that come with `attach` and `bgp`.
