@@ -8,6 +8,7 @@ mod group;
 mod hooks;
 mod ineffective;
 mod nodes;
+mod patience;
 mod proxy;
 mod reach;
 mod routing;
@@ -33,6 +34,7 @@ pub(super) fn check(file: &FileKeys) -> Vec<Diagnostic> {
     fence::check(file, &mut found);
     sessions::check(file, &mut found);
     watchdog::check(file, &mut found);
+    patience::check(file, &mut found);
     reach::check(file, &mut found);
     for group in &file.groups {
         voters::group(file, group, &mut found);

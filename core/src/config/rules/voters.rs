@@ -279,14 +279,12 @@ fn too_many_groups(file: &FileKeys, found: &mut Vec<Diagnostic>) {
 /// Finds lease settings that no group uses.
 fn unused_settings(file: &FileKeys, found: &mut Vec<Diagnostic>) {
     let witness = file.witnesses.first().map(|w| (&w.at, "this witness is not used"));
-    let term = file.cluster.as_ref().and_then(|c| c.lease.given());
-    let term = term.map(|t| (&t.at, "`lease` has no effect"));
     let queue = file.cluster.as_ref().and_then(|c| c.queue_time.given());
     let queue = queue.map(|t| (&t.at, "`queue-time` has no effect"));
     let paths =
         voters(file).into_iter().filter_map(|v| v.paths.given()).find(|p| !p.value.is_empty());
     let paths = paths.map(|p| (&p.at, "`paths` have no effect"));
-    for (at, message) in [witness, term, queue, paths].into_iter().flatten() {
+    for (at, message) in [witness, queue, paths].into_iter().flatten() {
         let d = Diagnostic::warning(at.clone(), message)
             .label("no group uses a lease")
             .help("write `safety = \"lease\"` in a group, or remove this");
