@@ -467,6 +467,10 @@ pub struct InitArgs {
     /// Number of the virtual router [default: the last byte of the address, if it is free]
     #[arg(long, value_name = "1-255", value_parser = clap::value_parser!(u8).range(1..))]
     pub vrid: Option<u8>,
+    /// Replace a dead host in about 0.3 s instead of 3 s; then a pause of the holder of that length
+    /// also cuts its connections
+    #[arg(long)]
+    pub fast: bool,
     /// Directory for the configuration and the key
     #[arg(long, value_name = "DIR", default_value = "/etc/vipd")]
     pub dir: PathBuf,

@@ -229,6 +229,39 @@ fn check_and_doctor_name_an_interface_that_cannot_serve() -> Result {
 }
 
 #[test]
+fn the_times_of_init_hold_when_the_cluster_grows() -> Result {
+    let cluster = ThreeNodes::new("init-times", Kind::Vrrp)?;
+    let hap1 = &cluster.hosts[0];
+    let add = vipd::config::edit::Edit::Add {
+        name: "hap9".into(),
+        address: [192, 168, 34, 139].into(),
+        keys: String::new(),
+    };
+    let rows = [
+        ("", [3000, 3000]),
+        ("--fast", [300, 220]),
+        ("hap3=192.168.34.134", [3000, 3000]),
+        ("hap3=192.168.34.134 --fast", [220, 220]),
+    ];
+    for (n, (more, expected)) in rows.into_iter().enumerate() {
+        let dir = hap1.dir().join(n.to_string()).display().to_string();
+        let line = format!(
+            "init --dir {dir} --address 192.168.34.85 --vrid 85 hap2=192.168.34.133 {more}"
+        );
+        vipctl(hap1, &line.split_whitespace().collect::<Vec<_>>())?;
+        let file = std::fs::read_to_string(format!("{dir}/vipd.toml")).expect("a file");
+        let grown = add.apply(&file).expect("a new name");
+        let patience = [&file, &grown].map(|text| {
+            let (config, warnings) = vipd::config::parse(text).expect("a valid file");
+            assert_eq!(warnings, [], "{text}");
+            config.longest_patience().as_millis()
+        });
+        assert_eq!(patience, expected, "{file}");
+    }
+    Ok(())
+}
+
+#[test]
 fn init_and_import_take_the_address_of_the_host_from_the_network_of_the_others() -> Result {
     let scene = Scene::new("init-cards", Kind::Vrrp, true)?;
     let hap1 = &scene.cluster.hosts[0];

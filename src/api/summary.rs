@@ -21,7 +21,7 @@ use super::causes::causes;
 /// meaning.
 pub const FORMAT: u32 = 1;
 
-/// A daemon that runs longer than this has heard who serves.
+/// A daemon that runs longer than this has heard who serves, unless it waits for old votes to end.
 const STARTUP: Duration = Duration::from_secs(5);
 /// A host that is silent for longer after it was switched on has failed to boot.
 const BOOT: Duration = Duration::from_mins(10);
@@ -319,7 +319,7 @@ impl Summary {
 
     /// Whether vipd has just started and soon knows more: who serves, or whether its gate works.
     pub fn is_starting(status: &Status) -> bool {
-        let is_new = status.now.since(status.started) < STARTUP;
+        let is_new = status.now.since(status.started) < STARTUP + status.vote_time();
         let unready = |c: &Condition| matches!(c.name, Name::GateMissing | Name::Opening);
         let mut conditions =
             status.conditions.iter().chain(status.groups.iter().flat_map(|g| &g.conditions));

@@ -13,7 +13,7 @@ use super::RETRY;
 use super::failure::Failure;
 use super::terminal::{confirmed, print};
 
-/// How long the hosts that run may take to agree on new voters.
+/// How long the hosts that run may take to agree on new voters, besides waiting for old votes.
 const LIMIT: Duration = Duration::from_secs(10);
 /// The pause between two questions for the status.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -41,7 +41,9 @@ pub(super) async fn confirm(common: &Common, hosts: &[String], yes: bool) -> Res
         confirm_one(&client, host).await?;
     }
     if replaces_majority {
-        tokio::time::timeout(LIMIT, wait_for_majority(&client)).await.map_err(|_| {
+        tokio::time::timeout(LIMIT + 2 * status.vote_time(), wait_for_majority(&client))
+            .await
+            .map_err(|_| {
             Failure::Other("this host still has no majority. `vipctl status` says why".to_owned())
         })??;
         let text =

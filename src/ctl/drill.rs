@@ -27,12 +27,14 @@ const PROMPT: Duration = Duration::from_millis(100);
 const BEFORE: Duration = Duration::from_millis(500);
 /// How long the address must answer again before the outage counts as over.
 const AFTER: Duration = Duration::from_secs(1);
-/// How long to wait for that.
+/// How long to wait for that, once the votes for the holder have ended.
 const LIMIT: Duration = Duration::from_secs(15);
 
 pub(super) async fn drill(common: &Common, args: &DrillArgs) -> Result<u8, Failure> {
     let client = Client::new(common.socket());
-    let at = address(&client.status().await?, args)?;
+    let status = client.status().await?;
+    let at = address(&status, args)?;
+    let limit = LIMIT + status.vote_time();
     let question = format!(
         "This silences the holder of {}, as if it had lost its power. Connections break, and \
          clients get no answer until another host has taken over. Continue?",
@@ -53,7 +55,7 @@ pub(super) async fn drill(common: &Common, args: &DrillArgs) -> Result<u8, Failu
     let from = client.drill(&args.group).await?;
     let begin = clock::now();
     let mut gap = None;
-    while gap.is_none() && clock::now() < begin + LIMIT {
+    while gap.is_none() && clock::now() < begin + limit {
         probe.run(at, PROMPT).await;
         gap = probe.gap(begin);
     }
@@ -62,7 +64,7 @@ pub(super) async fn drill(common: &Common, args: &DrillArgs) -> Result<u8, Failu
     if common.json {
         print(json_line(&report).as_bytes())?;
     } else {
-        print(report_text(&report, at).as_bytes())?;
+        print(report_text(&report, at, limit).as_bytes())?;
     }
     Ok(if gap.is_some() { exit::OK } else { exit::FAILED })
 }
@@ -101,7 +103,7 @@ fn holder(status: &Status, group: &str) -> Option<String> {
     status.groups.iter().find(|g| g.name == group)?.active.clone()
 }
 
-fn report_text(report: &Drill, at: SocketAddr) -> String {
+fn report_text(report: &Drill, at: SocketAddr, limit: Duration) -> String {
     let Drill { group, from, to, gap_ms, .. } = report;
     match (gap_ms, to) {
         (Some(gap), Some(to)) if to == from => format!(
@@ -115,7 +117,7 @@ fn report_text(report: &Drill, at: SocketAddr) -> String {
         _ => format!(
             "{group}: {from} was silenced, and {at} still does not answer reliably after {} s. \
              Run `vipctl status` and `vipctl doctor`\n",
-            LIMIT.as_secs()
+            limit.as_secs()
         ),
     }
 }

@@ -128,6 +128,11 @@ impl Status {
         Some((&build.version, build.commit.as_deref()))
     }
 
+    /// How long a vote lasts; zero without a lease.
+    pub fn vote_time(&self) -> std::time::Duration {
+        std::time::Duration::from_micros(self.voting.as_ref().map_or(0, |voting| voting.vote_us))
+    }
+
     /// The maintenance decision for a group, or for all groups.
     pub fn maintenance(&self, group: &str) -> Option<&DecisionStatus> {
         self.decisions.iter().find(|decision| {

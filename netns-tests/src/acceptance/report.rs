@@ -89,7 +89,8 @@ impl Report {
     pub fn page(&self, machine: &str, picture: &str) -> String {
         let mut page = format!(
             "# Acceptance run\n\n`make acceptance` wrote this page. It builds the cluster of \
-             [postgresql.md](postgresql.md) on one machine.\nThen load balancers fail, and an \
+             [postgresql.md](postgresql.md) on one machine,\nbut with the fast `lease = \"220ms\"`.\n\
+             Then load balancers fail, and an \
              operator works on them, while clients write and read through the address.\n\n\
              {machine}\n\nConfirmed writes: {}. Lost: **{}**.\n\n{}\n![Time without a write after \
              each fault]({picture})\n\n{EXPLANATION}",

@@ -151,6 +151,10 @@ pub(super) struct Run<'a> {
 pub fn run(options: Options, say: &dyn Fn(&str)) -> Result<Report> {
     let mut stack = Stack::boot()?;
     stack.follow_page(say)?;
+    // The targets are those of the fast setting.
+    let fast = "sed '/^cluster/s/3s/220ms/' /etc/vipd/vipd.toml >new.toml";
+    stack.run(BALANCERS[0].0, &format!("{fast} && vipctl apply --yes new.toml"))?;
+    Manager::Vipd.wait_well(&stack, BALANCERS[0].0)?;
     let mut run = Run::start(&mut stack, say)?;
 
     let mut rows = run.series(Manager::Vipd, &Step::FAULTS, false)?;

@@ -24,6 +24,36 @@ use own::Own;
 /// How long to listen for existing virtual routers.
 const LISTEN: Duration = Duration::from_millis(1200);
 
+/// The times of a new file, each with a comment that states the trade.
+struct Times {
+    lease: &'static str,
+    lease_comment: &'static str,
+    interval: &'static str,
+    interval_comment: &'static str,
+}
+
+const PATIENT: Times = Times {
+    lease: "3s",
+    lease_comment: "\
+# The lease rides out a pause of 2 s, but clients wait about 3 s when the holder dies.
+# With \"220ms\" they wait 0.2 s, and a pause of the holder of that length cuts their connections.",
+    interval: "1s",
+    interval_comment: "\
+# This rides out a pause of 2 s, but clients wait about 3 s when the holder dies.
+# With \"100ms\" they wait 0.3 s, and a pause of the holder of that length cuts their connections.",
+};
+
+const FAST: Times = Times {
+    lease: "220ms",
+    lease_comment: "\
+# Clients wait 0.2 s when the holder dies, but a pause of that length cuts their connections, too.
+# A lease of \"3s\" rides out a pause of 2 s, and replaces a dead holder after about 3 s.",
+    interval: "100ms",
+    interval_comment: "\
+# Clients wait 0.3 s when the holder dies, but a pause of that length cuts their connections, too.
+# An interval of \"1s\" rides out a pause of 2 s, and replaces a dead holder after about 3 s.",
+};
+
 /// Writes the file and the key on this host, and prints the commands for the other hosts.
 pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     let (file, key) = (args.dir.join("vipd.toml"), args.dir.join("secret"));
@@ -172,9 +202,18 @@ fn text(
     hosts: &[(String, IpAddr)],
 ) -> String {
     let InitArgs { cluster, group, dir, .. } = args;
+    let Times { lease, lease_comment, interval, interval_comment } =
+        if args.fast { FAST } else { PATIENT };
+    let has_lease = hosts.len() > 2;
+    let comment = if has_lease {
+        lease_comment
+    } else {
+        "# With a third host or a witness, `lease` takes the place of the group's `interval`."
+    };
     let mut text = format!(
         "# All hosts have the same file. `vipctl check` explains it.\n\
-         cluster = {{ name = \"{cluster}\", secret = \"{}\" }}\n",
+         {comment}\n\
+         cluster = {{ name = \"{cluster}\", secret = \"{}\", lease = \"{lease}\" }}\n",
         dir.join("secret").display()
     );
     for (name, ip) in hosts {
@@ -185,6 +224,9 @@ fn text(
         text,
         "\n[[group]]\nname = \"{group}\"\nvrid = {vrid}\naddresses = [\"{address}/{prefix}\"]"
     );
+    if !has_lease {
+        let _ = writeln!(text, "{interval_comment}\ninterval = \"{interval}\"");
+    }
     let unit = args.proxy.clone().or_else(|| {
         let dirs = ["/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"];
         let unit = "haproxy.service";
