@@ -33,11 +33,12 @@ const FOUND_ELSEWHERE: [Name; 11] = [
 ];
 
 /// Files and directories in which other programs configure the network.
-const NETWORK: [&str; 8] = [
+const NETWORK: [&str; 9] = [
     "/etc/network/interfaces",
     "/etc/network/interfaces.d",
     "/etc/netplan",
     "/etc/systemd/network",
+    "/run/systemd/network",
     "/etc/NetworkManager/system-connections",
     "/run/NetworkManager/system-connections",
     "/etc/sysconfig/network-scripts",
@@ -81,14 +82,22 @@ fn not_enabled() -> Option<Diagnosis> {
     (is_installed && !starts_at_boot("vipd.service")).then_some(result)
 }
 
-/// The content of these files, and of the files in these directories.
-fn texts(places: &[&'static str]) -> impl Iterator<Item = (PathBuf, String)> {
-    places.iter().map(Path::new).flat_map(|place| {
-        let files = std::fs::read_dir(place).into_iter().flatten().flatten().map(|f| f.path());
-        files.chain([place.to_owned()]).map(|path| {
-            let text = file::read_text(&path, file::STATE).unwrap_or_default();
-            (path, text)
-        })
+/// The content of these files, and of the files in these directories, including networkd's drop-ins.
+fn texts(places: &[&str]) -> impl Iterator<Item = (PathBuf, String)> {
+    let entries = |dir: &Path| std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut paths = Vec::new();
+    for place in places.iter().map(PathBuf::from) {
+        for path in entries(&place).map(|entry| entry.path()) {
+            if path.to_string_lossy().ends_with(".network.d") {
+                paths.extend(entries(&path).map(|entry| entry.path()));
+            }
+            paths.push(path);
+        }
+        paths.push(place);
+    }
+    paths.into_iter().map(|path| {
+        let text = file::read_text(&path, file::STATE).unwrap_or_default();
+        (path, text)
     })
 }
 
@@ -141,7 +150,7 @@ pub(super) fn run_tests(config: &Config, status: Option<&Status>) -> Vec<Diagnos
 }
 
 /// A setting of the kernel; `None` if there is none of that name.
-fn sysctl(name: &str) -> Option<u32> {
+pub(super) fn sysctl(name: &str) -> Option<u32> {
     let path = format!("/proc/sys/{}", name.replace('.', "/"));
     std::fs::read_to_string(path).ok()?.trim().parse().ok()
 }
@@ -173,7 +182,9 @@ fn arp(
 
 /// Whether another program configures a virtual address: then two hosts may answer for it.
 fn configured(config: &Config, path: &Path, text: &str) -> Option<Diagnosis> {
-    let found = virtual_address(config, text)?;
+    // A routing rule of networkd adds no address.
+    let lines: Vec<_> = text.lines().filter(|line| !line.starts_with("From=")).collect();
+    let found = virtual_address(config, &lines.join("\n"))?;
     let text = format!(
         "{} adds {found} to this host even if another host serves it: two hosts may answer clients",
         path.display()
@@ -186,6 +197,15 @@ fn configured(config: &Config, path: &Path, text: &str) -> Option<Diagnosis> {
             "`nmcli connection modify '{name}' -{family}.addresses {found}/PREFIX`, with the PREFIX that \
              `nmcli connection show '{name}'` has; vipd adds the address by itself"
         )
+    } else if path.ends_with("ec2net_alias.conf") {
+        "refresh-policy-routes@.timer of Amazon Linux writes that file, and interrupts the network \
+         after each move. On every host, run `systemctl mask refresh-policy-routes@.service`, and \
+         see \"Amazon Linux\" in clouds.md"
+            .to_owned()
+    } else if path.starts_with("/run") {
+        "a program such as netplan or cloud-init writes that file: take the address out of its \
+         settings; vipd adds it by itself"
+            .to_owned()
     } else {
         "take the address out of that file; vipd adds it by itself".to_owned()
     };
@@ -307,5 +327,20 @@ mod tests {
         let found = problems(&Status { conditions, ..Status::default() }, Timestamp::UNIX_EPOCH);
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!(found[0].verdict, Verdict::Bad);
+    }
+
+    #[test]
+    fn the_drop_in_of_amazon_linux_is_found_and_its_timer_is_named() {
+        let (config, _) = parse(FILE).unwrap();
+        let dir = std::env::temp_dir().join(format!("vipd-networkd-{}", std::process::id()));
+        let drop_ins = dir.join("70-ens5.network.d");
+        std::fs::create_dir_all(&drop_ins).unwrap();
+        std::fs::write(drop_ins.join("ec2net_alias.conf"), "Address=192.168.34.85/32").unwrap();
+        std::fs::write(drop_ins.join("ec2net_policy_4.conf"), "From=192.168.34.85").unwrap();
+        let fixes: Vec<_> = texts(&[dir.to_str().unwrap()])
+            .filter_map(|(path, text)| configured(&config, &path, &text)?.fix)
+            .collect();
+        std::fs::remove_dir_all(&dir).unwrap();
+        assert!(fixes.len() == 1 && fixes[0].contains("refresh-policy-routes@.timer"), "{fixes:?}");
     }
 }

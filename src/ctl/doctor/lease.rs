@@ -18,6 +18,8 @@ const PINGS: usize = 3;
 const PING_LIMIT: Duration = Duration::from_millis(500);
 /// Renewals over a shorter time prove little, because hosts pause most during their daily jobs.
 const CONCLUSIVE: Duration = Duration::from_hours(23);
+/// A lease from this length on was chosen for rare pauses, which a day of renewals does not show.
+const PATIENT: Duration = Duration::from_secs(1);
 
 /// What `vipctl check` can know without a running vipd. It judges only times below their defaults.
 pub async fn too_short(config: &Config, host: &str) -> Vec<Diagnosis> {
@@ -116,6 +118,20 @@ fn shown(lease: &Lease, renewals: RenewalStatus, floor: Duration) -> Diagnosis {
         format_precisely(delay)
     );
     if delay <= lease.longest_delay() {
+        let had_trouble = renewals.late > 0 || renewals.expired > 0;
+        if had_trouble {
+            let text = format!(
+                "{measured}, but the lease has run out or made clients wait, so do not shorten it"
+            );
+            return Diagnosis::good("lease", text);
+        }
+        if lease.term >= PATIENT {
+            let term = format_precisely(lease.term);
+            return Diagnosis::good(
+                "lease",
+                format!("{measured}, which the lease of {term} allows"),
+            );
+        }
         let so_far = if held < CONCLUSIVE { " so far; a whole day tells more" } else { "" };
         let shortest = format_precisely(shortest.min(lease.term));
         let text = format!("{measured}: this host can keep a lease of {shortest}{so_far}");
@@ -178,5 +194,18 @@ mod tests {
         }
         let backup = shown(&Lease::default(), RenewalStatus::default(), 20 * MS);
         assert!(backup.text.contains("has not shown"), "{backup:?}");
+    }
+
+    #[test]
+    fn no_shorter_lease_is_offered_to_a_patient_cluster_or_after_trouble() {
+        let calm = RenewalStatus { held_us: 1, ..RenewalStatus::default() };
+        for (term, renewals) in [
+            (3000, calm),
+            (220, RenewalStatus { late: 1, ..calm }),
+            (220, RenewalStatus { expired: 1, ..calm }),
+        ] {
+            let found = shown(&Lease::of(term * MS), renewals, 20 * MS);
+            assert!(!found.text.contains("can keep"), "{found:?}");
+        }
     }
 }

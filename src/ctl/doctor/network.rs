@@ -14,6 +14,7 @@ use crate::io::net::adverts::{self, Advertiser};
 use crate::io::net::firewall::{self, Traffic};
 use crate::types::{VrId, is_link_local};
 
+use super::host::sysctl;
 use super::{Diagnosis, Verdict};
 
 /// How long to listen for other routers: keepalived advertises once a second.
@@ -32,13 +33,15 @@ pub(super) struct Facts {
     pub(super) dropped: Vec<(String, Traffic)>,
     /// Whether the firewall could not be tested completely.
     pub(super) is_firewall_untested: bool,
+    /// The size of the table of connection tracking, if it is full.
+    pub(super) full_conntrack: Option<u32>,
     /// Why some of this could not be tested.
     pub(super) trouble: Option<String>,
 }
 
 /// Listens to the network and tests the firewall. This takes some seconds.
 pub(super) fn gather(config: &Config, here: Member) -> Facts {
-    let mut facts = Facts::default();
+    let mut facts = Facts { full_conntrack: full_conntrack(), ..Facts::default() };
     let Ok(all) = getifaddrs() else {
         facts.trouble = Some("the addresses of this host cannot be read".to_owned());
         return facts;
@@ -91,6 +94,12 @@ pub(super) fn gather(config: &Config, here: Member) -> Facts {
     facts
 }
 
+/// Entries expire all the time, so a table that overflows is seldom exactly full.
+fn full_conntrack() -> Option<u32> {
+    let size = sysctl("net.netfilter.nf_conntrack_max").filter(|size| *size > 0)?;
+    (sysctl("net.netfilter.nf_conntrack_count")? >= size - size / 50).then_some(size)
+}
+
 /// Finds the nodes whose packets the firewall of this host drops.
 fn test_firewall(
     config: &Config,
@@ -135,8 +144,17 @@ pub(super) fn evaluate(
         });
     }
     let rewritten = rewritten_adverts(config, facts);
-    // A rule that rewrites adverts also catches the packets that test the firewall.
-    if rewritten.is_empty() {
+    // A full table, or a rule that rewrites adverts, also catches the packets that test the firewall.
+    if let Some(size) = facts.full_conntrack {
+        let text = format!(
+            "the table of connection tracking is full ({size} entries), so this host drops new \
+             connections of clients and of the other hosts"
+        );
+        results.push(Diagnosis::bad("conntrack", text).fix(format!(
+            "`sysctl -w net.netfilter.nf_conntrack_max={}`; set it in /etc/sysctl.d, too",
+            size.saturating_mul(2)
+        )));
+    } else if rewritten.is_empty() {
         results.extend(firewall_results(config, facts, status));
     }
     results.extend(rewritten);
@@ -442,6 +460,10 @@ mod tests {
         let dropped = |traffic| vec![("hap2".to_owned(), traffic), ("hap3".to_owned(), traffic)];
         let rows = [
             (Facts::default(), "has 192.168.34.132"),
+            (
+                Facts { dropped: dropped(Traffic::Vrrp), full_conntrack: Some(64), ..healthy() },
+                "connection tracking is full",
+            ),
             (
                 Facts { dropped: dropped(Traffic::Vrrp), ..healthy() },
                 "protocol 112) from hap2, hap3",
