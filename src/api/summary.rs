@@ -23,6 +23,8 @@ pub const FORMAT: u32 = 1;
 
 /// A daemon that runs longer than this has heard who serves, unless it waits for old votes to end.
 const STARTUP: Duration = Duration::from_secs(5);
+/// A voter whose report is this late may have died.
+const OVERDUE: Duration = Duration::from_millis(500);
 /// A host that is silent for longer after it was switched on has failed to boot.
 const BOOT: Duration = Duration::from_mins(10);
 
@@ -201,7 +203,8 @@ pub enum HostState {
     Unfit,
     /// It works again, but still counts as unfit until it has worked for a while.
     Recovering,
-    /// It cannot take over yet: it has just started, has no majority, or its interface is down.
+    /// It cannot vote or take over now: it has just started, its reports are late, it has no
+    /// majority, or its interface is down.
     NotReady,
     /// An operator has put it into standby.
     Standby,
@@ -456,9 +459,12 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
     let unfit = group.candidates.iter().any(|s| s.holds && s.priority == Some(Priority::LEAST));
     let voting = group.lease.as_ref().and(status.voting.as_ref());
     let decides_alone = voting.and_then(|voting| voting.decides_alone.clone());
+    let voters = voting.iter().flat_map(|voting| &voting.voters);
+    let overdue = voters.filter(|v| v.alive && v.settled && is_overdue(status, v)).count();
+    let may_fail = group.may_fail.map(|count| count.saturating_sub(overdue));
     // Two leased hosts can never lose one. That is by design, so it is no warning.
     let exposed =
-        group.may_fail == Some(0) && (!is_whole || maintenance || decides_alone.is_some());
+        may_fail == Some(0) && (!is_whole || overdue > 0 || maintenance || decides_alone.is_some());
     let is_lost =
         |c: &Condition| c.name == Name::AddressUnanswered && c.severity == Severity::Error;
     let broken = broken || group.conditions.iter().any(is_lost);
@@ -490,7 +496,7 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
         since: group.served_since.map(|since| now.at(since)),
         reason,
         next: group.candidates.iter().find(|s| s.next).map(|s| s.node.clone()),
-        may_fail: group.may_fail,
+        may_fail,
         has_borrowed_votes: decides_alone.is_some() && voting.is_some_and(|v| v.majority > 1),
         decides_alone,
         routers: group.routers.clone(),
@@ -498,6 +504,23 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
         epoch: group.lease.as_ref().map(|lease| lease.epoch),
         attached,
     }
+}
+
+/// Whether another voter has stopped or missed its reports. A long lease waits for it for seconds,
+/// but an operator must not count on it meanwhile. How often it reports depends on its version,
+/// which the core does not know.
+fn is_overdue(status: &Status, voter: &VoterStatus) -> bool {
+    let Some(voting) = status.voting.as_ref().filter(|_| !voter.me) else { return false };
+    let is_old =
+        status.build(&voter.name).is_none_or(|(version, _)| matches!(version, "0.1.0" | "0.2.0"));
+    let period_us = if is_old { voting.term_us / 2 } else { voting.renew_us.saturating_mul(2) };
+    let limit = Duration::from_micros(period_us) + OVERDUE;
+    voter.stopped || voter.heard.is_some_and(|at| status.now.since(at) > limit)
+}
+
+/// Whether a host would vote if it were asked now.
+pub fn votes_now(status: &Status, voter: &VoterStatus) -> bool {
+    voter.alive && voter.settled && !is_overdue(status, voter)
 }
 
 /// Every host of the file: the nodes of the groups, and the witnesses.
@@ -607,7 +630,7 @@ fn state(
         HostState::Booting
     } else if fencing.is_some_and(|f| f.state == "off") && switched_on.is_none() {
         HostState::Off
-    } else if let Some(voter) = voter.filter(|v| !v.alive) {
+    } else if let Some(voter) = voter.filter(|v| !v.alive || v.stopped) {
         match (voter.refused, voter.stopped) {
             (true, _) => HostState::Refused,
             (false, true) => HostState::Stopped,
@@ -615,13 +638,13 @@ fn state(
         }
     } else if is_cut_off {
         HostState::NotReady
-    } else if voter.is_some_and(|v| v.witness) {
-        HostState::Votes
+    } else if let Some(witness) = voter.filter(|v| v.witness) {
+        if votes_now(status, witness) { HostState::Votes } else { HostState::NotReady }
     } else if status.decisions.iter().any(|d| is_standby(&d)) {
         HostState::Standby
     } else if !all.is_empty() && all.iter().all(is_banned) {
         HostState::Banned
-    } else if voter.is_some_and(|v| !v.settled) {
+    } else if voter.is_some_and(|v| !votes_now(status, v)) {
         HostState::NotReady
     } else if !all.is_empty() && all.iter().all(in_maintenance) {
         HostState::Maintenance

@@ -1,7 +1,7 @@
 //! What a status amounts to for an operator.
 
 use super::*;
-use crate::core::model::status::{CheckStatus, NodeCheck};
+use crate::core::model::status::{BuildStatus, CheckStatus, LeaseStatus, NodeCheck, VotingStatus};
 
 use crate::api::condition;
 
@@ -115,5 +115,38 @@ fn a_second_holder_is_as_bad_as_none() {
         assert_eq!(summary.worst(), State::NotServed, "{name}");
         assert_eq!(summary.groups[0].second_holder.as_deref(), Some(second));
         assert_eq!(summary.hosts[1].state == HostState::Serves, second == "hap2");
+    }
+}
+
+#[test]
+fn a_host_with_late_reports_does_not_count_for_the_rest_of_a_long_lease() {
+    for (version, silent_ms, state, may_fail) in [
+        ("0.3.0", 400, HostState::Ready, 1),
+        ("0.3.0", 800, HostState::NotReady, 0),
+        ("0.2.0", 1600, HostState::Ready, 1),
+        ("0.2.0", 2100, HostState::NotReady, 0),
+    ] {
+        let mut status = status("warn", [true, true]);
+        let heard = Some(status.now);
+        status.now += Duration::from_millis(silent_ms);
+        let voters = vec![VoterStatus {
+            name: "hap2".into(),
+            alive: true,
+            settled: true,
+            heard,
+            ..VoterStatus::default()
+        }];
+        status.voting = Some(VotingStatus {
+            voters,
+            term_us: 3_000_000,
+            renew_us: 100_000,
+            ..VotingStatus::default()
+        });
+        status.builds =
+            vec![BuildStatus { host: "hap2".into(), version: version.into(), commit: None, heard }];
+        status.groups[0].lease = Some(LeaseStatus::default());
+        status.groups[0].may_fail = Some(1);
+        let summary = summary(&status);
+        assert_eq!((summary.hosts[1].state, summary.groups[0].may_fail), (state, Some(may_fail)));
     }
 }

@@ -6,7 +6,7 @@ use crate::host::Host;
 use crate::model::status::{
     AddressStatus, CandidateStatus, GroupStatus, LeaseStatus, Role, Status, VoteStatus,
 };
-use crate::types::{FilePlace, Instant, Priority};
+use crate::types::{FilePlace, Instant, Priority, VoterIx};
 
 use super::lease_status::LeaseView;
 
@@ -18,12 +18,28 @@ pub(crate) fn witness_status(host: &Host, now: Instant, view: LeaseView<'_>) -> 
         now,
         started: host.started(),
         groups: leased
-            .map(|(place, g)| voted_group(host, g, view.group(now, place, None)))
+            .map(|(place, g)| {
+                let group = voted_group(host, g, view.group(now, place, None));
+                GroupStatus { may_fail: may_fail(now, view, &group.candidates), ..group }
+            })
             .collect(),
         conditions: view.conditions(now, host.started()),
         voting: Some(view.voting(now)),
         ..Status::default()
     }
+}
+
+/// How many more hosts can fail, by the reports of the nodes. `None` if no holder is known.
+fn may_fail(now: Instant, view: LeaseView<'_>, nodes: &[CandidateStatus]) -> Option<usize> {
+    let lease = view.lease;
+    let holder = VoterIx::from_index(nodes.iter().position(|node| node.holds)?);
+    let backups = VoterIx::all().zip(nodes).filter(|(voter, node)| {
+        !node.holds
+            && node.priority > Some(Priority::LEAST)
+            && lease.hears_majority_without(now, *voter, Some(holder))
+    });
+    let spare_votes = lease.votes_within_reach(now, holder).saturating_sub(lease.majority());
+    Some(spare_votes.min(backups.count()))
 }
 
 fn voted_group(host: &Host, group: &config::Group, lease: Option<LeaseStatus>) -> GroupStatus {
