@@ -298,6 +298,16 @@ pub enum Command {
     /// monitoring check. `--all` shows everything that this host knows, `vipctl status GROUP`
     /// everything about one group.
     Status(StatusArgs),
+    /// Wait until this host votes and is ready, and another host may fail
+    ///
+    /// For scripts that reboot or upgrade hosts in turn: run it on the host that has just returned,
+    /// be it a node or a witness. It also waits for vipd to start. When the time is up, it says what
+    /// is missing, and exits with 1, or with 3 if vipd does not answer.
+    Wait {
+        /// Give up after this time
+        #[arg(long, value_name = "SECONDS", default_value = "120", value_parser = whole_seconds)]
+        timeout: Duration,
+    },
     /// Show past events, oldest first
     ///
     /// Prints one line for each event: time, mark (!! act now, ! act today), group, kind, and what
@@ -339,7 +349,7 @@ pub enum Command {
         ///
         /// New connections are served, but not waited for. Ctrl-C cancels the move. The move breaks
         /// the connections that are left when the time is up.
-        #[arg(long, value_name = "SECONDS", value_parser = drain)]
+        #[arg(long, value_name = "SECONDS", value_parser = whole_seconds)]
         drain: Option<Duration>,
     },
     /// Silence the holder of a group as if it had lost its power, and measure the outage
@@ -632,7 +642,7 @@ fn seconds(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses `30s` or `30`.
-fn drain(text: &str) -> Result<Duration, String> {
+fn whole_seconds(text: &str) -> Result<Duration, String> {
     let number = text.strip_suffix('s').unwrap_or(text);
     let seconds = number.parse().ok().filter(|s| (1..=86_400).contains(s));
     seconds.map(Duration::from_secs).ok_or_else(|| "expected a time from 1s to 86400s".to_owned())

@@ -162,7 +162,7 @@ fn imported_paths_are_found() {
     );
     assert_eq!(paths("fn f() { a(super::HOPS, std::cli) }"), ["super::HOPS"]);
     assert_eq!(paths("pub(crate) fn nothing() {"), Vec::<String>::new());
-    assert!(imports(Path::new("src/ctl/status.rs")).contains(Path::new("src/ctl/failure/Failure")));
+    assert!(imports(Path::new("src/ctl/moving.rs")).contains(Path::new("src/ctl/failure/Failure")));
 }
 
 #[test]

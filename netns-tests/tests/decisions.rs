@@ -347,3 +347,16 @@ fn a_host_that_gives_up_the_lease_waits_until_all_hosts_have_the_configuration()
     cluster.wait_holder(10 * SECOND)?;
     Ok(())
 }
+
+#[test]
+fn vipctl_wait_ends_with_the_standby_in_plain_vrrp() -> Result {
+    let mut cluster = ThreeNodes::started("wait-vrrp", Kind::Vrrp)?;
+    let backup = (cluster.wait_ready()? + 1) % 3;
+    cluster.ctl(backup, &["standby"])?;
+    let refused = cluster.vipd(backup).ctl(&["wait", "--timeout", "1"])?;
+    let text = printed(&refused);
+    assert!(refused.status.code() == Some(1) && text.contains("vipctl resume"), "{text}");
+    cluster.ctl(backup, &["resume"])?;
+    assert!(cluster.vipd(backup).ctl(&["wait"])?.status.success());
+    Ok(())
+}

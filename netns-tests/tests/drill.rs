@@ -43,3 +43,20 @@ fn a_drill_measures_the_outage_that_a_client_notices() -> Result {
     assert_eq!(cluster.wait_holder(SECOND)?, first);
     Ok(())
 }
+
+#[test]
+#[ignore = "takes long with the others: make test-slow"]
+fn a_drill_and_a_move_work_with_the_longest_lease() -> Result {
+    let mut cluster = ThreeNodes::new("long-drill", Kind::Lease)?.with_lease(Some(10 * SECOND));
+    (0..3).try_for_each(|n| cluster.start(n))?;
+    let first = cluster.wait_holder(60 * SECOND)?;
+    let (other, name) = ((first + 1) % 3, cluster.hosts[first].name().to_owned());
+    let commands: [&[&str]; 4] =
+        [&["wait"], &["drill", GROUP, "--yes"], &["wait"], &["move", GROUP, &name]];
+    for command in commands {
+        let output = cluster.vipd(other).ctl(command)?;
+        assert!(output.status.success(), "{command:?}: {output:?}");
+    }
+    assert_eq!(cluster.wait_holder(SECOND)?, first);
+    Ok(())
+}

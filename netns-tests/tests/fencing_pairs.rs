@@ -39,6 +39,7 @@ fn neither_node_says_that_nobody_serves_while_the_holder_does() -> Result {
     let other = 1 - holder;
     let well = text(&mut rig, holder, &["status"])?;
     assert!(well.contains("the other host takes over once it is fenced"), "{well}");
+    assert!(rig.vipd(other).ctl(&["wait"])?.status.success());
 
     rig.fault(Fault::Refuses);
     let from = rig.cluster.hosts[holder].cut_between(&rig.cluster.hosts[other])?;

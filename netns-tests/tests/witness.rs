@@ -317,3 +317,33 @@ fn one_witness_votes_in_two_clusters() -> Result {
     }
     Ok(())
 }
+
+#[test]
+fn vipctl_wait_returns_only_when_another_host_may_fail() -> Result {
+    let site = site_with("wait", "3s")?;
+    let early = site.vipds[0].ctl(&["wait", "--timeout", "1"])?;
+    let text = netns_tests::cluster::printed(&early);
+    assert!(early.status.code() == Some(1) && text.contains("does not vote"), "{text}");
+    let mut witness = Witness::start(&site.tie, &[&site.config])?;
+    assert!(witness.ctl(&["wait"])?.status.success());
+
+    // The lease still counts a witness that has just died.
+    site.tie.power_loss()?;
+    let late = site.vipds[0].ctl(&["wait", "--timeout", "3"])?;
+    let text = netns_tests::cluster::printed(&late);
+    assert!(late.status.code() == Some(1) && text.contains("Not ready: tie"), "{text}");
+
+    site.tie.power_on()?;
+    witness = Witness::start(&site.tie, &[&site.config])?;
+    let votes =
+        || Ok::<_, netns_tests::Error>(witness.status()?["voting"]["quiet-until"].is_null());
+    assert!(!witness.ctl(&["status"])?.status.success() || votes()?, "well without a vote");
+    assert!(witness.ctl(&["wait"])?.status.success());
+    assert!(votes()?);
+    let holder = holder(&site.watch, 0, &site.hosts)?;
+    let changes = site.watch.events().len();
+    site.hosts.iter().find(|host| host.name() != holder.name()).expect("a backup").cut()?;
+    pause(4 * SECOND);
+    assert_eq!(site.watch.events().len(), changes);
+    Ok(())
+}

@@ -6,7 +6,7 @@ use clap::Command;
 
 const TASKS: [(&str, &[&str]); 6] = [
     ("See what is going on", &["status", "explain", "events", "doctor", "audit", "report"]),
-    ("Work on a host", &["standby", "resume", "move", "ban", "unban", "maintenance"]),
+    ("Work on a host", &["standby", "resume", "move", "ban", "unban", "maintenance", "wait"]),
     ("Recover and test", &["fence", "cleanup", "drill", "hook"]),
     ("Change the cluster", &["check", "apply", "reload", "config", "node", "join"]),
     ("Set up", &["init", "import", "keygen"]),

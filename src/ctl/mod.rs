@@ -101,6 +101,8 @@ fn run(args: &Vipctl) -> Result<u8, Failure> {
         Command::Init(args) => init::init(common, args),
         Command::Import(args) => import::import(common, args),
         Command::Status(args) => on_runtime(status::status(common, args)),
+        // Not `on_runtime`: after Ctrl-C, a script must not go on to the next host.
+        Command::Wait { timeout } => runtime()?.block_on(status::wait(common, *timeout)),
         Command::Events(args) => on_runtime(events::events(common, args)),
         Command::Audit(args) => on_runtime(audit::audit(common, args)),
         Command::Replay { file } => replay::replay(file),

@@ -60,6 +60,7 @@ const EXITS: &[&str] = &[
     "vipctl status --unknown",
     "vipctl status unknown",
     "vipctl status --socket missing",
+    "vipctl wait --timeout 1 --socket missing",
     "vipctl events",
     "vipctl explain postgres",
     "vipctl explain no-majority",

@@ -1,5 +1,7 @@
 //! `vipctl status`.
 
+mod wait;
+
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
@@ -13,6 +15,8 @@ use crate::core::model::status::Status;
 
 use super::failure::Failure;
 use super::terminal::{self, json, json_line, print, size};
+
+pub(super) use wait::wait;
 
 /// The interval of requests to a vipd that has just started.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,0 +1,129 @@
+//! `vipctl wait`: returns when this host is back, so that the next one may be rebooted.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use crate::api::client::{Client, ClientError};
+use crate::api::summary::{Group, HostState, State, Summary, votes_now};
+use crate::cli::{Common, exit};
+use crate::core::model::status::Status;
+use crate::ctl::failure::Failure;
+use crate::ctl::is_witness;
+use crate::ctl::terminal::{json, print};
+use crate::io::system::clock;
+use crate::types::Instant;
+
+/// The pause between two questions for the status.
+const PAUSE: Duration = Duration::from_millis(100);
+/// A vipd that starts sets the rights of its socket within this time.
+const PERMISSION_LIMIT: Duration = Duration::from_secs(2);
+
+pub(in crate::ctl) async fn wait(common: &Common, timeout: Duration) -> Result<u8, Failure> {
+    let end = clock::now() + timeout;
+    let (mut first_answer, mut first_denial) = (None, None);
+    loop {
+        // The directory of a witness appears only when it starts.
+        let socket = if is_witness(common) { common.witness_socket() } else { common.socket() };
+        let failure = match Client::new(socket).status().await {
+            Ok(status) => match readiness(&status, *first_answer.get_or_insert(status.now)) {
+                Ok(summary) => {
+                    let text = if common.json { json(&summary) } else { success(&summary) };
+                    return print(text.as_bytes()).map(|()| exit::OK);
+                }
+                Err(missing) => Failure::Other(format!(
+                    "after {} s, {missing}\nDo not stop another host yet. `vipctl status` says more",
+                    timeout.as_secs()
+                )),
+            },
+            Err(error) => {
+                if matches!(error, ClientError::Permission { .. })
+                    && clock::now() > *first_denial.get_or_insert(clock::now()) + PERMISSION_LIMIT
+                {
+                    return Err(error.into());
+                }
+                error.into()
+            }
+        };
+        if clock::now() >= end {
+            return Err(failure);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn success(summary: &Summary) -> String {
+    let is_known = summary.groups.iter().all(|group| group.may_fail.is_some())
+        && summary.hosts.iter().all(|host| host.state != HostState::Unknown);
+    if is_known {
+        format!("{} is ready, and another host may fail\n", summary.node)
+    } else {
+        format!("{} is ready. vipd does not know whether the others can take over\n", summary.node)
+    }
+}
+
+/// The summary if the wait is over in all clusters of this host, or else what is missing.
+fn readiness(status: &Status, since: Instant) -> Result<Summary, String> {
+    for other in &status.further {
+        readiness(other, since).map_err(|why| format!("in cluster {}, {why}", other.cluster))?;
+    }
+    let summary = Summary::new(status, Timestamp::now(), None).ok_or("vipd has no cluster")?;
+    let missing = missing_vote(status, since)
+        .or_else(|| missing_here(&summary))
+        .or_else(|| summary.groups.iter().find_map(|group| missing_in_group(&summary, group)));
+    match (missing, summary.problems.first()) {
+        (None, _) => Ok(summary),
+        (Some(missing), None) => Err(missing),
+        (Some(missing), Some(problem)) => {
+            Err(format!("{missing}\n{}: {}", problem.name, problem.text))
+        }
+    }
+}
+
+/// Only reports `since` the start of the command count, as a host may have died just before.
+fn missing_vote(status: &Status, since: Instant) -> Option<String> {
+    let voting = status.voting.as_ref()?;
+    let me = voting.voters.iter().find(|voter| voter.me)?;
+    if !votes_now(status, me) || voting.without_vote.contains(&me.name) {
+        return Some(format!("{} does not vote yet", me.name));
+    }
+    let mut counted = voting.voters.iter().filter(|voter| !voter.me && votes_now(status, voter));
+    let silent = counted.find(|voter| voter.heard < Some(since))?;
+    Some(format!("no new report has come from {}", silent.name))
+}
+
+fn missing_here(summary: &Summary) -> Option<String> {
+    let me = summary.hosts.iter().find(|host| host.name == summary.node)?;
+    if !is_ready(me.state) {
+        return Some(format!("{} cannot take over", me.name));
+    }
+    // A proxy that runs only on the holder is stopped here.
+    let state = me.proxy.as_deref().filter(|state| !matches!(*state, "running" | "stopped"))?;
+    Some(format!("the state of the proxy on {} is \"{state}\"", me.name))
+}
+
+fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
+    if group.state == State::NotServed {
+        return Some(format!("{} is not served", group.name));
+    }
+    let unready = summary.hosts.iter().filter(|host| !is_ready(host.state));
+    let unready: Vec<_> = unready.map(|host| host.name.as_str()).collect();
+    // Two nodes that fence each other never have a vote to spare.
+    let is_whole_pair = group.epoch.is_some()
+        && summary.hosts.len() == 2
+        && unready.is_empty()
+        && group.next.is_some();
+    if group.may_fail != Some(0) || is_whole_pair {
+        return None;
+    }
+    let text = format!("{} is not safe if another host fails", group.name);
+    Some(if unready.is_empty() {
+        text
+    } else {
+        format!("{text}. Not ready: {}", unready.join(", "))
+    })
+}
+
+fn is_ready(state: HostState) -> bool {
+    matches!(state, HostState::Serves | HostState::Ready | HostState::Votes)
+}
