@@ -9,6 +9,7 @@ use crate::bgp::Speaker;
 use crate::cluster::client_probe::ClientProbe;
 use crate::cluster::hiccups::Hiccups;
 use crate::cluster::holders::Holders;
+use crate::cluster::move_watch::MoveWatch;
 use crate::cluster::operator::{self, Operator};
 use crate::cluster::peer_health::PeerHealth;
 use crate::cluster::stale_sessions::StaleSessions;
@@ -19,8 +20,10 @@ use crate::group::Group;
 use crate::health::check::CheckResult;
 use crate::host::{Host, interfaces, presence};
 use crate::lease::{Lease, PlainRole, Verdict};
+use crate::links::arp::ArpBudget;
 use crate::model::event::{
-    Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, ProxyEvent, Resume, Secrets, Task,
+    Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, ProbeEvent, ProxyEvent, Resume,
+    Secrets, Task,
 };
 use crate::model::fencing::FenceEffect;
 use crate::model::message::{self, ResetReason};
@@ -42,6 +45,7 @@ use crate::voting::loan::Loan;
 use crate::voting::moves;
 use crate::voting::refused::RefusedVoters;
 use crate::voting::safety_change::{self, SafetyChange};
+use crate::wire::client_probe::Answer;
 use crate::wire::peer::record::Record;
 use crate::wire::peer::{Entry, Head, Message};
 use crate::wire::vrrp::{MULTICAST_V4, MULTICAST_V6};
@@ -62,6 +66,8 @@ pub struct Node {
     operator: Operator,
     peer_health: PeerHealth,
     client_probe: ClientProbe,
+    arp: ArpBudget,
+    arp_moves: MoveWatch,
     refused: RefusedVoters,
     holders: Holders,
     hiccups: Hiccups,
@@ -91,6 +97,8 @@ impl Node {
         let saved = (start.leased.clone(), start.plain.clone());
         let (safety, config) = SafetyChange::start(now, (config, me), secrets, saved);
         let mut node = Self {
+            arp: ArpBudget::new(now, &config, VoterIx::from_index(me)),
+            arp_moves: MoveWatch::default(),
             host: Host::new(now, config, VoterIx::from_index(me), start.run),
             gate: GateState::new(now, start.gate),
             receiver: Receiver::default(),
@@ -154,6 +162,7 @@ impl Node {
                 }
             }
             Event::Neighbour { ifindex, ip, mac } => {
+                self.arp.answered(ifindex, ip, mac);
                 touched = receive::neighbour(host, &self.kernel, now, ifindex, ip, mac, out);
             }
             Event::Link(link) => kernel::link(host, now, link),
@@ -187,7 +196,7 @@ impl Node {
             Event::Drill(group) => moves::order_drill(host, now, &group, out),
             Event::CheckResult(told) => self.on_check_result(now, &told, out),
             Event::ClientProbe(told) => {
-                if !self.client_probe.on_event((host, &self.kernel), now, told, out) && !expired {
+                if !self.on_probe_event(now, told, out) && !expired {
                     return;
                 }
             }
@@ -291,6 +300,7 @@ impl Node {
             self.operator.deadline(host),
             self.peer_health.deadline(host),
             self.client_probe.deadline(),
+            self.arp.deadline(),
             self.leases.deadline(host),
             self.stale_sessions.deadline(),
             self.holders.deadline(),
@@ -378,7 +388,7 @@ impl Node {
         }
         self.kernel.forget_missing(&mut self.host, now, out);
         self.receiver.tick(&mut self.host, now, out);
-        presence::ask_silent_voters(&self.host, now, out);
+        presence::ask_silent_voters(&self.host, &mut self.arp, now, out);
         self.host.with_lease(out, |lease, out| lease.tick(now, out));
         self.operator.tick(&self.host, now, out);
         self.send_report(now, out);
@@ -408,7 +418,7 @@ impl Node {
             self.client_probe.follow_links(&self.host, now);
             touched = EVERY_GROUP;
         }
-        if self.client_probe.update(&mut self.host, &self.kernel, now, out) {
+        if self.client_probe.update(&mut self.host, &self.kernel, now, &mut self.arp, out) {
             self.peer_health.mark_changed();
             touched = EVERY_GROUP;
         }
@@ -433,7 +443,14 @@ impl Node {
         }
         moves::probe_gaps(&mut self.host, now, out);
         self.holders.update(&self.host, &self.fencing, now, &touched, out);
-        self.client_probe.follow_holders((&self.host, &self.holders), now, &touched, out);
+        self.arp_moves.update(&self.host, &self.holders, now, &touched, &mut self.arp);
+        self.client_probe.follow_holders(
+            (&self.host, &self.holders),
+            now,
+            &touched,
+            &mut self.arp,
+            out,
+        );
         self.hiccups.update(&mut self.host, now, &touched);
         let has_new_role = self.attachments.update(&self.host, now, out);
         if self.host.interfaces.take_news() || has_new_role {
@@ -442,10 +459,11 @@ impl Node {
         self.peer_health.save_proxy_failures(&mut self.host, now, &touched, out);
         self.routing.update(&self.host, &touched, out);
         self.kernel.reconcile(&mut self.host, now, &touched, out);
-        self.kernel.announce(&mut self.host, now, &touched, out);
+        self.kernel.announce(&mut self.host, &mut self.arp, now, &touched, out);
         self.kernel.lifetimes.renew(&self.host, now, self.lifecycle.is_restarting(), out);
         self.bgp.update(&self.host, now, out);
-        presence::probe_peers(&mut self.host, now, out);
+        presence::probe_peers(&mut self.host, &mut self.arp, now, out);
+        self.arp.tick(now, out);
         let renew = self.host.lease().map(|lease| lease.terms().renewal_interval());
         for group in self.host.groups_mut(&touched) {
             group.update_due(renew);
@@ -453,6 +471,28 @@ impl Node {
         self.save_memory(out);
         self.lifecycle.finish_restart(&self.host, now, self.kernel.lifetimes.is_waiting(), out);
         self.finish_stop(now, out);
+    }
+
+    /// Takes an event of the client probe's socket. Returns whether a group may have changed.
+    fn on_probe_event(&mut self, now: Instant, event: ProbeEvent, out: &mut Vec<Action>) -> bool {
+        let Self { host, kernel, arp, client_probe, .. } = self;
+        arp.can_ping |= matches!(event, ProbeEvent::Opened(Ok(())));
+        let mut has_changed = false;
+        if let ProbeEvent::Answer { ifindex, ip, answer } = event {
+            if let Answer::Neighbour(mac) = answer {
+                arp.answered(ifindex, ip, mac);
+            } else if answer == Answer::Echo {
+                if let Some((id, _)) = kernel.group_of_address(ip) {
+                    host.with_group(id, out, |group, _| group.gap.answered(now, ip));
+                } else if let Some(mac) = arp.echoed(ifindex, ip) {
+                    receive::other_neighbour(host, now, ifindex, ip, mac, out);
+                    let found = ProbeEvent::Answer { ifindex, ip, answer: Answer::Neighbour(mac) };
+                    client_probe.on_event((host, kernel), now, found, arp, out);
+                    has_changed = true;
+                }
+            }
+        }
+        client_probe.on_event((host, kernel), now, event, arp, out) || has_changed
     }
 
     fn save_memory(&mut self, out: &mut Vec<Action>) {
@@ -520,6 +560,8 @@ impl Node {
         self.operator.reload(host, now);
         self.peer_health.reload(host, now);
         self.client_probe.reload(host, now);
+        self.arp.configure(host.config(), host.me());
+        self.arp_moves.reload(host);
         self.refused = RefusedVoters::default();
         presence::forget_foreign_routers(host);
         self.holders.renumber(host, &old);

@@ -54,6 +54,7 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
     others.extend(devices(&config)?);
     others.extend(doctor::unusable_agents(&config).map(diagnosed));
     others.extend(cut_times(&config)?);
+    others.extend(arp_rate(&config));
     others.extend(runtime()?.block_on(doctor::untested_proxy(&config)).map(diagnosed));
     others.extend(doctor::blind_pair(&config, &host).map(diagnosed));
     out.extend(others.iter().map(|finding| finding_text(finding, color)));
@@ -187,6 +188,19 @@ fn interfaces(config: &config::Config, host: &str) -> impl Iterator<Item = Findi
         let verdict = finding.verdict.max(output::Verdict::Note);
         Finding { verdict, ..finding }
     })
+}
+
+/// A note if the file has too many addresses for a switch that limits ARP.
+fn arp_rate(config: &config::Config) -> Option<Finding> {
+    let (count, most) = (config.arp_addresses().count(), config::Announce::MAX_LIMITED);
+    let text = format!(
+        "with {count} IPv4 addresses, a host can send more than 15 ARP packets a second; vipd stays \
+         below that only with up to {most}. A switch that inspects ARP may shut the port, and \
+         clients then lose that host"
+    );
+    let fix = "if your switches inspect ARP, raise their limit for the ports of these hosts";
+    let note = plain("network".to_owned(), output::Verdict::Note, text);
+    (count > most).then(|| Finding { fix: Some(fix.to_owned()), ..note })
 }
 
 /// Converts a result of `vipctl doctor`.

@@ -3,6 +3,7 @@
 pub(crate) mod client_probe;
 pub(crate) mod hiccups;
 pub(crate) mod holders;
+pub(crate) mod move_watch;
 pub(crate) mod operator;
 pub(crate) mod peer_health;
 pub(crate) mod stale_sessions;

@@ -296,6 +296,12 @@ impl Config {
         self.groups.iter().map(|group| self.patience(group)).max().unwrap_or(self.lease.term)
     }
 
+    /// The virtual addresses that are announced by ARP.
+    pub fn arp_addresses(&self) -> impl Iterator<Item = std::net::IpAddr> {
+        let groups = self.groups.iter().filter(|group| !group.is_routed());
+        groups.flat_map(|group| &group.addresses).map(|a| a.ip).filter(std::net::IpAddr::is_ipv4)
+    }
+
     /// Whether a group has the client probe, and a host that could be its backup.
     pub fn probes(&self, group: &super::Group) -> bool {
         group.client_probe && self.nodes.len() + group.routers.len() > 1

@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use crate::config::Announce;
+use crate::links::arp::{ArpBudget, Occasion, Request, Subject};
 use crate::model::event::{Action, AddressSpec, Failure, KernelAddress, Task};
 use crate::model::faults::Trouble;
 use crate::types::{AddressIx, GroupId, IfIndex, Instant};
@@ -33,6 +34,11 @@ const CONFLICT_PROBES: usize = 8;
 pub(crate) const CONFLICT_LIFETIME: Duration = Duration::from_secs(25);
 /// A conflict does not restart a round of announcements that is younger than this.
 const FRESH_ROUND: Duration = Duration::from_millis(100);
+/// Without room for it, a repetition before this time is omitted. Other announcements wait.
+const EARLY: Duration = Duration::from_secs(1);
+const WAIT_FOR_ROOM: Duration = Duration::from_millis(50);
+/// By this time of a round, the first announcement has been repeated.
+const REPEATED: Duration = Duration::from_secs(2);
 
 /// A virtual address on this host.
 #[derive(Debug)]
@@ -77,6 +83,7 @@ enum Echo {
 
 #[derive(Clone, Copy, Debug)]
 struct Round {
+    occasion: Occasion,
     began: Instant,
     step: usize,
     due: Instant,
@@ -117,8 +124,8 @@ impl Slot {
         }
     }
 
-    fn begin_round(&mut self, now: Instant) {
-        self.round = Some(Round { began: now, step: 0, due: now });
+    fn begin_round(&mut self, now: Instant, occasion: Occasion) {
+        self.round = Some(Round { occasion, began: now, step: 0, due: now });
     }
 
     fn set_have(&mut self, have: bool, counts: &mut Counts) {
@@ -377,7 +384,7 @@ impl Addresses {
                 slot.set_have(true, counts);
                 slot.recover(now, counts);
                 if *want && !slot.retired {
-                    slot.begin_round(now);
+                    slot.begin_round(now, Occasion::Added);
                     due.insert((now, ix));
                 }
             }
@@ -420,7 +427,7 @@ impl Addresses {
         queue.push_back(ix);
         if *want && !slot.retired {
             slot.set_trouble(None, counts);
-            slot.begin_round(now);
+            slot.begin_round(now, Occasion::Added);
             due.insert((now, ix));
             return AddressChange::Arrived;
         }
@@ -500,8 +507,8 @@ impl Addresses {
         for (ix, slot) in
             AddressIx::all().zip(&mut self.slots).filter(|(_, s)| s.have && !s.retired)
         {
-            if slot.round.is_none_or(|r| now >= r.began + FRESH_ROUND) {
-                slot.begin_round(now);
+            if slot.round.is_none_or(|r| r.step > 0 && now >= r.began + FRESH_ROUND) {
+                slot.begin_round(now, Occasion::Doubt);
                 self.due.insert((now, ix));
             }
         }
@@ -513,6 +520,7 @@ impl Addresses {
         now: Instant,
         schedule: &Announce,
         allowance: &mut u32,
+        arp: &mut ArpBudget,
         out: &mut Vec<Action>,
     ) {
         while *allowance > 0
@@ -524,8 +532,23 @@ impl Addresses {
             let slot = self.slots.get_mut(ix.index()).filter(|s| s.have && !s.retired);
             let Some(slot) = slot.filter(|_| !schedule.schedule.is_empty()) else { continue };
             let Some(round) = slot.round.as_mut().filter(|r| r.due == at) else { continue };
-            *allowance -= 1;
-            out.push(Action::Announce { ifindex: slot.spec.index, ip: slot.spec.ip });
+            let planned = schedule.schedule.get(round.step).copied().unwrap_or(Duration::MAX);
+            let occasion = match round.step {
+                0 => round.occasion,
+                _ if planned < REPEATED => Occasion::Repeat,
+                _ => Occasion::Reminder,
+            };
+            if arp.announce(now, slot.spec.ip, occasion, schedule) {
+                *allowance -= 1;
+                out.push(Action::Announce { ifindex: slot.spec.index, ip: slot.spec.ip });
+            } else if round.step == 0 || planned >= EARLY {
+                round.due = now + WAIT_FOR_ROOM;
+                if round.step == 0 {
+                    round.began = round.due;
+                }
+                self.repeats.insert((round.due, ix));
+                continue;
+            }
             if round.advance(now, schedule) {
                 self.repeats.insert((round.due, ix));
             } else {
@@ -537,7 +560,13 @@ impl Addresses {
     /// Asks now and then whether another machine answers for the IPv4 addresses of this holder. A
     /// machine that got an address by hand need not announce it. For IPv6, the kernel of that
     /// machine asks first, and does not use the address.
-    pub(crate) fn probe_conflicts(&mut self, now: Instant, out: &mut Vec<Action>) {
+    pub(crate) fn probe_conflicts(
+        &mut self,
+        now: Instant,
+        me: u64,
+        arp: &mut ArpBudget,
+        out: &mut Vec<Action>,
+    ) {
         let (at, first) = self.conflict_probe;
         if now < at {
             return;
@@ -546,14 +575,17 @@ impl Addresses {
         let held = self.slots.iter().filter(held);
         let count = held.clone().count();
         let next = first % count.max(1);
-        out.extend(held.cycle().skip(next).take(count.min(CONFLICT_PROBES)).map(|slot| {
-            Action::Probe {
+        for slot in held.cycle().skip(next).take(count.min(CONFLICT_PROBES)) {
+            let request = Request {
                 ifindex: slot.spec.index,
                 source: Ipv4Addr::UNSPECIFIED.into(),
                 target: slot.spec.ip,
                 mac: None,
-            }
-        }));
+                host: Some(me),
+                subject: Subject::Conflict,
+            };
+            arp.ask(now, request, out);
+        }
         self.conflict_probe = (now + CONFLICT_PROBE_INTERVAL, next + CONFLICT_PROBES);
     }
 
@@ -640,7 +672,7 @@ mod tests {
         let mut addresses = Addresses::new(true);
         addresses.configure((0..COUNT).map(|n| (spec(n), true)).collect(), |_| false);
         let schedule = [0, 10, 200].map(Duration::from_millis).to_vec();
-        let schedule = Announce { schedule, refresh: None };
+        let schedule = Announce { schedule, refresh: None, is_written: true };
         let (mut requests, mut announced) = (Vec::new(), BTreeMap::<IpAddr, u32>::new());
         for ms in 0..300 {
             let now = Instant::BOOT + Duration::from_millis(ms);
@@ -653,7 +685,7 @@ mod tests {
             }
             let (mut tasks, mut frames, mut out) = (AT_ONCE, u32::MAX, Vec::new());
             addresses.reconcile(now, GroupId::FIRST, &mut tasks, &mut requests);
-            addresses.announce(now, &schedule, &mut frames, &mut out);
+            addresses.announce(now, &schedule, &mut frames, &mut ArpBudget::default(), &mut out);
             for action in out {
                 if let Action::Announce { ip, .. } = action {
                     *announced.entry(ip).or_default() += 1;

@@ -1,6 +1,6 @@
 //! Measures how long an address does not answer while it moves to this host.
 //!
-//! During the move, this host probes the address by ARP or neighbour discovery. The gap begins with
+//! During the move, this host probes the address by ping or neighbour discovery. The gap begins with
 //! the old holder's last answer, and ends when the kernel has the address here.
 
 use std::net::IpAddr;

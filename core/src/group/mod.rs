@@ -453,7 +453,6 @@ impl Group {
         }
         if due && self.is_active() {
             out.advertised_on(self.port);
-            self.addresses.probe_conflicts(now, out.actions);
         }
     }
 

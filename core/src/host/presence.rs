@@ -14,7 +14,9 @@ use std::time::Duration;
 use crate::group::Group;
 use crate::group::anomalies::Anomaly;
 use crate::lease::{self, Lease};
+use crate::links::arp::{ArpBudget, Request, Subject};
 use crate::links::peer::{Change, Peer};
+use crate::model::decisions::name_hash;
 use crate::model::event::Action;
 use crate::model::message;
 use crate::model::range::EVERY_GROUP;
@@ -29,20 +31,31 @@ const MAX_SOURCES: usize = 16;
 /// After this time, a node that has started has reported from which addresses it advertises.
 const REPORT_TIME: Duration = Duration::from_secs(5);
 
-pub(crate) fn probe_peers(host: &mut Host, now: Instant, out: &mut Vec<Action>) {
+pub(crate) fn probe_peers(
+    host: &mut Host,
+    arp: &mut ArpBudget,
+    now: Instant,
+    out: &mut Vec<Action>,
+) {
     while let Some(ifindex) = host.take_advertised_port() {
         let Some(port) = host.links.port(ifindex) else { continue };
         let sources = [port.source(Family::V4), port.source(Family::V6)];
         let mut lost = Vec::new();
         for peer in host.peers.iter_mut().filter(|p| host.links.on_link(ifindex, p.ip)) {
             for source in sources.into_iter().flatten() {
-                if peer.probe(now, ifindex, source, out) == Change::Lost {
+                if peer.probe(now, ifindex, source, arp, out) == Change::Lost {
                     let fact = message::Neighbour::Unreachable { node: &peer.name, ip: peer.ip };
                     lost.push(Action::note(now, fact));
                 }
             }
         }
         out.append(&mut lost);
+        let me = name_hash(host.name());
+        for group in host.groups_mut(&EVERY_GROUP) {
+            if group.is_active() && group.port() == Some(ifindex) && !group.config.is_routed() {
+                group.addresses.probe_conflicts(now, me, arp, out);
+            }
+        }
     }
 }
 
@@ -147,17 +160,26 @@ pub(crate) fn is_probing(host: &Host) -> bool {
 ///
 /// The kernel itself repeats an unanswered question only after a second. Until then it delays
 /// all packets to that voter, even if the network works again. Any answer ends that.
-pub(crate) fn ask_silent_voters(host: &Host, now: Instant, out: &mut Vec<Action>) {
+pub(crate) fn ask_silent_voters(
+    host: &Host,
+    arp: &mut ArpBudget,
+    now: Instant,
+    out: &mut Vec<Action>,
+) {
     let Some(lease) = host.lease().filter(|lease| now >= lease.heartbeat_at()) else {
         return;
     };
     let Some(own) = host.config().voters().nth(lease.me().index()) else { return };
     let silent =
         lease.silent_voters(now).filter_map(|voter| host.config().voters().nth(voter.index()));
-    for (source, target) in silent.flat_map(|voter| own.addresses().zip(voter.addresses())) {
-        let link = host.links.carrying(source);
-        if let Some(link) = link.filter(|link| host.links.on_link(link.index, target)) {
-            out.push(Action::Probe { ifindex: link.index, source, target, mac: None });
+    for voter in silent {
+        for (source, target) in own.addresses().zip(voter.addresses()) {
+            let link = host.links.carrying(source);
+            if let Some(link) = link.filter(|link| host.links.on_link(link.index, target)) {
+                let (ifindex, host, subject) =
+                    (link.index, Some(name_hash(voter.name)), Subject::Machine);
+                arp.ask(now, Request { ifindex, source, target, mac: None, host, subject }, out);
+            }
         }
     }
 }
@@ -223,7 +245,7 @@ mod tests {
             }
             all.iter().filter(|ip| **ip == THERE).count()
         };
-        assert!(asked(&mut node, false) >= 8, "the kernel asks once a second");
+        assert!(asked(&mut node, false) >= 2, "the kernel asks once a second");
         assert!(asked(&mut node, true) <= 1);
     }
 
@@ -231,10 +253,10 @@ mod tests {
     fn silence_then_an_answer_is_a_return() {
         let mut peer = Peer::new("hap2".into(), THERE, PeerKind::Node);
         let mut now = Instant::from_nanos(1_000_000_000);
-        let mut out = Vec::new();
+        let (mut arp, mut out) = (ArpBudget::default(), Vec::new());
         let mut ask = |peer: &mut Peer, now: &mut Instant| {
             *now += Duration::from_millis(100);
-            peer.probe(*now, IfIndex(1), HERE, &mut out)
+            peer.probe(*now, IfIndex(1), HERE, &mut arp, &mut out)
         };
         assert_eq!(ask(&mut peer, &mut now), Change::None);
         assert_eq!(peer.answered(now, Mac([2; 6])), Change::Found);

@@ -1,5 +1,6 @@
 //! The kernel's interfaces and addresses as last reported, and the sockets needed on them.
 
+pub(crate) mod arp;
 pub(crate) mod peer;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,9 +5,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::config::Config;
+use crate::model::decisions::name_hash;
 use crate::model::event::Action;
 use crate::model::status::PeerKind;
 use crate::types::{Family, IfIndex, Instant, Mac, VoterIx, is_link_local};
+
+use super::arp::{self, ArpBudget, Request, Subject};
 
 /// How many adverts go out per probe while a peer answers. A peer that missed enough adverts to
 /// take over has also missed a probe.
@@ -101,6 +104,7 @@ impl Peer {
         now: Instant,
         ifindex: IfIndex,
         source: IpAddr,
+        arp: &mut ArpBudget,
         out: &mut Vec<Action>,
     ) -> Change {
         if Family::of(source) != Family::of(self.ip) {
@@ -120,11 +124,17 @@ impl Peer {
             return Change::None;
         }
         // A replaced network card answers only a broadcast or multicast question.
-        let mac = self.mac.filter(|_| self.unanswered % 4 != 3);
-        out.push(Action::Probe { ifindex, source, target: self.ip, mac });
+        let mac = self.mac.filter(|_| self.unanswered <= MAX_UNANSWERED);
+        let (target, host) = (self.ip, Some(name_hash(&self.name)));
+        let request = Request { ifindex, source, target, mac, host, subject: Subject::Machine };
+        let sent = arp.ask(now, request, out);
         self.probed_at = Some(now);
         self.adverts_since_probe = 0;
-        self.unanswered = self.unanswered.saturating_add(1);
+        self.unanswered = arp::count_attempt(self.unanswered, sent);
+        if sent.is_some_and(|sent| !sent.lacks_arp) {
+            // A firewall may drop the pings.
+            return Change::None;
+        }
         if self.unanswered <= MAX_UNANSWERED || self.reachable.is_some_and(|(r, _)| !r) {
             return Change::None;
         }

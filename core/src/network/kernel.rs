@@ -10,6 +10,7 @@ use crate::group::addresses::Op;
 use crate::host::Host;
 use crate::host::interfaces::{self, Plan};
 use crate::lease::Lease;
+use crate::links::arp::ArpBudget;
 use crate::model::event::{Action, AddressSpec, Failure, KernelAddress, Link, PortSpec, Task};
 use crate::model::faults::NotReady;
 use crate::model::message;
@@ -115,6 +116,7 @@ impl Kernel {
     pub(crate) fn announce(
         &mut self,
         host: &mut Host,
+        arp: &mut ArpBudget,
         now: Instant,
         touched: &GroupRange,
         out: &mut Vec<Action>,
@@ -124,7 +126,7 @@ impl Kernel {
         }
         let mut allowance = ANNOUNCE_LIMIT - self.announce_rate.sent;
         for group in host.groups_mut(touched) {
-            group.addresses.announce(now, &group.config.announce, &mut allowance, out);
+            group.addresses.announce(now, &group.config.announce, &mut allowance, arp, out);
         }
         self.announce_rate.sent = ANNOUNCE_LIMIT - allowance;
     }

@@ -108,14 +108,16 @@ pub(crate) fn neighbour(
         return EVERY_GROUP;
     };
     host.with_group(id, out, |group, out| {
-        group.gap.answered(now, ip);
+        if ip.is_ipv6() {
+            group.gap.answered(now, ip);
+        }
         group.note_address_conflict(now, slot, ip, mac, out);
     });
     id..=id
 }
 
 /// The same for an address that is not virtual.
-fn other_neighbour(
+pub(crate) fn other_neighbour(
     host: &mut Host,
     now: Instant,
     ifindex: IfIndex,

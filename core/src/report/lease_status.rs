@@ -80,7 +80,7 @@ impl View<'_> {
                 .iter()
                 .filter(|peer| peer.name == *name)
                 .filter_map(|peer| peer.answered);
-            if answers.any(|at| at > silent.since + limit && now <= at + limit) {
+            if answers.any(|at| at > silent.since + limit && now <= at + limit + arp::WINDOW) {
                 *silent = Condition::new(silent.since, Silent::OnlyDaemon(name));
             }
         }

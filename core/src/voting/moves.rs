@@ -4,7 +4,8 @@
 use crate::host::Host;
 use crate::model::event::Action;
 use crate::model::message;
-use crate::types::{Family, FilePlace, Instant, ListId, VoterIx};
+use crate::types::{Family, FilePlace, Instant, ListId, Mac, VoterIx};
+use crate::wire::client_probe::Packet;
 use crate::wire::peer::{Entry, Message, Payload};
 
 fn place_of(host: &Host, name: &str) -> Option<(FilePlace, ListId)> {
@@ -88,7 +89,13 @@ pub(crate) fn probe_gaps(host: &mut Host, now: Instant, out: &mut Vec<Action>) {
             && let Some(ifindex) = group.port()
             && let Some(source) = out.source(Some(ifindex), Family::of(target))
         {
-            out.push(Action::Probe { ifindex, source, target, mac: None });
+            if target.is_ipv4() {
+                // No switch that inspects ARP would allow it at this rate.
+                let ping = Packet { source, target, mac: Mac::BROADCAST, port: None };
+                out.push(Action::ProbeIp(ifindex, ping));
+            } else {
+                out.push(Action::Probe { ifindex, source, target, mac: None });
+            }
         }
     });
 }

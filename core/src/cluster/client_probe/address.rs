@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use crate::links::arp::{ArpBudget, Ping, Subject, Unanswered};
 use crate::model::event::Action;
-use crate::types::Mac;
+use crate::types::{Instant, Mac};
 use crate::wire::client_probe::Answer;
 use crate::wire::peer::client_probe::{Finding, Reach};
 
@@ -49,6 +50,25 @@ struct Questions {
     witnessed: Question,
     /// The last finding was that an answer is missing.
     is_silent: bool,
+    /// When the first question was asked that may still lack an answer.
+    since: Instant,
+    /// What became of the questions by ARP, if they have to wait for their turn.
+    arp: Option<Unanswered>,
+    /// The last answer was one to ARP or neighbour discovery.
+    is_neighbour_last: bool,
+}
+
+impl Questions {
+    fn ping(&self, proven: Proven) -> Ping {
+        let answers = |question: Question| question.is_answered() && !question.is_pending();
+        if answers(self.echo) || answers(self.tcp) {
+            Ping::Answered
+        } else if proven.ip() && self.tcp.is_pending() {
+            Ping::Missed
+        } else {
+            Ping::Unknown
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -109,27 +129,21 @@ impl WatchedAddress {
     /// Asks all questions in a round, and between the rounds those that are open.
     pub(super) fn ask(
         &mut self,
+        now: Instant,
         target: Target<'_>,
         network: &Network,
         is_round: bool,
+        arp: &mut ArpBudget,
         out: &mut Vec<Action>,
     ) {
         let is_round = is_round || self.is_confirming();
         let is_worthwhile = self.asked.rounds.is_multiple_of(RARELY) || self.asked.is_silent;
         let (echoes, connects) = (self.any(|p| p.echo), self.any(|p| p.tcp));
-        let Questions { mac, neighbour, echo, tcp, rounds, turn, witnessed, .. } = &mut self.asked;
+        self.ask_neighbour(now, target, network, is_round, arp, out);
+        let Questions { mac, echo, tcp, rounds, turn, arp, .. } = &mut self.asked;
+        // While the question by ARP waits for its turn, the holder's own card is the best guess.
+        let Some(mac) = mac.or(arp.and(network.mac_of(target.holder))) else { return };
         *rounds = rounds.wrapping_add(is_round.into());
-        if network.has_third_machine(target.holder, *mac) {
-            witnessed.ask();
-        } else {
-            *witnessed = Question::default();
-        }
-        if is_round || neighbour.is_open() {
-            neighbour.ask();
-            // Another card may have the address now, and answers only a question to all.
-            out.extend(network.solicit(target.ip, mac.filter(|_| !neighbour.is_late())));
-        }
-        let Some(mac) = *mac else { return };
         let is_due = |question: &Question, is_proven: bool| {
             question.is_open() || (is_round && (is_proven || is_worthwhile))
         };
@@ -147,6 +161,42 @@ impl WatchedAddress {
         }
     }
 
+    /// Asks by ARP or neighbour discovery, and counts the attempts that a third machine witnesses.
+    fn ask_neighbour(
+        &mut self,
+        now: Instant,
+        target: Target<'_>,
+        network: &Network,
+        is_round: bool,
+        arp: &mut ArpBudget,
+        out: &mut Vec<Action>,
+    ) {
+        let proven = self.proven.get(&target.holder).copied().unwrap_or_default();
+        let lacks_answer = self.is_open() || self.asked.is_silent;
+        let asked = &mut self.asked;
+        let (ping, before) = (asked.ping(proven), asked.arp);
+        if is_round || asked.neighbour.is_open() || (before.is_some() && ping == Ping::Missed) {
+            // Another card may have the address now, and answers only a question to all.
+            let mac = asked.mac.filter(|_| !asked.neighbour.is_pending() && ping != Ping::Missed);
+            let request =
+                network.solicit(target.ip, mac, Some(target.holder), Subject::Address(ping));
+            asked.arp = request.and_then(|request| arp.ask(now, request, out));
+            asked.neighbour.ask_within_budget(asked.arp);
+        }
+        if !lacks_answer {
+            asked.since = now;
+        }
+        let has_waited =
+            before.zip(asked.arp).is_some_and(|(old, new)| old.attempts == new.attempts);
+        let lacks_ip = ping == Ping::Missed || (proven.tcp && asked.tcp.is_pending());
+        let third = network.third_answer(target.holder, asked.mac);
+        if !lacks_answer || third.is_none_or(|at| at < asked.since) {
+            asked.witnessed = Question::default();
+        } else if lacks_ip || !has_waited || !asked.neighbour.is_pending() {
+            asked.witnessed.ask();
+        }
+    }
+
     /// Takes an answer. Returns whether that is news.
     pub(super) fn answer(
         &mut self,
@@ -159,10 +209,17 @@ impl WatchedAddress {
             self.proven.pop_first();
         }
         let (proven, asked) = (self.proven.entry(target.holder).or_default(), &mut self.asked);
+        asked.is_neighbour_last = matches!(answer, Answer::Neighbour(_));
+        if !asked.is_neighbour_last && asked.arp.is_some() && asked.ping(*proven) == Ping::Missed {
+            // The holder is back, and it may take a while until ARP shows that.
+            asked.neighbour.answer();
+        }
         match answer {
             Answer::Neighbour(mac) => {
                 proven.neighbour = true;
+                asked.arp = asked.arp.map(|_| Unanswered { attempts: 0, lacks_arp: false });
                 if asked.mac.replace(mac).is_none() {
+                    asked.rounds = asked.rounds.max(1);
                     for (question, port) in
                         [(&mut asked.echo, None), (&mut asked.tcp, Some(target.ports.first()))]
                     {
@@ -188,6 +245,9 @@ impl WatchedAddress {
     pub(super) fn judge(&mut self, target: Target<'_>, network: &Network) -> (Finding, Reach) {
         let (finding, reach) = self.finding(target, network);
         self.asked.is_silent = finding.is_silent();
+        if finding == Finding::Alone && self.is_confirming() {
+            return (Finding::Waiting, Reach::Nothing);
+        }
         (finding, reach)
     }
 
@@ -199,7 +259,13 @@ impl WatchedAddress {
             false if witnessed.is_lost() || witnessed.is_open() => Finding::NeverAnswered,
             true | false => Finding::Alone,
         };
-        if neighbour.is_lost() {
+        // ARP may be asked too rarely to be lost by now. It then only shows where the fault is.
+        let is_gone =
+            network.reaches(target.holder) == Some(false) && !self.asked.is_neighbour_last;
+        let lacks_arp = self.asked.arp.is_some_and(|arp| arp.lacks_arp || is_gone);
+        if lacks_arp && proven.ip() && echo.is_lost() && tcp.is_lost() {
+            (silent(true), Reach::Nothing)
+        } else if neighbour.is_lost() {
             (silent(proven.neighbour), Reach::Nothing)
         } else if tcp.is_answered() {
             (Finding::Answered, Reach::Port)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::host::Host;
+use crate::links::arp::ArpBudget;
 use crate::model::event::Action;
 use crate::types::{IfIndex, Instant};
 use crate::wire::client_probe::Answer;
@@ -124,6 +125,7 @@ impl Lookout {
         now: Instant,
         networks: &mut Networks,
         (is_round, is_cut_off): (bool, bool),
+        arp: &mut ArpBudget,
         out: &mut Vec<Action>,
     ) -> bool {
         (self.asked_at, self.has_news) = (now, false);
@@ -137,9 +139,9 @@ impl Lookout {
             };
             let target = Target { ip, ports: &self.ports, holder };
             let address = self.addresses.entry(ip).or_default();
-            address.ask(target, network, is_round, out);
+            address.ask(now, target, network, is_round, arp, out);
             if address.is_in_doubt() {
-                network.verify(now, out);
+                network.verify(now, arp, out);
             }
             if address.lacks_ip() && (address.is_in_doubt() || network.answers_ping(target)) {
                 network.ping_holder(now, target, out);

@@ -35,6 +35,7 @@ use std::time::Duration;
 
 use crate::cluster::holders::Holders;
 use crate::host::Host;
+use crate::links::arp::ArpBudget;
 use crate::model::decisions::name_hash;
 use crate::model::event::{Action, ProbeEvent};
 use crate::model::message::{Outcome, Probe};
@@ -104,6 +105,7 @@ impl ClientProbe {
         (host, kernel): (&Host, &Kernel),
         now: Instant,
         event: ProbeEvent,
+        arp: &mut ArpBudget,
         out: &mut Vec<Action>,
     ) -> bool {
         match event {
@@ -118,7 +120,7 @@ impl ClientProbe {
                         group.lookout.answer(&self.networks, (ifindex, ip), answer, out);
                     }
                 } else if let Some(network) = self.networks.get_mut(&ifindex) {
-                    self.has_news |= network.answer(ip, answer);
+                    self.has_news |= network.answer(now, ip, answer);
                 }
             }
             ProbeEvent::Ports(ports) => {
@@ -129,7 +131,7 @@ impl ClientProbe {
                 if let Some(network) = self.networks.get_mut(&ifindex)
                     && network.add_neighbours(found)
                 {
-                    network.ask_all(now, out);
+                    network.ask_all(now, arp, out);
                 }
             }
         }
@@ -213,6 +215,7 @@ impl ClientProbe {
         host: &mut Host,
         kernel: &Kernel,
         now: Instant,
+        arp: &mut ArpBudget,
         out: &mut Vec<Action>,
     ) -> bool {
         if !std::mem::take(&mut self.has_news) && self.due.is_none_or(|at| now < at) {
@@ -222,11 +225,11 @@ impl ClientProbe {
         if is_round {
             self.begin_round(host, kernel, now);
         }
-        let footings = self.ask_machines((host, kernel), now, is_round, out);
+        let footings = self.ask_machines((host, kernel), now, is_round, arp, out);
         let due = |group: &GroupProbe| group.round_at.into_iter().chain(group.lookout.deadline());
         let due = self.groups.iter().filter(|(_, group)| due(group).any(|at| now >= at));
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.ask_holder(host, now, id, out);
+            self.ask_holder(host, now, id, arp, out);
         }
         self.schedule();
         self.update_standings(host, now, &footings, out)
@@ -238,6 +241,7 @@ impl ClientProbe {
         (host, holders): (&Host, &Holders),
         now: Instant,
         touched: &GroupRange,
+        arp: &mut ArpBudget,
         out: &mut Vec<Action>,
     ) {
         let mut moved = Vec::new();
@@ -248,7 +252,7 @@ impl ClientProbe {
             }
         }
         for id in &moved {
-            self.ask_holder(host, now, *id, out);
+            self.ask_holder(host, now, *id, arp, out);
         }
         if !moved.is_empty() {
             self.schedule();
@@ -275,6 +279,7 @@ impl ClientProbe {
         (host, kernel): (&Host, &Kernel),
         now: Instant,
         is_round: bool,
+        arp: &mut ArpBudget,
         out: &mut Vec<Action>,
     ) -> BTreeMap<IfIndex, Footing> {
         let mut footings = BTreeMap::new();
@@ -284,9 +289,9 @@ impl ClientProbe {
             let current = reported.iter().filter(|(.., is_current)| *is_current);
             let has_new = network.add_neighbours(current.filter_map(|(_, p, _)| p.neighbour));
             if is_round || has_new_host || has_new {
-                network.ask_all(now, out);
+                network.ask_all(now, arp, out);
             }
-            network.repeat(now, out);
+            network.repeat(now, arp, out);
             if is_round && network.needs_neighbours() {
                 out.push(Action::ListNeighbours(*index));
             }
@@ -303,7 +308,14 @@ impl ClientProbe {
     }
 
     /// Asks for the addresses of a group that another host holds, and tells all hosts the finding.
-    fn ask_holder(&mut self, host: &Host, now: Instant, id: GroupId, out: &mut Vec<Action>) {
+    fn ask_holder(
+        &mut self,
+        host: &Host,
+        now: Instant,
+        id: GroupId,
+        arp: &mut ArpBudget,
+        out: &mut Vec<Action>,
+    ) {
         let size = (MAX_ADDRESSES / self.groups.len().max(1)).clamp(2, MAX_SAMPLE);
         let (Some(probe), Some(group)) = (self.groups.get_mut(&id), host.groups().get(&id)) else {
             return;
@@ -323,7 +335,7 @@ impl ClientProbe {
         }
         let was_silent = lookout.own(host, now).is_some_and(|own| own.sighting.finding.is_silent());
         let is_new =
-            lookout.ask(now, &mut self.networks, (is_round, probe.standing.is_cut_off()), out);
+            lookout.ask(now, &mut self.networks, (is_round, probe.standing.is_cut_off()), arp, out);
         if lookout.needs_ports() && now >= self.list_ports_at {
             self.list_ports_at = now + INTERVAL;
             out.push(Action::ListPorts);

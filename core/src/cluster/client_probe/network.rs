@@ -6,6 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::config::Net;
+use crate::links::arp::{ArpBudget, Request, Subject};
 use crate::model::event::{Action, KernelAddress};
 use crate::types::{Family, IfIndex, Instant, Mac, is_link_local};
 use crate::wire::client_probe::{Answer, Packet};
@@ -27,12 +28,21 @@ struct Machine {
     neighbour: Question,
     echo: Question,
     echo_asked_at: Instant,
+    answered_at: Instant,
 }
 
 impl Machine {
     fn new(ip: IpAddr, name: Option<u64>) -> Self {
         let (neighbour, echo) = (Question::default(), Question::default());
-        Self { ip, name, mac: None, neighbour, echo, echo_asked_at: Instant::BOOT }
+        Self {
+            ip,
+            name,
+            mac: None,
+            neighbour,
+            echo,
+            echo_asked_at: Instant::BOOT,
+            answered_at: Instant::BOOT,
+        }
     }
 
     fn is_reached(&self) -> bool {
@@ -84,11 +94,17 @@ impl Network {
         target.is_ipv4() || self.source(target).is_some()
     }
 
-    /// Asks for `target` by ARP or neighbour discovery.
-    pub(super) fn solicit(&self, target: IpAddr, mac: Option<Mac>) -> Option<Action> {
+    /// The question for `target` by ARP or neighbour discovery.
+    pub(super) fn solicit(
+        &self,
+        target: IpAddr,
+        mac: Option<Mac>,
+        host: Option<u64>,
+        subject: Subject,
+    ) -> Option<Request> {
         let nobody = target.is_ipv4().then_some(Ipv4Addr::UNSPECIFIED.into());
         let source = self.source(target).or(nobody)?;
-        Some(Action::Probe { ifindex: self.index, source, target, mac })
+        Some(Request { ifindex: self.index, source, target, mac, host, subject })
     }
 
     /// Sends `target` a TCP SYN for `port`, or an echo request.
@@ -156,39 +172,46 @@ impl Network {
     // ---- questions and answers ----
 
     /// Asks every machine.
-    pub(super) fn ask_all(&mut self, now: Instant, out: &mut Vec<Action>) {
+    pub(super) fn ask_all(&mut self, now: Instant, arp: &mut ArpBudget, out: &mut Vec<Action>) {
         let has_enough_hosts = self.has_enough_hosts();
         let needed = self.neighbours().find(|machine| machine.is_reached()).map(|m| m.ip);
         self.machines.retain(|machine| {
             machine.name.is_some()
                 || (!has_enough_hosts && needed.is_none_or(|ip| ip == machine.ip))
         });
-        self.ask(now, |_| true, out);
+        self.ask(now, |_| true, arp, out);
     }
 
     /// Asks every machine, unless that was just done. An address does not answer, and the cause may
     /// be at this host.
-    pub(super) fn verify(&mut self, now: Instant, out: &mut Vec<Action>) {
+    pub(super) fn verify(&mut self, now: Instant, arp: &mut ArpBudget, out: &mut Vec<Action>) {
         if now >= self.asked_at + RETRY {
-            self.ask(now, |_| true, out);
+            self.ask(now, |_| true, arp, out);
         }
     }
 
     /// Repeats the open questions, if that is due.
-    pub(super) fn repeat(&mut self, now: Instant, out: &mut Vec<Action>) {
+    pub(super) fn repeat(&mut self, now: Instant, arp: &mut ArpBudget, out: &mut Vec<Action>) {
         if self.deadline().is_some_and(|at| now >= at) {
-            self.ask(now, Question::is_open, out);
+            self.ask(now, Question::is_open, arp, out);
         }
     }
 
-    fn ask(&mut self, now: Instant, is_due: impl Fn(Question) -> bool, out: &mut Vec<Action>) {
+    fn ask(
+        &mut self,
+        now: Instant,
+        is_due: impl Fn(Question) -> bool,
+        arp: &mut ArpBudget,
+        out: &mut Vec<Action>,
+    ) {
         self.asked_at = now;
         for place in 0..self.machines.len() {
-            let machine = &mut self.machines[place];
-            if is_due(machine.neighbour) {
-                machine.neighbour.ask();
-                let (ip, mac) = (machine.ip, machine.mac.filter(|_| !machine.neighbour.is_late()));
-                out.extend(self.solicit(ip, mac));
+            let Machine { ip, name, mac, neighbour, .. } = self.machines[place];
+            if is_due(neighbour) {
+                let mac = mac.filter(|_| !neighbour.is_pending());
+                let request = self.solicit(ip, mac, name, Subject::Machine);
+                let sent = request.and_then(|request| arp.ask(now, request, out));
+                self.machines[place].neighbour.ask_within_budget(sent);
             }
         }
     }
@@ -211,12 +234,13 @@ impl Network {
     }
 
     /// Takes an answer of another machine. Returns whether that is news.
-    pub(super) fn answer(&mut self, ip: IpAddr, answer: Answer) -> bool {
+    pub(super) fn answer(&mut self, now: Instant, ip: IpAddr, answer: Answer) -> bool {
         let Some(machine) = self.machines.iter_mut().find(|m| m.ip == ip) else { return false };
         match answer {
             Answer::Neighbour(mac) => {
                 let is_news = !machine.is_reached();
                 machine.mac = Some(mac);
+                machine.answered_at = now;
                 machine.neighbour.answer();
                 is_news
             }
@@ -236,9 +260,16 @@ impl Network {
         })
     }
 
-    /// Whether a machine answers that is not the holder, which has this hardware address.
-    pub(super) fn has_third_machine(&self, holder: u64, mac: Option<Mac>) -> bool {
-        self.machines.iter().any(|m| m.name != Some(holder) && m.mac != mac && m.is_reached())
+    /// The last answer of a machine that still answers and is not the holder, which has this hardware
+    /// address.
+    pub(super) fn third_answer(&self, holder: u64, mac: Option<Mac>) -> Option<Instant> {
+        let others = self.machines.iter().filter(|m| m.name != Some(holder) && m.mac != mac);
+        others.filter(|m| m.is_reached()).map(|m| m.answered_at).max()
+    }
+
+    /// The hardware address of the host with this name.
+    pub(super) fn mac_of(&self, name: u64) -> Option<Mac> {
+        self.machines.iter().find(|machine| machine.name == Some(name))?.mac
     }
 
     /// Whether the host with this name answers; `None` if this host cannot ask it.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::links::arp::{self, Unanswered};
+
 /// The time between two rounds of questions.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// An unanswered question is repeated after this time.
@@ -22,6 +24,16 @@ pub(super) struct Question {
 impl Question {
     pub(super) fn ask(&mut self) {
         self.unanswered = self.unanswered.saturating_add(1);
+    }
+
+    /// The same for a question that may have to wait for its turn.
+    pub(super) fn ask_within_budget(&mut self, sent: Option<Unanswered>) {
+        self.unanswered = arp::count_attempt(self.unanswered, sent);
+    }
+
+    /// Whether the last attempt has no answer.
+    pub(super) fn is_pending(self) -> bool {
+        self.unanswered > 0
     }
 
     /// Takes an answer. Returns whether that is news.

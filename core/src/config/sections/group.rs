@@ -160,7 +160,8 @@ table! {
     /// When gratuitous ARP and unsolicited neighbour advertisements are sent.
     static ANNOUNCE = "[group.announce]";
     struct AnnounceKeys {
-        /// Times after the address was added, ascending, beginning with "0ms".
+        /// Times after the address was added, ascending, beginning with "0ms". Unless this is set, vipd
+/// omits or postpones repetitions to stay below 15 ARP packets a second.
         schedule: List<Duration> = key("schedule", list(&time(0, HOUR), 1, 32))
             .default(r#"["0ms", "10ms", "50ms", "250ms", "1100ms", "3s"]"#)
             .example(r#"["0ms", "100ms", "1s"]"#);
@@ -230,6 +231,7 @@ impl GroupKeys {
             password_file: self.password_file.get(),
             addresses,
             announce: Announce {
+                is_written: schedule.given().is_some(),
                 schedule: if is_routed { Vec::new() } else { schedule.values() },
                 refresh: refresh.value(),
             },
@@ -514,4 +516,11 @@ pub struct Announce {
     pub schedule: Vec<Duration>,
     /// The interval of further announcements; `None` for never.
     pub refresh: Option<Duration>,
+    /// Whether the file sets `schedule`. It is then followed, however many packets that takes.
+    pub is_written: bool,
+}
+
+impl Announce {
+    /// With up to so many IPv4 addresses, a host stays below 15 ARP packets a second.
+    pub const MAX_LIMITED: usize = 8;
 }
