@@ -59,6 +59,8 @@ const MAX_ADDRESSES: usize = 64;
 /// So many groups are asked at once, and the next ones after a pause, so that votes never wait.
 const BURST: usize = 16;
 const BURST_PAUSE: Duration = Duration::from_millis(20);
+/// A timer that is this late shows that this host has paused.
+const PAUSE: Duration = Duration::from_millis(300);
 
 /// The clients' networks of this host whose interfaces are up.
 type Networks = BTreeMap<IfIndex, Network>;
@@ -191,6 +193,9 @@ impl ClientProbe {
     pub(crate) fn receive(&mut self, host: &Host, now: Instant, from: VoterIx, message: &Message) {
         let Some(node) = host.config().nodes.get(from.index()) else { return };
         if self.started.is_some() {
+            if self.reports.is_overdue(now, &node.name) {
+                self.distrust(now);
+            }
             self.has_news |= self.reports.hear(now, &node.name);
         }
         for entry in &message.entries {
@@ -199,6 +204,11 @@ impl ClientProbe {
                     self.reports.add(now, &node.name, report) && self.started.is_some();
             }
         }
+    }
+
+    /// This host or its contact with another one has paused.
+    fn distrust(&mut self, now: Instant) {
+        self.groups.values_mut().for_each(|probe| probe.standing.distrust(now));
     }
 
     /// An operator says that what has failed on this host is repaired.
@@ -221,6 +231,9 @@ impl ClientProbe {
         if !std::mem::take(&mut self.has_news) && self.due.is_none_or(|at| now < at) {
             return false;
         }
+        if self.due.is_some_and(|at| now > at + PAUSE) {
+            self.distrust(now);
+        }
         let is_round = now >= self.round_at;
         if is_round {
             self.begin_round(host, kernel, now);
@@ -231,8 +244,9 @@ impl ClientProbe {
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.ask_holder(host, now, id, arp, out);
         }
+        let has_changed = self.update_standings(host, now, &footings, out);
         self.schedule();
-        self.update_standings(host, now, &footings, out)
+        has_changed
     }
 
     /// Asks a new holder at once: only a holder that has answered can be judged.
@@ -370,7 +384,8 @@ impl ClientProbe {
                 let own = probe.lookout.own(host, now);
                 let holder = own.map(|own| own.sighting.holder).filter(|_| !group.is_active());
                 let all = self.reports.with(own, now, probe.lookout.group(), holder.unwrap_or(me));
-                let situation = layout::situation(host, footings, &probe.interfaces);
+                let mut situation = layout::situation(host, footings, &probe.interfaces);
+                situation.patience = host.config().patience(&group.config);
                 probe.standing.update(now, (group, probe.lookout.port()), &all, &situation)
             });
             let limits = limits.unwrap_or_default();
@@ -386,7 +401,10 @@ impl ClientProbe {
     }
 
     fn schedule(&mut self) {
-        let groups = self.groups.values().flat_map(|g| [g.round_at, g.lookout.deadline()]);
+        let groups = self
+            .groups
+            .values()
+            .flat_map(|g| [g.round_at, g.lookout.deadline(), g.standing.deadline()]);
         let networks = self.networks.values().map(Network::deadline);
         let round = (!self.groups.is_empty()).then_some(self.round_at);
         self.due = groups.chain(networks).chain([round]).flatten().min();

@@ -7,6 +7,8 @@ use std::time::Duration;
 use crate::types::Instant;
 use crate::wire::peer::client_probe::{Finding, Presence, ProbeReport, Reach, Sighting};
 
+use super::question::PATIENCE;
+
 /// How long a report counts: one of them may get lost.
 pub(super) const LIFETIME: Duration = Duration::from_millis(2500);
 /// How many reports of each kind are kept of a node.
@@ -49,6 +51,12 @@ impl Reports {
 
     pub(super) fn session_started(&mut self, now: Instant, node: &str) {
         self.of(node).heard = Some((now, now));
+    }
+
+    /// Whether a node that reports in every round has not been heard for longer than that.
+    pub(super) fn is_overdue(&self, now: Instant, node: &str) -> bool {
+        let known = self.0.get(node).filter(|known| !known.presences.is_empty());
+        known.and_then(|known| known.heard).is_some_and(|(_, last)| now > last + PATIENCE)
     }
 
     /// A message of a node has arrived. Returns whether the node was silent until now.

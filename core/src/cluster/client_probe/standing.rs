@@ -7,7 +7,7 @@ use crate::model::message;
 use crate::types::Instant;
 use crate::wire::peer::client_probe::{Finding, Reach};
 
-use super::question::{INTERVAL, PATIENCE};
+use super::question::{INTERVAL, PATIENCE, RETRY};
 use super::reports::{self, Seen};
 
 /// For how long a host stays unfit after a fault, while another holder answers. Whether it is
@@ -19,6 +19,10 @@ const FORGOTTEN: Duration = Duration::from_hours(1);
 /// For how long this host must reach nobody while others do, before it counts as cut off. When a
 /// switch fails for all, their reports take a moment to say so.
 const MIN_ISOLATION: Duration = Duration::from_secs(2);
+/// For how long a holder has been silent, at least, when a backup first reports the loss.
+const REPORTED_AFTER: Duration = RETRY.saturating_mul(6);
+/// With each report a backup asks again. If it gets an answer, it says so within this time.
+const RETRACTION: Duration = Duration::from_millis(200);
 
 /// This host on the networks of a group.
 #[derive(Debug, Default)]
@@ -27,6 +31,8 @@ pub(super) struct Situation<'a> {
     pub(super) isolated: Option<(&'a str, bool)>,
     /// An interface on which the other nodes do not hear this one, or on which that is not known yet.
     pub(super) unheard: Option<&'a str>,
+    /// For how long the group tolerates a silence.
+    pub(super) patience: Duration,
 }
 
 /// The backups agreed that this host did not answer.
@@ -37,8 +43,17 @@ struct Fault {
     ends_at: Instant,
 }
 
+/// The backups agree that this holder does not answer, but it may only have paused.
+#[derive(Clone, Copy, Debug)]
+struct Suspicion {
+    since: Instant,
+    /// When it becomes a fault. That is set by a report that arrives after the patience has ended.
+    certain_at: Option<Instant>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Standing {
+    suspicion: Option<Suspicion>,
     fault: Option<Fault>,
     /// When the last fault began, and how many came shortly before it.
     last_fault: Option<(Instant, u32)>,
@@ -48,7 +63,7 @@ pub(super) struct Standing {
     was_isolated: bool,
     isolated_since: Option<Instant>,
     cut_off: Option<ClientFault>,
-    /// Earlier reports may be about the time before this host had all its addresses.
+    /// Earlier reports may be about the time before this host had all its addresses, or about a pause.
     trusted_from: Instant,
 }
 
@@ -56,6 +71,16 @@ impl Standing {
     /// Whether this host reaches nobody on a network on which other nodes do.
     pub(super) fn is_cut_off(&self) -> bool {
         self.cut_off.is_some()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.suspicion?.certain_at
+    }
+
+    /// A pause has ended. Findings count again when everybody has had the time to ask anew.
+    pub(super) fn distrust(&mut self, now: Instant) {
+        self.trusted_from = now + INTERVAL + PATIENCE;
+        (self.suspicion, self.isolated_since) = (None, None);
     }
 
     /// An operator says that this host is repaired.
@@ -72,7 +97,9 @@ impl Standing {
         situation: &Situation<'_>,
     ) -> ClientLimits {
         if group.is_active() {
-            self.judge_as_holder(now, (group, port), sightings);
+            self.judge_as_holder(now, (group, port), sightings, situation.patience);
+        } else {
+            self.suspicion = None;
         }
         self.follow_link(now, group, situation);
         let pause = self.pause();
@@ -101,7 +128,9 @@ impl Standing {
         now: Instant,
         (group, port): (&Group, Option<u16>),
         sightings: &[Seen<'_>],
+        patience: Duration,
     ) {
+        let suspicion = self.suspicion.take();
         self.trusted_from = self.trusted_from.max(group.since() + PATIENCE);
         if !group.addresses.all_present() {
             self.trusted_from = now + INTERVAL + PATIENCE;
@@ -122,12 +151,22 @@ impl Standing {
         if self.fault.is_some() || group.is_in_maintenance() {
             return;
         }
+        let judges = sightings.iter().filter(|seen| seen.sighting.finding == Finding::Lost);
+        let Suspicion { since, mut certain_at } =
+            suspicion.unwrap_or(Suspicion { since: now, certain_at: None });
+        let rest = patience.saturating_sub(REPORTED_AFTER);
+        if certain_at.is_none() && judges.clone().any(|seen| seen.at >= since + rest) {
+            certain_at = Some(now + RETRACTION);
+        }
+        if certain_at.is_none_or(|at| now < at) {
+            self.suspicion = Some(Suspicion { since, certain_at });
+            return;
+        }
         let relapse = self.last_fault.filter(|(at, _)| now < *at + FORGOTTEN);
         self.last_fault = Some((now, relapse.map_or(0, |(_, relapses)| relapses + 1)));
-        let judges = sightings.iter().filter(|seen| seen.sighting.finding == Finding::Lost);
         let judges: Vec<_> = judges.map(|seen| seen.node).collect();
         let why = message::client_fault(loss, port, &judges);
-        let found = ClientFault { why, down_since: now.before(PATIENCE + INTERVAL / 2) };
+        let found = ClientFault { why, down_since: since.before(PATIENCE + INTERVAL / 2) };
         self.fault = Some(Fault { found, reach: loss.reach, ends_at: now + self.pause() });
         (self.is_in_doubt, self.was_isolated) = (true, false);
     }
@@ -147,7 +186,8 @@ impl Standing {
         };
         let since = *self.isolated_since.get_or_insert(now);
         // Only the backups judge a holder.
-        if now >= since + MIN_ISOLATION && !group.is_active() && self.cut_off.is_none() {
+        let patience = MIN_ISOLATION.max(situation.patience + INTERVAL);
+        if now >= since + patience && !group.is_active() && self.cut_off.is_none() {
             self.cut_off =
                 Some(ClientFault { why: message::cut_off(interface), down_since: since });
         }
