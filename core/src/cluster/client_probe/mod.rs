@@ -365,8 +365,14 @@ impl ClientProbe {
         if is_silent && !was_silent {
             let (name, backups) = (&*group.config.name, &[own.node]);
             let (port, outcome) = (host.config().client_port(name), Outcome::Open);
-            let fact =
-                Probe::Unanswered { holder: &holder, backups, worst: own.sighting, port, outcome };
+            let fact = Probe::Unanswered {
+                holder: &holder,
+                backups,
+                worst: own.sighting,
+                port,
+                outcome,
+                virtual_mac: group.config.virtual_mac,
+            };
             out.push(Action::group_note(now, Some(name), fact));
         }
     }

@@ -42,7 +42,8 @@ impl ClientProbe {
                 }
             })
             .collect();
-        status.conditions.extend(unanswered(&all, holder, port, config.has_channel()));
+        let virtual_mac = config.groups.iter().any(|g| g.name == status.name && g.virtual_mac);
+        status.conditions.extend(unanswered(&all, holder, port, config.has_channel(), virtual_mac));
     }
 
     /// Whether this host asks, or learns what the others find.
@@ -55,7 +56,9 @@ impl ClientProbe {
         let limits = group.client_limits();
         let mut all = Vec::new();
         if let Some(fault) = &limits.fault {
-            all.push(Condition::new(fault.down_since, Probe::Unreachable { why: &fault.why }));
+            let fact =
+                Probe::Unreachable { why: &fault.why, virtual_mac: group.config.virtual_mac };
+            all.push(Condition::new(fault.down_since, fact));
         }
         let waits = group.config.preempt && !group.is_active() && group.not_ready().is_none();
         let has_begun = self.started.is_some_and(|started| now >= started + LIFETIME);
@@ -76,6 +79,7 @@ fn unanswered(
     holder: &str,
     port: Option<u16>,
     is_told: bool,
+    virtual_mac: bool,
 ) -> Option<Condition> {
     let silent: Vec<_> = all.iter().filter(|seen| seen.sighting.finding.is_silent()).collect();
     let worst = silent.iter().max_by_key(|seen| seen.sighting.finding)?.sighting;
@@ -86,6 +90,6 @@ fn unanswered(
         None => Outcome::Open,
     };
     let backups = &silent.iter().map(|seen| seen.node).collect::<Vec<_>>();
-    let fact = Probe::Unanswered { holder, backups, worst, port, outcome };
+    let fact = Probe::Unanswered { holder, backups, worst, port, outcome, virtual_mac };
     Some(Condition::new(silent.iter().map(|seen| seen.since).min()?, fact))
 }

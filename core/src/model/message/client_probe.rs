@@ -14,10 +14,12 @@ pub(crate) enum Probe<'a> {
         worst: Sighting,
         port: Option<u16>,
         outcome: Outcome,
+        virtual_mac: bool,
     },
     /// This host counts as unfit.
     Unreachable {
         why: &'a str,
+        virtual_mac: bool,
     },
     InDoubt,
     Unheard {
@@ -41,14 +43,18 @@ pub(crate) enum Outcome {
 impl From<Probe<'_>> for Words {
     fn from(fact: Probe<'_>) -> Self {
         match fact {
-            Probe::Unanswered { holder, backups, worst, port, outcome } => {
-                unanswered(holder, &backups.join(" and "), (worst, port), outcome).about(holder)
+            Probe::Unanswered { holder, backups, worst, port, outcome, virtual_mac } => {
+                unanswered(holder, &backups.join(" and "), (worst, port), outcome, virtual_mac)
+                    .about(holder)
             }
-            Probe::Unreachable { why } => error(
+            Probe::Unreachable { why, virtual_mac } => error(
                 Name::CutOffFromClients,
                 why,
                 "This host holds the addresses only if no other can",
-                "Check its switch port and its firewall. `vipctl cleanup` then ends this at once",
+                format!(
+                    "Check its switch port and its firewall{}. `vipctl cleanup` then ends this at once",
+                    mac_advice(virtual_mac)
+                ),
             ),
             Probe::InDoubt => info(
                 Name::PreemptionWaits,
@@ -68,6 +74,7 @@ fn unanswered(
     backups: &str,
     (worst, port): (Sighting, Option<u16>),
     outcome: Outcome,
+    virtual_mac: bool,
 ) -> Words {
     let (name, address) = (Name::AddressUnanswered, worst.address);
     let what = format!(
@@ -78,7 +85,9 @@ fn unanswered(
         (Outcome::Disputed, ..) | (_, Finding::Alone, Reach::Nothing) => {
             format!("Check the network between {backups} and {holder}")
         }
-        (_, _, Reach::Nothing) => format!("Check the switch port and the VLAN of {holder}"),
+        (_, _, Reach::Nothing) => {
+            format!("Check the switch port and the VLAN of {holder}{}", mac_advice(virtual_mac))
+        }
         _ => format!("Check the firewall and the routes of {holder}"),
     };
     match outcome {
@@ -104,6 +113,14 @@ fn unanswered(
                 step,
             )
         }
+    }
+}
+
+fn mac_advice(virtual_mac: bool) -> &'static str {
+    if virtual_mac {
+        ". With `virtual-mac`, the switch or the hypervisor must allow a second MAC address there"
+    } else {
+        ""
     }
 }
 
