@@ -297,9 +297,9 @@ impl Config {
     }
 
     /// The virtual addresses that are announced by ARP.
-    pub fn arp_addresses(&self) -> impl Iterator<Item = std::net::IpAddr> {
+    pub fn arp_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let groups = self.groups.iter().filter(|group| !group.is_routed());
-        groups.flat_map(|group| &group.addresses).map(|a| a.ip).filter(std::net::IpAddr::is_ipv4)
+        groups.flat_map(|group| &group.addresses).map(|a| a.ip).filter(IpAddr::is_ipv4)
     }
 
     /// Whether a group has the client probe, and a host that could be its backup.

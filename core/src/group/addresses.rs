@@ -545,6 +545,7 @@ impl Addresses {
                 round.due = now + WAIT_FOR_ROOM;
                 if round.step == 0 {
                     round.began = round.due;
+                    out.push(Action::Routed(vec![slot.spec.ip]));
                 }
                 self.repeats.insert((round.due, ix));
                 continue;

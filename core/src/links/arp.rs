@@ -316,7 +316,7 @@ impl ArpBudget {
         let host = target.waiting?.host;
         let after = |pause| target.asked_at.map_or(Instant::BOOT, |at| at + pause);
         let turn = if !target.may_reply() {
-            after(WINDOW / self.most_questions().into())
+            after(WINDOW / u32::from(self.most_questions()))
         } else if let Some(host) = host {
             self.turns.get(&host).copied().unwrap_or(Instant::BOOT)
         } else {
@@ -336,7 +336,7 @@ impl ArpBudget {
 
     fn send_waiting(&mut self, now: Instant, out: &mut Vec<Action>) {
         self.forget_old(now);
-        while self.questions.len() < self.most_questions().into()
+        while self.questions.len() < usize::from(self.most_questions())
             && self.has_room()
             && let Some(request) = self.take_next(now)
         {
@@ -352,7 +352,7 @@ impl ArpBudget {
     }
 
     fn take_next(&mut self, now: Instant) -> Option<Request> {
-        let is_ready = |target| self.ready_at(target).is_some_and(|at| now >= at);
+        let is_ready = |target: &Target| self.ready_at(target).is_some_and(|at| now >= at);
         let ready = self.targets.iter().filter(|(_, target)| is_ready(target));
         let (&key, target) = ready.min_by_key(|(_, target)| target.place_in_queue())?;
         let request = target.waiting?;

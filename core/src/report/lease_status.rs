@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::group::Group;
 use crate::lease::{Lease, Peer};
+use crate::links::arp;
 use crate::model::faults::Mismatch;
 use crate::model::message::{self, Name, NoMajority, Silent, Unheard, Voter};
 use crate::model::status::{

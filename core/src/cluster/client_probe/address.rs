@@ -54,7 +54,7 @@ struct Questions {
     since: Instant,
     /// What became of the questions by ARP, if they have to wait for their turn.
     arp: Option<Unanswered>,
-    /// The last answer was one to ARP or neighbour discovery.
+    /// ARP or neighbour discovery was answered after ping and TCP had fallen silent.
     is_neighbour_last: bool,
 }
 
@@ -209,8 +209,10 @@ impl WatchedAddress {
             self.proven.pop_first();
         }
         let (proven, asked) = (self.proven.entry(target.holder).or_default(), &mut self.asked);
-        asked.is_neighbour_last = matches!(answer, Answer::Neighbour(_));
-        if !asked.is_neighbour_last && asked.arp.is_some() && asked.ping(*proven) == Ping::Missed {
+        let is_neighbour = matches!(answer, Answer::Neighbour(_));
+        asked.is_neighbour_last = is_neighbour && asked.echo.is_pending() && asked.tcp.is_pending();
+        let was_silent = asked.echo.is_late() && asked.tcp.is_late();
+        if was_silent && !is_neighbour && asked.arp.is_some() {
             // The holder is back, and it may take a while until ARP shows that.
             asked.neighbour.answer();
         }

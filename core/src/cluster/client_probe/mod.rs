@@ -138,6 +138,8 @@ impl ClientProbe {
             }
         }
         self.schedule();
+        // The answer to a question that had to wait is judged now, which is not late.
+        self.due = self.due.map(|at| at.max(now));
         self.has_news
     }
 
@@ -231,7 +233,8 @@ impl ClientProbe {
         if !std::mem::take(&mut self.has_news) && self.due.is_none_or(|at| now < at) {
             return false;
         }
-        if self.due.is_some_and(|at| now > at + PAUSE) {
+        let verdicts = self.groups.values().filter_map(|probe| probe.standing.deadline());
+        if now > verdicts.fold(self.round_at, Instant::min) + PAUSE {
             self.distrust(now);
         }
         let is_round = now >= self.round_at;
