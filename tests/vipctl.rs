@@ -704,6 +704,23 @@ async fn check_compares_fence_devices_with_their_agents() {
 }
 
 #[tokio::test]
+async fn check_notes_that_more_than_eight_addresses_need_more_arp() {
+    let daemon = Daemon::start("check-arp");
+    for count in [8, 9] {
+        let file = file_with_fence_devices(&daemon, "{ agent = \"fence_elsewhere\", port = 1 }");
+        let more: Vec<_> = (1..count).map(|n| format!("'198.51.100.{n}/32', ")).collect();
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(
+            &file,
+            text.replace("addresses = [", &format!("addresses = [{}", more.concat())),
+        )
+        .unwrap();
+        let (code, out, _) = run(&daemon, &["check", "--strict", file.to_str().unwrap()]).await;
+        assert_eq!((code, out.contains("15 ARP packets")), (0, count > 8), "{out}");
+    }
+}
+
+#[tokio::test]
 async fn check_names_the_missing_program_of_a_check() {
     let daemon = Daemon::start("check-program");
     let file = file_with_fence_devices(&daemon, "{ agent = \"fence_elsewhere\", port = 1 }");

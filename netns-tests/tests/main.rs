@@ -6,6 +6,7 @@ mod common;
 mod addresses;
 mod affinity;
 mod alerts;
+mod arp_rate;
 mod bgp;
 mod blind_spots;
 mod blind_spots_host;

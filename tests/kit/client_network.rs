@@ -25,6 +25,8 @@ pub(crate) enum Drops {
     /// All IP packets for this one.
     Address(IpAddr),
     Ping,
+    /// ARP for the virtual addresses.
+    Arp,
     Tcp,
     /// All but the port of the service.
     Others,
@@ -43,7 +45,7 @@ pub(crate) struct ClientNetwork {
     pub(crate) knows_client: Option<usize>,
     /// The percentage of questions without an answer.
     pub(crate) loss: u64,
-    /// How many IP packets were sent.
+    /// How many IP packets were sent to virtual addresses.
     pub(crate) packets: usize,
 }
 
@@ -64,7 +66,8 @@ impl World {
             Action::ProbeIp(ifindex, packet) => (ifindex, packet.target, Some(packet)),
             _ => return None,
         };
-        self.clients_network.packets += usize::from(packet.is_some());
+        let is_virtual = ip != CLIENT.0 && self.config.nodes.iter().all(|node| node.address != ip);
+        self.clients_network.packets += usize::from(packet.is_some() && is_virtual);
         if self.random.chance(self.clients_network.loss) {
             return None;
         }
@@ -74,6 +77,10 @@ impl World {
         } else {
             let has = |n: &usize| self.config.nodes[*n].address == ip || self.serves(*n, ip);
             let owner = (0..3).filter(|n| *n != host && is_on(*n)).find(has)?;
+            if is_virtual && packet.is_none() && self.clients_network.firewalls[owner] == Drops::Arp
+            {
+                return None;
+            }
             packet.map_or(Some(Answer::Neighbour(self.hosts[owner].mac)), |p| {
                 self.ip_answer(owner, p)
             })?
@@ -83,7 +90,7 @@ impl World {
 
     fn ip_answer(&self, owner: usize, packet: Packet) -> Option<Answer> {
         let is_dropped = match self.clients_network.firewalls[owner] {
-            Drops::Nothing => false,
+            Drops::Nothing | Drops::Arp => false,
             Drops::Addresses => packet.target != self.config.nodes[owner].address,
             Drops::Address(ip) => packet.target == ip,
             Drops::Ping => packet.port.is_none(),
@@ -96,6 +103,7 @@ impl World {
             Some(port) if LISTENING.contains(&port) => Answer::Accepted(port),
             Some(port) => Answer::Refused(port),
         };
-        (!is_dropped && packet.mac == self.hosts[owner].mac).then_some(answer)
+        (!is_dropped && [Mac::BROADCAST, self.hosts[owner].mac].contains(&packet.mac))
+            .then_some(answer)
     }
 }

@@ -357,7 +357,11 @@ impl World {
             }
             Action::Announce { ip, .. } => self.announce(host, ip),
             Action::Probe { target, .. } => {
-                if let Some(peer) = others(host).find(|p| self.config.nodes[*p].address == target) {
+                let blocked = self.clients_network.blocked;
+                if let Some(peer) = others(host).find(|p| self.config.nodes[*p].address == target)
+                    && !blocked[host]
+                    && !blocked[peer]
+                {
                     self.send(host, peer, Arrival::Probe(host));
                 }
             }

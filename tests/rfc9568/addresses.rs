@@ -242,6 +242,37 @@ fn row_93_many_announcements_are_spread_over_time() {
     assert_eq!(announcements(&mut rig), 72);
 }
 
+/// A host that has just taken eight addresses, and announced them.
+fn with_eight_addresses(keys: &str) -> Rig {
+    let all: Vec<_> = (100..108).map(|n| format!("192.0.2.{n}/24")).collect();
+    let mut rig = Rig::new(&format!("addresses = {all:?}\n{keys}"));
+    rig.wait_until_active();
+    assert_eq!(announcements(&mut rig), 8);
+    rig
+}
+
+#[test]
+fn eight_addresses_are_repeated_in_the_next_second_unless_the_file_has_a_schedule() {
+    let mut rig = with_eight_addresses("");
+    rig.wait(ms(1000));
+    assert_eq!(announcements(&mut rig), 0);
+    rig.wait(ms(900));
+    assert_eq!(announcements(&mut rig), 8);
+    let mut rig = with_eight_addresses("announce.schedule = ['0ms', '10ms', '50ms']");
+    rig.wait(ms(50));
+    assert_eq!(announcements(&mut rig), 16);
+}
+
+#[test]
+fn an_address_that_returns_waits_for_room_only_if_no_other_host_had_it() {
+    let mut rig = with_eight_addresses("");
+    (0..3).for_each(|_| rig.step(Event::AddressGone(ours())));
+    assert_eq!(announcements(&mut rig), 2);
+    rig.step(Event::Neighbour { ifindex: ETH0, ip: ip(VIP), mac: STRANGER });
+    rig.step(Event::AddressGone(ours()));
+    assert_eq!(announcements(&mut rig), 1);
+}
+
 #[test]
 fn a_claim_of_the_address_by_another_host_is_answered() {
     let mut rig = Rig::active("");

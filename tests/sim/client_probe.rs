@@ -14,17 +14,24 @@ use crate::kit::{order, parse};
 const S: Duration = Duration::from_secs(1);
 /// What the manual promises, for the status and for the move.
 const LIMIT: Duration = Duration::from_secs(3);
+/// The same if only ARP shows the fault.
+const ARP_LIMIT: Duration = Duration::from_secs(8);
 const ADDRESS: &str = "addresses = ['192.0.2.9/24']\n";
 const CHECK: &str = "[[check]]\ntcp = '127.0.0.1:5000'\n";
 const SAFETIES: [&str; 2] = ["safety = 'lease'\n", "safety = 'vrrp'\n"];
 
 /// Three hosts that have run for a while. The first has the highest priority, and holds the group.
 fn started_with(seed: u64, group: &str, prepare: impl Fn(&mut World)) -> World {
+    started_in(seed, "", group, prepare)
+}
+
+/// The same with further keys of the cluster.
+fn started_in(seed: u64, cluster: &str, group: &str, prepare: impl Fn(&mut World)) -> World {
     let node = |n| {
         format!("[[node]]\nname = 'lb{n}'\naddress = '192.0.2.{n}'\npriority = {}\n", 250 - 50 * n)
     };
     let text = format!(
-        "cluster = {{ name = 'c', secret = '/s' }}\n{}[[group]]\nname = 'lb'\nvrid = 1\n{group}",
+        "cluster = {{ name = 'c', secret = '/s'{cluster} }}\n{}[[group]]\nname = 'lb'\nvrid = 1\n{group}",
         [1, 2, 3].map(node).concat()
     );
     let mut world = World::new(seed, parse(&text), |_, _| {});
@@ -218,7 +225,7 @@ fn a_strict_firewall_raises_no_alarm_and_gets_few_packets() {
     assert_eq!(world.clients_network.packets, before);
     assert!(world.group(0).probes[0].found.contains("Cannot judge more"));
     world.clients_network.blocked[0] = true;
-    moves_away(&mut world, 0);
+    world.run_until(ARP_LIMIT, |world| world.holder() == Some(1));
 }
 
 #[test]
@@ -339,6 +346,111 @@ fn lost_frames_and_paused_backups_move_nothing() {
             others(0).for_each(|host| world.inject(Fault::Stall(host, 4 * S)));
             assert_stays(&mut world, 10 * S);
         }
+    }
+}
+
+/// Runs for a while, during which no host may count as unfit.
+fn assert_all_stay_fit(world: &mut World, case: &str) {
+    for _ in 0..160 {
+        world.run(S / 20);
+        for host in 0..3 {
+            assert_eq!(
+                world.condition(host, "cut-off-from-clients"),
+                None,
+                "{case}, seed {}",
+                world.seed
+            );
+        }
+    }
+}
+
+/// These hosts reach nobody for a while. If they are frozen, messages wait in their sockets.
+fn pause(world: &mut World, hosts: &[usize], is_frozen: bool, time: Duration) {
+    for &host in hosts {
+        world.clients_network.blocked[host] = true;
+        world.inject(if is_frozen { Fault::Stall(host, time) } else { Fault::Isolate(host) });
+    }
+    world.run(time);
+    world.clients_network.blocked = [false; 3];
+    world.inject(Fault::Heal);
+}
+
+#[test]
+fn a_holder_may_be_silent_for_as_long_as_its_group_tolerates() {
+    for seed in 0..3 {
+        for (cluster, keys) in
+            [(", lease = '7s'", ""), ("", "safety = 'vrrp'\ninterval = '2340ms'\n")]
+        {
+            let mut world = started_in(seed, cluster, &format!("{ADDRESS}{keys}"), |world| {
+                world.run(15 * S);
+                hand_to(world, 0);
+            });
+            let moves = world.moves();
+            for is_frozen in [true, false] {
+                pause(&mut world, &[0], is_frozen, 3 * S);
+                assert_all_stay_fit(&mut world, "the holder");
+            }
+            world.clients_network.blocked[0] = true;
+            world.run(69 * S / 10);
+            world.clients_network.blocked[0] = false;
+            assert_all_stay_fit(&mut world, "its port");
+            assert_eq!(world.moves(), moves);
+            world.clients_network.blocked[0] = true;
+            world.run_until(15 * S, |world| world.holder() == Some(1));
+        }
+    }
+}
+
+#[test]
+fn a_pause_of_the_switch_the_backups_or_all_hosts_leaves_nobody_unfit() {
+    for seed in 0..6 {
+        for (case, hosts, is_frozen) in [
+            ("switch", &[0, 1, 2][..], false),
+            ("backups", &[1, 2], true),
+            ("silent backups", &[1, 2], false),
+            ("all", &[0, 1, 2], true),
+        ] {
+            let mut world = started(seed, "");
+            pause(&mut world, hosts, is_frozen, 2 * S);
+            assert_all_stay_fit(&mut world, case);
+        }
+    }
+}
+
+#[test]
+fn a_holder_that_answers_all_but_arp_hands_over() {
+    for seed in 0..3 {
+        let mut world = started(seed, "");
+        world.clients_network.firewalls[0] = Drops::Arp;
+        world.run_until(ARP_LIMIT, |world| world.holder() == Some(1));
+    }
+}
+
+#[test]
+fn a_blocked_port_with_eight_addresses_is_found_in_time() {
+    let addresses: Vec<_> = (10..18).map(|n| format!("192.0.2.{n}/24")).collect();
+    for seed in 0..3 {
+        let mut world = started_with(seed, &format!("addresses = {addresses:?}\n"), |_| {});
+        world.clients_network.blocked[0] = true;
+        moves_away(&mut world, 0);
+        assert!(world.condition(0, "cut-off-from-clients").unwrap().contains("no answer to ARP"));
+        let mut world = started_with(seed, &format!("addresses = {addresses:?}\n"), |_| {});
+        world.clients_network.firewalls[0] = Drops::Arp;
+        world.run_until(90 * S, |world| world.holder() == Some(1));
+    }
+}
+
+#[test]
+fn the_advice_names_a_virtual_mac() {
+    for has_one in [false, true] {
+        let mut world = started(1, &format!("virtual-mac = {has_one}\n"));
+        let names_it =
+            |world: &World| format!("{:?}", world.group(0).conditions).contains("`virtual-mac`");
+        world.clients_network.blocked[0] = true;
+        world.run_until(LIMIT, |world| alarm(world, 0).is_some_and(|a| a.0 == Severity::Error));
+        assert_eq!(names_it(&world), has_one);
+        moves_away(&mut world, 0);
+        assert_eq!(names_it(&world), has_one);
     }
 }
 
