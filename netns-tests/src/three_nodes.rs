@@ -27,9 +27,9 @@ pub const VRID: u8 = 85;
 pub const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
 /// The lease of a file that names none, and that of `vipctl init --fast`.
-pub const BUSY_LEASE: Duration = Duration::from_millis(220);
+pub const DEFAULT_LEASE: Duration = Duration::from_millis(220);
 /// The lease that `vipctl init` writes. A killed daemon is back before it ends.
-pub const RESTART_LEASE: Duration = Duration::from_secs(3);
+pub const PATIENT_LEASE: Duration = Duration::from_secs(3);
 
 /// The `voter-timeout` of tests that wait until a silent host has lost its vote.
 pub const SHORT_VOTER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -84,7 +84,7 @@ pub struct ThreeNodes {
     pub hosts: Vec<Host>,
     /// A client on the same link.
     pub client: Host,
-    /// The lease in [`ThreeNodes::config`]: [`BUSY_LEASE`] at first, `None` for the default.
+    /// The lease in [`ThreeNodes::config`]: [`DEFAULT_LEASE`] at first, `None` for the default.
     pub lease: Option<Duration>,
     voter_timeout: Option<Duration>,
     kind: Kind,
@@ -102,7 +102,7 @@ impl ThreeNodes {
         kept.and_then(|()| std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)))
             .map_err(Error::io("write a secret"))?;
         let (daemons, hosts) = (Vec::new(), Vec::new());
-        let lease = matches!(kind, Kind::Lease | Kind::TwoPaths).then_some(BUSY_LEASE);
+        let lease = matches!(kind, Kind::Lease | Kind::TwoPaths).then_some(DEFAULT_LEASE);
         let mut cluster = Self {
             daemons,
             watch: Watch::new(),

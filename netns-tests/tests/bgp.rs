@@ -9,7 +9,7 @@ use netns_tests::cluster::{conditions, printed, wait_event};
 use netns_tests::netns::run_in;
 use netns_tests::peer::bgp::{PASSWORD, Router};
 use netns_tests::routed::{Fault, LIMIT, NODE_AS, ROUTER_AS, Routed, VIP, VIPS};
-use netns_tests::three_nodes::RESTART_LEASE;
+use netns_tests::three_nodes::PATIENT_LEASE;
 use netns_tests::{Result, Stamp, pause, wait_until};
 
 use crate::common::{MS, SECOND};
@@ -84,7 +84,7 @@ fn restart_loses_nothing(site: &mut Routed) -> Result {
 fn a_restart_loses_no_request() -> Result {
     for router in [Router::Frr, Router::Bird] {
         let mut site = Routed::new("graceful")?;
-        site.cluster.lease = Some(RESTART_LEASE);
+        site.cluster.lease = Some(PATIENT_LEASE);
         site.start_speakers(router, ROUTER_AS, 2)?;
         restart_loses_nothing(&mut site)?;
     }
@@ -94,7 +94,7 @@ fn a_restart_loses_no_request() -> Result {
 #[test]
 fn frr_on_the_host_withdraws_the_addresses_of_a_dead_vipd_but_not_of_one_that_restarts() -> Result {
     let mut site = Routed::new("beside")?;
-    site.cluster.lease = Some(RESTART_LEASE);
+    site.cluster.lease = Some(PATIENT_LEASE);
     site.start_frr_on_nodes(Router::Frr)?;
     restart_loses_nothing(&mut site)?;
     survive(&mut site, &[Fault::Kill, Fault::Freeze])

@@ -21,7 +21,7 @@ use netns_tests::peer::keepalived::{self, Instance};
 use netns_tests::peer::vipd::binary;
 use netns_tests::session::{Activity, Database, Session, wait_all_ended};
 use netns_tests::stats::Summary;
-use netns_tests::three_nodes::{BUSY_LEASE, Daemon, ECHO, GROUP, Kind, ThreeNodes, VIP};
+use netns_tests::three_nodes::{DEFAULT_LEASE, Daemon, ECHO, GROUP, Kind, ThreeNodes, VIP};
 use netns_tests::usage::cpu_percent;
 use netns_tests::{
     Capture, Error, Frame, Gap, Host, Probe, Proc, Result, Stamp, paint, pause, wait_until,
@@ -55,7 +55,7 @@ struct Stack {
 
 impl Stack {
     fn start(label: &str, kind: Kind) -> Result<Self> {
-        Self::with_lease(label, kind, Some(BUSY_LEASE))
+        Self::with_lease(label, kind, Some(DEFAULT_LEASE))
     }
 
     fn with_lease(label: &str, kind: Kind, lease: Option<Duration>) -> Result<Self> {

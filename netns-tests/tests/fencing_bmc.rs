@@ -12,13 +12,14 @@ use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster, PEE
 use netns_tests::peer::bmc::{Fault, USER};
 use netns_tests::peer::redfish::Redfish;
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::three_nodes::{BUSY_LEASE, Daemon};
+use netns_tests::three_nodes::{DEFAULT_LEASE, Daemon};
 use netns_tests::{PowerSwitch, Result, Stamp, pause, run, wait_until};
 
 use crate::common::{MS, SECOND, SLACK, conditions, wait_condition};
 
 /// The time until a lease ends and the other nodes agree which of them fences.
-const LEASE: std::time::Duration = BUSY_LEASE.saturating_add(std::time::Duration::from_millis(41));
+const LEASE: std::time::Duration =
+    DEFAULT_LEASE.saturating_add(std::time::Duration::from_millis(41));
 /// How long a node must be silent before it is fenced.
 const WAIT: std::time::Duration = SECOND;
 
@@ -58,7 +59,7 @@ fn a_lost_holder_is_switched_off_before_another_host_serves_and_on_afterwards() 
     let order = [cut, started[0].at, off, done[0].at];
     assert!(order.is_sorted() && off < active && off < served, "{order:?} {active:?} {served:?}");
     assert_eq!(report.overlaps(), []);
-    assert!(started[0].at.since(cut) > WAIT.saturating_sub(BUSY_LEASE), "{order:?}");
+    assert!(started[0].at.since(cut) > WAIT.saturating_sub(DEFAULT_LEASE), "{order:?}");
 
     // The host boots and takes part again. The history has the reason, and that the power is on
     // again.
@@ -395,7 +396,7 @@ fn a_lost_node_cannot_be_confirmed_as_off_while_its_controller_says_on() -> Resu
 fn a_controller_that_falsely_says_off_does_not_let_two_hosts_serve() -> Result {
     let mut rig = FencedCluster::new("lies", 3, "lease+fence", FAST_DEVICE, "")?;
     // The lease outlasts the run of the agent.
-    rig.config = rig.config.replace(&format!("\"{}ms\"", BUSY_LEASE.as_millis()), "\"8s\"");
+    rig.config = rig.config.replace(&format!("\"{}ms\"", DEFAULT_LEASE.as_millis()), "\"8s\"");
     (0..3).try_for_each(|n| rig.start(n))?;
     let (holder, monitor) = rig.wait_serving(PEERS_KNOWN)?;
     rig.fault(Fault::Lies);

@@ -12,7 +12,7 @@ use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, PEERS_KNOWN, SHORT
 use netns_tests::freezer::Unkillable;
 use netns_tests::peer::bmc::Fault;
 use netns_tests::peer::vipd::binary;
-use netns_tests::three_nodes::{BUSY_LEASE, GROUP};
+use netns_tests::three_nodes::{DEFAULT_LEASE, GROUP};
 use netns_tests::{Host, Result, Stamp, pause, wait_until};
 
 use crate::common::SECOND;
@@ -72,7 +72,7 @@ fn a_host_whose_proxy_cannot_be_stopped_is_fenced_by_the_others() -> Result {
 #[test]
 fn a_stuck_host_is_not_fenced_again_by_the_node_that_waited() -> Result {
     let mut rig = FencedCluster::new("stuckonce", 3, "lease+fence", FAST_DEVICE, PROXY)?;
-    let lease = format!("lease = \"{}ms\"", BUSY_LEASE.as_millis());
+    let lease = format!("lease = \"{}ms\"", DEFAULT_LEASE.as_millis());
     assert!(rig.config.contains(&lease), "{}", rig.config);
     rig.config = rig.config.replace(&lease, "lease = \"3s\"");
     (0..3).try_for_each(|n| rig.start(n))?;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use netns_tests::cluster::printed;
-use netns_tests::three_nodes::{BUSY_LEASE, GROUP, Kind, ThreeNodes};
+use netns_tests::three_nodes::{DEFAULT_LEASE, GROUP, Kind, ThreeNodes};
 use netns_tests::{Result, pause, wait_until};
 use serde_json::Value;
 
@@ -88,7 +88,7 @@ fn a_holder_that_dies_at_once_is_in_the_history() -> Result {
     // It has no time to find out the cause of its own takeover.
     cluster.power_loss(second)?;
     // Like any real boot, this takes longer than the second after which a gap counts as an outage.
-    pause(BUSY_LEASE + SECOND);
+    pause(DEFAULT_LEASE + SECOND);
     cluster.power_on(first)?;
     let last = cluster.wait_holder_but(Some(second), 20 * SECOND)?;
     wait_cause(&mut cluster, &[rest], last, "host-silent")?;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use netns_tests::cluster::{events, printed};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::service_monitor::Report;
-use netns_tests::three_nodes::{GROUP, KEY, Kind, PORT, RESTART_LEASE, ThreeNodes, VIP};
+use netns_tests::three_nodes::{GROUP, KEY, Kind, PATIENT_LEASE, PORT, ThreeNodes, VIP};
 use netns_tests::{
     ArpProbe, Capture, Error, Injector, Random, Result, ServiceMonitor, Stamp, guide, pause, run,
     udp_frame, wait_until,
@@ -175,7 +175,7 @@ fn a_host_stops_serving_when_vipd_is_killed() -> Result {
 
 #[test]
 fn a_killed_vipd_that_is_started_within_its_lease_interrupts_nothing() -> Result {
-    let (mut cluster, holder, monitor) = started_with("restart", Some(RESTART_LEASE))?;
+    let (mut cluster, holder, monitor) = started_with("restart", Some(PATIENT_LEASE))?;
     let before = settled_epoch(&mut cluster, holder)?;
     let from = Stamp::now();
     for round in 0..3_u32 {
@@ -184,7 +184,7 @@ fn a_killed_vipd_that_is_started_within_its_lease_interrupts_nothing() -> Result
         cluster.start(holder)?;
         cluster.vipd(holder).wait_role(GROUP, "active", 5 * SECOND)?;
         // Longer than the rest of the old lease.
-        pause(RESTART_LEASE);
+        pause(PATIENT_LEASE);
     }
     assert_undisturbed("kill -9 and start, three times", &cluster, &monitor, holder, from);
     assert_eq!(epoch(&mut cluster, holder)?, before, "it is the same epoch");
@@ -458,7 +458,7 @@ fn hosts_with_different_configurations_serve_the_common_addresses() -> Result {
 /// Clients of the old address notice nothing, and the new one is served.
 #[test]
 fn an_address_can_be_added_while_a_host_is_dead() -> Result {
-    let (mut cluster, holder, monitor) = started_with("added", Some(RESTART_LEASE))?;
+    let (mut cluster, holder, monitor) = started_with("added", Some(PATIENT_LEASE))?;
     let [dead, other] = others(holder);
     cluster.power_loss(dead)?;
     pause(SECOND);
@@ -467,20 +467,20 @@ fn an_address_can_be_added_while_a_host_is_dead() -> Result {
     cluster.kill(other);
     cluster.start_with(other, &new)?;
     wait_condition(cluster.vipd(holder), "configuration-differs", 5 * SECOND)?;
-    pause(RESTART_LEASE);
+    pause(PATIENT_LEASE);
     cluster.hosts[holder].write("vipd/vipd.toml", &new)?;
     let reload = cluster.vipd(holder).ctl(&["reload"])?;
     assert!(reload.status.success(), "{reload:?}");
     let added = IpAddr::from([192, 168, 34, 95]);
     wait_until("the new address", 5 * SECOND, || cluster.hosts[holder].has(added))?;
-    pause(RESTART_LEASE);
+    pause(PATIENT_LEASE);
     assert_undisturbed("an address is added, a host is dead", &cluster, &monitor, holder, from);
     Ok(())
 }
 
 #[test]
 fn a_changed_configuration_can_be_rolled_out_by_restarts() -> Result {
-    let (mut cluster, holder, monitor) = started_with("rolling", Some(RESTART_LEASE))?;
+    let (mut cluster, holder, monitor) = started_with("rolling", Some(PATIENT_LEASE))?;
     let new = with_another_address(&cluster.config(), 95);
     let from = Stamp::now();
     let [one, two] = others(holder);
@@ -492,7 +492,7 @@ fn a_changed_configuration_can_be_rolled_out_by_restarts() -> Result {
             if n == holder { "active" } else { "backup" },
             5 * SECOND,
         )?;
-        pause(RESTART_LEASE);
+        pause(PATIENT_LEASE);
     }
     let added = IpAddr::from([192, 168, 34, 95]);
     wait_until("the new address", 5 * SECOND, || cluster.hosts[holder].has(added))?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use netns_tests::cluster::{Cluster, NODES};
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::three_nodes::{GROUP, KEY, Kind, RESTART_LEASE, ThreeNodes};
+use netns_tests::three_nodes::{GROUP, KEY, Kind, PATIENT_LEASE, ThreeNodes};
 use netns_tests::{Disk, Error, ForgedAdvert, Host, Injector, Result, Stamp, pause, wait_until};
 
 use crate::common::{MS, SECOND, conditions, wait_condition};
@@ -28,7 +28,7 @@ fn wait_vote(cluster: &mut ThreeNodes, n: usize, to: Option<usize>) -> Result<St
 
 #[test]
 fn two_hosts_never_serve_at_once_if_a_voter_cannot_save_its_votes() -> Result {
-    let mut cluster = ThreeNodes::new("full-run", Kind::Lease)?.with_lease(Some(RESTART_LEASE));
+    let mut cluster = ThreeNodes::new("full-run", Kind::Lease)?.with_lease(Some(PATIENT_LEASE));
     let voter = 2;
     let disk = Disk::runtime(&cluster.hosts[voter])?;
     let config = cluster.config();

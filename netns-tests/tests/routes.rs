@@ -5,7 +5,7 @@ use std::time::Duration;
 use netns_tests::cluster::{Cluster, NODES, conditions, events, wait_condition, wait_event};
 use netns_tests::peer::keepalived;
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::three_nodes::{Kind, RESTART_LEASE, ThreeNodes};
+use netns_tests::three_nodes::{Kind, PATIENT_LEASE, ThreeNodes};
 use netns_tests::{Host, Result, pause, run, wait_until};
 use nix::sys::signal::Signal;
 
@@ -346,7 +346,7 @@ fn wait_leased(cluster: &ThreeNodes, on: &[usize], within: Duration) -> Result {
 
 #[test]
 fn with_a_lease_the_routes_follow_the_holder_and_survive_a_restart() -> Result {
-    let mut cluster = ThreeNodes::new("routes-lease", Kind::Lease)?.with_lease(Some(RESTART_LEASE));
+    let mut cluster = ThreeNodes::new("routes-lease", Kind::Lease)?.with_lease(Some(PATIENT_LEASE));
     let config = cluster.config() + LEASED;
     cluster.start_all(&config)?;
     let first = cluster.wait_holder(10 * SECOND)?;
@@ -359,7 +359,7 @@ fn with_a_lease_the_routes_follow_the_holder_and_survive_a_restart() -> Result {
     cluster.start_with(first, &config)?;
     cluster.vipd(first).wait_role(GROUP, "active", 5 * SECOND)?;
     // Longer than the rest of the old lease.
-    pause(RESTART_LEASE);
+    pause(PATIENT_LEASE);
     assert_eq!(cluster.wait_holder(SECOND)?, first);
     wait_leased(&cluster, &[first], SECOND)?;
     assert_eq!(monitor.log(), "", "nothing was touched");

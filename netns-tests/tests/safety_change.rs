@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use netns_tests::cluster::{conditions, wait_condition};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
-use netns_tests::three_nodes::{BUSY_LEASE, GROUP, Kind, RESTART_LEASE, ThreeNodes};
+use netns_tests::three_nodes::{DEFAULT_LEASE, GROUP, Kind, PATIENT_LEASE, ThreeNodes};
 use netns_tests::{Result, ServiceMonitor, Stamp, pause, wait_until};
 use nix::sys::signal::Signal;
 
@@ -91,7 +91,7 @@ impl Rig {
     }
 
     fn assert_undisturbed(&self, what: &str) {
-        let lease = self.cluster.lease.unwrap_or(BUSY_LEASE);
+        let lease = self.cluster.lease.unwrap_or(DEFAULT_LEASE);
         watch_for(lease, what, &self.monitor, self.cluster.hosts[self.holder].name(), self.began);
     }
 }
@@ -127,7 +127,7 @@ fn two_hosts_become_three_and_two_again(rig: &mut Rig, by: By) -> Result {
 #[test]
 fn a_third_host_comes_and_goes_by_apply() -> Result {
     two_hosts_become_three_and_two_again(
-        &mut Rig::start("byapply", "400ms", BUSY_LEASE)?,
+        &mut Rig::start("byapply", "400ms", DEFAULT_LEASE)?,
         By::Apply,
     )
 }
@@ -135,7 +135,7 @@ fn a_third_host_comes_and_goes_by_apply() -> Result {
 #[test]
 fn a_third_host_comes_and_goes_by_reloads() -> Result {
     two_hosts_become_three_and_two_again(
-        &mut Rig::start("byreload", "400ms", BUSY_LEASE)?,
+        &mut Rig::start("byreload", "400ms", DEFAULT_LEASE)?,
         By::Reload,
     )
 }
@@ -143,7 +143,7 @@ fn a_third_host_comes_and_goes_by_reloads() -> Result {
 #[test]
 fn a_third_host_comes_and_goes_by_restarts() -> Result {
     two_hosts_become_three_and_two_again(
-        &mut Rig::start("byrestart", "1s", RESTART_LEASE)?,
+        &mut Rig::start("byrestart", "1s", PATIENT_LEASE)?,
         By::Restart,
     )
 }
@@ -151,7 +151,7 @@ fn a_third_host_comes_and_goes_by_restarts() -> Result {
 /// VRRP had opened the gate for three seconds.
 #[test]
 fn once_the_lease_has_begun_two_hosts_never_serve() -> Result {
-    let mut rig = Rig::start("begun", "1s", BUSY_LEASE)?;
+    let mut rig = Rig::start("begun", "1s", DEFAULT_LEASE)?;
     let (three, other) = (rig.three.clone(), 1 - rig.holder);
     rig.cluster.start_with(2, &three)?;
     wait_condition(rig.cluster.vipd(2), "voter-silent", LIMIT)?;
@@ -173,7 +173,7 @@ fn once_the_lease_has_begun_two_hosts_never_serve() -> Result {
 /// The other two hosts are a majority by the record of the last lease.
 #[test]
 fn no_lease_begins_while_the_holder_has_the_file_with_plain_vrrp() -> Result {
-    let mut rig = Rig::start("oldfile", "400ms", BUSY_LEASE)?;
+    let mut rig = Rig::start("oldfile", "400ms", DEFAULT_LEASE)?;
     let (three, other) = (rig.three.clone(), 1 - rig.holder);
     rig.add_third(By::Reload, other)?;
     rig.remove_third(By::Reload, other)?;
@@ -208,7 +208,7 @@ fn a_host_that_is_cut_off_keeps_the_lease_until_an_operator_insists() -> Result 
         cluster.kill(cut);
         cluster.start_with(cut, &plain)?;
         wait_condition(cluster.vipd(cut), "safety-waits", LIMIT)?;
-        watch_for(BUSY_LEASE, "a restart", &monitor, cluster.hosts[holder].name(), from);
+        watch_for(DEFAULT_LEASE, "a restart", &monitor, cluster.hosts[holder].name(), from);
     }
     cluster.ctl(cut, &["reload", "--yes"])?;
     cluster.vipd(cut).wait_role(GROUP, "active", LIMIT).map(drop)
@@ -239,7 +239,7 @@ fn two_hosts_change_from_fencing_to_plain_vrrp_and_back() -> Result {
             for n in [first, 1 - first] {
                 rig.cluster.hosts[n].write("vipd/vipd.toml", file)?;
                 rig.cluster.ctl(n, &["reload"])?;
-                watch_for(BUSY_LEASE, &format!("{safety} on host {n}"), &monitor, &name, from);
+                watch_for(DEFAULT_LEASE, &format!("{safety} on host {n}"), &monitor, &name, from);
             }
             wait_safety(&mut rig.cluster, &[0, 1], safety)?;
         }
@@ -257,7 +257,7 @@ fn fencing_is_switched_off_and_on() -> Result {
         for n in [0, 1, 2] {
             rig.cluster.hosts[n].write("vipd/vipd.toml", &file)?;
             rig.cluster.ctl(n, &["reload"])?;
-            watch_for(BUSY_LEASE, &format!("{safety} on host {n}"), &monitor, &name, from);
+            watch_for(DEFAULT_LEASE, &format!("{safety} on host {n}"), &monitor, &name, from);
         }
     }
     assert!(rig.events(&[0, 1, 2], "fence-started")?.is_empty());

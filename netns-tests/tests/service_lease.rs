@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use netns_tests::nspawn;
 use netns_tests::session::{Activity, Database, Session};
-use netns_tests::three_nodes::RESTART_LEASE;
+use netns_tests::three_nodes::PATIENT_LEASE;
 use netns_tests::{Host, Lab, Probe, Result, ServiceMonitor, Stamp, Watch, pause};
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 85);
@@ -152,12 +152,12 @@ fn machine(name: &str, namespace: &str, config: &str) -> nspawn::Host {
 
 #[test]
 fn clients_do_not_notice_a_restart() -> Result {
-    let cluster = ServiceCluster::start("restart", Some(RESTART_LEASE))?;
+    let cluster = ServiceCluster::start("restart", None)?;
     let holder = cluster.holder();
     let from = Stamp::now();
     for _ in 0..3 {
         holder.sh("systemctl restart vipd.service");
-        pause(RESTART_LEASE);
+        pause(PATIENT_LEASE);
         println!("{}: {}", holder.name(), phases(holder));
     }
     print_logs(&cluster.machines);
@@ -170,7 +170,7 @@ fn clients_do_not_notice_a_restart() -> Result {
 #[test]
 fn a_restart_needs_either_d_bus_or_the_signal_of_the_unit() -> Result {
     let proxy = "proxy = { unit = 'haproxy.service' }\n[[check]]\nunit = 'haproxy.service'\n";
-    let cluster = ServiceCluster::with_file("dbus", &(config(Some(RESTART_LEASE)) + proxy))?;
+    let cluster = ServiceCluster::with_file("dbus", &(config(Some(PATIENT_LEASE)) + proxy))?;
     let holder = cluster.holder();
     holder.wait_until("vipctl status | grep -q 'Safe if 1'");
     let serve = |host: &Host| Database::start(host, DATABASE);
