@@ -10,11 +10,26 @@ use vipd_core::model::status::{Cause, Name, Status};
 use crate::kit::host::ETH0;
 
 use super::plan::{MS, Mutant, Random, Real, Shape, nanos, own};
-use super::scenes::{serves_on, takeover_limit, wait_for_holders};
+use super::scenes::{Scene, serves_on, takeover_limit, wait_for_holders};
 use super::world::World;
 
 /// The lease that `vipctl init` writes, in ms.
-const PATIENT: u64 = 3000;
+pub(crate) const PATIENT: u64 = 3000;
+
+/// The scene that [`Scene::PatientLease`] plays for this seed. What vipd can see stays as quick.
+pub(crate) fn patient_scene(seed: u64) -> Scene {
+    Random::new(seed).pick(&[
+        Scene::PowerLoss,
+        Scene::Unreachable,
+        Scene::Stop,
+        Scene::Move,
+        Scene::Drill,
+        Scene::LastHost,
+        Scene::WitnessStops,
+        Scene::FencedStops,
+        Scene::HolderFailure,
+    ])
+}
 
 /// What has become of client connections.
 #[derive(Debug, Default)]

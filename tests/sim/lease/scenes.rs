@@ -12,6 +12,7 @@ use super::any_two;
 use super::checks;
 use super::faults::KINDS;
 use super::fences;
+use super::hiccups;
 use super::host::Arrival;
 use super::losses;
 use super::plan::{MS, Mutant, Random, Real, Shape, nanos, successor};
@@ -137,10 +138,12 @@ pub(crate) enum Scene {
     ShortLeaseChanged,
     /// The switch, the backups or all hosts pause.
     Hiccup,
+    /// One of the scenes above, with the lease that `vipctl init` writes.
+    PatientLease,
 }
 
 /// The scenes that must pass. The others violate an assumption of the lease.
-pub(crate) const SAFE_SCENES: [Scene; 55] = [
+pub(crate) const SAFE_SCENES: [Scene; 56] = [
     Scene::RandomFaults,
     Scene::PowerLoss,
     Scene::Unreachable,
@@ -196,6 +199,7 @@ pub(crate) const SAFE_SCENES: [Scene; 55] = [
     Scene::ShortLease,
     Scene::ShortLeaseChanged,
     Scene::Hiccup,
+    Scene::PatientLease,
 ];
 
 /// The result of a schedule.
@@ -255,7 +259,10 @@ fn shape(scene: Scene, seed: u64) -> Shape {
         }
         Scene::ShortLease => short::shorten(shape(short::scene(seed), seed), &mut random),
         Scene::ShortLeaseChanged => short::shorten(Shape::three(), &mut random),
-        Scene::Hiccup => super::hiccups::shape(&mut random),
+        Scene::Hiccup => hiccups::shape(&mut random),
+        Scene::PatientLease => {
+            Shape { term: hiccups::PATIENT, ..shape(hiccups::patient_scene(seed), seed) }
+        }
         Scene::HostReplaced => Shape { nodes: 4, ..Shape::three() },
         _ => Shape { adverts: random.chance(50), ..Shape::three() },
     };
@@ -276,7 +283,12 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
     let about = world.shape.clone();
     world.note(usize::MAX, || format!("{about:?}"));
     let mut kinds = [0; KINDS];
-    match if scene == Scene::ShortLease { short::scene(seed) } else { scene } {
+    let played = match scene {
+        Scene::ShortLease => short::scene(seed),
+        Scene::PatientLease => hiccups::patient_scene(seed),
+        _ => scene,
+    };
+    match played {
         Scene::ShortLease | Scene::ShortLeaseChanged => short::times_changed(&mut world),
         Scene::RandomFaults | Scene::SyncFaults | Scene::SpreadFaults => {
             random_faults(&mut world, &mut kinds);
@@ -288,7 +300,7 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
         Scene::SyncMove => affinity::sync_move(&mut world),
         Scene::SpreadReturn => affinity::spread_return(&mut world),
         Scene::SpreadFailure => affinity::spread_failure(&mut world),
-        Scene::Hiccup => super::hiccups::everybody_loses_contact(&mut world),
+        Scene::Hiccup | Scene::PatientLease => hiccups::everybody_loses_contact(&mut world),
         Scene::PowerLoss => power_loss(&mut world),
         Scene::Unreachable => unreachable(&mut world),
         Scene::Stop => stopped(&mut world),

@@ -196,6 +196,11 @@ fn a_pause_in_which_everybody_loses_contact_ends_no_connection() {
 }
 
 #[test]
+fn a_patient_lease_delays_no_stop_and_no_move() {
+    check_scene(Scene::PatientLease, 480);
+}
+
+#[test]
 fn a_short_lease_is_as_safe_as_a_long_one() {
     check_scene(Scene::ShortLease, 1200);
     assert_noticed(Mutant::ShortQueueTime, Scene::ShortLease, &(0..2000), &["I1:", "I2,", "V8:"]);
