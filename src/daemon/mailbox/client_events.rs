@@ -25,7 +25,7 @@ pub(crate) enum ClientEvent {
 }
 
 /// What has become of an address on this host.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     /// It is served, and the clients of earlier holders are reset from this time on.
     Taken(Instant),
@@ -102,10 +102,10 @@ mod tests {
         for _ in 0..=WAITING {
             client_events.send(ClientEvent::PeerUp);
         }
-        client_events.address_served(one);
+        client_events.address_served(one, None);
         client_events.flush();
-        client_events.address_served(one);
-        client_events.address_served(two);
+        client_events.address_served(one, None);
+        client_events.address_served(two, Some(Instant::BOOT));
         client_events.address_released(one);
         client_events.address_released(one);
         client_events.flush();
@@ -117,7 +117,9 @@ mod tests {
         let Ok(ClientEvent::AddressesChanged(changes)) = events.try_recv() else {
             panic!("the changes are lost")
         };
-        assert_eq!(changes, [(one, true), (two, true), (one, false)], "each change once, in order");
+        let expected =
+            [(one, Change::Regained), (two, Change::Taken(Instant::BOOT)), (one, Change::Released)];
+        assert_eq!(changes, expected, "each change once, in order");
         client_events.flush();
         assert!(events.try_recv().is_err());
     }

@@ -419,7 +419,7 @@ fn unreachable(world: &mut World) {
     let holder = wait_for_holders(world);
     world.correct_clock(holder);
     if world.random.chance(50) {
-        world.freeze(holder, 2000 * MS);
+        world.freeze(holder, (2000 * MS).max(2 * world.vote()));
     } else {
         world.isolate(holder);
     }
