@@ -26,6 +26,15 @@ impl Lease {
         others.into_iter().flatten().copied().map(LeaseKey::Group)
     }
 
+    /// Whether this node keeps its turn for `group` when another candidate withdraws. While hosts that
+    /// have just started cannot vote, they would prompt each other again and again. Chance would then
+    /// decide which host gets which of the groups that are kept apart, and a swap is never undone.
+    pub(super) fn keeps_turn(&self, now: Instant, group: LeaseKey) -> bool {
+        now < self.quiet_until
+            && self.others_of(group).next().is_some()
+            && !self.quorum.has(self.voting_hosts(now))
+    }
+
     /// How many groups that are kept apart from `group` another node holds or is being given.
     pub(super) fn conflicts(&self, now: Instant, group: LeaseKey, voter: VoterIx) -> usize {
         let has = |other: &LeaseKey| match self.reported_holder(now, *other) {
