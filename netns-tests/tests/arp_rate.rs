@@ -27,7 +27,7 @@ impl Scene {
     fn start(kind: Kind, hosts: usize, addresses: u8, is_one_group: bool) -> Result<Self> {
         let mut cluster = ThreeNodes::new("arp", kind)?;
         (3..hosts).try_for_each(|_| cluster.add_host())?;
-        let mut config = cluster.config_of(&Vec::from_iter(0..hosts));
+        let mut config = cluster.config_of(&(0..hosts).collect::<Vec<_>>());
         let group = config[config.find("[[group]]").expect("a group")..].to_owned();
         for n in 86..85 + addresses {
             if is_one_group {

@@ -155,7 +155,7 @@ impl Scene {
         // Two hosts have it for no longer than an advert and its answer take.
         for (from, to) in self.watch.two_holders(self.wire.ip()) {
             assert!(
-                to.since(from) < self.wire.interval + crate::common::SLACK,
+                to.since(from) < self.wire.interval + SLACK,
                 "two holders for {:?}",
                 to.since(from)
             );

@@ -289,7 +289,10 @@ fn a_holder_without_a_majority_stops_and_both_sides_report_why() -> Result {
 
     cluster.lab.heal()?;
     cluster.vipd(holder).wait_role(GROUP, "backup", 5 * SECOND)?;
-    wait_until("no condition", 5 * SECOND, || Ok(conditions(cluster.vipd(holder))?.is_empty()))?;
+    // If the cut was short, a note names the lease that would have ridden it out.
+    wait_until("no other condition", 5 * SECOND, || {
+        Ok(conditions(cluster.vipd(holder))?.iter().all(|name| name == "hiccup"))
+    })?;
     assert_eq!(cluster.holders()?, [new]);
     assert_one_at_a_time(&monitor.report(from));
     Ok(())

@@ -82,7 +82,7 @@ fn doctor_names_a_lease_that_outlasts_the_pauses_of_the_holder() -> Result {
     let found = examine(&cluster, holder, "doctor", &cluster.config())?;
     let advice = found.split("`lease = \"").nth(1).and_then(|rest| rest.split("ms").next());
     let advice = advice.and_then(|millis| millis.parse().ok()).map(Duration::from_millis);
-    assert!(found.contains("too late for a lease of 600 ms") && advice > Some(PAUSE), "{found}");
+    assert!(found.contains("too late for a lease of 220 ms") && advice > Some(PAUSE), "{found}");
     Ok(())
 }
 

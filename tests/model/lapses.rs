@@ -87,7 +87,7 @@ impl Scene {
         host.lease.expire(now, &mut out);
         match message {
             Some((from, message)) => {
-                _ = host.lease.receive(now, VoterIx::from_index(from), &message, &mut out)
+                _ = host.lease.receive(now, VoterIx::from_index(from), &message, &mut out);
             }
             None => host.lease.tick(now, &mut out),
         }
