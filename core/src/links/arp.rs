@@ -198,8 +198,16 @@ impl ArpBudget {
 
     /// Whether a further packet leaves room to announce every address.
     fn has_room(&self) -> bool {
+        // A single address keeps its place even after an announcement. Its clients wait for the next
+        // one when a partition heals.
+        let is_announced = self.addresses.len() == 1 && !self.announcements.is_empty();
+        self.used() + usize::from(is_announced) < PACKETS
+    }
+
+    /// What was sent in the last window, and what is kept for addresses that were not announced in it.
+    fn used(&self) -> usize {
         let kept = self.addresses.iter().filter(|ip| self.announced(**ip) == 0).count();
-        self.questions.len() + self.announcements.len() + kept < PACKETS
+        self.questions.len() + self.announcements.len() + kept
     }
 
     // ---- announcements ----
@@ -217,7 +225,8 @@ impl ArpBudget {
         }
         self.forget_old(now);
         let count = self.announced(ip);
-        let fits = count == 0 || self.has_room();
+        let is_urgent = matches!(occasion, Occasion::Added | Occasion::Doubt);
+        let fits = count == 0 || if is_urgent { self.used() < PACKETS } else { self.has_room() };
         let is_allowed = match occasion {
             _ if settings.is_written => true,
             // After a lapse in which nobody else served, the clients still send to this host.
