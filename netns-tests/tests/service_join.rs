@@ -10,7 +10,7 @@ use netns_tests::{Host, Lab, Result};
 const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 /// The file of the first two hosts.
 const FILE: &str = r#"# The load balancers of the shop.
-cluster = { name = "lb", secret = "/etc/vipd/secret", lease = "600ms" }
+cluster = { name = "lb", secret = "/etc/vipd/secret" }
 
 [[node]]
 name = "hap1"

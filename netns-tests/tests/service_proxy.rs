@@ -20,7 +20,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// With this key, the hosts tell each other the results of their checks.
 const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
-const CONFIG: &str = r#"cluster = { name = "lb", secret = "/etc/vipd/secret", lease = "600ms" }
+const CONFIG: &str = r#"cluster = { name = "lb", secret = "/etc/vipd/secret" }
 
 [[node]]
 name = "hap1"

@@ -245,7 +245,9 @@ fn every_packet_from_start_to_stop_is_valid_and_on_time() -> Result {
         let ip: IpAddr = peer.parse().expect("an address");
         let asked: Vec<&Sent> = sent.iter().filter(|s| s.asks_for() == Some(ip)).collect();
         println!("{peer}: asked {} times", asked.len());
-        assert!(asked.len() > 5, "{}", asked.len());
+        // ARP is limited to one question a second, with pings in between.
+        let least = if ip.is_ipv4() { 3 } else { 6 };
+        assert!(asked.len() >= least, "{}", asked.len());
         for question in asked {
             // Never from a virtual address: that would move it in the peer's neighbour cache.
             let source = [question.get("arp.src.proto_ipv4"), question.get("ipv6.src")];

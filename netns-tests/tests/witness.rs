@@ -37,7 +37,7 @@ fn config(lab: &Lab, n: usize, names: [&str; 2], first: u8) -> String {
 name = "lb{n}"
 secret = "{}"
 port = {}
-lease = "600ms"
+lease = "220ms"
 
 [[node]]
 name = "{}"
@@ -77,12 +77,12 @@ struct Site {
 
 /// Two running nodes, and the host of the witness, which does not run yet.
 fn site(label: &str) -> Result<Site> {
-    site_with(label, "600ms")
+    site_with(label, "220ms")
 }
 
 fn site_with(label: &str, lease: &str) -> Result<Site> {
     let lab = Lab::new(label)?;
-    let config = config(&lab, 0, ["hap1", "hap2"], 132).replace("600ms", lease);
+    let config = config(&lab, 0, ["hap1", "hap2"], 132).replace("220ms", lease);
     let watch = Watch::new();
     let mut hosts = Vec::new();
     for (name, address) in [("hap1", 132), ("hap2", 133)] {
