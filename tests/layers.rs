@@ -53,7 +53,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("core/src/cluster", "holders client_probe"),
     ("src", "io gate cli api import daemon ctl bin"),
     ("src/api", "view web"),
-    ("src/ctl", "doctor init"),
+    ("src/ctl", "status doctor init"),
     ("src/daemon", "setup kernel mailbox state realtime tasks rollout service witness"),
     ("src/import", "keepalived pacemaker"),
     ("src/io", "system state net client process hook proxy check fence attach bgp container"),

@@ -32,7 +32,6 @@ mod history;
 mod lease;
 pub(crate) mod out;
 pub(crate) mod proxy;
-mod proxy_restart;
 mod receive;
 mod reports;
 mod settings;

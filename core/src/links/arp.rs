@@ -141,7 +141,7 @@ impl Target {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct ArpBudget {
     started: Instant,
     /// The addresses that are announced by ARP. With too many of them, nothing is limited.
@@ -159,6 +159,17 @@ pub(crate) struct ArpBudget {
     /// Whether this host receives the answers to its pings.
     pub(crate) can_ping: bool,
     due: Option<Instant>,
+}
+
+/// Hides what was sent, because tests compare nodes by their debug output, whatever their past.
+impl std::fmt::Debug for ArpBudget {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut fields = f.debug_struct("ArpBudget");
+        fields
+            .field("addresses", &self.addresses)
+            .field("hosts", &self.hosts)
+            .finish_non_exhaustive()
+    }
 }
 
 impl ArpBudget {

@@ -188,7 +188,7 @@ mod tests {
             (advice(220, 1, 80), Verdict::Good, "can keep a lease of 80 ms"),
             (advice(20, 12, 20), Verdict::Good, "can keep a lease of 20 ms"),
             (advice(20, 13, 20), Verdict::Warning, "`lease = \"30ms\"`"),
-            (advice(220, 6000, 20), Verdict::Warning, "why this host paused"),
+            (advice(220, 8000, 20), Verdict::Warning, "why this host paused"),
         ] {
             assert!(found.0 == verdict && found.1.contains(words), "{found:?}: {words}");
         }

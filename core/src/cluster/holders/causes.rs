@@ -69,6 +69,26 @@ fn silence_cause(
     (Cause::HostSilent, if was_heard { "" } else { "or was shut down" }.to_owned())
 }
 
+/// A lease ends before its holder counts as silent, so the cause that was `assumed` at the takeover is
+/// checked later. If the holder is heard again, its daemon may have crashed.
+fn cause_of_expiry(
+    host: &Host,
+    now: Instant,
+    since: Instant,
+    from: Option<&str>,
+    assumed: Cause,
+) -> Cause {
+    if from.is_none() {
+        Cause::Free
+    } else if !is_reachable(host, now, from) || !is_heard_since(host, since, from) {
+        Cause::HostSilent
+    } else if has_restarted(host, since, from) {
+        Cause::DaemonSilent
+    } else {
+        assumed
+    }
+}
+
 impl Holders {
     /// Completes the moves whose cause is known by now, and sends them to the other nodes.
     pub(super) fn finish_moves(
@@ -157,15 +177,7 @@ impl Holders {
         given: Option<(Instant, VoterIx, Moved)>,
     ) -> Move {
         let PendingMove {
-            from,
-            since,
-            heard,
-            gate_closed,
-            renewed,
-            unserved,
-            mut cause,
-            mut detail,
-            ..
+            from, since, heard, gate_closed, unserved, mut cause, mut detail, ..
         } = pending;
         let before = host.node_ix(from.as_deref());
         let ended = unserved.unwrap_or(since);
@@ -177,18 +189,7 @@ impl Holders {
         if matches!(cause, Cause::LeaseLost | Cause::HostSilent) {
             // A VRRP holder that returns and gives way has a reason, too, but not that of this move.
             given.take_if(|(_, _, moved)| moved.cause == Cause::Preferred);
-        }
-        if matches!(cause, Cause::LeaseLost | Cause::HostSilent) {
-            // A lease ends before its holder counts as silent. If the holder is reachable again,
-            // its daemon may have crashed.
-            let is_back = is_reachable(host, now, from.as_deref())
-                && is_heard_since(host, since, from.as_deref());
-            cause = match is_back {
-                _ if from.is_none() => Cause::Free,
-                false => Cause::HostSilent,
-                true if has_restarted(host, since, from.as_deref()) => Cause::DaemonSilent,
-                true => cause,
-            };
+            cause = cause_of_expiry(host, now, since, from.as_deref(), cause);
         }
         if unserved.is_some() && matches!(cause, Cause::Free | Cause::GivenUp) {
             let is_lost = from.is_some() && !is_reachable(host, now, from.as_deref());
@@ -219,7 +220,7 @@ impl Holders {
             measured.or(ended.map(|at| since.since(at)))
         };
         // A holder that was paused or cut off may have served nobody since its last renewal.
-        let lapsed = if cause == Cause::LeaseLost { renewed.or(heard) } else { None };
+        let lapsed = if cause == Cause::LeaseLost { pending.renewed.or(heard) } else { None };
         let gap = gap.max(lapsed.map(|at| since.since(at)));
         // If no node has ever held the group, nobody has missed it.
         let is_first = self.groups.get(&id).is_none_or(|known| known.last.is_none());

@@ -353,13 +353,12 @@ impl Holders {
             since + REASON_DELAY
         };
         let lapsed = host.lease().zip(host.place(id)).and_then(|(l, place)| l.lapsed_holder(place));
-        let renewed = lapsed.map(|(_, at)| at);
         let pending = PendingMove {
             from,
             since,
             heard,
             gate_closed,
-            renewed,
+            renewed: lapsed.map(|(_, at)| at),
             unserved,
             cause,
             detail,

@@ -1,6 +1,8 @@
 //! Supervises the proxy of a group: starts and stops it, and restarts it in place after a failure.
 //! After too many failures the group moves to another host.
 
+mod restart;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 

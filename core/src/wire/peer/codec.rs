@@ -256,11 +256,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
         Payload::Borrowed => out.push(BORROWED),
         Payload::Restarting => out.push(RESTARTING),
         Payload::LongRestarts => out.push(LONG_RESTARTS),
-        Payload::ConfigHash { name, value } => {
-            out.push(CONFIG_HASH);
-            out.extend(name.to_be_bytes());
-            out.extend(value.to_be_bytes());
-        }
+        Payload::ConfigHash { name, value } => put_config_hash(name, value, out),
         Payload::Decision(word) => {
             out.push(DECISION);
             decisions::put(&word, out);
@@ -274,10 +270,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
         Payload::FencingTurn { length } => out.extend([FENCING_TURN].iter().chain(&micros(length))),
         Payload::AdvertSource(ip) => put_advert_source(&ip, out),
         Payload::Hiccup { group, silence, seconds_ago } => {
-            out.push(HICCUP);
-            out.extend(group.to_be_bytes());
-            out.extend(micros(silence));
-            out.extend(seconds_ago.to_be_bytes());
+            put_hiccup(group, silence, seconds_ago, out);
         }
         Payload::DecisionsHash { hash } => {
             out.push(DECISIONS_HASH);
@@ -303,6 +296,19 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
             put_unresolved(unresolved, out);
         }
     }
+}
+
+fn put_config_hash(name: u32, value: u64, out: &mut Vec<u8>) {
+    out.push(CONFIG_HASH);
+    out.extend(name.to_be_bytes());
+    out.extend(value.to_be_bytes());
+}
+
+fn put_hiccup(group: u64, silence: Duration, seconds_ago: u64, out: &mut Vec<u8>) {
+    out.push(HICCUP);
+    out.extend(group.to_be_bytes());
+    out.extend(micros(silence));
+    out.extend(seconds_ago.to_be_bytes());
 }
 
 fn put_addresses(addresses: &Addresses, out: &mut Vec<u8>) {

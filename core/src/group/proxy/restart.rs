@@ -1,12 +1,12 @@
 //! Restarts the proxy in place if a check says that it does not serve, before the group moves.
 
+use crate::group::out::Out;
+use crate::group::{Group, why};
 use crate::health::check::HostRole;
 use crate::model::message;
 use crate::types::Instant;
 
-use super::out::Out;
-use super::proxy::ProxySupervisor;
-use super::{Group, why};
+use super::ProxySupervisor;
 
 impl Group {
     /// Whether the proxy has failed so often here that other hosts are preferred.
@@ -16,7 +16,7 @@ impl Group {
 
     /// Restarts the proxy if a check requires it. After its start the proxy has some time to pass
     /// the check.
-    pub(super) fn restart_hung_proxy(&mut self, now: Instant, out: &mut Out<'_>) {
+    pub(in crate::group) fn restart_hung_proxy(&mut self, now: Instant, out: &mut Out<'_>) {
         let host_role = self.host_role();
         let Some(proxy) = &mut self.proxy else { return self.health.count_all_failures() };
         if proxy.is_left_alone() || !proxy.is_fit() {
@@ -46,7 +46,7 @@ impl Group {
     }
 
     /// When the supervision of the proxy has something to do.
-    pub(super) fn proxy_deadline(&self) -> Option<Instant> {
+    pub(in crate::group) fn proxy_deadline(&self) -> Option<Instant> {
         let proxy = self.proxy.as_ref()?;
         let restart_at =
             proxy.stable_since().and_then(|since| self.health.restart_at(since, self.host_role()));
