@@ -19,7 +19,7 @@ use crate::fencing::{self, Fencing};
 use crate::group::Group;
 use crate::health::check::CheckResult;
 use crate::host::{Host, interfaces, presence};
-use crate::lease::{Lease, PlainRole, Verdict};
+use crate::lease::{LONGEST_SUSPENSION, Lease, PlainRole, Verdict};
 use crate::links::arp::ArpBudget;
 use crate::model::event::{
     Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, ProbeEvent, ProxyEvent, Resume,
@@ -713,6 +713,10 @@ impl Node {
         message: &Message,
         out: &mut Vec<Action>,
     ) -> GroupRange {
+        if let Some(silence) = self.host.lease().and_then(|lease| lease.lost_contact(now, from)) {
+            let since = now.before(silence.min(LONGEST_SUSPENSION));
+            self.host.each_group(out, |group, out| group.excuse_checks(now, since..now, out));
+        }
         self.fencing.receive(&self.host, now, from, message, out);
         let changed =
             self.host.with_lease(out, |lease, out| lease.receive(now, from, message, out));

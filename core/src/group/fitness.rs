@@ -1,6 +1,7 @@
 //! The rank of this host for the group, and what follows from it.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::config::Run;
@@ -177,6 +178,20 @@ impl Group {
         }
         self.settle(now, out);
         change.map(|(_, first)| first)
+    }
+
+    /// This host has no network during `interruption`. A holder is not replaced for checks that fail
+    /// only because of that.
+    pub(crate) fn excuse_checks(
+        &mut self,
+        now: Instant,
+        interruption: Range<Instant>,
+        out: &mut Out<'_>,
+    ) {
+        if self.is_active() || self.is_suspended() {
+            self.health.excuse_failures(interruption);
+            self.settle(now, out);
+        }
     }
 
     /// Logs when this host becomes unfit and when it is fit again.

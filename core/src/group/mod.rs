@@ -533,6 +533,7 @@ impl Group {
     /// Applies the consequences of a change: ends a release, gives up if unfit, and starts or stops
     /// the proxy.
     pub(crate) fn settle(&mut self, now: Instant, out: &mut Out<'_>) {
+        self.health.end_excuses(now);
         self.restart_hung_proxy(now, out);
         self.note_fitness(now, out);
         self.removal.track(now, &self.addresses);
@@ -707,6 +708,9 @@ impl Group {
         let removal_deadline = self.removal.deadline();
         let all =
             [election, proxy, self.addresses.retry_at(), cleanup_at, removal_deadline, recovers_at];
-        all.into_iter().flatten().chain(self.suspended_until()).min()
+        all.into_iter()
+            .chain([self.suspended_until(), self.health.excuses_end_at()])
+            .flatten()
+            .min()
     }
 }

@@ -1,6 +1,7 @@
 //! Health checks: single runs become verdicts, and the verdicts of all checks a penalty for this
 //! host.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::config::{self, Effect};
@@ -20,6 +21,8 @@ const PEER_REPORT_TIME: Duration = Duration::from_millis(500);
 /// on no host.
 const BACKUP_RESTART_DELAY: Duration = Duration::from_secs(10);
 
+/// How long after an interruption of the network a failing check may be put down to it.
+const LONGEST_EXCUSE: Duration = Duration::from_secs(10);
 /// If a run ends this long after its time limit, this host has paused.
 const OVERRUN: Duration = Duration::from_millis(100);
 
@@ -165,6 +168,8 @@ pub(crate) struct CheckState {
     ran: bool,
     /// The proxy is being restarted because of this failure, so it does not count yet.
     awaits_restart: bool,
+    /// It failed while this host had no network, and does not count before this time.
+    excused_until: Option<Instant>,
     /// Another node reports that the check passes there.
     passes_elsewhere: bool,
     /// The settings of the check. If they change, its state is unknown again.
@@ -184,12 +189,25 @@ impl CheckState {
 
     /// Whether the check fails and the failure counts for the host's rank.
     fn is_counted(&self) -> bool {
-        self.verdict == Some(false) && !self.awaits_restart
+        self.verdict == Some(false) && !self.awaits_restart && self.excused_until.is_none()
     }
 
     /// Whether the check has run, and the latest runs had no result.
     pub(crate) fn is_unknown(&self) -> bool {
         self.ran && self.verdict.is_none()
+    }
+
+    /// If the check has failed because of this interruption, gives it the time to pass again.
+    fn excuse(&mut self, interruption: &Range<Instant>) {
+        let config::Check { interval, fast_interval, timeout, rise, .. } = self.config;
+        let affected = interruption.start..interruption.end + fast_interval + timeout;
+        if self.verdict == Some(false)
+            && self.built_in().is_empty()
+            && affected.contains(&self.since)
+        {
+            let recovery = ((interval + timeout) * (rise + 1)).min(LONGEST_EXCUSE);
+            self.excused_until.get_or_insert(interruption.end + recovery);
+        }
     }
 
     /// When a failure probably began, if the run that began at `last` has changed the verdict: in
@@ -236,6 +254,7 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         found: Box::default(),
         ran: false,
         awaits_restart: false,
+        excused_until: None,
         passes_elsewhere: false,
         config: check.clone(),
     }
@@ -257,6 +276,8 @@ pub(crate) enum HostRole {
 pub(crate) struct Health {
     checks: Vec<CheckState>,
     recheck: Option<Recheck>,
+    /// When this host last had no network, as a holder.
+    interruption: Option<Range<Instant>>,
 }
 
 /// A repeated run of the checks, because the holder is less healthy than this host. This host's
@@ -385,7 +406,28 @@ impl Health {
         if let Some(since) = result.silent_since {
             check.down_since = check.down_since.min(since.before(check.config.interval / 2));
         }
+        check.excused_until = None;
+        if let Some(interruption) = self.interruption.as_ref().filter(|_| !first) {
+            check.excuse(interruption);
+        }
         Some((check.clone(), first))
+    }
+
+    /// This holder has had no network for some time. What its checks found then is old evidence.
+    pub(crate) fn excuse_failures(&mut self, interruption: Range<Instant>) {
+        self.checks.iter_mut().for_each(|check| check.excuse(&interruption));
+        self.interruption = Some(interruption);
+    }
+
+    /// Counts the failures that have outlasted their excuse.
+    pub(crate) fn end_excuses(&mut self, now: Instant) {
+        for check in &mut self.checks {
+            check.excused_until.take_if(|until| now >= *until);
+        }
+    }
+
+    pub(crate) fn excuses_end_at(&self) -> Option<Instant> {
+        self.checks.iter().filter_map(|check| check.excused_until).min()
     }
 
     /// The failing check that requires a restart of the proxy now. `since` is when the proxy
@@ -412,7 +454,8 @@ impl Health {
     }
 
     fn failing_with_restart(&self) -> impl Iterator<Item = &CheckState> {
-        self.checks.iter().filter(|k| k.config.restart_proxy && k.verdict == Some(false))
+        let failing = self.checks.iter().filter(|k| k.verdict == Some(false));
+        failing.filter(|k| k.config.restart_proxy && k.excused_until.is_none())
     }
 
     /// Counts all failures, as the proxy will not be restarted.

@@ -119,9 +119,7 @@ impl Lease {
         match payload {
             &Payload::Request { gate, round, epoch, restart } if same => {
                 let request = VoteRequest { from, gate, round, epoch, restart };
-                if self.knows(list) {
-                    self.handle_request(now, list, &request, out);
-                }
+                self.handle_request(now, list, &request, out);
             }
             &Payload::Request { gate, round, .. } => {
                 let payload = Payload::Deny { gate, round, why: Denial::Config };

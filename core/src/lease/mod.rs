@@ -540,6 +540,9 @@ impl Lease {
         request: &VoteRequest,
         out: &mut Vec<Action>,
     ) {
+        if !self.knows(list) {
+            return;
+        }
         let peer = &self.peers[request.from.index()];
         let refused = if peer.has_digest(self.digest) {
             // While VRRP elects the holder, only that one may get the lease.

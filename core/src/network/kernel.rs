@@ -183,7 +183,10 @@ impl Kernel {
     ) {
         let is_virtual = |ip| self.vips.contains_key(&ip) || self.orphans.contains(&ip);
         let is_needed = !is_virtual(address.ip) && affects_groups(host, &address);
-        if !(is_needed && self.missing.hold_back(host, now, address, is_virtual)) {
+        if is_needed && self.missing.hold_back(host, now, address, is_virtual) {
+            let until = self.missing.deadline().unwrap_or(now);
+            host.each_group(out, |group, out| group.excuse_checks(now, now..until, out));
+        } else {
             self.forget_address(host, now, address, out);
         }
     }

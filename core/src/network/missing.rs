@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::group::Group;
 use crate::host::Host;
 use crate::model::event::KernelAddress;
-use crate::types::{Instant, is_link_local};
+use crate::types::{Family, Instant, is_link_local};
 
 /// The addresses, each with the time at which it counts as gone.
 #[derive(Debug, Default)]
@@ -33,8 +33,13 @@ impl MissingAddresses {
             host.links.on(gone.index).filter(is_own).any(|other| is_alike(other, &gone));
         let is_of_node = host.config().nodes[host.me().index()].address == gone.ip;
         let needs_it = |group: &&Group| {
-            let is_there = group.port() == Some(gone.index)
-                || group.addresses.held().any(|spec| spec.index == gone.index);
+            // On the interface of the group, only the source of the adverts is needed.
+            let is_there = if group.port() == Some(gone.index) {
+                let port = host.links.port(gone.index);
+                port.is_some_and(|port| port.source(Family::of(gone.ip)) == Some(gone.ip))
+            } else {
+                group.addresses.held().any(|spec| spec.index == gone.index)
+            };
             group.is_active()
                 && (is_there && !has_substitute || is_of_node && group.config.interface.is_none())
         };

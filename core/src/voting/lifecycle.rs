@@ -93,8 +93,15 @@ impl Lifecycle {
         out: &mut Vec<Action>,
     ) {
         let Some(late) = due.map(|due| now.since(due.max(self.decided_at))) else { return };
-        let lease = host.config().lease.renew * 2;
-        let patience = |g: &Group| if g.is_leased() { lease } else { g.config.interval.duration() };
+        // A long lease is there to ride out pauses, so only one that nearly ends it is reported.
+        let terms = host.config().lease;
+        let lease =
+            (terms.renew * 2).max(terms.longest_delay().saturating_sub(terms.renewal_interval()));
+        let patience = |g: &Group| match g.config.interval.duration() {
+            _ if g.is_leased() => lease,
+            long if long >= Duration::from_secs(1) => 2 * long,
+            short => short,
+        };
         let shortest = host.groups().values().map(patience).min();
         if shortest.is_none_or(|interval| late < interval) {
             return;

@@ -173,6 +173,9 @@ fn settled(seed: u64, term: u64) -> (World, usize) {
 fn a_patient_lease_rides_out_a_pause_and_fails_over_when_its_votes_end() {
     for seed in 0..20 {
         let (mut world, holder) = settled(seed, PATIENT);
+        world.pause_host(holder, 2000 * MS);
+        world.run(200 * MS);
+        assert_eq!(world.condition(holder, &Name::Stalled), None);
         world.pause_host(holder, 2500 * MS);
         serves_on(&mut world, holder, 2000 * MS, "it has paused");
         assert_eq!(world.clients.count(&Name::Releasing), 0, "seed {seed}");
@@ -311,4 +314,32 @@ fn an_own_address_may_be_missing_while_the_lease_lasts() {
     world.deliver(holder, Event::AddressGone(address));
     world.expect_successor(holder, 3100 * MS, "the own address stays away");
     assert_eq!(world.oracle.violation, None);
+}
+
+#[test]
+fn checks_that_fail_during_an_interruption_do_not_depose_the_holder() {
+    for seed in 0..20 {
+        let lacks_address = seed % 2 == 0;
+        let term = if lacks_address { PATIENT } else { 220 };
+        let mut world =
+            World::new(seed, Shape { term, checks: true, ..Shape::three() }, Mutant::None, false);
+        let holder = wait_for_holders(&mut world);
+        world.run(1000 * MS);
+        let address = KernelAddress { index: ETH0, ip: own(holder), prefix: 24, ours: false };
+        if lacks_address {
+            world.deliver(holder, Event::AddressGone(address));
+            world.isolate(holder);
+        } else {
+            (0..3).for_each(|host| world.isolate(host));
+        }
+        world.hosts[holder].check_fails = true;
+        world.run(1500 * MS);
+        world.heal();
+        world.deliver(holder, Event::Address(address));
+        let is_repaired = seed % 4 < 2;
+        world.hosts[holder].check_fails = !is_repaired;
+        world.run(3000 * MS);
+        assert_eq!(world.holder().unwrap() == holder, is_repaired, "seed {seed}");
+        assert_eq!(world.clients.ended.is_empty(), is_repaired, "seed {seed}");
+    }
 }

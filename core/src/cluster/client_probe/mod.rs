@@ -75,6 +75,8 @@ struct GroupProbe {
     round_at: Option<Instant>,
     /// Since when the last holder was known, at the last round.
     holder_since: Option<Instant>,
+    /// Whether an event has said that the holder does not answer.
+    is_logged: bool,
 }
 
 #[derive(Debug, Default)]
@@ -161,6 +163,7 @@ impl ClientProbe {
                 interfaces: BTreeSet::new(),
                 round_at: None,
                 holder_since: None,
+                is_logged: false,
             });
             let addresses: BTreeSet<_> = config.addresses.iter().map(|a| a.ip).collect();
             group.lookout.configure(port, |ip| addresses.contains(ip));
@@ -350,7 +353,8 @@ impl ClientProbe {
                 others.filter(|s| s.finding.is_silent()).map(|s| s.address).collect();
             lookout.choose(&layout::addresses(host, id).collect::<Vec<_>>(), size, &suspects);
         }
-        let was_silent = lookout.own(host, now).is_some_and(|own| own.sighting.finding.is_silent());
+        probe.is_logged &=
+            lookout.own(host, now).is_some_and(|own| own.sighting.finding.is_silent());
         let is_new =
             lookout.ask(now, &mut self.networks, (is_round, probe.standing.is_cut_off()), arp, out);
         if lookout.needs_ports() && now >= self.list_ports_at {
@@ -365,7 +369,9 @@ impl ClientProbe {
             let others = voters.filter(|to| *to != host.me() && host.config().has_channel());
             out.extend(others.map(|to| send(to, ProbeReport::Sighting(own.sighting))));
         }
-        if is_silent && !was_silent {
+        let rest = host.config().patience(&group.config).saturating_sub(question::PATIENCE);
+        if is_silent && !probe.is_logged && now >= own.since + rest {
+            probe.is_logged = true;
             let (name, backups) = (&*group.config.name, &[own.node]);
             let (port, outcome) = (host.config().client_port(name), Outcome::Open);
             let fact = Probe::Unanswered {

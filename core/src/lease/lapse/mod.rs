@@ -5,6 +5,8 @@
 //! go on. So a node that has lost contact with the majority itself lets the last holder ask first. A
 //! node that has heard a majority all the time knows that the fault is the holder's, and does not wait.
 
+mod suspension;
+
 use std::time::Duration;
 
 use crate::model::reason::LossReason;
@@ -13,44 +15,10 @@ use crate::wire::peer::{Denial, Report};
 
 use super::{GroupLease, Lease, LeaseKey, peers};
 
-/// How long a holder keeps its client connections after a lapse, unless another node serves.
-pub const LONGEST_SUSPENSION: Duration = Duration::from_secs(10);
-/// A node that replaces a silent holder has really served once it has held the group for this long.
-/// Before that, neither of the two ends a connection.
-pub const PROBATION: Duration = Duration::from_millis(50);
+pub use suspension::{LONGEST_SUSPENSION, PROBATION, Suspension};
+
 /// The first chance lasts as long as contact was lost, up to this. Hosts do not all return at once.
 const LONGEST_FIRST_CHANCE: Duration = Duration::from_millis(500);
-
-/// A holder has stopped serving against its will, and keeps its client connections for now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Suspension {
-    until: Instant,
-    /// When another node first reported that it holds the group.
-    successor_since: Option<Instant>,
-}
-
-impl Suspension {
-    /// A suspension that begins `now`.
-    pub fn new(now: Instant) -> Self {
-        Self { until: now + LONGEST_SUSPENSION, successor_since: None }
-    }
-
-    /// Takes the result of [`Lease::held_elsewhere_at`].
-    pub fn observe(&mut self, reported_at: Option<Instant>) {
-        let Some(at) = reported_at else {
-            self.successor_since = None;
-            return;
-        };
-        if at >= *self.successor_since.get_or_insert(at) + PROBATION {
-            self.until = self.until.min(at);
-        }
-    }
-
-    /// When the connections must be ended.
-    pub fn ends_at(&self) -> Instant {
-        self.until
-    }
-}
 
 /// The node that held a group last, which may be this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +51,7 @@ impl Lease {
     }
 
     /// For how long `from` has been silent, if this node is out of contact with the majority.
-    pub(super) fn lost_contact(&self, now: Instant, from: VoterIx) -> Option<Duration> {
+    pub fn lost_contact(&self, now: Instant, from: VoterIx) -> Option<Duration> {
         let silence = now.since(self.heard_at(from)?);
         (silence > self.contact_limit() && !self.has_contact(now)).then_some(silence)
     }
