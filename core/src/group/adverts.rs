@@ -123,7 +123,13 @@ impl Group {
             }
             Rival::Released | Rival::Worse | Rival::Better => {
                 self.reassert_family(now, family, own, out);
-                if !self.has_just_changed(now) && self.anomalies.rival.record(now, from) {
+                // A holder that wakes from a pause says goodbye long after its gate has closed.
+                let is_late_release =
+                    rival == Rival::Released && self.is_leased() && self.rival(from).is_some();
+                if !is_late_release
+                    && !self.has_just_changed(now)
+                    && self.anomalies.rival.record(now, from)
+                {
                     self.note_advert(now, from, message::Advert::Rival(Some(advert.priority)), out);
                 }
                 self.addresses.announce_again(now);

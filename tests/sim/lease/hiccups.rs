@@ -343,3 +343,22 @@ fn checks_that_fail_during_an_interruption_do_not_depose_the_holder() {
         assert_eq!(world.clients.ended.is_empty(), is_repaired, "seed {seed}");
     }
 }
+
+#[test]
+fn a_replaced_holder_that_wakes_is_no_rival_and_repeats_no_old_move() {
+    for seed in 0..10 {
+        let (mut world, old) = settled(seed, 220);
+        world.clients.notes.clear();
+        world.freeze(old, 4001 * MS);
+        world.isolate(old);
+        world.run(4000 * MS);
+        world.heal();
+        world.run(3000 * MS);
+        // Each of the three hosts logs the move once.
+        assert_eq!(
+            [Name::Rival, Name::Moved].map(|name| world.clients.count(&name)),
+            [0, 3],
+            "seed {seed}"
+        );
+    }
+}

@@ -82,6 +82,8 @@ impl Holders {
         let held = self.groups.iter().filter(|(_, known)| known.held.is_some());
         let mut all: Vec<_> = held
             .filter_map(|(id, known)| Some((host.groups().get(id)?, known.last.as_ref()?)))
+            // After a pause, the lease may have ended earlier in this very step.
+            .filter(|(group, _)| group.is_active())
             .collect();
         all.sort_by_key(|(_, last)| std::cmp::Reverse(last.since));
         all.truncate(MAX_REPEATED_MOVES);

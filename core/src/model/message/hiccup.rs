@@ -36,14 +36,14 @@ impl From<Hiccup<'_>> for Words {
             Hiccup::Avoidable { group, silence, time } => {
                 let time = time.as_millis();
                 let setting = if group.safety.is_leased() {
-                    format!("`lease = \"{time}ms\"` under [cluster]")
+                    format!("`lease = \"{time}ms\"` in the table `cluster`")
                 } else {
                     format!("`interval = \"{time}ms\"` in its [[group]]")
                 };
                 info(
                     Name::Hiccup,
                     format!(
-                        "the holder of {} was out of contact for {}, which is longer than the file \
+                        "the holder of {} and the other hosts lost contact for {}, longer than the file \
                          tolerates. That can move the address and cut connections. To ride out such \
                          a pause, write {setting}; a real failover then takes longer",
                         group.name,
