@@ -54,8 +54,11 @@ struct State {
     table: ConnectionTable,
     peer_tables: PeerTables,
     resets: ResetQueue,
-    /// Addresses that this host lost while it was still resetting the clients of an earlier holder.
-    interrupted: BTreeSet<IpAddr>,
+    /// Addresses that this host has lost, and at which clients of another holder may wait: their resets
+    /// were interrupted, or that holder has served since.
+    needing_resets: BTreeSet<IpAddr>,
+    /// Addresses that this host has held, and no longer holds.
+    released: BTreeSet<IpAddr>,
     report: Option<ResetReport>,
     /// The kernel's counters before the last listing, and when that was; `None` if it is outdated.
     listed: Option<(TcpCounters, Instant)>,
@@ -229,6 +232,9 @@ impl State {
                     Ok(list) => {
                         self.peer_tables.remove_silent(now);
                         let mut new = self.peer_tables.receive(now, (from, run), &list);
+                        let addresses = new.iter().map(Connection::ip);
+                        self.needing_resets
+                            .extend(addresses.filter(|ip| self.released.contains(ip)));
                         // This host serves the address already: the list came late.
                         new.retain(|connection| self.held.contains(&connection.ip()));
                         self.reset(now, new);
@@ -252,7 +258,7 @@ impl State {
                     self.held.insert(ip);
                 }
                 Change::Regained => {
-                    if self.interrupted.contains(&ip) {
+                    if self.needing_resets.contains(&ip) {
                         taken.insert(ip);
                     }
                     self.held.insert(ip);
@@ -265,9 +271,11 @@ impl State {
         }
         self.listed = None;
         self.table.release(now, &removed, Vec::new());
-        self.interrupted.retain(|ip| !self.held.contains(ip));
+        self.released.extend(&removed);
+        self.released.retain(|ip| !self.held.contains(ip));
+        self.needing_resets.retain(|ip| !self.held.contains(ip));
         if self.resets.due().is_some() {
-            self.interrupted.extend(removed);
+            self.needing_resets.extend(removed);
         }
         self.resets.retain(|ip| self.held.contains(&ip));
         // Also those in this host's own table: when it gave the address up, it could not tell the
@@ -360,5 +368,35 @@ impl ResetReport {
         let Self { addresses, sent, failed, error, left_out, .. } = self;
         let (addresses, missed) = (&Vec::from_iter(addresses), failed + left_out);
         Note::new(now, message::Clients::Reset { addresses, sent, missed, why: error })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Incarnation;
+
+    #[test]
+    fn a_holder_that_gets_its_address_back_resets_only_if_another_one_had_clients() {
+        let (now, ip) = (Instant::BOOT, IpAddr::from([192, 0, 2, 85]));
+        let client =
+            |port| Connection::new((ip, 5000).into(), ([192, 0, 2, 9], port).into()).unwrap();
+        let (mut state, held) = (State::default(), BTreeSet::from([ip]));
+        state.change_addresses(now, &[(ip, Change::Taken(now))]);
+        state.update_table(now, &held, Ok(vec![client(1)]));
+        state.change_addresses(now, &[(ip, Change::Released)]);
+        state.change_addresses(now, &[(ip, Change::Regained)]);
+        assert_eq!(state.resets.waiting(), 0);
+
+        state.change_addresses(now, &[(ip, Change::Released)]);
+        let mut theirs = ConnectionTable::default();
+        theirs.update(now, &held, vec![client(2)]);
+        let bytes = theirs.next(now, true).unwrap().encode();
+        state.handle(
+            now,
+            ClientEvent::PeerConnections { from: VoterIx(1), run: Incarnation(1), bytes },
+        );
+        state.change_addresses(now, &[(ip, Change::Regained)]);
+        assert!(std::iter::from_fn(|| state.resets.next(now)).any(|(one, _)| one == client(2)));
     }
 }
