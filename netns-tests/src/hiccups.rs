@@ -32,6 +32,8 @@ const BEFORE: Duration = Duration::from_millis(600);
 /// Clients are watched for at least this time after a disturbance. A health check or the client
 /// probe can move the address that late.
 const AFTERWARDS: Duration = Duration::from_millis(1500);
+/// A busy client that has no answer this long after the cluster has settled counts as cut.
+const GIVE_UP: Duration = Duration::from_secs(6);
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The program that keeps the address, and its times.
@@ -141,16 +143,26 @@ impl ProxyCluster {
         pause(AFTERWARDS);
         self.settle(0)?;
         let settled = Stamp::now();
-        wait_until("an answer to each busy client", TIMEOUT, || {
-            Ok(busy.iter().all(|client| client.seen().last_answer > settled))
-        })?;
+        let is_waiting = |client: &BusyClient| client.seen().last_answer <= settled;
+        while busy.iter().any(is_waiting) && Stamp::now() < settled + GIVE_UP {
+            pause(EVERY);
+        }
+        let seen: Vec<_> = busy.iter().map(BusyClient::seen).collect();
+        if busy.iter().any(is_waiting) {
+            // The client may still send to an earlier holder. The next run must not inherit that.
+            client.ip("neigh flush dev eth0\n")?;
+        }
 
         let mut noticed = Noticed { busy_cut: uploads_cut, ..Noticed::default() };
         for state in idle.into_iter().map(IdleClient::finish) {
             noticed.idle_cut += usize::from(state != IdleState::Works);
             noticed.idle_untold += usize::from(state == IdleState::Untold);
         }
-        for seen in busy.iter().map(BusyClient::seen) {
+        for mut seen in seen {
+            if seen.last_answer <= settled {
+                seen.cuts += 1;
+                seen.longest_wait = (settled + GIVE_UP).since(seen.last_answer);
+            }
             noticed.busy_cut += seen.cuts;
             noticed.longest_wait = noticed.longest_wait.max(seen.longest_wait);
         }
