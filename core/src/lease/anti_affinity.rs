@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use crate::health::rank::Rank;
 use crate::types::{FilePlace, Instant, VoterIx};
 
+use super::group_lease::LONGEST_RETRY;
 use super::peers::NotCompared;
 use super::{GroupLease, Lease, LeaseKey};
 
@@ -26,13 +27,14 @@ impl Lease {
         others.into_iter().flatten().copied().map(LeaseKey::Group)
     }
 
-    /// Whether this node keeps its turn for `group` when another candidate withdraws. While hosts that
-    /// have just started cannot vote, they would prompt each other again and again. Chance would then
-    /// decide which host gets which of the groups that are kept apart, and a swap is never undone.
-    pub(super) fn keeps_turn(&self, now: Instant, group: LeaseKey) -> bool {
-        now < self.quiet_until
-            && self.others_of(group).next().is_some()
-            && !self.quorum.has(self.voting_hosts(now))
+    /// Until when this node leaves `group` to a better candidate after a cold start. The candidates
+    /// retry at different moments until the voters are ready, so chance would decide which host gets
+    /// which of the groups that are kept apart. Such a swap is never undone.
+    pub(super) fn cold_start_ends(&self, group: LeaseKey) -> Option<Instant> {
+        let is_cold = self.group_leases.get(&group)?.last_holder.0.is_none();
+        let is_kept_apart = self.others_of(group).next().is_some();
+        (is_cold && is_kept_apart)
+            .then(|| self.quiet_until.max(self.digest_since.0) + 2 * LONGEST_RETRY)
     }
 
     /// How many groups that are kept apart from `group` another node holds or is being given.

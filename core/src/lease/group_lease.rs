@@ -33,7 +33,7 @@ const SUCCESSOR_RETRY: Duration = Duration::from_millis(2);
 /// A successor waits at least so long for its votes, however short the lease is.
 const SHORTEST_PATIENCE: Duration = Duration::from_millis(5);
 /// After a refusal that names no time, a candidate waits at most so long, however long the lease is.
-const LONGEST_RETRY: Duration = Duration::from_millis(250);
+pub(super) const LONGEST_RETRY: Duration = Duration::from_millis(250);
 /// How long an ordered move waits, so that the successor can see which host has the addresses.
 pub(super) const MOVE_DELAY: Duration = Duration::from_millis(5);
 /// When one node wants the group, a holder waits this long for a still better one, which is

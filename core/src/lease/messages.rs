@@ -203,7 +203,6 @@ impl Lease {
         for group in self.keys(list) {
             self.peers[from.index()].released_list(group, list);
             self.record_release(now, group, from, successor);
-            let keeps_turn = successor.is_none() && self.keeps_turn(now, group);
             let Some(group_lease) = self.group_leases.get_mut(&group) else { continue };
             // The node released its votes as a candidate. It never held the group.
             if group_lease.replaced.0.is_some_and(|vote| vote.to == from) {
@@ -215,9 +214,7 @@ impl Lease {
                     group_lease.set_successor(now);
                 }
             }
-            if !keeps_turn {
-                group_lease.votes_freed(now);
-            }
+            group_lease.votes_freed(now);
         }
         if released {
             self.save_vote(now, list, out);

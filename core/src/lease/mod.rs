@@ -742,6 +742,7 @@ impl Lease {
         match self.first_chance(now, group_lease) {
             Some((node, _)) if node == self.me => position = 0,
             Some((_, until)) => first_chance_ends = Some(until + CANDIDATE_STEP * position),
+            None if position > 0 => first_chance_ends = self.cold_start_ends(group),
             None => {}
         }
         let turn = group_lease.earliest_request(now, self.me, position, last);
