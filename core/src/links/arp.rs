@@ -128,8 +128,9 @@ impl Target {
         let Request { ifindex, source, target, .. } = request;
         let Some(mac) = self.mac.filter(|_| !source.is_unspecified()) else { return };
         if self.ping == Ping::Unknown {
-            // Firewalls log what they drop.
-            if self.unanswered_pings >= TRIALS && now < self.pinged_at + MEMORY {
+            // Firewalls log what they drop. A machine that misses ARP as well is simply away.
+            let is_filtered = self.unanswered_pings >= TRIALS && self.unanswered_arp == 0;
+            if is_filtered && now < self.pinged_at + MEMORY {
                 return;
             }
         } else if self.unanswered_pings > 0 {
@@ -394,8 +395,8 @@ impl ArpBudget {
         let Some(target) = self.targets.get_mut(&(ifindex, ip)) else { return };
         (target.mac, target.unanswered_arp) = (Some(mac), 0);
         if target.ping == Ping::Missed && target.unanswered_pings >= TRIALS {
-            // It may have a new firewall.
-            (target.ping, target.unanswered_pings) = (Ping::Unknown, 0);
+            // It may have a new firewall, or the answer to the last ping is still on its way.
+            (target.ping, target.unanswered_pings) = (Ping::Unknown, 1);
         }
     }
 
