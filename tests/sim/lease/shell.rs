@@ -151,7 +151,7 @@ impl World {
     /// Follows what an action means for client connections, before it is carried out.
     fn watch_clients(&mut self, host: usize, action: &Action, late: bool) {
         if let Action::Note(note) = action {
-            if note.kind == Name::SelfFencing {
+            if matches!(note.kind, Name::SelfFencing | Name::Leaving) {
                 self.clients.excuse(host, self.now);
             }
             return self.clients.notes.push(note.kind.clone());
