@@ -148,7 +148,7 @@ impl Lease {
                 groups.for_each(|group| self.handle_report(now, (group, list), from, report, out));
             }
             Payload::Move { to } => {
-                self.keys(list).for_each(|key| _ = self.order_move(now, key, *to))
+                self.keys(list).for_each(|key| _ = self.order_move(now, key, *to));
             }
             Payload::ListQuery => self.send_list(list, from, out),
             Payload::Addresses(received) => _ = self.add_addresses(now, list, received),
