@@ -19,7 +19,7 @@ ALONE="connections::many_clients scale:: storm:: service_lease:: partition::clie
     clocks:: short_lease::two_hosts hostile::a_flood hostile::a_few hostile::the_answers
     blind_spots_host::a_killed_proxy lease::a_killed_vipd_can_keep drill:: wire::every_packet
     wire::priority_0 restored_address::a_deleted_address_is_back_within blind_spots::the_address_leaves_a_hung
-    lease::the_default_lease_replaces kernels::three_hosts_serve_with_the_rights_of_the_unit_on_debian_13"
+    lease::the_default_lease_replaces kernels::three_hosts"
 FIRST="kernels:: documents:: two_nodes:: fence_agents::redfish"
 # Only other tests, or this script, start a test with this in its name.
 HELPER=::helper_
@@ -71,7 +71,7 @@ if [ "${1:-}" = --slow ]; then
     shift
     wanted=-x JOBS=${JOBS:-6} seconds=1800
     # Three emulated daemons need a whole processor. With less, they cannot keep their lease.
-    ALONE="$ALONE kernels::hosts_serve kernels::other_qdiscs kernels::lvs kernels::three_hosts"
+    ALONE="$ALONE kernels::hosts_serve kernels::other_qdiscs kernels::lvs"
 else
     wanted=-vx JOBS=${JOBS:-10} seconds=400
 fi
