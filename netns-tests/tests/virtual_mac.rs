@@ -122,6 +122,8 @@ fn neighbours_learn_the_virtual_mac_also_across_a_restart() -> Result {
         std::fs::read_to_string(rig.hosts[holder].dir().join("vipd/vipd.toml")).expect("its file");
     rig.kill(holder);
     rig.start_with(holder, &config)?;
+    // A slow start outlasts the lease, and then the address moves.
+    rig.wait_ready()?;
     let holder = served(&rig, &probes, None)?;
     for (ip, mac) in [(VIP.to_string(), MAC4), (VIP6.to_owned(), MAC6)] {
         answered_by(&ask(&other, &ip)?, rig.hosts[holder].name())?;
