@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use netns_tests::cluster::printed;
 use netns_tests::nspawn::Host as Machine;
-use netns_tests::three_nodes::{ECHO, KEY, VIP};
+use netns_tests::three_nodes::{DEFAULT_LEASE, ECHO, KEY, PATIENT_LEASE, VIP};
 use netns_tests::{
     Host, HttpProbe, Lab, Probe, Result, ServiceMonitor, Stamp, Timeline, Watch, guide, pause, run,
     wait_until,
@@ -28,18 +28,14 @@ const EVERY: Duration = Duration::from_millis(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const FILE: &str = "/etc/vipd/vipd.toml";
 
-/// The default lease. A restart of vipd gets a longer term.
-const DEFAULT_LEASE: &str = "220ms";
-/// The lease of `vipctl init`. Beside 8abf4a6, a restart would otherwise get only 0.6 s.
-const PATIENT_LEASE: &str = "3s";
-
 /// No client asks for the second group.
-fn config(lease: &str) -> String {
+fn config(lease: Duration) -> String {
+    let lease = lease.as_millis();
     let node =
         |n: u8| format!("[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.{}\"\n", 131 + n);
     let nodes: String = (1..=3).map(node).collect();
     format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"/etc/vipd/secret\"\nlease = \"{lease}\"\n{nodes}\n\
+        "[cluster]\nname = \"lb\"\nsecret = \"/etc/vipd/secret\"\nlease = \"{lease}ms\"\n{nodes}\n\
          [[group]]\nname = \"web\"\nvrid = 85\naddresses = [\"{VIP}/24\"]\n\
          proxy = {{ unit = \"haproxy.service\" }}\n\
          [[group]]\nname = \"spare\"\nvrid = 86\naddresses = [\"192.168.34.86/24\"]\n"
@@ -243,7 +239,7 @@ fn assert_nothing_lost(what: &str, timeline: impl Fn() -> Timeline) {
     assert!(answered.is_ok() && seen.asked > 0, "{what}: longest gap {:?}", seen.longest_gap());
 }
 
-fn upgrade_and_roll_back(earlier: &Release, lease: &str) -> Result {
+fn upgrade_and_roll_back(earlier: &Release, lease: Duration) -> Result {
     let lab = Lab::new("upgrade")?;
     let current = Release::current(&lab);
     let mut site = Site::start(&lab, earlier, config(lease))?;
@@ -287,6 +283,7 @@ fn upgrade_and_roll_back(earlier: &Release, lease: &str) -> Result {
 #[test]
 #[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_8abf4a6_to_this_build_and_back_and_lose_no_request() -> Result {
+    // Beside 8abf4a6, a restart with the default lease gets only 0.6 s.
     upgrade_and_roll_back(&Release::earlier("8abf4a6", "0.1.0")?, PATIENT_LEASE)
 }
 
@@ -307,7 +304,7 @@ fn three_hosts_go_from_c0ab011_to_this_build_and_back_with_a_patient_lease() -> 
 fn restarts_get_their_long_term_only_while_no_host_runs_8abf4a6() -> Result {
     let (earlier, lab) = (Release::earlier("8abf4a6", "0.1.0")?, Lab::new("restart-term")?);
     let (current, short) = (Release::current(&lab), Duration::from_millis(600));
-    let mut site = Site::start(&lab, &earlier, config("600ms"))?;
+    let mut site = Site::start(&lab, &earlier, config(short))?;
     (0..2).try_for_each(|n| site.install(n, &current))?;
     site.wait_restart_term(short)?;
     site.install(2, &current)?;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::types::Instant;
-
 use crate::wire::peer::{Entry, Message, Payload};
 
 use super::{GroupLease, Lease, LeaseKey};

@@ -738,11 +738,11 @@ impl Lease {
         let others = self.candidates(now, group).map(|(voter, rank, _)| (voter, rank));
         let last = self.last_vote(group);
         let mut position = group_lease.candidates_before(self.me, others, last);
-        let mut first_chance_ends = None;
+        let mut defers_until = None;
         match self.first_chance(now, group_lease) {
             Some((node, _)) if node == self.me => position = 0,
-            Some((_, until)) => first_chance_ends = Some(until + CANDIDATE_STEP * position),
-            None if position > 0 => first_chance_ends = self.cold_start_ends(group),
+            Some((_, until)) => defers_until = Some(until + CANDIDATE_STEP * position),
+            None if position > 0 => defers_until = self.cold_start_ends(group),
             None => {}
         }
         let turn = group_lease.earliest_request(now, self.me, position, last);
@@ -751,7 +751,7 @@ impl Lease {
         let held = affinity
             .chain([group])
             .flat_map(|group| self.peers.iter().filter_map(move |e| e.holds_until(group)));
-        let held = held.chain(first_chance_ends).max();
+        let held = held.chain(defers_until).max();
         held.filter(|_| !group_lease.is_successor(now)).map_or(turn, |held| held.max(turn))
     }
 }

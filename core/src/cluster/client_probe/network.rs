@@ -267,14 +267,18 @@ impl Network {
         others.filter(|m| m.is_reached()).map(|m| m.answered_at).max()
     }
 
+    fn host(&self, name: u64) -> Option<&Machine> {
+        self.machines.iter().find(|machine| machine.name == Some(name))
+    }
+
     /// The hardware address of the host with this name.
     pub(super) fn mac_of(&self, name: u64) -> Option<Mac> {
-        self.machines.iter().find(|machine| machine.name == Some(name))?.mac
+        self.host(name)?.mac
     }
 
     /// Whether the host with this name answers; `None` if this host cannot ask it.
     pub(super) fn reaches(&self, name: u64) -> Option<bool> {
-        self.machines.iter().find(|machine| machine.name == Some(name)).map(Machine::is_reached)
+        self.host(name).map(Machine::is_reached)
     }
 
     /// Whether machines were asked, and none answers.

@@ -161,7 +161,7 @@ table! {
     static ANNOUNCE = "[group.announce]";
     struct AnnounceKeys {
         /// Times after the address was added, ascending, beginning with "0ms". Unless this is set, vipd
-/// omits or postpones repetitions to stay below 15 ARP packets a second.
+        /// omits or postpones repetitions to stay below 15 ARP packets a second.
         schedule: List<Duration> = key("schedule", list(&time(0, HOUR), 1, 32))
             .default(r#"["0ms", "10ms", "50ms", "250ms", "1100ms", "3s"]"#)
             .example(r#"["0ms", "100ms", "1s"]"#);
