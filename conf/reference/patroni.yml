@@ -72,8 +72,6 @@ postgresql:
     - host postgres vipd 192.168.34.132/32 scram-sha-256
     - host postgres vipd 192.168.34.133/32 scram-sha-256
     - host postgres vipd 192.168.34.134/32 scram-sha-256
-    # vipd on a database host asks whether it is the primary: vipd-primary.toml.
-    - host postgres vipd 127.0.0.1/32 scram-sha-256
     # Applications: through the load balancers, or through the PgBouncer of this host.
     - host app app 192.168.34.0/24 scram-sha-256
     - host app app 127.0.0.1/32 scram-sha-256

@@ -422,6 +422,9 @@ impl Node {
             self.peer_health.mark_changed();
             touched = EVERY_GROUP;
         }
+        if self.peer_health.inform_groups(&mut self.host, now, &touched, out) {
+            touched = EVERY_GROUP;
+        }
         self.update_affinity(now, &mut touched, out);
         self.update_leases(now, &touched, out);
         // After the leases, which may just have asked for these checks.
@@ -558,7 +561,7 @@ impl Node {
         self.leases.reload(host, &self.gate, &self.affinity, now, &old, out);
         self.self_fence.announce_watchdog(host);
         self.operator.reload(host, now);
-        self.peer_health.reload(host, now);
+        self.peer_health.reload(host, now, &old);
         self.client_probe.reload(host, now);
         self.arp.configure(host.config(), host.me());
         self.arp_moves.reload(host);
@@ -626,6 +629,12 @@ impl Node {
             group.proxy_changed(now, event, out);
             group.settle(now, out);
         });
+        self.peer_health.mark_changed();
+        if self.proxy(id).is_some_and(|proxy| proxy.run == config::Run::Active) {
+            // The next holder waits for this, and a daemon that is stopping ends in this step.
+            self.peer_health.mark_urgent(now);
+            self.send_report(now, out);
+        }
     }
 
     fn on_agent_answer(
@@ -767,6 +776,7 @@ impl Node {
         }
         self.client_probe.session_started(&self.host, now, from, out);
         self.host.interfaces.repeat_report();
+        self.peer_health.mark_changed();
         self.operator.send_all(&self.host, now, from, out);
         let goals = self.fencing.goal_entries(&self.host).map(Entry::general);
         out.extend(goals.map(|entry| Action::Send { to: from, entry }));
@@ -917,6 +927,9 @@ impl Node {
             .each_group(out, |group, out| is_first = group.checked(now, result, out).or(is_first));
         let (Some(effect), Some(first)) = (effect, is_first) else { return };
         self.peer_health.mark_changed();
+        if matches!(effect, config::Effect::Require | config::Effect::Role) {
+            self.lifecycle.record_decision(now);
+        }
         if !(first && result.verdict == Some(true)) {
             let (check, found, verdict) = (&*result.name, &*result.found, result.verdict);
             out.push(Action::note(now, message::Check::Changed { check, found, verdict, effect }));

@@ -220,3 +220,18 @@ fn no_other_check_script_starts_while_one_cannot_be_killed() -> Result {
     wait_until("a check that passes", 5 * SECOND, || Ok(check(&mut cluster)?["verdict"] == true))?;
     Ok(())
 }
+
+#[test]
+fn a_hook_repairs_a_failing_holder_that_nobody_replaces() -> Result {
+    let mut cluster = ThreeNodes::new("repair", Kind::Vrrp)?;
+    let broken = cluster.lab.dir().join("broken");
+    let config = cluster.config()
+        + &format!(
+            "\n[[check]]\nfile = {broken:?}\ninterval = '200ms'\n\
+             [[hook]]\nrun = ['/usr/bin/rm', {broken:?}]\nuser = 'root'\non = ['failing']\n"
+        );
+    cluster.start_with(0, &config)?;
+    cluster.wait_holder(10 * SECOND)?;
+    fs::write(&broken, "").unwrap();
+    wait_until("the repair", 10 * SECOND, || Ok(!broken.exists())).map(drop)
+}

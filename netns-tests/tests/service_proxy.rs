@@ -85,8 +85,8 @@ fn hang(machine: &nspawn::Host) -> Stamp {
     at
 }
 
-/// The first time, the proxy is restarted and the address stays. At the threshold, the address
-/// moves.
+/// What an operator does with the unit is no failure. When it first hangs, it is restarted and the
+/// address stays. At the threshold, the address moves.
 #[test]
 fn a_hung_proxy_unit_is_restarted_before_the_address_moves() -> Result {
     let lab = Lab::new("service-proxy")?;
@@ -116,6 +116,18 @@ fn a_hung_proxy_unit_is_restarted_before_the_address_moves() -> Result {
         };
         wait_until("a check that passes", 20 * SECOND, passes)
             .inspect_err(|_| print_logs(&machines))?;
+    }
+    // More restarts than `migration-threshold` move nothing.
+    let before = watch.events().len();
+    machines[0].sh("for n in 1 2 3; do systemctl restart haproxy; systemctl reload haproxy; done");
+    served("hap1", 10 * SECOND, "an answer after the restarts")?;
+    assert_eq!(watch.events().len(), before);
+    for (machine, other) in machines.iter().zip(["hap2", "hap1"]) {
+        machine.sh("systemctl stop haproxy");
+        served(other, 10 * SECOND, "an answer by the host that was not stopped")?;
+        let printed = machine.sh("vipctl status || true");
+        assert!(printed.contains("proxy-left-stopped") && main_pid(machine) == "0", "{printed}");
+        machine.sh("systemctl reset-failed haproxy; systemctl start haproxy; vipctl wait");
     }
     // A proxy that has just started gets more time.
     pause(2 * SECOND);

@@ -92,7 +92,7 @@ fn the_address_follows_the_primary_that_patroni_promotes() -> Result {
 #[ignore = "takes minutes: make test-slow"]
 fn the_address_follows_a_switchover_of_repmgr() -> Result {
     let stack = Stack::boot_only("psql,mon1")?;
-    stack.follow(&["1.", "A cluster with repmgr", "The address on the primary"])?;
+    stack.follow(&["1.", "A cluster with repmgr", "vipd with repmgr"])?;
     assert!(stack.network("psql1")?.has(VIP.into())?);
     stack.follow(&["A switchover"])?;
     wait_for(&stack, "mon1", WRITE_WITHOUT_PROXY)

@@ -7,7 +7,7 @@ use std::time::Duration;
 use netns_tests::nspawn::Host;
 use tokio::sync::mpsc;
 use vipd::config::{Proxy, ProxyKind, Run};
-use vipd::core::model::event::{ProxyEvent, ProxyNotice, ProxyOrder};
+use vipd::core::model::event::{ProxyEvent, ProxyNotice, ProxyOrder, UnitJob};
 use vipd::io::proxy::{Bus, Supervisor};
 use vipd::types::GroupId;
 
@@ -135,9 +135,17 @@ async fn what_an_operator_does_with_the_unit_is_reported() {
     rig.host.sh("systemctl start good.service");
     let first = running(&rig.outcome().await);
     rig.host.sh("systemctl restart good.service");
-    let event = rig.outcome().await;
-    assert!(matches!(event, ProxyEvent::Stopped { .. }), "{event:?}");
+    assert_eq!(rig.next().await, ProxyEvent::Ordered(UnitJob::Restart));
     assert_ne!(running(&rig.outcome().await), first);
+    // Both end with the same signal and the same result.
+    for (command, is_ordered) in [("stop", true), ("kill", false)].repeat(5) {
+        rig.host.sh(&format!("systemctl {command} good.service"));
+        if is_ordered {
+            assert_eq!(rig.next().await, ProxyEvent::Ordered(UnitJob::Stop));
+        }
+        assert_eq!(rig.outcome().await, stopped("inactive"));
+        rig.up(&proxy).await;
+    }
     rig.host.sh("systemctl kill -s KILL good.service");
     assert_eq!(rig.outcome().await, stopped("killed by signal 9"));
 }

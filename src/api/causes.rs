@@ -72,6 +72,10 @@ const CAUSES: &[(Name, &[Name])] = &[
             Name::KeptTogether,
         ],
     ),
+    (
+        Name::ProxyLeftStopped,
+        &[Name::CheckFailing, Name::CheckUnknown, Name::Unfit, Name::KeptTogether],
+    ),
     (Name::AddressUnanswered, &[Name::PeerUnfit]),
     (Name::CutOffFromClients, &[Name::Unfit]),
     (Name::CheckFailing, &[Name::Unfit]),

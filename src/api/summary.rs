@@ -10,8 +10,8 @@ use crate::core::model::decisions::{About, Topic};
 use crate::core::model::moves::Move;
 use crate::core::model::reach::BgpStatus;
 use crate::core::model::status::{
-    AddressState, CandidateStatus, Cause, Condition, DecisionStatus, GroupStatus, Name, Role,
-    Severity, Status, VoterStatus,
+    AddressState, CandidateStatus, Cause, Condition, DecisionStatus, GroupStatus, Name, NodeCheck,
+    Role, Severity, Status, VoterStatus,
 };
 use crate::types::{Instant, Priority};
 
@@ -97,6 +97,7 @@ pub enum State {
 }
 
 /// A group of addresses that move together.
+#[allow(clippy::struct_excessive_bools, reason = "each is a key of the JSON")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(test, derive(Default))]
@@ -150,6 +151,12 @@ pub struct Group {
     /// without `attach`, and if that is not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<bool>,
+    /// Whether it goes where a database server has a certain role.
+    #[serde(default)]
+    pub follows_database: bool,
+    /// Whether it has neither a proxy nor a check, so that a failed service moves nothing.
+    #[serde(default)]
+    pub unwatched: bool,
 }
 
 /// A host.
@@ -423,8 +430,12 @@ fn decision(decision: &DecisionStatus) -> Problem {
 /// A check that disqualifies its host and fails on the holder. It moves the group if another host
 /// is better, so it probably fails on all hosts.
 fn failing_check(group: &GroupStatus) -> Option<String> {
-    let disqualifies =
-        |name: &str| group.checks.iter().any(|c| c.name == name && c.effect == "disqualify");
+    let disqualifies = |name: &str| {
+        group.checks.iter().any(|c| {
+            c.name == name
+                && (c.effect == "disqualify" || c.effect == "require" && !group.follows_database)
+        })
+    };
     let checks = group.candidates.iter().filter(|s| s.holds).flat_map(|s| &s.checks);
     // A cloud goes on routing while its API is down.
     let checks =
@@ -503,6 +514,8 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
         maintenance,
         epoch: group.lease.as_ref().map(|lease| lease.epoch),
         attached,
+        follows_database: group.follows_database,
+        unwatched: group.unwatched,
     }
 }
 
@@ -554,7 +567,11 @@ fn host(
         those.map(|(g, _)| g.name.clone()).collect::<Vec<_>>()
     };
     let mut checks: Vec<(&str, Option<bool>)> = Vec::new();
-    for check in all.iter().flat_map(|(_, s)| &s.checks) {
+    // A replica is healthy.
+    let counted = all.iter().flat_map(|(group, s)| {
+        s.checks.iter().filter(|check| !(s.awaits_role && fails_requirement(group, check)))
+    });
+    for check in counted {
         if !checks.iter().any(|(known, _)| *known == check.name) {
             checks.push((&check.name, check.verdict));
         }
@@ -583,6 +600,13 @@ fn host(
         version: build.map(|(version, _)| version.to_owned()),
         commit: build.and_then(|(_, commit)| commit.map(str::to_owned)),
     }
+}
+
+fn fails_requirement(group: &GroupStatus, check: &NodeCheck) -> bool {
+    // The effect of a check that runs only on other hosts is not known here.
+    let own = group.checks.iter().find(|own| own.name == check.name);
+    check.verdict == Some(false)
+        && own.map_or(group.follows_database, |own| own.effect == "require")
 }
 
 /// Whether clients are refused while the proxy is in this state.
@@ -648,11 +672,16 @@ fn state(
         HostState::NotReady
     } else if !all.is_empty() && all.iter().all(in_maintenance) {
         HostState::Maintenance
-    } else if all.iter().any(|(_, s)| s.is_ready_backup || (s.priority.is_some() && !unfit(s))) {
+    } else if all
+        .iter()
+        .any(|(_, s)| s.is_ready_backup || s.awaits_role || (s.priority.is_some() && !unfit(s)))
+    {
         HostState::Ready
     } else if all.iter().any(|(_, s)| unfit(s) && !s.checks.is_empty() && is_well(s)) {
         HostState::Recovering
-    } else if all.iter().any(|(_, s)| unfit(s)) {
+    } else if all.iter().any(|(group, s)| {
+        unfit(s) || s.checks.iter().any(|c| fails_requirement(group, c) && !group.follows_database)
+    }) {
         HostState::Unfit
     } else if voter.is_some() || all.iter().any(|(_, s)| s.me) {
         HostState::NotReady

@@ -42,7 +42,7 @@ fn a_check_with_one_key_has_defaults_for_the_rest() {
         timeout: Duration::from_millis(300),
         rise: 2,
         fall: 2,
-        restart_proxy: false,
+        restart_proxy: None,
         groups: Vec::new(),
     };
     assert_eq!(only("tcp = \"127.0.0.1:5000\""), expected);
@@ -208,7 +208,7 @@ fn a_check_with_a_wrong_value_is_refused() {
 
 #[test]
 fn a_postgresql_check_logs_in_only_to_ask_for_one_of_two_roles() {
-    let text = include_str!("../../conf/reference/vipd-primary.toml");
+    let text = include_str!("../../conf/reference/vipd-repmgr.toml");
     let (config, _) = parse(text).unwrap();
     let Probe::Postgresql(probe) = &config.checks[0].what else { panic!("another kind") };
     assert_eq!(probe.role, Some(vipd::config::ServerRole::Primary));

@@ -84,6 +84,7 @@ fn the_example_files_are_valid_without_warnings() {
         "conf/reference/vipd.toml",
         "conf/reference/vipd-envoy.toml",
         "conf/reference/vipd-primary.toml",
+        "conf/reference/vipd-repmgr.toml",
         "conf/reference/vipd-witness.toml",
     ] {
         let text = read(name);

@@ -42,7 +42,7 @@ fn a_typical_pair_keeps_its_behaviour() {
     );
     assert_eq!(
         (haproxy.effect, port.fall, port.rise, port.effect),
-        (Effect::Score(2), 3, 2, Effect::Disqualify)
+        (Effect::Score(2), 3, 2, Effect::Require)
     );
     let styles: Vec<_> = config.hooks.iter().map(|hook| hook.style).collect();
     assert_eq!(styles, [Style::Vipd, Style::Keepalived { group: false }]);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipd_core::config::Config;
-use vipd_core::model::event::{Action, Event, ProbeEvent, Resume, Task};
+use vipd_core::model::event::{Action, Event, ProbeEvent, ProxyOrder, Resume, Task};
 use vipd_core::model::faults::Mismatch;
 use vipd_core::model::moves::{Move, PastMove};
 use vipd_core::model::status::{GroupStatus, Role, Status};
@@ -83,6 +83,8 @@ pub(crate) struct World {
     cut: [[bool; 3]; 3],
     /// The additional delay of each datagram.
     pub(crate) distance: Duration,
+    /// How much longer than usual a proxy takes to stop.
+    pub(crate) stop_time: Duration,
     /// A host whose key differs from that of the others.
     pub(crate) other_key: Option<usize>,
     /// For the client next to each host: the host that it uses for the first address.
@@ -108,6 +110,7 @@ impl World {
             loss: 0,
             cut: [[false; 3]; 3],
             distance: Duration::ZERO,
+            stop_time: Duration::ZERO,
             other_key: None,
             clients: [None; 3],
             clients_network: ClientNetwork::default(),
@@ -371,7 +374,8 @@ impl World {
             Action::Kernel(task) => self.kernel(host, task),
             Action::RunChecksNow(_) => self.later(host, Duration::ZERO, Arrival::Check(false)),
             Action::Proxy(group, order) => {
-                let delays = [20, 60].map(Duration::from_millis);
+                let more = if order == ProxyOrder::Stop { self.stop_time } else { Duration::ZERO };
+                let delays = [20, 60].map(|ms| Duration::from_millis(ms) + more);
                 for (state, delay) in self.hosts[host].order_proxy(order).into_iter().zip(delays) {
                     self.later(host, delay, Arrival::Event(Event::Proxy(group, state)));
                 }

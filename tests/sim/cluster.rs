@@ -23,7 +23,7 @@ const MS: Duration = Duration::from_millis(1);
 const PROXY: &str = "proxy = { unit = \"haproxy.service\" }\n";
 
 /// A file with these nodes, and with one group that has further `lines`.
-fn file(nodes: u8, lines: &str) -> Config {
+pub(crate) fn file(nodes: u8, lines: &str) -> Config {
     let nodes = (1..=nodes)
         .map(|n| format!("[[node]]\nname = \"lb{n}\"\naddress = \"192.0.2.{n}\"\n"))
         .collect::<Vec<_>>()

@@ -31,6 +31,7 @@ mod cluster;
 mod interfaces;
 mod lease;
 mod rollout;
+mod services;
 mod traces;
 
 use std::fmt::Write as _;

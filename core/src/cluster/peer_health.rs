@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::{Config, Effect};
+use crate::config::{Config, Effect, Run};
 use crate::group::{Group, why};
 use crate::host::{Host, presence};
 use crate::lease::Lease;
@@ -56,6 +56,8 @@ pub(crate) struct PeerHealth {
     send_at: Instant,
     /// The health has changed since it was last sent.
     changed: bool,
+    /// Reports have arrived or may have expired since the groups were told of them.
+    has_news: bool,
 }
 
 /// The last report of a node, by group and by check, with the time of receipt.
@@ -80,6 +82,11 @@ impl PeerHealth {
 
     pub(crate) fn mark_changed(&mut self) {
         self.changed = true;
+    }
+
+    /// Makes the next report due at once, because another node may wait for it.
+    pub(crate) fn mark_urgent(&mut self, now: Instant) {
+        self.send_at = self.send_at.min(now);
     }
 
     /// How often the proxy of a group has failed on a node, how long ago the last failure was, and
@@ -152,11 +159,19 @@ impl PeerHealth {
     }
 
     /// Starts anew after a reload, which may have changed nodes, groups and checks.
-    pub(crate) fn reload(&mut self, host: &Host, now: Instant) {
+    pub(crate) fn reload(&mut self, host: &Host, now: Instant, old: &Config) {
+        let reports = std::mem::take(&mut self.nodes);
         let Self { sent_at, send_at, .. } = *self;
         // Without a channel to the peers until now nothing was sent, and that does not count as
         // late.
         *self = Self { sent_at, send_at: send_at.max(now), ..Self::of(host.config()) };
+        // A move that follows must know where the proxies run.
+        for (node, mut report) in old.nodes.iter().zip(reports) {
+            if let Some(ix) = host.node_ix(Some(&node.name)) {
+                report.proxies.retain(|group, _| self.groups.contains(group));
+                self.nodes[ix.index()].proxies = report.proxies;
+            }
+        }
     }
 
     /// Saves the failures of proxies if they have changed.
@@ -198,7 +213,7 @@ impl PeerHealth {
             return None;
         }
         (self.sent_at, self.send_at) = (now, now.next_multiple(INTERVAL));
-        self.compare_checks(host, now);
+        self.has_news = true;
         let mut all = proxy_entries(host, now);
         all.extend(group_entries(host, gate, now));
         all.extend(check_entries(host, now));
@@ -231,26 +246,59 @@ impl PeerHealth {
                 presence::record_source(host, from, ip);
             }
         }
-        if message.entries.iter().any(|entry| matches!(entry.payload, Payload::CheckHealth(_))) {
-            self.compare_checks(host, now);
+        if message
+            .entries
+            .iter()
+            .any(|entry| matches!(entry.payload, Payload::CheckHealth(_) | Payload::ProxyHealth(_)))
+        {
+            self.has_news = true;
         }
     }
 
-    /// Tells each group which checks pass on another node. Only for those may the proxy be
-    /// restarted on the host that holds the addresses.
-    fn compare_checks(&mut self, host: &mut Host, now: Instant) {
-        if !host.config().checks.iter().any(|check| check.restart_proxy) {
-            return;
+    /// Tells each group which checks pass on another node, and where its proxy still runs. Returns
+    /// whether a group may have changed.
+    pub(crate) fn inform_groups(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        touched: &GroupRange,
+        out: &mut Vec<Action>,
+    ) -> bool {
+        if !std::mem::take(&mut self.has_news)
+            && !host.groups_mut(touched).any(|g| g.awaits_proxy_stop())
+        {
+            return false;
         }
+        let groups = host.groups().values();
+        let mut running: BTreeMap<_, _> =
+            groups.filter_map(|g| Some((g.id, self.node_with_proxy(host, now, g)?))).collect();
         let passing: BTreeSet<&str> = VoterIx::all()
             .take(self.nodes.len())
+            .filter(|node| is_present(host, now, *node))
             .flat_map(|node| self.checks(now, node))
             .filter(|(_, check, _)| check.verdict == Some(true))
             .map(|(name, ..)| name)
             .collect();
-        for group in host.groups_mut(&EVERY_GROUP) {
-            group.set_passing_elsewhere(now, |name| passing.contains(name));
-        }
+        let mut has_changed = false;
+        host.each_group(out, |group, out| {
+            let for_checks = group.set_passing_elsewhere(|name| passing.contains(name), out);
+            if group.set_proxy_elsewhere(running.remove(&group.id)) || for_checks {
+                group.settle(now, out);
+                has_changed = true;
+            }
+        });
+        has_changed
+    }
+
+    /// Another node that runs the proxy of a group, if that belongs only on the holder.
+    fn node_with_proxy(&self, host: &Host, now: Instant, group: &Group) -> Option<String> {
+        group.config.proxy.as_ref().filter(|proxy| proxy.run == Run::Active)?;
+        let runs = |node: &VoterIx| {
+            let state = self.proxy(now, *node, &group.config.name);
+            matches!(state, Some(ProxyState::Starting | ProxyState::Running | ProxyState::Stopping))
+        };
+        let node = host.others().filter(|node| is_present(host, now, *node)).find(runs)?;
+        Some(host.voter_name(node))
     }
 
     /// The results of a group's checks on another node.
@@ -267,7 +315,14 @@ impl PeerHealth {
             since,
             found: check.words.as_str().to_owned(),
         };
-        self.checks(now, node).filter(|(name, ..)| about(name)).map(status).collect()
+        let has_idle = group.config.proxy.as_ref().is_some_and(|proxy| proxy.run == Run::Active);
+        let is_idle =
+            |check: &NodeCheck| has_idle && check.verdict.is_none() && check.found.is_empty();
+        self.checks(now, node)
+            .filter(|(name, ..)| about(name))
+            .map(status)
+            .filter(|check| !is_idle(check))
+            .collect()
     }
 
     /// Why another node is not healthy, from its own reports: failing checks and proxy failures.
@@ -298,6 +353,12 @@ impl PeerHealth {
         }
         all
     }
+}
+
+/// Whether the last report of a node still holds. A lease notices its loss before the report expires.
+fn is_present(host: &Host, now: Instant, node: VoterIx) -> bool {
+    host.lease()
+        .is_none_or(|lease| lease.is_alive(now, node) && !lease.peers()[node.index()].is_stopped())
 }
 
 /// Why this node cannot get any lease, for a reason that other nodes need not have.
@@ -362,6 +423,11 @@ fn trouble(
     }
     if let Some(since) = group.history.unfit_since() {
         return Some((why::unfit_reason(group), since));
+    }
+    if let Some(check) = group.health.unknown_role().or(group.unmet_requirement())
+        && check.is_unknown()
+    {
+        return Some((why::describe_failing_check(check), check.since));
     }
     if let Some(why) = group.not_ready().filter(|why| host.links.is_link_fault(why)) {
         return Some((why.to_string(), group.since()));

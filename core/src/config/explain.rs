@@ -228,8 +228,21 @@ fn check(check: &Check, patience: Duration) -> String {
         (Effect::Score(weight), Some(groups)) => {
             format!("the node gets a penalty of {weight} in {groups}")
         }
+        (Effect::Require | Effect::Role, groups) => {
+            let held = groups.as_deref().unwrap_or("a group");
+            format!("the node must not hold {held}, even if no other one can")
+        }
         (Effect::Warn, _) => "vipd only warns".to_owned(),
     };
+    if check.effect == Effect::Role {
+        return format!(
+            "check {}: {}, every {}; if the server has another role, {effect}{}",
+            check.name,
+            check.what.describe(),
+            show(check.interval),
+            super::local::only_on(&check.nodes)
+        );
+    }
     let looks = match check.fall {
         1 => "one failure".to_owned(),
         n => format!("{n} failures in a row"),

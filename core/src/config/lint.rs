@@ -52,7 +52,7 @@ impl Config {
 
     fn proxy_checks<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a Check> {
         self.checks_of(&group.name).filter(|check| {
-            (check.effect != Effect::Warn || check.restart_proxy)
+            (check.effect != Effect::Warn || check.restart_proxy == Some(true))
                 && matches!(
                     check.what.subject(),
                     Subject::Service(_) | Subject::Database { via_proxy: true }

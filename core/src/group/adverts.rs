@@ -58,12 +58,14 @@ impl Group {
         advert: &Advert<'_>,
         out: &mut Out<'_>,
     ) {
-        let (own, theirs) = self.ranks_against(from, advert.priority);
+        let (_, theirs) = self.ranks_against(from, advert.priority);
         let is_release = advert.priority == Priority::RELEASE;
         if !self.is_leased() {
             let holder = Some(theirs).filter(|_| !is_release && self.rival(from).is_some());
             self.recheck_if_better(now, holder, out);
         }
+        // That may have ended the recovery delay of this host.
+        let (own, _) = self.ranks_against(from, advert.priority);
         let (policy, is_confirmed) = (self.takeover_policy(), self.health.is_confirmed());
         let advantage = if is_release {
             None

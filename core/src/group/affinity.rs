@@ -101,11 +101,13 @@ impl Group {
     /// The state of the group on this host, as its partners need to know it.
     pub(crate) fn availability(&self) -> Availability {
         let is_opening = matches!(self.ready, Err(NotReady::Opening(_)));
+        let is_barred =
+            self.unmet_requirement().is_some() && self.health.not_run().next().is_none();
         if self.is_active() || self.is_resuming() {
             Availability::Held
         } else if self.stopping || is_opening {
             Availability::NotReady
-        } else if self.ready.is_err() || self.forbidden().is_some() {
+        } else if self.ready.is_err() || self.forbidden().is_some() || is_barred {
             Availability::Unavailable
         } else {
             match self.state() {
@@ -171,6 +173,9 @@ impl Group {
             (Err(why), _) => format!("cannot be held here: {why}"),
             (Ok(()), Some(why)) => format!("must not be held here: {why}"),
             (Ok(()), None) if self.is_in_maintenance() => "is under maintenance here".to_owned(),
+            (Ok(()), None) if let Some(check) = self.unmet_requirement() => {
+                format!("must not be held here: {}", super::why::describe_failing_check(check))
+            }
             (Ok(()), None) => match self.state() {
                 State::Init { .. } => format!("is not ready here yet: {}", self.why()),
                 State::Backup | State::Active | State::Releasing { .. } => {

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::config::Run;
-use crate::health::check::CheckResult;
+use crate::config::{Effect, Run};
+use crate::health::check::{CheckResult, CheckState};
 use crate::health::rank::Rank;
 use crate::health::takeover::{Advantage, TakeoverPolicy};
 use crate::model::event::Action;
@@ -19,6 +19,8 @@ use super::{AfterRelease, Group, State, why};
 
 /// How many addresses of other nodes are remembered.
 const MAX_RIVALS: usize = 512;
+/// How long a takeover from a live holder may take, besides the checks and the adverts.
+const TAKEOVER_TIME: Duration = Duration::from_secs(1);
 
 impl Group {
     /// Whether this host can serve the group.
@@ -33,6 +35,82 @@ impl Group {
             return Rank::UNFIT;
         }
         self.health.penalty().max(self.proxy.as_ref().map_or(0, ProxySupervisor::penalty))
+    }
+
+    /// The required check that forbids this host to serve. A holder under maintenance gives up only
+    /// for the role of a database.
+    pub(crate) fn unmet_requirement(&self) -> Option<&CheckState> {
+        let holds = self.is_active() || self.is_resuming() || self.is_suspended();
+        let is_left_alone = holds && self.is_in_maintenance();
+        self.health.unmet(holds).find(|check| !is_left_alone || check.effect == Effect::Role)
+    }
+
+    /// Gives the group up if a required check says so, whether or not another host can serve.
+    pub(super) fn enforce_requirements(&mut self, now: Instant, out: &mut Out<'_>) {
+        if self.is_active()
+            && let Some(check) = self.unmet_requirement()
+        {
+            let why = Reason::Unfit(why::describe_failing_check(check));
+            self.release(now, AfterRelease::Backup, why, out);
+        }
+    }
+
+    /// Takes which checks pass on other hosts, and returns whether that matters here. A holder repeats
+    /// those that fail, so that it is not replaced just before it would notice the end of a shared failure.
+    pub(crate) fn set_passing_elsewhere(
+        &mut self,
+        passes: impl Fn(&str) -> bool,
+        out: &mut Out<'_>,
+    ) -> bool {
+        let mut changed = self.health.set_passing_elsewhere(&passes);
+        let matters = !changed.is_empty();
+        changed.retain(|name| passes(name));
+        if self.is_active() && !changed.is_empty() {
+            out.push(Action::RunChecksNow(changed));
+        }
+        matters
+    }
+
+    /// After this time, a healthy host would have replaced an unfit holder.
+    pub(super) fn replacement_time(&self) -> Duration {
+        let adverts = if self.is_leased() { 0 } else { 2 };
+        TAKEOVER_TIME + self.health.recheck_time() + adverts * self.config.interval.duration()
+    }
+
+    /// Whether another host holds the group and can serve it.
+    pub(super) fn is_served_elsewhere(&self, now: Instant) -> bool {
+        if self.is_leased() {
+            !self.is_active() && self.holder_rank.is_some_and(|rank| !rank.is_unfit())
+        } else {
+            self.advertisers(now).any(|heard| heard.priority > Priority::LEAST)
+        }
+    }
+
+    /// When it is clear that nobody replaces this unfit holder.
+    pub(super) fn failure_report_at(&self) -> Option<Instant> {
+        let since = self.history.unfit_since()?.max(self.since());
+        let is_due =
+            self.is_active() && !self.is_in_maintenance() && !self.history.is_failure_reported;
+        is_due.then(|| since + self.replacement_time())
+    }
+
+    /// Reports that once for each failure, so that a hook can repair the service.
+    pub(super) fn report_failing_holder(&mut self, now: Instant, out: &mut Out<'_>) {
+        self.history.is_failure_reported &= self.history.unfit_since().is_some();
+        if self.failure_report_at().is_some_and(|at| now >= at) {
+            self.history.is_failure_reported = true;
+            self.note(now, message::Fitness::NotReplaced { why: &why::unfit_reason(self) }, out);
+        }
+    }
+
+    /// Clients must not wait for the recovery delay of this host while the holder fails.
+    fn hasten_recovery(&mut self, now: Instant, holder: Rank) {
+        let penalty = self.penalty();
+        let is_healthier =
+            Rank::new(self.priority, penalty).is_healthier(holder, self.config.stickiness);
+        if is_healthier && (holder.is_unfit() || penalty == 0) {
+            self.history.hasten_recovery(now, penalty, self.health.recovery_spread());
+        }
     }
 
     /// Makes a recovery of this host count at once.
@@ -51,6 +129,10 @@ impl Group {
     /// The penalty without that of partners. `held`: this host holds the group or one of its
     /// partners.
     pub(crate) fn own_penalty(&self, held: bool) -> u8 {
+        if self.health.unknown_role().is_some() {
+            // Any host that knows that it has the role is better.
+            return Rank::UNFIT;
+        }
         let is_last = self.has_failed_too_often() || self.lacks_proxy();
         let for_proxy = if is_last { Rank::LAST_RESORT } else { 0 };
         let history =
@@ -144,6 +226,10 @@ impl Group {
         holder: Option<Rank>,
         out: &mut Out<'_>,
     ) {
+        self.holder_rank = holder;
+        if let Some(holder) = holder {
+            self.hasten_recovery(now, holder);
+        }
         let (own, policy) = (self.rank(), self.takeover_policy());
         let is_better = self.state() == State::Backup
             && holder
@@ -161,6 +247,7 @@ impl Group {
         result: &CheckResult,
         out: &mut Out<'_>,
     ) -> Option<bool> {
+        self.update_proxy_checks(now, out);
         let was_confirmed = self.health.is_confirmed();
         let change = self.health.record(now, result);
         let waiting = self.state() == State::Init { start_at: None } && !self.stopping;
@@ -197,10 +284,13 @@ impl Group {
     /// Logs when this host becomes unfit and when it is fit again.
     pub(super) fn note_fitness(&mut self, now: Instant, out: &mut Out<'_>) {
         let unfit_since = self.history.unfit_since();
+        if self.is_active() && self.penalty() > self.history.flap_damping().penalty() {
+            self.history.count_round(self.health.fails_since(self.since()));
+        }
         self.history.update(now, self.penalty());
         match (self.is_fit(), unfit_since) {
             (false, None) => {
-                self.note(now, message::Fitness::Unfit { why: &why::unfit_reason(self) }, out);
+                self.note(now, why::unfit_words(self), out);
             }
             (true, Some(since)) => {
                 self.note(now, message::Fitness::Fit { after: now.since(since) }, out);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::health::check::FlapDamping;
+use crate::health::damping::FlapDamping;
 use crate::health::rank::Rank;
 use crate::types::Instant;
 
@@ -20,6 +20,8 @@ pub(crate) struct FitnessHistory {
     unfit_since: Option<Instant>,
     yield_at: Option<Instant>,
     yield_pause: Duration,
+    /// The hooks have been told that this host fails as the holder.
+    pub(super) is_failure_reported: bool,
 }
 
 impl FitnessHistory {
@@ -30,6 +32,7 @@ impl FitnessHistory {
             unfit_since: None,
             yield_at: None,
             yield_pause: MIN_YIELD_PAUSE,
+            is_failure_reported: false,
         }
     }
 
@@ -50,6 +53,17 @@ impl FitnessHistory {
     pub(super) fn update(&mut self, now: Instant, penalty: u8) {
         self.flap_damping.update(now, penalty, self.recovery_delay);
         self.unfit_since = (penalty == Rank::UNFIT).then(|| self.unfit_since.unwrap_or(now));
+    }
+
+    /// See [`FlapDamping::hasten`].
+    pub(super) fn hasten_recovery(&mut self, now: Instant, penalty: u8, wait: Duration) {
+        self.flap_damping.hasten(now, wait, self.recovery_delay);
+        self.flap_damping.update(now, penalty, self.recovery_delay);
+    }
+
+    /// See [`FlapDamping::count_round`].
+    pub(super) fn count_round(&mut self, has_just_taken: bool) {
+        self.flap_damping.count_round(has_just_taken);
     }
 
     /// Only the current penalty counts from now on.

@@ -41,8 +41,9 @@ pub(crate) mod why;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{self, Run, Safety, Transport};
+use crate::config::{self, Safety, Transport};
 use crate::health::check::Health;
+use crate::health::rank::Rank;
 use crate::health::takeover::Takeover;
 use crate::model::event::Action;
 use crate::model::faults::NotReady;
@@ -121,6 +122,8 @@ pub(crate) struct Group {
     ready: Result<(), NotReady>,
     stopping: bool,
     takeover: Takeover,
+    /// The rank of the other node that has the lease.
+    holder_rank: Option<Rank>,
     replacement: Option<Box<Settings>>,
     /// When to replace or remove the stopped group. The last advert still needs it for one step.
     cleanup_at: Option<Instant>,
@@ -138,8 +141,11 @@ impl Group {
         settings: Settings,
         resumed_until: Option<Instant>,
     ) -> Self {
-        let Settings { config, checks, priority, rivals, password, destinations, node_index } =
-            settings;
+        let Settings {
+            config, checks, priority, rivals, password, destinations, node_index, ..
+        } = settings;
+        let mut health = Health::new(now, &checks);
+        health.tie_to_proxy(&config, settings.own_address);
         let stagger = STAGGER * node_index;
         let recovery_delay = settings::recovery_delay(&config, &checks);
         let proxy = config.proxy.clone().map(|p| ProxySupervisor::new(now, p));
@@ -152,7 +158,7 @@ impl Group {
             priority,
             rivals,
             disputes: Disputes::default(),
-            health: Health::new(now, &checks),
+            health,
             history: FitnessHistory::new(recovery_delay),
             password,
             destinations,
@@ -175,6 +181,7 @@ impl Group {
             ready: Err(NotReady::Opening("the interface".to_owned())),
             stopping: false,
             takeover: Takeover::default(),
+            holder_rank: None,
             replacement: None,
             cleanup_at: None,
             limits: decisions::OperatorLimits::default(),
@@ -332,9 +339,11 @@ impl Group {
         self.limits.is_in_maintenance()
     }
 
-    /// Whether operators and the group's partners allow this host to take it.
+    /// Whether operators, required checks and the group's partners allow this host to take it.
     fn may_take(&self) -> bool {
-        self.limits.is_allowed() && self.affinity.blocker().is_none()
+        self.limits.is_allowed()
+            && self.affinity.blocker().is_none()
+            && self.unmet_requirement().is_none()
     }
 
     pub(crate) fn set_held_before(&mut self, before: bool) {
@@ -534,8 +543,11 @@ impl Group {
     /// the proxy.
     pub(crate) fn settle(&mut self, now: Instant, out: &mut Out<'_>) {
         self.health.end_excuses(now);
+        self.review_stop(now, out);
+        self.update_proxy_checks(now, out);
         self.restart_hung_proxy(now, out);
         self.note_fitness(now, out);
+        self.enforce_requirements(now, out);
         self.removal.track(now, &self.addresses);
         if let State::Releasing { until, then } = self.state()
             && (self.addresses.all_gone() || now >= until)
@@ -546,22 +558,8 @@ impl Group {
         if self.state() == State::Active && !self.is_leased() {
             self.yield_if_unfit(now, out);
         }
-        let id = self.id;
-        if let Some(proxy) = &mut self.proxy {
-            let want = match proxy.config.run {
-                Run::Always => !(self.stopping && proxy.must_stop() && self.addresses.all_gone()),
-                Run::Active => {
-                    let up = proxy.is_up();
-                    let take = self.lifecycle.state() == State::Active
-                        && (up || self.addresses.all_present());
-                    take || (up && !self.addresses.all_gone())
-                }
-            };
-            proxy.set_wanted(want);
-            if let Some(order) = proxy.next_order(now) {
-                out.push(Action::Proxy(id, order));
-            }
-        }
+        self.order_proxy(now, out);
+        self.report_failing_holder(now, out);
         if self.is_stopped() && (self.retired || self.replacement.is_some()) {
             self.cleanup_at.get_or_insert(now);
         }
@@ -677,13 +675,6 @@ impl Group {
         self.due = self.deadline(renew);
     }
 
-    /// Takes which checks pass on other hosts.
-    pub(crate) fn set_passing_elsewhere(&mut self, now: Instant, passes: impl Fn(&str) -> bool) {
-        if self.health.set_passing_elsewhere(passes) {
-            self.due = Some(now);
-        }
-    }
-
     fn deadline(&self, renew: Option<Duration>) -> Option<Instant> {
         let own = self.effective_priority();
         let election = match self.state() {
@@ -709,7 +700,7 @@ impl Group {
         let all =
             [election, proxy, self.addresses.retry_at(), cleanup_at, removal_deadline, recovers_at];
         all.into_iter()
-            .chain([self.suspended_until(), self.health.excuses_end_at()])
+            .chain([self.suspended_until(), self.health.excuses_end_at(), self.failure_report_at()])
             .flatten()
             .min()
     }

@@ -33,6 +33,8 @@ pub(crate) struct Settings {
     pub(crate) destinations: Vec<IpAddr>,
     /// The index of this node in the configuration.
     pub(crate) node_index: u32,
+    /// Its address there.
+    pub(crate) own_address: IpAddr,
 }
 
 impl Group {
@@ -53,8 +55,7 @@ impl Group {
             self.close_gate_for_lease(out);
             return;
         }
-        let Settings { config, checks, priority, rivals, password: _, destinations, node_index } =
-            settings;
+        let Settings { config, checks, priority, rivals, destinations, node_index, .. } = settings;
         let was = std::mem::replace(&mut self.config, config);
         self.awaited = None;
         if !was.safety.is_leased() {
@@ -63,6 +64,7 @@ impl Group {
         let advertises_anew =
             self.config != was || self.priority != priority || self.destinations != destinations;
         self.health.configure(now, &checks);
+        self.health.tie_to_proxy(&self.config, settings.own_address);
         self.history.set_recovery_delay(recovery_delay(&self.config, &checks));
         self.stagger = STAGGER * node_index;
         self.priority = priority;
@@ -118,7 +120,11 @@ impl Group {
             self.proxy.as_ref().and_then(|proxy| proxy.failure_history(now, &self.config.name));
         // The decisions of operators stay in force.
         let limits = std::mem::take(&mut self.limits);
+        let old_proxy = self.proxy.take();
         *self = Self::new(now, self.id, *settings, None);
+        if let (Some(proxy), Some(old)) = (&mut self.proxy, old_proxy) {
+            proxy.inherit_stop(&old);
+        }
         if let (Some(proxy), Some(past)) = (&mut self.proxy, past) {
             proxy.restore_failures(now, &past);
         }
@@ -134,7 +140,8 @@ impl Group {
 /// How long a lower penalty must last before it counts. By default this is twice the time that the
 /// slowest check needs to pass, as the same failure may end later on other hosts.
 pub(super) fn recovery_delay(config: &config::Group, checks: &[config::Check]) -> Duration {
-    let counts = checks.iter().filter(|c| c.effect != config::Effect::Warn);
+    let counts =
+        checks.iter().filter(|c| !matches!(c.effect, config::Effect::Warn | config::Effect::Role));
     let notice = counts.map(|c| (c.interval + c.timeout) * c.rise).max().unwrap_or_default();
     config.recovery_delay.unwrap_or(2 * notice)
 }

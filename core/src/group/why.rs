@@ -3,6 +3,7 @@
 use crate::health::check::CheckState;
 use crate::health::rank::Rank;
 use crate::model::faults::Trouble;
+use crate::model::message::{Fitness, Words};
 use crate::model::reason::{Better, Reason};
 use crate::model::words::{describe_failures, proxy_name};
 use crate::types::{Instant, Priority};
@@ -47,7 +48,13 @@ pub(crate) fn problems(group: &Group) -> String {
     if !group.is_fit() {
         return unfit_reason(group);
     }
-    group.health.failing_scores().map(describe_failing_check).collect::<Vec<_>>().join("; ")
+    group
+        .health
+        .failing_scores()
+        .chain(group.health.unknown_role())
+        .map(describe_failing_check)
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 /// How a proxy that should run has failed; `None` if it runs.
@@ -65,6 +72,18 @@ pub(crate) fn proxy_down(proxy: &ProxySupervisor) -> Option<String> {
     Some(format!("{} {what}: {}", proxy_name(&proxy.config), proxy.last_failure.as_deref()?))
 }
 
+/// The event and the condition of an unfit host.
+pub(crate) fn unfit_words(group: &Group) -> Words {
+    let why = &unfit_reason(group);
+    if group.proxy.as_ref().is_some_and(ProxySupervisor::is_stopped_by_operator) {
+        Fitness::ProxyStopped { why }.into()
+    } else if group.unmet_requirement().is_some() {
+        Fitness::Barred { why }.into()
+    } else {
+        Fitness::Unfit { why }.into()
+    }
+}
+
 /// Why this host is unfit.
 pub(crate) fn unfit_reason(group: &Group) -> String {
     if let Some((spec, trouble)) = group.addresses.trouble() {
@@ -76,6 +95,9 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
         };
     }
     match &group.proxy {
+        Some(proxy) if proxy.is_stopped_by_operator() => {
+            format!("{} was stopped, and not by vipd", proxy_name(&proxy.config))
+        }
         Some(proxy) if !proxy.is_fit() => {
             if let Some(why) = proxy.stuck_reason() {
                 return format!("{} cannot be stopped: {why}", proxy_name(&proxy.config));
@@ -97,5 +119,6 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
 }
 
 pub(crate) fn describe_failing_check(check: &CheckState) -> String {
-    format!("check {} fails: {}", check.name, check.found)
+    let result = if check.verdict.is_some() { "fails" } else { "gives no result" };
+    format!("check {} {result}: {}", check.name, check.found)
 }

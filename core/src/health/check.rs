@@ -7,13 +7,11 @@ use std::time::Duration;
 use crate::config::{self, Effect};
 use crate::types::Instant;
 
+use super::proxy_checks::ProxyTie;
 use super::rank::Rank;
 
-/// How often the pause after a recovery can double.
-const MAX_DOUBLINGS: u32 = 5;
-/// After this many pauses without a relapse the pause is back at its initial length.
-const PAUSES_UNTIL_FORGIVEN: u32 = 8;
-
+/// Hosts notice the end of a shared failure at least this far apart.
+const MIN_RECOVERY_SPREAD: Duration = Duration::from_secs(1);
 /// How long peers need to report that a check fails there too. Only then is a proxy restarted
 /// because the check passes on another host.
 const PEER_REPORT_TIME: Duration = Duration::from_millis(500);
@@ -165,7 +163,9 @@ pub(crate) struct CheckState {
     /// When a failure probably began: before the first failed run.
     pub(crate) down_since: Instant,
     pub(crate) found: Box<str>,
-    ran: bool,
+    /// What the check has to do with the proxy of the group.
+    pub(super) tie: ProxyTie,
+    pub(super) ran: bool,
     /// The proxy is being restarted because of this failure, so it does not count yet.
     awaits_restart: bool,
     /// It failed while this host had no network, and does not count before this time.
@@ -173,7 +173,7 @@ pub(crate) struct CheckState {
     /// Another node reports that the check passes there.
     passes_elsewhere: bool,
     /// The settings of the check. If they change, its state is unknown again.
-    config: config::Check,
+    pub(super) config: config::Check,
 }
 
 impl CheckState {
@@ -194,7 +194,12 @@ impl CheckState {
 
     /// Whether the check has run, and the latest runs had no result.
     pub(crate) fn is_unknown(&self) -> bool {
-        self.ran && self.verdict.is_none()
+        self.ran && self.verdict.is_none() && !self.is_idle()
+    }
+
+    /// Whether this host may serve only while the check passes.
+    pub(super) fn is_required(&self) -> bool {
+        matches!(self.effect, Effect::Require | Effect::Role)
     }
 
     /// If the check has failed because of this interruption, gives it the time to pass again.
@@ -203,6 +208,7 @@ impl CheckState {
         let affected = interruption.start..interruption.end + fast_interval + timeout;
         if self.verdict == Some(false)
             && self.built_in().is_empty()
+            && !self.is_required()
             && affected.contains(&self.since)
         {
             let recovery = ((interval + timeout) * (rise + 1)).min(LONGEST_EXCUSE);
@@ -228,6 +234,8 @@ impl CheckState {
     fn restart_at(&self, started: Instant, role: HostRole) -> Option<Instant> {
         let ready = started + self.startup_grace();
         match role {
+            // It has passed since the start, and runs on no other host.
+            _ if self.tie.is_holder_only() => Some(self.since).filter(|_| self.awaits_restart),
             HostRole::Only => Some(ready),
             _ if self.passes_elsewhere => {
                 Some(ready.max(self.since + self.config.hung_after() + PEER_REPORT_TIME))
@@ -239,7 +247,7 @@ impl CheckState {
 
     /// How long after the proxy's start this check may fail: the time that it needs at most to
     /// change a failing verdict to a passing one.
-    fn startup_grace(&self) -> Duration {
+    pub(super) fn startup_grace(&self) -> Duration {
         (self.config.interval + self.config.timeout) * (self.config.rise + self.config.fall)
     }
 }
@@ -252,6 +260,7 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         since: now,
         down_since: now,
         found: Box::default(),
+        tie: ProxyTie::default(),
         ran: false,
         awaits_restart: false,
         excused_until: None,
@@ -274,7 +283,7 @@ pub(crate) enum HostRole {
 /// The checks of one group on this host.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Health {
-    checks: Vec<CheckState>,
+    pub(super) checks: Vec<CheckState>,
     recheck: Option<Recheck>,
     /// When this host last had no network, as a holder.
     interruption: Option<Range<Instant>>,
@@ -333,7 +342,7 @@ impl Health {
     /// addresses: another host with known results is preferred, but the holder keeps them.
     pub(crate) fn unknown_penalty(&self) -> u8 {
         let cost = |k: &CheckState| match k.effect {
-            Effect::Disqualify => Rank::LAST_RESORT,
+            Effect::Disqualify | Effect::Require | Effect::Role => Rank::LAST_RESORT,
             Effect::Score(weight) => weight,
             Effect::Warn => 0,
         };
@@ -341,21 +350,64 @@ impl Health {
         unknown.map(cost).fold(0_u8, u8::saturating_add).min(Rank::LAST_RESORT)
     }
 
-    /// Notes which checks pass on another node. Returns whether that changed for a check that fails
-    /// here.
-    pub(crate) fn set_passing_elsewhere(&mut self, passes: impl Fn(&str) -> bool) -> bool {
-        let mut changed = false;
-        for check in self.checks.iter_mut().filter(|k| k.config.restart_proxy) {
+    /// Notes which checks pass on another node. Returns those for which that has changed, unless
+    /// they pass here.
+    pub(crate) fn set_passing_elsewhere(&mut self, passes: impl Fn(&str) -> bool) -> Vec<Box<str>> {
+        let mut changed = Vec::new();
+        for check in self.checks.iter_mut().filter(|k| k.built_in().is_empty()) {
             let now = passes(&check.name);
-            changed |= check.passes_elsewhere != now && check.verdict == Some(false);
+            if check.passes_elsewhere != now && (check.verdict == Some(false) || check.is_unknown())
+            {
+                changed.push(check.name.clone());
+            }
             check.passes_elsewhere = now;
         }
         changed
     }
 
+    /// The required checks that forbid this host to serve. A host that `holds` the group keeps it while
+    /// a check has no result, unless another host has the role that is asked for.
+    pub(crate) fn unmet(&self, holds: bool) -> impl Iterator<Item = &CheckState> {
+        self.checks.iter().filter(|k| k.is_required() && !k.is_idle()).filter(move |k| {
+            let is_replaced = k.effect == Effect::Role && k.is_unknown() && k.passes_elsewhere;
+            if holds { k.is_counted() || is_replaced } else { k.verdict != Some(true) }
+        })
+    }
+
+    /// The check whose database server does not say which role it has.
+    pub(crate) fn unknown_role(&self) -> Option<&CheckState> {
+        self.checks.iter().find(|k| k.effect == Effect::Role && k.is_unknown())
+    }
+
+    /// The checks that can cause a penalty.
+    fn ranking(&self) -> impl Iterator<Item = &CheckState> {
+        self.checks.iter().filter(|k| !matches!(k.effect, Effect::Warn | Effect::Role))
+    }
+
+    /// How much later than here the check that changed last may pass on another host, after the same
+    /// failure.
+    pub(crate) fn recovery_spread(&self) -> Duration {
+        let Some(last) = self.ranking().max_by_key(|k| k.since) else { return Duration::ZERO };
+        // A holder repeats a check when it hears that it passes here, but not a built-in one.
+        let runs = if last.built_in().is_empty() { 1 } else { 2 };
+        (runs * last.config.interval).max(MIN_RECOVERY_SPREAD)
+    }
+
+    /// Whether a check has failed since about the time when this host took the group.
+    pub(crate) fn fails_since(&self, taken: Instant) -> bool {
+        self.ranking().any(|k| k.is_counted() && k.down_since <= taken + k.config.hung_after())
+    }
+
+    /// How long another host may need to repeat its checks before it takes over.
+    pub(crate) fn recheck_time(&self) -> Duration {
+        self.ranking().map(|k| k.config.timeout).max().unwrap_or_default()
+    }
+
     /// The failing checks that make the host unfit.
     pub(crate) fn failing(&self) -> impl Iterator<Item = &CheckState> {
-        let counts = |k: &&CheckState| k.effect == Effect::Disqualify && k.is_counted();
+        let counts = |k: &&CheckState| {
+            matches!(k.effect, Effect::Disqualify | Effect::Require) && k.is_counted()
+        };
         self.checks.iter().filter(counts)
     }
 
@@ -372,7 +424,14 @@ impl Health {
         }
         let weight = |k: &CheckState| match (k.effect, k.is_counted()) {
             (Effect::Score(weight), true) => weight,
-            (Effect::Score(_) | Effect::Disqualify | Effect::Warn, _) => 0,
+            (
+                Effect::Score(_)
+                | Effect::Disqualify
+                | Effect::Warn
+                | Effect::Require
+                | Effect::Role,
+                _,
+            ) => 0,
         };
         let sum = self.checks.iter().map(weight).fold(0_u8, u8::saturating_add);
         sum.min(Rank::UNFIT - 1)
@@ -392,17 +451,22 @@ impl Health {
         {
             recheck.pending.retain(|name| *name != result.name);
         }
+        let (was_idle, started) = (check.is_idle(), check.since);
+        if check.withholds(now, result) {
+            return None;
+        }
         check.found.clone_from(&result.found);
-        let first = !std::mem::replace(&mut check.ran, true);
+        let first = !std::mem::replace(&mut check.ran, true) || was_idle;
         if check.verdict == result.verdict && !first {
             return None;
         }
         // A restart may repair a check that has passed before. One that never passed counts at
         // once.
-        check.awaits_restart =
-            check.config.restart_proxy && !first && result.verdict == Some(false);
+        check.awaits_restart = check.restarts_proxy()
+            && (!first || check.tie.has_answered())
+            && result.verdict == Some(false);
         (check.verdict, check.since) = (result.verdict, now);
-        check.down_since = check.failure_start(now, result.began);
+        check.down_since = if was_idle { started } else { check.failure_start(now, result.began) };
         if let Some(since) = result.silent_since {
             check.down_since = check.down_since.min(since.before(check.config.interval / 2));
         }
@@ -450,12 +514,14 @@ impl Health {
     /// takes over.
     pub(crate) fn count_failures_without_restart(&mut self, role: HostRole) {
         let is_only = role == HostRole::Only;
-        self.checks.iter_mut().for_each(|k| k.awaits_restart &= is_only || k.passes_elsewhere);
+        self.checks.iter_mut().for_each(|k| {
+            k.awaits_restart &= is_only || k.passes_elsewhere || k.tie.is_holder_only();
+        });
     }
 
     fn failing_with_restart(&self) -> impl Iterator<Item = &CheckState> {
         let failing = self.checks.iter().filter(|k| k.verdict == Some(false));
-        failing.filter(|k| k.config.restart_proxy && k.excused_until.is_none())
+        failing.filter(|k| k.restarts_proxy() && k.excused_until.is_none())
     }
 
     /// Counts all failures, as the proxy will not be restarted.
@@ -483,60 +549,6 @@ impl Health {
     /// seen.
     pub(crate) fn is_confirmed(&self) -> bool {
         self.recheck.as_ref().is_some_and(|c| c.pending.is_empty())
-    }
-}
-
-/// Delays the effect of a recovery. A higher penalty counts at once. A lower one counts only after
-/// a pause, which doubles with each relapse. So a failure that affects all hosts, and ends on each
-/// at a different time, does not move the addresses.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct FlapDamping {
-    /// The penalty in force for other nodes.
-    penalty: u8,
-    /// When the lower penalty will count.
-    recovers_at: Option<Instant>,
-    /// When a lower penalty last took effect.
-    recovered: Option<Instant>,
-    relapses: u32,
-}
-
-impl FlapDamping {
-    /// Takes the current penalty.
-    pub(crate) fn update(&mut self, now: Instant, penalty: u8, pause: Duration) {
-        let paused = self.pause(pause);
-        if self.recovered.is_some_and(|at| now >= at + paused * PAUSES_UNTIL_FORGIVEN) {
-            (self.recovered, self.relapses) = (None, 0);
-        }
-        if penalty >= self.penalty {
-            if penalty > self.penalty && self.recovered.take().is_some() {
-                self.relapses = (self.relapses + 1).min(MAX_DOUBLINGS);
-            }
-            (self.penalty, self.recovers_at) = (penalty, None);
-        } else if now >= *self.recovers_at.get_or_insert(now + paused) {
-            (self.penalty, self.recovers_at) = (penalty, None);
-            self.recovered = Some(now);
-        }
-    }
-
-    /// Makes the current penalty count at once: there is no holder, or an operator ran a cleanup.
-    pub(crate) fn reset(&mut self, penalty: u8) {
-        *self = Self { penalty, ..Self::default() };
-    }
-
-    pub(crate) fn penalty(&self) -> u8 {
-        self.penalty
-    }
-
-    pub(crate) fn recovers_at(&self) -> Option<Instant> {
-        self.recovers_at
-    }
-
-    pub(crate) fn relapses(&self) -> u32 {
-        self.relapses
-    }
-
-    fn pause(&self, pause: Duration) -> Duration {
-        pause * 2_u32.pow(self.relapses)
     }
 }
 
@@ -664,11 +676,11 @@ mod tests {
         let mut health = hung(&[true, false]);
         assert_eq!(health.restart_at(at(0), HostRole::Holder), None, "it may fail everywhere");
         assert_eq!(health.restart_at(at(0), HostRole::Backup), Some(at(2) + BACKUP_RESTART_DELAY));
-        assert!(health.set_passing_elsewhere(|name| name == "admin"));
+        assert_eq!(health.set_passing_elsewhere(|name| name == "admin"), ["admin".into()]);
         assert_eq!(health.restart_at(at(0), HostRole::Holder), Some(at(6)));
         assert!(health.failure_to_restart_for(at(6), at(0), HostRole::Holder).is_some());
         // Meanwhile it fails there as well.
-        assert!(health.set_passing_elsewhere(|_| false));
+        assert_eq!(health.set_passing_elsewhere(|_| false), ["admin".into()]);
         assert!(health.failure_to_restart_for(at(60), at(0), HostRole::Holder).is_none());
         health.count_failures_without_restart(HostRole::Holder);
         assert_eq!(health.penalty(), Rank::UNFIT, "no restart, so the failure counts");
@@ -685,7 +697,7 @@ mod tests {
             timeout: S / 2,
             rise: 2,
             fall: 2,
-            restart_proxy: true,
+            restart_proxy: Some(true),
             groups: Vec::new(),
             nodes: Vec::new(),
         };
@@ -727,35 +739,6 @@ mod tests {
             health.failure_to_restart_for(at(6), at(0), HostRole::Only).is_some(),
             "a restart may still help"
         );
-    }
-
-    #[test]
-    fn a_higher_penalty_counts_at_once_and_a_lower_one_after_a_pause() {
-        let mut flap_damping = FlapDamping::default();
-        flap_damping.update(at(1), 30, 4 * S);
-        assert_eq!(flap_damping.penalty(), 30);
-        flap_damping.update(at(2), 0, 4 * S);
-        flap_damping.update(at(5), 0, 4 * S);
-        assert_eq!((flap_damping.penalty(), flap_damping.recovers_at()), (30, Some(at(6))));
-        flap_damping.update(at(6), 0, 4 * S);
-        assert_eq!((flap_damping.penalty(), flap_damping.recovers_at()), (0, None));
-    }
-
-    #[test]
-    fn each_relapse_doubles_the_pause_until_the_host_stays_healthy() {
-        let mut flap_damping = FlapDamping::default();
-        let mut now = 0;
-        for pause in [4, 8, 16, 32, 64, 128, 128] {
-            now += 1;
-            flap_damping.update(at(now), Rank::UNFIT, 4 * S);
-            flap_damping.update(at(now), 0, 4 * S);
-            assert_eq!(flap_damping.recovers_at(), Some(at(now + pause)));
-            now += pause;
-            flap_damping.update(at(now), 0, 4 * S);
-            assert_eq!(flap_damping.penalty(), 0);
-        }
-        flap_damping.update(at(now + 128 * 8), 0, 4 * S);
-        assert_eq!(flap_damping.relapses(), 0);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! How good a host is for a group, and when a better one takes it over.
 
 pub mod check;
+pub(crate) mod damping;
+pub(crate) mod proxy_checks;
 pub mod rank;
 pub mod takeover;

@@ -123,6 +123,7 @@ impl HookEvent {
             EventKind::Fencing(_) => On::Fencing,
             EventKind::Peer { .. } => On::Peer,
             EventKind::Other if self.note.kind == Name::Attached => On::Attached,
+            EventKind::Other if self.note.kind == Name::HolderFailing => On::Failing,
             EventKind::Other => On::Any,
         };
         let of = |group: &String| hook.groups.is_empty() || hook.groups.contains(group);

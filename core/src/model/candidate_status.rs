@@ -22,6 +22,9 @@ pub struct CandidateStatus {
     /// Whether it is a Backup of plain VRRP that reports no trouble. Its priority is not known.
     #[serde(default)]
     pub is_ready_backup: bool,
+    /// Whether it is healthy, and takes over as soon as its database server gets the required role.
+    #[serde(default)]
+    pub awaits_role: bool,
     /// The effective priority; `None` if the node cannot take the group, or its priority is
     /// unknown.
     pub priority: Option<Priority>,

@@ -829,6 +829,17 @@ pub enum ProxyEvent {
     Notice(ProxyNotice),
     /// Not a state: the earlier notices no longer apply.
     NoticesEnded,
+    /// Not a state: somebody else has given systemd this job for the unit. Its states follow.
+    Ordered(UnitJob),
+}
+
+/// What an operator or another program tells systemd to do with a running unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum UnitJob {
+    /// `systemctl stop`.
+    Stop,
+    /// `systemctl restart`.
+    Restart,
 }
 
 /// A setting of a proxy that will cause trouble later.

@@ -58,6 +58,7 @@ pub(crate) enum ProxyChange {
     Running,
     Died { how: Box<str>, restarting: bool },
     Stopped,
+    LeftStopped,
     NotStarted { why: Box<str> },
     Stuck(Box<str>),
     Unknown(Box<str>),

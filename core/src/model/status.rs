@@ -381,6 +381,12 @@ pub struct GroupStatus {
     /// What the cloud says, for a group with `attach`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attach: Option<AttachStatus>,
+    /// Whether the group goes where a database server has a certain role.
+    #[serde(default)]
+    pub follows_database: bool,
+    /// Whether it has neither a proxy nor a check, so that a failed service moves nothing.
+    #[serde(default)]
+    pub unwatched: bool,
     /// Warnings and errors that concern the group.
     pub conditions: Vec<Condition>,
 }
@@ -424,7 +430,7 @@ pub struct CheckStatus {
     pub name: String,
     /// What it checks, as text.
     pub what: String,
-    /// The effect of a failure: `disqualify`, `score` or `warn`.
+    /// The effect of a failure: `disqualify`, `score`, `warn` or `require`.
     pub effect: String,
     /// The points that a failure costs.
     pub weight: Option<u8>,
@@ -441,6 +447,9 @@ pub struct CheckStatus {
     pub took_us: Option<u64>,
     /// Whether the last run passed; `None` if it had no result.
     pub passed: Option<bool>,
+    /// Whether it does not count now, because it tests a proxy that runs only on the holder.
+    #[serde(default)]
+    pub idle: bool,
     /// The number of runs.
     pub runs: u64,
     /// The number of failed runs.

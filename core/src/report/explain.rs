@@ -58,7 +58,9 @@ impl View<'_> {
                 is_ready_backup: !group.is_leased()
                     && state.rank.is_none()
                     && state.node != self.host.me()
+                    && !self.lacks_role(now, group, state.node)
                     && self.is_ready_backup(now, group, state.node),
+                awaits_role: self.awaits_role(now, group, state.node),
                 priority: state.rank.map(Rank::effective),
                 penalty: state.rank.and_then(Rank::check_penalty),
                 failures: failures.map_or(0, |(count, ..)| *count),
@@ -102,6 +104,7 @@ impl View<'_> {
                 {
                     Some(false)
                 }
+                _ if self.awaits_role(now, group, node) => Some(true),
                 (_, Some(rank)) => Some(state.holds || !rank.is_unfit()),
                 (Some(_), None) => Some(state.holds),
                 (None, None) if node == self.host.me() => Some(state.holds),
@@ -122,6 +125,30 @@ impl View<'_> {
             present.saturating_sub(lease.majority())
         });
         Some(votes.map_or(spare, |votes| votes.min(spare)))
+    }
+
+    /// Whether the database server of a node has said that it lacks the role that the group follows.
+    pub(super) fn lacks_role(&self, now: Instant, group: &Group, node: VoterIx) -> bool {
+        self.host.config().role_checks(&group.config).any(|role| {
+            if node == self.host.me() {
+                let mut own = self.host.groups().values().filter_map(|g| g.health.get(&role.name));
+                return own.any(|check| check.verdict == Some(false));
+            }
+            let mut reported = self.peer_health.checks(now, node);
+            reported.any(|(name, check, _)| name == role.name && check.verdict == Some(false))
+        })
+    }
+
+    /// Whether only that keeps the node from taking over.
+    fn awaits_role(&self, now: Instant, group: &Group, node: VoterIx) -> bool {
+        if !self.lacks_role(now, group, node) {
+            return false;
+        }
+        if node == self.host.me() {
+            return group.is_fit() && group.not_ready().is_none() && group.forbidden().is_none();
+        }
+        self.is_ready_backup(now, group, node)
+            && self.host.lease().is_none_or(|l| l.is_alive(now, node))
     }
 
     /// Whether another node is heard over the channel, and nothing keeps it from taking over.
@@ -165,6 +192,11 @@ impl View<'_> {
             );
         }
         let Some(next) = next else {
+            if all.iter().any(|state| self.awaits_role(now, group, state.node)) {
+                return format!(
+                    "if {gone} died now, the host whose database gets its role would take over"
+                );
+            }
             return match self.host.lease() {
                 Some(_) if group.is_leased() => {
                     format!("if {gone} died now, no host could take over")
@@ -284,6 +316,7 @@ impl View<'_> {
             node,
             (self.host.config(), group),
         ));
+        state.against.dedup();
     }
 
     /// Another node's state for a leased group, from its reports.
@@ -300,7 +333,10 @@ impl View<'_> {
         } else if !state.holds && !lease.hears_majority(voter) {
             state.rank = None;
             state.against.push("it does not hear a majority of the voters".to_owned());
-        } else if state.rank.is_none() && state.against.is_empty() {
+        } else if state.rank.is_none()
+            && state.against.is_empty()
+            && !self.lacks_role(now, group, voter)
+        {
             let trouble = self.peer_health.trouble(now, state.node, &group.config.name);
             let why = trouble.map_or("it reports that it cannot take part", |(why, _)| why);
             state.against.push(why.to_owned());
@@ -343,8 +379,13 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
         state.against.push(not_ready.to_string());
     } else if let Some(check) = group.health.not_run().next() {
         state.against.push(format!("check {check} has not run yet"));
+    } else if let Some(check) = group.unmet_requirement().filter(|_| group.is_fit()) {
+        state.against.push(why::describe_failing_check(check));
     }
-    if state.against.is_empty() && group.affinity.blocker().is_none() {
+    if state.against.is_empty()
+        && group.affinity.blocker().is_none()
+        && group.unmet_requirement().is_none()
+    {
         state.rank = Some(group.rank());
     }
     if !group.is_fit() {
@@ -364,6 +405,7 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
         .health
         .checks()
         .iter()
+        .filter(|k| !k.is_idle())
         .map(|k| NodeCheck {
             name: k.name.to_string(),
             verdict: k.verdict,

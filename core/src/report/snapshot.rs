@@ -204,8 +204,13 @@ impl View<'_> {
             routing: self.routing.status(self.host, group),
             probes: Vec::new(),
             attach: None,
+            follows_database: self.host.config().role_checks(&group.config).next().is_some(),
+            unwatched: !self.host.config().watches(&group.config),
             conditions: {
                 let mut all = group_conditions(now, group, &self.host.links);
+                if self.lacks_role(now, group, self.host.me()) {
+                    all.retain(|condition| condition.name != message::Name::KeptTogether);
+                }
                 all.extend(self.peer_conditions(now, group));
                 all.extend(self.client_probe.conditions(now, group));
                 all.extend(self.conflict(now, group));
@@ -311,6 +316,7 @@ fn check_status(check: &CheckState) -> CheckStatus {
         Effect::Disqualify => ("disqualify", None),
         Effect::Score(weight) => ("score", Some(weight)),
         Effect::Warn => ("warn", None),
+        Effect::Require | Effect::Role => ("require", None),
     };
     CheckStatus {
         name: check.name.to_string(),
@@ -323,6 +329,7 @@ fn check_status(check: &CheckState) -> CheckStatus {
         last: None,
         took_us: None,
         passed: None,
+        idle: check.is_idle(),
         runs: 0,
         failures: 0,
     }
@@ -375,15 +382,23 @@ fn health_conditions(group: &Group) -> Vec<Condition> {
         let since = group.history.unfit_since().unwrap_or(proxy.since);
         all.push(Condition::new(since, words(&proxy.config).is(ProxyState::Down(&why))));
     }
-    if let Some(since) = group.history.unfit_since() {
-        all.push(Condition::new(since, Fitness::Unfit { why: &why::unfit_reason(group) }));
+    if let Some(proxy) = group.proxy.as_ref().filter(|proxy| proxy.is_stopped_by_operator()) {
+        all.push(Condition::new(proxy.since, words(&proxy.config).is(ProxyState::LeftStopped)));
     }
-    for check in group.health.checks().iter().filter(|k| k.verdict == Some(false)) {
+    if let Some(since) = group.history.unfit_since() {
+        all.push(Condition::new(since, why::unfit_words(group)));
+    }
+    for check in group
+        .health
+        .checks()
+        .iter()
+        .filter(|k| k.verdict == Some(false) && k.effect != Effect::Role)
+    {
         let fact = Check::Failing { check: &check.name, found: &check.found, effect: check.effect };
         all.push(Condition::new(check.since, fact));
     }
     for check in group.health.checks().iter().filter(|k| k.is_unknown()) {
-        let fact = Check::Unknown { check: &check.name, found: &check.found };
+        let fact = Check::Unknown { check: &check.name, found: &check.found, effect: check.effect };
         all.push(Condition::new(check.since, fact));
     }
     if let Some(proxy) = group.proxy.as_ref().filter(|c| c.has_failed_too_often() && c.is_fit()) {

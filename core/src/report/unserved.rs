@@ -104,9 +104,14 @@ impl View<'_> {
                 reset: self.fencing.reset_by(self.host, lost),
             };
         }
-        match self.lease_view().and_then(|view| view.no_majority(now).into_iter().next()) {
-            Some((why, _)) => Unserved::NoMajority(why),
-            None => Unserved::NoCandidate { why: self.why_votes_are_missing(now) },
+        if let Some((why, _)) =
+            self.lease_view().and_then(|view| view.no_majority(now).into_iter().next())
+        {
+            return Unserved::NoMajority(why);
         }
+        let unmet = group
+            .unmet_requirement()
+            .map(|check| format!("check {} passes on no host that could take it", check.name));
+        Unserved::NoCandidate { why: self.why_votes_are_missing(now).or(unmet) }
     }
 }

@@ -35,7 +35,8 @@ fn may_fail(now: Instant, view: LeaseView<'_>, nodes: &[CandidateStatus]) -> Opt
     let holder = VoterIx::from_index(nodes.iter().position(|node| node.holds)?);
     let backups = VoterIx::all().zip(nodes).filter(|(voter, node)| {
         !node.holds
-            && node.priority > Some(Priority::LEAST)
+            && (node.priority > Some(Priority::LEAST)
+                || node.awaits_role && lease.is_alive(now, *voter))
             && lease.hears_majority_without(now, *voter, Some(holder))
     });
     let spare_votes = lease.votes_within_reach(now, holder).saturating_sub(lease.majority());
@@ -47,8 +48,14 @@ fn voted_group(host: &Host, group: &config::Group, lease: Option<LeaseStatus>) -
         address: format!("{}/{}", a.ip, a.prefix),
         ..AddressStatus::default()
     };
+    let follows_database = host.config().role_checks(group).next().is_some();
     GroupStatus {
-        candidates: lease.iter().flat_map(|lease| candidates(host, lease)).collect(),
+        follows_database,
+        unwatched: !host.config().watches(group),
+        candidates: lease
+            .iter()
+            .flat_map(|lease| candidates(host, lease, follows_database))
+            .collect(),
         name: group.name.clone(),
         role: Role::VotesOnly,
         since: host.started(),
@@ -66,12 +73,13 @@ fn voted_group(host: &Host, group: &config::Group, lease: Option<LeaseStatus>) -
 }
 
 /// The nodes, as far as their votes tell. A witness does not know their checks and proxies.
-fn candidates(host: &Host, lease: &LeaseStatus) -> Vec<CandidateStatus> {
+fn candidates(host: &Host, lease: &LeaseStatus, follows_database: bool) -> Vec<CandidateStatus> {
     let nodes = lease.votes.iter().filter(|vote| host.config().node_ix(&vote.voter).is_some());
     let candidate = |vote: &VoteStatus| CandidateStatus {
         node: vote.voter.clone(),
         holds: lease.holder.as_ref() == Some(&vote.voter),
         priority: vote.priority,
+        awaits_role: follows_database && vote.priority.is_none(),
         words: "`vipctl explain` on a node has the reasons".to_owned(),
         ..CandidateStatus::default()
     };

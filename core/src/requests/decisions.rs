@@ -166,6 +166,9 @@ fn has_other_candidate(status: &Status, group: &GroupStatus, node: &str) -> bool
         let mut votes = lease.votes.iter().filter(|v| v.voter != node && !barred(&v.voter));
         return votes.any(|v| v.priority.is_some_and(can_serve));
     }
+    if group.follows_database {
+        return group.candidates.iter().any(|c| c.node != node && (c.next || c.is_ready_backup));
+    }
     // With plain VRRP, a backup knows only itself, and a holder the peers that answer its probes.
     let me = status.node != node && group.role == Role::Backup && !barred(&status.node);
     let peers = status.peers.iter().filter(|p| p.name != node && !barred(&p.name));

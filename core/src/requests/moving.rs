@@ -28,6 +28,13 @@ fn find_group<'a>(status: &'a Status, group: &str) -> Result<&'a GroupStatus, St
     })
 }
 
+fn follows_database(group: &str) -> String {
+    format!(
+        "{group} follows the role of the database. To move it, switch the database over, for \
+         example with `patronictl switchover`"
+    )
+}
+
 fn no_holder(group: &str) -> String {
     format!("no node holds {group}, so it cannot move. `vipctl explain {group}` says why")
 }
@@ -72,6 +79,7 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
     };
     let (current, new) = (priority(&holder), priority(node));
     match new {
+        None if found.follows_database => Err(follows_database(group)),
         None => Err(format!("{node} cannot hold {group} now. `vipctl status` on {node} says why")),
         Some(1) => Err(format!(
             "{node} is unfit (a check, its proxy or an address fails), or was until a moment ago, so \
@@ -107,6 +115,9 @@ pub fn check_drill(status: &Status, group: &str) -> Result<String, String> {
         ));
     };
     let holder = lease.holder.clone().ok_or_else(|| no_holder(group))?;
+    if found.follows_database && !found.candidates.iter().any(|candidate| candidate.next) {
+        return Err(follows_database(group));
+    }
     if found.safety == "lease+fence" {
         return Err(format!(
             "{group} moves only after {holder} has lost its power. To test that, run `vipctl fence \

@@ -79,7 +79,8 @@ impl Lifecycle {
         Some(Condition::new(at, message::Lifecycle::Stalled(late)))
     }
 
-    /// The end of a maintenance can make a timer due that ran out long before. That is no stall.
+    /// The end of a maintenance, or a required check that passes, can make a timer due that ran out
+    /// long before. That is no stall.
     pub(crate) fn record_decision(&mut self, now: Instant) {
         self.decided_at = now;
     }

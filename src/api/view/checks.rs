@@ -38,6 +38,7 @@ fn row(check: &CheckStatus, clocks: &Clocks) -> Row {
 /// The verdict, and the result of the last run if it differs.
 fn result(check: &CheckStatus) -> Cell {
     let (word, tone) = match (check.verdict, check.effect.as_str()) {
+        _ if check.idle => return cell("only on the holder", Tone::Dim),
         (None, _) if check.runs == 0 => ("not yet", Tone::Warn),
         (None, _) => ("unknown", Tone::Warn),
         (Some(true), _) => ("passes", Tone::Good),

@@ -203,7 +203,14 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
             )
         }
         (State::Ok | State::Warning, true) => {
-            format!("{name} is served by {holder}{since}{}.", safety_text(group, summary))
+            let watched = if group.unwatched {
+                ". No service is watched"
+            } else if group.follows_database {
+                ". Failover follows the database"
+            } else {
+                ""
+            };
+            format!("{name} is served by {holder}{since}{watched}{}.", safety_text(group, summary))
         }
     }
 }

@@ -351,7 +351,8 @@ async fn run_check(check: &Check) -> Diagnosis {
     let found = Prober::new(&check.what).probe(check.timeout).await;
     let verdict = match (&found, check.effect) {
         (Ok(_), _) => Verdict::Good,
-        (Err(ProbeError::Unknown(_)), _) | (Err(ProbeError::Failed(_)), Effect::Disqualify) => {
+        (Err(ProbeError::Unknown(_)), _)
+        | (Err(ProbeError::Failed(_)), Effect::Disqualify | Effect::Require | Effect::Role) => {
             Verdict::Bad
         }
         (Err(ProbeError::Failed(_)), Effect::Score(_) | Effect::Warn) => Verdict::Warning,

@@ -144,7 +144,7 @@ impl Running {
 
 async fn run(check: config::Check, shared: Arc<Shared>, inbox: Inbox) {
     let mut debounce = Debounce::new(check.rise, check.fall);
-    let mut prober = Prober::new(&check.what);
+    let mut prober = Prober::for_check(&check);
     let mut reported_reason = Box::<str>::default();
     let mut draw = random::word();
     loop {

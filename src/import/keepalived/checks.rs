@@ -56,6 +56,7 @@ impl<'a> Uses<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
+    Require,
     Disqualify,
     Score(u32),
     Warn,
@@ -98,8 +99,9 @@ pub(super) fn add(
         let tables = uses.tables(&table, (hosts, groups.len()), &mut names);
         plan.tables.extend(tables.into_iter().map(|table| ("[[check]]", table)));
     }
-    if let Some((_, uses)) = all.iter().find(|((.., effect), _)| *effect == Effect::Disqualify) {
-        let text = "if a check fails on every host, the address stays where it is. With keepalived, no host had it";
+    if let Some((_, uses)) = all.iter().find(|((.., effect), _)| *effect == Effect::Require) {
+        let text = "a check without a weight gets `effect = \"require\"`: if it fails on every host, no host \
+                    has the address, as with keepalived. Without that line, the address stays where it is";
         notes.changed(&uses.at, text);
     }
 }
@@ -135,6 +137,7 @@ fn table(
         );
     }
     match effect {
+        Effect::Require => table.set("effect", "require"),
         Effect::Disqualify => {}
         Effect::Warn => table.set("effect", "warn"),
         Effect::Score(weight) => {
@@ -174,7 +177,7 @@ fn effect(
     ranked.sort_by_key(|(priority, _)| Reverse(*priority));
     let score = Some(Effect::Score(weight.unsigned_abs()));
     let (gap, next) = match ranked[..] {
-        _ if weight == 0 => return Some(Effect::Disqualify),
+        _ if weight == 0 => return Some(Effect::Require),
         [(first, _), (second, next), ..] => (i32::from(first) - i32::from(second), next),
         _ => return score,
     };
@@ -196,7 +199,7 @@ fn effect(
     };
     let text = format!(
         "{group}: with keepalived, a failure of {name} did not move the address: {why}. With vipd, a \
-         host on which it fails does not serve"
+         host on which it fails serves only if no other can"
     );
     notes.mistake(&track.at, text);
     Some(Effect::Disqualify)

@@ -45,14 +45,7 @@ impl Http {
         // just as short.
         let options = self.is_patroni
             && !url.path().split('?').next().is_some_and(|path| path.ends_with("/liveness"));
-        let request = Request::builder()
-            .method(if options { Method::OPTIONS } else { Method::GET })
-            .uri(url.path())
-            .header(HOST, url.authority())
-            .header(USER_AGENT, concat!("vipd/", env!("CARGO_PKG_VERSION")))
-            .header(CONNECTION, "close")
-            .body(Full::new(Bytes::new()))
-            .map_err(|e| e.to_string())?;
+        let request = request(if options { Method::OPTIONS } else { Method::GET }, url)?;
         let (wanted, whole) = (self.what.body.as_deref(), self.is_patroni);
         let (status, found) =
             ask(url.connect(tls).await?, request, |answer| read(answer, wanted, whole)).await?;
@@ -107,24 +100,37 @@ impl Kind for Http {
     }
 }
 
+pub(super) fn request(method: Method, url: &Url) -> Result<Request<Full<Bytes>>, String> {
+    Request::builder()
+        .method(method)
+        .uri(url.path())
+        .header(HOST, url.authority())
+        .header(USER_AGENT, concat!("vipd/", env!("CARGO_PKG_VERSION")))
+        .header(CONNECTION, "close")
+        .body(Full::new(Bytes::new()))
+        .map_err(|e| e.to_string())
+}
+
 /// Returns the status, and whether `wanted` is in the body.
 ///
 /// Reads short answers to the end, and others if `whole` is set: a server logs an error if the
 /// connection is closed while it still writes.
-async fn read(
-    mut answer: Response<Incoming>,
-    wanted: Option<&str>,
-    whole: bool,
-) -> (StatusCode, bool) {
+async fn read(answer: Response<Incoming>, wanted: Option<&str>, whole: bool) -> (StatusCode, bool) {
     let status = answer.status();
     let is_short = answer.body().size_hint().upper().is_some_and(|n| n <= SEARCHED as u64);
     if wanted.is_none() && !is_short && !whole {
         return (status, true);
     }
+    let body = read_body(answer).await;
+    (status, wanted.is_none_or(|wanted| String::from_utf8_lossy(&body).contains(wanted)))
+}
+
+/// The beginning of the body.
+pub(super) async fn read_body(mut answer: Response<Incoming>) -> Vec<u8> {
     let mut body = Vec::new();
     while body.len() < SEARCHED && !answer.body().is_end_stream() {
         let Some(Ok(frame)) = answer.frame().await else { break };
         body.extend(frame.data_ref().into_iter().flatten().take(SEARCHED - body.len()));
     }
-    (status, wanted.is_none_or(|wanted| String::from_utf8_lossy(&body).contains(wanted)))
+    body
 }

@@ -11,6 +11,7 @@ mod haproxy;
 mod http;
 mod interface;
 mod neighbour;
+mod patroni;
 mod ping;
 mod postgresql;
 mod process;
@@ -27,7 +28,7 @@ use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep};
 
-use crate::config::{Probe, TlsClient, without_secrets};
+use crate::config::{Check, Effect, Probe, TlsClient, without_secrets};
 use crate::io::client::tls;
 use crate::io::proxy::Bus;
 use crate::io::proxy::unit::UnitProbe;
@@ -116,6 +117,18 @@ impl Prober {
     /// Creates a prober that uses systemd on the system bus.
     pub fn new(what: &Probe) -> Self {
         Self::with_bus(what, Bus::System)
+    }
+
+    /// The same for a check of the file. If the addresses follow the role of a database server, only
+    /// an answer of that server is a result.
+    pub fn for_check(check: &Check) -> Self {
+        match (&check.what, check.effect) {
+            (Probe::Patroni(http), Effect::Role) => Self(Box::new(patroni::Member::new(http))),
+            (Probe::Postgresql(what), Effect::Role) => {
+                Self(Box::new(postgresql::Server::needing_answer(what.clone())))
+            }
+            (what, _) => Self::new(what),
+        }
     }
 
     /// Creates a prober that uses systemd on `bus`.

@@ -30,6 +30,8 @@ pub(super) struct Server {
     /// Without settings for TLS: whether the last login needed it. Trying that way first keeps
     /// refusals out of the server's log.
     needs_tls: bool,
+    /// Whether a probe that does not learn the role has no result.
+    needs_answer: bool,
 }
 
 /// Why a server did not report its role.
@@ -56,7 +58,17 @@ impl From<tokio_postgres::Error> for NoRole {
 
 impl Server {
     pub(super) const fn new(what: Postgresql) -> Self {
-        Self { what, password: BlockingTask::IDLE, tls: TlsFiles::IDLE, needs_tls: false }
+        Self {
+            what,
+            password: BlockingTask::IDLE,
+            tls: TlsFiles::IDLE,
+            needs_tls: false,
+            needs_answer: false,
+        }
+    }
+
+    pub(super) fn needing_answer(what: Postgresql) -> Self {
+        Self { needs_answer: true, ..Self::new(what) }
     }
 
     async fn login(&mut self, limit: &mut Limit) -> Result<tokio_postgres::Config, String> {
@@ -138,7 +150,10 @@ impl Server {
 impl Kind for Server {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let Some(wanted) = self.what.role else { return self.start_up(limit).await };
-        let role = self.role(limit).await?;
+        let role = match self.role(limit).await {
+            Err(ProbeError::Failed(why)) if self.needs_answer => Err(ProbeError::Unknown(why)),
+            other => other,
+        }?;
         let found = format!("{} is a {}", self.what.address, role.name());
         if role == wanted { Ok(found) } else { Err(ProbeError::Failed(found)) }
     }

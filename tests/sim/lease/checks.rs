@@ -29,7 +29,7 @@ pub(crate) fn add_to(config: &mut Config) {
         timeout: TIMEOUT,
         rise: RUNS,
         fall: RUNS,
-        restart_proxy: false,
+        restart_proxy: None,
         groups: Vec::new(),
     });
 }

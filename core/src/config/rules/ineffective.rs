@@ -10,7 +10,7 @@ use crate::config::{Diagnostic, Run, form};
 pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
     for check in file.checks.iter().filter(|c| c.written.kinds.len() == 1) {
         about_the_holder(file, check, found);
-        idle_proxy(file, check, found);
+        role_without_requirement(file, check, found);
     }
     for group in &file.groups {
         scores(file, group, found);
@@ -22,7 +22,7 @@ fn asked(check: &CheckKeys) -> Option<IpAddr> {
     let target = &check.written.target.as_ref()?.value;
     match check.kind()? {
         "tcp" | "postgresql" => form::socket(target).ok().map(|s| s.ip()),
-        "http" => {
+        "http" | "patroni" => {
             let authority = target.split("://").nth(1)?.split(['/', '?']).next()?;
             let bare = authority.trim_matches(['[', ']']);
             let socket = || authority.parse::<SocketAddr>().ok().map(|s| s.ip());
@@ -36,7 +36,10 @@ fn asked(check: &CheckKeys) -> Option<IpAddr> {
 /// A virtual address is always answered by the holder, so every node sees the same result.
 fn about_the_holder(file: &FileKeys, check: &CheckKeys, found: &mut Vec<Diagnostic>) {
     let (Some(ip), Some(target)) = (asked(check), &check.written.target) else { return };
-    let virtual_address = file.groups.iter().flat_map(|g| &g.addresses).find(|a| a.ip == ip);
+    // A proxy that runs only on the holder may listen nowhere else, and its check counts only there.
+    let groups =
+        file.groups.iter().filter(|g| !g.proxy.as_ref().is_some_and(|p| p.run.is(&Run::Active)));
+    let virtual_address = groups.flat_map(|g| &g.addresses).find(|a| a.ip == ip);
     if let Some(address) = virtual_address {
         let d = target
             .warning("the check has the same result on every node")
@@ -47,31 +50,20 @@ fn about_the_holder(file: &FileKeys, check: &CheckKeys, found: &mut Vec<Diagnost
     }
 }
 
-/// The check of a proxy that runs only on the holder fails on all other nodes, so that none could
-/// take over.
-fn idle_proxy(file: &FileKeys, check: &CheckKeys, found: &mut Vec<Diagnostic>) {
-    let (Some(kind), true) = (check.written.kinds.first(), check.effect.is("disqualify")) else {
-        return;
-    };
-    let about = file.groups.iter().filter(|g| super::is_about(check, g));
-    let idle = about.filter_map(|g| g.proxy.as_ref()).find(|proxy| {
-        let unit = || {
-            let unit = proxy.unit.given().map(|u| &u.value);
-            unit.is_some() && unit == check.written.target.as_ref().map(|t| &t.value)
-        };
-        proxy.run.is(&Run::Active)
-            && match kind.value.name {
-                "unit" => unit(),
-                "haproxy" => true,
-                _ => asked(check).is_some_and(|ip| ip.is_loopback()),
-            }
-    });
-    if let Some(run) = idle.and_then(|proxy| proxy.run.given()) {
+/// Without a proxy, clients reach the server whose role the check asks for.
+fn role_without_requirement(file: &FileKeys, check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    let Some(kind) = check.written.kinds.first() else { return };
+    let mut groups = file.groups.iter().filter(|g| super::is_about(check, g));
+    let is_local = asked(check).is_some_and(|ip| ip.is_loopback());
+    if check.asks_for_role()
+        && is_local
+        && !check.effect.is_written
+        && groups.all(|g| g.proxy.is_none())
+    {
         let d = kind
-            .warning("the check fails on every node but the holder")
-            .label("so no other node is fit to take over")
-            .related(run.at.clone(), "the proxy runs only on the holder")
-            .help("write `run = \"always\"` for the proxy, or `effect = \"warn\"` for the check");
+            .warning("the address can go to a server with another role")
+            .label("a host on which this check fails still serves if no other one can")
+            .help("write `effect = \"require\"`, and with Patroni ask it instead of PostgreSQL");
         found.push(d);
     }
 }

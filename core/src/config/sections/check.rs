@@ -16,6 +16,10 @@ const FAST: u32 = 5;
 /// Checks do not follow a patience up to that of the default times: such a pause fails only one run.
 const BRIEF_PAUSE: Duration = Duration::from_millis(300);
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The default times of a check that requires a role. Clients wait for its next run after each
+/// switchover, while a slow answer costs them nothing.
+const ROLE_INTERVAL: Duration = Duration::from_millis(200);
+const ROLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The roles of a Patroni member.
 const ROLE_NAMES: [&str; 8] = [
     "primary",
@@ -128,14 +132,18 @@ table! {
             key("run", list(&Text(&WORD), 1, 64)).probe().example(r#"["/etc/vipd/healthy"]"#);
         /// The effect of a failure. "disqualify": this node must not hold the addresses if another
         /// one can. "score": this node gets a penalty of `weight`. The node with the lowest
-        /// penalty is preferred, whatever its priority. "warn": vipd only warns.
-        effect: Field<String> = key("effect", Choice(&["disqualify", "score", "warn"]))
+        /// penalty is preferred, whatever its priority. "warn": vipd only warns. "require": this
+        /// node serves only while the check passes, even if no other one can. If it asks one database
+        /// server for its role, failing is normal, and the defaults are an `interval` of 200ms, a
+        /// `timeout` of 2s, and 1 for `rise` and `fall`.
+        effect: Field<String> = key("effect", Choice(&["disqualify", "score", "warn", "require"]))
             .default("disqualify").example("score");
         /// For effect "score": the penalty of the node while the check fails.
         weight: Field<u8> = key("weight", int(1, 253)).default("10").example("20");
         /// Whether a failure means that the proxy has failed. Then vipd kills the proxy and starts
         /// it in place, and the check counts against the node only after `migration-threshold`
-        /// failures.
+        /// failures. With `run = "active"`, a check of the proxy itself does that unless the file
+        /// says false.
         restart_proxy: Field<bool> = key("restart-proxy", Bool).default("false").example("true");
         /// The groups that it concerns.
         groups: List<String> =
@@ -219,7 +227,24 @@ impl CheckKeys {
         Some(format!("{kind}-{place}"))
     }
 
+    /// Whether it asks one database server for its role.
+    pub(crate) fn asks_for_role(&self) -> bool {
+        match self.kind() {
+            Some("patroni") => {
+                self.patroni.entries().len() == 1 && !self.role.is("any") && !self.role.is("alive")
+            }
+            Some("postgresql") => self.role.is_written,
+            _ => false,
+        }
+    }
+
     pub(in crate::config) fn build(&mut self) -> Option<Check> {
+        if self.asks_for_role() && self.effect.is("require") {
+            self.interval.or(ROLE_INTERVAL);
+            self.timeout.or(ROLE_TIMEOUT);
+            self.rise.or(1);
+            self.fall.or(1);
+        }
         let (name, interval) = (self.name()?, self.interval.value());
         let timeout = (interval * TIMEOUT.0 / TIMEOUT.1).clamp(TIMEOUTS[0], TIMEOUTS[1]);
         Some(Check {
@@ -228,6 +253,8 @@ impl CheckKeys {
             effect: match self.effect.value().as_str() {
                 "score" => Effect::Score(self.weight.value()),
                 "warn" => Effect::Warn,
+                "require" if self.asks_for_role() => Effect::Role,
+                "require" => Effect::Require,
                 _ => Effect::Disqualify,
             },
             interval,
@@ -235,7 +262,7 @@ impl CheckKeys {
             timeout: self.timeout.or(if self.run.is_written { SCRIPT_TIMEOUT } else { timeout }),
             rise: self.rise.value(),
             fall: self.fall.value(),
-            restart_proxy: self.restart_proxy.value(),
+            restart_proxy: self.restart_proxy.given().map(|written| written.value),
             groups: self.groups.values(),
             nodes: self.nodes.values(),
         })
@@ -325,7 +352,8 @@ pub struct Check {
     /// How many runs in a row must fail before the check fails.
     pub fall: u32,
     /// Whether a failure means that the proxy has failed, so that vipd restarts it in place.
-    pub restart_proxy: bool,
+    /// `None` if the file does not say.
+    pub restart_proxy: Option<bool>,
     /// The groups that it concerns; empty for all.
     pub groups: Vec<String>,
     /// The nodes on which it runs; empty for all.
@@ -356,7 +384,7 @@ impl Check {
             timeout: Duration::ZERO,
             rise: 1,
             fall: 1,
-            restart_proxy: false,
+            restart_proxy: None,
             groups: vec![group.name.clone()],
             nodes: Vec::new(),
         })
@@ -397,6 +425,11 @@ pub enum Effect {
     Score(u8),
     /// vipd only warns.
     Warn,
+    /// This host must not hold the group, even if no other one can.
+    Require,
+    /// The same for the role of a database server. A host without that role is healthy. A server
+    /// that does not answer has not lost its role, so such a run has no result.
+    Role,
 }
 
 /// What is checked.
@@ -515,19 +548,23 @@ impl Probe {
         }
     }
 
-    /// The port of the proxy on this host, if the probe connects to it as clients do.
-    pub fn client_port(&self) -> Option<u16> {
+    /// Where the probe connects, unless the file has a host name for that.
+    pub(crate) fn target(&self) -> Option<SocketAddr> {
         if let Self::Http(http) = self {
             let url = http.urls.first()?;
-            let host = secrets::host(url)?;
-            let default = if url.starts_with("https:") { "443" } else { "80" };
-            let (host, port) = host.split_once(':').unwrap_or((host, default));
-            return port.parse().ok().filter(|_| ["127.0.0.1", "localhost"].contains(&host));
+            let host = secrets::host(url)?.replacen("localhost", "127.0.0.1", 1);
+            let port = if url.starts_with("https:") { 443 } else { 80 };
+            return host.parse().or_else(|_| format!("{host}:{port}").parse()).ok();
         }
         let (Self::Tcp(address) | Self::Postgresql(Postgresql { address, .. })) = self else {
             return None;
         };
-        address.ip().is_loopback().then(|| address.port())
+        Some(*address)
+    }
+
+    /// The port of the proxy on this host, if the probe connects to it as clients do.
+    pub fn client_port(&self) -> Option<u16> {
+        self.target().filter(|address| address.ip().is_loopback()).map(|address| address.port())
     }
 }
 
@@ -615,6 +652,27 @@ impl Config {
         let sync = of(group);
         let mates = self.groups.iter().filter(|g| sync.is_some() && g.sync.as_deref() == sync);
         scores(group) || mates.map(|g| g.name.as_str()).any(scores)
+    }
+
+    /// The checks of a database's role that a group follows: its own, and those of groups with the
+    /// same `sync`.
+    pub(crate) fn role_checks<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a Check> {
+        let checks = self.kept_together(group).flat_map(|g| self.checks_of(&g.name));
+        checks.filter(|check| check.effect == Effect::Role)
+    }
+
+    /// Whether vipd would notice a failed service of the group, or of one with the same `sync`.
+    pub fn watches(&self, group: &Group) -> bool {
+        let has_check =
+            |g: &Group| self.checks_of(&g.name).any(|c| !matches!(c.what, Probe::BuiltIn(_)));
+        self.kept_together(group).any(|g| g.proxy.is_some() || has_check(g))
+    }
+
+    /// The group, and those with the same `sync`.
+    fn kept_together<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a Group> {
+        self.groups
+            .iter()
+            .filter(|g| g.name == group.name || g.sync.is_some() && g.sync == group.sync)
     }
 
     /// The checks that concern a group.

@@ -88,8 +88,8 @@ table! {
         /// by more than this number.
         stickiness: Field<u8> = key("stickiness", int(0, 253)).default("0").example("10");
         /// How long a node waits after its checks pass again before it takes the addresses from a
-        /// live holder. The time doubles after each relapse, up to 32 times. So the addresses do
-        /// not move when a failure that all nodes share ends at different times on each of them.
+        /// holder that works. The time doubles after each relapse, up to 32 times. Before it replaces a
+        /// failing holder, a node waits only for one more interval of the check.
         recovery_delay: Field<Duration> = key("recovery-delay", time(0, HOUR))
             .otherwise("twice what the slowest check takes to notice").example("10s");
         /// How often per minute vipd restores an address that another program deletes, before it

@@ -20,8 +20,9 @@ table! {
         /// "pacemaker": the variables of an alert agent.
         style: Field<Style> = key("style", Style::WORDS).default("vipd").example("keepalived");
         /// The events that it is called for: the new state of a group on this node, fencing, a peer
-        /// that is lost or back, a cloud's confirmation for `attach`, or any event.
-        on: List<On> = key("on", list(&On::WORDS, 1, 8))
+        /// that is lost or back, a cloud's confirmation for `attach`, a failing holder that nobody
+        /// replaces, or any event.
+        on: List<On> = key("on", list(&On::WORDS, 1, 9))
             .otherwise("the new state of a group, and fencing if the style supports it")
             .example(r#"["active", "fault"]"#);
         /// The groups it is called for.
@@ -66,6 +67,7 @@ words!(On {
     "fencing" => Fencing,
     "peer" => Peer,
     "attached" => Attached,
+    "failing" => Failing,
     "any" => Any,
 });
 
@@ -193,6 +195,8 @@ pub enum On {
     Peer,
     /// The cloud has confirmed that it sends a group to this node.
     Attached,
+    /// This node holds a group that it cannot serve, and no other one takes over.
+    Failing,
     /// Any event.
     Any,
 }

@@ -16,8 +16,8 @@ table! {
             .otherwise("vipd-commands in the package, or nobody if vipd runs as root")
             .example("haproxy");
         /// "always": on every node all the time. "active": only on the holder, which starts it after
-        /// it has added the addresses. Clients wait for that start, and the gap that vipd reports for
-        /// a move does not include it.
+        /// it has added the addresses and the old holder has stopped it. Clients wait for both,
+        /// and the gap that vipd reports for a move does not include them.
         run: Field<Run> = key("run", Run::WORDS).default("always").example("active");
         /// HAProxy's configuration, read only to warn about binds that would fail.
         config: Field<PathBuf> = key("config", Text(&PATH))

@@ -1,6 +1,8 @@
 //! Supervises the proxy of a group: starts and stops it, and restarts it in place after a failure.
 //! After too many failures the group moves to another host.
 
+mod operator;
+mod placement;
 mod restart;
 
 use std::collections::VecDeque;
@@ -12,6 +14,8 @@ use crate::model::event::{MAX_FAILURES, ProxyEvent, ProxyFailures, ProxyNotice, 
 use crate::model::faults::ProxyChange;
 use crate::types::Instant;
 use crate::wire::peer::health::ProxyState;
+
+use operator::OperatorJob;
 
 /// The longest pause between attempts to start a proxy.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -51,6 +55,12 @@ pub(crate) struct ProxySupervisor {
     left_alone: bool,
     /// Since when the proxy does not run.
     down_since: Option<Instant>,
+    /// What somebody else has told systemd to do with it.
+    operator_job: Option<OperatorJob>,
+    /// Another node that still runs a proxy that belongs only on the holder.
+    runs_on: Option<String>,
+    /// Until when this holder waits for that node to stop it.
+    waits_until: Option<Instant>,
 }
 
 /// The last known state of the proxy.
@@ -100,6 +110,9 @@ impl ProxySupervisor {
             must_restart: false,
             left_alone: false,
             down_since: None,
+            operator_job: None,
+            runs_on: None,
+            waits_until: None,
         }
     }
 
@@ -139,6 +152,7 @@ impl ProxySupervisor {
     /// the proxy runs again, and is chosen last until the proxy is stable.
     pub(crate) fn penalty(&self) -> u8 {
         match self.state {
+            _ if self.is_stopped_by_operator() => Rank::UNFIT,
             _ if self.unstable_retry_at.is_none() => 0,
             State::Running(_) if !self.must_restart => Rank::LAST_RESORT,
             State::Unknown(_)
@@ -158,7 +172,7 @@ impl ProxySupervisor {
 
     /// Whether vipd keeps the proxy running.
     pub(crate) fn should_run(&self) -> bool {
-        self.wanted && !self.left_alone
+        self.wanted && !self.left_alone && !self.is_stopped_by_operator()
     }
 
     /// Whether the proxy has failed so often that other hosts are preferred.
@@ -251,6 +265,7 @@ impl ProxySupervisor {
     /// Forgets the failures that are older than `age`. The proxy is started at once, unless it has
     /// failed too often since.
     pub(crate) fn forget_failures(&mut self, now: Instant, age: Duration) {
+        self.forget_stop(now.before(age));
         let since = (now + self.config.failure_expiry).before(age);
         let before = self.failures.len();
         self.failures.retain(|expires| *expires > since);
@@ -272,7 +287,8 @@ impl ProxySupervisor {
         }
         let order = match (&self.state, self.wanted) {
             (State::Stopped | State::Failed, true)
-                if self.unstable_retry_at.is_none_or(|at| now >= at)
+                if self.should_run()
+                    && self.unstable_retry_at.is_none_or(|at| now >= at)
                     && self.start_at.is_none_or(|at| now >= at) =>
             {
                 ProxyOrder::Start
@@ -306,9 +322,8 @@ impl ProxySupervisor {
 
     /// Takes a new state of the proxy. Returns what to log.
     pub(crate) fn handle_event(&mut self, now: Instant, event: &ProxyEvent) -> Option<ProxyChange> {
-        let ordered_stop = matches!(self.order, Some(ProxyOrder::Stop | ProxyOrder::Kill));
         let was = std::mem::replace(&mut self.state, State::Unknown(None));
-        let was_up = matches!(was, State::Running(_) | State::Starting);
+
         let (state, change) = match event {
             ProxyEvent::Running { pid } => {
                 (self.order, self.start_failed) = (None, false);
@@ -317,22 +332,7 @@ impl ProxySupervisor {
             }
             ProxyEvent::Starting => (State::Starting, None),
             ProxyEvent::Stopping => (State::Stopping, None),
-            ProxyEvent::Stopped { how } => {
-                let starting = self.order == Some(ProxyOrder::Start) && !was_up;
-                if !starting {
-                    self.order = None;
-                }
-                let died = self.wanted && !ordered_stop && was_up;
-                let change = if died && was == State::Starting {
-                    self.fail_to_start(now, how)
-                } else if died {
-                    let restarting = self.fail(now, how);
-                    Some(ProxyChange::Died { how: how.clone(), restarting })
-                } else {
-                    ordered_stop.then_some(ProxyChange::Stopped)
-                };
-                (State::Stopped, change)
-            }
+            ProxyEvent::Stopped { how } => (State::Stopped, self.stopped(now, &was, how)),
             ProxyEvent::Failed { why } => {
                 self.order = None;
                 (State::Failed, self.fail_to_start(now, why))
@@ -358,6 +358,10 @@ impl ProxySupervisor {
                 self.state = was;
                 return Some(ProxyChange::Notice(notice.clone()));
             }
+            ProxyEvent::Ordered(job) => {
+                self.state = was;
+                return self.begin_operator_job(now, *job);
+            }
             ProxyEvent::NoticesEnded => {
                 (self.notice, self.state) = (None, was);
                 return None;
@@ -369,7 +373,27 @@ impl ProxySupervisor {
         let is_down = !matches!(state, State::Running(_) | State::Unknown(_));
         self.down_since = is_down.then(|| self.down_since.unwrap_or(now));
         self.state = state;
+        self.end_operator_job();
         change
+    }
+
+    /// The proxy has stopped; `was` is its state before.
+    fn stopped(&mut self, now: Instant, was: &State, how: &str) -> Option<ProxyChange> {
+        let ordered_stop = matches!(self.order, Some(ProxyOrder::Stop | ProxyOrder::Kill));
+        let was_up = matches!(was, State::Running(_) | State::Starting);
+        let starting = self.order == Some(ProxyOrder::Start) && !was_up;
+        if !starting {
+            self.order = None;
+        }
+        let died = self.wanted && !ordered_stop && was_up && !self.is_stopped_by_operator();
+        if died && *was == State::Starting {
+            self.fail_to_start(now, how)
+        } else if died {
+            let restarting = self.fail(now, how);
+            Some(ProxyChange::Died { how: how.into(), restarting })
+        } else {
+            ordered_stop.then_some(ProxyChange::Stopped)
+        }
     }
 
     /// The proxy did not start. Other hosts are preferred until it runs. Further attempts that fail
@@ -446,13 +470,16 @@ impl ProxySupervisor {
     /// When [`ProxySupervisor::next_order`] or [`ProxySupervisor::tick`] has something to do.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let down = matches!(self.state, State::Stopped | State::Failed);
-        let start = if down && self.wanted && self.order.is_none() && !self.left_alone {
+        let start = if down && self.should_run() && self.order.is_none() {
             self.start_at.max(self.unstable_retry_at)
         } else {
             None
         };
         let expiry = self.failures.front().copied();
-        [start, self.stable_at(), expiry].into_iter().flatten().min()
+        [start, self.stable_at(), expiry, self.waits_until, self.stop_review_at()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

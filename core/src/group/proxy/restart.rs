@@ -50,6 +50,6 @@ impl Group {
         let proxy = self.proxy.as_ref()?;
         let restart_at =
             proxy.stable_since().and_then(|since| self.health.restart_at(since, self.host_role()));
-        proxy.deadline().into_iter().chain(restart_at).min()
+        proxy.deadline().into_iter().chain(restart_at).chain(self.health.withheld_until()).min()
     }
 }

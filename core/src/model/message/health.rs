@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
-use crate::config::{self, Effect, ProxyKind};
+use crate::config::{self, Effect, ProxyKind, Run};
 use crate::model::event::ProxyNotice;
 use crate::model::faults::ProxyChange;
 use crate::model::words::{describe_failures, format_duration, proxy_name};
 
 use super::{Name, OTHER_TAKES_OVER, Words, error, info, warn};
 
+const BARRED: &str = "This host does not serve until the check passes, even if no other can";
+
 /// The result of a health check. `found` is what its last run reported.
 pub(crate) enum Check<'a> {
     Changed { check: &'a str, found: &'a str, verdict: Option<bool>, effect: Effect },
     Failing { check: &'a str, found: &'a str, effect: Effect },
-    Unknown { check: &'a str, found: &'a str },
+    Unknown { check: &'a str, found: &'a str, effect: Effect },
 }
 
 impl From<Check<'_>> for Words {
@@ -25,6 +27,11 @@ impl From<Check<'_>> for Words {
                 Effect::Disqualify => {
                     error(name, what, "This host serves only if no other can", step)
                 }
+                Effect::Require => warn(name, what, BARRED, step),
+                Effect::Role => info(
+                    name,
+                    format!("check {check} finds another role: {found}. This host does not serve"),
+                ),
                 Effect::Score(_) => warn(name, what, "A healthier host is preferred", step),
                 Effect::Warn => warn(name, what, "This check moves no address", step),
             }
@@ -44,10 +51,20 @@ impl From<Check<'_>> for Words {
             Check::Failing { check, found, effect } => {
                 fails(Name::CheckFailing, check, found, effect)
             }
-            Check::Unknown { check, found } => warn(
+            Check::Unknown { check, found, effect: Effect::Role } => warn(
+                Name::CheckUnknown,
+                format!("check {check} cannot find out the role of the database: {found}"),
+                "This host keeps what it serves until the check passes on another one, and takes nothing over",
+                "Look at the server that the check asks",
+            ),
+            Check::Unknown { check, found, effect } => warn(
                 Name::CheckUnknown,
                 format!("check {check} gives no result: {found}"),
-                "This host keeps what it serves, but others are preferred for a takeover",
+                if effect == Effect::Require {
+                    "This host keeps what it serves, but takes nothing over"
+                } else {
+                    "This host keeps what it serves, but others are preferred for a takeover"
+                },
                 "If this lasts, run `vipctl doctor`",
             ),
         }
@@ -57,6 +74,9 @@ impl From<Check<'_>> for Words {
 /// Whether a host can serve a group.
 pub(crate) enum Fitness<'a> {
     Unfit { why: &'a str },
+    Barred { why: &'a str },
+    ProxyStopped { why: &'a str },
+    NotReplaced { why: &'a str },
     Fit { after: Duration },
     Recovering { left: Duration, relapses: u32, preempt: bool },
     KeptTogether { why: &'a str },
@@ -71,6 +91,21 @@ impl From<Fitness<'_>> for Words {
                 why,
                 "This host holds the addresses only if no other can",
                 "Repair that; vipd notices the repair by itself",
+            ),
+            Fitness::Barred { why } => {
+                warn(Name::Unfit, why, BARRED, "Repair that; vipd notices the repair by itself")
+            }
+            Fitness::ProxyStopped { why } => warn(
+                Name::Unfit,
+                why,
+                "This host holds the addresses only if no other can",
+                "Start it when your work is done",
+            ),
+            Fitness::NotReplaced { why } => error(
+                Name::HolderFailing,
+                format!("no other host takes over, although {why}"),
+                "Clients probably get errors",
+                "Repair that here or on another host",
             ),
             Fitness::Fit { after } => info(
                 Name::Fit,
@@ -129,6 +164,7 @@ pub(crate) struct Proxy<'a> {
 #[derive(Clone, Copy)]
 pub(crate) enum ProxyState<'a> {
     Down(&'a str),
+    LeftStopped,
     FailedOften { times: u32, last: Option<&'a str> },
     Stuck(&'a str),
     Unknown(&'a str),
@@ -168,10 +204,30 @@ impl Proxy<'_> {
                 effect(UNTIL_IT_RUNS),
                 self.read_log(),
             ),
+            ProxyChange::LeftStopped => self.is(ProxyState::LeftStopped),
             ProxyChange::Stuck(why) => self.is(ProxyState::Stuck(why)),
             ProxyChange::Unknown(why) => self.is(ProxyState::Unknown(why)),
             ProxyChange::Notice(notice) => self.is(ProxyState::Notice(notice)),
         }
+    }
+
+    /// vipd starts a proxy that an operator has stopped.
+    pub(crate) fn needed(&self) -> Words {
+        warn(
+            Name::ProxyNeeded,
+            format!(
+                "vipd starts {} again, because no other host can serve",
+                proxy_name(self.config)
+            ),
+            "Clients would get no answer without it",
+            "To keep it stopped, put this host into standby first, with `vipctl standby`",
+        )
+    }
+
+    /// A new holder waits for the old one.
+    pub(crate) fn waits_for(&self, node: &str) -> Words {
+        let proxy = proxy_name(self.config);
+        info(Name::ProxyWaits, format!("{proxy} starts here as soon as it has stopped on {node}"))
     }
 
     /// vipd killed the proxy because a check failed.
@@ -194,6 +250,18 @@ impl Proxy<'_> {
             format!("{}. After the repair, run `vipctl cleanup {}`", self.read_log(), self.group);
         match state {
             ProxyState::Down(why) => warn(Name::ProxyFailed, why, UNTIL_IT_RUNS, cleanup),
+            ProxyState::LeftStopped => warn(
+                Name::ProxyLeftStopped,
+                format!("{proxy} was stopped, and not by vipd"),
+                match self.config.run {
+                    Run::Always => "It stays stopped as long as another host serves",
+                    Run::Active => "It stays stopped here, even if no other host can serve",
+                },
+                format!(
+                    "To make this host ready again, start it or run `vipctl cleanup {}`",
+                    self.group
+                ),
+            ),
             ProxyState::FailedOften { times, last } => warn(
                 Name::FailedOften,
                 describe_failures(self.config, times, last),

@@ -103,6 +103,7 @@ names! {
     Unfit = "unfit",
     Fit = "fit",
     PeerUnfit = "peer-unfit",
+    HolderFailing = "holder-failing",
     ProxyDied = "proxy-died",
     ProxyRenewed = "proxy-renewed",
     FailedOften = "failed-often",
@@ -113,6 +114,9 @@ names! {
     ProxyNotice = "proxy-notice",
     ProxyRunning = "proxy-running",
     ProxyStopped = "proxy-stopped",
+    ProxyLeftStopped = "proxy-left-stopped",
+    ProxyNeeded = "proxy-needed",
+    ProxyWaits = "proxy-waits",
     // The daemon
     KernelBusy = "kernel-busy",
     Stalled = "stalled",

@@ -8,7 +8,7 @@ use zbus::proxy::{CacheProperties, OwnerChangedStream};
 use zbus::{OwnedObjectPath, OwnedVariant};
 
 use super::super::{GRACE, boxed};
-use super::snapshot::{Snapshot, text};
+use super::snapshot::{Snapshot, job, text};
 
 /// How to reach systemd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,12 +66,27 @@ impl Session {
     }
 
     pub(super) async fn read(&self) -> Result<Snapshot, Box<str>> {
-        let mut now = Snapshot::of(&self.properties.get_all("").await.map_err(|e| no_systemd(&e))?);
+        let read = async || self.properties.get_all("").await.map_err(|e| no_systemd(&e));
+        let all = read().await?;
+        let mut now = Snapshot::of(&all);
+        if let Some(job) = job(&all).filter(|_| now.running().is_none()) {
+            match self.job_type(job).await {
+                Ok(kind) => now.has_stop_job = kind == "stop",
+                // The job has ended meanwhile.
+                Err(_) => now = Snapshot::of(&read().await?),
+            }
+        }
         if now.running().is_none_or(|pid| pid == 0) {
             // If this property cannot be read, assume no shutdown.
             now.shutdown = self.manager.system_state().await.is_ok_and(|s| s == "stopping");
         }
         Ok(now)
+    }
+
+    async fn job_type(&self, job: OwnedObjectPath) -> zbus::Result<String> {
+        let builder = PropertiesProxy::builder(self.manager.inner().connection());
+        let job = builder.path(job).cache_properties(CacheProperties::No).build().await?;
+        Ok(text(&job.get_all("").await?, "JobType"))
     }
 
     /// Reads the state until systemd also knows that process `pid` has ended.

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
 
-use crate::core::model::event::{ProxyEvent, ProxyNotice};
+use crate::core::model::event::{ProxyEvent, ProxyNotice, UnitJob};
 use crate::io::process::pidfd::{self, Pidfd};
 use crate::io::process::root::Verb;
 use crate::io::proxy::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
@@ -33,8 +33,9 @@ const RETRY: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// The time limit for setting up a connection.
 const SETUP: Duration = Duration::from_secs(5);
-/// How long to wait for systemd to report how the main process ended.
-const END_STATUS_WAIT: Duration = Duration::from_millis(50);
+/// How long to wait for systemd to report how the main process ended. Only systemd knows whether
+/// somebody has stopped the unit.
+const END_STATUS_WAIT: Duration = Duration::from_secs(1);
 /// How often a unit with a notice is read again. systemd sends no change of it when it is disabled.
 const NOTICE_RECHECK: Duration = Duration::from_secs(2);
 
@@ -55,6 +56,7 @@ pub(super) async fn run(bus: Bus, name: String, orders: Orders, report: Report) 
         lost: None,
         last: None,
         last_run: Vec::new(),
+        has_job_ended: false,
         dead: None,
         pidfd: None,
         reported: BTreeSet::new(),
@@ -87,6 +89,8 @@ struct Unit {
     last_run: Vec<u8>,
     /// The main process whose end the pidfd reported before systemd did.
     dead: Option<u32>,
+    /// A job of the unit has succeeded since the last state was read.
+    has_job_ended: bool,
     pidfd: Option<(u32, Pidfd)>,
     reported: BTreeSet<ProxyNotice>,
 }
@@ -209,7 +213,10 @@ impl Unit {
                 () = tokio::time::sleep(NOTICE_RECHECK), if !self.reported.is_empty() => {
                     self.refresh(session).await?;
                 }
-                _ = session.owner.next() => return Err(boxed("systemd left D-Bus")),
+                owner = session.owner.next() => {
+                    // If systemd has only just joined, this session was opened with it.
+                    owner.flatten().ok_or("systemd left D-Bus")?;
+                }
                 pid = process_ended(self.pidfd.as_ref()) => self.handle_end(session, pid).await?,
                 () = overdue(&mut self.pending) => self.handle_timeout(session).await?,
             }
@@ -218,7 +225,7 @@ impl Unit {
     }
 
     /// Reads the state and acts on it.
-    async fn refresh(&mut self, session: &Session) -> Result<(), Box<str>> {
+    async fn refresh(&mut self, session: &mut Session) -> Result<(), Box<str>> {
         let mut now = session.read().await?;
         if let Some(pid) = now.running().filter(|pid| *pid != 0)
             && self.bus == Bus::System
@@ -233,7 +240,8 @@ impl Unit {
         self.evaluate(session, now).await
     }
 
-    async fn evaluate(&mut self, session: &Session, now: Snapshot) -> Result<(), Box<str>> {
+    async fn evaluate(&mut self, session: &mut Session, now: Snapshot) -> Result<(), Box<str>> {
+        let job = self.foreign_job(session, &now);
         let findings = now.findings(self.settings.active_only);
         if self.reported.iter().any(|notice| !findings.contains(notice)) {
             self.reported.clear();
@@ -256,6 +264,9 @@ impl Unit {
         self.last = Some(now.clone());
         match self.pending.as_ref().map(|p| p.target) {
             None => {
+                if let Some(job) = job {
+                    self.report.answer(ProxyEvent::Ordered(job)).await;
+                }
                 if let Some(how) = ended {
                     self.report.state(ProxyEvent::Stopped { how }).await;
                 }
@@ -265,6 +276,21 @@ impl Unit {
             Some(Target::Start) => self.start(session, &now, event).await,
             Some(Target::Stop) => self.stop(session, &now, event).await,
         }
+    }
+
+    /// The job of somebody else that has led to the state `now`.
+    fn foreign_job(&mut self, session: &mut Session, now: &Snapshot) -> Option<UnitJob> {
+        if self.pending.is_none() && now.is_down() {
+            // systemd has sent the end of the job before this state.
+            while let Some(removed) = session.jobs.next().now_or_never().flatten() {
+                self.has_job_ended = removed.args().is_ok_and(|job| job.result == "done");
+            }
+        }
+        let has_job_ended = std::mem::take(&mut self.has_job_ended);
+        // After a crash, the job that has ended was a start or a reload.
+        self.last
+            .as_ref()?
+            .job_before(now, has_job_ended && now.result != "signal" && now.result != "core-dump")
     }
 
     /// What a state of the unit means for the proxy.
@@ -295,6 +321,7 @@ impl Unit {
             | ProxyEvent::Stopped { .. }
             | ProxyEvent::Stuck { .. }
             | ProxyEvent::Notice { .. }
+            | ProxyEvent::Ordered(_)
             | ProxyEvent::NoticesEnded => match stage {
                 Stage::Due => {
                     if now.active == "failed" {
@@ -346,6 +373,7 @@ impl Unit {
     }
 
     fn job_removed(&mut self, job: &str, result: &str) {
+        self.has_job_ended = self.pending.is_none() && result == "done";
         if let Some(pending) = &mut self.pending
             && matches!(&pending.stage, Stage::JobRunning(Some(running)) if running == job)
         {

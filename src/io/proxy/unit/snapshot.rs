@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use zbus::{OwnedObjectPath, OwnedVariant};
 
-use crate::core::model::event::{ProxyEvent, ProxyNotice};
+use crate::core::model::event::{ProxyEvent, ProxyNotice, UnitJob};
 use crate::io::proxy::boxed;
 
 /// A unit's properties at one moment.
@@ -21,6 +21,8 @@ pub(super) struct Snapshot {
     pub(super) restarts: u32,
     /// Whether a job is queued or running.
     pub(super) busy: bool,
+    /// Whether that job is a stop. It is read only while the unit does not run.
+    pub(super) has_stop_job: bool,
     pub(super) pid: u32,
     pub(super) exit_code: i32,
     pub(super) exit_status: i32,
@@ -41,10 +43,8 @@ impl Snapshot {
             result: text(all, "Result"),
             invocation: list(all, "InvocationID"),
             restarts: count("NRestarts"),
-            busy: all
-                .get("Job")
-                .and_then(|v| <(u32, OwnedObjectPath)>::try_from(v.clone()).ok())
-                .is_some_and(|(id, _)| id != 0),
+            busy: job(all).is_some(),
+            has_stop_job: false,
             pid: count("MainPID"),
             exit_code: number("ExecMainCode"),
             exit_status: number("ExecMainStatus"),
@@ -89,12 +89,28 @@ impl Snapshot {
     /// With `Restart=`, no state in between may say that the unit is down.
     pub(super) fn end_before_restart(&self, next: &Self) -> Option<Box<str>> {
         self.running()?;
-        let is_new_run = next.running().is_some() && self.invocation != next.invocation;
+
         if next.is_restarted_soon() {
             Some(next.end_reason())
         } else {
-            (is_new_run || next.restarts > self.restarts).then(|| boxed("restarted"))
+            (next.restarts > self.restarts).then(|| boxed("restarted"))
         }
+    }
+
+    /// The job that has led from this state to `next`. A unit that ends by itself has none.
+    /// `has_job_ended`: a job has succeeded in between; a quick one shows in neither state.
+    pub(super) fn job_before(&self, next: &Self, has_job_ended: bool) -> Option<UnitJob> {
+        if next.shutdown || self.has_stop_job || self.is_down() {
+            return None;
+        }
+        let was_running = self.running().is_some();
+        if next.has_stop_job || was_running && has_job_ended && next.is_down() {
+            return Some(UnitJob::Stop);
+        }
+        let is_restarted =
+            if next.running().is_some() { self.invocation != next.invocation } else { next.busy };
+        (was_running && is_restarted && self.end_before_restart(next).is_none())
+            .then_some(UnitJob::Restart)
     }
 
     pub(super) fn event(&self, dead: bool) -> ProxyEvent {
@@ -104,6 +120,8 @@ impl Snapshot {
             ProxyEvent::Stopped { how: self.end_reason() }
         };
         match (&*self.active, &*self.load) {
+            _ if self.has_stop_job => ProxyEvent::Stopping,
+            ("deactivating", _) if self.busy => ProxyEvent::Stopping,
             ("active" | "reloading" | "refreshing" | "deactivating", _) if dead => gone,
             ("active" | "reloading" | "refreshing", _) => ProxyEvent::Running { pid: self.pid },
             ("activating", _) => ProxyEvent::Starting,
@@ -148,6 +166,12 @@ impl Snapshot {
         }
         found
     }
+}
+
+/// The job of a unit with these properties.
+pub(super) fn job(all: &BTreeMap<String, OwnedVariant>) -> Option<OwnedObjectPath> {
+    let (id, path) = <(u32, OwnedObjectPath)>::try_from(all.get("Job")?.clone()).ok()?;
+    (id != 0).then_some(path)
 }
 
 pub(super) fn text(all: &BTreeMap<String, OwnedVariant>, key: &str) -> String {
@@ -247,6 +271,24 @@ mod tests {
         assert_eq!(up.end_before_restart(&again).as_deref(), Some("restarted"));
         // An operator restarts it: first it stops, which is no crash.
         assert_eq!(up.end_before_restart(&unit("deactivating", "success", 0, 0)), None);
+    }
+
+    #[test]
+    fn a_stop_and_a_restart_are_told_from_a_crash() {
+        let up = unit("active", "success", 0, 0);
+        let down = unit("inactive", "success", 0, 0);
+        assert_eq!(up.job_before(&down, true), Some(UnitJob::Stop));
+        assert_eq!(up.job_before(&down, false), None, "it has ended by itself, with status 0");
+        let restarting = Snapshot { busy: true, ..unit("deactivating", "success", 0, 0) };
+        assert_eq!(up.job_before(&restarting, false), Some(UnitJob::Restart));
+        let stopping = Snapshot { has_stop_job: true, ..restarting };
+        assert_eq!(up.job_before(&stopping, false), Some(UnitJob::Stop));
+        assert_eq!(stopping.job_before(&down, true), None, "it is reported once");
+        assert_eq!(up.job_before(&Snapshot { shutdown: true, ..stopping }, false), None);
+        assert_eq!(up.job_before(&up, true), None, "a reload");
+        let again = Snapshot { invocation: vec![2], ..up.clone() };
+        assert_eq!(up.job_before(&again, true), Some(UnitJob::Restart));
+        assert_eq!(up.job_before(&Snapshot { restarts: 1, ..again }, true), None, "Restart=");
     }
 
     #[test]
