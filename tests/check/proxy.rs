@@ -7,11 +7,13 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::Signal;
 use nix::sys::time::TimeValLike as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use vipd::config::{Http, Probe};
 use vipd::io::check::Prober;
 
-use super::rig::{ANSWER_TIMEOUT, Dir, Program, in_namespace, probe, probe_briefly, probe_until};
+use super::rig::{
+    ANSWER_TIMEOUT, Dir, Program, check, in_namespace, probe, probe_briefly, probe_until,
+};
 use crate::namespace::ip;
 
 /// HAProxy with a backend that has a server, a backend whose server cannot be reached, and a web
@@ -267,5 +269,40 @@ fn five_hundred_checks_cost_little() {
         );
         assert!(probes >= 500 * 3, "{probes} probes");
         assert!(each < 12 * plain, "{each} us each, and {plain} us for a connection alone");
+    });
+}
+
+#[test]
+fn the_web_server_check_ignores_the_application_and_notices_a_hung_proxy() {
+    in_namespace(|| async {
+        let dir = Dir::new("web-server");
+        let _silent_application = TcpListener::bind("127.0.0.1:8080").await.unwrap();
+        let text = "listen web\n mode http\n bind 127.0.0.1:80\n server one 127.0.0.1:8080\n";
+        let config = dir.write("haproxy.cfg", text);
+        let proxy = Program::run(&["/usr/sbin/haproxy", "-db", "-f", config.to_str().unwrap()]);
+        let web = check(&dir, "web-server = \"127.0.0.1:80\"");
+        probe_until(&web, &Ok("127.0.0.1:80 answers")).await;
+        proxy.signal(Signal::SIGSTOP);
+        assert!(probe_briefly(&web).await.unwrap_err().contains("no answer within"));
+    });
+}
+
+#[test]
+fn the_dns_check_accepts_a_refusal_but_no_echo_and_no_silence() {
+    in_namespace(|| async {
+        let dns = check(&Dir::new("dns"), "dns = \"127.0.0.1:53\"");
+        assert!(probe(&dns).await.unwrap_err().starts_with("cannot ask 127.0.0.1:53"));
+        let server = UdpSocket::bind("127.0.0.1:53").await.unwrap();
+        for (flags, passes) in [([0x80, 5], true), ([0, 0], false)] {
+            let answer = async {
+                let mut bytes = [0; 512];
+                let (length, client) = server.recv_from(&mut bytes).await.unwrap();
+                bytes[2..4].copy_from_slice(&flags);
+                server.send_to(&bytes[..length], client).await.unwrap();
+            };
+            let (found, ()) = tokio::join!(probe(&dns), answer);
+            assert_eq!(found.is_ok(), passes, "{found:?}");
+        }
+        assert!(probe_briefly(&dns).await.unwrap_err().contains("no answer within"));
     });
 }

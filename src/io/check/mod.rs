@@ -5,6 +5,7 @@
 //! thread, and never starts a second one meanwhile.
 
 pub(crate) mod cached_file;
+mod dns;
 mod file;
 pub mod gateway;
 mod haproxy;
@@ -18,6 +19,7 @@ mod process;
 mod run;
 mod tcp;
 mod unit;
+mod web_server;
 
 use std::future::Future;
 use std::io;
@@ -138,6 +140,8 @@ impl Prober {
             Probe::Http(http) => Box::new(http::Http::new(http)),
             Probe::Patroni(http) => Box::new(http::Http::patroni(http)),
             Probe::Haproxy { socket, backend } => Box::new(haproxy::Haproxy { socket, backend }),
+            Probe::WebServer(address) => Box::new(web_server::WebServer(address)),
+            Probe::Dns(address) => Box::new(dns::Dns(address)),
             Probe::Postgresql(what) => Box::new(postgresql::Server::new(what)),
             Probe::Unit(name) => Box::new(UnitProbe::new(bus, name)),
             Probe::Process(path) => Box::new(process::Process::new(path)),

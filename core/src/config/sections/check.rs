@@ -54,6 +54,13 @@ table! {
         /// For `http`: a text that the first 64 KiB of the answer must contain.
         body: Field<String> =
             key("body", Text(&WORD)).only_for(&["http"]).otherwise("anything").example("ready");
+        /// A web server or an HTTP proxy answers there, without TLS. The request is invalid, so the
+        /// server refuses it by itself: a slow or dead application behind it does not matter.
+        web_server: Field<SocketAddr> =
+            key("web-server", Text(&SOCKET)).probe().example("127.0.0.1:80");
+        /// A DNS server answers there over UDP. It is asked for its version, for which it needs no
+        /// other server. A refusal counts as an answer.
+        dns: Field<SocketAddr> = key("dns", Text(&SOCKET)).probe().example("127.0.0.1:53");
         /// HAProxy answers on this admin socket, and has finished its first round of checks. Before
         /// that, it considers every server up.
         haproxy: Field<PathBuf> =
@@ -290,6 +297,8 @@ impl CheckKeys {
                 body: self.body.get(),
                 tls: self.tls().unwrap_or_default(),
             }),
+            "web-server" => Probe::WebServer(self.web_server.get()?),
+            "dns" => Probe::Dns(self.dns.get()?),
             "haproxy" => Probe::Haproxy {
                 socket: self.haproxy.get()?,
                 backend: self.backend.get().zip(self.servers.get()),
@@ -439,6 +448,10 @@ pub enum Probe {
     Tcp(SocketAddr),
     /// A web server gives the expected answer.
     Http(Http),
+    /// A web server refuses an invalid request.
+    WebServer(SocketAddr),
+    /// A DNS server answers a question about itself.
+    Dns(SocketAddr),
     /// At least one of these URLs of Patroni's REST interface confirms the role.
     Patroni(Http),
     /// HAProxy reports, through its admin socket, that it has servers.
@@ -489,6 +502,8 @@ impl Probe {
     fn condition(&self) -> String {
         match self {
             Self::Tcp(address) => format!("{address} accepts connections"),
+            Self::WebServer(address) => format!("a web server answers at {address}"),
+            Self::Dns(address) => format!("a DNS server answers at {address}"),
             Self::Http(Http { urls, .. }) | Self::Patroni(Http { urls, .. }) => {
                 match urls.as_slice() {
                     [url] => format!("{url} gives the expected answer"),
@@ -534,7 +549,9 @@ impl Probe {
     /// What a failure says something about.
     pub(crate) fn subject(&self) -> Subject {
         match self {
-            Self::Tcp(address) => Subject::Service(Some(address.ip())),
+            Self::Tcp(address) | Self::WebServer(address) | Self::Dns(address) => {
+                Subject::Service(Some(address.ip()))
+            }
             Self::Http(_) | Self::Haproxy { backend: None, .. } | Self::Run { .. } => {
                 Subject::Service(None)
             }
@@ -556,7 +573,10 @@ impl Probe {
             let port = if url.starts_with("https:") { 443 } else { 80 };
             return host.parse().or_else(|_| format!("{host}:{port}").parse()).ok();
         }
-        let (Self::Tcp(address) | Self::Postgresql(Postgresql { address, .. })) = self else {
+        let (Self::Tcp(address)
+        | Self::WebServer(address)
+        | Self::Postgresql(Postgresql { address, .. })) = self
+        else {
             return None;
         };
         Some(*address)

@@ -1,0 +1,32 @@
+//! Checks that a web server or an HTTP proxy answers, without reaching the application behind it.
+
+use std::net::SocketAddr;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::io::client::dial::reset_on_close;
+
+use super::{Kind, Limit, ProbeResult, tcp};
+
+/// A request with an invalid length cannot be forwarded. The path explains it in the server's log.
+const REQUEST: &[u8] = b"HEAD /vipd-check HTTP/1.1\r\nContent-Length: none\r\n\r\n";
+
+pub(super) struct WebServer(pub(super) SocketAddr);
+
+impl Kind for WebServer {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        let server = self.0;
+        let mut stream = tcp::connect(server, limit).await?;
+        reset_on_close(&stream);
+        let mut start = [0; 5];
+        let exchange = async {
+            stream.write_all(REQUEST).await?;
+            stream.read_exact(&mut start).await
+        };
+        match limit.run(exchange, &format!("{server}: no answer")).await? {
+            Ok(_) if start == *b"HTTP/" => Ok(format!("{server} answers")),
+            Ok(_) => Err(format!("{server}: the answer is not from a web server").into()),
+            Err(_) => Err(format!("{server} closed the connection without an answer").into()),
+        }
+    }
+}
