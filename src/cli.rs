@@ -232,21 +232,24 @@ impl Vipctl {
     }
 }
 
+/// In the help of a command, its own options come before those with this place.
+const LAST: usize = 900;
+
 /// Options of all `vipctl` commands.
 #[derive(Clone, Debug, Args)]
 pub struct Common {
     /// Runtime directory of the vipd to contact
-    #[arg(long, global = true, value_name = "DIR", default_value = RUNTIME_DIR)]
+    #[arg(long, global = true, display_order = LAST, value_name = "DIR", default_value = RUNTIME_DIR)]
     #[arg(env = "VIPD_RUNTIME_DIR")]
     pub runtime_dir: PathBuf,
     /// Its socket, if that is not vipd.sock in the runtime directory
-    #[arg(long, global = true, value_name = "PATH")]
+    #[arg(long, global = true, display_order = LAST, value_name = "PATH")]
     pub socket: Option<PathBuf>,
     /// When to use colours
-    #[arg(long, global = true, value_enum, default_value_t, value_name = "WHEN")]
+    #[arg(long, global = true, display_order = LAST, value_enum, default_value_t, value_name = "WHEN")]
     pub color: When,
     /// Print JSON; `vipctl schema output` describes it
-    #[arg(long, global = true)]
+    #[arg(long, global = true, display_order = LAST)]
     pub json: bool,
 }
 
@@ -281,8 +284,9 @@ pub enum Command {
     /// Write the first configuration and key on this host
     ///
     /// Asks for missing arguments. Finds the interface and the network of the address, and a free
-    /// number for the virtual router. If HAProxy is installed, vipd supervises and checks it. All
-    /// hosts need the same file: the command prints how to copy it to the others.
+    /// number for the virtual router. Finds the proxy, the DNS server or the Patroni of this host,
+    /// and writes a check of it. All hosts need the same file: the command prints how to copy it
+    /// to the others.
     Init(InitArgs),
     /// Convert the configuration of keepalived or Pacemaker
     ///
@@ -330,8 +334,8 @@ pub enum Command {
     /// For a word that `vipctl status` or `vipctl events` shows, such as `voter-silent` or `not ready
     /// yet`: what it means and what to do. This works without vipd.
     Explain {
-        /// The name of a group, condition or event, or the state of a host
-        #[arg(required = true, add = ArgValueCandidates::new(names::groups))]
+        /// The name of a group, condition or event, or the state of a host [default: the only group]
+        #[arg(add = ArgValueCandidates::new(names::groups))]
         name: Vec<String>,
     },
     /// Move a group to another node at once, and print how long clients got no answer
@@ -471,7 +475,7 @@ pub struct InitArgs {
     /// Name for the cluster
     #[arg(long, value_name = "NAME", default_value = "lb")]
     pub cluster: String,
-    /// Unit of the proxy [default: haproxy.service, if it is installed]
+    /// What to watch: a unit such as nginx, or patroni, or none [default: what runs on this host]
     #[arg(long, value_name = "UNIT")]
     pub proxy: Option<String>,
     /// Number of the virtual router [default: the last byte of the address, if it is free]

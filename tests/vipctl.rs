@@ -624,6 +624,27 @@ async fn check_prints_the_lines_that_a_file_without_a_check_of_the_proxy_lacks()
 }
 
 #[tokio::test]
+async fn explain_needs_no_name_for_the_only_group() {
+    let daemon = Daemon::start("only-group");
+    let (code, _, err) = run(&daemon, &["explain"]).await;
+    assert!(code == 3 && err.contains("postgres, web"), "{err}");
+    let mut status = crate::fake::status();
+    status.groups.truncate(1);
+    *daemon.fake.status.lock().unwrap() = Ok(status);
+    let (code, out, err) = run(&daemon, &["explain"]).await;
+    assert!(code == 0 && out.contains("postgres"), "{out}{err}");
+}
+
+#[tokio::test]
+async fn the_help_of_a_command_has_its_own_options_first() {
+    let (_, out, _) = run(&Daemon::start("own-options"), &["init", "--help"]).await;
+    let (_, rest) = out.split_once("--dir <").unwrap();
+    for option in ["--runtime-dir", "--socket", "--color", "--json"] {
+        assert!(rest.contains(option), "{out}");
+    }
+}
+
+#[tokio::test]
 async fn a_report_contains_every_reachable_host() {
     let daemon = Daemon::start("report");
     let mut status = crate::fake::status();

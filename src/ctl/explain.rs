@@ -1,6 +1,6 @@
 //! `vipctl explain`: explains a group, a condition or an event.
 
-use crate::api::client::{Client, ClientError};
+use crate::api::client::Client;
 use crate::api::output::Explanation;
 use crate::api::{manual, view as views};
 use crate::cli::{Common, exit};
@@ -11,6 +11,17 @@ use super::terminal::{json_line, print, print_text, view};
 
 pub(super) async fn explain(common: &Common, name: &str) -> Result<u8, Failure> {
     let status = Client::new(common.socket()).status().await;
+    let all = status.iter().flat_map(|status| std::iter::once(status).chain(&status.further));
+    let names: Vec<_> = all.flat_map(|status| &status.groups).map(|g| g.name.clone()).collect();
+    let name = match (name, names.as_slice()) {
+        ("", [only]) => only,
+        ("", _) => {
+            status.map_err(Failure::Client)?;
+            let names = names.join(", ");
+            return Err(Failure::Usage(format!("name what to explain. The groups are: {names}")));
+        }
+        _ => name,
+    };
     let group = status.as_ref().ok().and_then(|status| {
         let all = std::iter::once(status).chain(&status.further);
         all.flat_map(|s| s.groups.iter().map(move |g| (s, g))).find(|(_, g)| g.name == name)
@@ -29,11 +40,9 @@ pub(super) async fn explain(common: &Common, name: &str) -> Result<u8, Failure> 
         return Ok(exit::OK);
     }
     // Without vipd, the names of the groups are unknown.
-    status.map_err(|e: ClientError| Failure::Client(e)).and_then(|status| {
-        let names: Vec<_> = status.groups.iter().map(|g| g.name.as_str()).collect();
-        Err(Failure::Other(format!(
-            "{name} is neither a group nor a name that the status shows. The groups are: {}",
-            names.join(", ")
-        )))
-    })
+    status.map_err(Failure::Client)?;
+    Err(Failure::Other(format!(
+        "{name} is neither a group nor a name that the status shows. The groups are: {}",
+        names.join(", ")
+    )))
 }
