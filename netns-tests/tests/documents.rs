@@ -214,10 +214,7 @@ fn the_commands_of_the_readme_make_three_new_hosts_serve_an_address() -> Result 
         );
     }
     // vipd may use the admin socket of Debian's HAProxy after the command in the documents.
-    for machine in &scene.machines {
-        let check = "[[check]]\nhaproxy = \"/run/haproxy/admin.sock\"";
-        machine.sh(&format!("echo '{check}' >>{FILE}; vipctl reload"));
-    }
+    first.sh(&format!("grep -x 'haproxy = \"/run/haproxy/admin.sock\"' {FILE}"));
     let second = &scene.machines[1];
     // As if HAProxy had been installed after vipd.
     second.sh("gpasswd --delete vipd haproxy");

@@ -36,6 +36,7 @@ mod hostile;
 mod import;
 mod import_generated;
 mod in_doubt;
+mod init;
 mod keepalived;
 mod kernels;
 mod lab;

@@ -159,7 +159,33 @@ fn mistakes_in_haproxys_file_are_shown_with_their_place() {
     assert_eq!(found[0].severity, Severity::Warning);
     let answer = render(&found, "/etc/haproxy/haproxy.cfg", cfg, false);
     assert!(answer.contains("/etc/haproxy/haproxy.cfg:3:10"), "{answer}");
+    assert!(answer.contains("run = \"active\""), "{answer}");
     assert!(found.iter().all(|d| d.severity == Severity::Warning));
+}
+
+#[test]
+fn the_files_of_proxies_show_where_they_answer_by_themselves() {
+    let shown = |binds: Vec<lint::Bind>| {
+        let each = binds.iter().map(|bind| format!("{} {}", bind.address, bind.answers));
+        each.collect::<Vec<_>>().join(", ")
+    };
+    let haproxy = "defaults\n mode http\npeers p\n bind :1024\nlisten a\n bind *:5000-5002\n \
+                   mode tcp\nfrontend b\n bind 192.0.2.1:80,:::81\n bind :443 ssl\n bind /run/x\n";
+    assert_eq!(
+        shown(lint::haproxy_binds(haproxy)),
+        "0.0.0.0:5000 false, 192.0.2.1:80 true, [::]:81 true, 0.0.0.0:443 false"
+    );
+    let nginx = "stream { server { listen 25; listen 53 udp; } }\nhttp {\n# a; listen 1;\n\
+                 server { listen 192.0.2.1; listen [::]:443 ssl; listen 81 proxy_protocol; } }";
+    assert_eq!(
+        shown(lint::nginx_binds(nginx)),
+        "0.0.0.0:25 false, 192.0.2.1:80 true, [::]:443 true, 0.0.0.0:81 false"
+    );
+    let pooler = ";listen_addr = *\nlisten_addr = localhost, 192.0.2.1\nlisten_port = 5432\n";
+    assert_eq!(shown(lint::listed_binds(pooler, 6432)), "127.0.0.1:5432 true, 192.0.2.1:5432 true");
+    let unbound = "server:\n interface: eth0\n interface: 2001:db8::1@54\n";
+    assert_eq!(shown(lint::listed_binds(unbound, 53)), "[2001:db8::1]:54 true");
+    assert_eq!(lint::included("\tinclude sites/*; # all"), Some("sites/*"));
 }
 
 #[test]

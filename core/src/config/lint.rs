@@ -1,6 +1,7 @@
-//! Finds mistakes in the configuration files of proxies. PURE: the caller reads the files.
+//! Finds mistakes in the configuration files of proxies, and where they listen. PURE: the caller
+//! reads the files.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::diag::{Diagnostic, Span};
 use super::{Check, Config, Effect, Group, Probe, Run, Subject};
@@ -61,43 +62,141 @@ impl Config {
     }
 }
 
-/// The first socket file on which HAProxy takes commands, by its configuration.
-pub fn haproxy_socket(text: &str) -> Option<String> {
-    text.lines().find_map(|line| {
-        let words: Vec<_> = words(line, 0).into_iter().map(|(_, word)| word).collect();
-        let ["stats", "socket", path, ..] = words.as_slice() else { return None };
-        let path = path.strip_prefix("unix@").unwrap_or(path);
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
-        (path.starts_with('/') && path.chars().all(is_plain)).then(|| path.to_owned())
-    })
+/// A socket file on which HAProxy takes commands.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdminSocket {
+    /// Its path.
+    pub path: String,
+    /// Whether the members of the group `haproxy` will be able to use it.
+    pub is_for_group: bool,
 }
 
-/// The first port of this host on which clients reach HAProxy, by its configuration. Ports of the
-/// statistics and of single addresses do not count.
-pub fn haproxy_port(text: &str) -> Option<u16> {
-    let (mut port, mut is_for_clients) = (None, false);
-    for line in text.lines() {
-        let words: Vec<_> = words(line, 0).into_iter().map(|(_, word)| word).collect();
-        match words.as_slice() {
-            [
-                section @ ("frontend" | "listen" | "backend" | "defaults" | "peers" | "global"),
-                ..,
-            ] => {
-                if is_for_clients && port.is_some() {
-                    return port;
+/// The admin sockets in HAProxy's configuration.
+pub fn haproxy_sockets(text: &str) -> Vec<AdminSocket> {
+    let socket = |line| {
+        let words = bare_words(line);
+        let ["stats", "socket", path, options @ ..] = words.as_slice() else { return None };
+        let path = path.trim_start_matches("unix@").to_owned();
+        let value = |key| options.iter().copied().skip_while(|word| *word != key).nth(1);
+        let mode = value("mode").and_then(|mode| u32::from_str_radix(mode, 8).ok());
+        // Debian's directory passes its group on.
+        let has_group = value("group").map_or(path.contains("/run/haproxy/"), |g| g == "haproxy");
+        let is_for_group = has_group && mode.is_some_and(|mode| mode & 0o020 != 0);
+        let is_plain = path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+        (path.starts_with('/') && is_plain).then_some(AdminSocket { path, is_for_group })
+    };
+    text.lines().filter_map(socket).collect()
+}
+
+/// An address on which a service listens, by its configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bind {
+    /// The address and the port.
+    pub address: SocketAddr,
+    /// Whether the service itself answers a plain request there. Otherwise it only forwards the
+    /// connection, or expects something else first, such as TLS.
+    pub answers: bool,
+    /// Whether the service can bind it on a host that does not have the address.
+    pub is_transparent: bool,
+}
+
+/// The binds in HAProxy's configuration.
+pub fn haproxy_binds(text: &str) -> Vec<Bind> {
+    const SECTIONS: [&str; 6] =
+        ["defaults", "frontend", "listen", "backend", "peers", "log-forward"];
+    let lines: Vec<_> = text.lines().map(bare_words).filter(|words| !words.is_empty()).collect();
+    let (mut found, mut default_mode) = (Vec::new(), None);
+    for section in lines.chunk_by(|_, next| !SECTIONS.iter().any(|name| next.starts_with(&[name])))
+    {
+        let mode = section.iter().rfind(|line| line.starts_with(&["mode"])).and_then(|l| l.get(1));
+        for line in section {
+            match line.as_slice() {
+                ["defaults", ..] => default_mode = mode,
+                ["peers" | "log-forward", ..] => break,
+                ["bind", addresses, options @ ..] => {
+                    let is_plain =
+                        !options.iter().any(|o| ["ssl", "accept-proxy", "h2"].contains(o));
+                    found.extend(addresses.split(',').filter_map(endpoint).map(|address| Bind {
+                        address,
+                        answers: is_plain && mode.or(default_mode) == Some(&"http"),
+                        is_transparent: options.contains(&"transparent"),
+                    }));
                 }
-                (port, is_for_clients) = (None, *section != "peers");
+                _ => {}
             }
-            ["stats", ..] => is_for_clients = false,
-            ["bind", addresses, ..] => {
-                let all = addresses.split(',').filter_map(|address| address.rsplit_once(':'));
-                let mut open = all.filter(|(ip, _)| ["", "*", "0.0.0.0", "127.0.0.1"].contains(ip));
-                port = port.or_else(|| open.find_map(|(_, port)| port.parse().ok()));
+        }
+    }
+    found
+}
+
+/// The binds in nginx's configuration, with the included files in their places.
+pub fn nginx_binds(text: &str) -> Vec<Bind> {
+    let (mut found, mut is_http) = (Vec::new(), true);
+    for statement in without_comments(text).flat_map(|line| line.split([';', '{', '}'])) {
+        match bare_words(statement).as_slice() {
+            [block @ ("http" | "stream" | "mail")] => is_http = *block == "http",
+            ["listen", at, options @ ..]
+                if !options.iter().any(|o| ["udp", "quic"].contains(o)) =>
+            {
+                let forms = [(*at).to_owned(), format!(":{at}"), format!("{at}:80")];
+                let Some(address) = forms.iter().find_map(|form| endpoint(form)) else { continue };
+                // nginx answers a plain request on a port for TLS, too.
+                let is_http1 = options.contains(&"ssl") || !options.contains(&"http2");
+                let answers = is_http && is_http1 && !options.contains(&"proxy_protocol");
+                found.push(Bind { address, answers, is_transparent: false });
             }
             _ => {}
         }
     }
-    port.filter(|_| is_for_clients)
+    found
+}
+
+/// The binds in the configuration of `PgBouncer`, dnsmasq or Unbound, whose default port is `port`.
+pub fn listed_binds(text: &str, mut port: u16) -> Vec<Bind> {
+    let (mut hosts, mut is_transparent) = (Vec::new(), false);
+    for line in without_comments(text) {
+        let (key, value) = line.split_once(['=', ':']).unwrap_or((line, ""));
+        match key.trim() {
+            "listen_addr" | "listen-address" | "interface" => hosts.extend(value.split(',')),
+            "listen_port" | "port" => port = value.trim().parse().unwrap_or(port),
+            "bind-dynamic" | "ip-freebind" | "ip-transparent" => {
+                is_transparent |= value.trim() != "no"
+            }
+            _ => {}
+        }
+    }
+    let addresses =
+        hosts.into_iter().flat_map(bare_words).filter_map(|host| match host.split_once('@') {
+            Some((host, port)) => endpoint(&format!("{host}:{port}")),
+            None => endpoint(&format!("{host}:{port}")),
+        });
+    addresses.map(|address| Bind { address, answers: true, is_transparent }).collect()
+}
+
+/// The pattern of the files that a line of nginx, Unbound or `PgBouncer` includes.
+pub fn included(line: &str) -> Option<&str> {
+    let [key, pattern] = *bare_words(line.split(';').next()?).as_slice() else { return None };
+    ["include", "include:", "include-toplevel:", "%include"].contains(&key).then_some(pattern)
+}
+
+/// Parses `address:port`. Of a range of ports, the first one counts.
+fn endpoint(text: &str) -> Option<SocketAddr> {
+    let (host, ports) = text.rsplit_once(':').filter(|_| !text.starts_with("quic"))?;
+    let ip = match host {
+        "" | "*" => Ipv4Addr::UNSPECIFIED.into(),
+        "localhost" => Ipv4Addr::LOCALHOST.into(),
+        _ => bound(text)?,
+    };
+    let port = ports.split('-').next()?.parse().ok().filter(|port| *port != 0)?;
+    Some(SocketAddr::new(ip, port))
+}
+
+fn without_comments(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().filter_map(|line| line.split('#').next())
+}
+
+fn bare_words(line: &str) -> Vec<&str> {
+    words(line, 0).into_iter().map(|(_, word)| word).collect()
 }
 
 /// Finds binds to one of `vips` without `transparent`. HAProxy does not start on a host without the
@@ -132,7 +231,8 @@ fn bind(span: Span, ip: IpAddr, address: &str) -> Diagnostic {
     let port = address.rsplit_once(':').map_or("", |(_, port)| port);
     d.help(format!(
         "write `bind {address} transparent` or `bind :{port}`; or set net.ipv4.ip_nonlocal_bind \
-         (net.ipv6.ip_nonlocal_bind) to 1"
+         (net.ipv6.ip_nonlocal_bind) to 1; or let HAProxy run only on the holder, with \
+         `run = \"active\"` in `proxy`"
     ))
 }
 
@@ -187,20 +287,6 @@ fn words(line: &str, start: usize) -> Vec<(Span, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_port_of_the_clients_is_found() {
-        let stats = "global\n stats socket /run/x\nlisten stats\n bind :8404\n stats enable\n";
-        for (text, port) in [
-            ("frontend a\n bind :5000\n bind :5001\n", Some(5000)),
-            ("frontend a\n bind 192.0.2.1:80,*:443 ssl\nbackend b\n", Some(443)),
-            ("frontend a\n bind 192.0.2.1:80\nfrontend b\n bind *:81\n", Some(81)),
-            ("peers p\n bind :1024\n", None),
-            ("", None),
-        ] {
-            assert_eq!(haproxy_port(&format!("{stats}{text}")), port, "{text}");
-        }
-    }
 
     #[test]
     fn a_proxy_needs_a_check_that_connects_to_it() {

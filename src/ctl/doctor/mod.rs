@@ -6,7 +6,8 @@ mod interfaces;
 mod lease;
 mod network;
 mod pair;
-mod proxy_check;
+pub(super) mod proxy_check;
+pub(super) mod proxy_files;
 mod queue_time;
 mod reach;
 mod routed;
@@ -41,7 +42,7 @@ pub use host::network as network_settings;
 pub use interfaces::before_start as interfaces_before_start;
 pub use lease::too_short;
 pub use pair::blind_pair;
-pub use proxy_check::{missing_check, untested_proxy};
+pub use proxy_check::untested_proxy;
 pub use routed::unusable_agents;
 pub use systemd::faults as systemd_faults;
 
@@ -259,6 +260,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         results.push(gate(host.gate_dir, config.needs_lease()));
         results.extend(host::run_tests(config, host.status));
         results.extend(lease::run_tests(config, me, host.status).await);
+        results.extend(proxy_check::nothing_watched(config));
         results.extend(untested_proxy(config).await);
         results.extend(blind_pair(config, host.name));
         results.extend(routed::run_tests(config, host.status).await);

@@ -1,6 +1,8 @@
 //! `vipctl init`: writes the first configuration and its key.
 
 pub(super) mod own;
+mod service;
+mod watch;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,8 +16,9 @@ use crate::cli::{self, Common, InitArgs, exit};
 use crate::config;
 use crate::ctl::failure::{Failure, cannot, cannot_write};
 use crate::ctl::keygen::give_to_daemon;
+use crate::ctl::runtime;
 use crate::ctl::terminal::{print, stdout_color};
-use crate::ctl::{doctor, runtime};
+use crate::io::check::Prober;
 use crate::io::net::adverts;
 use crate::io::state::secret;
 
@@ -23,6 +26,8 @@ use own::Own;
 
 /// How long to listen for existing virtual routers.
 const LISTEN: Duration = Duration::from_millis(1200);
+/// How long another machine may take to say that it has the address.
+const ARP_LIMIT: Duration = Duration::from_millis(500);
 
 /// The times of a new file, each with a comment that states the trade.
 struct Times {
@@ -89,8 +94,9 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     all.push((me.clone(), own.ip));
     // The order decides which node is preferred, so it must not depend on the host that runs this.
     all.sort();
-    let mut text = text(args, (address, clients.prefix), own, &all);
-    text += &proxy_check(&text)?;
+    let runtime = runtime()?;
+    let watch = runtime.block_on(watch::find(args.proxy.as_deref(), address, &all));
+    let text = text(args, (address, clients.prefix), own, &all) + &watch.lines;
     let name = file.display().to_string();
     let warnings = match config::parse(&text) {
         Ok((_, warnings)) => warnings,
@@ -108,6 +114,8 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     } else {
         writeln!(out, "wrote {name} and {key}\n")
     };
+    let _ = writeln!(out, "{}", watch.report);
+    out.extend(runtime.block_on(other_owner(address)));
     if own.interface != clients.interface {
         let _ = writeln!(
             out,
@@ -212,8 +220,7 @@ fn text(
     };
     let mut text = format!(
         "# All hosts have the same file. `vipctl check` explains it.\n\
-         {comment}\n\
-         cluster = {{ name = \"{cluster}\", secret = \"{}\", lease = \"{lease}\" }}\n",
+         [cluster]\nname = \"{cluster}\"\nsecret = \"{}\"\n{comment}\nlease = \"{lease}\"\n",
         dir.join("secret").display()
     );
     for (name, ip) in hosts {
@@ -227,24 +234,16 @@ fn text(
     if !has_lease {
         let _ = writeln!(text, "{interval_comment}\ninterval = \"{interval}\"");
     }
-    let unit = args.proxy.clone().or_else(|| {
-        let dirs = ["/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"];
-        let unit = "haproxy.service";
-        dirs.iter().any(|dir| Path::new(dir).join(unit).exists()).then(|| unit.to_owned())
-    });
-    if let Some(unit) = unit {
-        let _ = writeln!(text, "proxy = {{ unit = \"{unit}\" }}");
-    }
     text
 }
 
-/// The lines of a check of the proxy, if there is a proxy.
-fn proxy_check(text: &str) -> Result<String, Failure> {
-    // Mistakes are shown later.
-    let Ok((config, _)) = config::parse(text) else { return Ok(String::new()) };
-    let lines = runtime()?.block_on(doctor::missing_check(&config));
-    let why = "vipd notices by itself that the proxy has ended. A check tests that it works.";
-    Ok(lines.map_or_else(String::new, |lines| format!("\n# {why}\n{lines}")))
+/// A warning if another machine answers for the address.
+async fn other_owner(address: IpAddr) -> Option<String> {
+    let found = Prober::new(&config::Probe::Neighbour(address)).probe(ARP_LIMIT).await.ok()?;
+    Some(format!(
+        "warning: another machine has this address: {found}. Once vipd starts, the clients of that \
+         machine come here. Correct the address in the file, or take it from that machine first.\n\n"
+    ))
 }
 
 /// Finds the number of a virtual router that is not in use in this network, preferably the last

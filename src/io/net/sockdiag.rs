@@ -29,6 +29,8 @@ const DESTROY: u16 = 21;
 const ID: usize = 48;
 /// Its offset in `struct inet_diag_msg`.
 const ID_AT: usize = 4;
+/// The offset of `idiag_inode` there.
+const INODE_AT: usize = 68;
 /// `INET_DIAG_REQ_BYTECODE` and its `INET_DIAG_BC_S_COND`.
 const BYTECODE: u16 = 1;
 const SOURCE_IS: u8 = 7;
@@ -83,7 +85,17 @@ pub fn connections(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Conn
 /// The kernel refuses.
 pub fn listening_ports(limit: Duration) -> io::Result<Vec<u16>> {
     const MOST: usize = 16;
-    let (mut sock_diag, mut ports) = (SockDiag::open(limit)?, BTreeSet::new());
+    let open = listeners(limit)?.into_iter().filter(|(at, _)| !at.ip().is_loopback());
+    let ports: BTreeSet<_> = open.map(|(at, _)| at.port()).collect();
+    Ok(ports.into_iter().take(MOST).collect())
+}
+
+/// All listening TCP sockets, each with its inode.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn listeners(limit: Duration) -> io::Result<Vec<(Endpoint, u32)>> {
+    let (mut sock_diag, mut found) = (SockDiag::open(limit)?, Vec::new());
     for family in [libc::AF_INET, libc::AF_INET6] {
         let request = request_head(family, 1 << LISTEN, &[0; ID]);
         sock_diag.exchange(
@@ -91,11 +103,12 @@ pub fn listening_ports(limit: Duration) -> io::Result<Vec<u16>> {
             clock::now() + limit,
             |_, message| {
                 let local = SocketId::read(message).map(|socket| socket.local());
-                ports.extend(local.filter(|at| !at.ip().is_loopback()).map(|at| at.port()));
+                let inode = message.get(INODE_AT..).and_then(<[u8]>::first_chunk).copied();
+                found.extend(local.zip(inode.map(u32::from_ne_bytes)));
             },
         )?;
     }
-    Ok(ports.into_iter().take(MOST).collect())
+    Ok(found)
 }
 
 /// Closes every connection to `addresses`, as far as possible within `limit`.

@@ -109,3 +109,30 @@ pub fn give_to_daemon(file: &Path) -> io::Result<Rights> {
     chown(file, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?;
     Ok(Rights::Daemon)
 }
+
+/// Tests whether the daemon's user may write to a file. Others than root get their own answer.
+///
+/// # Errors
+/// It may not, or the file is missing.
+pub fn daemon_may_write(file: &Path) -> io::Result<()> {
+    use rustix::{fs, thread};
+    let test = || {
+        if let Some(user) = User::from_name(DAEMON)?.filter(|_| geteuid().is_root()) {
+            let groups = nix::unistd::getgrouplist(&CString::new(DAEMON)?, user.gid)?;
+            let groups: Vec<_> = groups.iter().map(|gid| fs::Gid::from_raw(gid.as_raw())).collect();
+            // Unlike those of libc, these calls change only this thread.
+            thread::set_thread_groups(&groups)?;
+            thread::set_thread_gid(fs::Gid::from_raw(user.gid.as_raw()))?;
+            thread::set_thread_uid(fs::Uid::from_raw(user.uid.as_raw()))?;
+        }
+        Ok(fs::access(file, fs::Access::WRITE_OK)?)
+    };
+    std::thread::scope(|scope| scope.spawn(test).join()).map_err(|_| io::ErrorKind::Other)?
+}
+
+/// Whether the daemon has the rights of this group. Without a user of its own, it runs as root.
+pub fn has_daemon_group(name: &str) -> bool {
+    let group = nix::unistd::Group::from_name(name).ok().flatten();
+    matches!(User::from_name(DAEMON), Ok(None))
+        || group.is_some_and(|group| group.mem.iter().any(|member| member == DAEMON))
+}

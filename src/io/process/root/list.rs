@@ -39,6 +39,18 @@ impl List {
         list
     }
 
+    /// The same, with the units of the package even if that is not installed.
+    pub fn with_packaged() -> Self {
+        let mut list = Self::read();
+        list.add_text(Path::new(PACKAGED_FILE), include_str!("../../../../systemd/vipd.allowed"));
+        list
+    }
+
+    /// The units that vipd may start, stop and kill.
+    pub fn units(&self) -> impl Iterator<Item = &str> {
+        self.units.iter().map(String::as_str)
+    }
+
     /// Adds a file, unless another user than root could have changed it.
     fn add_file(&mut self, path: &Path) {
         let shown = path.display();

@@ -1,0 +1,135 @@
+//! Finds the services of this host, and where they listen.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use crate::ctl::doctor::proxy_files::ProxyFiles;
+use crate::io::net::sockdiag;
+
+use super::own;
+
+/// How long systemd and the kernel may take to answer.
+const LIMIT: Duration = Duration::from_secs(5);
+const UNIT_DIRS: [&str; 3] =
+    ["/etc/systemd/system", "/lib/systemd/system", "/usr/lib/systemd/system"];
+
+/// A systemd unit that clients may connect to.
+pub(super) struct Service {
+    pub(super) unit: String,
+    pub(super) is_installed: bool,
+    pub(super) is_running: bool,
+    /// Where it listens now.
+    listeners: Vec<SocketAddr>,
+    pub(super) files: ProxyFiles,
+}
+
+impl Service {
+    /// Looks at the unit with this name, which may be short or an alias.
+    pub(super) async fn named(name: &str) -> Self {
+        let name = format!("{}.service", name.trim_end_matches(".service"));
+        let shown = show(&name).await.unwrap_or_default();
+        let value = |key| shown.lines().find_map(|line| line.strip_prefix(key));
+        let unit = value("Id=").unwrap_or(&name).to_owned();
+        let has_file = || UNIT_DIRS.iter().any(|dir| Path::new(dir).join(&unit).exists());
+        Self {
+            is_installed: value("LoadState=").map_or_else(has_file, |state| state == "loaded"),
+            is_running: matches!(value("ActiveState="), Some("active" | "reloading")),
+            listeners: listeners_of_unit(&unit),
+            files: ProxyFiles::of_unit(&unit),
+            unit,
+        }
+    }
+
+    pub(super) fn is_haproxy(&self) -> bool {
+        self.unit.starts_with("haproxy")
+    }
+
+    /// Whether it begins to listen on an address when its host gets it, as BIND does.
+    pub(super) fn follows_addresses(&self) -> bool {
+        self.unit == "named.service"
+    }
+
+    /// Where it listens, or would listen once it runs on the holder of `address`.
+    pub(super) fn addresses(&self, address: IpAddr) -> Vec<SocketAddr> {
+        let written = self.files.binds.iter().map(|bind| bind.address);
+        let written = written.filter(|at| self.listeners.is_empty() || at.ip() == address);
+        let all: BTreeSet<_> = written.chain(self.listeners.iter().copied()).collect();
+        all.into_iter().collect()
+    }
+
+    /// Whether it listens for other machines, or only waits for `address` or for its first start.
+    pub(super) fn has_clients(&self, address: IpAddr) -> bool {
+        let all = self.addresses(address);
+        let is_taken = |port| listeners().any(|(at, _)| at.port() == port);
+        let is_ready = |port| self.is_running || (self.is_haproxy() && !is_taken(port));
+        all.iter().any(|at| at.ip() == address || (!at.ip().is_loopback() && is_ready(at.port())))
+    }
+
+    /// Whether it can serve `address` only if the host has that address when it starts.
+    pub(super) fn needs(&self, address: IpAddr) -> bool {
+        let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
+        let nonlocal = fs::read_to_string(format!("/proc/sys/net/{family}/ip_nonlocal_bind"));
+        if nonlocal.is_ok_and(|value| value.trim() == "1") || self.follows_addresses() {
+            return false;
+        }
+        let is_covered = |port| {
+            let mut wildcards = self.listeners.iter().filter(|at| at.ip().is_unspecified());
+            wildcards.any(|at| at.port() == port && at.is_ipv4() == address.is_ipv4())
+        };
+        let binds: Vec<_> = self.files.binds.iter().filter(|b| b.address.ip() == address).collect();
+        if binds.is_empty() {
+            return own::is_here(address) && self.listeners.iter().any(|at| at.ip() == address);
+        }
+        // nginx and dnsmasq may use one socket for all addresses instead; HAProxy never does.
+        binds
+            .iter()
+            .any(|b| !b.is_transparent && (self.is_haproxy() || !is_covered(b.address.port())))
+    }
+
+    /// Whether a request to this port may be answered by the service itself.
+    pub(super) fn answers_on(&self, port: u16) -> bool {
+        let binds: Vec<_> = self.files.binds.iter().filter(|b| b.address.port() == port).collect();
+        if binds.is_empty() { !self.is_haproxy() } else { binds.iter().all(|bind| bind.answers) }
+    }
+}
+
+async fn show(unit: &str) -> Option<String> {
+    let mut systemctl = tokio::process::Command::new("systemctl");
+    systemctl.args(["show", "--property=Id,LoadState,ActiveState", "--", unit]).kill_on_drop(true);
+    let output = tokio::time::timeout(LIMIT, systemctl.output()).await.ok()?.ok()?;
+    String::from_utf8(output.stdout).ok()
+}
+
+fn listeners() -> impl Iterator<Item = (SocketAddr, u32)> {
+    sockdiag::listeners(LIMIT).unwrap_or_default().into_iter()
+}
+
+fn listeners_of_unit(unit: &str) -> Vec<SocketAddr> {
+    listeners_of("cgroup", |text| text.split(['/', '\n']).any(|part| part == unit))
+}
+
+/// Where Patroni listens, however it was started.
+pub(super) fn listeners_of_patroni() -> Vec<SocketAddr> {
+    listeners_of("cmdline", |text| {
+        let mut words = text.split(['\0', ' ']).filter_map(|word| word.rsplit('/').next());
+        let program = words.find(|word| !word.starts_with("python") && !word.starts_with('-'));
+        matches!(program, Some("patroni" | "patroni.py"))
+    })
+}
+
+/// The TCP listeners of the processes whose `file` below /proc is wanted. Only root sees them all.
+fn listeners_of(file: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<SocketAddr> {
+    let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path());
+    let mut open = BTreeSet::new();
+    for process in entries(Path::new("/proc")) {
+        if fs::read_to_string(process.join(file)).is_ok_and(|text| is_wanted(&text)) {
+            open.extend(entries(&process.join("fd")).filter_map(|fd| fs::read_link(fd).ok()));
+        }
+    }
+    let own =
+        listeners().filter(|(_, inode)| open.contains(Path::new(&format!("socket:[{inode}]"))));
+    own.map(|(at, _)| at).collect()
+}
