@@ -206,7 +206,7 @@ pub enum HostState {
     Serves,
     /// It can take over.
     Ready,
-    /// A check or its proxy fails, so it takes over only if no other host can.
+    /// A check or its proxy fails, so it takes over only if no other host can, or not at all.
     Unfit,
     /// It works again, but still counts as unfit until it has worked for a while.
     Recovering,
@@ -602,6 +602,16 @@ fn host(
     }
 }
 
+fn is_well(node: &CandidateStatus) -> bool {
+    let works = node.proxy.as_deref().is_none_or(|proxy| badness(proxy) <= badness("stopped"));
+    works && node.failures == 0 && node.checks.iter().all(|check| check.verdict == Some(true))
+}
+
+/// Whether a required check fails on a node, where that is not normal.
+fn is_barred(group: &GroupStatus, node: &CandidateStatus) -> bool {
+    !group.follows_database && node.checks.iter().any(|check| fails_requirement(group, check))
+}
+
 fn fails_requirement(group: &GroupStatus, check: &NodeCheck) -> bool {
     // The effect of a check that runs only on other hosts is not known here.
     let own = group.checks.iter().find(|own| own.name == check.name);
@@ -628,10 +638,6 @@ fn state(
     let is_standby =
         |d: &&DecisionStatus| d.topic == Topic::Standby && d.node.as_deref() == Some(name);
     let unfit = |s: &CandidateStatus| s.priority == Some(Priority::LEAST);
-    let is_well = |s: &CandidateStatus| {
-        let works = s.proxy.as_deref().is_none_or(|proxy| badness(proxy) <= badness("stopped"));
-        works && s.failures == 0 && s.checks.iter().all(|check| check.verdict == Some(true))
-    };
     // Without a majority, a host cannot take over, even if it is healthy.
     let bars = |c: &Condition| {
         c.name == Name::NoMajority || (c.name == Name::NotHeard && c.severity == Severity::Error)
@@ -679,9 +685,7 @@ fn state(
         HostState::Ready
     } else if all.iter().any(|(_, s)| unfit(s) && !s.checks.is_empty() && is_well(s)) {
         HostState::Recovering
-    } else if all.iter().any(|(group, s)| {
-        unfit(s) || s.checks.iter().any(|c| fails_requirement(group, c) && !group.follows_database)
-    }) {
+    } else if all.iter().any(|(group, s)| unfit(s) || is_barred(group, s)) {
         HostState::Unfit
     } else if voter.is_some() || all.iter().any(|(_, s)| s.me) {
         HostState::NotReady

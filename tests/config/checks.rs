@@ -228,3 +228,17 @@ fn the_printed_time_for_a_hang_includes_a_long_lease() {
         assert!(meaning.contains(&format!("{time} if it hangs")), "{meaning}");
     }
 }
+
+#[test]
+fn a_role_must_be_required_on_every_node() {
+    let text = include_str!("../../conf/reference/vipd-primary.toml");
+    let (config, warnings) = parse(text).unwrap();
+    assert_eq!(
+        (config.checks[0].effect, config.checks[0].fall, warnings.len()),
+        (Effect::Role, 1, 0)
+    );
+    assert!(parse(&format!("{text}nodes = ['psql1', 'psql2']")).is_err());
+    assert!(parse(&format!("{text}nodes = ['psql1', 'psql2', 'psql3']")).is_ok());
+    let (_, warnings) = parse(&text.replace("effect = \"require\"", "")).unwrap();
+    assert_eq!(warnings.len(), 1, "without the effect, a replica can serve");
+}

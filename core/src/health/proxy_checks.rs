@@ -75,7 +75,8 @@ impl ProxyTie {
 }
 
 fn evidence(check: &config::Check, group: &config::Group, own: IpAddr) -> Option<Evidence> {
-    let name = match &group.proxy.as_ref()?.what {
+    let proxy = group.proxy.as_ref()?;
+    let name = match &proxy.what {
         ProxyKind::Unit(unit) => unit,
         ProxyKind::Command { argv, .. } => argv.first()?,
     };
@@ -90,10 +91,13 @@ fn evidence(check: &config::Check, group: &config::Group, own: IpAddr) -> Option
         return Some(Evidence::Certain);
     }
     let program = Path::new(name).file_stem()?.to_str()?;
+    // Taking a script for one of the proxy then only delays its failure during a restart.
+    let is_harmless = proxy.run == Run::Always && check.effect != Effect::Require;
+    let is_named = |argv: &[String]| is_harmless || argv.iter().any(|word| word.contains(program));
     let is_likely = ip.is_some_and(|ip| ip.is_loopback() || ip == own)
         || matches!(check.what, Probe::Haproxy { .. })
         || matches!(&check.what, Probe::Process(path) if path.to_string_lossy().contains(program))
-        || matches!(&check.what, Probe::Run { argv, .. } if argv.iter().any(|a| a.contains(program)));
+        || matches!(&check.what, Probe::Run { argv, .. } if is_named(argv));
     is_likely.then_some(Evidence::Likely)
 }
 

@@ -28,8 +28,8 @@ pub fn proxy_start(report: &MoveReport, status: &Status) -> Option<String> {
     let proxy = status.groups.iter().find(|found| found.name == *group)?.proxy.as_ref()?;
     (proxy.only_on_holder && from != to).then(|| {
         format!(
-            "that counts only the address: clients also wait while {to} starts {}, after {from} has \
-             stopped it\n",
+            "that counts only the address: {from} must first stop its proxy, and \
+             clients also wait while {to} starts {}\n",
             proxy.what
         )
     })

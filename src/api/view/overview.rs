@@ -203,15 +203,19 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
             )
         }
         (State::Ok | State::Warning, true) => {
-            let watched = if group.unwatched {
-                ". No service is watched"
-            } else if group.follows_database {
-                ". Failover follows the database"
-            } else {
-                ""
-            };
+            let watched = watch_text(group);
             format!("{name} is served by {holder}{since}{watched}{}.", safety_text(group, summary))
         }
+    }
+}
+
+fn watch_text(group: &Group) -> &'static str {
+    if group.unwatched {
+        ". Nothing is watched"
+    } else if group.follows_database {
+        ". Failover follows the database"
+    } else {
+        ""
     }
 }
 

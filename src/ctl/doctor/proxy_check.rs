@@ -85,11 +85,7 @@ pub(crate) const fn advice(is_haproxy: bool) -> &'static str {
 
 /// A warning if a group has neither a proxy nor a check.
 pub(super) fn nothing_watched(config: &Config) -> Option<Diagnosis> {
-    let is_watched = |group: &Group| {
-        let mut checks = config.checks_of(&group.name);
-        group.proxy.is_some() || checks.any(|check| !matches!(check.what, Probe::BuiltIn(_)))
-    };
-    let groups = config.groups.iter().filter(|group| !is_watched(group));
+    let groups = config.groups.iter().filter(|group| !config.watches(group));
     let names: Vec<_> = groups.map(|group| group.name.as_str()).collect();
     let text = format!(
         "nothing is watched for {}: if the service fails, its host keeps the address, and clients \

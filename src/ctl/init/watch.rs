@@ -47,7 +47,7 @@ pub(super) async fn find(
 ) -> Watch {
     match wanted {
         Some("none") => return Watch::nothing("You can add a `proxy` or a `[[check]]` later."),
-        Some("patroni" | "patroni.service") => return patroni(hosts).await,
+        Some("patroni") => return patroni(hosts).await,
         Some(name) => return proxy(&Service::named(name).await, address).await,
         None => {}
     }

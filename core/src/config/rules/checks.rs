@@ -2,6 +2,7 @@
 
 use crate::config::sections::FileKeys;
 use crate::config::sections::check::CheckKeys;
+use crate::config::sections::group::GroupKeys;
 use crate::config::value::show;
 use crate::config::{Diagnostic, ServerRole, check_kinds};
 
@@ -14,6 +15,9 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
         groups(file, check, found);
         no_proxy(file, check, found);
         check_interval(check, found);
+    }
+    for group in &file.groups {
+        role_on_every_node(file, group, found);
     }
     super::same_names("checks", file.checks.iter().map(|c| (c.name(), &c.at)), found);
 }
@@ -95,6 +99,29 @@ fn server_role(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
             .label("without a role, the check does not log in")
             .help("write `role = \"primary\"`, or remove this");
         found.push(d);
+    }
+}
+
+/// A node that does not ask its database for its role would serve as a replica.
+fn role_on_every_node(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
+    let required =
+        file.checks.iter().filter(|c| c.effect.is("require") && super::is_about(c, group));
+    let Some(nodes) = required.clone().filter(|c| c.asks_for_role()).find_map(|c| c.nodes.given())
+    else {
+        return;
+    };
+    for node in file.nodes.iter().filter_map(|node| node.name.get()) {
+        let runs_there = |c: &CheckKeys| {
+            !c.nodes.is_written
+                || c.nodes.entries().iter().any(|n| n.value.eq_ignore_ascii_case(&node))
+        };
+        if !required.clone().any(runs_there) {
+            let d = nodes
+                .error(format!("{node} would serve whatever role its database has"))
+                .label("the role is required only on other nodes")
+                .help(format!("add such a check with `nodes = [\"{node}\"]`"));
+            found.push(d);
+        }
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
 fn asked(check: &CheckKeys) -> Option<IpAddr> {
     let target = &check.written.target.as_ref()?.value;
     match check.kind()? {
-        "tcp" | "postgresql" => form::socket(target).ok().map(|s| s.ip()),
+        "tcp" | "postgresql" | "web-server" | "dns" => form::socket(target).ok().map(|s| s.ip()),
         "http" | "patroni" => {
             let authority = target.split("://").nth(1)?.split(['/', '?']).next()?;
             let bare = authority.trim_matches(['[', ']']);

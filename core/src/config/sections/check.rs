@@ -575,6 +575,7 @@ impl Probe {
         }
         let (Self::Tcp(address)
         | Self::WebServer(address)
+        | Self::Dns(address)
         | Self::Postgresql(Postgresql { address, .. })) = self
         else {
             return None;
@@ -584,7 +585,8 @@ impl Probe {
 
     /// The port of the proxy on this host, if the probe connects to it as clients do.
     pub fn client_port(&self) -> Option<u16> {
-        self.target().filter(|address| address.ip().is_loopback()).map(|address| address.port())
+        let over_tcp = self.target().filter(|_| !matches!(self, Self::Dns(_)));
+        over_tcp.filter(|address| address.ip().is_loopback()).map(|address| address.port())
     }
 }
 
