@@ -15,6 +15,9 @@ const INTERVAL: Duration = Duration::from_mins(1);
 /// The largest drift between two working clocks, in parts per million: twice the error that one
 /// clock may have, and as much again for the network.
 const MAX_DRIFT_PPM: i64 = 4_000;
+/// Two machines with one name are seen again and again, at the latest after the 10 seconds for which
+/// their link is quiet. After this time, one of them is gone.
+const DUPLICATE_LIFETIME: Duration = Duration::from_secs(20);
 
 /// The state of one other voter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -251,6 +254,11 @@ impl Peer {
         self.duplicate_at
     }
 
+    /// The same, as long as both machines seem to run.
+    pub fn recent_duplicate(&self, now: Instant) -> Option<Instant> {
+        self.duplicate_at.filter(|at| now.since(*at) < DUPLICATE_LIFETIME)
+    }
+
     /// Whether it was heard within `limit`.
     pub fn is_alive(&self, now: Instant, limit: Duration) -> bool {
         self.heard.is_some_and(|at| now <= at + limit)
@@ -367,6 +375,15 @@ pub(super) fn heard(peers: &[Peer], me: VoterIx, now: Instant, limit: Duration) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_twin_that_is_gone_is_remembered_but_no_longer_reported() {
+        let (mut peer, seen) = (Peer::default(), Instant::BOOT);
+        peer.saw_duplicate(seen);
+        assert_eq!(peer.recent_duplicate(seen + Duration::from_secs(15)), Some(seen));
+        assert_eq!(peer.recent_duplicate(seen + Duration::from_secs(20)), None);
+        assert_eq!(peer.duplicate_at(), Some(seen));
+    }
 
     fn drift(ppm: i64) -> Option<i64> {
         let mut peer = Peer::default();

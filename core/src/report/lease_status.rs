@@ -243,7 +243,7 @@ impl<'a> LeaseView<'a> {
                 } else {
                     peer.head().is_some_and(|h| h.votes)
                 },
-                twin: peer.duplicate_at(),
+                twin: peer.recent_duplicate(now),
                 clock_ppm: peer.wrong_clock(),
             }
         })
@@ -424,7 +424,7 @@ impl<'a> LeaseView<'a> {
             if took > lease.terms().longest_answer() && lease.is_alive(now, voter) {
                 add(Voter::Far { node: &name, took, term: lease.terms().term }, None);
             }
-            if let Some(at) = peer.duplicate_at() {
+            if let Some(at) = peer.recent_duplicate(now) {
                 add(Voter::Twin(&name), Some(at));
             }
             if let Some(ppm) = peer.wrong_clock() {

@@ -86,10 +86,12 @@ fn unanswered(
             format!("Check the network between {backups} and {holder}")
         }
         (_, _, Reach::Nothing) => {
-            format!("Check the switch port and the VLAN of {holder}{}", mac_advice(virtual_mac))
+            format!("Check the switch port and the VLAN of {holder}")
         }
         _ => format!("Check the firewall and the routes of {holder}"),
     };
+    // A port that drops only the frames to that MAC address still lets ARP be answered.
+    let step = step + mac_advice(virtual_mac && worst.reach < Reach::Ip);
     match outcome {
         Outcome::Agreed => {
             error(name, what, "Clients get no answer until a healthy host takes over", step)
@@ -197,5 +199,24 @@ pub(crate) fn no_sighting(has_channel: bool) -> &'static str {
         "no report: it is silent, is starting, or runs a vipd that does not ask"
     } else {
         "no report: the nodes have no `secret`, so they tell each other nothing"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_virtual_mac_address_is_named_unless_ping_reaches_it() {
+        for (finding, reach, is_named) in [
+            (Finding::Alone, Reach::Nothing, true),
+            (Finding::NeverAnswered, Reach::Neighbour, true),
+            (Finding::Lost, Reach::Ip, false),
+        ] {
+            let address = [192, 0, 2, 85].into();
+            let worst = Sighting { group: 0, holder: 0, finding, reach, address };
+            let words = unanswered("hap1", "hap2", (worst, None), Outcome::Open, true);
+            assert_eq!(format!("{words:?}").contains("`virtual-mac`"), is_named, "{words:?}");
+        }
     }
 }
