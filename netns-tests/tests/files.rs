@@ -488,3 +488,14 @@ fn hosts_that_were_removed_while_they_served_keep_their_file() -> Result {
     wait_same(&mut cluster, 10 * SECOND)?;
     cluster.wait_holder(10 * SECOND).map(drop)
 }
+
+#[test]
+fn a_host_that_gets_a_new_name_is_told_how_to_return() -> Result {
+    let mut cluster = started("new-name")?;
+    cluster.wait_ready()?;
+    let new = cluster.config().replace("hap3", "hap4");
+    let report = apply(&mut cluster, &new, &[])?;
+    assert!(report.contains("set-hostname") && !report.contains("FAILED"), "{report}");
+    assert!((0..3).all(|n| stored(&cluster, n) == new));
+    Ok(())
+}

@@ -62,6 +62,14 @@ impl Plan<'_> {
             Ok(file) if stays && !file.problems.is_empty() => {
                 (FileState::Failed, file.problems.clone())
             }
+            // The answer came from the vipd with the old name, which stores the file and stops.
+            Ok(_) if self.is_new_name(name) => {
+                let step = format!(
+                    "this is a new name for a host. After vipd has stopped there, run `hostnamectl \
+                     set-hostname {name}` and `systemctl start vipd`; until then it cannot take over"
+                );
+                (FileState::NoAnswer, vec![step])
+            }
             Ok(file) => match judge(file.applied, file.hash_on_disk(), offered) {
                 Verdict::Edited if !self.overwrite => {
                     let text = file.on_disk.as_deref().unwrap_or_default();
@@ -73,6 +81,14 @@ impl Plan<'_> {
             },
         };
         FileOfHost { name: name.clone(), state, details, text: None }
+    }
+
+    /// Whether `name` is new, and has the address of a node that will not find itself in the file.
+    fn is_new_name(&self, name: &str) -> bool {
+        let Self { old, new, .. } = self;
+        let Some(is) = new.nodes.iter().find(|is| is.name == name) else { return false };
+        let mut leaving = old.nodes.iter().filter(|was| new.validate_for(&was.name).is_err());
+        old.node_ix(name).is_none() && leaving.any(|was| was.address == is.address)
     }
 
     /// What each witness of the file in force does. A new witness already has the new file.
