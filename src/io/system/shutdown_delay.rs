@@ -9,8 +9,10 @@ use futures_util::StreamExt as _;
 use zbus::OwnedFd;
 use zbus::proxy::CacheProperties;
 
-/// How long to wait before logind is asked again: it may start later than vipd, or restart.
-const RETRY: Duration = Duration::from_secs(30);
+/// How long to wait before logind is asked again: it may start later than vipd, and D-Bus may restart.
+/// The pause doubles while it does not answer.
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// While this value exists, logind waits with the shutdown, for 5 seconds with its defaults.
 #[derive(Debug)]
@@ -20,13 +22,18 @@ pub struct ShutdownDelay(
 
 /// Waits until somebody shuts this host down or reboots it. Never returns without logind.
 pub async fn announced() -> ShutdownDelay {
+    let mut pause = FIRST_PAUSE;
     loop {
         match next_shutdown().await {
             Ok(Some(delay)) => return delay,
-            Ok(None) => tracing::debug!("the connection to logind ended"),
+            Ok(None) => {
+                tracing::debug!("the connection to logind ended");
+                pause = FIRST_PAUSE;
+            }
             Err(error) => tracing::debug!(%error, "logind does not delay a shutdown for vipd"),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(LONGEST_PAUSE);
     }
 }
 
