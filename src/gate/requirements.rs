@@ -8,6 +8,8 @@ use crate::io::system::release::Linux;
 const OLDEST: Linux = Linux(5, 8);
 /// From this version on, maps and programs do not count as locked memory.
 const UNLOCKED: Linux = Linux(5, 11);
+/// The kernel gives the user namespace of the host this fixed number.
+const HOST_USERS: &str = "user:[4026531837]";
 
 /// The properties of a host that can explain why the kernel refuses the gate.
 #[derive(Clone, Copy, Debug)]
@@ -15,12 +17,18 @@ pub(super) struct Platform {
     linux: Option<Linux>,
     /// The limit of locked memory in bytes, if there is one.
     locked: Option<u64>,
+    is_in_user_namespace: bool,
 }
 
 impl Platform {
     pub(super) fn here() -> Self {
         let limit = getrlimit(Resource::RLIMIT_MEMLOCK).ok().map(|(soft, _)| soft);
-        Self { linux: Linux::running(), locked: limit.filter(|limit| *limit != RLIM_INFINITY) }
+        let users = std::fs::read_link("/proc/self/ns/user");
+        Self {
+            linux: Linux::running(),
+            locked: limit.filter(|limit| *limit != RLIM_INFINITY),
+            is_in_user_namespace: users.is_ok_and(|name| name.as_os_str() != HOST_USERS),
+        }
     }
 
     /// The advice for a kernel that is too old.
@@ -42,6 +50,12 @@ impl Platform {
 
     /// The advice after the kernel has denied a map or a program.
     pub(super) fn after_denial(self) -> String {
+        if self.is_in_user_namespace {
+            return "this is a user namespace, such as an unprivileged LXC container, where no \
+                    capability allows BPF. Use a virtual machine, or do without the gate: \
+                    `safety = \"vrrp\"`, and no `virtual-mac`"
+                .to_owned();
+        }
         let rights = "vipd needs CAP_BPF and CAP_NET_ADMIN, and no seccomp filter or security \
                       module may block bpf(2)";
         match (self.too_old(), self.linux.filter(|linux| *linux < UNLOCKED).zip(self.locked)) {
@@ -70,7 +84,7 @@ mod tests {
     use super::*;
 
     fn host(major: u32, minor: u32, locked: Option<u64>) -> Platform {
-        Platform { linux: Some(Linux(major, minor)), locked }
+        Platform { linux: Some(Linux(major, minor)), locked, is_in_user_namespace: false }
     }
 
     #[test]
