@@ -261,3 +261,19 @@ fn the_proxy_never_sees_a_connection_of_the_probe() -> Result {
     assert_eq!(for_clients[holder].accept().err().map(|e| e.kind()), Some(ErrorKind::WouldBlock));
     Ok(())
 }
+
+/// Google's guest agent gives every host a local route for the address.
+#[test]
+fn without_the_probe_doctor_does_not_ask_for_the_address_either() -> Result {
+    let mut scene = Scene::new("no-probe", FOUR, true)?;
+    let config = format!("{}client-probe = false\n{CHECK}", scene.config);
+    scene.cluster.start_all(&config)?;
+    let backup = (scene.serving_host(Stamp::now())? + 1) % 3;
+    let host = &scene.cluster.hosts[backup];
+    host.ip(&format!("route add local {FOUR} dev eth1\n"))?;
+    let (name, file) = (host.name().to_owned(), host.write("same.toml", &config)?);
+    let doctor = ["doctor", "--node", &name, &file.to_string_lossy()];
+    let found = printed(&scene.cluster.vipd(backup).ctl(&doctor)?);
+    assert!(found.contains("check: ") && !found.contains("cannot connect"), "{found}");
+    scene.serving_host(Stamp::now()).map(drop)
+}

@@ -58,6 +58,8 @@ async fn files(config: &Config, status: &Status) -> Vec<Diagnosis> {
 async fn clients(config: &Config, status: &Status) -> Vec<Diagnosis> {
     let served = status.groups.iter().filter_map(|group| {
         let holder = group.active.as_ref().filter(|holder| **holder != status.node)?;
+        // With `client-probe = false`, backups cannot reach the address in the way that clients do.
+        config.groups.iter().find(|g| g.name == group.name && (g.client_probe || g.is_routed()))?;
         let port = config.client_port(&group.name)?;
         let addresses = group.addresses.iter().filter_map(|a| a.address.split('/').next());
         let mut addresses = addresses.filter_map(|ip| ip.parse::<IpAddr>().ok());
