@@ -101,3 +101,47 @@ fn vipd_check_finds_the_same_mistakes_and_changes_no_address() -> Result {
     assert_eq!(host.addresses()?.iter().filter(|ip| ip.is_ipv4()).count(), 1);
     Ok(())
 }
+
+#[test]
+fn an_address_is_in_use_only_if_a_machine_outside_the_file_answers() -> Result {
+    let lab = Lab::new("check-taken")?;
+    let host = lab.host("hap1", &["192.168.34.132/24"])?;
+    let _holder = lab.host("hap2", &["192.168.34.133/24", "192.168.34.85/24"])?;
+    let text = format!("{NODES}{GROUP}");
+    let found = printed(&check(&host, &text, &["--node", "hap1"])?);
+    assert!(!found.contains("answers for"), "{found}");
+
+    let _printer = lab.host("printer", &["192.168.34.85/24"])?;
+    let checked = check(&host, &text, &["--node", "hap1"])?;
+    assert!(checked.status.success(), "{checked:?}");
+    for found in [printed(&checked), run_on_hap1(&host, &[], "doctor", &text)?] {
+        assert!(found.contains("192.168.34.85 on eth0, and is none of the nodes"), "{found}");
+    }
+    Ok(())
+}
+
+/// What `vipctl check` or `vipctl doctor` prints for a file with `text`, started by `wrapper`.
+fn run_on_hap1(host: &Host, wrapper: &[&str], command: &str, text: &str) -> Result<String> {
+    let file = host.write("vipd.toml", text)?.display().to_string();
+    let vipctl = binary("vipctl")?.display().to_string();
+    Ok(printed(&host.run(&[wrapper, &[&vipctl, command, &file, "--node", "hap1"]].concat())?))
+}
+
+#[test]
+fn the_limits_of_an_unprivileged_container_and_of_macvlan_are_named() -> Result {
+    let lab = Lab::new("check-lxc")?;
+    let host = lab.host("hap1", &["192.168.34.132/24"])?;
+    let text = format!("{NODES}{GROUP}");
+    for command in ["check", "doctor"] {
+        let found = run_on_hap1(&host, &["unshare", "--map-root-user"], command, &text)?;
+        assert!(found.contains("unprivileged LXC") && !found.contains("CAP_BPF"), "{found}");
+    }
+    let text = text + "virtual-mac = true\ninterface = \"up0\"\n";
+    for (mode, is_deaf) in [("bridge", true), ("passthru", false)] {
+        host.ip(&format!("link add link eth0 name up0 type macvlan mode {mode}\n"))?;
+        let found = run_on_hap1(&host, &[], "check", &text)?;
+        assert_eq!(found.contains("remove `virtual-mac`"), is_deaf, "{found}");
+        host.ip("link del up0\n")?;
+    }
+    Ok(())
+}

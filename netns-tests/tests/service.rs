@@ -456,3 +456,57 @@ fn started_by_hand_as_root_vipd_runs_a_script_as_nobody_or_says_why_not() {
     let printed = call("");
     assert!(printed.contains("cannot run it as user nobody"), "{printed}");
 }
+
+#[test]
+fn check_doctor_and_apply_see_a_file_as_the_daemon_will() {
+    let addresses = format!("\"{VIP}/24\"");
+    let host = serving(&addresses, "");
+    host.sh("install -m 777 /bin/true /opt/open; install -m 700 /bin/true /opt/closed");
+    host.sh("install /bin/true /home/mine; printf '#!/bin/sh\\nkillall -0 systemd' >/opt/alive");
+    host.sh("chmod 755 /opt/alive; cp /etc/vipd/vipd.toml /opt/good.toml");
+    let rows = [
+        ("[[hook]]\nrun = ['/opt/open']", "hook open: vipd would refuse to run it"),
+        ("[[check]]\nname = 'a'\nrun = ['/opt/open']", "check a: vipd would refuse to run it"),
+        ("[[hook]]\nrun = ['/opt/closed']", "vipd-commands, who may not use /opt/closed"),
+        ("[[hook]]\nrun = ['/home/mine']", "its sandbox hides /home"),
+        ("[[check]]\nfile = '/tmp/down'", "its sandbox hides /tmp"),
+        ("[[hook]]\nrun = ['/bin/true']\nuser = 'root'", "root has not allowed it"),
+    ];
+    // Without a key, only a host that is alone can apply a file.
+    let alone = |more: &str| {
+        config(&addresses, more).replace("[[node]]\nname = \"hap2\"\naddress = \"192.0.2.2\"", "")
+    };
+    configure(&host, &alone(""));
+    host.sh("vipctl reload --yes; vipctl apply --yes /etc/vipd/vipd.toml");
+    let lines = rows.map(|(lines, _)| lines);
+    configure(&host, &alone(&lines.join("\n")));
+    for command in ["check", "doctor", "apply --yes"] {
+        let found = fails(&host, &format!("vipctl {command} /etc/vipd/vipd.toml >&2"));
+        for (_, expected) in rows {
+            assert!(found.contains(expected), "{command}: {expected}: {found}");
+        }
+    }
+    // vipd starts with these faults, so `check` only warns.
+    configure(&host, &alone(&lines[1..].join("\n")));
+    host.sh("vipctl check");
+
+    configure(&host, &alone("[[check]]\nrun = ['/opt/alive']"));
+    assert!(host.sh("vipctl check").contains("`killall`, which fails in the sandbox"));
+    host.sh("vipctl reload");
+    host.wait_until("vipctl status --json | grep -q 'in a sandbox; if it needs more rights'");
+
+    host.sh("systemctl stop vipd; sed -i s/hap1/hap1-sync/ /opt/good.toml /etc/vipd/vipd.toml");
+    assert!(host.sh("vipctl check /opt/good.toml").contains("warning: this host is called hap1"));
+    assert!(fails(&host, "vipctl check >&2").contains("error: this host is called hap1"));
+}
+
+#[test]
+fn a_shutdown_waits_for_vipd_again_soon_after_a_restart_of_dbus() {
+    let host = serving(&format!("\"{VIP}/24\""), "");
+    let newest = "grep -l WHO=vipd /run/systemd/inhibit/*[0-9] | xargs -r stat -c %y";
+    host.wait_until(&format!("{newest} | grep -q ."));
+    let before = host.sh(newest);
+    host.sh("systemctl restart dbus");
+    let is_back = format!("{newest} | grep -qvF '{before}'");
+    host.sh(&format!("timeout 20 sh -c \"until {is_back}; do sleep 0.2; done\""));
+}

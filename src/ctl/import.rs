@@ -12,11 +12,11 @@ use crate::api::output::{Finding, Findings, Step, Verdict};
 use crate::cli::tools::ImportArgs;
 use crate::cli::{self, Common, exit};
 use crate::config;
+use crate::daemon::rollout::preflight::{self, programs};
 use crate::import::{self, Content, Import, ImportError, Machine, Report, Request, Source};
 use crate::io::state::secret;
 use crate::io::system::{file, trust};
 
-use super::check::scripts;
 use super::failure::{Failure, cannot_write};
 use super::init::own;
 use super::keygen::give_to_daemon;
@@ -175,9 +175,12 @@ fn report(common: &Common, file: &Path, made: Import) -> Result<u8, Failure> {
     let (config, warnings) =
         config::parse(&toml).map_err(|_| Failure::Other(format!("{name} has mistakes")))?;
     // keepalived runs a script that others can change, but vipd does not.
-    let here = config.on_host(&cli::host_name().unwrap_or_default());
-    let checked = scripts(&here, Verdict::Error).into_iter();
-    findings.extend(checked.filter(|found| found.verdict == Verdict::Error));
+    let host = cli::host_name().unwrap_or_default();
+    let (note, bad) = (preflight::Verdict::Note, preflight::Verdict::Bad);
+    let checked = programs::files(&config.on_host(&host), note, bad).into_iter();
+    findings.extend(checked.filter(|found| found.verdict == bad).map(Finding::from));
+    let unknown = preflight::unknown_host(&config, &host, false);
+    findings.extend(unknown.map(|found| Finding { verdict: Verdict::Note, ..found.into() }));
     let status = if findings.iter().any(|found| found.verdict == Verdict::Error) {
         exit::FAILED
     } else {

@@ -2,7 +2,6 @@
 //! It runs with the rights of the daemon, and sends real packets.
 
 mod host;
-mod interfaces;
 mod lease;
 mod network;
 mod pair;
@@ -11,8 +10,6 @@ pub(super) mod proxy_files;
 mod queue_time;
 mod reach;
 mod routed;
-mod systemd;
-mod tls_files;
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -24,27 +21,25 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::api::client::Client;
-use crate::api::output::{self, Finding};
-use crate::config::{Check, Config, Device, Effect, HookKind, Member, Sessions};
+use crate::api::output::Finding;
+use crate::config::{Check, Config, Device, Effect, Member, Sessions};
 use crate::core::fencing::steps::sole_supplies;
 use crate::core::model::status::Status;
-use crate::daemon::rollout::obstacles::units;
+use crate::daemon::rollout::preflight::secrets::invalid_keys;
+use crate::daemon::rollout::preflight::unknown_host;
 use crate::io::check::{ProbeError, Prober};
 use crate::io::client::sessions;
 use crate::io::fence::times::Times;
 use crate::io::fence::{Agents, Outcome, Run};
 use crate::io::state::key_copies;
-use crate::io::state::secret::{self, SecretError};
 use crate::io::system::rights::{DAEMON, Rights};
-use crate::io::system::{clock, image, timekeeping};
+use crate::io::system::{clock, timekeeping};
 
+pub use crate::daemon::rollout::preflight::{Diagnosis, Verdict};
 pub use host::network as network_settings;
-pub use interfaces::before_start as interfaces_before_start;
 pub use lease::too_short;
 pub use pair::blind_pair;
 pub use proxy_check::untested_proxy;
-pub use routed::unusable_agents;
-pub use systemd::faults as systemd_faults;
 
 /// How long vipd may take to hear the other hosts, and how often it is asked.
 const PEERS_LIMIT: Duration = Duration::from_secs(3);
@@ -64,37 +59,6 @@ pub struct Report {
     pub devices: Option<Vec<Answer>>,
 }
 
-/// The result of one test.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Diagnosis {
-    /// What was tested.
-    pub name: &'static str,
-    /// Whether it works.
-    pub verdict: Verdict,
-    /// The result in words.
-    pub text: String,
-    /// How to fix it.
-    pub fix: Option<String>,
-}
-
-impl Diagnosis {
-    fn new(name: &'static str, verdict: Verdict, text: String) -> Self {
-        Self { name, verdict, text, fix: None }
-    }
-
-    fn good(name: &'static str, text: String) -> Self {
-        Self::new(name, Verdict::Good, text)
-    }
-
-    fn bad(name: &'static str, text: String) -> Self {
-        Self::new(name, Verdict::Bad, text)
-    }
-
-    fn fix(self, fix: impl Into<String>) -> Self {
-        Self { fix: Some(image::advice(fix.into())), ..self }
-    }
-}
-
 /// This host, and what was found out about it before.
 #[derive(Clone, Debug)]
 pub struct HostInfo<'a> {
@@ -108,39 +72,19 @@ pub struct HostInfo<'a> {
     pub state_dir: &'a Path,
     /// The configuration file.
     pub file: &'a Path,
-    /// The results of [`network_settings`].
-    pub network: &'a [Diagnosis],
+    /// The results of [`network_settings`], and of the tests that `check` runs, too.
+    pub earlier: &'a [Diagnosis],
     /// Whose rights the tests have.
     pub rights: Rights,
     /// The [`status`] of the vipd that runs here.
     pub status: Option<&'a Status>,
 }
 
-/// The verdict of a test.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// It works.
-    Good,
-    /// It works, but something should be improved.
-    Warning,
-    /// It does not work.
-    Bad,
-}
-
-impl From<Verdict> for output::Verdict {
-    fn from(verdict: Verdict) -> Self {
-        match verdict {
-            Verdict::Good => Self::Ok,
-            Verdict::Warning => Self::Warning,
-            Verdict::Bad => Self::Error,
-        }
-    }
-}
-
 impl Verdict {
     fn word(self, color: bool) -> String {
         let (word, on) = match self {
             Self::Good => ("ok", "\x1b[1;32m"),
+            Self::Note => ("note", "\x1b[1m"),
             Self::Warning => ("warning", "\x1b[33m"),
             Self::Bad => ("ERROR", "\x1b[1;31m"),
         };
@@ -239,24 +183,24 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         Some(Member::Witness(_)) => (None, true),
         None => (None, false),
     };
-    let mut results = if votes_only { witness(config) } else { secrets(config, host.rights) };
+    let mut results = if votes_only { witness(config) } else { Vec::new() };
     results.extend(readable(host.file, host.rights));
-    results.extend(host.network.iter().cloned());
+    results.extend(host.earlier.iter().cloned());
     let network = async {
-        let Some(member) = host.member else { return vec![unknown_host(config, host.name)] };
+        let Some(member) = host.member else {
+            let unknown = unknown_host(config, host.name, true);
+            return Vec::from_iter(unknown.map(|one| Diagnosis { verdict: Verdict::Bad, ..one }));
+        };
         let file = Arc::clone(config);
         let facts = tokio::task::spawn_blocking(move || network::gather(&file, member)).await;
         network::evaluate(config, member, &facts.unwrap_or_default(), host.status)
     };
     let checks = join_all(config.checks.iter().filter(|_| node.is_some()).map(run_check));
-    let units = units(config).filter(|_| node.is_some());
-    let units = join_all(units.map(|unit| systemd::unit_access(unit, Verdict::Bad)));
     let devices =
         async { if votes_only { None } else { Some(devices(config, node, host.status).await) } };
-    let (network, checks, units, devices) = tokio::join!(network, checks, units, devices);
+    let (network, checks, devices) = tokio::join!(network, checks, devices);
     results.extend(network);
     if let Some(me) = node {
-        results.extend(interfaces::run_tests(config, me, host.status.is_some()));
         results.push(gate(host.gate_dir, config.needs_lease()));
         results.extend(host::run_tests(config, host.status));
         results.extend(lease::run_tests(config, me, host.status).await);
@@ -269,8 +213,6 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         results.extend(reach::run_tests(config, status).await);
     }
     results.extend(clock().filter(|_| host.member.is_some()));
-    results.extend(systemd::too_old().await);
-    results.extend(units);
     results.extend(checks);
     if let Some(sessions) = config.sessions.as_ref().filter(|_| !votes_only) {
         results
@@ -306,7 +248,7 @@ pub async fn status_after_move(socket: &Path, before: Option<&Status>) -> Option
 
 /// How long this host may take to switch each of the others off, and what follows from that if two
 /// nodes lose each other.
-async fn cut_times(
+pub async fn cut_times(
     config: &Config,
     host: Option<usize>,
     answers: &[Answer],
@@ -332,20 +274,6 @@ async fn cut_times(
         ));
     }
     results
-}
-
-/// The result for a host that is not in the file.
-fn unknown_host(config: &Config, name: &str) -> Diagnosis {
-    let names: Vec<_> = config.voters().map(|voter| voter.name).collect();
-    let own = config.voters().find(|voter| voter.addresses().any(crate::io::net::vrf::is_own));
-    let text = format!(
-        "this host is called {name}, but the file has only {}: vipd does not start here",
-        names.join(", ")
-    );
-    Diagnosis::bad("host", text).fix(format!(
-        "give the host the name that the file has (`hostnamectl hostname {}`), or add it to the file",
-        own.map_or("NAME", |own| own.name)
-    ))
 }
 
 /// Runs a check once, as the daemon would.
@@ -377,42 +305,6 @@ pub fn readable(path: &Path, rights: Rights) -> Option<Diagnosis> {
     (denied && rights == Rights::Daemon).then_some(result)
 }
 
-/// Whether the files with secrets exist, and who can read them.
-pub fn secrets(config: &Config, rights: Rights) -> Vec<Diagnosis> {
-    let mut results = Vec::new();
-    if rights == Rights::NoSuchUser {
-        let text =
-            format!("there is no user {DAEMON} on this host, so what it may read is not known");
-        results.push(
-            Diagnosis::new("user", Verdict::Warning, text)
-                .fix("`systemd-sysusers`, unless you start vipd by hand as root"),
-        );
-    }
-    results.extend(config.secret.as_deref().map(|path| {
-        invalid_keys(path).unwrap_or_else(|| {
-            let is_public = secret::read(path).map(|found| found.is_public);
-            secret_file("secret", path, Verdict::Bad, is_public.map_err(|error| error.to_string()))
-        })
-    }));
-    let tokens = config.hooks.iter().filter_map(|hook| match &hook.what {
-        HookKind::Post { token_file, .. } => token_file.as_deref(),
-        HookKind::Run { .. } => None,
-    });
-    let passwords = config.groups.iter().filter_map(|group| group.password_file.as_deref());
-    let others = config.database_passwords().chain(config.reach_secrets());
-    let refused = passwords.chain(tokens).map(|path| (path, Verdict::Bad));
-    results.extend(refused.chain(others.map(|path| (path, Verdict::Warning))).map(
-        |(path, public)| {
-            let read = std::fs::File::open(path).and_then(|file| file.metadata());
-            let read = read.map(|about| about.permissions().mode() & 0o007 != 0);
-            let read = read.map_err(|e| format!("{}: {e}", path.display()));
-            secret_file("password", path, public, read)
-        },
-    ));
-    results.extend(config.tls_with_files().filter_map(tls_files::problem));
-    results
-}
-
 /// Whether vipd could end the sessions of a failed host on this server.
 async fn session_access(server: SocketAddr, with: &Sessions) -> Diagnosis {
     let run_check = tokio::time::timeout(SERVER_LIMIT, sessions::try_out(server, with)).await;
@@ -428,45 +320,6 @@ async fn session_access(server: SocketAddr, with: &Sessions) -> Diagnosis {
         return result;
     }
     result.fix(format!("let {} log in there, with the right to end sessions", with.user))
-}
-
-/// A result if the file of keys has a mistake.
-fn invalid_keys(path: &Path) -> Option<Diagnosis> {
-    let why = match secret::read(path) {
-        Err(SecretError::Keys { source, .. }) => source.to_string(),
-        _ => key_copies::mistake_in(path)?,
-    };
-    let shown = path.display();
-    Some(Diagnosis::bad("secret", format!("{shown}: {why}")).fix(format!(
-        "copy the file from another host. If no host has a key yet: `rm {shown}; vipctl keygen {shown}`"
-    )))
-}
-
-/// `read` says whether everybody can read the file, or why vipd cannot. `public` is the verdict on
-/// a file that everybody can read: most of them are refused by vipd.
-fn secret_file(
-    name: &'static str,
-    path: &Path,
-    public: Verdict,
-    read: Result<bool, String>,
-) -> Diagnosis {
-    let shown = path.display();
-    match read {
-        Ok(true) => {
-            let then = if public == Verdict::Bad { ", so vipd refuses it" } else { "" };
-            Diagnosis::new(name, public, format!("{shown}: everybody can read it{then}"))
-                .fix(format!("`chmod o= {shown}`"))
-        }
-        Ok(false) => Diagnosis::good(name, shown.to_string()),
-        Err(why) if path.exists() => {
-            Diagnosis::bad(name, format!("{why}; vipd runs as user {DAEMON} and must read it"))
-                .fix(format!("`chgrp {DAEMON} {shown}; chmod 640 {shown}`"))
-        }
-        Err(why) if name == "secret" => Diagnosis::bad(name, why).fix(format!(
-            "copy it from another host, or make the first one: `vipctl keygen {shown}`"
-        )),
-        Err(why) => Diagnosis::bad(name, why).fix(format!("write the password into {shown}")),
-    }
 }
 
 /// Whether the gate is on a BPF file system, where it outlives vipd.
@@ -530,11 +383,7 @@ async fn devices(config: &Config, host: Option<usize>, status: Option<&Status>) 
 impl Report {
     /// All results, for programs.
     pub fn findings(&self) -> Vec<Finding> {
-        let host = self.host.iter().map(|result| {
-            let (about, text, fix) =
-                (result.name.to_owned(), result.text.clone(), result.fix.clone());
-            Finding { about, verdict: result.verdict.into(), text, fix, line: None, column: None }
-        });
+        let host = self.host.iter().cloned().map(Finding::from);
         let devices = self.devices.iter().flatten().map(|device| Finding {
             about: "fence".to_owned(),
             verdict: device.verdict().into(),
@@ -629,31 +478,6 @@ mod tests {
         let off = answer("hap2", Outcome::Off, false);
         assert_eq!(off.verdict(), Verdict::Good);
         assert_eq!(Answer { is_heard: true, ..off }.verdict(), Verdict::Bad);
-    }
-
-    #[test]
-    fn a_key_that_vipd_would_refuse_is_an_error() {
-        let path = std::env::temp_dir().join(format!("vipd-doctor-key-{}", std::process::id()));
-        let text = format!(
-            "cluster = {{ name = \"lb\", secret = {path:?} }}
-            [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"
-            [[node]]\nname = \"hap2\"\naddress = \"192.168.34.133\"
-            [[group]]\nname = \"postgres\"\nvrid = 85\naddresses = [\"192.168.34.85/24\"]\n"
-        );
-        let (config, _) = crate::config::parse(&text).unwrap();
-        let result = |key: &str, mode: u32| {
-            std::fs::write(&path, key).unwrap();
-            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
-            let found = secrets(&config, Rights::Daemon).remove(0);
-            (found.verdict, found.fix.unwrap_or_default())
-        };
-        let key = "000102030405060708090a0b0c0d0e0f";
-        assert_eq!(result(key, 0o640), (Verdict::Good, String::new()));
-        let (verdict, fix) = result(key, 0o644);
-        assert_eq!((verdict, fix), (Verdict::Bad, format!("`chmod o= {}`", path.display())));
-        let (verdict, fix) = result("", 0o640);
-        assert!(verdict == Verdict::Bad && fix.starts_with("copy the file"), "{fix}");
-        std::fs::remove_file(&path).unwrap();
     }
 
     #[test]

@@ -9,15 +9,6 @@ use crate::io::attach;
 
 use super::{Diagnosis, Verdict};
 
-/// The agents that vipd could not run on this host, which need not be a node.
-pub fn unusable_agents(config: &Config) -> impl Iterator<Item = Diagnosis> {
-    let agents = config.groups.iter().flat_map(|group| &group.attach);
-    agents.filter_map(|agent| attach::check_agent(agent).err()).map(|why| {
-        Diagnosis::new("attach", Verdict::Warning, why)
-            .fix("install the agent and what it needs on every node, as root")
-    })
-}
-
 /// A router takes one connection from each host, so only a running vipd can test its sessions. It
 /// reports those that are down by itself.
 pub(super) async fn run_tests(config: &Config, status: Option<&Status>) -> Vec<Diagnosis> {

@@ -6,4 +6,4 @@ pub(crate) mod exchange;
 pub mod joining;
 pub(crate) mod listener;
 pub(crate) mod node;
-pub(crate) mod obstacles;
+pub(crate) mod preflight;

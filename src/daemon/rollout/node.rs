@@ -30,7 +30,7 @@ use crate::types::Instant;
 use super::change_lock::{self, ChangeLock, Permit};
 use super::exchange::{exchange, on_disk, read_applied, store_applied, written};
 use super::joining::Tokens;
-use super::{address_in_use, obstacles};
+use super::{address_in_use, preflight};
 
 /// The rollout of this node.
 pub(crate) type NodeRollout = Rollout<ThisNode>;
@@ -143,7 +143,7 @@ impl NodeHost for ThisNode {
     }
 
     async fn obstacles(&self, config: Config, me: usize) -> Vec<String> {
-        obstacles::obstacles(Arc::new(config), me).await
+        preflight::obstacles(Arc::new(config), me).await
     }
 
     fn last_connection(&self, node: &str) -> Option<Instant> {

@@ -11,7 +11,7 @@ pub mod gateway;
 mod haproxy;
 mod http;
 mod interface;
-mod neighbour;
+pub(crate) mod neighbour;
 mod patroni;
 mod ping;
 mod postgresql;
@@ -150,7 +150,7 @@ impl Prober {
             Probe::Neighbour(ip) => Box::new(neighbour::Neighbour::new(ip)),
             Probe::Ping(ip) => Box::new(ping::Ping::new(ip)),
             Probe::BuiltIn(_) => Box::new(BuiltIn),
-            Probe::Run { argv, user } => Box::new(run::Run { argv, user, unkillable: None }),
+            Probe::Run { argv, user } => Box::new(run::Run::new(argv, user)),
         })
     }
 

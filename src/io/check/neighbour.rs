@@ -3,6 +3,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::{InterfaceFlags, if_nametoindex};
@@ -69,6 +70,23 @@ impl Neighbour {
     }
 }
 
+/// A machine that has answered for an address.
+#[derive(Debug)]
+pub(crate) struct Owner {
+    pub(crate) mac: Mac,
+    pub(crate) interface: String,
+}
+
+/// Asks once who has `ip`, and returns the first answer that is not `ignored`.
+pub(crate) async fn owner(ip: IpAddr, ignored: &[Mac], time: Duration) -> Option<Owner> {
+    let mut limit = Limit::after(time);
+    let link = Neighbour::new(ip).find(&mut limit).await.ok()?;
+    // Several machines may answer at once.
+    socket2::SockRef::from(link.socket.as_ref()?).set_recv_buffer_size(1 << 16).ok()?;
+    let mac = limit.run(link.answer(ip, ignored), "no answer").await.ok()?.ok()?;
+    Some(Owner { mac, interface: link.interface.name.clone() })
+}
+
 impl Kind for Neighbour {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let kept = self.link.take();
@@ -95,10 +113,10 @@ impl Kind for Neighbour {
 impl Link {
     async fn ask(&self, ip: IpAddr, limit: &mut Limit) -> Result<io::Result<Mac>, String> {
         let late = format!("{ip} does not answer ARP/ND on {}", self.interface.name);
-        limit.run(self.answer(ip), &late).await
+        limit.run(self.answer(ip, &[]), &late).await
     }
 
-    async fn answer(&self, ip: IpAddr) -> io::Result<Mac> {
+    async fn answer(&self, ip: IpAddr, ignored: &[Mac]) -> io::Result<Mac> {
         let Self { interface: Interface { mac, own, .. }, socket: Some(socket) } = self else {
             return Err(io::ErrorKind::NotConnected.into());
         };
@@ -125,7 +143,9 @@ impl Link {
                 IpAddr::V4(_) => announce::parse_arp(frame),
                 IpAddr::V6(_) => announce::parse_nd(frame),
             };
-            if let Some(neighbour) = neighbour.filter(|n| n.ip == ip && n.mac != *mac) {
+            if let Some(neighbour) = neighbour.filter(|n| n.ip == ip && n.mac != *mac)
+                && !ignored.contains(&neighbour.mac)
+            {
                 return Ok(neighbour.mac);
             }
         }

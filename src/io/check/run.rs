@@ -5,15 +5,40 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::io::hook::{self, Outcome, Script};
+use crate::io::process::commands;
 use crate::io::process::spawn::Child;
 
 use super::{Kind, Limit, ProbeError, ProbeResult};
 
+/// What common programs print if they lack a right. The last one is from `killall`.
+const DENIALS: [&str; 4] =
+    ["not permitted", "Permission denied", "Read-only file", "no process found"];
+
 pub(super) struct Run {
-    pub(super) argv: Vec<String>,
-    pub(super) user: Option<String>,
+    argv: Vec<String>,
+    user: Option<String>,
     /// An earlier run that is still there after SIGKILL, probably in an uninterruptible sleep.
-    pub(super) unkillable: Option<Child>,
+    unkillable: Option<Child>,
+    has_passed: bool,
+}
+
+impl Run {
+    pub(super) fn new(argv: Vec<String>, user: Option<String>) -> Self {
+        Self { argv, user, unkillable: None, has_passed: false }
+    }
+
+    /// Why a script that works in root's shell may fail here. One that has passed has what it needs.
+    fn hint(&self, output: &str) -> &'static str {
+        if self.user.is_some() || self.has_passed {
+            ""
+        } else if commands::are_sandboxed() {
+            " (it runs as vipd-commands in a sandbox; if it needs more rights, set `user`)"
+        } else if DENIALS.iter().any(|words| output.contains(words)) {
+            " (it does not run as root; if it needs more rights, set `user`)"
+        } else {
+            ""
+        }
+    }
 }
 
 impl Kind for Run {
@@ -32,12 +57,14 @@ impl Kind for Run {
         self.unkillable = unkillable;
         let last = output.lines().last().unwrap_or_default();
         let last: String = last.chars().take(200).collect();
+        self.has_passed |= result.is_ok();
+        let hint = self.hint(&output);
         match (result, last.is_empty()) {
             (Ok(()), true) => Ok("exit status 0".to_owned()),
             (Ok(()), false) => Ok(last),
             (Err(why), _) if !called => Err(ProbeError::Unknown(why)),
-            (Err(why), true) => Err(why.into()),
-            (Err(why), false) => Err(format!("{why}: {last}").into()),
+            (Err(why), true) => Err((why + hint).into()),
+            (Err(why), false) => Err(format!("{why}: {last}{hint}").into()),
         }
     }
 }

@@ -26,6 +26,9 @@ const IFLA_TXQLEN: u16 = 13;
 const IFLA_LINKINFO: u16 = 18;
 const IFLA_LINK_NETNSID: u16 = 37;
 const IFLA_INFO_KIND: u16 = 1;
+const IFLA_INFO_DATA: u16 = 2;
+const IFLA_MACVLAN_MODE: u16 = 1;
+const MACVLAN_MODE_PASSTHRU: u32 = 8;
 const TCA_KIND: u16 = 1;
 const ETHTOOL_GSET: u16 = 1;
 const IFF_LOWER_UP: u32 = 1 << 16;
@@ -57,6 +60,7 @@ struct Link {
     queue: Queue,
     kind: String,
     has_carrier: bool,
+    has_one_mac: bool,
     master: Option<IfIndex>,
     /// The interface of this network namespace that it is made on.
     parent: Option<IfIndex>,
@@ -85,6 +89,11 @@ pub fn behind(interfaces: &BTreeSet<IfIndex>) -> io::Result<Vec<Queue>> {
     Ok(found)
 }
 
+/// Whether an interface can receive only the frames for its own MAC address.
+pub fn has_one_mac(interface: IfIndex) -> bool {
+    list().is_ok_and(|links| links.get(&interface).is_some_and(|link| link.has_one_mac))
+}
+
 fn list() -> io::Result<BTreeMap<IfIndex, Link>> {
     let (mut netlink, mut links) = (NetlinkSocket::open(NETLINK_ROUTE)?, BTreeMap::new());
     netlink.dump(RTM_GETLINK, &[0; LINK_HEADER], |_, payload| links.extend(link(payload)))?;
@@ -107,6 +116,8 @@ fn link(payload: &[u8]) -> Option<(IfIndex, Link)> {
     let number = |kind| attribute(rest, kind).and_then(u32_value);
     let kind = attribute(rest, IFLA_LINKINFO).and_then(|info| attribute(info, IFLA_INFO_KIND));
     let kind = kind.map(text_value).unwrap_or_default();
+    let data = attribute(rest, IFLA_LINKINFO).and_then(|info| attribute(info, IFLA_INFO_DATA));
+    let mode = data.and_then(|data| attribute(data, IFLA_MACVLAN_MODE)).and_then(u32_value);
     let has_parent = STACKED.contains(&&*kind) && number(IFLA_LINK_NETNSID).is_none();
     let queue = Queue {
         interface: text_value(attribute(rest, IFLA_IFNAME)?),
@@ -116,6 +127,7 @@ fn link(payload: &[u8]) -> Option<(IfIndex, Link)> {
     };
     let link = Link {
         queue,
+        has_one_mac: kind == "ipvlan" || (kind == "macvlan" && mode != Some(MACVLAN_MODE_PASSTHRU)),
         kind,
         has_carrier: u32_value(payload.get(8..)?)? & IFF_LOWER_UP != 0,
         master: number(IFLA_MASTER).map(IfIndex),

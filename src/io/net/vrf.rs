@@ -76,6 +76,12 @@ pub fn is_own(ip: IpAddr) -> bool {
         || addresses().is_ok_and(|all| all.iter().any(|(here, _)| here.ip == ip))
 }
 
+/// Whether an interface has this address. Unlike [`is_own`], this is not misled by `ip_nonlocal_bind`.
+pub fn is_on_interface(ip: IpAddr) -> bool {
+    let all = Requests::open().and_then(|mut kernel| kernel.list(LIMIT));
+    all.is_ok_and(|all| all.iter().any(|here| here.ip == ip))
+}
+
 /// Moves a socket of either family into a VRF, or out of it. This does not wait.
 pub(crate) fn bind(socket: &Socket, vrf: Option<IfIndex>) -> io::Result<()> {
     socket.bind_device_by_index_v4(vrf.and_then(|index| NonZeroU32::new(index.0)))

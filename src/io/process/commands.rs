@@ -93,6 +93,11 @@ pub(in crate::io) fn socket() -> &'static str {
     if image::is_inside() { "/run/vipd/commands.sock" } else { SOCKET }
 }
 
+/// Whether the scripts of this process run in the sandbox of `vipd-commands.service`.
+pub fn are_sandboxed() -> bool {
+    !nix::unistd::geteuid().is_root() && std::path::Path::new(SOCKET).exists()
+}
+
 /// Runs `argv` in the other process. `None` if systemd does not provide the socket, because vipd
 /// was not installed from a package.
 ///

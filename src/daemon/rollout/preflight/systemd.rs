@@ -7,13 +7,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nix::unistd::geteuid;
 
-use crate::config::{Config, Member};
-use crate::daemon::rollout::obstacles::units;
+use crate::config::{Config, Probe, ProxyKind};
 use crate::io::proxy::{Unmanageable, may_manage};
 use crate::io::system::rights::DAEMON;
-use crate::io::system::trust;
+use crate::io::system::{image, trust};
 
-use super::{Diagnosis, Verdict};
+use super::{Diagnosis, Preflight, Purpose, Verdict};
 
 /// The oldest version that knows the capabilities and the sandbox of vipd's units.
 const OLDEST: u32 = 247;
@@ -22,25 +21,44 @@ const BOOTED: &str = "/run/systemd/system";
 /// How long `systemctl` may take to print its version.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// What `vipctl check` reports on the host called `name`; nothing if it is not in the file. Call it
-/// with the rights of the daemon.
-pub async fn faults(config: &Config, name: &str) -> Vec<Diagnosis> {
-    let Ok(member) = config.find(name) else { return Vec::new() };
-    let mut found = Vec::from_iter(too_old().await);
-    // Other users cannot find out what polkit allows vipd.
-    let has_rights = geteuid().is_root() || trust::uid(DAEMON) == Some(geteuid().as_raw());
-    if matches!(member, Member::Node(_)) && has_rights {
-        // The proxy may be installed after this check, and D-Bus may be away for a moment.
-        let all = units(config).map(|unit| unit_access(unit, Verdict::Warning));
-        found.extend(join_all(all).await);
+pub(super) async fn run_tests(tests: &Preflight) -> Vec<Diagnosis> {
+    let mut found = Vec::new();
+    if tests.member.is_some() && tests.purpose != Purpose::Apply {
+        found.extend(too_old().await);
     }
-    found.retain(|result| result.verdict != Verdict::Good);
+    let Some(config) = tests.node().map(|me| tests.config.on_node(me)) else { return found };
+    // The proxy may be installed after `check`, and D-Bus may be away for a moment.
+    let verdict = tests.fault(Verdict::Warning);
+    // Other users cannot find out what polkit allows vipd.
+    let has_rights = || geteuid().is_root() || trust::uid(DAEMON) == Some(geteuid().as_raw());
+    if tests.purpose != Purpose::Check || has_rights() {
+        found.extend(join_all(units(&config).map(|unit| unit_access(unit, verdict))).await);
+    }
+    if image::is_inside() && config.checks.iter().any(|c| matches!(c.what, Probe::Unit(_))) {
+        let text = "a container cannot run a `unit` check: test the service by its port";
+        found.push(Diagnosis::new("check", verdict, text.to_owned()));
+    }
     found
+}
+
+/// The systemd units of proxies that vipd starts and stops.
+fn units(config: &Config) -> impl Iterator<Item = &str> {
+    let mut units: Vec<_> = config
+        .groups
+        .iter()
+        .filter_map(|group| match &group.proxy.as_ref()?.what {
+            ProxyKind::Unit(unit) => Some(unit.as_str()),
+            ProxyKind::Command { .. } => None,
+        })
+        .collect();
+    units.sort_unstable();
+    units.dedup();
+    units.into_iter()
 }
 
 /// Whether vipd may manage a unit. This sends a signal that changes nothing. `unknown` is the
 /// verdict if the unit is missing, or if systemd does not answer.
-pub(super) async fn unit_access(unit: &str, unknown: Verdict) -> Diagnosis {
+async fn unit_access(unit: &str, unknown: Verdict) -> Diagnosis {
     let Err(why) = may_manage(unit).await else {
         return Diagnosis::good("proxy", format!("vipd has the right to start and stop {unit}"));
     };
@@ -60,7 +78,7 @@ pub(super) async fn unit_access(unit: &str, unknown: Verdict) -> Diagnosis {
 }
 
 /// A result if this host runs a systemd that is too old.
-pub(super) async fn too_old() -> Option<Diagnosis> {
+async fn too_old() -> Option<Diagnosis> {
     if !Path::new(BOOTED).exists() {
         return None;
     }

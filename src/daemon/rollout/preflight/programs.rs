@@ -1,0 +1,106 @@
+//! Tests the programs that vipd runs: hooks, checks, proxies and the agents of clouds.
+
+use std::path::Path;
+
+use crate::config::{Config, HookKind, Probe, ProxyKind, Script};
+use crate::io::attach;
+use crate::io::process::root::{self, list::List};
+use crate::io::process::spawn;
+use crate::io::system::rights::DAEMON;
+use crate::io::system::trust::{self, Distrust, Flaw};
+
+use super::{Diagnosis, Preflight, Purpose, Verdict};
+
+/// A command in the file.
+pub(super) struct Program<'a> {
+    /// "hook", "check" or "proxy".
+    kind: &'static str,
+    name: &'a str,
+    pub(super) argv: &'a [String],
+    pub(super) user: Option<&'a str>,
+}
+
+pub(super) fn all(config: &Config) -> impl Iterator<Item = Program<'_>> {
+    let hooks = config.hooks.iter().filter_map(|hook| {
+        let HookKind::Run { argv, user } = &hook.what else { return None };
+        Some(Program { kind: "hook", name: &hook.name, argv, user: user.as_deref() })
+    });
+    let checks = config.checks.iter().filter_map(|check| {
+        let Probe::Run { argv, user } = &check.what else { return None };
+        Some(Program { kind: "check", name: &check.name, argv, user: user.as_deref() })
+    });
+    let proxies = config.groups.iter().filter_map(|group| {
+        let ProxyKind::Command { argv, user } = &group.proxy.as_ref()?.what else { return None };
+        Some(Program { kind: "proxy", name: &group.name, argv, user: user.as_deref() })
+    });
+    hooks.chain(checks).chain(proxies)
+}
+
+/// Tests the files of the programs. `missing` and `refused` are the verdicts on one that is not there,
+/// and on one that vipd would not run. A hook that it refuses is always an error.
+pub(crate) fn files(config: &Config, missing: Verdict, refused: Verdict) -> Vec<Diagnosis> {
+    all(config).filter_map(|program| program.examine(missing, refused)).collect()
+}
+
+impl Program<'_> {
+    pub(super) fn result(&self, verdict: Verdict, text: &str) -> Diagnosis {
+        Diagnosis::new(self.kind, verdict, format!("{} {}: {text}", self.kind, self.name))
+    }
+
+    fn examine(&self, missing: Verdict, refused: Verdict) -> Option<Diagnosis> {
+        let Self { kind, argv, user, .. } = *self;
+        let own =
+            || [trust::uid("nobody"), trust::uid(DAEMON), Some(nix::unistd::geteuid().as_raw())];
+        let owners = match user {
+            // Without the package, the user of a script depends on who starts vipd.
+            None if !List::is_installed() => own().into_iter().flatten().collect(),
+            user => Vec::from_iter(trust::uid(user.unwrap_or(DAEMON))),
+        };
+        let checked = match user.filter(|_| List::is_installed() && kind != "proxy") {
+            Some(user) => {
+                let (user, argv) = (user.to_owned(), argv.to_vec());
+                root::scripts::check_files(&Script { user, recipient: String::new(), argv })
+            }
+            None => trust::check_program(Path::new(argv.first()?), &owners),
+        };
+        let refused = if kind == "hook" { Verdict::Bad } else { refused };
+        let (verdict, text) = match checked {
+            Ok(()) if owners.is_empty() => {
+                (Verdict::Warning, format!("this host has no user {}", user?))
+            }
+            Ok(()) => return None,
+            Err(why @ Distrust::Missing(_)) => (missing, format!("{why} on this host")),
+            Err(why @ Distrust::Unsafe { why: Flaw::Unreadable(_), .. }) if user.is_some() => {
+                (Verdict::Note, format!("only root can check {why}"))
+            }
+            // vipd runs a proxy whoever could change it.
+            Err(Distrust::Unsafe {
+                why: Flaw::Owner(_) | Flaw::Everybody(_) | Flaw::Group(..),
+                ..
+            }) if kind == "proxy" => return None,
+            Err(why) => (refused, format!("vipd would refuse to run it: {why}")),
+        };
+        Some(self.result(verdict, &text))
+    }
+}
+
+/// Finds the scripts that vipd would not run, because root's list does not have them.
+pub(super) fn unlisted(tests: &Preflight, config: &Config) -> Vec<Diagnosis> {
+    let needs_root = |script: &Script| match tests.purpose {
+        Purpose::Apply => spawn::is_out_of_reach(&script.user),
+        Purpose::Check | Purpose::Doctor { .. } => script.user != DAEMON && List::is_installed(),
+    };
+    let refusals = List::refusals(config.scripts_with_user().into_iter().filter(needs_root));
+    let verdict = tests.fault(Verdict::Warning);
+    let result = |why| Diagnosis::new("script", verdict, format!("a script would not run: {why}"));
+    refusals.into_iter().map(result).collect()
+}
+
+/// The agents of clouds that vipd could not run.
+pub(super) fn agents(tests: &Preflight) -> impl Iterator<Item = Diagnosis> {
+    let agents = tests.config.groups.iter().flat_map(|group| &group.attach);
+    agents.filter_map(|agent| attach::check_agent(agent).err()).map(|why| {
+        Diagnosis::new("attach", tests.fault(Verdict::Warning), why)
+            .fix("install the agent and what it needs on every node, as root")
+    })
+}
