@@ -7,9 +7,10 @@ use vipd_core::health::check::CheckResult;
 use vipd_core::model::decisions::{About, Topic};
 use vipd_core::model::event::{Event, ProxyEvent, ProxyOrder, UnitJob};
 use vipd_core::model::status::Severity;
-use vipd_core::types::GroupId;
+use vipd_core::types::{GroupId, Mac};
 
 use crate::cluster::file;
+use crate::kit::host::ETH0;
 use crate::kit::order;
 use crate::kit::world::{Fault, World, others};
 
@@ -277,5 +278,20 @@ fn a_restart_of_the_unit_moves_nothing_unless_it_never_ends() {
                 successor(&mut world, holder, 11 * S);
             }
         }
+    }
+}
+
+#[test]
+fn every_host_shows_a_stranger_that_answers_for_the_address() {
+    for mut world in clusters("", &[]) {
+        let (holder, mac) = (world.holder().unwrap(), Mac([2, 0, 0, 0, 9, 9]));
+        for _ in 0..5 {
+            world.step(holder, Event::Neighbour { ifindex: ETH0, ip: [192, 0, 2, 9].into(), mac });
+            world.run(S);
+        }
+        assert!((0..3).all(|host| world.condition(host, "address-conflict").is_some()));
+        assert!(world.group(holder).unwatched);
+        world.run(35 * S);
+        assert_all_well(&world);
     }
 }

@@ -43,6 +43,12 @@ pub(crate) fn attached_check(group: &str) -> String {
     format!("attached {group}")
 }
 
+/// The same for another machine that answers for an address of the group. Only the holder sees that,
+/// and reports it only while it lasts.
+fn conflict_check(group: &str) -> String {
+    format!("conflict {group}")
+}
+
 /// The health that the other nodes have reported.
 #[derive(Debug, Default)]
 pub(crate) struct PeerHealth {
@@ -74,6 +80,7 @@ impl PeerHealth {
         let checks = config.all_checks().map(|c| c.name.clone());
         let checks = checks.chain(in_cloud.map(|g| attached_check(&g.name)));
         let checks = checks.chain(config.groups.iter().map(|g| group_check(&g.name)));
+        let checks = checks.chain(config.groups.iter().map(|g| conflict_check(&g.name)));
         let checks = checks.map(|name| (name_hash(&name), name));
         let mut nodes = Vec::new();
         nodes.resize_with(config.nodes.len(), NodeHealth::default);
@@ -122,8 +129,21 @@ impl PeerHealth {
         node: VoterIx,
         group: &str,
     ) -> Option<(&str, Instant)> {
-        let (at, check) =
-            self.nodes.get(node.index())?.checks.get(&name_hash(&group_check(group)))?;
+        self.failure(now, node, &group_check(group))
+    }
+
+    /// The other machine that answers for an address which a node holds, and since when.
+    pub(crate) fn conflict(
+        &self,
+        now: Instant,
+        node: VoterIx,
+        group: &str,
+    ) -> Option<(&str, Instant)> {
+        self.failure(now, node, &conflict_check(group))
+    }
+
+    fn failure(&self, now: Instant, node: VoterIx, check: &str) -> Option<(&str, Instant)> {
+        let (at, check) = self.nodes.get(node.index())?.checks.get(&name_hash(check))?;
         let is_known = now <= *at + LIFETIME && check.verdict == Some(false);
         is_known.then(|| (check.words.as_str(), at.before(check.since)))
     }
@@ -217,6 +237,9 @@ impl PeerHealth {
         let mut all = proxy_entries(host, now);
         all.extend(group_entries(host, gate, now));
         all.extend(check_entries(host, now));
+        all.extend(
+            host.groups().values().filter_map(|g| conflict_entry(host, now, g)).take(MAX_ENTRIES),
+        );
         Some(all)
     }
 
@@ -438,6 +461,20 @@ fn trouble(
     let obstacle = || own_obstacle(gate, now, lease?);
     let why = proxy.or_else(not_ready).or_else(obstacle)?;
     Some((why, group.since())).filter(|(_, since)| now >= *since + MIN_TROUBLE_TIME)
+}
+
+/// Another node that serves too knows that itself.
+fn conflict_entry(host: &Host, now: Instant, group: &Group) -> Option<Payload> {
+    let (seen, mac) = group.conflict(now)?;
+    let is_stranger = !host.peers.iter().any(|peer| peer.has(mac));
+    is_stranger.then(|| {
+        Payload::CheckHealth(CheckHealth {
+            check: name_hash(&conflict_check(&group.config.name)),
+            verdict: Some(false),
+            since: now.since(seen.since),
+            words: Text::new(&format!("{mac} also answers for {}", seen.from)),
+        })
+    })
 }
 
 fn check_entries(host: &Host, now: Instant) -> impl Iterator<Item = Payload> {

@@ -160,7 +160,7 @@ pub fn listed_binds(text: &str, mut port: u16) -> Vec<Bind> {
             "listen_addr" | "listen-address" | "interface" => hosts.extend(value.split(',')),
             "listen_port" | "port" => port = value.trim().parse().unwrap_or(port),
             "bind-dynamic" | "ip-freebind" | "ip-transparent" => {
-                is_transparent |= value.trim() != "no"
+                is_transparent |= value.trim() != "no";
             }
             _ => {}
         }

@@ -6,9 +6,10 @@ use crate::model::event::{AddressSpec, Failure, ProxyEvent};
 use crate::model::faults::Trouble;
 use crate::model::message::{self, LeftAlone};
 use crate::model::words::proxy_name;
-use crate::types::{AddressIx, Instant};
+use crate::types::{AddressIx, Instant, Mac};
 
-use super::addresses::{AddressChange, Op};
+use super::addresses::{AddressChange, CONFLICT_LIFETIME, Op};
+use super::anomalies::Sighting;
 use super::out::Out;
 use super::{Group, Removal};
 
@@ -16,6 +17,12 @@ impl Group {
     /// Whether the kernel has not removed the addresses in time.
     pub(crate) fn addresses_stuck(&self) -> bool {
         self.removal == Removal::Overdue
+    }
+
+    /// Another machine that has lately answered for an address which this host holds.
+    pub(crate) fn conflict(&self, now: Instant) -> Option<(Sighting, Mac)> {
+        let (seen, mac) = (self.anomalies.conflict.recent(now)?, self.anomalies.conflicting_mac?);
+        (self.is_active() && now <= seen.last + CONFLICT_LIFETIME).then_some((seen, mac))
     }
 
     /// The proxy that did not stop in time, and why.

@@ -2,6 +2,6 @@
 
 pub mod check;
 pub(crate) mod damping;
-pub(crate) mod proxy_checks;
+pub mod proxy_checks;
 pub mod rank;
 pub mod takeover;

@@ -101,6 +101,16 @@ fn evidence(check: &config::Check, group: &config::Group, own: IpAddr) -> Option
     is_likely.then_some(Evidence::Likely)
 }
 
+/// Whether the file suggests that a check counts on the node `me` only while that is the holder.
+pub fn is_for_holders(config: &config::Config, me: usize, check: &config::Check) -> bool {
+    let Some(own) = config.nodes.get(me) else { return false };
+    let mut groups = config.groups.iter().filter(|g| config.checks_of(&g.name).any(|c| c == check));
+    groups.all(|group| {
+        group.proxy.as_ref().is_some_and(|proxy| proxy.run == Run::Active)
+            && evidence(check, group, own.address).is_some()
+    })
+}
+
 impl CheckState {
     /// Whether the check says nothing now, because its proxy does not serve on this host.
     pub(crate) fn is_idle(&self) -> bool {

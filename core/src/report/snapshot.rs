@@ -10,7 +10,7 @@ use crate::cluster::peer_health::PeerHealth;
 use crate::config::{Effect, ProxyKind, Run};
 use crate::fencing::Fencing;
 use crate::fencing::self_fence::SelfFence;
-use crate::group::addresses::{CONFLICT_LIFETIME, Op, Slot};
+use crate::group::addresses::{Op, Slot};
 use crate::group::election::Election;
 use crate::group::proxy::{ProxySupervisor, State};
 use crate::group::{Group, why};
@@ -221,12 +221,17 @@ impl View<'_> {
         }
     }
 
-    /// The condition for another machine that answers for an address held here.
+    /// The condition for another machine that answers for an address of the group.
     fn conflict(&self, now: Instant, group: &Group) -> Option<Condition> {
-        let (seen, mac) = (group.anomalies.conflict.recent(now)?, group.anomalies.conflicting_mac?);
-        if !group.is_active() || now > seen.last + CONFLICT_LIFETIME {
-            return None;
-        }
+        let Some((seen, mac)) = group.conflict(now) else {
+            let mut reports = self
+                .host
+                .others()
+                .filter_map(|node| self.peer_health.conflict(now, node, &group.config.name));
+            return reports
+                .next()
+                .map(|(what, since)| Condition::new(since, Neighbour::ConflictReported(what)));
+        };
         let node = self.host.peers.iter().find(|peer| peer.has(mac)).map(|peer| peer.name.as_str());
         Some(Condition::new(seen.since, Neighbour::Conflict { ip: seen.from, mac, node }))
     }

@@ -24,6 +24,7 @@ use crate::api::client::Client;
 use crate::api::output::Finding;
 use crate::config::{Check, Config, Device, Effect, Member, Sessions};
 use crate::core::fencing::steps::sole_supplies;
+use crate::core::health::proxy_checks;
 use crate::core::model::status::Status;
 use crate::daemon::rollout::preflight::secrets::invalid_keys;
 use crate::daemon::rollout::preflight::unknown_host;
@@ -195,7 +196,10 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         let facts = tokio::task::spawn_blocking(move || network::gather(&file, member)).await;
         network::evaluate(config, member, &facts.unwrap_or_default(), host.status)
     };
-    let checks = join_all(config.checks.iter().filter(|_| node.is_some()).map(run_check));
+    let checks =
+        join_all(config.checks.iter().filter_map(|check| {
+            Some(run_check(check, is_idle(config, node?, check, host.status)))
+        }));
     let devices =
         async { if votes_only { None } else { Some(devices(config, node, host.status).await) } };
     let (network, checks, devices) = tokio::join!(network, checks, devices);
@@ -276,15 +280,31 @@ pub async fn cut_times(
     results
 }
 
+/// Whether a check tests a proxy that should not run on this host now.
+fn is_idle(config: &Config, me: usize, check: &Check, status: Option<&Status>) -> bool {
+    let mut known = status
+        .iter()
+        .flat_map(|s| &s.groups)
+        .flat_map(|g| &g.checks)
+        .filter(|c| c.name == check.name)
+        .peekable();
+    if known.peek().is_some() {
+        known.all(|c| c.idle)
+    } else {
+        proxy_checks::is_for_holders(config, me, check)
+    }
+}
+
 /// Runs a check once, as the daemon would.
-async fn run_check(check: &Check) -> Diagnosis {
-    let found = Prober::new(&check.what).probe(check.timeout).await;
+async fn run_check(check: &Check, is_idle: bool) -> Diagnosis {
+    if is_idle {
+        return Diagnosis::good("check", format!("{}: it counts only on the holder", check.name));
+    }
+    let found = Prober::for_check(check).probe(check.timeout).await;
     let verdict = match (&found, check.effect) {
-        (Ok(_), _) => Verdict::Good,
+        (Ok(_), _) | (Err(ProbeError::Failed(_)), Effect::Role) => Verdict::Good,
         (Err(ProbeError::Unknown(_)), _)
-        | (Err(ProbeError::Failed(_)), Effect::Disqualify | Effect::Require | Effect::Role) => {
-            Verdict::Bad
-        }
+        | (Err(ProbeError::Failed(_)), Effect::Disqualify | Effect::Require) => Verdict::Bad,
         (Err(ProbeError::Failed(_)), Effect::Score(_) | Effect::Warn) => Verdict::Warning,
     };
     let found = found.unwrap_or_else(|why| why.to_string());

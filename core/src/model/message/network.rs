@@ -58,6 +58,7 @@ pub(crate) enum Neighbour<'a> {
     Returned { node: &'a str, ip: IpAddr },
     NoneHeard,
     ConflictSeen { ip: IpAddr, mac: Mac },
+    ConflictReported(&'a str),
     Conflict { ip: IpAddr, mac: Mac, node: Option<&'a str> },
 }
 
@@ -86,6 +87,12 @@ impl From<Neighbour<'_>> for Words {
                 format!("{mac} also answers for {ip}, which this node holds"),
                 "Some clients may reach that machine, so vipd announces the address again",
                 "Remove the address there",
+            ),
+            Neighbour::ConflictReported(what) => error(
+                Name::AddressConflict,
+                what,
+                "Some clients reach it instead of the holder",
+                "Remove the address there, and from the configuration of its network",
             ),
             Neighbour::Conflict { ip, mac, node } => {
                 let who = node.map_or_else(|| mac.to_string(), |node| format!("{node} ({mac})"));
