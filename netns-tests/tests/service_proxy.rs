@@ -127,7 +127,7 @@ fn a_hung_proxy_unit_is_restarted_before_the_address_moves() -> Result {
         served(other, 10 * SECOND, "an answer by the host that was not stopped")?;
         let printed = machine.sh("vipctl status || true");
         assert!(printed.contains("proxy-left-stopped") && main_pid(machine) == "0", "{printed}");
-        machine.sh("systemctl reset-failed haproxy; systemctl start haproxy; vipctl wait");
+        machine.sh("systemctl start haproxy; vipctl wait");
     }
     // A proxy that has just started gets more time.
     pause(2 * SECOND);

@@ -237,6 +237,10 @@ fn a_role_must_be_required_on_every_node() {
         (config.checks[0].effect, config.checks[0].fall, warnings.len()),
         (Effect::Role, 1, 0)
     );
+    assert_eq!(
+        (config.checks[0].interval.as_millis(), config.checks[0].timeout.as_secs()),
+        (200, 2)
+    );
     assert!(parse(&format!("{text}nodes = ['psql1', 'psql2']")).is_err());
     assert!(parse(&format!("{text}nodes = ['psql1', 'psql2', 'psql3']")).is_ok());
     let (_, warnings) = parse(&text.replace("effect = \"require\"", "")).unwrap();

@@ -183,6 +183,7 @@ fn a_hung_proxy_on_the_holder_is_restarted_and_then_failed_over() {
         }
         let next = successor(&mut world, holder, S);
         assert_eq!(orders(&world, next, ProxyOrder::Start), 1);
+        assert_eq!(orders(&world, holder, ProxyOrder::Stop), 0, "that would put off the kill");
         // There it starts, but never answers.
         assert_ne!(successor(&mut world, next, 31 * S), holder);
     }
@@ -228,8 +229,25 @@ fn a_stopped_unit_stays_stopped_while_another_host_serves() {
         assert_eq!(orders(&world, old, ProxyOrder::Start), 1);
         assert!(world.condition(old, "proxy-left-stopped").is_some());
         world.check(new, false);
-        assert_eq!(successor(&mut world, new, 5 * S), old);
+        assert_eq!(successor(&mut world, new, 6 * S), old);
         assert_eq!((world.notes("proxy-needed"), world.notes("proxy-died")), (1, 0));
+    }
+}
+
+#[test]
+fn a_unit_that_is_stopped_everywhere_is_started_on_one_host() {
+    for mut world in clusters(ALWAYS, &[]) {
+        let holder = world.holder().unwrap();
+        for host in others(holder).chain([holder]) {
+            stop_unit(&mut world, host);
+            world.check(host, false);
+            world.run(S / 5);
+        }
+        world.run_until(2 * S, |w| w.notes("proxy-needed") > 0);
+        world.run(5 * S / 2);
+        world.check(world.holder().unwrap(), true);
+        world.run(30 * S);
+        assert_eq!(world.notes("proxy-needed"), 1);
     }
 }
 
@@ -275,6 +293,7 @@ fn a_restart_of_the_unit_moves_nothing_unless_it_never_ends() {
             assert_all_well(&world);
             if lines == ALWAYS {
                 begin_restart(&mut world);
+                world.check(holder, true);
                 successor(&mut world, holder, 11 * S);
             }
         }

@@ -98,6 +98,9 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
         Some(proxy) if proxy.is_stopped_by_operator() => {
             format!("{} was stopped, and not by vipd", proxy_name(&proxy.config))
         }
+        Some(proxy) if proxy.is_restart_overdue() => {
+            format!("the restart of {} takes too long", proxy_name(&proxy.config))
+        }
         Some(proxy) if !proxy.is_fit() => {
             if let Some(why) = proxy.stuck_reason() {
                 return format!("{} cannot be stopped: {why}", proxy_name(&proxy.config));

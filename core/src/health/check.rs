@@ -398,6 +398,11 @@ impl Health {
         self.ranking().any(|k| k.is_counted() && k.down_since <= taken + k.config.hung_after())
     }
 
+    /// How long the slowest check needs to pass again.
+    pub(crate) fn rise_time(&self) -> Duration {
+        self.ranking().map(|k| k.config.interval * k.config.rise).max().unwrap_or_default()
+    }
+
     /// How long another host may need to repeat its checks before it takes over.
     pub(crate) fn recheck_time(&self) -> Duration {
         self.ranking().map(|k| k.config.timeout).max().unwrap_or_default()

@@ -14,7 +14,7 @@ use crate::types::Instant;
 use super::check::{CheckResult, CheckState, Health};
 
 /// For how long an operator's restart of the proxy excuses its checks.
-const LONGEST_RESTART: Duration = Duration::from_secs(10);
+pub(crate) const LONGEST_RESTART: Duration = Duration::from_secs(10);
 
 /// What the checks can expect of the proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -367,6 +367,9 @@ fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition
         if let State::Unknown(Some(why)) = &proxy.state {
             all.push(Condition::new(proxy.since, words.is(ProxyState::Unknown(why))));
         }
+        if let Some(node) = proxy.awaited_node() {
+            all.push(Condition::new(group.since(), words.waits_for(node)));
+        }
         if let Some(notice) = &proxy.notice {
             all.push(Condition::new(group.since(), words.is(ProxyState::Notice(notice))));
         }

@@ -45,6 +45,9 @@ impl Haproxy {
             // died, the socket is still there and refuses connections.
             Some(libc::ENOENT) => ProbeError::Unknown(format!("there is no {path}")),
             Some(libc::ECONNREFUSED) => ProbeError::Failed(format!("nobody listens at {path}")),
+            Some(libc::EAGAIN) => {
+                ProbeError::Failed(format!("HAProxy accepts no connection at {path}"))
+            }
             Some(libc::EACCES) => ProbeError::Unknown(format!(
                 "vipd may not open {path}: its user must be in the group of that socket"
             )),

@@ -246,27 +246,34 @@ impl CheckKeys {
     }
 
     pub(in crate::config) fn build(&mut self) -> Option<Check> {
-        if self.asks_for_role() && self.effect.is("require") {
+        let requires_role = self.asks_for_role() && self.effect.is("require");
+        if requires_role {
             self.interval.or(ROLE_INTERVAL);
-            self.timeout.or(ROLE_TIMEOUT);
+
             self.rise.or(1);
             self.fall.or(1);
         }
         let (name, interval) = (self.name()?, self.interval.value());
-        let timeout = (interval * TIMEOUT.0 / TIMEOUT.1).clamp(TIMEOUTS[0], TIMEOUTS[1]);
+        let timeout = if requires_role {
+            ROLE_TIMEOUT
+        } else if self.run.is_written {
+            SCRIPT_TIMEOUT
+        } else {
+            (interval * TIMEOUT.0 / TIMEOUT.1).clamp(TIMEOUTS[0], TIMEOUTS[1])
+        };
         Some(Check {
             name: self.name.or(name),
             what: self.probe()?,
             effect: match self.effect.value().as_str() {
                 "score" => Effect::Score(self.weight.value()),
                 "warn" => Effect::Warn,
-                "require" if self.asks_for_role() => Effect::Role,
+                "require" if requires_role => Effect::Role,
                 "require" => Effect::Require,
                 _ => Effect::Disqualify,
             },
             interval,
             fast_interval: self.fast_interval.or(interval / FAST),
-            timeout: self.timeout.or(if self.run.is_written { SCRIPT_TIMEOUT } else { timeout }),
+            timeout: self.timeout.or(timeout),
             rise: self.rise.value(),
             fall: self.fall.value(),
             restart_proxy: self.restart_proxy.given().map(|written| written.value),

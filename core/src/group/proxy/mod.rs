@@ -152,9 +152,11 @@ impl ProxySupervisor {
     /// the proxy runs again, and is chosen last until the proxy is stable.
     pub(crate) fn penalty(&self) -> u8 {
         match self.state {
-            _ if self.is_stopped_by_operator() => Rank::UNFIT,
+            _ if self.is_stopped_by_operator() || self.is_restart_overdue() => Rank::UNFIT,
             _ if self.unstable_retry_at.is_none() => 0,
-            State::Running(_) if !self.must_restart => Rank::LAST_RESORT,
+            State::Running(_) if !self.must_restart && self.order != Some(ProxyOrder::Kill) => {
+                Rank::LAST_RESORT
+            }
             State::Unknown(_)
             | State::Stopped
             | State::Starting
@@ -308,7 +310,10 @@ impl ProxySupervisor {
                 _,
             ) => return None,
         };
-        if self.order == Some(order) {
+        // A stop would give a proxy that is being killed its whole `stop-timeout`.
+        if self.order == Some(order)
+            || self.order == Some(ProxyOrder::Kill) && order == ProxyOrder::Stop
+        {
             return None;
         }
         self.order = Some(order);
@@ -451,6 +456,9 @@ impl ProxySupervisor {
     /// wanted here, once its failures have expired.
     pub(crate) fn tick(&mut self, now: Instant) {
         self.expire(now);
+        if self.restart_due_at().is_some_and(|at| now >= at) {
+            self.operator_job = Some(OperatorJob::OverdueRestart);
+        }
         if self.stable_at().is_some_and(|at| now >= at) {
             (self.unstable_retry_at, self.retry_pause) = (None, Duration::ZERO);
         }
@@ -476,10 +484,17 @@ impl ProxySupervisor {
             None
         };
         let expiry = self.failures.front().copied();
-        [start, self.stable_at(), expiry, self.waits_until, self.stop_review_at()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            start,
+            self.stable_at(),
+            expiry,
+            self.waits_until,
+            self.stop_review_at(),
+            self.restart_due_at(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }
 

@@ -1,13 +1,14 @@
 //! `systemctl stop` and `systemctl restart` of the proxy, by an operator or by another program.
 //!
-//! Neither is a failure. A restart moves nothing. After a stop, this host is unfit and vipd does not
-//! start the unit, unless it runs on every host and no other host serves.
+//! Neither is a failure. A restart moves nothing if it ends in time. After a stop, this host is unfit
+//! and vipd does not start the unit, unless it runs on every host and no other host serves.
 
 use std::time::Duration;
 
 use crate::config::Run;
 use crate::group::Group;
 use crate::group::out::Out;
+use crate::health::proxy_checks::LONGEST_RESTART;
 use crate::model::event::UnitJob;
 use crate::model::faults::ProxyChange;
 use crate::model::message;
@@ -20,7 +21,11 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OperatorJob {
-    Restart,
+    Restart {
+        since: Instant,
+    },
+    /// For example, a pooler serves no new client while it waits for the old ones to leave.
+    OverdueRestart,
     Stop(Stop),
 }
 
@@ -37,13 +42,27 @@ impl ProxySupervisor {
         matches!(self.operator_job, Some(OperatorJob::Stop(_)))
     }
 
+    pub(crate) fn is_restart_overdue(&self) -> bool {
+        self.operator_job == Some(OperatorJob::OverdueRestart)
+    }
+
+    /// When a restart has kept clients waiting for too long. A proxy that runs only on the holder
+    /// gets longer, because a move would have to stop and start it, too.
+    pub(super) fn restart_due_at(&self) -> Option<Instant> {
+        let Some(OperatorJob::Restart { since }) = self.operator_job else { return None };
+        Some(match self.config.run {
+            Run::Always => since + LONGEST_RESTART,
+            Run::Active => since + self.config.stop_timeout + self.config.start_timeout,
+        })
+    }
+
     /// In standby and under maintenance, a stop lasts only as long as those do.
     pub(super) fn begin_operator_job(&mut self, now: Instant, job: UnitJob) -> Option<ProxyChange> {
         if !self.should_run() {
             return None;
         }
         self.operator_job = Some(match job {
-            UnitJob::Restart => OperatorJob::Restart,
+            UnitJob::Restart => OperatorJob::Restart { since: now },
             UnitJob::Stop => {
                 OperatorJob::Stop(Stop { at: now, unserved_since: None, review_at: now })
             }
@@ -54,7 +73,9 @@ impl ProxySupervisor {
     /// A restart ends with its result, and a stop when somebody starts the unit.
     pub(super) fn end_operator_job(&mut self) {
         self.operator_job.take_if(|job| match job {
-            OperatorJob::Restart => !matches!(self.state, State::Stopping | State::Starting),
+            OperatorJob::Restart { .. } | OperatorJob::OverdueRestart => {
+                !matches!(self.state, State::Stopping | State::Starting)
+            }
             OperatorJob::Stop(_) => {
                 matches!(self.state, State::Starting | State::Running(_) | State::Failed)
             }
@@ -94,8 +115,8 @@ impl Group {
             // This host got the group because no other one could take it.
             Some(since) if since > stop.at => Duration::ZERO,
             Some(_) => wait,
-            // The holder may be about to start its own.
-            None => 2 * wait,
+            // The holder may be about to start its own, which must then pass its checks.
+            None => 2 * wait + self.health.rise_time(),
         };
         stop.review_at = now + REVIEW_INTERVAL;
         stop.unserved_since =

@@ -17,6 +17,11 @@ use super::{OperatorJob, ProxySupervisor, State};
 const KILL_TIME: Duration = Duration::from_secs(2);
 
 impl ProxySupervisor {
+    /// The node that must stop the proxy before this holder starts it.
+    pub(crate) fn awaited_node(&self) -> Option<&str> {
+        self.waits_until.and(self.runs_on.as_deref())
+    }
+
     fn phase(&self, is_holder: bool) -> ProxyPhase {
         // Without a word from systemd, only the checks can find a proxy that has ended.
         let may_serve = matches!(self.state, State::Running(_) | State::Unknown(_));
@@ -28,7 +33,12 @@ impl ProxySupervisor {
                     self.state == State::Stopped && !is_holder && self.failures.is_empty();
                 ProxyPhase::Absent { stopped_since: is_gone.then_some(self.since) }
             }
-            Run::Always if self.operator_job == Some(OperatorJob::Restart) => {
+            Run::Always
+                if matches!(
+                    self.operator_job,
+                    Some(OperatorJob::Restart { .. } | OperatorJob::OverdueRestart)
+                ) =>
+            {
                 ProxyPhase::Restarting
             }
             Run::Always => ProxyPhase::Serving,

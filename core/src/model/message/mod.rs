@@ -83,6 +83,10 @@ impl Words {
     /// All of it, for the log.
     pub fn text(&self) -> String {
         match &self.advice {
+            // Another host has shortened its text.
+            Some((effect, step)) if self.what.ends_with("...") => {
+                format!("{} {effect}. {step}", self.what)
+            }
             // The output of another program may end the first sentence already.
             Some((effect, step)) => {
                 format!("{}. {effect}. {step}", self.what.trim_end_matches(['.', '\n']))
