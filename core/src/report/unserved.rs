@@ -111,7 +111,7 @@ impl View<'_> {
         }
         let unmet = group
             .unmet_requirement()
-            .map(|check| format!("check {} passes on no host that could take it", check.name));
+            .map(|_| "no host that could take it passes its required checks".to_owned());
         Unserved::NoCandidate { why: self.why_votes_are_missing(now).or(unmet) }
     }
 }

@@ -18,18 +18,30 @@ use super::{Kind, Limit, ProbeError, ProbeResult, TlsFiles, http};
 
 /// How long a Patroni that answers again may need to find that it is still the leader.
 const START_TIME: Duration = Duration::from_secs(5);
+/// For this long, a server that does not run counts as one with another role, as in each switchover.
+/// After that it is no healthy replica. A holder has long given up by then.
+const LONGEST_STOP: Duration = Duration::from_secs(10);
 
 pub(super) struct Member {
     url: Result<Url, String>,
     settings: TlsClient,
     tls: TlsFiles,
-    /// When it last gave no answer, unless it has confirmed its role since.
-    silent_at: Option<Instant>,
+    history: History,
 }
 
-#[derive(Deserialize)]
+/// What earlier probes have found.
+#[derive(Default)]
+struct History {
+    /// When the member last gave no answer, unless it has confirmed its role since.
+    silent_at: Option<Instant>,
+    /// Since when it denies the role, and its server does not run.
+    stopped_since: Option<Instant>,
+}
+
+#[derive(Default, Deserialize)]
 struct Body {
-    role: Role,
+    role: Option<Role>,
+    state: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -45,7 +57,7 @@ enum Role {
 impl Member {
     pub(super) fn new(what: &config::Http) -> Self {
         let url = Url::of(what.urls.first().map_or("", String::as_str));
-        Self { url, settings: what.tls.clone(), tls: TlsFiles::IDLE, silent_at: None }
+        Self { url, settings: what.tls.clone(), tls: TlsFiles::IDLE, history: History::default() }
     }
 }
 
@@ -68,36 +80,56 @@ impl Kind for Member {
         let answer = limit.run(Box::pin(exchange), "no answer").await.flatten();
         let who = url.authority();
         let (status, body) = answer.map_err(|why| {
-            self.silent_at = Some(clock::now());
+            self.history.silent_at = Some(clock::now());
             ProbeError::Unknown(if why.contains(who) { why } else { format!("{who}: {why}") })
         })?;
         let wanted = url.path().split('?').next().and_then(|path| path.rsplit('/').next());
-        self.silent_at.take_if(|at| status == StatusCode::OK || clock::now() >= *at + START_TIME);
-        judge(wanted.unwrap_or_default(), status, &body, self.silent_at.is_some())
+        self.history.judge(clock::now(), wanted.unwrap_or_default(), status, &body)
     }
 }
 
-fn judge(wanted: &str, status: StatusCode, body: &[u8], is_starting: bool) -> ProbeResult {
-    let body = serde_json::from_slice::<Body>(body).ok();
-    let role = body.filter(|_| wanted == "primary").map(|body| body.role);
-    match (status, role) {
-        (StatusCode::OK, Some(Role::Other)) => Err(ProbeError::Failed(
-            "Patroni is the leader, but its server is not the primary".to_owned(),
-        )),
-        (StatusCode::OK, _) => Ok(format!("Patroni says that its role is {wanted}")),
-        (StatusCode::SERVICE_UNAVAILABLE, Some(Role::Primary)) if is_starting => Err(
-            ProbeError::Unknown("Patroni does not know yet whether it is the leader".to_owned()),
-        ),
-        (StatusCode::SERVICE_UNAVAILABLE, _) => {
-            Err(ProbeError::Failed(format!("Patroni says that its role is not {wanted}")))
+impl History {
+    fn judge(
+        &mut self,
+        now: Instant,
+        wanted: &str,
+        status: StatusCode,
+        body: &[u8],
+    ) -> ProbeResult {
+        let Body { role, state } = serde_json::from_slice(body).unwrap_or_default();
+        let role = role.filter(|_| wanted == "primary");
+        self.silent_at.take_if(|at| status == StatusCode::OK || now >= *at + START_TIME);
+        let is_starting = self.silent_at.is_some();
+        let is_stopped = status != StatusCode::OK && state.is_some_and(|state| state != "running");
+        self.stopped_since = is_stopped.then(|| self.stopped_since.unwrap_or(now));
+        if self.stopped_since.is_some_and(|since| now >= since + LONGEST_STOP) {
+            return Err(ProbeError::Unknown(
+                "Patroni says that its server does not run".to_owned(),
+            ));
         }
-        _ => Err(ProbeError::Unknown(format!("Patroni answered {status}"))),
+        match (status, role) {
+            (StatusCode::OK, Some(Role::Other)) => Err(ProbeError::Failed(
+                "Patroni is the leader, but its server is not the primary".to_owned(),
+            )),
+            (StatusCode::OK, _) => Ok(format!("Patroni says that its role is {wanted}")),
+            (StatusCode::SERVICE_UNAVAILABLE, Some(Role::Primary)) if is_starting => {
+                Err(ProbeError::Unknown(
+                    "Patroni does not know yet whether it is the leader".to_owned(),
+                ))
+            }
+            (StatusCode::SERVICE_UNAVAILABLE, _) => {
+                Err(ProbeError::Failed(format!("Patroni says that its role is not {wanted}")))
+            }
+            _ => Err(ProbeError::Unknown(format!("Patroni answered {status}"))),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const NOW: Instant = Instant::from_nanos(1);
 
     #[test]
     fn a_primary_needs_both_the_lock_and_the_role() {
@@ -113,12 +145,23 @@ mod tests {
         ];
         for (status, body, is_starting, expected) in rows {
             let status = StatusCode::from_u16(status).unwrap();
-            let passed = match judge("primary", status, body.as_bytes(), is_starting) {
+            let mut history =
+                History { silent_at: is_starting.then_some(NOW), stopped_since: None };
+            let passed = match history.judge(NOW, "primary", status, body.as_bytes()) {
                 Err(ProbeError::Unknown(_)) => None,
                 result => Some(result.is_ok()),
             };
             assert_eq!(passed, expected, "{status} {body}");
         }
-        assert!(judge("replica", StatusCode::OK, br#"{"role": "replica"}"#, false).is_ok());
+        let body = br#"{"role": "replica"}"#;
+        assert!(History::default().judge(NOW, "replica", StatusCode::OK, body).is_ok());
+    }
+
+    #[test]
+    fn a_replica_whose_server_stays_down_is_not_healthy() {
+        let (mut history, body) = (History::default(), br#"{"state": "start failed"}"#);
+        let mut ask = |now| history.judge(now, "primary", StatusCode::SERVICE_UNAVAILABLE, body);
+        assert!(matches!(ask(NOW), Err(ProbeError::Failed(_))));
+        assert!(matches!(ask(NOW + LONGEST_STOP), Err(ProbeError::Unknown(_))));
     }
 }
