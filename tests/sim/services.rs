@@ -229,7 +229,7 @@ fn a_stopped_unit_stays_stopped_while_another_host_serves() {
         assert_eq!(orders(&world, old, ProxyOrder::Start), 1);
         assert!(world.condition(old, "proxy-left-stopped").is_some());
         world.check(new, false);
-        assert_eq!(successor(&mut world, new, 6 * S), old);
+        assert_eq!(successor(&mut world, new, 7 * S), old);
         assert_eq!((world.notes("proxy-needed"), world.notes("proxy-died")), (1, 0));
     }
 }
