@@ -340,7 +340,7 @@ pub enum Command {
     },
     /// Move a group to another node at once, and print how long clients got no answer
     ///
-    /// Works on any node, for groups with a lease. It changes no settings: priorities and
+    /// Works on any node, if the hosts share a key. It changes no settings: priorities and
     /// preemption continue to apply.
     Move {
         /// The group to move

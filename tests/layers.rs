@@ -50,6 +50,7 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     ("core/src/wire", "peer bgp"),
     ("core/src/config", "sections walk rules"),
+    ("core/src/group", "proxy pair"),
     ("core/src/cluster", "holders client_probe"),
     ("src", "io gate cli api import daemon ctl bin"),
     ("src/api", "view web"),

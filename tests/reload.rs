@@ -299,6 +299,7 @@ const HISTORY: &[&str] = &[
     "switch_count",
     "last_call",
     "conflict_probe",
+    "muted",
     "arp_moves",
     "run",
 ];

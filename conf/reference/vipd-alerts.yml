@@ -67,7 +67,7 @@ groups:
       - alert: VipdMetricsMissing
         expr: >
           up{job=~"vipd.*"} == 0
-          unless on (job) vipd_problem{name=~"voter-silent|no-majority|unsettled"}
+          unless on (job) vipd_problem{name=~"voter-silent|peer-silent|peer-unreachable|no-majority|unsettled"}
           unless on (job) ALERTS{alertname="VipdNoHostAnswers"}
         for: 2m
         labels: { severity: warning }

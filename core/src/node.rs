@@ -11,6 +11,7 @@ use crate::cluster::hiccups::Hiccups;
 use crate::cluster::holders::Holders;
 use crate::cluster::move_watch::MoveWatch;
 use crate::cluster::operator::{self, Operator};
+use crate::cluster::pairs::Pairs;
 use crate::cluster::peer_health::PeerHealth;
 use crate::cluster::stale_sessions::StaleSessions;
 use crate::config::{self, Change, Config, Proxy, Transport};
@@ -47,7 +48,7 @@ use crate::voting::refused::RefusedVoters;
 use crate::voting::safety_change::{self, SafetyChange};
 use crate::wire::client_probe::Answer;
 use crate::wire::peer::record::Record;
-use crate::wire::peer::{Entry, Head, Message};
+use crate::wire::peer::{Entry, Head, Message, Payload};
 use crate::wire::vrrp::{MULTICAST_V4, MULTICAST_V6};
 
 /// Verdicts for one group in one step: at most it wins the lease and gives it up again at once.
@@ -71,6 +72,7 @@ pub struct Node {
     refused: RefusedVoters,
     holders: Holders,
     hiccups: Hiccups,
+    pairs: Pairs,
     routing: Routing,
     kernel: Kernel,
     leases: GroupLeases,
@@ -112,6 +114,7 @@ impl Node {
             refused: RefusedVoters::default(),
             holders: Holders::default(),
             hiccups: Hiccups::default(),
+            pairs: Pairs::default(),
             routing: Routing::default(),
             kernel: Kernel::new(start.orphans.clone()),
             leases: GroupLeases::new(start.record.clone()),
@@ -228,6 +231,7 @@ impl Node {
             client_probe: &self.client_probe,
             refused: &self.refused,
             holders: &self.holders,
+            pairs: &self.pairs,
             routing: &self.routing,
             safety: &self.safety,
         };
@@ -304,6 +308,7 @@ impl Node {
             self.leases.deadline(host),
             self.stale_sessions.deadline(),
             self.holders.deadline(),
+            self.pairs.deadline(),
             self.kernel.lifetimes.deadline(),
             self.kernel.missing.deadline(),
             self.attachments.deadline(),
@@ -352,6 +357,13 @@ impl Node {
     pub fn resets_from(&self, ip: IpAddr) -> Option<Instant> {
         let (id, _) = self.kernel.group_of_address(ip)?;
         self.host.groups().get(&id)?.resets_from()
+    }
+
+    /// Whether this host has `ip`, but leaves the clients alone, because they may use another holder.
+    pub fn is_quiet(&self, ip: IpAddr) -> bool {
+        let group =
+            self.kernel.group_of_address(ip).and_then(|(id, _)| self.host.groups().get(&id));
+        group.is_some_and(Group::is_quiet)
     }
 
     /// The hardware address of an interface.
@@ -404,7 +416,7 @@ impl Node {
             }
             self.lifecycle.exit(out);
         }
-        due
+        if self.pairs.begin_round(&mut self.host, &self.refused, now) { EVERY_GROUP } else { due }
     }
 
     /// Applies the consequences of an event to the groups that it may have changed.
@@ -460,15 +472,23 @@ impl Node {
             self.peer_health.mark_changed();
         }
         self.peer_health.save_proxy_failures(&mut self.host, now, &touched, out);
-        self.routing.update(&self.host, &touched, out);
-        self.kernel.reconcile(&mut self.host, now, &touched, out);
-        self.kernel.announce(&mut self.host, &mut self.arp, now, &touched, out);
+        self.finish_actions(now, &touched, out);
+    }
+
+    /// Tells the kernel and the network what has been decided in this step.
+    fn finish_actions(&mut self, now: Instant, touched: &GroupRange, out: &mut Vec<Action>) {
+        self.routing.update(&self.host, touched, out);
+        self.kernel.reconcile(&mut self.host, now, touched, out);
+        self.kernel.announce(&mut self.host, &mut self.arp, now, touched, out);
         self.kernel.lifetimes.renew(&self.host, now, self.lifecycle.is_restarting(), out);
+        if self.pairs.send(&mut self.host, now, touched, out) {
+            self.client_probe.ask_now(now, &mut self.arp, out);
+        }
         self.bgp.update(&self.host, now, out);
         presence::probe_peers(&mut self.host, &mut self.arp, now, out);
         self.arp.tick(now, out);
         let renew = self.host.lease().map(|lease| lease.terms().renewal_interval());
-        for group in self.host.groups_mut(&touched) {
+        for group in self.host.groups_mut(touched) {
             group.update_due(renew);
         }
         self.save_memory(out);
@@ -482,11 +502,19 @@ impl Node {
         arp.can_ping |= matches!(event, ProbeEvent::Opened(Ok(())));
         let mut has_changed = false;
         if let ProbeEvent::Answer { ifindex, ip, answer } = event {
+            if kernel.group_of_address(ip).is_none() {
+                for group in host.groups_mut(&EVERY_GROUP) {
+                    has_changed |= group.record_answer(now, ifindex);
+                }
+            }
             if let Answer::Neighbour(mac) = answer {
                 arp.answered(ifindex, ip, mac);
             } else if answer == Answer::Echo {
                 if let Some((id, _)) = kernel.group_of_address(ip) {
-                    host.with_group(id, out, |group, _| group.gap.answered(now, ip));
+                    host.with_group(id, out, |group, _| {
+                        group.gap.answered(now, ip);
+                        group.record_echo(now);
+                    });
                 } else if let Some(mac) = arp.echoed(ifindex, ip) {
                     receive::other_neighbour(host, now, ifindex, ip, mac, out);
                     let found = ProbeEvent::Answer { ifindex, ip, answer: Answer::Neighbour(mac) };
@@ -568,6 +596,7 @@ impl Node {
         self.refused = RefusedVoters::default();
         presence::forget_foreign_routers(host);
         self.holders.renumber(host, &old);
+        self.pairs.reload(host, now, &old);
     }
 
     /// Returns the groups that may have changed.
@@ -736,12 +765,18 @@ impl Node {
         self.client_probe.receive(&self.host, now, from, message);
         presence::record_message(&mut self.host, from);
         self.hiccups.receive(&self.host, now, message);
+        let paired = self.pairs.receive(&mut self.host, now, from, message, out);
         interfaces::receive(&mut self.host, now, from, message);
         self.holders.receive(&self.host, &self.fencing, now, from, message, out);
         let file = self.safety.receive(&self.host, from, &message.head, out);
         if let Some((config, secrets)) = file.filter(|_| !self.is_ending()) {
             self.use_config(now, config, &secrets, &mut Vec::new(), out);
             return EVERY_GROUP;
+        }
+        let is_of_pair = |entry: &Entry| matches!(entry.payload, Payload::Pair(_));
+        if !paired.is_empty() {
+            let is_all = self.host.lease().is_none() && message.entries.iter().all(is_of_pair);
+            return if is_all { paired } else { EVERY_GROUP };
         }
         if self.hasten_heartbeat(now, message) {
             return self.tick(now, out);
@@ -775,6 +810,7 @@ impl Node {
             out.push(Action::Heartbeat { to: from });
         }
         self.client_probe.session_started(&self.host, now, from, out);
+        self.host.groups_mut(&EVERY_GROUP).for_each(Group::ask_for_states);
         self.host.interfaces.repeat_report();
         self.peer_health.mark_changed();
         self.operator.send_all(&self.host, now, from, out);

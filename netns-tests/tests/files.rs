@@ -169,14 +169,17 @@ fn a_host_that_could_connect_fetches_other_adverts_before_it_takes_over() -> Res
     cluster.watch.follow(&cluster.hosts[1])?;
     cluster.start_with(1, &old)?;
     wait_until("hap2 accepts the adverts of hap1", FOLLOW, || {
-        Ok(cluster.vipd(1).status()?["groups"][0]["active"] == "hap1")
+        Ok(cluster.vipd(1).status()?["peers"][0]["last-advert"].is_number())
     })?;
-    assert_eq!((stored(&cluster, 1), cluster.watch.two_holders(VIP.into())), (new, vec![]));
+    assert_eq!((stored(&cluster, 1), cluster.watch.two_holders(VIP.into())), (new.clone(), vec![]));
 
-    // A reload changes only one host, and says what that means.
-    cluster.hosts[1].write("vipd/vipd.toml", &old)?;
-    let text = printed(&cluster.vipd(1).ctl(&["reload"])?);
-    assert!(text.contains("two hosts serve until all have this file"), "{text}");
+    // A reload changes only one host. That divides the two only if it also ends their channel.
+    let other_port = new.replace("[cluster]", "[cluster]\nport = 9000");
+    for (file, divides) in [(old, false), (other_port, true)] {
+        cluster.hosts[1].write("vipd/vipd.toml", &file)?;
+        let text = cluster.ctl(1, &["reload"])?;
+        assert_eq!(text.contains("two hosts serve until all have this file"), divides, "{text}");
+    }
     Ok(())
 }
 

@@ -11,6 +11,7 @@ const CAUSES: &[(Name, &[Name])] = &[
         &[
             Name::VoterRefused,
             Name::VoterSilent,
+            Name::PeerSilent,
             Name::NoMajority,
             Name::Unsettled,
             Name::VoteLent,
@@ -38,7 +39,13 @@ const CAUSES: &[(Name, &[Name])] = &[
     (Name::GateMissing, &[]),
     (
         Name::VotersPortClosed,
-        &[Name::VoterSilent, Name::NoMajority, Name::Unsettled, Name::ReloadWaits],
+        &[
+            Name::PeerSilent,
+            Name::VoterSilent,
+            Name::NoMajority,
+            Name::Unsettled,
+            Name::ReloadWaits,
+        ],
     ),
     (Name::VoterRefused, &[Name::NoMajority, Name::Unsettled, Name::ReloadWaits]),
     (
@@ -49,7 +56,13 @@ const CAUSES: &[(Name, &[Name])] = &[
     (Name::FileNotTaken, &[Name::ConfigurationDiffers, Name::FileNotLoaded]),
     (
         Name::ConfigurationDiffers,
-        &[Name::Unsettled, Name::ReloadWaits, Name::AddressListDiffers, Name::IntervalDiffers],
+        &[
+            Name::Unsettled,
+            Name::ReloadWaits,
+            Name::AddressListDiffers,
+            Name::IntervalDiffers,
+            Name::AdvertsFiltered,
+        ],
     ),
     (Name::ReloadWaits, &[Name::Unsettled]),
     (
@@ -59,7 +72,8 @@ const CAUSES: &[(Name, &[Name])] = &[
     (Name::Unsettled, &[Name::VoterSilent, Name::NeverHeardPeer, Name::PeerUnreachable]),
     // After those that are more serious: a silent host is the same warning on every host.
     (Name::VoterSilent, &[Name::NeverHeardPeer, Name::PeerUnreachable]),
-    (Name::NeverHeardPeer, &[Name::PeerUnreachable]),
+    (Name::NeverHeardPeer, &[Name::PeerUnreachable, Name::PeerSilent]),
+    (Name::PeerUnreachable, &[Name::PeerSilent, Name::AdvertsFiltered]),
     (Name::DeviceFailed, &[]),
     (Name::FenceFailed, &[]),
     (
@@ -76,8 +90,8 @@ const CAUSES: &[(Name, &[Name])] = &[
         Name::ProxyLeftStopped,
         &[Name::CheckFailing, Name::CheckUnknown, Name::Unfit, Name::KeptTogether],
     ),
-    (Name::AddressUnanswered, &[Name::PeerUnfit]),
-    (Name::CutOffFromClients, &[Name::Unfit]),
+    (Name::AddressUnanswered, &[Name::AdvertsFiltered, Name::PeerUnfit]),
+    (Name::CutOffFromClients, &[Name::AdvertsFiltered, Name::Unfit]),
     (Name::CheckFailing, &[Name::Unfit]),
     (Name::AddressFailed, &[Name::Unfit]),
     (Name::AddressStuck, &[Name::Unfit]),
@@ -91,6 +105,8 @@ const CAUSES: &[(Name, &[Name])] = &[
 
 /// The consequences of a host without a working interface.
 const NO_LINK: &[Name] = &[
+    Name::PeerSilent,
+    Name::AdvertsFiltered,
     Name::VoterSilent,
     Name::PeerUnreachable,
     Name::NeverHeardPeer,

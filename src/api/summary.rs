@@ -10,8 +10,8 @@ use crate::core::model::decisions::{About, Topic};
 use crate::core::model::moves::Move;
 use crate::core::model::reach::BgpStatus;
 use crate::core::model::status::{
-    AddressState, CandidateStatus, Cause, Condition, DecisionStatus, GroupStatus, Name, NodeCheck,
-    Role, Severity, Status, VoterStatus,
+    AddressState, CandidateStatus, Cause, Condition, DaemonState, DecisionStatus, GroupStatus,
+    Name, NodeCheck, Role, Severity, Status, VoterStatus,
 };
 use crate::types::{Instant, Priority};
 
@@ -596,9 +596,36 @@ fn host(
         proxy_failures: all.iter().map(|(_, s)| s.failures).max().unwrap_or(0),
         checks_passing: checks.iter().filter(|(_, verdict)| *verdict == Some(true)).count(),
         checks: checks.len(),
-        same_file: voter.filter(|v| v.alive).and_then(|v| v.same_configuration),
+        same_file: has_same_file(status, voter, name),
         version: build.map(|(version, _)| version.to_owned()),
         commit: build.and_then(|(_, commit)| commit.map(str::to_owned)),
+    }
+}
+
+fn has_same_file(status: &Status, voter: Option<&VoterStatus>, name: &str) -> Option<bool> {
+    match voter {
+        Some(voter) if voter.alive => voter.same_configuration,
+        None if name == status.node => {
+            status.peers.iter().any(|peer| peer.daemon.is_some()).then_some(true)
+        }
+        None => status.peer(name)?.same_configuration,
+        Some(_) => None,
+    }
+}
+
+/// The state of a host from which no messages are accepted.
+fn absence(status: &Status, voter: Option<&VoterStatus>, name: &str) -> Option<HostState> {
+    match voter {
+        Some(voter) if voter.alive && !voter.stopped => None,
+        Some(voter) if voter.refused => Some(HostState::Refused),
+        Some(voter) if voter.stopped => Some(HostState::Stopped),
+        Some(_) => Some(HostState::Silent),
+        None => match status.peer(name)?.daemon? {
+            DaemonState::Running => None,
+            DaemonState::Refused => Some(HostState::Refused),
+            DaemonState::Stopped => Some(HostState::Stopped),
+            DaemonState::Silent => Some(HostState::Silent),
+        },
     }
 }
 
@@ -660,12 +687,8 @@ fn state(
         HostState::Booting
     } else if fencing.is_some_and(|f| f.state == "off") && switched_on.is_none() {
         HostState::Off
-    } else if let Some(voter) = voter.filter(|v| !v.alive || v.stopped) {
-        match (voter.refused, voter.stopped) {
-            (true, _) => HostState::Refused,
-            (false, true) => HostState::Stopped,
-            (false, false) => HostState::Silent,
-        }
+    } else if let Some(state) = absence(status, voter, name) {
+        state
     } else if is_cut_off {
         HostState::NotReady
     } else if let Some(witness) = voter.filter(|v| v.witness) {
@@ -687,11 +710,10 @@ fn state(
         HostState::Recovering
     } else if all.iter().any(|(group, s)| unfit(s) || is_barred(group, s)) {
         HostState::Unfit
-    } else if voter.is_some() || all.iter().any(|(_, s)| s.me) {
+    } else if voter.is_some() || all.iter().any(|(g, s)| s.me || status.is_paired(&g.name, name)) {
         HostState::NotReady
     } else {
-        let peer = status.peers.iter().find(|peer| peer.name == name);
-        match peer.and_then(|peer| peer.reachable) {
+        match status.peer(name).and_then(|peer| peer.reachable) {
             Some(false) => HostState::Silent,
             Some(true) | None => HostState::Unknown,
         }

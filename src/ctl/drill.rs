@@ -34,7 +34,9 @@ pub(super) async fn drill(common: &Common, args: &DrillArgs) -> Result<u8, Failu
     let client = Client::new(common.socket());
     let status = client.status().await?;
     let at = address(&status, args)?;
-    let limit = LIMIT + status.vote_time();
+    let elections = status.groups.iter().filter(|g| g.lease.is_none()).flat_map(|g| &g.elections);
+    let interval = elections.map(|election| election.learned_interval_ms).max().unwrap_or(0);
+    let limit = LIMIT + status.vote_time() + 4 * Duration::from_millis(interval);
     let question = format!(
         "This silences the holder of {}, as if it had lost its power. Connections break, and \
          clients get no answer until another host has taken over. Continue?",

@@ -336,6 +336,7 @@ impl Scene {
             | Payload::AdvertSource(_)
             | Payload::ClientProbe(_)
             | Payload::Hiccup { .. }
+            | Payload::Pair(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

@@ -5,5 +5,6 @@ pub(crate) mod hiccups;
 pub(crate) mod holders;
 pub(crate) mod move_watch;
 pub(crate) mod operator;
+pub(crate) mod pairs;
 pub(crate) mod peer_health;
 pub(crate) mod stale_sessions;

@@ -232,11 +232,6 @@ impl Operator {
         }
     }
 
-    pub(crate) fn is_heard_lately(&self, now: Instant, node: VoterIx) -> bool {
-        let heard = self.heard.get(node.index()).copied().flatten();
-        heard.is_some_and(|at| now <= at + UNHEARD)
-    }
-
     pub(crate) fn status(&self, now: Instant) -> Vec<DecisionStatus> {
         let status = |found: ActiveDecision<'_>| DecisionStatus {
             topic: found.about.topic,

@@ -30,6 +30,8 @@ const ECHO: Duration = Duration::from_secs(1);
 /// them at a time.
 const CONFLICT_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const CONFLICT_PROBES: usize = 8;
+/// How often it asks while another node answers, so that it soon notices the end of that.
+const URGENT_CONFLICT_PROBE: Duration = Duration::from_millis(500);
 /// After two questions without an answer, the other machine does not have the address any more.
 pub(crate) const CONFLICT_LIFETIME: Duration = Duration::from_secs(25);
 /// A conflict does not restart a round of announcements that is younger than this.
@@ -216,6 +218,17 @@ pub(crate) struct Addresses {
     forget_problems_at: Option<Instant>,
     /// When to ask next for other machines with one of the addresses, and for which address first.
     conflict_probe: (Instant, usize),
+    pub(super) muted: Muted,
+}
+
+/// Which announcements are left out.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Muted {
+    #[default]
+    No,
+    /// All but the first one for an address that was just added.
+    Repeats,
+    All,
 }
 
 impl Addresses {
@@ -501,7 +514,7 @@ impl Addresses {
 
     /// Restarts the announcements of all present addresses, for example after a conflict.
     pub(crate) fn announce_again(&mut self, now: Instant) {
-        if !self.want {
+        if !self.want || self.muted != Muted::No {
             return;
         }
         for (ix, slot) in
@@ -538,6 +551,12 @@ impl Addresses {
                 _ if planned < REPEATED => Occasion::Repeat,
                 _ => Occasion::Reminder,
             };
+            if self.muted == Muted::All
+                || (self.muted == Muted::Repeats && occasion != Occasion::Added)
+            {
+                slot.round = None;
+                continue;
+            }
             if arp.announce(now, slot.spec.ip, occasion, schedule) {
                 *allowance -= 1;
                 out.push(Action::Announce { ifindex: slot.spec.index, ip: slot.spec.ip });
@@ -565,11 +584,14 @@ impl Addresses {
         &mut self,
         now: Instant,
         me: u64,
+        is_urgent: bool,
         arp: &mut ArpBudget,
         out: &mut Vec<Action>,
     ) {
         let (at, first) = self.conflict_probe;
-        if now < at {
+        let due =
+            if is_urgent { at.before(CONFLICT_PROBE_INTERVAL) + URGENT_CONFLICT_PROBE } else { at };
+        if now < due {
             return;
         }
         let held = |slot: &&Slot| slot.have && !slot.retired && slot.spec.ip.is_ipv4();

@@ -7,10 +7,10 @@ use crate::health::rank::Rank;
 use crate::health::takeover::Advantage;
 use crate::model::message;
 use crate::model::reason::{Better, Reason};
-use crate::types::{Family, Instant, Priority};
+use crate::types::{Centis, Family, Instant, Priority};
 use crate::wire::vrrp::Advert;
 
-use super::election::{Election, Rival};
+use super::election::{Election, Heard, Rival};
 use super::out::Out;
 use super::{AfterRelease, Group, State, why};
 
@@ -24,8 +24,12 @@ impl Group {
         advert: &Advert<'_>,
         out: &mut Out<'_>,
     ) {
+        let is_dealt_with = self.receive_pair_advert(now, from, advert, out);
         let is_backup = self.state() == State::Backup;
         let Some(election) = self.election(family) else { return };
+        if is_dealt_with {
+            return election.count_advert(advert);
+        }
         let successor = election.successor_of(now, from);
         election.record_advert(now, from, advert);
         if let Some(successor) = successor
@@ -44,28 +48,29 @@ impl Group {
         match self.state() {
             State::Init { .. } | State::Releasing { then: AfterRelease::Init, .. } => {}
             State::Backup | State::Releasing { then: AfterRelease::Backup, .. } => {
-                self.advert_in_backup(now, family, from, advert, out);
+                let heard = Heard { from, priority: advert.priority, at: now };
+                self.advert_in_backup(family, heard, advert.interval, out);
             }
             State::Active => self.advert_in_active(now, family, from, advert, out),
         }
     }
 
-    fn advert_in_backup(
+    pub(super) fn advert_in_backup(
         &mut self,
-        now: Instant,
         family: Family,
-        from: IpAddr,
-        advert: &Advert<'_>,
+        heard: Heard,
+        interval: Centis,
         out: &mut Out<'_>,
     ) {
-        let (_, theirs) = self.ranks_against(from, advert.priority);
-        let is_release = advert.priority == Priority::RELEASE;
+        let Heard { from, priority, at: now } = heard;
+        let (_, theirs) = self.ranks_against(from, priority);
+        let is_release = priority == Priority::RELEASE;
         if !self.is_leased() {
             let holder = Some(theirs).filter(|_| !is_release && self.rival(from).is_some());
             self.recheck_if_better(now, holder, out);
         }
         // That may have ended the recovery delay of this host.
-        let (own, _) = self.ranks_against(from, advert.priority);
+        let (own, _) = self.ranks_against(from, priority);
         let (policy, is_confirmed) = (self.takeover_policy(), self.health.is_confirmed());
         let advantage = if is_release {
             None
@@ -76,7 +81,7 @@ impl Group {
         let releasing = matches!(self.state(), State::Releasing { .. });
         let Some(election) = self.election(family) else { return };
         if releasing {
-            election.learned = advert.interval;
+            election.learned = interval;
             return;
         }
         if is_release {
@@ -86,7 +91,14 @@ impl Group {
             Some(Advantage::Health) => election.shorten_down_timer(now),
             // The timer runs on, so this node takes over although it hears adverts.
             Some(Advantage::Preference) => {}
-            None => election.start_down_timer(now, advert.interval),
+            None => election.start_down_timer(now, interval),
+        }
+    }
+
+    /// The holder that this node has replaced for its silence is still there.
+    pub(super) fn note_returned_holder(&mut self, now: Instant) {
+        if let Reason::Silent { span: Some(span), .. } = *self.why() {
+            self.hiccup = Some(span + now.since(self.since()));
         }
     }
 
@@ -98,13 +110,8 @@ impl Group {
         advert: &Advert<'_>,
         out: &mut Out<'_>,
     ) {
-        if let Reason::Silent { span: Some(span), .. } = *self.why()
-            && !self.is_leased()
-            && self.rival(from).is_some()
-            && advert.priority != Priority::RELEASE
-        {
-            // The holder that this node has replaced is still there.
-            self.hiccup = Some(span + now.since(self.since()));
+        if !self.is_leased() && self.rival(from).is_some() && advert.priority != Priority::RELEASE {
+            self.note_returned_holder(now);
         }
         let source = out.source(self.port, family);
         let (rank, theirs) = self.ranks_against(from, advert.priority);

@@ -103,6 +103,8 @@ pub(crate) struct Anomalies {
     pub(crate) priorities: Anomaly,
     /// The sender is neither a node nor a configured router.
     pub(crate) foreign: Anomaly,
+    /// The same, and a pair ignores it, because it advertises none of the group's addresses.
+    pub(crate) unrelated: Anomaly,
     /// Another machine sends from our own address.
     pub(crate) duplicate: Anomaly,
     /// Another router also claims to own the addresses (priority 255).
@@ -118,6 +120,8 @@ pub(crate) struct Anomalies {
     /// Another machine answers ARP or neighbour discovery for an address held here.
     pub(crate) conflict: Anomaly,
     pub(crate) conflicting_mac: Option<Mac>,
+    /// That machine is a peer, and the group has no lease.
+    pub(crate) is_conflict_with_peer: bool,
     /// Another program on this host added an address that another node holds.
     pub(crate) unwanted: Anomaly,
     /// A peer advertises while this node is Active, and its packets are dropped.
@@ -140,6 +144,7 @@ impl Anomalies {
             (self.rival, Advert::Rival(None)),
             (self.priorities, Advert::PrioritiesDiffer),
             (self.foreign, Advert::Foreign(None)),
+            (self.unrelated, Advert::Unrelated),
             (self.duplicate, Advert::OwnAddress),
             (self.owner, Advert::SecondOwner),
             (self.equal, Advert::EqualPriority),

@@ -10,7 +10,7 @@ use crate::config::Run;
 use crate::lease::{PROBATION, Suspension};
 use crate::model::event::{Action, Task};
 use crate::model::message;
-use crate::model::reason::{LossReason, Reason};
+use crate::model::reason::{Better, LossReason, Reason};
 use crate::types::Instant;
 
 use super::Group;
@@ -37,14 +37,20 @@ impl Group {
         matches!(self.connections, Connections::Kept { since: Some(_), .. })
     }
 
+    /// Whether this host would learn that another one has served the group.
+    fn can_suspend(&self) -> bool {
+        self.is_leased() || self.is_paired()
+    }
+
     /// This host stops serving for this reason.
     pub(super) fn leave_connections(&mut self, now: Instant, why: &Reason) {
         let may_return = matches!(
             why,
             Reason::NotReady(_)
                 | Reason::LeaseLost { why: LossReason::Unrenewed | LossReason::Paused, .. }
+                | Reason::Outranked { how: Better::Deaf, .. }
         );
-        self.connections = if may_return && self.is_leased() {
+        self.connections = if may_return && self.can_suspend() {
             Connections::Kept { suspension: Suspension::new(now), since: Some(now) }
         } else {
             Connections::Ending
@@ -108,7 +114,7 @@ impl Group {
     /// Ends the connections if that is due.
     pub(super) fn settle_connections(&mut self, now: Instant, out: &mut Out<'_>) {
         if let Some(at) = self.suspended_until()
-            && (now >= at || self.stopping || self.forbidden().is_some() || !self.is_leased())
+            && (now >= at || self.stopping || self.forbidden().is_some() || !self.can_suspend())
         {
             (self.connections, self.lapsed_since) = (Connections::Ending, None);
         }

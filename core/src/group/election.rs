@@ -56,6 +56,10 @@ enum Timer {
         from: Instant,
         only_skew: bool,
     },
+    /// A node of a pair knows that nobody serves, and waits for nothing.
+    Expired {
+        at: Instant,
+    },
     /// `Adver_Timer`.
     Advert {
         at: Instant,
@@ -100,6 +104,11 @@ impl Election {
 
     /// Stores and counts an accepted advert.
     pub(crate) fn record_advert(&mut self, now: Instant, from: IpAddr, advert: &Advert<'_>) {
+        self.heard = Some(Heard { from, priority: advert.priority, at: now });
+        self.count_advert(advert);
+    }
+
+    pub(crate) fn count_advert(&mut self, advert: &Advert<'_>) {
         self.counters.received += 1;
         if advert.priority == Priority::RELEASE {
             self.counters.released += 1;
@@ -107,7 +116,6 @@ impl Election {
         if advert.interval != self.learned {
             self.counters.interval_mismatches += 1;
         }
-        self.heard = Some(Heard { from, priority: advert.priority, at: now });
         self.heard_flavour = advert.flavour;
     }
 
@@ -129,7 +137,20 @@ impl Election {
 
     /// `Active_Down_Timer := Skew_Time`: the Active router gave up (§6.4.2).
     pub(crate) fn start_skew_timer(&mut self, now: Instant) {
-        self.timer = Timer::Down { from: now, only_skew: true };
+        if !matches!(self.timer, Timer::Expired { .. }) {
+            self.timer = Timer::Down { from: now, only_skew: true };
+        }
+    }
+
+    pub(crate) fn expire(&mut self, now: Instant) {
+        self.timer = Timer::Expired { at: now };
+    }
+
+    /// The signs of the Active router after `at` have turned out to be worthless.
+    pub(crate) fn backdate_down_timer(&mut self, at: Instant) {
+        if let Timer::Down { from, only_skew: false } = &mut self.timer {
+            *from = at.min(*from);
+        }
     }
 
     /// Shortens a running `Active_Down_Timer` to `Skew_Time`, to take over from the Active router.
@@ -168,6 +189,7 @@ impl Election {
             Timer::Down { from, only_skew: false } => {
                 Some(from + self.learned.down_interval(self.version, own))
             }
+            Timer::Expired { at } => Some(at),
             Timer::Off | Timer::Advert { .. } => None,
         }
     }
@@ -175,7 +197,7 @@ impl Election {
     pub(crate) fn advert_at(&self) -> Option<Instant> {
         match self.timer {
             Timer::Advert { at } => Some(at),
-            Timer::Off | Timer::Down { .. } => None,
+            Timer::Off | Timer::Down { .. } | Timer::Expired { .. } => None,
         }
     }
 

@@ -308,7 +308,9 @@ impl Group {
         if self.is_fit() || self.is_in_maintenance() {
             return self.history.cancel_yield();
         }
-        if self.must_yield_when_unfit() && self.history.take_yield(now) {
+        if (self.must_yield_when_unfit() || self.has_hidden_rival(now))
+            && self.history.take_yield(now)
+        {
             let why = Reason::Unfit(why::unfit_reason(self));
             self.release(now, AfterRelease::Backup, why, out);
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::Safety;
+use crate::config::{Lease, Safety};
 use crate::lease::{Candidate, PlainRole};
 use crate::model::event::Action;
 use crate::model::reason::Reason;
@@ -131,6 +131,7 @@ impl Group {
     /// Lets the other routers wait at least `time` for the next advert, so that a restart of vipd
     /// moves nothing. They learn the interval from each advert (RFC 9568 §6.4.2); version 2 does not.
     pub(crate) fn prepare_restart(&mut self, now: Instant, time: Duration, out: &mut Out<'_>) {
+        let time = if self.is_paired() { time.max(Lease::LONG_RESTART) } else { time };
         let centis = time.as_millis().div_ceil(10 * u128::from(GATE_INTERVALS));
         let interval = u16::try_from(centis).ok().and_then(Centis::new);
         let is_plain_holder = self.is_active() && !self.is_leased();
@@ -163,6 +164,7 @@ impl Group {
     pub(crate) fn extend_gate(&mut self, now: Instant, out: &mut Out<'_>) {
         if !self.is_leased() && !self.will_be_leased() {
             let until = now + GATE_INTERVALS * self.config.interval.duration();
+            self.record_open_gate(now, until);
             out.push(Action::Gate { group: self.id, until: Some(until) });
         }
     }

@@ -16,6 +16,7 @@
 //! | `ClientLimits` | what the client probe has found out about this host |
 //! | `Connections` | whether client connections are ended or kept |
 //! | `Disputes` | other nodes that do not give way |
+//! | `Pairing` | what the nodes of a group without a lease know of each other |
 
 pub(crate) mod addresses;
 mod adverts;
@@ -31,6 +32,7 @@ pub(crate) mod gap;
 mod history;
 mod lease;
 pub(crate) mod out;
+pub(crate) mod pair;
 pub(crate) mod proxy;
 mod receive;
 mod reports;
@@ -61,6 +63,7 @@ use election::{Election, Heard};
 use gap::GapMeter;
 use history::FitnessHistory;
 use out::Out;
+use pair::Pairing;
 use proxy::ProxySupervisor;
 use state::{AfterRelease, Lifecycle, Removal, State};
 
@@ -89,6 +92,7 @@ pub(crate) struct Group {
     rivals: Vec<(IpAddr, Option<Priority>)>,
     /// Nodes that stay Active although this node considers itself better.
     disputes: Disputes,
+    pub(crate) pairing: Pairing,
     pub(crate) health: Health,
     pub(crate) history: FitnessHistory,
     pub(crate) password: Option<[u8; 8]>,
@@ -141,6 +145,8 @@ impl Group {
         settings: Settings,
         resumed_until: Option<Instant>,
     ) -> Self {
+        let mut pairing = Pairing::default();
+        pairing.configure(&settings);
         let Settings {
             config, checks, priority, rivals, password, destinations, node_index, ..
         } = settings;
@@ -158,6 +164,7 @@ impl Group {
             priority,
             rivals,
             disputes: Disputes::default(),
+            pairing,
             health,
             history: FitnessHistory::new(recovery_delay),
             password,
@@ -410,6 +417,8 @@ impl Group {
         if !self.is_leased() && self.resumed_until.is_some_and(|until| now >= until) {
             self.end_resume(now);
         }
+        self.ask_if_due(now, out);
+        self.end_quiet_if_due(now);
         match self.state() {
             State::Init { start_at: Some(at) } if now >= at && !self.stopping => {
                 self.leave_init(now, out);
@@ -426,11 +435,20 @@ impl Group {
         let own = self.effective_priority();
         if self.down_at(own).is_some_and(|at| now >= at) {
             let heard = self.elections.iter().filter_map(|e| e.heard);
-            let heard = heard.max_by_key(|h| (out.knows(h.from), h.at));
+            // The release that once gave this host the group does not show that it is free now.
+            let is_outdated = |h: &Heard| {
+                h.priority == Priority::RELEASE && h.at < self.since() && self.may_be_paired()
+            };
+            let heard = heard.filter(|h| !is_outdated(h)).max_by_key(|h| (out.knows(h.from), h.at));
             let is_recent = |h: &Heard| now <= h.at + 2 * self.elections[0].learned.duration();
-            let alive = heard.as_ref().is_some_and(is_recent);
+            let alive = heard.as_ref().is_some_and(is_recent) && !self.doubts_holder(now);
             let ranks = heard.as_ref().map(|h| self.ranks_against(h.from, h.priority));
-            let why = why::takeover_reason(now, ranks, heard, alive, out);
+            let is_back = self.is_suspended() && heard.is_none_or(|h| h.at < self.since());
+            let why = if is_back {
+                Reason::Regained
+            } else {
+                why::takeover_reason(now, ranks, heard, alive, out)
+            };
             self.become_active(now, why, out);
         }
     }
@@ -468,6 +486,7 @@ impl Group {
     /// when it is there.
     pub(crate) fn become_active(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
         let own = self.effective_priority();
+        self.begin_claim(now, &why);
         self.extend_gate(now, out);
         for election in &mut self.elections {
             election.start_advert_timer(now);
@@ -567,7 +586,7 @@ impl Group {
 
     fn finish_release(&mut self, now: Instant, then: AfterRelease, out: &mut Out<'_>) {
         let clean = self.addresses.all_gone();
-        if clean && self.port.is_some() && !self.is_leased() {
+        if clean && self.port.is_some() && !self.is_leased() && !self.is_in_drill() {
             self.send_all(Priority::RELEASE, out);
         }
         self.end_connections(out);
@@ -577,9 +596,7 @@ impl Group {
         }
         match (then, &self.ready) {
             (AfterRelease::Backup, Ok(())) => {
-                for election in &mut self.elections {
-                    election.start_down_timer(now, election.learned);
-                }
+                self.restart_down_timers(now + self.pause_after_release(now));
                 self.enter(now, State::Backup, why, out);
             }
             (AfterRelease::Init, Ok(())) if !self.stopping => {
@@ -597,6 +614,7 @@ impl Group {
         for ix in 0..self.elections.len() {
             self.reassert_family(now, self.elections[ix].family, own, out);
         }
+        self.await_contact(now);
         self.addresses.announce_again(now);
     }
 
@@ -628,6 +646,10 @@ impl Group {
         if self.addresses.wanted() != want {
             self.addresses.set_wanted(now, want);
         }
+        if !want {
+            self.end_quiet(now);
+            self.gap.forget();
+        }
         let fault = self.ready.as_ref().err();
         self.note(now, message::Group::Entered { role: self.role(), why: self.why(), fault }, out);
     }
@@ -648,6 +670,7 @@ impl Group {
             election.counters.releases_sent += u64::from(priority == Priority::RELEASE);
             out.push(Action::Advertise { group: self.id, family, priority });
         }
+        self.mirror_advert(priority);
     }
 
     pub(crate) fn note(&self, now: Instant, fact: impl Into<Words>, out: &mut Out<'_>) {
@@ -701,6 +724,7 @@ impl Group {
             [election, proxy, self.addresses.retry_at(), cleanup_at, removal_deadline, recovers_at];
         all.into_iter()
             .chain([self.suspended_until(), self.health.excuses_end_at(), self.failure_report_at()])
+            .chain([self.pair_deadline()])
             .flatten()
             .min()
     }

@@ -31,6 +31,11 @@ impl Out<'_> {
         self.peers.iter().any(|p| p.has_address(ip))
     }
 
+    /// Whether this is an address of the node with this name.
+    pub(crate) fn is_of_node(&self, ip: IpAddr, name: &str) -> bool {
+        self.peers.iter().any(|p| p.name == name && p.has_address(ip))
+    }
+
     /// The name and address of a node or router, or only the address if it is unknown.
     pub(crate) fn name(&self, ip: IpAddr) -> String {
         match self.peers.iter().find(|p| p.has_address(ip)) {

@@ -24,6 +24,12 @@ impl Group {
     ) -> Result<(), DropReason> {
         let result = self.check(family, meta, bytes);
         match result {
+            Ok(advert) if self.is_unrelated(meta.src, &advert, out) => {
+                if self.anomalies.unrelated.record(now, meta.src) {
+                    self.note_advert(now, meta.src, message::Advert::Unrelated, out);
+                }
+                Ok(())
+            }
             Ok(advert) => {
                 self.note_anomalies(now, family, meta.src, &advert, out);
                 self.handle_advert(now, family, meta.src, &advert, out);
@@ -41,6 +47,13 @@ impl Group {
                 Err(why)
             }
         }
+    }
+
+    /// Whether a pair ignores an advert, because its sender only happens to have the same VRID. The
+    /// link-local address that vipd derives from the VRID shows nothing.
+    fn is_unrelated(&self, from: IpAddr, advert: &Advert<'_>, out: &Out<'_>) -> bool {
+        let is_ours = |ip| self.config.addresses.iter().any(|a| a.ip == ip && !a.derived);
+        !self.pair_peers().is_empty() && !out.knows(from) && !advert.addresses().any(is_ours)
     }
 
     /// All checks of a received packet: first the transport, then the packet, then the interval.
@@ -173,8 +186,18 @@ impl Group {
             return;
         }
         self.anomalies.conflicting_mac = Some(mac);
+        let peer = out.peers.iter().find(|peer| peer.has(mac));
+        self.anomalies.is_conflict_with_peer = !self.is_leased() && peer.is_some();
+        if self.anomalies.is_conflict_with_peer {
+            self.tolerate_peer(now);
+        }
         if !self.has_just_changed(now) && self.anomalies.conflict.record(now, ip) {
-            self.note(now, message::Neighbour::ConflictSeen { ip, mac }, out);
+            match peer {
+                Some(peer) if self.is_quiet() => {
+                    self.note(now, message::Pair::BothServe(&peer.name), out);
+                }
+                Some(_) | None => self.note(now, message::Neighbour::ConflictSeen { ip, mac }, out),
+            }
         }
         self.addresses.announce_again(now);
     }

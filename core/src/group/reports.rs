@@ -1,6 +1,7 @@
 //! Reports about the addresses and the proxy: what they change, and what is logged.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use crate::model::event::{AddressSpec, Failure, ProxyEvent};
 use crate::model::faults::Trouble;
@@ -22,7 +23,38 @@ impl Group {
     /// Another machine that has lately answered for an address which this host holds.
     pub(crate) fn conflict(&self, now: Instant) -> Option<(Sighting, Mac)> {
         let (seen, mac) = (self.anomalies.conflict.recent(now)?, self.anomalies.conflicting_mac?);
-        (self.is_active() && now <= seen.last + CONFLICT_LIFETIME).then_some((seen, mac))
+        let lasts = if self.anomalies.is_conflict_with_peer {
+            self.has_peer_conflict(now)
+        } else {
+            now <= seen.last + CONFLICT_LIFETIME
+        };
+        (self.is_active() && lasts).then_some((seen, mac))
+    }
+
+    /// A peer that answers for the addresses is asked again with each advert, within the limit for ARP.
+    pub(super) fn peer_conflict_lifetime(&self) -> Duration {
+        self.config.interval.duration().max(Duration::from_secs(1)) * 5 / 2
+    }
+
+    pub(super) fn has_peer_conflict(&self, now: Instant) -> bool {
+        let lasts = |seen: Sighting| now <= seen.last + self.peer_conflict_lifetime();
+        self.anomalies.is_conflict_with_peer
+            && self.anomalies.conflict.recent(now).is_some_and(lasts)
+    }
+
+    /// Whether a peer is known or believed to answer for the addresses.
+    pub(crate) fn expects_conflict(&self, now: Instant) -> bool {
+        self.has_peer_conflict(now) || self.may_have_rival(now)
+    }
+
+    /// A move to this host begins: starts to probe the address.
+    pub(crate) fn watch_gap(&mut self, now: Instant) {
+        if !self.is_active()
+            && !self.config.is_routed()
+            && let Some(first) = self.config.addresses.iter().find(|a| !a.derived)
+        {
+            self.gap.begin(now, first.ip);
+        }
     }
 
     /// The proxy that did not stop in time, and why.

@@ -13,6 +13,7 @@ use crate::wire::vrrp::{Template, max_addresses};
 use super::anomalies::Anomaly;
 use super::election::Election;
 use super::out::Out;
+use super::pair::PairPeer;
 use super::{Group, STAGGER, State};
 
 /// Adverts must fit into one Ethernet frame, as they are never fragmented.
@@ -35,6 +36,8 @@ pub(crate) struct Settings {
     pub(crate) node_index: u32,
     /// Its address there.
     pub(crate) own_address: IpAddr,
+    /// The other nodes, if they share a key and the group has no `routers`.
+    pub(crate) pair_peers: Vec<PairPeer>,
 }
 
 impl Group {
@@ -47,6 +50,7 @@ impl Group {
         changes: &[String],
         out: &mut Out<'_>,
     ) {
+        self.pairing.configure(&settings);
         let needs_restart =
             self.config.needs_restart(&settings.config) || self.password != settings.password;
         if needs_restart || self.stopping {
@@ -72,14 +76,15 @@ impl Group {
         self.destinations = destinations;
         self.disputes = super::Disputes::default();
         self.anomalies.priorities = Anomaly::default();
+        if was.safety.is_leased() {
+            self.leave_lease(now);
+        }
         if advertises_anew {
             self.configure_elections(now, out);
         }
         if was.safety.is_leased() && !self.is_leased() && self.state() == State::Backup {
             // With a lease, these timers meant nothing.
-            for election in &mut self.elections {
-                election.start_down_timer(now, election.learned);
-            }
+            self.restart_down_timers(now);
         }
         if !changes.is_empty() {
             self.note(now, message::Group::Reconfigured { changes }, out);
@@ -121,7 +126,9 @@ impl Group {
         // The decisions of operators stay in force.
         let limits = std::mem::take(&mut self.limits);
         let old_proxy = self.proxy.take();
+        let pairing = std::mem::take(&mut self.pairing);
         *self = Self::new(now, self.id, *settings, None);
+        self.pairing = pairing;
         if let (Some(proxy), Some(old)) = (&mut self.proxy, old_proxy) {
             proxy.inherit_stop(&old);
         }

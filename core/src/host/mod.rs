@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use crate::config::{self, Change, Config};
 use crate::group::out::Out;
+use crate::group::pair::PairPeer;
 use crate::group::{GATE_INTERVALS, Group, Settings};
 use crate::lease::Lease;
 use crate::links::Links;
@@ -287,11 +288,15 @@ impl Host {
             .flat_map(|(_, n)| families.iter().filter_map(|f| n.address_of(*f)))
             .chain(config.routers.iter().map(|r| r.address))
             .collect();
+        let may_pair = self.config.has_channel() && config.routers.is_empty();
+        let pair_peers =
+            nodes.clone().map(|(ix, node)| PairPeer::new(VoterIx::from_index(ix), node));
         let rival = |(ix, n): (usize, &config::Node)| {
             let priority = rival_priority(&self.config, &config, ix);
             let all =
                 families.iter().filter_map(|f| n.address_of(*f)).chain(n.paths.iter().copied());
-            all.map(|ip| (ip, priority)).collect::<Vec<_>>()
+            // Its state over the channel counts as an advert from its main address.
+            all.chain(may_pair.then_some(n.address)).map(|ip| (ip, priority)).collect::<Vec<_>>()
         };
         Settings {
             checks: self.config.checks_of(&config.name).filter(runs_here).cloned().collect(),
@@ -301,6 +306,7 @@ impl Host {
             password: secrets.0.get(ix).copied().flatten(),
             destinations,
             node_index: self.me.0.into(),
+            pair_peers: if may_pair { pair_peers.collect() } else { Vec::new() },
             config,
         }
     }

@@ -53,7 +53,8 @@ pub(crate) fn probe_peers(
         let me = name_hash(host.name());
         for group in host.groups_mut(&EVERY_GROUP) {
             if group.is_active() && group.port() == Some(ifindex) && !group.config.is_routed() {
-                group.addresses.probe_conflicts(now, me, arp, out);
+                let is_urgent = group.expects_conflict(now);
+                group.addresses.probe_conflicts(now, me, is_urgent, arp, out);
             }
         }
     }
@@ -99,6 +100,7 @@ pub(crate) fn record_source(host: &mut Host, from: VoterIx, ip: IpAddr) {
 pub(crate) fn forget_foreign_routers(host: &mut Host) {
     for group in host.groups_mut(&EVERY_GROUP) {
         group.anomalies.foreign = Anomaly::default();
+        group.anomalies.unrelated = Anomaly::default();
     }
 }
 
@@ -116,7 +118,11 @@ pub(crate) fn note_foreign_router(
         return;
     }
     host.with_group(id, out, |group, out| {
-        if !group.destinations.contains(&from) && group.anomalies.foreign.record(now, from) {
+        let is_ignored = group.anomalies.unrelated.recent(now).is_some_and(|seen| seen.last == now);
+        if !is_ignored
+            && !group.destinations.contains(&from)
+            && group.anomalies.foreign.record(now, from)
+        {
             let fact = message::Advert::Foreign(Some(group.config.vrid));
             group.note(now, fact.sent_by(&from.to_string()), out);
         }

@@ -76,6 +76,7 @@ impl Lease {
             | Payload::AdvertSource(_)
             | Payload::ClientProbe(_)
             | Payload::Hiccup { .. }
+            | Payload::Pair(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

@@ -79,7 +79,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    fn action(self) -> Action {
+    pub(crate) fn action(self) -> Action {
         let Self { ifindex, source, target, mac, .. } = self;
         Action::Probe { ifindex, source, target, mac }
     }

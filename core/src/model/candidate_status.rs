@@ -19,7 +19,7 @@ pub struct CandidateStatus {
     pub holds: bool,
     /// Whether it would take over if the holder failed.
     pub next: bool,
-    /// Whether it is a Backup of plain VRRP that reports no trouble. Its priority is not known.
+    /// Whether it is another node, and a Backup without a lease that reports no trouble.
     #[serde(default)]
     pub is_ready_backup: bool,
     /// Whether it is healthy, and takes over as soon as its database server gets the required role.
@@ -64,4 +64,30 @@ pub struct NodeCheck {
     pub since: Instant,
     /// Why the check fails or has no result.
     pub found: String,
+}
+
+/// A group without a lease whose nodes share a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PairStatus {
+    /// The other nodes that followed the rules for pairs when they were last heard. Plain VRRP applies
+    /// to the rest.
+    pub nodes: Vec<String>,
+    /// Whether a node with a higher priority takes the group from a healthy holder.
+    pub preempt: bool,
+}
+
+/// Whether vipd runs on another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum DaemonState {
+    /// Its messages arrive.
+    Running,
+    /// No message arrives.
+    Silent,
+    /// It has said that it stops.
+    Stopped,
+    /// Its messages are refused, because its key or its file differs.
+    Refused,
 }

@@ -112,6 +112,10 @@ pub(crate) enum Better {
     Priority(Priority, Priority),
     /// The priorities are equal, and its address is higher.
     Address(Priority),
+    /// Both served, and the clients use it.
+    Clients,
+    /// Both served, and it does not hear the other one.
+    Deaf,
 }
 
 impl Better {
@@ -120,7 +124,7 @@ impl Better {
             Self::Fit => Cause::Unfit,
             Self::Health(_) => Cause::Health,
             Self::Apart => Cause::Placement,
-            Self::Priority(..) | Self::Address(_) => Cause::Preferred,
+            Self::Priority(..) | Self::Address(_) | Self::Clients | Self::Deaf => Cause::Preferred,
         }
     }
 }
@@ -231,7 +235,7 @@ impl fmt::Display for Reason {
             }
             Self::Ready => f.write_str("ready to take over"),
             Self::Resumed => f.write_str("continued after a restart of vipd"),
-            Self::Regained => f.write_str("got its lease back"),
+            Self::Regained => f.write_str("serves again after an interruption"),
             Self::Owner => f.write_str("owner of the addresses (priority 255)"),
             Self::NobodyHeard => f.write_str("no other router was heard"),
             Self::Free { votes, of } => {
@@ -262,6 +266,8 @@ impl Better {
             Self::Apart => "holds no group that must be kept apart from this one".to_owned(),
             Self::Priority(theirs, own) => format!("has the higher priority ({theirs} > {own})"),
             Self::Address(own) => format!("has the same priority {own}, and the higher address"),
+            Self::Clients => "served at the same time, and is the host that clients use".to_owned(),
+            Self::Deaf => "served at the same time, and does not hear this host".to_owned(),
         }
     }
 
@@ -276,6 +282,7 @@ impl Better {
             Self::Apart => ", which holds a group that must be kept apart from this one".to_owned(),
             Self::Priority(own, theirs) => format!(" ({own} > {theirs})"),
             Self::Address(own) => format!(" (same priority {own}, higher address)"),
+            Self::Clients | Self::Deaf => String::new(),
         }
     }
 }

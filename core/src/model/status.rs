@@ -16,7 +16,7 @@ use super::moves::Move;
 use super::reach::{AttachStatus, BgpStatus};
 use super::renamed::{Candidates, Epoch};
 
-pub use super::candidate_status::{CandidateStatus, NodeCheck};
+pub use super::candidate_status::{CandidateStatus, DaemonState, NodeCheck, PairStatus};
 
 pub use super::message::Name;
 pub use crate::wire::peer::moved::Cause;
@@ -126,6 +126,17 @@ impl Status {
         }
         let build = self.builds.iter().find(|build| build.host == host)?;
         Some((&build.version, build.commit.as_deref()))
+    }
+
+    /// Whether another node followed the rules for pairs in a group when it was last heard.
+    pub fn is_paired(&self, group: &str, node: &str) -> bool {
+        let pair = self.groups.iter().find(|g| g.name == group).and_then(|g| g.pair.as_ref());
+        pair.is_some_and(|pair| pair.nodes.iter().any(|name| name == node))
+    }
+
+    /// What is known about another node or router.
+    pub fn peer(&self, name: &str) -> Option<&PeerStatus> {
+        self.peers.iter().find(|peer| peer.name == name)
     }
 
     /// How long a vote lasts; zero without a lease.
@@ -279,6 +290,12 @@ pub struct PeerStatus {
     pub since: Option<Instant>,
     /// When its last advert was accepted.
     pub last_advert: Option<Instant>,
+    /// Whether vipd runs there; `None` if that is not known, and with a lease, where `voting` says it.
+    #[serde(default)]
+    pub daemon: Option<DaemonState>,
+    /// Whether it has the same configuration as this node; `None` if that is not known.
+    #[serde(default)]
+    pub same_configuration: Option<bool>,
 }
 
 impl PeerStatus {
@@ -292,6 +309,8 @@ impl PeerStatus {
             reachable: None,
             since: None,
             last_advert: None,
+            daemon: None,
+            same_configuration: None,
         }
     }
 }
@@ -387,6 +406,9 @@ pub struct GroupStatus {
     /// Whether it has neither a proxy nor a check, so that a failed service moves nothing.
     #[serde(default)]
     pub unwatched: bool,
+    /// `None` with a lease, with `routers`, and without a key.
+    #[serde(default)]
+    pub pair: Option<PairStatus>,
     /// Warnings and errors that concern the group.
     pub conditions: Vec<Condition>,
 }

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 
 use crate::cluster::peer_health::{self, UNSETTLED};
 use crate::config::Safety;
+use crate::group::pair::PairPeer;
 use crate::group::{Group, why};
 use crate::health::rank::Rank;
 use crate::host::presence;
@@ -15,6 +16,7 @@ use crate::model::words::{describe_failures, format_duration, missing_proxy};
 use crate::types::{Instant, VoterIx, Voters};
 use crate::voting::{affinity, loan};
 use crate::wire::peer::health::ProxyState;
+use crate::wire::peer::pair::{PairRole, PairState};
 
 use super::snapshot::View;
 
@@ -56,7 +58,8 @@ impl View<'_> {
                 holds: state.holds,
                 next: next == Some(state.node) && !holder_decides,
                 is_ready_backup: !group.is_leased()
-                    && state.rank.is_none()
+                    && !state.holds
+                    && self.is_able_by_state(now, group, state.node)
                     && state.node != self.host.me()
                     && !self.lacks_role(now, group, state.node)
                     && self.is_ready_backup(now, group, state.node),
@@ -109,9 +112,10 @@ impl View<'_> {
                 (Some(_), None) => Some(state.holds),
                 (None, None) if node == self.host.me() => Some(state.holds),
                 // A Backup in plain VRRP sends nothing, unless the nodes have a channel.
-                (None, None) if self.host.config().has_channel() => {
-                    Some(self.is_ready_backup(now, group, node))
-                }
+                (None, None) if self.host.config().has_channel() => Some(
+                    self.is_ready_backup(now, group, node)
+                        && self.is_able_by_state(now, group, node),
+                ),
                 (None, None) => self.answers(node),
             }
         };
@@ -154,9 +158,20 @@ impl View<'_> {
     /// Whether another node is heard over the channel, and nothing keeps it from taking over.
     fn is_ready_backup(&self, now: Instant, group: &Group, node: VoterIx) -> bool {
         let name = &self.host.config().nodes[node.index()].name;
-        self.operator.is_heard_lately(now, node)
+        self.is_running(now, node)
             && self.peer_health.trouble(now, node, &group.config.name).is_none()
             && self.operator.forbidden(now, &group.config.name, name).is_none()
+    }
+
+    /// The state that another node of a pair has sent, if its vipd still runs.
+    fn pair_state(&self, now: Instant, group: &Group, node: VoterIx) -> Option<PairState> {
+        if self.is_running(now, node) { group.pair_peer(node)?.state(now) } else { None }
+    }
+
+    fn is_able_by_state(&self, now: Instant, group: &Group, node: VoterIx) -> bool {
+        self.pair_state(now, group, node).is_none_or(|state| {
+            state.role != PairRole::Unable && !PairPeer::rank(&state).is_unfit()
+        })
     }
 
     /// Whether another node's host answers the probes of this one.
@@ -200,6 +215,9 @@ impl View<'_> {
             return match self.host.lease() {
                 Some(_) if group.is_leased() => {
                     format!("if {gone} died now, no host could take over")
+                }
+                _ if group.is_paired() => {
+                    format!("if {gone} died now, no other host is known to be ready")
                 }
                 _ => format!(
                     "if {gone} died now, a Backup would take over; this node does not know which"
@@ -352,9 +370,18 @@ impl View<'_> {
             .filter(|h| self.host.peers.iter().any(|p| p.has_address(h.from) && p.name == *name));
         let last = own.filter(|_| state.holds).max_by_key(|h| h.at);
         state.rank = last.map(|h| group.ranks_against(h.from, h.priority).1);
-        if !state.holds && state.against.is_empty() {
+        let told = self.pair_state(now, group, state.node);
+        if let Some(told) = told.filter(|told| told.role == PairRole::Backup && !state.holds) {
+            state.rank = state.against.is_empty().then(|| PairPeer::rank(&told));
+        } else if !state.holds && state.against.is_empty() {
             let trouble = self.peer_health.trouble(now, state.node, &group.config.name);
-            let unknown = "a Backup in plain VRRP does not report its state";
+            let unknown = if told.is_some() {
+                "it reports that it is not ready"
+            } else if self.host.config().has_channel() && !self.is_running(now, state.node) {
+                "no message comes from its vipd"
+            } else {
+                "a Backup in plain VRRP does not report its state"
+            };
             state.against.push(trouble.map_or(unknown, |(why, _)| why).to_owned());
         }
     }

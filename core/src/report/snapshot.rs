@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use crate::cluster::client_probe::ClientProbe;
 use crate::cluster::holders::Holders;
 use crate::cluster::operator::{Operator, UNHEARD_GRACE};
+use crate::cluster::pairs::Pairs;
 use crate::cluster::peer_health::PeerHealth;
 use crate::config::{Effect, ProxyKind, Run};
 use crate::fencing::Fencing;
@@ -33,7 +34,7 @@ use crate::voting::loan::Loan;
 use crate::voting::refused::{self, RefusedVoters};
 use crate::voting::safety_change::SafetyChange;
 
-use super::{explain, witness};
+use super::{explain, pair_status, witness};
 
 /// The components that the status describes. It cannot change them.
 pub(crate) struct View<'a> {
@@ -49,6 +50,7 @@ pub(crate) struct View<'a> {
     pub(crate) client_probe: &'a ClientProbe,
     pub(crate) refused: &'a RefusedVoters,
     pub(crate) holders: &'a Holders,
+    pub(crate) pairs: &'a Pairs,
     pub(crate) routing: &'a Routing,
     pub(crate) safety: &'a SafetyChange,
 }
@@ -104,7 +106,10 @@ impl View<'_> {
             let mut checks = self.peer_health.checks(now, node);
             checks.any(|(name, check, _)| check.verdict == Some(false) && fails_here(name))
         };
-        let is_silent = |voter| self.host.lease().is_some_and(|l| !l.is_alive(now, voter));
+        let is_silent = |voter| match self.host.lease() {
+            Some(lease) => !lease.is_alive(now, voter),
+            None => !self.is_running(now, voter),
+        };
         let broken = self.host.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
             let (node, name) = (self.host.voter_name(voter), &group.config.name);
             let (why, since) = self.peer_health.trouble(now, voter, name)?;
@@ -117,7 +122,7 @@ impl View<'_> {
 
     /// The conditions for refused nodes, if no group has a lease.
     pub(crate) fn refused_nodes(&self, now: Instant) -> Vec<Condition> {
-        let silent = self.host.others().filter(|voter| !self.operator.is_heard_lately(now, *voter));
+        let silent = self.host.others().filter(|voter| !self.is_running(now, *voter));
         let refused = silent.filter_map(|voter| {
             let (why, since) = self.refused.get(now, voter)?;
             Some((self.host.voter_name(voter), why, since))
@@ -129,6 +134,12 @@ impl View<'_> {
         let is_probing = presence::is_probing(self.host);
         let mut peers: Vec<_> =
             self.host.peers.iter().map(|p| peer_status(p, is_probing)).collect();
+        for peer in &mut peers {
+            if let Some(node) = self.host.node_ix(Some(&peer.name)) {
+                peer.daemon = self.daemon_state(now, node);
+                peer.same_configuration = self.has_same_file(now, node);
+            }
+        }
         for seen in self.host.groups().values().filter_map(|g| g.anomalies.foreign.recent(now)) {
             if !peers.iter().any(|p| p.address == seen.from) {
                 let router = PeerStatus::new(&seen.from.to_string(), seen.from, PeerKind::Router);
@@ -158,6 +169,7 @@ impl View<'_> {
         conditions.extend(self.loan.conditions(self.host, now));
         conditions.extend(self.safety.conditions(self.host));
         conditions.extend(self.voting_conditions(now));
+        conditions.extend(self.host.others().filter_map(|node| self.daemon_condition(now, node)));
         conditions.extend(self.fencing.conditions(self.host, now));
         conditions.extend(self.self_fence.conditions());
         conditions.extend(self.operator.conditions(self.host, now));
@@ -206,12 +218,19 @@ impl View<'_> {
             attach: None,
             follows_database: self.host.config().role_checks(&group.config).next().is_some(),
             unwatched: !self.host.config().watches(&group.config),
+            pair: pair_status::pair_status(group),
             conditions: {
                 let mut all = group_conditions(now, group, &self.host.links);
                 if self.lacks_role(now, group, self.host.me()) {
                     all.retain(|condition| condition.name != message::Name::KeptTogether);
                 }
                 all.extend(self.peer_conditions(now, group));
+                all.extend(
+                    group
+                        .pair_peers()
+                        .iter()
+                        .filter_map(|peer| self.pair_condition(now, group, peer)),
+                );
                 all.extend(self.client_probe.conditions(now, group));
                 all.extend(self.conflict(now, group));
                 all.extend(self.routing.conditions(self.host, group));
@@ -247,6 +266,8 @@ fn peer_status(peer: &Peer, is_probing: bool) -> PeerStatus {
         reachable: reachable.map(|(r, _)| r),
         since: reachable.map(|(_, at)| at),
         last_advert: peer.last_advert,
+        daemon: None,
+        same_configuration: None,
     }
 }
 

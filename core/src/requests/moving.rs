@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::status::{GroupStatus, Status};
+use crate::model::status::{DaemonState, GroupStatus, Name, Status};
+
+const USE_STANDBY: &str =
+    "To move the address, run `vipctl standby HOST` on the holder, and then `vipctl resume HOST`";
 
 /// The result of a move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,8 +38,57 @@ fn follows_database(group: &str) -> String {
     )
 }
 
-fn no_holder(group: &str) -> String {
-    format!("no node holds {group}, so it cannot move. `vipctl explain {group}` says why")
+/// The holder of a group that takes orders.
+fn holder(group: &GroupStatus) -> Result<String, String> {
+    let name = &group.name;
+    let holder = match (&group.lease, &group.pair) {
+        (Some(lease), _) => &lease.holder,
+        (None, Some(_)) => &group.active,
+        (None, None) => {
+            return Err(format!(
+                "group {name} has safety = \"vrrp\", so this command needs a `secret` in the file, and \
+                 no `routers`. {USE_STANDBY}"
+            ));
+        }
+    };
+    holder.clone().ok_or_else(|| {
+        format!("no node holds {name}, so it cannot move. `vipctl explain {name}` says why")
+    })
+}
+
+/// Refuses an order that `node` would not get or not understand.
+fn check_contact(status: &Status, group: &GroupStatus, node: &str) -> Result<(), String> {
+    if node == status.node {
+        return Ok(());
+    }
+    let is_running = match &status.voting {
+        Some(voting) => voting.voters.iter().any(|voter| voter.name == node && voter.alive),
+        None => status.peer(node).is_some_and(|peer| peer.daemon == Some(DaemonState::Running)),
+    };
+    if !is_running
+        && let Some(refused) = status
+            .conditions
+            .iter()
+            .find(|c| c.name == Name::VoterRefused && c.about.as_deref() == Some(node))
+    {
+        return Err(refused.text.clone());
+    }
+    if !is_running {
+        return Err(format!(
+            "this node receives nothing from {node}, so {} cannot move. `vipctl status` says what to check",
+            group.name
+        ));
+    }
+    if group.lease.is_none() && !status.is_paired(&group.name, node) {
+        return Err(format!(
+            "{node} runs an older release of vipd, or its file differs. {USE_STANDBY}"
+        ));
+    }
+    let mut deaf = group.conditions.iter().filter(|condition| condition.name == Name::NotHeard);
+    match deaf.find(|condition| condition.about.as_deref() == Some(node)) {
+        Some(condition) => Err(condition.text.clone()),
+        None => Ok(()),
+    }
 }
 
 /// Returns the holder of a group that can move to `node`. That is `node` if the group is there
@@ -46,19 +98,14 @@ fn no_holder(group: &str) -> String {
 /// Why the group cannot move.
 pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, String> {
     let found = find_group(status, group)?;
-    let (Some(lease), Some(voting)) = (&found.lease, &status.voting) else {
-        return Err(format!(
-            "group {group} has safety = \"vrrp\", and only a group with a lease can be moved by \
-             command. Stop vipd on the holder, or give {node} a higher priority and preempt = true"
-        ));
+    let nodes: Vec<_> = match &status.voting {
+        Some(voting) => voting.voters.iter().filter(|v| !v.witness).map(|v| &*v.name).collect(),
+        None => found.candidates.iter().map(|candidate| &*candidate.node).collect(),
     };
-    let nodes = || {
-        let nodes = voting.voters.iter().filter(|v| !v.witness);
-        nodes.map(|v| v.name.as_str()).collect::<Vec<_>>().join(", ")
-    };
-    let target = voting.voters.iter().find(|v| v.name == node && !v.witness);
-    let target = target.ok_or_else(|| format!("no node {node:?}; the file has {}", nodes()))?;
-    let holder = lease.holder.clone().ok_or_else(|| no_holder(group))?;
+    if !nodes.contains(&node) {
+        return Err(format!("no node {node:?}; the file has {}", nodes.join(", ")));
+    }
+    let holder = holder(found)?;
     if holder == node {
         return Ok(holder);
     }
@@ -68,15 +115,19 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
             decision.by, decision.ends_with
         ));
     }
-    if !target.alive {
-        return Err(format!(
-            "this node receives nothing from {node}, so {node} cannot take {group}. Check that \
-             vipd runs there"
-        ));
+    check_contact(status, found, node)?;
+    if found.lease.is_none() {
+        check_contact(status, found, &holder)?;
     }
     let priority = |name: &str| {
-        lease.votes.iter().find(|v| v.voter == name).and_then(|v| v.priority).map(|p| p.0)
+        let priority = match &found.lease {
+            Some(lease) => lease.votes.iter().find(|v| v.voter == name)?.priority,
+            None => found.candidates.iter().find(|candidate| candidate.node == name)?.priority,
+        };
+        priority.map(|p| p.0)
     };
+    let preempt = found.lease.as_ref().is_some_and(|lease| lease.preempt)
+        || found.pair.as_ref().is_some_and(|pair| pair.preempt);
     let (current, new) = (priority(&holder), priority(node));
     match new {
         None if found.follows_database => Err(follows_database(group)),
@@ -85,7 +136,7 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
             "{node} is unfit (a check, its proxy or an address fails), or was until a moment ago, so \
              {group} would not stay there. `vipctl explain {group}` says what to repair"
         )),
-        Some(p) if lease.preempt && current.is_some_and(|higher| higher > p) => Err(format!(
+        Some(p) if preempt && current.is_some_and(|higher| higher > p) => Err(format!(
             "{holder} has a higher priority than {node} and preempt = true: it would take {group} \
              back at once. To keep it off {holder}, run `vipctl ban {group} {holder} --for 1h`"
         )),
@@ -108,13 +159,10 @@ pub fn describe_failure(status: &Status, group: &str, node: &str, limit: Duratio
 /// Why a drill is impossible.
 pub fn check_drill(status: &Status, group: &str) -> Result<String, String> {
     let found = find_group(status, group)?;
-    let Some(lease) = &found.lease else {
-        return Err(format!(
-            "group {group} has safety = \"vrrp\": its holder would continue to serve. Stop vipd \
-             there instead"
-        ));
-    };
-    let holder = lease.holder.clone().ok_or_else(|| no_holder(group))?;
+    let holder = holder(found)?;
+    if found.lease.is_none() {
+        check_contact(status, found, &holder)?;
+    }
     if found.follows_database && !found.candidates.iter().any(|candidate| candidate.next) {
         return Err(follows_database(group));
     }

@@ -193,9 +193,9 @@ impl<H: NodeHost> Rollout<H> {
         status: &Status,
         (old, new): (&Config, &Config),
     ) -> Result<(), ReloadError> {
-        let Some(group) = divided_group(old, new) else { return Ok(()) };
         for (name, answer) in hosts {
             let Err(why) = answer else { continue };
+            let Some(group) = divided_group(old, new, status, name) else { continue };
             if let Some(doubt) = self.may_miss_file(name, status, old).await {
                 return Err(refuse(format!(
                     "{name} does not answer on TCP port {}: {why}; {doubt}. With an old file it \

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::config::{self, Config, Safety};
-use crate::model::status::{CandidateStatus, GroupStatus, VotingStatus};
+use crate::model::status::{CandidateStatus, DaemonState, GroupStatus, Status, VotingStatus};
 use crate::requests::reloading::{check_leaving_borrowers, check_leaving_voters};
 use crate::types::Priority;
 
@@ -210,13 +210,30 @@ impl Plan<'_> {
     }
 }
 
-/// A group that a host with the file `old` would serve beside one with `new`: it has plain VRRP, and
-/// would ignore the adverts for one of its addresses.
-pub fn divided_group<'a>(old: &'a Config, new: &Config) -> Option<&'a str> {
+/// A group that `node` would serve with the file `old` beside a host with `new`: it has plain VRRP, and
+/// would ignore the adverts for one of its addresses. The nodes of a pair need no adverts.
+pub fn divided_group<'a>(
+    old: &'a Config,
+    new: &Config,
+    status: &Status,
+    node: &str,
+) -> Option<&'a str> {
+    let address = |config: &Config, name: &str| Some(config.nodes[config.node_ix(name)?].address);
+    let keeps_channel = (&old.cluster, old.port, &old.secret)
+        == (&new.cluster, new.port, &new.secret)
+        && [node, &status.node].iter().all(|name| address(old, name) == address(new, name));
+    // Behind a closed port, a silent node that is on the network has fallen back to plain VRRP.
+    let may_be_filtered = status.peer(node).is_some_and(|peer| {
+        peer.daemon == Some(DaemonState::Silent) && peer.reachable != Some(false)
+    });
     let mut plain = old.groups.iter().filter(|was| was.safety == Safety::Vrrp);
     let divided = plain.find(|was| {
+        let is_paired = keeps_channel && !may_be_filtered && status.is_paired(&was.name, node);
+        let stays_paired = |is: &config::Group| {
+            is_paired && is.name == was.name && is.safety == Safety::Vrrp && is.routers.is_empty()
+        };
         let ips: BTreeSet<_> = was.addresses.iter().map(|address| address.ip).collect();
-        let others = new.groups.iter().filter(|is| was.ignores_adverts_of(is));
+        let others = new.groups.iter().filter(|is| was.ignores_adverts_of(is) && !stays_paired(is));
         others.flat_map(|is| &is.addresses).any(|address| ips.contains(&address.ip))
     });
     divided.map(|group| group.name.as_str())

@@ -7,7 +7,7 @@ use super::plan::*;
 use super::report::*;
 use crate::config;
 use crate::model::status::{CandidateStatus, GroupStatus, VotingStatus};
-use crate::model::status::{LeaseStatus, Majority, VoterStatus};
+use crate::model::status::{LeaseStatus, Majority, PairStatus, Status, VoterStatus};
 
 const FILE: &str = "cluster = { name = \"lb\", secret = \"/etc/vipd/secret\" }
     [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"
@@ -133,7 +133,8 @@ fn only_other_adverts_divide_a_group_with_plain_vrrp() {
     let plain = format!("{FILE}safety = 'vrrp'\nversion = 2\ninterval = '1s'\n");
     let parse = |text: &str| config::parse(text).unwrap().0;
     let divides = |file: &str, old, new| {
-        divided_group(&parse(file), &parse(&file.replace(old, new))).is_some()
+        divided_group(&parse(file), &parse(&file.replace(old, new)), &Status::default(), "hap2")
+            .is_some()
     };
     assert!(divides(&plain, "version = 2", "version = 3"));
     assert!(divides(&plain, "'1s'", "'2s'"));
@@ -142,6 +143,24 @@ fn only_other_adverts_divide_a_group_with_plain_vrrp() {
     assert!(!divides(&plain, "'1s'", "'1s'\npreempt = true"));
     assert!(!divides(&plain, "85", "86"), "another address");
     assert!(!divides(FILE, "vrid = 85", "vrid = 86"), "a lease");
+}
+
+#[test]
+fn other_adverts_do_not_divide_a_pair_that_keeps_its_channel() {
+    let plain = format!("{FILE}safety = 'vrrp'\n");
+    let pair = Some(PairStatus { nodes: vec!["hap2".to_owned()], preempt: false });
+    let groups = vec![GroupStatus { name: "postgres".to_owned(), pair, ..GroupStatus::default() }];
+    let status = Status { node: "hap1".to_owned(), groups, ..Status::default() };
+    let divides = |node, old, new| {
+        let new = plain.replace("vrid = 85", "vrid = 86").replace(old, new);
+        let [old, new] = [&plain, &new].map(|text| config::parse(text).unwrap().0);
+        divided_group(&old, &new, &status, node).is_some()
+    };
+    assert!(!divides("hap2", "", ""));
+    assert!(divides("hap3", "", ""), "it falls back to plain VRRP");
+    assert!(divides("hap2", "postgres", "renamed"));
+    assert!(divides("hap2", "34.132", "34.140"));
+    assert!(divides("hap2", "secret = ", "port = 9000, secret = "));
 }
 
 #[test]

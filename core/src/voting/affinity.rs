@@ -8,7 +8,7 @@
 //! ask for the others. When it gives one away, it gives them all away. If partners are held by
 //! different hosts all the same, the others move to the holder of the first one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::group::{Availability, Group, Partners, why};
@@ -190,7 +190,9 @@ fn count_conflicts(host: &mut Host, now: Instant, rule: &AffinityRule) {
         let others: Vec<_> = rule.others(*place).filter_map(|p| host.group_at(p)).collect();
         let conflicts = others.iter().filter(|g| g.availability() == Availability::Held).count();
         let mut conflicts_by_router: Vec<(IpAddr, usize)> = Vec::new();
-        for ip in others.iter().flat_map(|g| g.advertisers(now)).map(|heard| heard.from) {
+        let routers =
+            |g: &&Group| g.advertisers(now).map(|heard| heard.from).collect::<BTreeSet<_>>();
+        for ip in others.iter().flat_map(routers) {
             match conflicts_by_router.iter_mut().find(|(of, _)| *of == ip) {
                 Some((_, n)) => *n += 1,
                 None => conflicts_by_router.push((ip, 1)),

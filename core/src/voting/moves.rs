@@ -2,10 +2,12 @@
 //! does not answer.
 
 use crate::host::Host;
+use crate::model::decisions::name_hash;
 use crate::model::event::Action;
 use crate::model::message;
-use crate::types::{Family, FilePlace, Instant, ListId, Mac, VoterIx};
+use crate::types::{Family, FilePlace, GroupId, Instant, ListId, Mac, VoterIx};
 use crate::wire::client_probe::Packet;
+use crate::wire::peer::pair::PairContent;
 use crate::wire::peer::{Entry, Message, Payload};
 
 fn place_of(host: &Host, name: &str) -> Option<(FilePlace, ListId)> {
@@ -13,6 +15,12 @@ fn place_of(host: &Host, name: &str) -> Option<(FilePlace, ListId)> {
     let place = FilePlace::from_index(place);
     let group_lease = host.lease()?.group_lease(place);
     Some((place, group_lease.map(|group_lease| group_lease.active_list().id()).unwrap_or_default()))
+}
+
+/// The group with this name, if it follows the rules for pairs.
+fn pair_group(host: &Host, name: &str) -> Option<GroupId> {
+    let group = host.groups().values().find(|g| g.config.name == name && !g.is_retired())?;
+    (!group.pair_peers().is_empty()).then_some(group.id)
 }
 
 /// Moves a group to `to`. Tells the holder, and the new holder, so that it can measure the gap.
@@ -23,6 +31,10 @@ pub(crate) fn order_move(
     to: VoterIx,
     out: &mut Vec<Action>,
 ) {
+    if let Some(id) = pair_group(host, name) {
+        let order = PairContent::Move(name_hash(&host.voter_name(to)));
+        return host.with_group(id, out, |group, out| group.order_pair(now, order, out));
+    }
     let Some((place, list)) = place_of(host, name) else { return };
     let Some(lease) = host.lease_mut() else { return };
     let me = lease.me();
@@ -39,6 +51,10 @@ pub(crate) fn order_move(
 
 /// Makes the holder of a group fall silent, as if it had lost power.
 pub(crate) fn order_drill(host: &mut Host, now: Instant, name: &str, out: &mut Vec<Action>) {
+    if let Some(id) = pair_group(host, name) {
+        return host
+            .with_group(id, out, |group, out| group.order_pair(now, PairContent::Drill, out));
+    }
     let Some((place, list)) = place_of(host, name) else { return };
     let holder = host.lease().and_then(|lease| lease.holder(now, place));
     if let Some((to, _)) = holder {
@@ -71,14 +87,9 @@ pub(crate) fn receive(host: &mut Host, now: Instant, message: &Message, out: &mu
     }
 }
 
-/// A move to this host begins: starts to probe the address.
 fn watch_gap(host: &mut Host, now: Instant, place: FilePlace) {
-    if let Some(group) = host.group_at_mut(place)
-        && !group.is_active()
-        && !group.config.is_routed()
-        && let Some(first) = group.config.addresses.iter().find(|a| !a.derived)
-    {
-        group.gap.begin(now, first.ip);
+    if let Some(group) = host.group_at_mut(place) {
+        group.watch_gap(now);
     }
 }
 

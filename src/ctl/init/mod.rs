@@ -297,7 +297,7 @@ fn next_steps(dir: &Path, hosts: &[(String, IpAddr)], me: &str) -> String {
          {dir} -xp && systemctl enable --now vipd'; done"
     );
     if others.len() == 1 {
-        out += "\nWith two hosts, both serve while the network between them is interrupted. A \
+        out += "\nIf the two hosts cannot talk to each other at all, both serve. A \
                 third host that only votes prevents that: see \"Add a witness\" in hosts.md.\n";
     }
     out + "\nThen run `vipctl doctor` on each host.\n"

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use crate::api::client::{Client, ClientError};
 use crate::api::summary::{Group, HostState, State, Summary, votes_now};
 use crate::cli::{Common, exit};
-use crate::core::model::status::Status;
+use crate::core::model::status::{DaemonState, Status};
 use crate::ctl::failure::Failure;
 use crate::ctl::is_witness;
 use crate::ctl::terminal::{json, print};
@@ -82,7 +82,12 @@ fn readiness(status: &Status, since: Instant) -> Result<Summary, String> {
 
 /// Only reports `since` the start of the command count, as a host may have died just before.
 fn missing_vote(status: &Status, since: Instant) -> Option<String> {
-    let voting = status.voting.as_ref()?;
+    let Some(voting) = &status.voting else {
+        let mut running =
+            status.peers.iter().filter(|peer| peer.daemon == Some(DaemonState::Running));
+        let silent = running.find(|peer| status.last_heard(&peer.name) < Some(since))?;
+        return Some(format!("no new report has come from {}", silent.name));
+    };
     let me = voting.voters.iter().find(|voter| voter.me)?;
     if !votes_now(status, me) || voting.without_vote.contains(&me.name) {
         return Some(format!("{} does not vote yet", me.name));

@@ -92,7 +92,7 @@ impl Shell {
             Action::Announce { ifindex, ip } => self.announce(ifindex, ip, node),
             Action::Routed(addresses) => {
                 for ip in addresses {
-                    self.client_events.address_served(ip, node.resets_from(ip));
+                    self.report_served(ip, node);
                 }
             }
             Action::Probe { ifindex, source, target, mac } => {
@@ -228,9 +228,16 @@ impl Shell {
         }
     }
 
+    /// A quiet holder resets no clients. It announces the address again when that ends.
+    fn report_served(&mut self, ip: IpAddr, node: &Node) {
+        if !node.is_quiet(ip) {
+            self.client_events.address_served(ip, node.resets_from(ip));
+        }
+    }
+
     fn announce(&mut self, ifindex: IfIndex, ip: IpAddr, node: &Node) {
         let Some(mac) = node.mac(ifindex) else { return };
-        self.client_events.address_served(ip, node.resets_from(ip));
+        self.report_served(ip, node);
         // Announcements are repeated on a schedule.
         let _ = match ip {
             IpAddr::V4(ip) => self.announcer.send(ifindex, &announce::gratuitous_arp(mac, ip)),

@@ -82,10 +82,11 @@ impl Service {
         let this = self.clone();
         tasks.spawn(async move {
             let has_lease = || this.shared.config().needs_lease();
+            let has_channel = || this.shared.config().has_channel();
             let note = |note| this.shared.events.note(note);
             tokio::join!(
                 clocks::watch(has_lease, note),
-                this.clients.clone().run(client_events, has_lease, note),
+                this.clients.clone().run(client_events, has_channel, note),
                 this.reloader.on_disk.watch(),
                 this.rollout.follow(),
             );

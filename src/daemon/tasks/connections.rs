@@ -351,13 +351,18 @@ impl State {
         let plain = |address: &str| address.split('/').next().and_then(|ip| ip.parse().ok());
         let addresses: BTreeSet<IpAddr> =
             group.addresses.iter().filter_map(|a| plain(&a.address)).collect();
-        let voters = &status.voting.as_ref()?.voters;
+        if status.voting.is_none() && group.pair.is_none() {
+            return None;
+        }
         if group.role == Role::Active {
             return Some((status.node.clone(), self.table.count(&addresses, before)));
         }
         let lease = group.lease.as_ref().and_then(|lease| lease.holder.as_ref());
         let holder = lease.or(group.active.as_ref())?;
-        let place = voters.iter().position(|v| v.name == *holder && !v.witness)?;
+        if status.voting.is_none() && !status.is_paired(&group.name, holder) {
+            return None;
+        }
+        let place = group.candidates.iter().position(|candidate| candidate.node == *holder)?;
         let voter = VoterIx(u8::try_from(place).ok()?);
         Some((holder.clone(), self.peer_tables.count(voter, &addresses, before)))
     }

@@ -32,8 +32,10 @@ pub(crate) async fn hand_over(
     if from == node {
         return Ok(report(None));
     }
-    let voters = status.voting.as_ref().map(|v| v.voters.as_slice()).unwrap_or_default();
-    let to = voters.iter().position(|v| v.name == node).and_then(|ix| u8::try_from(ix).ok());
+    let mut nodes = status.groups.iter().filter(|g| g.name == group).flat_map(|g| &g.candidates);
+    let to =
+        nodes.position(|candidate| candidate.node == node).and_then(|ix| u8::try_from(ix).ok());
+    let began = status.now;
     let order = Input::Event(Event::Move(group.into(), VoterIx(to.unwrap_or(u8::MAX))));
     inbox.try_send(order)?;
     let mut tries = MOVE_LIMIT.as_millis() / MOVE_LOOK.as_millis();
@@ -42,10 +44,18 @@ pub(crate) async fn hand_over(
         tokio::time::sleep(MOVE_LOOK).await;
         tries -= 1;
         let status = inbox.status().await?;
-        let lease = status.groups.iter().find(|g| g.name == group).and_then(|g| g.lease.as_ref());
-        let Some(lease) = lease.filter(|l| l.holder.as_deref() == Some(node)) else { continue };
-        arrived = Some(lease.gap_us);
-        if lease.gap_us.is_some() {
+        let Some(found) = status.groups.iter().find(|g| g.name == group) else { continue };
+        let (holder, gap_us) = if let Some(lease) = &found.lease {
+            (&lease.holder, lease.gap_us)
+        } else {
+            let moved = found.moved.as_ref().filter(|moved| moved.since >= began);
+            (&found.active, moved.and_then(|moved| moved.gap_ms).map(|ms| ms.saturating_mul(1000)))
+        };
+        if holder.as_deref() != Some(node) {
+            continue;
+        }
+        arrived = Some(gap_us);
+        if gap_us.is_some() {
             break;
         }
         // The new holder reports the interruption a little later.

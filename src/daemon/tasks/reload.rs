@@ -130,8 +130,11 @@ impl Reloader {
         status.map_or(Ok(()), |now| check_reload(now, &config)).map_err(ReloadError::Refused)?;
         let old = self.shared.in_force();
         // `vipctl apply`, which forces its reloads, changes all hosts at once.
-        let is_one_of_several = status.is_some() && config.nodes.len() > 1;
-        if let Some(group) = divided_group(&old.config, &config).filter(|_| is_one_of_several) {
+        let divided = status.and_then(|status| {
+            let mut others = config.nodes.iter().filter(|node| node.name != status.node);
+            others.find_map(|node| divided_group(&old.config, &config, status, &node.name))
+        });
+        if let Some(group) = divided {
             let _ = writeln!(
                 warnings,
                 "warning: a host with the old file ignores the new adverts of {group}, so two hosts \

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use crate::group::pair::HolderAnswer;
 use crate::host::Host;
 use crate::links::arp::ArpBudget;
 use crate::model::event::Action;
@@ -64,6 +65,18 @@ impl Lookout {
     /// What this host has found.
     pub(super) fn own<'a>(&self, host: &'a Host, now: Instant) -> Option<Seen<'a>> {
         self.sighting.map(|(sighting, since)| Seen { node: host.name(), sighting, since, at: now })
+    }
+
+    pub(super) fn holder_answer(&self) -> HolderAnswer {
+        let Some((sighting, _)) = self.sighting else { return HolderAnswer::Unknown };
+        let needed = if self.port().is_some() { Reach::Port } else { Reach::Ip };
+        match sighting.finding {
+            Finding::CannotAsk | Finding::Waiting => HolderAnswer::Unknown,
+            Finding::Answered if sighting.reach >= needed => HolderAnswer::Full,
+            Finding::Answered => HolderAnswer::Partial,
+            Finding::CutOff | Finding::NeverAnswered | Finding::Alone => HolderAnswer::Missing,
+            Finding::Lost => HolderAnswer::Lost,
+        }
     }
 
     /// Takes the settings of a new file.

@@ -34,12 +34,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::cluster::holders::Holders;
+use crate::group::pair::Surroundings;
 use crate::host::Host;
 use crate::links::arp::ArpBudget;
 use crate::model::decisions::name_hash;
 use crate::model::event::{Action, ProbeEvent};
 use crate::model::message::{Outcome, Probe};
-use crate::model::range::{GroupRange, within};
+use crate::model::range::{EVERY_GROUP, GroupRange, within};
 use crate::network::kernel::Kernel;
 use crate::types::{GroupId, IfIndex, Instant, VoterIx};
 use crate::wire::peer::client_probe::{Presence, ProbeReport};
@@ -216,6 +217,30 @@ impl ClientProbe {
         self.groups.values_mut().for_each(|probe| probe.standing.distrust(now));
     }
 
+    /// Asks the other machines out of turn, to find out whether this host is cut off.
+    pub(crate) fn ask_now(&mut self, now: Instant, arp: &mut ArpBudget, out: &mut Vec<Action>) {
+        self.networks.values_mut().for_each(|network| network.ask_urgently(now, arp, out));
+        self.schedule();
+    }
+
+    /// Tells the groups what a pair needs to know. Returns whether one of them has changed.
+    fn update_surroundings(&self, host: &mut Host, now: Instant) -> bool {
+        let mut has_changed = false;
+        for group in host.groups_mut(&EVERY_GROUP) {
+            let mut found = Surroundings::default();
+            if let Some(probe) = self.groups.get(&group.id) {
+                for network in probe.interfaces.iter().filter_map(|index| self.networks.get(index))
+                {
+                    found.is_isolated |= network.is_isolated();
+                    found.has_neighbour |= network.has_neighbour();
+                }
+                found.holder = probe.lookout.holder_answer();
+            }
+            has_changed |= group.set_surroundings(now, found);
+        }
+        has_changed
+    }
+
     /// An operator says that what has failed on this host is repaired.
     pub(crate) fn forgive(&mut self, groups: &[GroupId]) {
         for (_, probe) in self.groups.iter_mut().filter(|(id, _)| groups.contains(id)) {
@@ -252,7 +277,7 @@ impl ClientProbe {
         }
         let has_changed = self.update_standings(host, now, &footings, out);
         self.schedule();
-        has_changed
+        self.update_surroundings(host, now) || has_changed
     }
 
     /// Asks a new holder at once: only a holder that has answered can be judged.

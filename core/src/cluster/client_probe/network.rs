@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::config::Net;
-use crate::links::arp::{ArpBudget, Request, Subject};
+use crate::links::arp::{ArpBudget, Request, Subject, WINDOW};
 use crate::model::event::{Action, KernelAddress};
 use crate::types::{Family, IfIndex, Instant, Mac, is_link_local};
 use crate::wire::client_probe::{Answer, Packet};
@@ -63,12 +63,23 @@ pub(super) struct Network {
     node: IpAddr,
     machines: Vec<Machine>,
     asked_at: Instant,
+    /// When a question last went past the budget for ARP.
+    urged_at: Instant,
 }
 
 impl Network {
     pub(super) fn new(now: Instant, index: IfIndex, key: IpAddr, node: IpAddr) -> Self {
         let (own, machines) = (Vec::new(), Vec::new());
-        Self { index, since: now, key, own, node, machines, asked_at: Instant::BOOT }
+        Self {
+            index,
+            since: now,
+            key,
+            own,
+            node,
+            machines,
+            asked_at: Instant::BOOT,
+            urged_at: Instant::BOOT,
+        }
     }
 
     pub(super) fn since(&self) -> Instant {
@@ -136,6 +147,10 @@ impl Network {
         self.machines.iter().filter(|machine| machine.name.is_none())
     }
 
+    pub(super) fn has_neighbour(&self) -> bool {
+        self.neighbours().next().is_some()
+    }
+
     /// Whether two other hosts answer, so that one is a third machine whichever is the holder.
     fn has_enough_hosts(&self) -> bool {
         self.machines.iter().filter(|m| m.name.is_some() && m.is_reached()).count() >= 2
@@ -187,6 +202,29 @@ impl Network {
     pub(super) fn verify(&mut self, now: Instant, arp: &mut ArpBudget, out: &mut Vec<Action>) {
         if now >= self.asked_at + RETRY {
             self.ask(now, |_| true, arp, out);
+        }
+    }
+
+    /// Asks every machine. Once in a window, a neighbour is asked even if the budget for ARP is used up.
+    pub(super) fn ask_urgently(
+        &mut self,
+        now: Instant,
+        arp: &mut ArpBudget,
+        out: &mut Vec<Action>,
+    ) {
+        let before = out.len();
+        self.ask_all(now, arp, out);
+        let Some(best) = self.neighbours().max_by_key(|machine| machine.answered_at) else {
+            return;
+        };
+        let is_asked = out[before..]
+            .iter()
+            .any(|sent| matches!(sent, Action::Probe { target, .. } if *target == best.ip));
+        if !is_asked && now >= self.urged_at + WINDOW {
+            out.extend(
+                self.solicit(best.ip, best.mac, None, Subject::Machine).map(Request::action),
+            );
+            self.urged_at = now;
         }
     }
 

@@ -34,7 +34,9 @@ const RETURN_TIME: Duration = Duration::from_millis(500);
 fn is_heard_since(host: &Host, since: Instant, node: Option<&str>) -> bool {
     let voter = host.lease().zip(host.node_ix(node));
     let peers = host.peers.iter().filter(|peer| Some(&*peer.name) == node);
-    let adverts = peers.filter_map(|peer| peer.last_advert);
+    let paired =
+        host.groups().values().filter_map(|group| group.pair_heard_at(host.node_ix(node)?));
+    let adverts = peers.filter_map(|peer| peer.last_advert).chain(paired);
     adverts.chain(voter.and_then(|(lease, voter)| lease.heard_at(voter))).any(|at| at > since)
 }
 

@@ -79,7 +79,9 @@ impl Holders {
 
     /// The moves of the groups that this node holds, for nodes that missed them.
     pub(crate) fn moves(&self, host: &Host, now: Instant) -> impl Iterator<Item = Payload> {
-        let held = self.groups.iter().filter(|(_, known)| known.held.is_some());
+        // While a move is pending, the last one is about an earlier time as the holder.
+        let held =
+            self.groups.iter().filter(|(_, known)| known.held.is_some() && known.pending.is_none());
         let mut all: Vec<_> = held
             .filter_map(|(id, known)| Some((host.groups().get(id)?, known.last.as_ref()?)))
             // After a pause, the lease may have ended earlier in this very step.

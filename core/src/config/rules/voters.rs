@@ -283,8 +283,15 @@ fn unused_settings(file: &FileKeys, found: &mut Vec<Diagnostic>) {
     let queue = queue.map(|t| (&t.at, "`queue-time` has no effect"));
     let paths =
         voters(file).into_iter().filter_map(|v| v.paths.given()).find(|p| !p.value.is_empty());
-    let paths = paths.map(|p| (&p.at, "`paths` have no effect"));
-    for (at, message) in [witness, queue, paths].into_iter().flatten() {
+    if let Some(paths) = paths
+        && !file.cluster.as_ref().is_some_and(|c| c.secret.is_written)
+    {
+        let d = Diagnostic::warning(paths.at.clone(), "`paths` have no effect")
+            .label("the hosts share no key")
+            .help("write `secret` under [cluster], or remove this");
+        found.push(d);
+    }
+    for (at, message) in [witness, queue].into_iter().flatten() {
         let d = Diagnostic::warning(at.clone(), message)
             .label("no group uses a lease")
             .help("write `safety = \"lease\"` in a group, or remove this");

@@ -46,6 +46,10 @@ names! {
     PeerStopped = "peer-stopped",
     NeverHeardPeer = "never-heard-peer",
     Netlink = "netlink",
+    // Pairs
+    PeerSilent = "peer-silent",
+    AdvertsFiltered = "adverts-filtered",
+    PlainVrrp = "plain-vrrp",
     // Clouds and BGP
     Attached = "attached",
     NotAttached = "not-attached",

@@ -11,7 +11,7 @@ use super::{APPLY_FILE, HARMLESS, Name, OTHER_TAKES_OVER, Words, error, info, wa
 
 const EPERM: Failure = Failure::Errno(1);
 const EACCES: Failure = Failure::Errno(13);
-const BOTH_MAY_SERVE: &str = "Without a lease, the sender and this host may both serve";
+const BOTH_MAY_SERVE: &str = "Unless they share a key, the sender and this host may both serve";
 pub(super) const CANNOT_SERVE: &str = "This host cannot serve; another one takes over if it can";
 pub(super) const USE_THE_UNIT: &str =
     "Start vipd with `systemctl start vipd`, which gives it the necessary rights";
@@ -68,12 +68,12 @@ impl From<Neighbour<'_>> for Words {
             Neighbour::Unreachable { node, ip } => warn(
                 Name::PeerUnreachable,
                 format!("{node} ({ip}) does not answer on the network"),
-                "This host goes on serving, with one backup less",
+                format!("This host goes on serving, but {node} cannot take over"),
                 format!("Check the power and the network of {node}"),
             )
             .about(node),
             Neighbour::Returned { node, ip } => {
-                let what = format!("{node} ({ip}) answers again; announcing the addresses again");
+                let what = format!("{node} ({ip}) answers again");
                 info(Name::PeerReturned, what).about(node)
             }
             Neighbour::NoneHeard => warn(
@@ -115,6 +115,8 @@ pub(crate) enum Advert {
     Rival(Option<Priority>),
     PrioritiesDiffer,
     Foreign(Option<VrId>),
+    /// It is not in the file, and advertises none of the group's addresses.
+    Unrelated,
     OwnAddress,
     SecondOwner,
     EqualPriority,
@@ -144,6 +146,7 @@ impl Advert {
                     "List it under `routers` if it belongs to this cluster; else change `vrid`",
                 )
             }
+            Self::Unrelated => unrelated(from),
             Self::OwnAddress => error(
                 Name::DuplicateNode,
                 format!("another machine uses {from}, this node's address"),
@@ -189,6 +192,15 @@ impl Advert {
             ),
         }
     }
+}
+
+fn unrelated(from: &str) -> Words {
+    warn(
+        Name::ForeignRouter,
+        format!("{from} uses the VRID of this group for other addresses"),
+        "vipd ignores it. Clients are only affected if both use a virtual MAC address",
+        "Give one of the two clusters another `vrid`",
+    )
 }
 
 fn rival(from: &str, priority: Option<Priority>) -> Words {

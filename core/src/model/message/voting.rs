@@ -205,7 +205,9 @@ fn refused(nodes: &[&str], why: Mismatch, has_majority: bool, config: &Config) -
     let effect = match (has_majority, config.needs_lease()) {
         (true, _) => format!("{names} cannot take over"),
         (false, true) => "This host cannot serve".to_owned(),
-        (false, false) => "The hosts do not share what operators decide".to_owned(),
+        (false, false) => {
+            "The hosts fall back to plain VRRP, and do not share what operators decide".to_owned()
+        }
     };
     let what = format!("vipd runs on {names}, but with another {other} than here");
     warn(Name::VoterRefused, what, effect, repair(why, &names, has_majority, config))

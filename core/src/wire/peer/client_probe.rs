@@ -148,7 +148,7 @@ pub(super) fn take(input: &mut Input<'_>) -> Result<ProbeReport, Malformed> {
     }
 }
 
-fn one_of<T: Copy>(all: &[T], number: u8) -> Result<T, Malformed> {
+pub(super) fn one_of<T: Copy>(all: &[T], number: u8) -> Result<T, Malformed> {
     all.get(usize::from(number)).copied().ok_or(Malformed::Verdict(number))
 }
 

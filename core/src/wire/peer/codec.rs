@@ -34,6 +34,7 @@
 //! 27 client probe   see `client_probe`
 //! 28 power goal     voter 1, wanted 1, number 8
 //! 30 hiccup         group 8, silence 4, seconds ago 8
+//! 31 pair           see `pair`
 //! 14 stopped, 19 drill, 21 lend, 22 borrowed, 26 restarting, 29 long restarts   nothing
 //! ```
 //!
@@ -54,7 +55,7 @@ use std::time::Duration;
 use super::power::{PowerGoal, Wanted};
 use super::{
     Addresses, Denial, Entry, Head, Message, Payload, Report, Unresolved, client_probe, decisions,
-    health, moved,
+    health, moved, pair,
 };
 use crate::types::{Digest, GateId, Instant, ListId, Priority, VoterIx, Voters};
 
@@ -99,6 +100,7 @@ const CLIENT_PROBE: u8 = 27;
 const POWER_GOAL: u8 = 28;
 const LONG_RESTARTS: u8 = 29;
 const HICCUP: u8 = 30;
+const PAIR: u8 = 31;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -289,6 +291,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
             moved::put(&moved, out);
         }
         Payload::ClientProbe(report) => put_probe_report(&report, out),
+        Payload::Pair(entry) => put_pair(&entry, out),
         Payload::ListQuery => out.push(LIST_QUERY),
         Payload::Addresses(some) => put_addresses(&some, out),
         Payload::Unresolved(unresolved) => {
@@ -334,6 +337,11 @@ pub(super) fn put_ip(ip: &IpAddr, out: &mut Vec<u8>) {
 fn put_probe_report(report: &client_probe::ProbeReport, out: &mut Vec<u8>) {
     out.push(CLIENT_PROBE);
     client_probe::put(report, out);
+}
+
+fn put_pair(entry: &pair::PairEntry, out: &mut Vec<u8>) {
+    out.push(PAIR);
+    pair::put(entry, out);
 }
 
 fn put_advert_source(ip: &IpAddr, out: &mut Vec<u8>) {
@@ -602,6 +610,7 @@ impl Input<'_> {
             UNRESOLVED_LIST => Payload::Unresolved(self.unresolved()?),
             CLIENT_PROBE => Payload::ClientProbe(client_probe::take(self)?),
             MOVED => Payload::Moved(moved::take(self)?),
+            PAIR => Payload::Pair(pair::take(self)?),
             _ => return Err(Malformed::Kind(kind)),
         };
         Ok(Entry { list, payload })
@@ -807,6 +816,7 @@ mod tests {
                 Payload::PowerGoal { node, goal: PowerGoal { number, wanted: Wanted::ALL[wanted] } }
             }),
             any::<IpAddr>().prop_map(Payload::AdvertSource),
+            pair::tests::pair_entry().prop_map(Payload::Pair),
             client_probe::tests::probe_report().prop_map(Payload::ClientProbe),
             failed().prop_map(Payload::ProxyHealth),
             looked().prop_map(Payload::CheckHealth),

@@ -10,6 +10,7 @@
 //! * [`health`]: the state of proxies and checks on a node.
 //! * [`client_probe`]: what a node sees on the networks of the clients.
 //! * [`moved`]: why a group moved.
+//! * [`pair`]: the state of a group without a lease.
 //! * [`record`]: who votes.
 //! * [`channel`]: authenticates datagrams, and drops old and repeated ones.
 //! * [`connections`]: lists of client connections, in datagrams of their own.
@@ -27,6 +28,7 @@ pub mod keys;
 mod link;
 pub mod moved;
 mod numbers;
+pub mod pair;
 pub mod power;
 pub mod record;
 mod session;
@@ -230,6 +232,8 @@ pub enum Payload {
     LongRestarts,
     /// What the sender sees on a network of the clients. A group is named inside.
     ClientProbe(client_probe::ProbeReport),
+    /// About a group without a lease, which is named inside.
+    Pair(pair::PairEntry),
 }
 
 /// Some of the addresses of a list. A voter that has received all of them knows the list, because

@@ -69,6 +69,7 @@ impl Message {
                 | Payload::AdvertSource(_)
                 | Payload::ClientProbe(_)
                 | Payload::Hiccup { .. }
+                | Payload::Pair(_)
                 | Payload::FencingTurn { .. } => {}
             }
         }

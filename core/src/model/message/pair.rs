@@ -1,0 +1,101 @@
+//! Nodes that share a key and have no lease.
+
+use std::net::IpAddr;
+
+use super::{APPLY_FILE, Name, Words, info, warn};
+
+const ONLY_VRRP: &str =
+    "The hosts fall back to plain VRRP, and both serve if VRRP is filtered, too";
+
+/// `from` is the source address of the packets that are missing.
+pub(crate) enum Pair<'a> {
+    Stopped(&'a str),
+    Silent { node: &'a str, from: IpAddr, port: u16 },
+    OnlyAdverts { node: &'a str, from: IpAddr, port: u16 },
+    Deaf { node: &'a str, from: IpAddr, port: u16 },
+    AdvertsFiltered { sender: &'a str, from: IpAddr, receiver: &'a str, has_ipv6: bool },
+    Plain(&'a str),
+    FileDiffers(&'a str),
+    BothServe(&'a str),
+    GaveWay(&'a str),
+}
+
+fn port_rule(from: IpAddr, port: u16) -> String {
+    format!("`ufw allow from {from} to any port {port}`, or `udp dport {port} accept` in nftables")
+}
+
+impl From<Pair<'_>> for Words {
+    fn from(fact: Pair<'_>) -> Self {
+        match fact {
+            Pair::Stopped(node) => warn(
+                Name::PeerSilent,
+                format!("vipd was stopped on {node}"),
+                format!("{node} cannot take over"),
+                "Run `systemctl start vipd` there",
+            )
+            .about(node),
+            Pair::Silent { node, from, port } => warn(
+                Name::PeerSilent,
+                format!("no message comes from vipd on {node}"),
+                format!("If it does not run, {node} cannot take over"),
+                format!(
+                    "Run `systemctl status vipd` there. If it runs, open UDP port {port} here: {}",
+                    port_rule(from, port)
+                ),
+            )
+            .about(node),
+            Pair::OnlyAdverts { node, from, port } => warn(
+                Name::PeerSilent,
+                format!("the VRRP adverts of {node} arrive, but nothing does on UDP port {port}"),
+                ONLY_VRRP,
+                format!("If vipd runs there, open that port on both hosts. Here: {}", port_rule(from, port)),
+            )
+            .about(node),
+            Pair::Deaf { node, from, port } => warn(
+                Name::NotHeard,
+                format!("the messages of this host to UDP port {port} do not reach {node}"),
+                ONLY_VRRP,
+                format!("Open that port on {node}: {}", port_rule(from, port)),
+            )
+            .about(node),
+            Pair::AdvertsFiltered { sender, from, receiver, has_ipv6 } => {
+                adverts_filtered(sender, from, receiver, has_ipv6)
+            }
+            Pair::Plain(node) => info(
+                Name::PlainVrrp,
+                format!(
+                    "{node} runs an older release of vipd, or its file differs, so the hosts fall \
+                     back to plain VRRP. Both serve if VRRP is filtered. Give both the same release \
+                     and the same file"
+                ),
+            )
+            .about(node),
+            Pair::FileDiffers(node) => warn(
+                Name::ConfigurationDiffers,
+                format!("different configuration on {node}"),
+                "Each host follows its own file, so a failover may change what clients get",
+                APPLY_FILE,
+            ),
+            Pair::BothServe(node) => warn(Name::AddressConflict, format!("{node} and this host both answer for the addresses"),
+"New clients reach either one, until the hosts hear each other", "If this lasts, run `vipctl doctor` on both"),
+Pair::GaveWay(node) => info(
+                Name::Rival,
+                format!("{node} also held the addresses, and has given way to this host"),
+            ),
+        }
+    }
+}
+
+fn adverts_filtered(sender: &str, from: IpAddr, receiver: &str, has_ipv6: bool) -> Words {
+    let ipv6 = if has_ipv6 { " and `ufw allow proto vrrp from fe80::/10`" } else { "" };
+    warn(
+        Name::AdvertsFiltered,
+        format!("the VRRP adverts of {sender} (IP protocol 112) do not reach {receiver}"),
+        "Only one host serves, because the two still hear each other over UDP",
+        format!(
+            "Let VRRP pass in both directions. On {receiver}: `ufw allow proto vrrp from {from}`{ipv6}, \
+             or `meta l4proto 112 accept` in nftables"
+        ),
+    )
+    .about(receiver)
+}
