@@ -49,6 +49,7 @@ mod missing_resources;
 mod nat;
 mod operation;
 mod package;
+mod pairs;
 mod partition;
 mod planned_move;
 mod proxy;

@@ -1,4 +1,5 @@
-//! The clients' network, as the client probe sees it. Votes and adverts take another one.
+//! The clients' network, as the client probe sees it. Except in a pair, votes and adverts take
+//! another one.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -9,7 +10,7 @@ use vipd_core::wire::client_probe::{Answer, Packet};
 use super::world::World;
 
 /// A machine without vipd.
-const CLIENT: (IpAddr, Mac) =
+pub(super) const CLIENT: (IpAddr, Mac) =
     (IpAddr::V4(Ipv4Addr::new(192, 0, 2, 200)), Mac([2, 0, 0, 0, 0, 200]));
 
 /// The open ports of every host; the last one is that of the service.
@@ -43,6 +44,8 @@ pub(crate) struct ClientNetwork {
     pub(crate) firewalls: [Drops; 3],
     /// The host whose neighbour table has a client.
     pub(crate) knows_client: Option<usize>,
+    /// That client answers no question.
+    pub(crate) is_client_silent: bool,
     /// The percentage of questions without an answer.
     pub(crate) loss: u64,
     /// How many IP packets were sent to virtual addresses.
@@ -68,14 +71,16 @@ impl World {
         };
         let is_virtual = ip != CLIENT.0 && self.config.nodes.iter().all(|node| node.address != ip);
         self.clients_network.packets += usize::from(packet.is_some() && is_virtual);
-        if self.random.chance(self.clients_network.loss) {
+        if self.random.chance(self.clients_network.loss)
+            || (ip == CLIENT.0 && self.clients_network.is_client_silent)
+        {
             return None;
         }
         let is_on = |n: usize| self.hosts[n].carrier && !self.clients_network.blocked[n];
         let answer = if ip == CLIENT.0 {
             Answer::Neighbour(CLIENT.1)
         } else {
-            let has = |n: &usize| self.config.nodes[*n].address == ip || self.serves(*n, ip);
+            let has = |n: &usize| self.has_own_address(*n, ip) || self.serves(*n, ip);
             let owner = (0..3).filter(|n| *n != host && is_on(*n)).find(has)?;
             if is_virtual && packet.is_none() && self.clients_network.firewalls[owner] == Drops::Arp
             {

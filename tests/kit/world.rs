@@ -1,4 +1,5 @@
-//! The three hosts of a file on an unreliable network, with clients and faults.
+//! The three hosts of a file on an unreliable network, with clients and faults. If the file has
+//! only two nodes, the third machine is their client.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use vipd_core::model::status::{GroupStatus, Role, Status};
 use vipd_core::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
 use vipd_core::wire::vrrp::Meta;
 
-use super::client_network::ClientNetwork;
+use super::client_network::{CLIENT, ClientNetwork};
 use super::host::{ETH0, Host, Proxy, Sent, is_answered, proxy_crash};
 use super::schedule::{Queue, Random};
 use super::{check_result, trace};
@@ -70,6 +71,17 @@ struct Run {
     longest_silence: Duration,
 }
 
+/// What the firewall of each host does not let in.
+#[derive(Debug, Default)]
+pub(crate) struct Filters {
+    pub(crate) adverts: [bool; 3],
+    pub(crate) messages: [bool; 3],
+    /// The messages of a pair also take another network than that of the clients.
+    pub(crate) has_second_path: bool,
+    /// The channel of a pair needs a handshake, and so both directions.
+    lacks_session: bool,
+}
+
 pub(crate) struct World {
     pub(crate) seed: u64,
     pub(crate) random: Random,
@@ -90,6 +102,9 @@ pub(crate) struct World {
     /// For the client next to each host: the host that it uses for the first address.
     clients: [Option<usize>; 3],
     pub(crate) clients_network: ClientNetwork,
+    pub(crate) filters: Filters,
+    /// How often the client of a pair was drawn to the other host, which cuts its connections.
+    pub(crate) client_moves: usize,
     /// Whether an advert was delivered since the network was repaired.
     pub(crate) advert_delivered: bool,
     pub(crate) held_twice: Duration,
@@ -103,7 +118,8 @@ impl World {
             seed,
             random: Random::new(seed),
             now: Instant::from_nanos(1_000_000_000),
-            hosts: [0, 1, 2].map(|n| Host::new(n, config.nodes[n].address)),
+            hosts: [0, 1, 2]
+                .map(|n| Host::new(n, config.nodes.get(n).map_or(CLIENT.0, |node| node.address))),
             config: Arc::new(config),
             runs: Default::default(),
             pending: Queue::new(),
@@ -114,6 +130,8 @@ impl World {
             other_key: None,
             clients: [None; 3],
             clients_network: ClientNetwork::default(),
+            filters: Filters::default(),
+            client_moves: 0,
             advert_delivered: false,
             held_twice: Duration::ZERO,
             held: Duration::ZERO,
@@ -127,6 +145,23 @@ impl World {
 
     pub(crate) fn name(&self, host: usize) -> String {
         self.config.nodes[host].name.clone()
+    }
+
+    fn is_pair(&self) -> bool {
+        self.config.nodes.len() == 2
+    }
+
+    fn has_gates(&self) -> bool {
+        self.is_leased() || self.is_pair()
+    }
+
+    /// The host that the client of a pair uses.
+    pub(crate) fn client(&self) -> Option<usize> {
+        self.clients[2]
+    }
+
+    pub(super) fn has_own_address(&self, host: usize, ip: IpAddr) -> bool {
+        self.config.nodes.get(host).is_some_and(|node| node.address == ip)
     }
 
     fn is_leased(&self) -> bool {
@@ -148,7 +183,7 @@ impl World {
     pub(super) fn serves(&self, host: usize, ip: IpAddr) -> bool {
         let host = &self.hosts[host];
         let is_open = || host.gates.get(&host.guard[&ip]).is_some_and(|g| self.now < g.until);
-        host.carrier && host.addresses.contains(&ip) && (!self.is_leased() || is_open())
+        host.carrier && host.addresses.contains(&ip) && (!self.has_gates() || is_open())
     }
 
     /// The holder of the first address, if there is exactly one.
@@ -358,10 +393,15 @@ impl World {
             Action::Advertise { group, family, priority } => {
                 self.advertise(host, group, family, priority);
             }
+            // A closed gate drops it.
+            Action::Announce { ip, .. } if self.is_pair() && !self.serves(host, ip) => {}
             Action::Announce { ip, .. } => self.announce(host, ip),
             Action::Probe { target, .. } => {
+                if self.is_pair() && self.serves(1 - host, target) {
+                    self.claim(1 - host, host, target);
+                }
                 let blocked = self.clients_network.blocked;
-                if let Some(peer) = others(host).find(|p| self.config.nodes[*p].address == target)
+                if let Some(peer) = others(host).find(|p| self.has_own_address(*p, target))
                     && !blocked[host]
                     && !blocked[peer]
                 {
@@ -414,7 +454,10 @@ impl World {
         for sent in packets {
             let mut own = self.hosts[host].own.iter().filter(|(port, _)| *port == sent.port);
             let (_, src) = *own.find(|(_, ip)| ip.is_ipv4() == sent.dst.is_ipv4()).unwrap();
-            others(host).for_each(|peer| self.send(host, peer, Arrival::Advert(src, sent.clone())));
+            let filtered = self.filters.adverts;
+            for peer in others(host).filter(|peer| !filtered[*peer]) {
+                self.send(host, peer, Arrival::Advert(src, sent.clone()));
+            }
         }
     }
 
@@ -434,7 +477,34 @@ impl World {
     // ---- the network ----
 
     fn reaches(&self, from: usize, to: usize) -> bool {
+        let blocked = self.clients_network.blocked;
+        if self.is_pair() && (blocked[from] || blocked[to]) {
+            return false;
+        }
         !self.cut[from][to] && self.hosts[from].carrier && self.hosts[to].carrier
+    }
+
+    fn passes_messages(&self, from: usize, to: usize) -> bool {
+        !self.filters.messages[to] && (self.filters.has_second_path || self.reaches(from, to))
+    }
+
+    /// Whether the messages of the other host of a pair reach this one.
+    pub(crate) fn has_channel_to(&self, host: usize) -> bool {
+        !self.filters.lacks_session && self.passes_messages(1 - host, host)
+    }
+
+    fn try_handshake(&mut self) {
+        let works = |n: usize| self.hosts[n].daemon.is_some() && self.passes_messages(n, 1 - n);
+        if self.filters.lacks_session && works(0) && works(1) {
+            self.filters.lacks_session = false;
+            for host in 0..2 {
+                self.later(
+                    host,
+                    Duration::ZERO,
+                    Arrival::Event(Event::PeerUp(VoterIx::from_index(1 - host))),
+                );
+            }
+        }
     }
 
     fn send(&mut self, from: usize, to: usize, what: Arrival) {
@@ -451,7 +521,12 @@ impl World {
             event = Event::PeerRefused(VoterIx::from_index(from), Mismatch::Key);
         }
         let to = to.index();
-        if to < self.hosts.len() && !self.random.chance(self.loss) && self.reaches(from, to) {
+        self.try_handshake();
+        if to < self.hosts.len()
+            && !self.random.chance(self.loss)
+            && self.passes_messages(from, to)
+            && !self.filters.lacks_session
+        {
             self.later(to, self.distance + Duration::from_micros(100), Arrival::Event(event));
         }
     }
@@ -465,6 +540,7 @@ impl World {
     fn announce(&mut self, host: usize, ip: IpAddr) {
         for near in 0..3 {
             if ip == self.address(0) && self.reaches(host, near) {
+                self.client_moves += usize::from(near == 2 && self.client() != Some(host));
                 self.clients[near] = Some(host);
             }
         }
@@ -556,7 +632,7 @@ impl World {
 
     /// Switches a host on and starts its daemon, unless that runs.
     pub(crate) fn start(&mut self, host: usize) {
-        if self.hosts[host].daemon.is_none() {
+        if self.hosts[host].daemon.is_none() && host < self.config.nodes.len() {
             self.hosts[host].carrier = true;
             self.restart(host);
         }
@@ -574,7 +650,7 @@ impl World {
         self.hosts[host].kill();
         self.runs[host] = Run::default();
         let mut resume = Resume::default();
-        if self.is_leased() {
+        if self.has_gates() {
             let run = Incarnation(self.random.draw(u64::MAX).into());
             resume = self.hosts[host].resume(now, now, &config, run);
             let group = config.groups[0].name.clone();
@@ -589,10 +665,12 @@ impl World {
             let soon = self.micros(0, 100_000);
             self.later(host, soon, Arrival::Check(true));
         }
-        if self.is_leased() {
+        if self.has_gates() {
             self.step(host, Event::Gate(resume.gate.map(drop).ok_or("no file system".into())));
         }
-        if self.is_leased() || self.clients_network.asks[host] {
+        if self.is_pair() {
+            self.filters.lacks_session = true;
+        } else if self.is_leased() || self.clients_network.asks[host] {
             for other in others(host) {
                 if self.hosts[other].daemon.is_some() {
                     self.step(other, Event::PeerUp(VoterIx::from_index(host)));

@@ -30,6 +30,7 @@ mod client_probe;
 mod cluster;
 mod interfaces;
 mod lease;
+mod pairs;
 mod rollout;
 mod services;
 mod traces;
