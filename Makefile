@@ -207,7 +207,7 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 conf/aws-policy.json $(docdir)/examples/aws-policy.json
 	install -Dm644 conf/active-active.toml $(docdir)/examples/active-active.toml
 	install -Dm644 -t $(docdir)/pictures docs/pictures/*
-	install -Dm644 -t $(docdir) docs/*.md README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE
+	install -Dm644 -t $(docdir) docs/*/*.md README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE
 	sed -E -i -f scripts/installed-links.sed $(docdir)/*.md
 	install -Dm644 conf/vipd.schema.json $(DESTDIR)$(PREFIX)/share/vipd/vipd.schema.json
 	$(BUILD)/vipctl schema output >$(DESTDIR)$(PREFIX)/share/vipd/output.schema.json

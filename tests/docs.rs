@@ -9,8 +9,8 @@ use std::process::Command;
 use clap::CommandFactory as _;
 use vipd::core::model::message::Name;
 
-const CONDITIONS: &str = "docs/conditions.md";
-const REFERENCE: &str = "docs/reference.md";
+const CONDITIONS: &str = "docs/reference/conditions.md";
+const REFERENCE: &str = "docs/reference/reference.md";
 const NAMES: &str = "## Conditions and notes";
 /// Documents outside of `docs/`.
 const TOP: [&str; 4] = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "ARCHITECTURE.md"];
@@ -270,7 +270,7 @@ fn every_path_mentioned_exists() {
 
 #[test]
 fn the_first_configuration_is_the_minimal_example() {
-    let page = read("docs/install.md");
+    let page = read("docs/guides/install.md");
     let block = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
     assert_eq!(block.expect("the page shows a configuration"), read("conf/minimal.toml"));
 }
@@ -307,7 +307,7 @@ fn every_command_mentioned_exists() {
 #[test]
 fn every_test_mentioned_exists() {
     let tests: String = files("netns-tests/tests", ".rs").into_iter().map(read).collect();
-    let text = read("docs/blind-spots.md");
+    let text = read("docs/internals/blind-spots.md");
     let words = text.split(|c: char| !is_word_char(c));
     let named: BTreeSet<_> = words.filter(|word| word.matches('_').count() > 3).collect();
     assert!(named.len() > 20, "{named:?}");

@@ -1,4 +1,4 @@
-//! The PostgreSQL architecture of `docs/postgresql.md` on one machine: ten hosts with a real
+//! The PostgreSQL architecture of `docs/guides/postgresql.md` on one machine: ten hosts with a real
 //! systemd and Debian's packages. The commands of that page set them up.
 
 use std::path::{Path, PathBuf};
@@ -11,8 +11,8 @@ use crate::nspawn::{self, Rootfs};
 use crate::process::signal_all;
 use crate::{Error, Host, Lab, Result, pause, wait_until};
 
-const PAGE: &str = "docs/postgresql.md";
-const VARIANTS: &str = "docs/postgresql-variants.md";
+const PAGE: &str = "docs/guides/postgresql.md";
+const VARIANTS: &str = "docs/guides/postgresql-variants.md";
 /// Where the page has the reference files.
 const REFERENCE: &str = "/root/reference";
 const ENABLED_BY_DEBIAN: &str =

@@ -1,5 +1,5 @@
 //! Faults that a check of process and port does not notice, with keepalived and with vipd.
-//! `docs/blind-spots.md` has the table.
+//! `docs/internals/blind-spots.md` has the table.
 
 #![allow(
     clippy::disallowed_methods,

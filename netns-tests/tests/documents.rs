@@ -220,7 +220,10 @@ fn the_commands_of_the_readme_make_three_new_hosts_serve_an_address() -> Result 
     second.sh("gpasswd --delete vipd haproxy");
     let seen = second.run(["/usr/bin/vipctl", "doctor"]).unwrap_or_else(|e| panic!("{e}"));
     assert!(!seen.status.success(), "{}", String::from_utf8_lossy(&seen.stdout));
-    scene.run_block(1, &block(&blocks(&document("docs/concepts.md"), "### Proxy care"), "console"));
+    scene.run_block(
+        1,
+        &block(&blocks(&document("docs/guides/concepts.md"), "### Proxy care"), "console"),
+    );
     // A shutdown stops HAProxy together with vipd, which is no failure of HAProxy.
     let _ = first.run(["/usr/bin/systemctl", "poweroff"]);
     let is_off = nspawn::wait_for(|| kill(first.leader(), None).is_err());
@@ -269,7 +272,7 @@ fn config_after_moving(first: &str, hosts: usize) -> String {
 #[test]
 fn the_guide_from_keepalived_works_there_and_back() -> Result {
     let scene = Scene::new("guide")?;
-    let guide = blocks(&document("docs/migrate.md"), "## Moving from keepalived");
+    let guide = blocks(&document("docs/guides/migrate.md"), "## Moving from keepalived");
     let (first, change) = (block(&guide, "toml"), block(&guide, "console change"));
     for (n, machine) in scene.machines.iter().enumerate() {
         let installed = machine.install(&nspawn::SERVICE).and_then(|()| machine.install_programs());
@@ -354,7 +357,7 @@ fn the_guide_from_keepalived_works_there_and_back() -> Result {
 #[ignore = "takes minutes: make test-slow"]
 fn reloads_of_haproxy_move_nothing_with_the_documented_check_of_its_socket() -> Result {
     let scene = Scene::new("haproxy")?;
-    let care = blocks(&document("docs/concepts.md"), "### Proxy care");
+    let care = blocks(&document("docs/guides/concepts.md"), "### Proxy care");
     scene.write(&[0, 1, 2], &(document("conf/minimal.toml") + &block(&care, "toml")));
     for machine in &scene.machines {
         let installed = machine.install(&nspawn::SERVICE).and_then(|()| machine.install_programs());

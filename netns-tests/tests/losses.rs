@@ -1,4 +1,4 @@
-//! The losses of docs/voters.md: hosts fail one after the other or together, and return.
+//! The losses of docs/internals/voters.md: hosts fail one after the other or together, and return.
 
 #![allow(clippy::print_stdout, reason = "prints the figures")]
 

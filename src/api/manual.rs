@@ -1,7 +1,7 @@
 //! Explains the name of a condition or an event with its section of the manual.
 
 /// The page that has a heading for each condition and each kind of event.
-const MANUAL: &str = include_str!("../../docs/conditions.md");
+const MANUAL: &str = include_str!("../../docs/reference/conditions.md");
 
 /// The section about `name` as plain text; `None` if there is none. `name` may be written as in the
 /// status: `NO ANSWER`.

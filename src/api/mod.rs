@@ -1,4 +1,4 @@
-//! HTTP+JSON over the unix socket: status, events, commands. See `docs/api.md`.
+//! HTTP+JSON over the unix socket: status, events, commands. See `docs/reference/api.md`.
 
 pub mod access;
 pub mod audit;

@@ -79,9 +79,9 @@ pub(super) fn router<B: Backend>(shared: Shared<B>) -> Router {
                 .layer(DefaultBodyLimit::max(LONGEST_FILE))
                 .layer(from_fn(require_owner)),
         )
-        .fallback(|| async { Problem::new(StatusCode::NOT_FOUND, "no such path. See docs/api.md") })
+        .fallback(|| async { Problem::new(StatusCode::NOT_FOUND, "no such path. See api.md") })
         .method_not_allowed_fallback(|| async {
-            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "wrong HTTP method. See docs/api.md")
+            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "wrong HTTP method. See api.md")
         })
         .with_state(shared)
         .layer(from_fn(require_operator))

@@ -68,11 +68,11 @@ fn the_schema_is_up_to_date() {
 fn the_list_of_keys_in_the_documentation_is_up_to_date() {
     const BEGIN: &str = "<!-- keys: made from the source -->\n\n";
     const END: &str = "<!-- end of keys -->\n";
-    let text = read("docs/configuration.md");
+    let text = read("docs/reference/configuration.md");
     let (before, rest) = text.split_once(BEGIN).unwrap();
     let (_, after) = rest.split_once(END).unwrap();
     let content = format!("{before}{BEGIN}{}{END}{after}", config::reference());
-    assert!(is_file("docs/configuration.md", &content));
+    assert!(is_file("docs/reference/configuration.md", &content));
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn released_routes_answer_as_they_did() {
 #[tokio::test]
 async fn every_documented_route_is_requested_with_all_its_parameters() {
     let daemon = Daemon::start("parameters");
-    let spans = include_str!("../../docs/api.md").split('`');
+    let spans = include_str!("../../docs/reference/api.md").split('`');
     let routes = spans.filter(|span| span.starts_with("GET /v1") || span.starts_with("POST /v1"));
     for route in routes.filter_map(|span| span.split('?').next()) {
         let requests = API.iter().filter(|(request, _)| request.split('?').next() == Some(route));

@@ -24,7 +24,7 @@
 //! | `deadlines` | when the lease must act without a message |
 //! | `setup` | the input of a new lease |
 //!
-//! `docs/safety.md` proves that no two gates are open at once. The proof rests on these rules; for
+//! `docs/internals/safety.md` proves that no two gates are open at once. The proof rests on these rules; for
 //! each of them a mutant exists that the tests must catch:
 //!
 //! 1. A holder's term starts before it sends its request. A vote's term starts after the voter

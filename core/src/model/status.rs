@@ -795,7 +795,7 @@ pub enum Severity {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Condition {
-    /// The name, which `docs/conditions.md` explains.
+    /// The name, which `docs/reference/conditions.md` explains.
     pub name: Name,
     /// The severity.
     pub severity: Severity,

@@ -80,7 +80,7 @@ const EXPLANATION: &str = "\
 - **cut**: how many of 13 open connections ended
 - **two hosts**: how long two load balancers answered for the address at once
 - Clients ask every 50 ms, and a gap includes that pause and the login. The open connections are a second old at least:
-  vipd [does not know](connections.md#clients) those of the last half second before a loss
+  vipd [does not know](../reference/connections.md#clients) those of the last half second before a loss
 - `-`: shorter than 0.15 s; `> N s`: it did not end before the fault was repaired
 ";
 
@@ -89,7 +89,7 @@ impl Report {
     pub fn page(&self, machine: &str, picture: &str) -> String {
         let mut page = format!(
             "# Acceptance run\n\n`make acceptance` wrote this page. It builds the cluster of \
-             [postgresql.md](postgresql.md) on one machine,\nbut with the fast `lease = \"220ms\"`.\n\
+             [postgresql.md](../guides/postgresql.md) on one machine,\nbut with the fast `lease = \"220ms\"`.\n\
              Then load balancers fail, and an \
              operator works on them, while clients write and read through the address.\n\n\
              {machine}\n\nConfirmed writes: {}. Lost: **{}**.\n\n{}\n![Time without a write after \

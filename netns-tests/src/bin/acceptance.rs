@@ -1,5 +1,5 @@
 //! `make acceptance`: clients use the PostgreSQL architecture while load balancers fail and while an
-//! operator works on them. Writes `docs/acceptance.md`.
+//! operator works on them. Writes `docs/internals/acceptance.md`.
 
 #![allow(clippy::print_stdout, reason = "the output is for a person")]
 

@@ -1,4 +1,4 @@
-//! FRR and BIRD as BGP routers, with the settings of `docs/bgp.md`.
+//! FRR and BIRD as BGP routers, with the settings of `docs/guides/bgp.md`.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Converts a status into metrics for Prometheus. `docs/monitoring.md` lists all names.
+//! Converts a status into metrics for Prometheus. `docs/guides/monitoring.md` lists all names.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -234,7 +234,7 @@ fn overview(sheet: &mut MetricSheet, summary: &Summary) {
         ]);
         (all, 1.0)
     });
-    let help = "Problems, one for each cause; docs/conditions.md explains each name";
+    let help = "Problems, one for each cause; conditions.md explains each name";
     sheet.gauges("vipd_problem", help, problems);
     let may_fail = summary
         .groups

@@ -504,7 +504,7 @@ impl From<Power<'_>> for Words {
                 format!("vipd is not allowed to reboot this host ({why})"),
                 "The watchdog will reset it some seconds later",
                 "Install the drop-in vipd-watchdog.conf, which has the necessary right: see \
-                 docs/fencing.md",
+                 fencing.md",
             ),
             Power::WasReset { when, why } => warn(
                 Name::SelfFenced,

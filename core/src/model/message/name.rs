@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Declares the enum together with its list, so that the list cannot miss a name.
 macro_rules! names {
     ($($variant:ident = $name:literal,)*) => {
-        /// The name of a note or a condition. Programs decide by it, and `docs/conditions.md` has a
+        /// The name of a note or a condition. Programs decide by it, and `docs/reference/conditions.md` has a
         /// heading for each.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(with = "String"))]
