@@ -9,18 +9,21 @@
 #     scripts/netns.sh [--slow] [WORD...]
 #
 #     --slow    the tests with #[ignore], instead of the others
-#     WORD      only the tests whose "module::name" contains one of the words
+#     WORD      only the tests whose "folder::file::name" contains one of the words
 set -u
 cd "$(dirname "$0")/.." || exit 1
 CARGO=${CARGO:-cargo}
 
 # Beginnings of names. ALONE: tests that measure time or load. FIRST: the longest of the others.
-ALONE="connections::many_clients scale:: storm:: service_lease:: partition::clients package:: stack:: watchdog::
-    clocks:: short_lease::two_hosts hostile::a_flood hostile::a_few hostile::the_answers
-    blind_spots_host::a_killed_proxy lease::a_killed_vipd_can_keep drill:: wire::every_packet
-    wire::priority_0 restored_address::a_deleted_address_is_back_within blind_spots::the_address_leaves_a_hung
-    lease::the_default_lease_replaces kernels::three_hosts"
-FIRST="kernels:: documents:: two_nodes:: fence_agents::redfish"
+ALONE="proxies::connections::many_clients stress::scale:: stress::storm:: systemd::service_lease::
+    vrrp::partition::clients install::package:: install::stack:: fence::watchdog:: quorum::clocks::
+    quorum::short_lease::two_hosts vrrp::hostile::a_flood vrrp::hostile::a_few
+    vrrp::hostile::the_answers checks::blind_spots_host::a_killed_proxy
+    quorum::lease::a_killed_vipd_can_keep commands::drill:: vrrp::wire::every_packet
+    vrrp::wire::priority_0 addressing::restored_address::a_deleted_address_is_back_within
+    checks::blind_spots::the_address_leaves_a_hung quorum::lease::the_default_lease_replaces
+    install::kernels::three_hosts"
+FIRST="install::kernels:: install::documents:: fence::two_nodes:: fence::fence_agents::redfish"
 # Only other tests, or this script, start a test with this in its name.
 HELPER=::helper_
 
@@ -71,7 +74,7 @@ if [ "${1:-}" = --slow ]; then
     shift
     wanted=-x JOBS=${JOBS:-6} seconds=1800
     # Three emulated daemons need a whole processor. With less, they cannot keep their lease.
-    ALONE="$ALONE kernels::hosts_serve kernels::other_qdiscs kernels::lvs"
+    ALONE="$ALONE install::kernels::hosts_serve install::kernels::other_qdiscs install::kernels::lvs"
 else
     wanted=-vx JOBS=${JOBS:-10} seconds=400
 fi
@@ -114,7 +117,7 @@ run() { # JOBS <TESTS
     xargs -r -n1 -P "$1" scripts/netns.sh --one "$dir" "$program" "$seconds"
 }
 # Hosts with systemd share a root file system. To make it takes minutes, once.
-"$program" --exact lab::helper_makes_the_root_file_system_of_hosts --ignored >"$dir/root" 2>&1 || {
+"$program" --exact harness::lab::helper_makes_the_root_file_system_of_hosts --ignored >"$dir/root" 2>&1 || {
     cat "$dir/root"
     exit 1
 }

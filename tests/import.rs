@@ -1,6 +1,6 @@
 //! What `vipctl import` makes of the files of keepalived and Pacemaker.
 //!
-//! `netns-tests/tests/import_generated.rs` compares the results with the real keepalived.
+//! `netns-tests/tests/vrrp/import_generated.rs` compares the results with the real keepalived.
 
 mod files;
 mod keepalived;

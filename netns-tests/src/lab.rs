@@ -5,8 +5,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::host::Host;
-use crate::switch::Switch;
+use crate::hosts::host::Host;
+use crate::network::switch::Switch;
 use crate::{Error, Result};
 
 /// Hosts, and the network between them. Everything is removed when the lab is dropped, or when its

@@ -17,7 +17,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-/// All kinds of entries. `netns-tests/tests/signals.rs` checks those of the kind `signal`.
+/// All kinds of entries. `netns-tests/tests/commands/signals.rs` checks those of the kind `signal`.
 const KINDS: [&str; 13] = [
     "argument", "command", "exit", "flag", "hook", "json", "key", "metric", "name", "output",
     "route", "signal", "variable",

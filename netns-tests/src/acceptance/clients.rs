@@ -11,8 +11,8 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 use crate::netns::run_in;
+use crate::support::worker::{Stop, Worker};
 use crate::three_nodes::VIP;
-use crate::worker::{Stop, Worker};
 use crate::{Answer, Error, Gap, Host, Result, Stamp, Timeline, wait_until};
 
 /// Ports of HAProxy for the primary and for the replicas.

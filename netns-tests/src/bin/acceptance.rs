@@ -39,11 +39,12 @@ fn main() -> ExitCode {
 fn measure(options: Options, note: &str) -> Result<bool> {
     let report = run(options, &|what| println!("{what}"))?;
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
-    let page = report.page(format!("{}\n{note}", machine()).trim_end(), "pictures/acceptance.svg");
+    let page =
+        report.page(format!("{}\n{note}", machine()).trim_end(), "../pictures/acceptance.svg");
     let write = |name: &str, text: &str| {
         std::fs::write(docs.join(name), text).map_err(Error::io(format!("write docs/{name}")))
     };
-    write("acceptance.md", &page)?;
+    write("internals/acceptance.md", &page)?;
     write("pictures/acceptance.svg", &report.picture())?;
     println!("\n{page}");
     Ok(report.is_safe())

@@ -5,9 +5,9 @@ use std::net::{Ipv6Addr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use crate::host::Host;
+use crate::hosts::host::Host;
 use crate::netns::run_in;
-use crate::worker::Worker;
+use crate::support::worker::Worker;
 use crate::{Error, Result};
 
 /// Answers every request with the name of its host until it is dropped.

@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::clock::{Stamp, wait_until};
-use crate::host::Host;
-use crate::process::Proc;
-use crate::worker::{Stop, Worker};
+use crate::hosts::host::Host;
+use crate::hosts::process::Proc;
+use crate::support::worker::{Stop, Worker};
 use crate::{Error, Result, run};
 
 /// User and password.

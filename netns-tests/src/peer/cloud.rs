@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::netns::run_in;
 use crate::routed::{Routed, VIP, addresses};
-use crate::worker::Worker;
+use crate::support::worker::Worker;
 use crate::{Error, Host, Random, Result, Stamp};
 
 /// Where agents look for the metadata. Here it is an address of the lab's router.

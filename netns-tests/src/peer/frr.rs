@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::clock::wait_until;
-use crate::host::Host;
-use crate::process::Proc;
+use crate::hosts::host::Host;
+use crate::hosts::process::Proc;
 use crate::{Error, Result, run};
 
 /// One virtual router on `eth0`, IPv4.

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::clock::wait_until;
-use crate::host::Host;
-use crate::process::Proc;
+use crate::hosts::host::Host;
+use crate::hosts::process::Proc;
 use crate::{Error, Result};
 
 /// Where Debian puts it.

@@ -4,8 +4,8 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use crate::Result;
-use crate::host::Host;
-use crate::process::Proc;
+use crate::hosts::host::Host;
+use crate::hosts::process::Proc;
 
 /// One `vrrp_instance`; its addresses are of one family.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::clock::wait_until;
 use crate::cluster::printed;
-use crate::host::Host;
-use crate::process::Proc;
+use crate::hosts::host::Host;
+use crate::hosts::process::Proc;
 use crate::{Error, Result};
 
 /// Port of PostgreSQL.

@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::clock::{Stamp, wait_until};
-use crate::host::Host;
+use crate::hosts::host::Host;
+use crate::hosts::process::Proc;
 use crate::netns::run_in;
-use crate::process::Proc;
-use crate::worker::{Stop, Worker};
+use crate::support::worker::{Stop, Worker};
 use crate::{Error, Result, run};
 
 /// The user and its password.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::clock::{Stamp, wait_until};
-use crate::host::Host;
-use crate::process::Proc;
+use crate::hosts::host::Host;
+use crate::hosts::process::Proc;
 use crate::{Error, Result};
 
 /// A running `vipd`.

@@ -1,0 +1,12 @@
+//! Addresses, routes and interfaces, and how clients find the holder.
+
+mod addresses;
+mod arp_rate;
+mod bgp;
+mod clouds;
+mod links;
+mod nat;
+mod restored_address;
+mod routes;
+mod second_network;
+mod virtual_mac;

@@ -1,0 +1,4 @@
+//! Tests of the lab itself.
+
+mod lab;
+mod make_lab;

@@ -1,0 +1,9 @@
+//! What vipd reports to people and to other programs.
+
+mod alerts;
+mod history;
+mod hooks;
+mod metrics;
+mod status_page;
+mod versions;
+mod webhook;

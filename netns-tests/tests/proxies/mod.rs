@@ -1,0 +1,9 @@
+//! Proxies, and the connections of their clients.
+
+mod connections;
+mod hiccups;
+mod proxy;
+mod proxy_supervision;
+mod service_proxy;
+mod sessions;
+mod systemd_proxies;

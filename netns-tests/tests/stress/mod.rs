@@ -1,0 +1,6 @@
+//! Large configurations, scarce resources and random faults.
+
+mod missing_resources;
+mod resources;
+mod scale;
+mod storm;
