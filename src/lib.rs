@@ -13,16 +13,16 @@
 //! | [`gate`] | makes the kernel drop packets for a virtual address after its deadline | BPF |
 //! | [`cli`] | the command lines of both binaries | none |
 //! | [`api`] | HTTP+JSON on the unix socket, and its client | sockets |
-//! | [`import`] | converts the configuration of keepalived | none |
+//! | [`import`] | converts the configuration of keepalived or Pacemaker | none |
 //! | [`daemon`] | the threads that connect the others | all |
 //! | [`ctl`] | the commands of `vipctl` | all |
 
 pub use vipd_core::{self as core, config, types, wire};
+pub use vipd_import as import;
 
 pub mod api;
 pub mod cli;
 pub mod ctl;
 pub mod daemon;
 pub mod gate;
-pub mod import;
 pub mod io;

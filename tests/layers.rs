@@ -38,7 +38,7 @@ const IMPURE: &[&str] = &[
     "rand::",
 ];
 
-const PURE: [&str; 2] = ["core/src", "src/import"];
+const PURE: [&str; 2] = ["core/src", "import/src"];
 
 /// The parts of a folder, inner to outer. Each may use only those before it, so that no imports go
 /// in a circle. The files of one part may use each other.
@@ -52,11 +52,11 @@ const LAYERS: &[(&str, &str)] = &[
     ("core/src/config", "sections walk rules"),
     ("core/src/group", "proxy pair"),
     ("core/src/cluster", "holders client_probe"),
-    ("src", "io gate cli api import daemon ctl bin"),
+    ("import/src", "keepalived pacemaker"),
+    ("src", "io gate cli api daemon ctl bin"),
     ("src/api", "view web"),
     ("src/ctl", "status doctor init"),
     ("src/daemon", "setup kernel mailbox state realtime tasks rollout service witness"),
-    ("src/import", "keepalived pacemaker"),
     ("src/io", "system state net client process hook proxy check fence attach bgp container"),
     ("src/io/net", "netlink port"),
 ];
@@ -90,7 +90,7 @@ fn sources(dir: &str) -> Vec<PathBuf> {
 }
 
 fn all_sources() -> Vec<PathBuf> {
-    [sources("core/src"), sources("src")].concat()
+    [sources("core/src"), sources("import/src"), sources("src")].concat()
 }
 
 /// The lines of a file without comments and unit tests, with their numbers.
@@ -140,7 +140,9 @@ fn imports(file: &Path) -> BTreeSet<PathBuf> {
         }
         for name in path.split("::") {
             match name {
-                "crate" => place = if file.starts_with("core") { "core/src" } else { "src" }.into(),
+                "crate" => {
+                    place = file.ancestors().find(|dir| dir.ends_with("src")).unwrap().into()
+                }
                 "super" => drop(place.pop()),
                 _ => place.push(name),
             }
