@@ -13,6 +13,7 @@ use crate::{Error, Host, Lab, Result, pause, wait_until};
 
 const PAGE: &str = "docs/guides/postgresql.md";
 const VARIANTS: &str = "docs/guides/postgresql-variants.md";
+const TEST_CLUSTERS: &str = "docs/internals/test-clusters.md";
 /// Where the page has the reference files.
 const REFERENCE: &str = "/root/reference";
 const ENABLED_BY_DEBIAN: &str =
@@ -129,11 +130,11 @@ impl Stack {
     /// # Errors
     /// If a section is missing, or a command fails.
     pub fn follow(&self, headings: &[&str]) -> Result {
-        let page = document(PAGE) + &document(VARIANTS);
+        let page = document(PAGE) + &document(VARIANTS) + &document(TEST_CLUSTERS);
         for heading in headings {
             let section = section(&page, heading).ok_or_else(|| Error::Answer {
                 what: (*heading).to_owned(),
-                text: format!("neither {PAGE} nor {VARIANTS} has such a section"),
+                text: format!("no such section in {PAGE}, {VARIANTS} or {TEST_CLUSTERS}"),
             })?;
             for (info, text) in all_blocks(section) {
                 if let Some(hosts) = info.strip_prefix("console ") {
