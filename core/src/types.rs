@@ -612,6 +612,37 @@ impl ListId {
 #[serde(transparent)]
 pub struct Digest(pub u128);
 
+/// An enum whose values are words in the configuration or in JSON.
+pub trait Named: Copy {
+    /// The word for this value.
+    fn word(self) -> &'static str;
+
+    /// The value with this word.
+    fn from_word(word: &str) -> Option<Self>;
+}
+
+/// Implements [`Named`] from one list, so that reading and writing cannot differ.
+#[macro_export]
+macro_rules! named {
+    ($type:ty { $($word:literal => $variant:ident $({ $($fields:tt)+ })?),+ $(,)? }) => {
+        impl $crate::types::Named for $type {
+            fn word(self) -> &'static str {
+                match self {
+                    $( Self::$variant $({ $($fields)+ })? => $word, )+
+                }
+            }
+
+            fn from_word(word: &str) -> Option<Self> {
+                match word {
+                    $( $word => Some(Self::$variant $({ $($fields)+ })?), )+
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+pub use named;
+
 #[cfg(test)]
 mod tests {
     use super::*;

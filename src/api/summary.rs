@@ -6,12 +6,13 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::config::EffectKind;
 use crate::core::model::decisions::{About, Topic};
 use crate::core::model::moves::Move;
 use crate::core::model::reach::BgpStatus;
 use crate::core::model::status::{
-    AddressState, CandidateStatus, Cause, Condition, DaemonState, DecisionStatus, GroupStatus,
-    Name, NodeCheck, Role, Severity, Status, VoterStatus,
+    AddressState, CandidateStatus, Cause, Condition, DaemonState, DecisionStatus, FenceState,
+    GroupStatus, Name, NodeCheck, ProxyState, Reported, Role, Severity, Status, VoterStatus,
 };
 use crate::types::{Instant, Priority};
 
@@ -116,7 +117,7 @@ pub struct Group {
     pub second_holder: Option<String>,
     /// The state of its proxy on that host; null if it has none or if that is not known.
     #[serde(default)]
-    pub proxy: Option<String>,
+    pub proxy: Option<Reported<ProxyState>>,
     /// The check that fails on that host, so that clients probably get errors; null if none does.
     pub failing_check: Option<String>,
     /// The backups that ask for its addresses as a client does, if none of them gets an answer.
@@ -177,7 +178,7 @@ pub struct Host {
     pub next_for: Vec<String>,
     /// The state of its proxy (`running`, `stopped`, ...), of several the worst; null if it has
     /// none or if that is not known.
-    pub proxy: Option<String>,
+    pub proxy: Option<Reported<ProxyState>>,
     /// How many recent failures its proxies had.
     pub proxy_failures: u32,
     /// How many of its checks pass.
@@ -433,7 +434,8 @@ fn failing_check(group: &GroupStatus) -> Option<String> {
     let disqualifies = |name: &str| {
         group.checks.iter().any(|c| {
             c.name == name
-                && (c.effect == "disqualify" || c.effect == "require" && !group.follows_database)
+                && (c.effect == EffectKind::Disqualify
+                    || c.effect == EffectKind::Require && !group.follows_database)
         })
     };
     let checks = group.candidates.iter().filter(|s| s.holds).flat_map(|s| &s.checks);
@@ -464,7 +466,7 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
     let broken = group.role == Role::Active && group.addresses.iter().any(|a| is_gone(a.state));
     let mut holders = group.candidates.iter().filter(|s| s.holds);
     let proxy = holders.find_map(|s| s.proxy.clone());
-    let broken = broken || proxy.as_deref().is_some_and(refuses_clients);
+    let broken = broken || proxy.as_ref().is_some_and(refuses_clients);
     let maintenance = status.maintenance(&group.name).is_some();
     let failing_check = failing_check(group);
     let unfit = group.candidates.iter().any(|s| s.holds && s.priority == Some(Priority::LEAST));
@@ -579,7 +581,7 @@ fn host(
     let state = state(status, voter, &all, name);
     // The last report of a host that is gone is out of date.
     let is_gone = state.is_gone();
-    let proxies = all.iter().filter(|_| !is_gone).filter_map(|(_, s)| s.proxy.as_deref());
+    let proxies = all.iter().filter(|_| !is_gone).filter_map(|(_, s)| s.proxy.as_ref());
     checks.retain(|_| !is_gone);
     let build = status.build(name).filter(|_| !is_gone);
     Host {
@@ -592,7 +594,7 @@ fn host(
         } else {
             Vec::new()
         },
-        proxy: proxies.max_by_key(|state| badness(state)).map(str::to_owned),
+        proxy: proxies.max_by_key(|state| badness(state)).cloned(),
         proxy_failures: all.iter().map(|(_, s)| s.failures).max().unwrap_or(0),
         checks_passing: checks.iter().filter(|(_, verdict)| *verdict == Some(true)).count(),
         checks: checks.len(),
@@ -630,7 +632,7 @@ fn absence(status: &Status, voter: Option<&VoterStatus>, name: &str) -> Option<H
 }
 
 fn is_well(node: &CandidateStatus) -> bool {
-    let works = node.proxy.as_deref().is_none_or(|proxy| badness(proxy) <= badness("stopped"));
+    let works = node.proxy.as_ref().is_none_or(is_as_intended);
     works && node.failures == 0 && node.checks.iter().all(|check| check.verdict == Some(true))
 }
 
@@ -643,17 +645,23 @@ fn fails_requirement(group: &GroupStatus, check: &NodeCheck) -> bool {
     // The effect of a check that runs only on other hosts is not known here.
     let own = group.checks.iter().find(|own| own.name == check.name);
     check.verdict == Some(false)
-        && own.map_or(group.follows_database, |own| own.effect == "require")
+        && own.map_or(group.follows_database, |own| own.effect == EffectKind::Require)
 }
 
 /// Whether clients are refused while the proxy is in this state.
-pub fn refuses_clients(state: &str) -> bool {
-    !matches!(state, "running" | "unknown")
+pub fn refuses_clients(state: &Reported<ProxyState>) -> bool {
+    !matches!(state.known(), Some(ProxyState::Running | ProxyState::Unknown))
 }
 
-fn badness(state: &str) -> usize {
-    let order = ["running", "stopped", "starting", "stopping", "unknown", "failed", "stuck"];
-    order.iter().position(|known| *known == state).unwrap_or(order.len())
+/// Whether a proxy runs, or was stopped on purpose.
+pub fn is_as_intended(state: &Reported<ProxyState>) -> bool {
+    matches!(state.known(), Some(ProxyState::Running | ProxyState::Stopped))
+}
+
+fn badness(state: &Reported<ProxyState>) -> usize {
+    use ProxyState::{Failed, Running, Starting, Stopped, Stopping, Stuck, Unknown};
+    let order = [Running, Stopped, Starting, Stopping, Unknown, Failed, Stuck];
+    order.iter().position(|known| state == known).unwrap_or(order.len())
 }
 
 fn state(
@@ -685,7 +693,7 @@ fn state(
         HostState::Serves
     } else if switched_on.is_some_and(|at| status.now < at + BOOT) {
         HostState::Booting
-    } else if fencing.is_some_and(|f| f.state == "off") && switched_on.is_none() {
+    } else if fencing.is_some_and(|f| f.state == FenceState::Off) && switched_on.is_none() {
         HostState::Off
     } else if let Some(state) = absence(status, voter, name) {
         state

@@ -95,7 +95,7 @@ pub(super) async fn reload(common: &Common, yes: bool) -> Result<u8, Failure> {
     // And `vipctl apply` reports a file that vipd cannot replace.
     let _ = crate::io::container::hand_over_file(crate::cli::CONFIG_FILE.as_ref());
     let report = match Client::new(common.socket()).reload(yes).await {
-        Err(ClientError::Answer { body, .. }) if body.error == "refused" => {
+        Err(ClientError::Answer { status: hyper::StatusCode::UNPROCESSABLE_ENTITY, body }) => {
             let e = body.detail;
             let text =
                 format!("vipd refused the new configuration and continues with the old one\n{e}");

@@ -1,5 +1,6 @@
 //! Makes a [`Config`] from a file without errors.
 
+use crate::config::sections::cluster::VoterMode;
 use std::sync::Arc;
 
 use super::Config;
@@ -30,7 +31,8 @@ impl FileKeys {
             secret: cluster.secret.get(),
             port: cluster.port.value(),
             lease: cluster.terms(),
-            voter_timeout: (!cluster.voters.is("fixed")).then(|| cluster.voter_timeout.value()),
+            voter_timeout: (!cluster.voters.is(&VoterMode::Fixed))
+                .then(|| cluster.voter_timeout.value()),
             nodes: nodes.map(|(node, priority)| node.build(priority)).collect::<Option<_>>()?,
             witnesses: self.witnesses.iter().map(WitnessKeys::build).collect::<Option<_>>()?,
             built_in_checks: groups.iter().filter_map(Check::of_routed).collect(),

@@ -265,19 +265,17 @@ macro_rules! words {
             const WORDS: Kind = Kind::Choice(&[$($word),+]);
 
             /// The name in the file.
-            pub const fn name(self) -> &'static str {
-                match self {
-                    $( Self::$variant $({ $($fields)+ })? => $word, )+
-                }
+            #[allow(unreachable_pub, reason = "some of these enums are public")]
+            pub fn name(self) -> &'static str {
+                $crate::types::Named::word(self)
             }
         }
 
+        $crate::types::named!($type { $($word => $variant $({ $($fields)+ })?),+ });
+
         impl Value for $type {
             fn read(value: &Toml<'_>, _: &Kind) -> Option<Self> {
-                match value.get_ref().as_str()? {
-                    $( $word => Some(Self::$variant $({ $($fields)+ })?), )+
-                    _ => None,
-                }
+                $crate::types::Named::from_word(value.get_ref().as_str()?)
             }
 
             fn setting(&self) -> Setting {

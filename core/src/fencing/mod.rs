@@ -620,7 +620,7 @@ impl Fencing {
                     node: config.name.clone(),
                     place: node,
                     heard: is_heard(host, now, node),
-                    state: state.to_owned(),
+                    state: state.into(),
                     why,
                     since,
                     switched_on: target.switched_on_at(),

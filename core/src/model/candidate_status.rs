@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::renamed::Penalty;
+use super::reported::Reported;
 use crate::types::{Instant, Priority};
+use crate::wire::peer::health::ProxyState;
 
 /// How a node ranks as a candidate for a group, as seen by this node.
 #[allow(clippy::struct_excessive_bools, reason = "each is a key of the JSON")]
@@ -34,7 +36,7 @@ pub struct CandidateStatus {
     pub penalty: Option<u8>,
     /// The state of its proxy, such as `running` or `stopped`; `None` if unknown.
     #[serde(default)]
-    pub proxy: Option<String>,
+    pub proxy: Option<Reported<ProxyState>>,
     /// How many failures of its proxy have not expired.
     #[serde(default)]
     pub failures: u32,

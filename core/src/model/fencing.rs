@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::types::{DeviceIx, GateId, Instant};
+use crate::types::{DeviceIx, GateId, Instant, named};
 
 /// Why a node is fenced.
 #[derive(
@@ -163,19 +163,48 @@ pub enum Phase {
     },
 }
 
-/// The name of a fencing state, since when it lasts, its reason, and the error of the last device.
+/// A [`Phase`] without its details, for the status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FenceState {
+    /// There is no reason to fence the node.
+    Idle,
+    /// The delay before the fencing has not passed.
+    Waiting,
+    /// This node asks for permission.
+    Asking,
+    /// A fence device is in use.
+    Fencing,
+    /// The node is verified off.
+    Off,
+    /// The fencing failed and will be repeated.
+    Failed,
+    /// The node was fenced too often within an hour.
+    Limited,
+}
+
+named!(FenceState {
+    "idle" => Idle,
+    "waiting" => Waiting,
+    "asking" => Asking,
+    "fencing" => Fencing,
+    "off" => Off,
+    "failed" => Failed,
+    "limited" => Limited,
+});
+
+/// The state of a fencing, since when it lasts, its reason, and the error of the last device.
 pub(crate) fn fence_phase(
     phase: &Phase,
-) -> (&'static str, Option<Instant>, Option<FenceReason>, Option<String>) {
+) -> (FenceState, Option<Instant>, Option<FenceReason>, Option<String>) {
     match phase {
-        Phase::Idle => ("idle", None, None, None),
-        Phase::Delayed { why, .. } => ("waiting", None, Some(*why), None),
-        Phase::Asking { why, since } => ("asking", Some(*since), Some(*why), None),
-        Phase::Fencing { why, began, .. } => ("fencing", Some(*began), Some(*why), None),
-        Phase::Down { why, at, .. } => ("off", Some(*at), Some(*why), None),
+        Phase::Idle => (FenceState::Idle, None, None, None),
+        Phase::Delayed { why, .. } => (FenceState::Waiting, None, Some(*why), None),
+        Phase::Asking { why, since } => (FenceState::Asking, Some(*since), Some(*why), None),
+        Phase::Fencing { why, began, .. } => (FenceState::Fencing, Some(*began), Some(*why), None),
+        Phase::Down { why, at, .. } => (FenceState::Off, Some(*at), Some(*why), None),
         Phase::Failed { why, at, text, .. } => {
-            ("failed", Some(*at), Some(*why), Some(text.to_string()))
+            (FenceState::Failed, Some(*at), Some(*why), Some(text.to_string()))
         }
-        Phase::Limited { why, at } => ("limited", Some(*at), Some(*why), None),
+        Phase::Limited { why, at } => (FenceState::Limited, Some(*at), Some(*why), None),
     }
 }

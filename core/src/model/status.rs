@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::{EffectKind, Safety};
 use crate::types::{Family, Instant, Priority, Version, VoterIx, VrId};
 
 use super::decisions::Topic;
@@ -18,7 +19,10 @@ use super::renamed::{Candidates, Epoch};
 
 pub use super::candidate_status::{CandidateStatus, DaemonState, NodeCheck, PairStatus};
 
+pub use super::fencing::FenceState;
 pub use super::message::Name;
+pub use super::reported::Reported;
+pub use crate::wire::peer::health::ProxyState;
 pub use crate::wire::peer::moved::Cause;
 
 /// The state of a node at one moment.
@@ -204,7 +208,7 @@ pub struct FencingStatus {
     #[serde(default)]
     pub heard: bool,
     /// `idle`, `waiting`, `asking`, `fencing`, `off`, `failed`, `limited`.
-    pub state: String,
+    pub state: Reported<FenceState>,
     /// The reason for the fencing.
     pub why: Option<FenceReason>,
     /// Since when it is in this state.
@@ -230,7 +234,7 @@ impl FencingStatus {
             node,
             place,
             heard: false,
-            state: "idle".to_owned(),
+            state: FenceState::Idle.into(),
             why: None,
             since: None,
             switched_on: None,
@@ -373,7 +377,7 @@ pub struct GroupStatus {
     pub proxy: Option<ProxyStatus>,
     /// The protection against two holders: `vrrp`, `lease` or `lease+fence`.
     #[serde(default)]
-    pub safety: String,
+    pub safety: Reported<Safety>,
     /// The lease; `None` if the group is not held by lease.
     #[serde(default)]
     pub lease: Option<LeaseStatus>,
@@ -453,7 +457,7 @@ pub struct CheckStatus {
     /// What it checks, as text.
     pub what: String,
     /// The effect of a failure: `disqualify`, `score`, `warn` or `require`.
-    pub effect: String,
+    pub effect: Reported<EffectKind>,
     /// The points that a failure costs.
     pub weight: Option<u8>,
     /// Whether the check passes; `None` before the first run, and while the latest runs have no
@@ -758,7 +762,7 @@ pub struct ProxyStatus {
     /// The unit, such as `haproxy.service`, or the path of the program.
     pub what: String,
     /// `running`, `starting`, `stopping`, `stopped`, `failed`, `stuck` or `unknown`.
-    pub state: String,
+    pub state: Reported<ProxyState>,
     /// Since when it is in this state.
     pub since: Instant,
     /// The process id of its main process.

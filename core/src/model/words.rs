@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::config::{Proxy, ProxyKind, Run};
+use crate::types::Named as _;
 use crate::wire::peer::health::ProxyState;
 
 /// How often a proxy has failed, and the last reason.

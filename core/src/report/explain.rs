@@ -52,7 +52,7 @@ impl View<'_> {
             let failures = state.failures.as_ref();
             let proxy = self.proxy_state(now, group, state.node);
             CandidateStatus {
-                proxy: proxy.map(|state| state.word().to_owned()),
+                proxy: proxy.map(Into::into),
                 node: self.host.config().nodes[state.node.index()].name.clone(),
                 me: state.node == self.host.me(),
                 holds: state.holds,

@@ -8,7 +8,7 @@ use crate::cluster::holders::Holders;
 use crate::cluster::operator::{Operator, UNHEARD_GRACE};
 use crate::cluster::pairs::Pairs;
 use crate::cluster::peer_health::PeerHealth;
-use crate::config::{Effect, ProxyKind, Run};
+use crate::config::{Effect, EffectKind, ProxyKind, Run};
 use crate::fencing::Fencing;
 use crate::fencing::self_fence::SelfFence;
 use crate::group::addresses::{Op, Slot};
@@ -203,7 +203,7 @@ impl View<'_> {
             addresses: address_statuses(group, &self.host.links),
             elections: group.elections.iter().map(election_status).collect(),
             proxy: group.proxy.as_ref().map(proxy_status),
-            safety: group.config.safety.name().to_owned(),
+            safety: group.config.safety.into(),
             lease: self.lease_status(now, group),
             checks: group.health.checks().iter().map(check_status).collect(),
             recovering: group
@@ -327,7 +327,7 @@ fn proxy_status(proxy: &ProxySupervisor) -> ProxyStatus {
             ProxyKind::Unit(unit) => unit.clone(),
             ProxyKind::Command { argv, .. } => argv.first().cloned().unwrap_or_default(),
         },
-        state: proxy.state.kind().word().to_owned(),
+        state: proxy.state.kind().into(),
         since: proxy.since,
         pid,
         failures: proxy.failure_count(),
@@ -339,15 +339,15 @@ fn proxy_status(proxy: &ProxySupervisor) -> ProxyStatus {
 
 fn check_status(check: &CheckState) -> CheckStatus {
     let (effect, weight) = match check.effect {
-        Effect::Disqualify => ("disqualify", None),
-        Effect::Score(weight) => ("score", Some(weight)),
-        Effect::Warn => ("warn", None),
-        Effect::Require | Effect::Role => ("require", None),
+        Effect::Disqualify => (EffectKind::Disqualify, None),
+        Effect::Score(weight) => (EffectKind::Score, Some(weight)),
+        Effect::Warn => (EffectKind::Warn, None),
+        Effect::Require | Effect::Role => (EffectKind::Require, None),
     };
     CheckStatus {
         name: check.name.to_string(),
         what: check.built_in().to_owned(),
-        effect: effect.to_owned(),
+        effect: effect.into(),
         weight,
         verdict: check.verdict,
         since: check.since,

@@ -66,7 +66,7 @@ fn voted_group(host: &Host, group: &config::Group, lease: Option<LeaseStatus>) -
         effective_priority: Priority::LEAST,
         active: lease.as_ref().and_then(|l| l.holder.clone()),
         addresses: group.addresses.iter().map(address).collect(),
-        safety: group.safety.name().to_owned(),
+        safety: group.safety.into(),
         lease,
         ..GroupStatus::default()
     }

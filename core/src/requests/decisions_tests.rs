@@ -13,7 +13,7 @@ fn status() -> Status {
         name: name.to_owned(),
         role: Role::Active,
         active: Some("hap1".to_owned()),
-        safety: "vrrp".to_owned(),
+        safety: "vrrp".into(),
         ..GroupStatus::default()
     };
     Status {

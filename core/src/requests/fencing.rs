@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::model::duration::format_duration;
-use crate::model::status::{Status, VoterStatus};
+use crate::model::status::{FenceState, Status, VoterStatus};
 use crate::types::VoterIx;
 
 /// An operator's order about a node.
@@ -49,7 +49,7 @@ pub fn check_fence(status: &Status, node: &str, order: FenceOrder) -> Result<Vot
         return Ok(place);
     }
     match (status.fencing.iter().find(|f| f.node == node), order) {
-        (Some(found), FenceOrder::Off) if found.state == "fencing" => {
+        (Some(found), FenceOrder::Off) if found.state == FenceState::Fencing => {
             Err(format!("vipd is already fencing {node}: `vipctl events` shows the result"))
         }
         (Some(found), _) if order == FenceOrder::Confirm || !found.devices.is_empty() => {

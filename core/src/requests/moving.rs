@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::Safety;
 use crate::model::status::{DaemonState, GroupStatus, Name, Status};
 
 const USE_STANDBY: &str =
@@ -166,7 +167,7 @@ pub fn check_drill(status: &Status, group: &str) -> Result<String, String> {
     if found.follows_database && !found.candidates.iter().any(|candidate| candidate.next) {
         return Err(follows_database(group));
     }
-    if found.safety == "lease+fence" {
+    if found.safety == Safety::LeaseFence {
         return Err(format!(
             "{group} moves only after {holder} has lost its power. To test that, run `vipctl fence \
              {holder}`"

@@ -1,5 +1,6 @@
 //! The checks and their results.
 
+use crate::config::EffectKind;
 use crate::core::model::status::{CheckStatus, GroupStatus};
 
 use super::View;
@@ -37,12 +38,12 @@ fn row(check: &CheckStatus, clocks: &Clocks) -> Row {
 
 /// The verdict, and the result of the last run if it differs.
 fn result(check: &CheckStatus) -> Cell {
-    let (word, tone) = match (check.verdict, check.effect.as_str()) {
+    let (word, tone) = match (check.verdict, check.effect.known()) {
         _ if check.idle => return cell("only on the holder", Tone::Dim),
         (None, _) if check.runs == 0 => ("not yet", Tone::Warn),
         (None, _) => ("unknown", Tone::Warn),
         (Some(true), _) => ("passes", Tone::Good),
-        (Some(false), "disqualify") => ("FAILS", Tone::Bad),
+        (Some(false), Some(EffectKind::Disqualify)) => ("FAILS", Tone::Bad),
         (Some(false), _) => ("FAILS", Tone::Warn),
     };
     let mut lines = cell(word, tone);
@@ -54,9 +55,9 @@ fn result(check: &CheckStatus) -> Cell {
 }
 
 fn effect(check: &CheckStatus) -> String {
-    match (check.effect.as_str(), check.weight) {
-        ("disqualify", _) => "unfit".to_owned(),
+    match (check.effect.known(), check.weight) {
+        (Some(EffectKind::Disqualify), _) => "unfit".to_owned(),
         (_, Some(weight)) => format!("penalty {weight}"),
-        (word, None) => word.to_owned(),
+        (_, None) => check.effect.to_string(),
     }
 }

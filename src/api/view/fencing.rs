@@ -1,6 +1,6 @@
 //! The fencing part of `vipctl status`: the state of each node and its fence devices.
 
-use crate::core::model::status::{DeviceStatus, FencingStatus};
+use crate::core::model::status::{DeviceStatus, FenceState, FencingStatus};
 
 use super::View;
 use super::text::{Row, Tone, cell, table};
@@ -10,7 +10,7 @@ use super::time::Clocks;
 pub(super) fn fencing(all: &[FencingStatus], view: &View, clocks: &Clocks) -> String {
     let rows: Vec<Row> = all
         .iter()
-        .filter(|f| !f.devices.is_empty() || f.state != "idle")
+        .filter(|f| !f.devices.is_empty() || f.state != FenceState::Idle)
         .map(|f| row(f, clocks))
         .collect();
     if rows.is_empty() {
@@ -20,9 +20,11 @@ pub(super) fn fencing(all: &[FencingStatus], view: &View, clocks: &Clocks) -> St
 }
 
 fn row(node: &FencingStatus, clocks: &Clocks) -> Row {
-    let tone = match node.state.as_str() {
-        "idle" => Tone::Plain,
-        "off" | "waiting" | "asking" | "fencing" => Tone::Warn,
+    let tone = match node.state.known() {
+        Some(FenceState::Idle) => Tone::Plain,
+        Some(FenceState::Off | FenceState::Waiting | FenceState::Asking | FenceState::Fencing) => {
+            Tone::Warn
+        }
         _ => Tone::Bad,
     };
     let state = match (&node.agent, node.next) {
@@ -30,7 +32,7 @@ fn row(node: &FencingStatus, clocks: &Clocks) -> Row {
         (None, Some(next)) => {
             format!("{}, next in {} s", node.state, next.since(clocks.boot).as_secs())
         }
-        (None, None) => node.state.clone(),
+        (None, None) => node.state.to_string(),
     };
     let since = node.since.map_or_else(|| "-".to_owned(), |at| clocks.ago(at));
     let bad = node.devices.iter().any(|d| d.answer.as_ref().is_some_and(|a| !a.good));

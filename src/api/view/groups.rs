@@ -1,8 +1,8 @@
 //! The table of groups.
 
 use crate::core::model::status::{
-    AddressState, AddressStatus, ElectionStatus, GroupStatus, ProxyStatus, Role, RoutingState,
-    RoutingStatus, Severity,
+    AddressState, AddressStatus, ElectionStatus, GroupStatus, ProxyState, ProxyStatus, Role,
+    RoutingState, RoutingStatus, Severity,
 };
 
 use super::View;
@@ -135,13 +135,13 @@ const fn word(state: AddressState) -> &'static str {
 fn proxy(proxy: &ProxyStatus) -> Cell {
     let what = proxy.what.strip_suffix(".service").unwrap_or(&proxy.what);
     let what = what.rsplit('/').next().unwrap_or(what);
-    let tone = match proxy.state.as_str() {
-        "running" => Tone::Good,
-        "failed" | "stuck" => Tone::Bad,
-        "stopped" => Tone::Plain,
+    let tone = match proxy.state.known() {
+        Some(ProxyState::Running) => Tone::Good,
+        Some(ProxyState::Failed | ProxyState::Stuck) => Tone::Bad,
+        Some(ProxyState::Stopped) => Tone::Plain,
         _ => Tone::Warn,
     };
-    vec![Line::new(what, Tone::Plain), Line::new(&proxy.state, tone)]
+    vec![Line::new(what, Tone::Plain), Line::new(proxy.state.as_str(), tone)]
 }
 
 fn failure(proxy: &ProxyStatus) -> Option<Line> {

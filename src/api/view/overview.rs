@@ -9,6 +9,7 @@ use crate::api::summary::{
     BgpSession, Group, Host, HostState, Level, Problem, State, Summary, refuses_clients,
 };
 use crate::core::model::duration::format_duration;
+use crate::core::model::status::ProxyState;
 
 use super::View;
 use super::text::{Row, Tone, cell, clean, table, wrap};
@@ -172,7 +173,7 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
     }
     let since =
         group.since.map_or_else(String::new, |at| format!(" (since {})", clock(at, &view.now)));
-    if let Some(proxy) = group.proxy.as_deref().filter(|proxy| refuses_clients(proxy)) {
+    if let Some(proxy) = group.proxy.as_ref().filter(|proxy| refuses_clients(proxy)) {
         return format!(
             "{name} is NOT SERVED: {holder} has the address, but its proxy is {proxy}, so clients \
              are refused"
@@ -353,13 +354,13 @@ fn version_cell(host: &Host) -> super::text::Cell {
 
 fn proxy_cell(host: &Host) -> super::text::Cell {
     let Some(state) = &host.proxy else { return cell("-", Tone::Dim) };
-    let tone = match state.as_str() {
-        "running" | "stopped" => Tone::Plain,
-        "failed" | "stuck" => Tone::Bad,
+    let tone = match state.known() {
+        Some(ProxyState::Running | ProxyState::Stopped) => Tone::Plain,
+        Some(ProxyState::Failed | ProxyState::Stuck) => Tone::Bad,
         _ => Tone::Warn,
     };
     match host.proxy_failures {
-        0 => cell(state, tone),
+        0 => cell(state.as_str(), tone),
         n => cell(format!("{state}, failed {n}x"), tone.at_least_warn()),
     }
 }

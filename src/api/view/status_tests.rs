@@ -22,7 +22,7 @@ fn address(text: &str, state: AddressState) -> AddressStatus {
 fn group(name: &str, role: Role) -> GroupStatus {
     let state = if role == Role::Active { AddressState::Present } else { AddressState::Absent };
     GroupStatus {
-        safety: "vrrp".to_owned(),
+        safety: "vrrp".into(),
         name: name.into(),
         role,
         since: at(200),
@@ -218,7 +218,7 @@ fn any_width_works() {
 
 fn leased(holder: Option<&str>, alive: bool) -> Status {
     let mut group = group("postgres", if alive { Role::Active } else { Role::Backup });
-    group.safety = "lease".to_owned();
+    group.safety = "lease".into();
     group.why = if alive { "3 of 3 voters agree" } else { "listening" }.to_owned();
     group.active = holder.map(str::to_owned);
     let eligible = VoteStatus { priority: Some(Priority(120)), ..VoteStatus::default() };

@@ -1,4 +1,4 @@
-//! Converts a status into metrics for Prometheus. `docs/guides/monitoring.md` lists all names.
+//! Converts a status into metrics for Prometheus. `docs/reference/metrics.md` lists all names.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,9 @@ use serde::Serialize;
 
 use crate::api::summary::{self, Level, Now, State, Summary};
 use crate::core::model::moves::Move;
-use crate::core::model::status::{AddressState, Cause, GroupStatus, Role, Severity, Status};
+use crate::core::model::status::{
+    AddressState, Cause, GroupStatus, ProxyState, Role, Severity, Status,
+};
 use crate::types::{Instant, Priority};
 
 use super::serves;
@@ -356,7 +358,7 @@ fn checks(sheet: &mut MetricSheet, status: &Status) {
     let failures = all.iter().map(|(of, check)| (of.clone(), check.failures));
     sheet.counters("vipd_check_failures", "Failed runs of a check", failures);
     let proxies = status.groups.iter().filter_map(|group| {
-        let is_running = group.proxy.as_ref()?.state == "running";
+        let is_running = group.proxy.as_ref()?.state == ProxyState::Running;
         Some((labels([("group", &group.name)]), flag(is_running)))
     });
     sheet.gauges("vipd_proxy_running", "Whether the proxy of a group runs on this host", proxies);
@@ -371,7 +373,7 @@ fn fencing(sheet: &mut MetricSheet, status: &Status) {
     let nodes = status
         .fencing
         .iter()
-        .map(|node| (labels([("host", &node.node), ("state", &node.state)]), 1.0));
+        .map(|node| (labels([("host", node.node.as_str()), ("state", node.state.as_str())]), 1.0));
     let help = "The fencing state of a host: waiting, asking, fencing, off, failed, limited";
     sheet.gauges("vipd_fencing", help, nodes);
     let devices = status.fencing.iter().flat_map(|node| {

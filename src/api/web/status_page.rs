@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::api::output::Event;
 use crate::api::summary::{Now, Summary};
-use crate::core::model::status::Status;
+use crate::core::model::status::{FenceState, Status};
 use crate::io::state::events::EventLog;
 use crate::types::Instant;
 
@@ -123,10 +123,8 @@ fn decision(decision: &crate::core::model::status::DecisionStatus) -> Decision {
 }
 
 fn fencing(status: &Status) -> Vec<Fencing> {
-    let all = status.fencing.iter().filter(|node| node.state != "idle").map(|node| Fencing {
-        host: node.node.clone(),
-        state: node.state.clone(),
-        text: node.text.clone(),
+    let all = status.fencing.iter().filter(|node| node.state != FenceState::Idle).map(|node| {
+        Fencing { host: node.node.clone(), state: node.state.to_string(), text: node.text.clone() }
     });
     all.collect()
 }

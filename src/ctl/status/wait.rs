@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use crate::api::client::{Client, ClientError};
-use crate::api::summary::{Group, HostState, State, Summary, votes_now};
+use crate::api::summary::{Group, HostState, State, Summary, is_as_intended, votes_now};
 use crate::cli::{Common, exit};
 use crate::core::model::status::{DaemonState, Status};
 use crate::ctl::failure::Failure;
@@ -103,7 +103,7 @@ fn missing_here(summary: &Summary) -> Option<String> {
         return Some(format!("{} cannot take over", me.name));
     }
     // A proxy that runs only on the holder is stopped here.
-    let state = me.proxy.as_deref().filter(|state| !matches!(*state, "running" | "stopped"))?;
+    let state = me.proxy.as_ref().filter(|state| !is_as_intended(state))?;
     Some(format!("the state of the proxy on {} is \"{state}\"", me.name))
 }
 

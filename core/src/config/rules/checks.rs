@@ -1,7 +1,7 @@
 //! Checks the `[[check]]` tables.
 
 use crate::config::sections::FileKeys;
-use crate::config::sections::check::CheckKeys;
+use crate::config::sections::check::{CheckKeys, CheckTls, EffectKind};
 use crate::config::sections::group::GroupKeys;
 use crate::config::value::show;
 use crate::config::{Diagnostic, ServerRole, check_kinds};
@@ -71,7 +71,7 @@ fn misplaced(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
             .help("write `backend = \"production\"`");
         found.push(d);
     }
-    let scores = check.effect.is("score");
+    let scores = check.effect.is(&EffectKind::Score);
     if let Some(weight) = check.weight.given().filter(|_| !scores) {
         let d = weight
             .error("`weight` is for effect \"score\" only")
@@ -104,8 +104,10 @@ fn server_role(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
 
 /// A node that does not ask its database for its role would serve as a replica.
 fn role_on_every_node(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
-    let required =
-        file.checks.iter().filter(|c| c.effect.is("require") && super::is_about(c, group));
+    let required = file
+        .checks
+        .iter()
+        .filter(|c| c.effect.is(&EffectKind::Require) && super::is_about(c, group));
     let Some(nodes) = required.clone().filter(|c| c.asks_for_role()).find_map(|c| c.nodes.given())
     else {
         return;
@@ -137,7 +139,7 @@ fn tls(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
                 .help("write `https://`, or remove this");
             found.push(d);
         }
-    } else if let Some(ca) = check.ca.given().filter(|_| check.tls.is("unverified")) {
+    } else if let Some(ca) = check.ca.given().filter(|_| check.tls.is(&CheckTls::Unverified)) {
         let d = ca
             .error("`ca` has no effect")
             .label("certificates are not verified")

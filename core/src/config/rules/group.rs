@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::sections::FileKeys;
-use crate::config::sections::group::GroupKeys;
+use crate::config::sections::group::{GroupKeys, TransportKind};
 use crate::config::value::{At, show};
 use crate::config::{Checksum, Diagnostic};
 use crate::types::{Centis, Family, Version};
@@ -91,7 +91,8 @@ fn version(group: &GroupKeys, found: &mut Vec<Diagnostic>) {
 }
 
 fn transport(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
-    if let (Some(ttl), false) = (group.min_ttl.given(), group.transport.is("unicast")) {
+    if let (Some(ttl), false) = (group.min_ttl.given(), group.transport.is(&TransportKind::Unicast))
+    {
         let d = ttl
             .error("`min-ttl` is for unicast only")
             .label("multicast adverts always need a TTL of 255")
@@ -112,7 +113,7 @@ fn transport(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
                 .help("write the node's IPv4 address here, and this one as `address6`");
             found.push(d);
         }
-        if group.transport.is("unicast")
+        if group.transport.is(&TransportKind::Unicast)
             && group.has(Family::V6)
             && address.value.is_ipv4()
             && node.address6.given().is_none()

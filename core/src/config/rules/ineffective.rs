@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::config::sections::FileKeys;
-use crate::config::sections::check::CheckKeys;
+use crate::config::sections::check::{CheckKeys, EffectKind};
 use crate::config::sections::group::GroupKeys;
 use crate::config::{Diagnostic, Run, form};
 
@@ -71,7 +71,7 @@ fn role_without_requirement(file: &FileKeys, check: &CheckKeys, found: &mut Vec<
 /// Finds weights that, all together, do not exceed the stickiness. This repeats the threshold of
 /// `TakeoverPolicy::advantage` in `health/takeover.rs`, which `config` may not use.
 fn scores(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
-    let scores = |c: &&CheckKeys| c.effect.is("score");
+    let scores = |c: &&CheckKeys| c.effect.is(&EffectKind::Score);
     let scoring: Vec<_> =
         file.checks.iter().filter(scores).filter(|c| super::is_about(c, group)).collect();
     let (Some(first), Some(stickiness)) = (scoring.first(), group.stickiness.given()) else {

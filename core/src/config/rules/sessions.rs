@@ -3,6 +3,7 @@
 use super::safety;
 use crate::config::Diagnostic;
 use crate::config::sections::FileKeys;
+use crate::config::sections::sessions::SessionTls;
 
 pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
     let Some(sessions) = &file.sessions else { return };
@@ -12,7 +13,7 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
             .help("remove `[sessions]`, or write `safety = \"lease\"` in a group");
         found.push(d);
     }
-    let verified = sessions.tls.is("verify");
+    let verified = sessions.tls.is(&SessionTls::Verify);
     if let (Some(ca), false) = (sessions.ca.given(), verified) {
         let d = ca
             .error("`ca` has no effect")

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::config::sections::FileKeys;
+use crate::config::sections::check::EffectKind;
+use crate::config::sections::cluster::VoterMode;
 use crate::config::sections::group::GroupKeys;
 use crate::config::value::{At, List, show};
 use crate::config::{Diagnostic, Lease, Safety, Span};
@@ -65,7 +67,7 @@ fn voter_timeout(file: &FileKeys, found: &mut Vec<Diagnostic>) {
             .label(format!("the shortest is {}", show(TERMS_OF_SILENCE * term)))
             .help("write a time that is longer than a reboot, such as `voter-timeout = \"15m\"`");
         found.push(d);
-    } else if cluster.voters.is("fixed") {
+    } else if cluster.voters.is(&VoterMode::Fixed) {
         let d = timeout
             .warning("`voter-timeout` has no effect")
             .label("with `voters = \"fixed\"`, no host loses its vote")
@@ -162,7 +164,7 @@ fn service_network(file: &FileKeys, found: &mut Vec<Diagnostic>) {
     let Some(probe) = all.find(|probe| !probe.value) else { return };
     let looks_there = file.checks.iter().any(|check| {
         check.written.kinds.iter().any(|kind| matches!(kind.value.name, "neighbour" | "ping"))
-            && !check.effect.is("warn")
+            && !check.effect.is(&EffectKind::Warn)
     });
     if !looks_there {
         let d = probe.warning("no check covers the network of the clients",

@@ -34,6 +34,15 @@ const ROLE_NAMES: [&str; 8] = [
 /// The kinds of checks that can use TLS.
 const WITH_TLS: &[&str] = &["http", "patroni", "postgresql"];
 
+/// The values of the key `tls`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckTls {
+    Verify,
+    Unverified,
+}
+
+words!(CheckTls { "verify" => Verify, "unverified" => Unverified });
+
 table! {
     /// A check that runs regularly on a node and decides whether that node can serve. It needs
     /// exactly one of the keys from `tcp` to `run`.
@@ -101,7 +110,7 @@ table! {
             .only_for(&["postgresql"]).example("/etc/vipd/postgresql.password");
         /// For `http` and `patroni` with https, and for `postgresql`. "verify": the server must show
         /// a trusted certificate for its name or address. "unverified": any certificate will do.
-        tls: Field<String> = key("tls", Choice(&["verify", "unverified"]))
+        tls: Field<CheckTls> = key("tls", CheckTls::WORDS)
             .only_for(WITH_TLS)
             .otherwise("verify; but `postgresql` without `ca` and `cert-file` uses TLS only if the \
                 login for `role` needs it, and then unverified")
@@ -143,7 +152,7 @@ table! {
         /// node serves only while the check passes, even if no other one can. If it asks one database
         /// server for its role, failing is normal, and the defaults are an `interval` of 200ms, a
         /// `timeout` of 2s, and 1 for `rise` and `fall`.
-        effect: Field<String> = key("effect", Choice(&["disqualify", "score", "warn", "require"]))
+        effect: Field<EffectKind> = key("effect", EffectKind::WORDS)
             .default("disqualify").example("score");
         /// For effect "score": the penalty of the node while the check fails.
         weight: Field<u8> = key("weight", int(1, 253)).default("10").example("20");
@@ -246,7 +255,7 @@ impl CheckKeys {
     }
 
     pub(in crate::config) fn build(&mut self) -> Option<Check> {
-        let requires_role = self.asks_for_role() && self.effect.is("require");
+        let requires_role = self.asks_for_role() && self.effect.is(&EffectKind::Require);
         if requires_role {
             self.interval.or(ROLE_INTERVAL);
 
@@ -264,12 +273,12 @@ impl CheckKeys {
         Some(Check {
             name: self.name.or(name),
             what: self.probe()?,
-            effect: match self.effect.value().as_str() {
-                "score" => Effect::Score(self.weight.value()),
-                "warn" => Effect::Warn,
-                "require" if requires_role => Effect::Role,
-                "require" => Effect::Require,
-                _ => Effect::Disqualify,
+            effect: match self.effect.get()? {
+                EffectKind::Score => Effect::Score(self.weight.value()),
+                EffectKind::Warn => Effect::Warn,
+                EffectKind::Require if requires_role => Effect::Role,
+                EffectKind::Require => Effect::Require,
+                EffectKind::Disqualify => Effect::Disqualify,
             },
             interval,
             fast_interval: self.fast_interval.or(interval / FAST),
@@ -285,7 +294,7 @@ impl CheckKeys {
     /// `None` if the file has none of the keys for TLS.
     fn tls(&self) -> Option<TlsClient> {
         let mut tls = TlsClient::trusting(self.ca.get());
-        if self.tls.is("unverified") {
+        if self.tls.is(&CheckTls::Unverified) {
             tls.trust = Trust::Any;
         }
         tls.identity = self.cert_file.get().map(|certificate| Identity {
@@ -447,6 +456,26 @@ pub enum Effect {
     /// that does not answer has not lost its role, so such a run has no result.
     Role,
 }
+
+/// An [`Effect`] as the file and the status name it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EffectKind {
+    /// See [`Effect::Disqualify`].
+    Disqualify,
+    /// See [`Effect::Score`].
+    Score,
+    /// See [`Effect::Warn`].
+    Warn,
+    /// See [`Effect::Require`] and [`Effect::Role`].
+    Require,
+}
+
+words!(EffectKind {
+    "disqualify" => Disqualify,
+    "score" => Score,
+    "warn" => Warn,
+    "require" => Require,
+});
 
 /// What is checked.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,6 +9,15 @@ use super::prelude::*;
 use crate::config::Lease;
 use crate::types::{Family, Priority};
 
+/// The values of the key `voters`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum VoterMode {
+    Dynamic,
+    Fixed,
+}
+
+words!(VoterMode { "dynamic" => Dynamic, "fixed" => Fixed });
+
 table! {
     /// Settings that all nodes share.
     static CLUSTER = "[cluster]";
@@ -31,8 +40,8 @@ table! {
         /// "dynamic": a host that is silent for `voter-timeout` has no vote until it returns, and
         /// hosts that stop lend their votes, so the last host serves on. "fixed": any majority of
         /// all hosts serves, and nothing less.
-        voters: Field<String> =
-            key("voters", Choice(&["dynamic", "fixed"])).default("dynamic").example("fixed");
+        voters: Field<VoterMode> =
+            key("voters", VoterMode::WORDS).default("dynamic").example("fixed");
         /// How long a silent host keeps its vote: longer than a reboot, and at least four times
         /// `lease`. Of three hosts, any two serve until then, and afterwards the holder decides alone.
         voter_timeout: Field<Duration> =

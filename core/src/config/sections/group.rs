@@ -12,6 +12,15 @@ use crate::types::{Centis, Family, Priority, Version, VrId};
 const ADVERT_V4: usize = 255;
 const ADVERT_V6: usize = 90;
 
+/// The values of the key `transport`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransportKind {
+    Multicast,
+    Unicast,
+}
+
+words!(TransportKind { "multicast" => Multicast, "unicast" => Unicast });
+
 table! {
     /// Addresses that move together with their proxy: a virtual router for each address family.
     static GROUP = "[[group]]";
@@ -63,7 +72,7 @@ table! {
             key("checksum", Checksum::WORDS).default("auto").example("pseudo");
         /// How adverts are sent. Unicast adverts are exchanged only with the other nodes and
         /// `routers`.
-        transport: Field<String> = key("transport", Choice(&["multicast", "unicast"]))
+        transport: Field<TransportKind> = key("transport", TransportKind::WORDS)
             .default("multicast").example("unicast");
         /// Unicast: the lowest accepted TTL of an advert. 255 means the same link, 254 allows one
         /// router in between.
@@ -226,7 +235,11 @@ impl GroupKeys {
             preempt_delay: self.preempt_delay.value(),
             start_delay: self.start_delay.value(),
             checksum: self.checksum.value(),
-            transport: if self.transport.is("unicast") { unicast } else { Transport::Multicast },
+            transport: if self.transport.is(&TransportKind::Unicast) {
+                unicast
+            } else {
+                Transport::Multicast
+            },
             routers: self.routers.iter_mut().map(RouterKeys::build).collect::<Option<_>>()?,
             password_file: self.password_file.get(),
             addresses,

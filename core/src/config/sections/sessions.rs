@@ -2,6 +2,15 @@
 
 use super::prelude::*;
 
+/// The values of the key `tls`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SessionTls {
+    Off,
+    Verify,
+}
+
+words!(SessionTls { "off" => Off, "verify" => Verify });
+
 table! {
     /// PostgreSQL servers on which a node ends the sessions of a silent host when it takes over
     /// from it, so that their locks and slots are free. This needs a lease, which proves that the
@@ -20,8 +29,8 @@ table! {
             key("password-file", Text(&PATH)).example("/etc/vipd/sessions.password");
         /// With "verify", vipd connects only over TLS, and sends nothing until the server has shown
         /// a trusted certificate for its address in `servers`.
-        tls: Field<String> =
-            key("tls", Choice(&["off", "verify"])).default("off").example("verify");
+        tls: Field<SessionTls> =
+            key("tls", SessionTls::WORDS).default("off").example("verify");
         /// PEM file with the only certificates that `tls = "verify"` trusts: authorities, or those of
         /// the servers themselves. It is read each time.
         ca: Field<PathBuf> = key("ca", Text(&PATH))
@@ -36,7 +45,11 @@ impl SessionsKeys {
             user: self.user.value(),
             database: self.database.value(),
             password_file: self.password_file.get(),
-            tls: if self.tls.is("verify") { Tls::Verify { ca: self.ca.get() } } else { Tls::Off },
+            tls: if self.tls.is(&SessionTls::Verify) {
+                Tls::Verify { ca: self.ca.get() }
+            } else {
+                Tls::Off
+            },
         }
     }
 }

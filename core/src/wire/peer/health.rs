@@ -7,6 +7,7 @@
 //!
 //! Groups and checks are sent as hashes of their names, see `decisions`. Times are in milliseconds.
 
+use crate::types::named;
 use std::time::Duration;
 
 use super::codec::{Input, Malformed};
@@ -47,20 +48,17 @@ impl ProxyState {
         Self::Failed,
         Self::Stuck,
     ];
-
-    /// The state as a word.
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::Unknown => "unknown",
-            Self::Stopped => "stopped",
-            Self::Starting => "starting",
-            Self::Running => "running",
-            Self::Stopping => "stopping",
-            Self::Failed => "failed",
-            Self::Stuck => "stuck",
-        }
-    }
 }
+
+named!(ProxyState {
+    "unknown" => Unknown,
+    "stopped" => Stopped,
+    "starting" => Starting,
+    "running" => Running,
+    "stopping" => Stopping,
+    "failed" => Failed,
+    "stuck" => Stuck,
+});
 
 /// The state of a proxy and its recent failures.
 #[derive(

@@ -8,13 +8,27 @@ use crate::io::process::root::{self, list::List};
 use crate::io::process::spawn;
 use crate::io::system::rights::DAEMON;
 use crate::io::system::trust::{self, Distrust, Flaw};
+use crate::types::{Named as _, named};
 
 use super::{Diagnosis, Preflight, Purpose, Verdict};
 
+/// What a program is run for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Hook,
+    Check,
+    Proxy,
+}
+
+named!(Kind {
+    "hook" => Hook,
+    "check" => Check,
+    "proxy" => Proxy,
+});
+
 /// A command in the file.
 pub(super) struct Program<'a> {
-    /// "hook", "check" or "proxy".
-    kind: &'static str,
+    kind: Kind,
     name: &'a str,
     pub(super) argv: &'a [String],
     pub(super) user: Option<&'a str>,
@@ -23,15 +37,15 @@ pub(super) struct Program<'a> {
 pub(super) fn all(config: &Config) -> impl Iterator<Item = Program<'_>> {
     let hooks = config.hooks.iter().filter_map(|hook| {
         let HookKind::Run { argv, user } = &hook.what else { return None };
-        Some(Program { kind: "hook", name: &hook.name, argv, user: user.as_deref() })
+        Some(Program { kind: Kind::Hook, name: &hook.name, argv, user: user.as_deref() })
     });
     let checks = config.checks.iter().filter_map(|check| {
         let Probe::Run { argv, user } = &check.what else { return None };
-        Some(Program { kind: "check", name: &check.name, argv, user: user.as_deref() })
+        Some(Program { kind: Kind::Check, name: &check.name, argv, user: user.as_deref() })
     });
     let proxies = config.groups.iter().filter_map(|group| {
         let ProxyKind::Command { argv, user } = &group.proxy.as_ref()?.what else { return None };
-        Some(Program { kind: "proxy", name: &group.name, argv, user: user.as_deref() })
+        Some(Program { kind: Kind::Proxy, name: &group.name, argv, user: user.as_deref() })
     });
     hooks.chain(checks).chain(proxies)
 }
@@ -44,7 +58,8 @@ pub(crate) fn files(config: &Config, missing: Verdict, refused: Verdict) -> Vec<
 
 impl Program<'_> {
     pub(super) fn result(&self, verdict: Verdict, text: &str) -> Diagnosis {
-        Diagnosis::new(self.kind, verdict, format!("{} {}: {text}", self.kind, self.name))
+        let kind = self.kind.word();
+        Diagnosis::new(kind, verdict, format!("{kind} {}: {text}", self.name))
     }
 
     fn examine(&self, missing: Verdict, refused: Verdict) -> Option<Diagnosis> {
@@ -56,14 +71,14 @@ impl Program<'_> {
             None if !List::is_installed() => own().into_iter().flatten().collect(),
             user => Vec::from_iter(trust::uid(user.unwrap_or(DAEMON))),
         };
-        let checked = match user.filter(|_| List::is_installed() && kind != "proxy") {
+        let checked = match user.filter(|_| List::is_installed() && kind != Kind::Proxy) {
             Some(user) => {
                 let (user, argv) = (user.to_owned(), argv.to_vec());
                 root::scripts::check_files(&Script { user, recipient: String::new(), argv })
             }
             None => trust::check_program(Path::new(argv.first()?), &owners),
         };
-        let refused = if kind == "hook" { Verdict::Bad } else { refused };
+        let refused = if kind == Kind::Hook { Verdict::Bad } else { refused };
         let (verdict, text) = match checked {
             Ok(()) if owners.is_empty() => {
                 (Verdict::Warning, format!("this host has no user {}", user?))
@@ -77,7 +92,7 @@ impl Program<'_> {
             Err(Distrust::Unsafe {
                 why: Flaw::Owner(_) | Flaw::Everybody(_) | Flaw::Group(..),
                 ..
-            }) if kind == "proxy" => return None,
+            }) if kind == Kind::Proxy => return None,
             Err(why) => (refused, format!("vipd would refuse to run it: {why}")),
         };
         Some(self.result(verdict, &text))

@@ -11,6 +11,7 @@ use crate::io::process::root::{self, Answer, Request, SOCKET_UNIT, Verb};
 use crate::io::proxy::boxed;
 
 use super::bus::{Bus, Session, UnitProxy, has_no_process, is_denied, no_systemd, refusal};
+use super::snapshot::LoadState;
 
 /// The unit of the packaged daemon, which starts [`SOCKET_UNIT`].
 const DAEMON_UNIT: &str = "vipd.service";
@@ -111,7 +112,7 @@ pub(super) async fn order(
 /// The reason why not.
 pub async fn may_manage(name: &str) -> Result<(), Unmanageable> {
     let session = open(name).await?;
-    if session.read().await.map_err(Unmanageable::NoAnswer)?.load == "not-found" {
+    if session.read().await.map_err(Unmanageable::NoAnswer)?.load == LoadState::NotFound {
         return Err(Unmanageable::Missing);
     }
     let Err(error) = call(&session, name, Verb::Test).await else { return Ok(()) };
@@ -130,7 +131,8 @@ pub async fn may_manage(name: &str) -> Result<(), Unmanageable> {
 /// Whether the socket of the helper is missing only because vipd does not run.
 async fn helper_starts_later() -> Result<bool, Unmanageable> {
     let state = async |unit| open(unit).await?.read().await.map_err(Unmanageable::NoAnswer);
-    Ok(state(SOCKET_UNIT).await?.load == "loaded" && state(DAEMON_UNIT).await?.running().is_none())
+    Ok(state(SOCKET_UNIT).await?.load == LoadState::Loaded
+        && state(DAEMON_UNIT).await?.running().is_none())
 }
 
 /// Gives an order in the root helper, if `list` allows it.

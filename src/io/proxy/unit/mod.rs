@@ -24,7 +24,7 @@ use crate::io::proxy::{Deadline, GRACE, Orders, Report, Request, Settings, Targe
 
 use bus::{Session, no_systemd};
 use control::order;
-use snapshot::{Snapshot, start_failure};
+use snapshot::{ActiveState, Snapshot, start_failure};
 
 /// The pause before the first new attempt to connect to systemd. Each further pause is twice as
 /// long.
@@ -324,7 +324,7 @@ impl Unit {
             | ProxyEvent::Ordered(_)
             | ProxyEvent::NoticesEnded => match stage {
                 Stage::Due => {
-                    if now.active == "failed" {
+                    if now.active == ActiveState::Failed {
                         // systemd refuses a start after a few failures. vipd has its own limits for
                         // that.
                         let _ = order(&self.bus, session, &self.name, Verb::ResetFailed).await;
@@ -401,7 +401,7 @@ impl Unit {
         }
         let has_job = matches!(pending.stage, Stage::JobRunning(_));
         let state = match &self.last {
-            Some(last) if has_job && last.active == "inactive" => {
+            Some(last) if has_job && last.active == ActiveState::Inactive => {
                 "systemd waits for another unit first, which `systemctl list-jobs` shows".to_owned()
             }
             Some(last) => format!("{} ({})", last.active, last.sub),

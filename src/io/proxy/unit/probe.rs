@@ -4,7 +4,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::Bus;
 use super::bus::Session;
-use super::snapshot::Snapshot;
+use super::snapshot::{ActiveState, LoadState, Snapshot};
 
 /// A unit with its own connection, which is opened again after it was lost.
 pub(in crate::io) struct UnitProbe {
@@ -42,10 +42,10 @@ impl UnitProbe {
 
     fn evaluate(&self, now: &Snapshot) -> Result<String, String> {
         let Self { name, .. } = self;
-        match (now.running(), &*now.load) {
+        match (now.running(), now.load.known()) {
             (Some(_), _) => Ok(format!("{name} is {} ({})", now.active, now.sub)),
-            (None, "not-found") => Err(format!("there is no {name}")),
-            (None, _) if now.active == "failed" => {
+            (None, Some(LoadState::NotFound)) => Err(format!("there is no {name}")),
+            (None, _) if now.active == ActiveState::Failed => {
                 Err(format!("{name} failed: {}", now.end_reason()))
             }
             (None, _) => Err(format!("{name} is {} ({})", now.active, now.sub)),

@@ -5,13 +5,54 @@ use std::collections::BTreeMap;
 use zbus::{OwnedObjectPath, OwnedVariant};
 
 use crate::core::model::event::{ProxyEvent, ProxyNotice, UnitJob};
+use crate::core::model::status::Reported;
 use crate::io::proxy::boxed;
+use crate::types::named;
+
+use ActiveState::{Activating, Active, Deactivating, Refreshing, Reloading};
+use LoadState::{Loaded, Merged, NotFound};
+
+/// Whether systemd could read the file of a unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LoadState {
+    Loaded,
+    Merged,
+    NotFound,
+}
+
+named!(LoadState {
+    "loaded" => Loaded,
+    "merged" => Merged,
+    "not-found" => NotFound,
+});
+
+/// Whether a unit runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ActiveState {
+    Active,
+    Reloading,
+    Refreshing,
+    Activating,
+    Deactivating,
+    Inactive,
+    Failed,
+}
+
+named!(ActiveState {
+    "active" => Active,
+    "reloading" => Reloading,
+    "refreshing" => Refreshing,
+    "activating" => Activating,
+    "deactivating" => Deactivating,
+    "inactive" => Inactive,
+    "failed" => Failed,
+});
 
 /// A unit's properties at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Snapshot {
-    pub(super) load: String,
-    pub(super) active: String,
+    pub(super) load: Reported<LoadState>,
+    pub(super) active: Reported<ActiveState>,
     pub(super) sub: String,
     pub(super) file: String,
     pub(super) triggered_by: Vec<String>,
@@ -35,8 +76,8 @@ impl Snapshot {
         let number = |key| all.get(key).and_then(|v| i32::try_from(v).ok()).unwrap_or(0);
         let count = |key| all.get(key).and_then(|v| u32::try_from(v).ok()).unwrap_or(0);
         Self {
-            load: text(all, "LoadState"),
-            active: text(all, "ActiveState"),
+            load: text(all, "LoadState").as_str().into(),
+            active: text(all, "ActiveState").as_str().into(),
             sub: text(all, "SubState"),
             file: text(all, "UnitFileState"),
             triggered_by: list(all, "TriggeredBy"),
@@ -54,24 +95,24 @@ impl Snapshot {
 
     /// The main process of a running unit, or 0 if it has none.
     pub(super) fn running(&self) -> Option<u32> {
-        matches!(&*self.active, "active" | "reloading" | "refreshing").then_some(self.pid)
+        matches!(self.active.known(), Some(Active | Reloading | Refreshing)).then_some(self.pid)
     }
 
     /// Whether the unit is down, and no job or transition is in progress.
     pub(super) fn is_down(&self) -> bool {
         !self.busy
-            && !matches!(&*self.active, "activating" | "deactivating")
+            && !matches!(self.active.known(), Some(Activating | Deactivating))
             && self.running().is_none()
     }
 
     /// Whether this state is from after the end of process `pid`.
     pub(super) fn is_past_end_of(&self, pid: u32) -> bool {
-        self.active != "deactivating" && self.running() != Some(pid)
+        self.active != Deactivating && self.running() != Some(pid)
     }
 
     /// The main process of this state, if it has ended in `next` while the unit is not down yet.
     pub(super) fn main_process_lost_in(&self, next: &Self) -> Option<u32> {
-        self.running().filter(|pid| *pid != 0 && next.active == "deactivating" && next.pid == 0)
+        self.running().filter(|pid| *pid != 0 && next.active == Deactivating && next.pid == 0)
     }
 
     /// Whether the last start failed, and systemd is about to try again (`Restart=`). `last_run` is
@@ -119,18 +160,18 @@ impl Snapshot {
         } else {
             ProxyEvent::Stopped { how: self.end_reason() }
         };
-        match (&*self.active, &*self.load) {
+        match (self.active.known(), self.load.known()) {
             _ if self.has_stop_job => ProxyEvent::Stopping,
-            ("deactivating", _) if self.busy => ProxyEvent::Stopping,
-            ("active" | "reloading" | "refreshing" | "deactivating", _) if dead => gone,
-            ("active" | "reloading" | "refreshing", _) => ProxyEvent::Running { pid: self.pid },
-            ("activating", _) => ProxyEvent::Starting,
-            ("deactivating", _) => ProxyEvent::Stopping,
+            (Some(Deactivating), _) if self.busy => ProxyEvent::Stopping,
+            (Some(Active | Reloading | Refreshing | Deactivating), _) if dead => gone,
+            (Some(Active | Reloading | Refreshing), _) => ProxyEvent::Running { pid: self.pid },
+            (Some(Activating), _) => ProxyEvent::Starting,
+            (Some(Deactivating), _) => ProxyEvent::Stopping,
             // In the middle of a restart, the start is still queued.
-            (_, "loaded" | "merged") if self.busy && !self.shutdown => ProxyEvent::Starting,
-            (_, "loaded" | "merged") => gone,
-            (_, "not-found") => ProxyEvent::Unknown { why: boxed("there is no such unit") },
-            (_, load) => ProxyEvent::Unknown { why: boxed(format!("the unit is {load}")) },
+            (_, Some(Loaded | Merged)) if self.busy && !self.shutdown => ProxyEvent::Starting,
+            (_, Some(Loaded | Merged)) => gone,
+            (_, Some(NotFound)) => ProxyEvent::Unknown { why: boxed("there is no such unit") },
+            _ => ProxyEvent::Unknown { why: boxed(format!("the unit is {}", self.load)) },
         }
     }
 
