@@ -36,11 +36,11 @@ impl Message {
                     ..
                 } => one(voter),
                 Payload::Decision(decision) => one(&mut decision.origin),
-                Payload::Moved(moved) => {
-                    if let Step::Taken(taken) = &mut moved.step {
-                        taken.from.iter_mut().for_each(one);
-                    }
-                }
+                Payload::Moved(moved) => match &mut moved.step {
+                    Step::Taken(taken) => taken.from.iter_mut().for_each(one),
+                    Step::Unserved { last, .. } => last.iter_mut().for_each(one),
+                    Step::Released { .. } => {}
+                },
                 Payload::Unresolved(unresolved) => set(&mut unresolved.nodes),
                 Payload::Report(Report { vote, unresolved, .. }) => {
                     if let Some((voter, _)) = vote {
@@ -72,6 +72,43 @@ impl Message {
                 | Payload::Pair(_)
                 | Payload::FencingTurn { .. } => {}
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::decisions::Text;
+    use super::super::moved::{Cause, Moved};
+    use super::super::{Entry, Head};
+    use super::*;
+    use crate::types::{Digest, Instant};
+
+    fn unserved(last: VoterIx) -> Message {
+        let head = Head {
+            active: Digest(0),
+            next: Digest(0),
+            file: 0,
+            votes: true,
+            heard: Voters::NONE,
+            clock: Instant::BOOT,
+            gate: None,
+            watchdog: None,
+        };
+        let step = Step::Unserved { ago: Duration::ZERO, last: Some(last) };
+        let moved = Moved { group: 1, cause: Cause::Free, detail: Text::new(""), step };
+        Message { head, entries: vec![Entry::general(Payload::Moved(moved))] }
+    }
+
+    #[test]
+    fn the_last_holder_of_an_unserved_group_is_renumbered() {
+        // The receiver's file no longer has the sender's first node.
+        for (sent, received) in [(VoterIx(0), VoterIx::UNKNOWN), (VoterIx(2), VoterIx(1))] {
+            let mut message = unserved(sent);
+            message.renumber(&[VoterIx::UNKNOWN, VoterIx(0), VoterIx(1)]);
+            assert_eq!(message, unserved(received));
         }
     }
 }
