@@ -10,7 +10,6 @@ use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::Duration;
 
-use netlink_sys::protocols::NETLINK_ROUTE;
 use socket2::Socket;
 
 use crate::config::Net;
@@ -18,16 +17,8 @@ use crate::core::model::event::KernelAddress;
 use crate::types::IfIndex;
 
 use super::netlink::Requests;
-use super::netlink::attributes::{attribute, text_value, u32_value};
-use super::netlink::socket::NetlinkSocket;
+use super::netlink::link::Interface;
 
-// linux/rtnetlink.h, linux/if_link.h
-const RTM_GETLINK: u16 = 18;
-const HEADER: usize = 16;
-const IFLA_MASTER: u16 = 10;
-const IFLA_LINKINFO: u16 = 18;
-const IFLA_INFO_KIND: u16 = 1;
-const IFLA_INFO_SLAVE_KIND: u16 = 4;
 /// One of these exists if the kernel has loaded its driver for VRFs.
 const DRIVER: [&str; 2] = ["/sys/module/vrf", "/proc/sys/net/vrf"];
 /// How long the kernel may take to list its addresses.
@@ -99,9 +90,8 @@ fn vrf(
 fn addresses() -> io::Result<Vec<(KernelAddress, Option<IfIndex>)>> {
     let mut members = BTreeMap::new();
     if has_driver() {
-        NetlinkSocket::open(NETLINK_ROUTE)?.dump(RTM_GETLINK, &[0; HEADER], |_, payload| {
-            members.extend(member(payload));
-        })?;
+        members
+            .extend(Interface::list()?.iter().filter_map(|link| Some((link.index, link.vrf()?))));
     }
     if members.is_empty() {
         return Ok(Vec::new());
@@ -112,14 +102,4 @@ fn addresses() -> io::Result<Vec<(KernelAddress, Option<IfIndex>)>> {
         (here, vrf)
     };
     Ok(all.map(with_vrf).collect())
-}
-
-/// The interface in a message and its VRF, if it is one or belongs to one.
-fn member(payload: &[u8]) -> Option<(IfIndex, IfIndex)> {
-    let (index, rest) = (u32_value(payload.get(4..)?)?, payload.get(HEADER..)?);
-    let info = attribute(rest, IFLA_LINKINFO)?;
-    let is_vrf = |kind| attribute(info, kind).is_some_and(|kind| text_value(kind) == "vrf");
-    let master = attribute(rest, IFLA_MASTER).filter(|_| is_vrf(IFLA_INFO_SLAVE_KIND));
-    let vrf = if is_vrf(IFLA_INFO_KIND) { index } else { u32_value(master?)? };
-    Some((IfIndex(index), IfIndex(vrf)))
 }

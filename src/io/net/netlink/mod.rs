@@ -7,11 +7,13 @@
 //!   them again.
 //! * [`neighbours()`] lists the machines that this host has talked to; [`receive_for`] gives an
 //!   interface another MAC address to listen for.
+//! * `link` parses every message about an interface.
 //! * `socket` and `attributes` are the base of these, of the gate and of [`super::sockdiag`].
 //!
 //! Requests and dumps wait for the kernel's network lock, so the core thread must not use them.
 
 pub(crate) mod attributes;
+pub(crate) mod link;
 mod monitor;
 mod neighbours;
 mod parse;

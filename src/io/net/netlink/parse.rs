@@ -1,11 +1,7 @@
 //! Parses the kernel's messages. Unknown content is skipped.
-//!
-//! It reads only the necessary attributes, one by one. If a newer kernel changes an attribute, only
-//! that one is lost, while `netlink_packet_route::LinkMessage` would refuse the whole message.
 
-use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressFlags, AddressHeader};
-use netlink_packet_route::link::{LinkFlags, LinkHeader};
+use netlink_packet_route::link::LinkFlags;
 
 use crate::core::model::event::{Event, KernelAddress, Link};
 use crate::core::model::routing::Entry;
@@ -13,30 +9,20 @@ use crate::types::{IfIndex, Mac};
 
 use super::PROTO;
 use super::attributes::{attributes, ip_value, u32_value};
+use super::link::{Interface, RTM_DELLINK, RTM_NEWLINK};
 use super::routing::{self, RTM_NEWROUTE, RTM_NEWRULE};
 use super::socket::{End, raw_messages};
 
 /// From `linux/netlink.h` and `linux/rtnetlink.h`; the crates do not export them with this type.
 const NLMSG_OVERRUN: u16 = 4;
-pub(super) const RTM_NEWLINK: u16 = 16;
-pub(super) const RTM_DELLINK: u16 = 17;
 const RTM_NEWADDR: u16 = 20;
 pub(super) const RTM_DELADDR: u16 = 21;
 
-/// `linux/if_link.h`.
-const IFLA_ADDRESS: u16 = 1;
-const IFLA_IFNAME: u16 = 3;
-const IFLA_MTU: u16 = 4;
-const IFLA_OPERSTATE: u16 = 16;
-const IFLA_PROP_LIST: u16 = 52;
-const IFLA_ALT_IFNAME: u16 = 53;
 /// `linux/if_addr.h`.
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_FLAGS: u16 = 8;
 const IFA_PROTO: u16 = 11;
-/// From `linux/if.h`: "unknown", which many drivers report, and "up".
-const OPERATIONAL: [u8; 2] = [0, 6];
 
 #[derive(Debug)]
 pub(super) struct Message {
@@ -89,36 +75,17 @@ pub(super) fn body(kind: u16, payload: &[u8]) -> Body {
     event.map_or(Body::Other, Body::Event)
 }
 
-/// `None` if the message is not about the interface itself: bridges use the same kind of message
-/// for their ports, and wireless drivers for their stations.
+/// `None` also for the messages of wireless drivers about their stations, which have no MTU.
 fn link(payload: &[u8]) -> Option<Link> {
-    let header = LinkHeader::parse(payload).ok()?;
-    if header.interface_family != AddressFamily::Unspec {
-        return None;
-    }
-    let (mut name, mut mtu, mut mac, mut operational) = (None, None, Mac::default(), true);
-    let mut altnames = Vec::new();
-    for (kind, value) in attributes(payload.get(16..)?) {
-        match kind {
-            IFLA_IFNAME => name = string(value),
-            IFLA_PROP_LIST => {
-                let names = attributes(value).filter(|(kind, _)| *kind == IFLA_ALT_IFNAME);
-                altnames.extend(names.filter_map(|(_, name)| string(name)));
-            }
-            IFLA_MTU => mtu = u32_value(value),
-            IFLA_ADDRESS => mac = value.try_into().map_or(Mac::default(), Mac),
-            IFLA_OPERSTATE => operational = OPERATIONAL.iter().any(|state| value == [*state]),
-            _ => {}
-        }
-    }
+    let found = Interface::parse(payload)?;
     Some(Link {
-        index: IfIndex(header.index),
-        name: name?,
-        altnames,
-        mac,
-        up: operational && header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
-        has_arp: mac != Mac::default() && !header.flags.contains(LinkFlags::Noarp),
-        mtu: mtu?,
+        index: found.index,
+        name: found.name.into(),
+        altnames: found.altnames,
+        mac: found.mac,
+        up: found.is_operational && found.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
+        has_arp: found.mac != Mac::default() && !found.flags.contains(LinkFlags::Noarp),
+        mtu: found.mtu?,
     })
 }
 
@@ -158,6 +125,7 @@ mod tests {
 
     use super::*;
     use crate::io::net::netlink::attributes::Bytes;
+    use crate::io::net::netlink::link::*;
 
     /// A message of `kind`, with a header of 16 or 8 bytes and attributes.
     fn message(kind: u16, header: &[u8], attributes: &[(u16, &[u8])]) -> Vec<u8> {

@@ -20,7 +20,8 @@ use crate::types::{Family, IfIndex, Instant};
 
 use super::PROTO;
 use super::attributes::{attributes, ip_value, u32_value};
-use super::parse::{Body, RTM_DELADDR, RTM_DELLINK, RTM_NEWLINK, string};
+use super::link::{RTM_DELLINK, RTM_NEWLINK};
+use super::parse::{Body, RTM_DELADDR, string};
 use super::requests::Requests;
 use super::socket::{NetlinkSocket, raw_messages};
 
