@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use crate::config::edit::Edit;
 use crate::core::model::status::Status;
 use crate::io::state::events::{EventQuery, Page, Record};
+use crate::io::system::image;
 use crate::types::Instant;
 
 use super::{
@@ -37,15 +38,15 @@ const LONGEST: usize = 32 * 1024 * 1024;
 pub enum ClientError {
     /// The socket does not exist.
     #[error(
-        "vipd is not running on this host: there is no socket {}\nSee `systemctl status vipd`. If \
-         vipd uses another directory, add --runtime-dir", .0.display()
+        "vipd is not running on this host: there is no socket {}\nSee {}. If vipd uses another \
+         directory, add --runtime-dir", .0.display(), image::service_state()
     )]
     NoSocket(PathBuf),
     /// The socket exists, but no process listens on it.
     #[error(
         "vipd is not running: no process listens on {}\n\
-         vipd ended without cleaning up. See `systemctl status vipd` and `journalctl -u vipd`",
-        .0.display()
+         vipd ended without cleaning up. See {} and {}",
+        .0.display(), image::service_state(), image::service_log()
     )]
     NotListening(PathBuf),
     /// The user may not open the socket.
@@ -58,8 +59,8 @@ pub enum ClientError {
     },
     /// Another error while connecting.
     #[error(
-        "cannot connect to vipd at {}: {source}\nCheck that this path is vipd's socket, and see \
-         `systemctl status vipd`", path.display()
+        "cannot connect to vipd at {}: {source}\nCheck that this path is vipd's socket, and see {}",
+        path.display(), image::service_state()
     )]
     Connect {
         /// The socket.
@@ -70,8 +71,8 @@ pub enum ClientError {
     /// vipd did not answer in time.
     #[error(
         "vipd did not answer within {}s\n\
-         It hangs or is overloaded. See `systemctl status vipd` and `journalctl -u vipd`",
-        .0.as_secs()
+         It hangs or is overloaded. See {} and {}",
+        .0.as_secs(), image::service_state(), image::service_log()
     )]
     TimedOut(Duration),
     /// The connection broke.

@@ -7,6 +7,7 @@ use crate::api::output::Event;
 use crate::api::view;
 use crate::cli::{Common, EventsArgs, exit};
 use crate::io::state::events::{CAPACITY, EventQuery, Page};
+use crate::io::system::image;
 
 use super::RETRY;
 use super::failure::Failure;
@@ -56,9 +57,9 @@ fn show(page: &Page, common: &Common) -> Result<(), Failure> {
         print_error(
             common,
             &format!(
-                "{} events are not shown, because there were too many. See `journalctl -u vipd` \
-                 for them",
-                page.missed
+                "{} events are not shown, because there were too many. See {} for them",
+                page.missed,
+                image::service_log()
             ),
         );
     }

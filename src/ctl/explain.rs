@@ -4,10 +4,15 @@ use crate::api::client::Client;
 use crate::api::output::Explanation;
 use crate::api::{manual, view as views};
 use crate::cli::{Common, exit};
+use crate::io::system::image;
 use jiff::Timestamp;
 
 use super::failure::Failure;
 use super::terminal::{json_line, print, print_text, view};
+
+/// The manual is written for hosts with systemd.
+const IN_CONTAINER: &str = "\nThis vipd runs in a container. Use your container runtime instead of \
+    systemd\nto start it, stop it and read its log. To reload it, run `vipctl reload`.\n";
 
 pub(super) async fn explain(common: &Common, name: &str) -> Result<u8, Failure> {
     let status = Client::new(common.socket()).status().await;
@@ -35,8 +40,11 @@ pub(super) async fn explain(common: &Common, name: &str) -> Result<u8, Failure> 
         print(text.as_bytes())?;
         return Ok(exit::OK);
     }
-    if let Some(text) = manual::section(name) {
-        print_text(common, &crate::io::system::image::advice(text))?;
+    if let Some(mut text) = manual::section(name) {
+        if image::is_inside() {
+            text += IN_CONTAINER;
+        }
+        print_text(common, &text)?;
         return Ok(exit::OK);
     }
     // Without vipd, the names of the groups are unknown.

@@ -80,7 +80,7 @@ pub fn main() -> ExitCode {
         Failure::Output(e) | Failure::Secret(SecretError::Io { source: e, .. }) => next_step(e),
         Failure::Client(_) | Failure::Secret(_) | Failure::Usage(_) | Failure::Other(_) => "",
     };
-    print_error(&args.common, &image::advice(format!("{failure}{hint}")));
+    print_error(&args.common, &format!("{failure}{hint}"));
     failure.exit_status().into()
 }
 

@@ -93,8 +93,8 @@ fn run_with_threads(args: &cli::Vipd) -> ExitCode {
             return fail(
                 exit::FAILED,
                 &format!(
-                    "cannot start: {error}. Check the limits for open files and threads in \
-                     `systemctl show vipd`"
+                    "cannot start: {error}. Check the limits for open files and threads in {}",
+                    image::service_settings()
                 ),
             );
         }
@@ -271,5 +271,5 @@ fn fail(code: u8, why: &str) -> ExitCode {
 fn print_error(text: &str) {
     use std::io::Write as _;
     // Standard error may be closed.
-    let _ = writeln!(std::io::stderr(), "vipd: {}", image::advice(text.to_owned()));
+    let _ = writeln!(std::io::stderr(), "vipd: {text}");
 }

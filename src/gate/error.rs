@@ -23,7 +23,7 @@ pub enum GateError {
     #[error(
         "{dir} is not on a BPF file system, so the gate would disappear when vipd ends: run \
          `systemctl restart vipd-gate.service`, or mount one on the host with `mkdir -p {dir} && \
-         mount -t bpf bpf {dir}`; a container must get one from its host",
+         mount -t bpf bpf {dir}`; a container needs its host's /sys/fs/bpf/vipd at /run/vipd-bpf",
         dir = dir.display()
     )]
     NoBpffs {

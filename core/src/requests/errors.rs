@@ -7,8 +7,7 @@ use std::time::Duration;
 pub enum Unavailable {
     /// It did not answer in time.
     #[error(
-        "vipd's core thread did not answer within {0:?}. Try again; if this lasts, see \
-         `journalctl -u vipd`"
+        "vipd's core thread did not answer within {0:?}. Try again; if this lasts, read its log"
     )]
     Late(Duration),
     /// It is releasing its addresses and answers no further request.

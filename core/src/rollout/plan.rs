@@ -66,7 +66,7 @@ impl Plan<'_> {
             Ok(_) if self.is_new_name(name) => {
                 let step = format!(
                     "this is a new name for a host. After vipd has stopped there, run `hostnamectl \
-                     set-hostname {name}` and `systemctl start vipd`; until then it cannot take over"
+                     set-hostname {name}` and start vipd again; until then it cannot take over"
                 );
                 (FileState::NoAnswer, vec![step])
             }
@@ -96,12 +96,13 @@ impl Plan<'_> {
         let Self { old, new, .. } = self;
         old.witnesses.iter().map(|witness| {
             let detail = if new.witnesses.iter().all(|is| is.name != witness.name) {
-                "it is not in the file: run `systemctl disable --now vipd-witness` there"
+                "it is not in the file: run `systemctl disable --now vipd-witness` there, or remove \
+                 its container"
             } else if new.witnesses.contains(witness) && unmoved_nodes(old, new) > 0 {
                 "it fetches the file by itself"
             } else {
-                "IT CANNOT FETCH THIS FILE, and has no vote until you copy it there and run \
-                 `systemctl restart vipd-witness`"
+                "IT CANNOT FETCH THIS FILE, and has no vote until you copy it there and restart \
+                 vipd-witness"
             };
             let (name, details) = (witness.name.clone(), vec![detail.to_owned()]);
             FileOfHost { name, state: FileState::Witness, details, text: None }

@@ -93,7 +93,7 @@ fn three_containers_serve_without_root_through_an_upgrade_and_a_kill() -> Result
     all[holder].end(Signal::SIGKILL)?;
     let next = cluster.wait_holder_but(Some(holder), LIMIT)?;
     assert_ne!(monitor.wait_single(SECOND, LIMIT)?, name);
-    let advice = wait_status(&all[next], "Look at the container");
+    let advice = wait_status(&all[next], "Check that vipd runs there");
     assert!(!advice.contains("systemctl"), "{advice}");
     all[holder] = start(holder)?;
     wait_safe(&all);

@@ -129,7 +129,7 @@ fn left_filter(config: &Config) -> Option<Diagnosis> {
     let text = format!(
         "vipd does not run, but its nftables table {table} is there and drops everything for {ip}"
     );
-    let fix = "`systemctl start vipd`; or `vipd --cleanup`, if another program needs the address";
+    let fix = "start vipd; or run `vipd --cleanup`, if another program needs the address";
     Some(Diagnosis::bad("firewall", text).fix(fix))
 }
 

@@ -34,7 +34,7 @@ use crate::io::fence::times::Times;
 use crate::io::fence::{Agents, Outcome, Run};
 use crate::io::state::key_copies;
 use crate::io::system::rights::{DAEMON, Rights};
-use crate::io::system::{clock, timekeeping};
+use crate::io::system::{clock, image, timekeeping};
 
 pub use crate::daemon::rollout::preflight::{Diagnosis, Verdict};
 pub use host::network as network_settings;
@@ -167,8 +167,7 @@ fn witness(config: &Config) -> Vec<Diagnosis> {
             Ok(_) => {
                 let text =
                     format!("{shown}: the witness runs in the group {DAEMON} and must read it");
-                Diagnosis::bad("secret", text)
-                    .fix(format!("`chgrp {DAEMON} {shown}; chmod 640 {shown}`"))
+                Diagnosis::bad("secret", text).fix(image::share_command(shown))
             }
             Err(error) => Diagnosis::bad("secret", format!("{shown}: {error}"))
                 .fix(format!("copy it from another host to {shown}")),
@@ -320,8 +319,7 @@ pub fn readable(path: &Path, rights: Rights) -> Option<Diagnosis> {
     let denied = std::fs::File::open(path).err()?.kind() == std::io::ErrorKind::PermissionDenied;
     let shown = path.display();
     let text = format!("{DAEMON} may not read {shown}: its next start or reload fails");
-    let result =
-        Diagnosis::bad("file", text).fix(format!("`chgrp {DAEMON} {shown}; chmod 640 {shown}`"));
+    let result = Diagnosis::bad("file", text).fix(image::share_command(shown));
     (denied && rights == Rights::Daemon).then_some(result)
 }
 
@@ -346,7 +344,10 @@ async fn session_access(server: SocketAddr, with: &Sessions) -> Diagnosis {
 fn gate(dir: &Path, needs_lease: bool) -> Diagnosis {
     let above = dir.ancestors().find(|d| d.exists()).unwrap_or(Path::new("/"));
     let kind = nix::sys::statfs::statfs(above).map(|s| s.filesystem_type());
-    let fix = "`systemctl restart vipd-gate.service`";
+    let fix = image::choose(
+        "`systemctl restart vipd-gate.service`",
+        "mount the host's /sys/fs/bpf/vipd at /run/vipd-bpf",
+    );
     match kind {
         Ok(kind) if kind == nix::sys::statfs::BPF_FS_MAGIC => {
             Diagnosis::good("gate", format!("{} is on a BPF file system", dir.display()))

@@ -12,6 +12,7 @@ use crate::core::model::message::Name;
 use crate::core::model::status::{PeerStatus, Role, Status, VoterStatus};
 use crate::io::net::adverts::{self, Advertiser};
 use crate::io::net::firewall::{self, Traffic};
+use crate::io::system::image;
 use crate::types::{VrId, is_link_local};
 
 use super::host::sysctl;
@@ -176,6 +177,7 @@ pub(super) fn evaluate(
                 "vipd does not run on this host, so the other hosts cannot be tested".to_owned(),
             )
             .fix(match here {
+                _ if image::is_inside() => "start the container, then run this again",
                 Member::Node(_) => "`systemctl enable --now vipd`, then run this again",
                 Member::Witness(_) => "`systemctl enable --now vipd-witness`, then run this again",
             }),

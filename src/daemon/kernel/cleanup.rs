@@ -10,6 +10,7 @@ use crate::core::model::routing;
 use crate::daemon::setup::instance;
 use crate::gate;
 use crate::io::net::netlink::{BATCH, Change, Requests, Routing};
+use crate::io::system::image;
 use crate::io::system::release::Linux;
 
 use super::gatekeeper::{self, LOOPBACK};
@@ -54,7 +55,8 @@ fn addresses() -> Result<Vec<KernelAddress>, String> {
 /// host would answer for them, and another host may serve them.
 pub(crate) fn run(runtime_dir: &Path, gate_dir: &Path) -> Result<Vec<String>, String> {
     if let Some(name) = instance::running().first() {
-        return Err(format!("{name} runs on this host: run `systemctl stop vipd` first"));
+        let stop = image::choose("run `systemctl stop vipd`", "stop its container");
+        return Err(format!("{name} runs on this host: {stop} first"));
     }
     let mut removed = remove_addresses(&instance::stored_addresses(runtime_dir))?;
     removed.extend(remove_routes()?);

@@ -33,10 +33,6 @@ impl Backend for Service {
         self.fencing.complete(&mut status);
         self.clients.complete(&mut status);
         self.checks.complete(&mut status);
-        let of_groups = status.groups.iter_mut().flat_map(|group| &mut group.conditions);
-        for condition in status.conditions.iter_mut().chain(of_groups) {
-            condition.text = crate::io::system::image::advice(std::mem::take(&mut condition.text));
-        }
         Ok(status)
     }
 

@@ -7,7 +7,7 @@ use std::{fs, io};
 use crate::config::{self, Config, HostError};
 use crate::core::model::event::Secrets;
 use crate::io::state::key_copies;
-use crate::io::system::file;
+use crate::io::system::{file, image};
 use crate::wire::peer::Keyring;
 
 use super::options::Options;
@@ -138,8 +138,7 @@ pub(crate) fn private(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
         if error.kind() != io::ErrorKind::PermissionDenied {
             return error;
         }
-        let shown = path.display();
-        let why = format!("{error}. Run `chgrp vipd {shown}; chmod 640 {shown}`");
+        let why = format!("{error}. Run {}", image::share_command(path.display()));
         io::Error::new(error.kind(), why)
     })
 }

@@ -1,5 +1,6 @@
 //! The options of a node, and why it could not start.
 
+use crate::io::system::image;
 use std::path::PathBuf;
 
 use super::instance::InstanceError;
@@ -49,8 +50,8 @@ pub(crate) enum StartError {
     #[error(transparent)]
     Instance(#[from] InstanceError),
     #[error(
-        "cannot open kernel sockets: {0}; vipd needs CAP_NET_ADMIN and CAP_NET_RAW: use \
-         `systemctl start vipd`, or run it as root"
+        "cannot open kernel sockets: {0}; vipd needs CAP_NET_ADMIN and CAP_NET_RAW: use {how}",
+        how = image::choose("`systemctl start vipd`, or run it as root", "the settings in containers.md")
     )]
     Capabilities(std::io::Error),
     #[error(
@@ -61,14 +62,15 @@ pub(crate) enum StartError {
     #[error(
         "cannot replace or remove the stored votes in {}: {source}. With outdated votes two hosts \
          could serve at once, so this host neither votes nor serves. Let vipd write to that \
-         directory, then run `systemctl restart vipd`", path.display()
+         directory, then restart it", path.display()
     )]
     Votes { path: PathBuf, source: std::io::Error },
     #[error("vipd cannot record to {}: {why}. Start vipd without --record", path.display())]
     Trace { path: PathBuf, why: String },
     #[error(
         "vipd cannot start, because the system refused it a resource ({what}): {source}. This host \
-         neither votes nor serves. Check `dmesg`, and the limits in `systemctl show vipd`"
+         neither votes nor serves. Check `dmesg`, and the limits in {}",
+        image::service_settings()
     )]
     Io { what: &'static str, source: std::io::Error },
 }

@@ -38,8 +38,7 @@ impl Events {
     }
 
     pub(crate) fn note(&self, note: Note) {
-        let Some(mut note) = lock(&self.limiter).pass(note) else { return };
-        note.text = crate::io::system::image::advice(note.text);
+        let Some(note) = lock(&self.limiter).pass(note) else { return };
         self.hooks.queue_event(&note);
         if let (Some(group), Some(moved)) = (&note.group, &note.moved)
             && moved.to == self.node

@@ -12,8 +12,8 @@ use crate::core::model::status::{Note, WatchdogStatus};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::{ArmedDevice, Input, WatchdogUpdate};
 use crate::io::state::reset_reason;
-use crate::io::system::clock;
 use crate::io::system::watchdog::{self, Watchdog as Device};
+use crate::io::system::{clock, image};
 
 /// The pause before another attempt to arm it.
 const RETRY: Duration = Duration::from_secs(10);
@@ -85,7 +85,8 @@ pub(crate) async fn reset(dir: &Path, why: &str, reboots: bool) -> Option<Note> 
     {
         tracing::warn!(
             "cannot store why this host is reset: {error}. After the boot, look for the reason \
-             with `journalctl -b -1 -u vipd`"
+             in {}",
+            image::choose("`journalctl -b -1 -u vipd`", "the host's log")
         );
     }
     if !reboots {

@@ -2,7 +2,7 @@
 
 use crate::config::{Config, Device, Severity};
 use crate::io::state::{key_copies, passwords};
-use crate::io::system::rights::DAEMON;
+use crate::io::system::image;
 
 use super::Agents;
 use super::metadata::{Kind, Metadata, Parameter};
@@ -82,9 +82,8 @@ fn check_secrets(device: &Device) -> Problems {
             Ok(false) => {
                 let Err(why) = passwords::read(secret) else { continue };
                 let shown = path.display();
-                let remedy = key_copies::is_denied(&path).then(|| {
-                    format!("; vipd must read it: `chgrp {DAEMON} {shown}; chmod 640 {shown}`")
-                });
+                let remedy = key_copies::is_denied(&path)
+                    .then(|| format!("; vipd must read it: {}", image::share_command(shown)));
                 problems.push((ERROR, why + &remedy.unwrap_or_default()));
             }
             Err(why) => problems.push((WARNING, why)),

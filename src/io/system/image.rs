@@ -16,24 +16,6 @@ pub const COMMANDS: u32 = 8113;
 /// The group of the daemon's socket.
 const MONITOR: u32 = 8114;
 
-/// The beginnings of commands, each with what to do instead, and with what to look at instead.
-const INSTEAD: [(&str, &str, &str); 10] = [
-    ("journalctl -b", "read the host's log", "the host's log"),
-    ("journalctl", "read the container's log", "the container's log"),
-    ("systemctl status vipd", "look at the container", "the state of the container"),
-    ("systemctl show vipd", "look at the container's settings", "the container's settings"),
-    ("systemctl reload vipd", "run `vipctl reload`", "`vipctl reload`"),
-    (
-        "systemctl restart vipd-gate",
-        "mount the host's /sys/fs/bpf/vipd at /run/vipd-bpf",
-        "a mount of the host's /sys/fs/bpf/vipd at /run/vipd-bpf",
-    ),
-    ("systemctl restart", "restart the container", "a restart of the container"),
-    ("systemctl start vipd", "start the container", "the settings in containers.md"),
-    ("systemctl stop vipd", "stop the container", "a stop of the container"),
-    ("systemctl disable --now vipd", "remove the container", "the removal of the container"),
-];
-
 /// Whether this program runs in the image.
 pub fn is_inside() -> bool {
     static IS_INSIDE: LazyLock<bool> = LazyLock::new(|| Path::new("/usr/lib/vipd/image").exists());
@@ -58,55 +40,31 @@ pub fn share(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(fs::metadata(path)?.mode() | mode))
 }
 
-/// In the image, replaces the commands in a message that do not work there.
-pub fn advice(text: String) -> String {
-    if is_inside() { without_systemd(&text) } else { text }
+/// Chooses the advice that works where this program runs.
+pub fn choose<'a>(with_systemd: &'a str, in_container: &'a str) -> &'a str {
+    if is_inside() { in_container } else { with_systemd }
 }
 
-fn without_systemd(mut rest: &str) -> String {
-    let mut out = String::new();
-    while let Some((before, quoted)) = rest.split_once('`')
-        && let Some((command, after)) = quoted.split_once('`')
-    {
-        let plain = command.replace("enable --now", "start");
-        let found = INSTEAD.iter().find(|(start, ..)| plain.starts_with(start));
-        match (found, before.strip_suffix("Run "), before.strip_suffix("run ")) {
-            (None, ..) if command.starts_with("chgrp vipd ") => {
-                let command = command.replacen("vipd", &DAEMON.to_string(), 1);
-                out.extend([before, "`", &command, "` on the host"]);
-            }
-            (None, ..) => out.extend([before, "`", command, "`"]),
-            (Some((_, step, _)), Some(before), _) => {
-                out.extend([before, &step[..1].to_uppercase(), &step[1..]]);
-            }
-            (Some((_, step, _)), _, Some(before)) => out.extend([before, step]),
-            (Some((_, step, _)), ..) if before.is_empty() => out += step,
-            (Some((.., thing)), ..) => out.extend([before, thing]),
-        }
-        rest = after;
-    }
-    out + rest
+/// Where an operator sees whether vipd runs.
+pub fn service_state() -> &'static str {
+    choose("`systemctl status vipd`", "the state of the container")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Where an operator reads the log of vipd.
+pub fn service_log() -> &'static str {
+    choose("`journalctl -u vipd`", "the container's log")
+}
 
-    #[test]
-    fn advice_names_the_container_and_keeps_other_commands() {
-        for (text, wanted) in [
-            (
-                "Run `systemctl start vipd` there. If that fails, `journalctl -u vipd` says why",
-                "Start the container there. If that fails, the container's log says why",
-            ),
-            (
-                "`systemctl enable --now vipd`, then `vipctl doctor`",
-                "start the container, then `vipctl doctor`",
-            ),
-            ("Run `chgrp vipd /etc/vipd/t`", "Run `chgrp 8112 /etc/vipd/t` on the host"),
-            ("then run `systemctl restart vipd`; a lone `", "then restart the container; a lone `"),
-        ] {
-            assert_eq!(without_systemd(text), wanted);
-        }
+/// Where an operator sees the resource limits of vipd.
+pub fn service_settings() -> &'static str {
+    choose("`systemctl show vipd`", "the container's settings")
+}
+
+/// The commands that let the daemon read a file.
+pub fn share_command(path: impl std::fmt::Display) -> String {
+    if is_inside() {
+        format!("`chgrp {DAEMON} {path}; chmod 640 {path}` on the host")
+    } else {
+        format!("`chgrp vipd {path}; chmod 640 {path}`")
     }
 }

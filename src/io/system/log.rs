@@ -60,7 +60,10 @@ pub enum LogError {
         source: tracing_subscriber::filter::ParseError,
     },
     /// The writer's thread could not be started.
-    #[error("cannot start the thread for the log: {0}. Check TasksMax in `systemctl show vipd`")]
+    #[error(
+        "cannot start the thread for the log: {0}. Check the limit for tasks in {settings}",
+        settings = super::image::service_settings()
+    )]
     Thread(io::Error),
     /// Logging is already set up.
     #[error("{0}")]
@@ -200,7 +203,7 @@ impl Fields {
     fn put(&mut self, name: &'static str, mut value: String) {
         value.truncate(value.floor_char_boundary(MAX_LENGTH));
         if name == "message" {
-            self.message = super::image::advice(value);
+            self.message = value;
         } else {
             self.others.push((name, value));
         }

@@ -41,19 +41,20 @@ impl From<Host<'_>> for Words {
                 Name::JournalHung,
                 "the journal does not answer, so messages of vipd are lost",
                 HARMLESS,
-                "Run `systemctl restart systemd-journald`; `vipctl events` has the events",
+                "Restart systemd-journald, or the program that collects the log of the container. \
+                 `vipctl events` has the events",
             ),
             Host::Netlink(why) => warn(
                 Name::Netlink,
                 format!("vipd cannot watch the interfaces properly: {why}"),
                 "It may notice a lost link or address late, which delays a takeover",
-                "If this repeats, run `systemctl restart vipd`",
+                "If this repeats, restart vipd",
             ),
             Host::NoRealtime(why) => warn(
                 Name::RealtimeRefused,
                 format!("vipd has no real-time priority: {why}"),
                 "The addresses may move without need",
-                format!("{USE_THE_UNIT}; in a container, allow CAP_SYS_NICE"),
+                format!("{USE_THE_UNIT}. It needs CAP_SYS_NICE"),
             ),
             Host::NoTimeLimit(why) => warn(
                 Name::RealtimeRefused,
@@ -65,7 +66,7 @@ impl From<Host<'_>> for Words {
                 Name::MemoryNotLocked,
                 format!("vipd cannot lock its memory: {why}"),
                 "When memory is short, the addresses may move without need",
-                format!("{USE_THE_UNIT}; in a container, allow CAP_IPC_LOCK"),
+                format!("{USE_THE_UNIT}. It needs CAP_IPC_LOCK"),
             ),
             Host::VirtualClock { source } => warn(
                 Name::ClockSource,
@@ -343,14 +344,15 @@ impl From<Applied<'_>> for Words {
                 Name::HostRemoved,
                 format!("the file of {} does not have this host", hosts.join(" and ")),
                 "They go on without it",
-                "If it was removed, run `systemctl disable --now vipd` here. Otherwise give them \
-                 the file of this host",
+                "If it was removed, run `systemctl disable --now vipd` here, or remove the \
+                 container. Otherwise give them the file of this host",
             ),
             Applied::WitnessRemoved { by } => warn(
                 Name::WitnessRemoved,
                 format!("{by} removed this witness from the file"),
                 "The nodes go on without its vote",
-                "Run `systemctl disable --now vipd-witness`, unless it votes in another cluster",
+                "Unless it votes in another cluster, run `systemctl disable --now vipd-witness`, or \
+                 remove its container",
             ),
         }
     }
@@ -510,7 +512,7 @@ impl From<Power<'_>> for Words {
                 Name::SelfFenced,
                 format!("vipd reset this host at {when}: {why}"),
                 "Clients of this host lost their connections then",
-                "Run `journalctl -b -1 -e` to find the cause",
+                "Run `journalctl -b -1 -e` on the host to find the cause",
             ),
         }
     }

@@ -229,7 +229,7 @@ impl From<Watchdog<'_>> for Words {
                 Name::WatchdogReset,
                 format!("{} reports that it caused the last boot of this host", armed.device),
                 "Clients of this host lost their connections then",
-                "Run `journalctl -b -1 -e` to see what hung",
+                "Run `journalctl -b -1 -e` on the host to see what hung",
             ),
             Watchdog::Missing { why } => error(
                 Name::WatchdogMissing,

@@ -308,7 +308,7 @@ impl Proxy<'_> {
     fn read_log(&self) -> String {
         match &self.config.what {
             ProxyKind::Unit(unit) => format!("Run `systemctl status {unit}` to see the reason"),
-            ProxyKind::Command { .. } => "Run `journalctl -u vipd` to see the reason".to_owned(),
+            ProxyKind::Command { .. } => "Read the log of vipd to see the reason".to_owned(),
         }
     }
 }

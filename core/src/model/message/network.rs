@@ -14,7 +14,7 @@ const EACCES: Failure = Failure::Errno(13);
 const BOTH_MAY_SERVE: &str = "Unless they share a key, the sender and this host may both serve";
 pub(super) const CANNOT_SERVE: &str = "This host cannot serve; another one takes over if it can";
 pub(super) const USE_THE_UNIT: &str =
-    "Start vipd with `systemctl start vipd`, which gives it the necessary rights";
+    "To give vipd its rights, start it with its systemd unit, or as containers.md describes";
 
 impl From<&NotReady> for Words {
     fn from(why: &NotReady) -> Self {
@@ -427,7 +427,7 @@ impl From<Route<'_>> for Words {
                     all.join("; ")
                 ),
                 HARMLESS,
-                "Run `journalctl -u vipd` to see why vipd ended without cleaning up",
+                "Read the log of vipd to see why it ended without cleaning up",
             ),
         }
     }

@@ -31,7 +31,7 @@ impl From<Pair<'_>> for Words {
                 Name::PeerSilent,
                 format!("vipd was stopped on {node}"),
                 format!("{node} cannot take over"),
-                "Run `systemctl start vipd` there",
+                "Run `systemctl start vipd` there, or start its container",
             )
             .about(node),
             Pair::Silent { node, from, port } => warn(
@@ -39,7 +39,7 @@ impl From<Pair<'_>> for Words {
                 format!("no message comes from vipd on {node}"),
                 format!("If it does not run, {node} cannot take over"),
                 format!(
-                    "Run `systemctl status vipd` there. If it runs, open UDP port {port} here: {}",
+                    "Check that vipd runs there. If it does, open UDP port {port} here: {}",
                     port_rule(from, port)
                 ),
             )

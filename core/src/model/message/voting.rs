@@ -81,15 +81,15 @@ impl From<Silent<'_>> for Words {
             Silent::Stopped { node, is_witness } => {
                 let unit = if is_witness { "vipd-witness" } else { "vipd" };
                 let step = format!(
-                    "Run `systemctl start {unit}` there. If that fails, `journalctl -u {unit}` says \
-                     why"
+                    "Run `systemctl start {unit}` there, or start its container. If that fails, \
+                     `journalctl -u {unit}` or the log of the container says why"
                 );
                 one(node, format!("vipd was stopped on {node}"), &step)
             }
             Silent::OnlyDaemon(node) => one(
                 node,
                 format!("the host {node} answers, but vipd on it does not"),
-                "Run `systemctl status vipd` there, and check that no firewall drops its packets",
+                "Check that vipd runs there, and that no firewall drops its packets",
             ),
         }
     }
@@ -227,7 +227,11 @@ fn repair(why: Mismatch, nodes: &str, has_majority: bool, config: &Config) -> St
                 }
                 (_, _) => "`systemctl reload vipd` there",
             };
-            format!("Copy {} from a host that works to {wrong}, and run {reload}", secret.display())
+            format!(
+                "Copy {} from a host that works to {wrong}, and run {reload}. In a container, run \
+                 `vipctl reload` instead",
+                secret.display()
+            )
         }
         (Mismatch::Version, _) => {
             "Give the remaining hosts the same version, all at the same moment".to_owned()

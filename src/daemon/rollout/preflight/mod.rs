@@ -17,7 +17,6 @@ use crate::daemon::setup::instance;
 use crate::gate::{self, Flaw, Obstacle};
 use crate::io::fence;
 use crate::io::net::vrf;
-use crate::io::system::image;
 use crate::io::system::rights::Rights;
 
 use super::exchange::on_disk;
@@ -212,7 +211,7 @@ impl Diagnosis {
     }
 
     pub(crate) fn fix(self, fix: impl Into<String>) -> Self {
-        Self { fix: Some(image::advice(fix.into())), ..self }
+        Self { fix: Some(fix.into()), ..self }
     }
 }
 

@@ -8,6 +8,7 @@ use crate::daemon::setup::load::unusable_secrets;
 use crate::io::client::tls;
 use crate::io::state::secret::{self, SecretError};
 use crate::io::state::{key_copies, passwords};
+use crate::io::system::image;
 use crate::io::system::rights::{DAEMON, Rights};
 
 use super::{Diagnosis, Preflight, Purpose, Verdict};
@@ -101,7 +102,7 @@ fn secret_file(
         Ok(false) => Diagnosis::good(name, shown.to_string()),
         Err(why) if path.exists() => {
             Diagnosis::bad(name, format!("{why}; vipd runs as user {DAEMON} and must read it"))
-                .fix(format!("`chgrp {DAEMON} {shown}; chmod 640 {shown}`"))
+                .fix(image::share_command(shown))
         }
         Err(why) if name == "secret" => Diagnosis::bad(name, why).fix(format!(
             "copy it from another host, or make the first one: `vipctl keygen {shown}`"
