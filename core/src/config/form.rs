@@ -129,6 +129,11 @@ fn name(s: &str, max: usize) -> Result<(), Refusal> {
     }
 }
 
+/// Whether a node may have this name. Such a name is also safe as the name of a file.
+pub fn is_host_name(s: &str) -> bool {
+    host(s).is_ok()
+}
+
 fn host(s: &str) -> Result<(), Refusal> {
     name(s, 253)?;
     if s.contains('_') {

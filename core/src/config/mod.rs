@@ -36,18 +36,19 @@ pub use allowed::Script;
 pub use changes::{Change, changes};
 pub use diag::{Diagnostic, Severity, Span, position, render};
 pub use digest::name_id;
-pub use form::{PasswordError, password};
+pub use form::{PasswordError, is_host_name, password};
 pub use host::HostError;
 pub use lease::{Lease, Member, Voter};
 pub use schema::{manual, reference, schema};
-pub use secrets::{json_without_secrets, without_secrets};
+pub use secrets::{is_secret, json_without_secrets, without_secrets};
 pub use sections::attach::Attach;
 pub use sections::bgp::{Bgp, BgpPeer};
-pub use sections::check::{Check, Effect, Http, Postgresql, Probe, ServerRole, check_kinds};
+pub use sections::check::{
+    Check, Effect, EffectKind, Http, Postgresql, Probe, ServerRole, check_kinds,
+};
 pub use sections::cluster::{Node, Witness};
 pub use sections::fence::{
     Device, FenceAction, Fencing, KDUMP, PING_TEST, POWER_TIMEOUT, Secret, SecretSource, When,
-    is_secret,
 };
 pub use sections::group::{Address, Announce, Checksum, Group, Router, Safety, Transport};
 pub use sections::hook::{Hook, HookKind, On, Style};

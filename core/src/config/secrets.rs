@@ -1,23 +1,30 @@
-//! Hides secrets in texts that people see: command lines, URLs and the output of programs.
+//! Says what a secret is, and hides secrets in command lines, URLs and the output of programs.
 
 use serde::Serialize;
 use serde_json::Value;
 
-/// A value is secret if its name ends with one of these words: `--password=`, `PGPASSWORD=`.
-const NAMES: [&str; 11] = [
-    "password",
-    "passwd",
-    "passphrase",
-    "pass",
-    "pwd",
-    "secret",
-    "token",
-    "api-key",
-    "apikey",
-    "authorization",
-    "bearer",
-];
+/// The name of a secret contains one of these words,
+const WORDS: [&str; 4] = ["passw", "passphrase", "secret", "token"];
+/// or is one of these.
+const NAMES: [&str; 6] = ["community", "hexadecimal-kg", "apikey", "api-key", "pass", "psk"];
+/// A name with one of these endings only says where the secret comes from.
+const SOURCES: [&str; 3] = ["-script", "-file", "-prompt"];
+/// These endings suggest a secret. That is enough to hide a value, but not to refuse a file.
+const HINTS: [&str; 7] =
+    ["pass", "pwd", "api-key", "apikey", "private-key", "authorization", "bearer"];
 const HIDDEN: &str = "...";
+
+/// Whether a name, written in lower case and with `-`, is that of a secret. Such a value may not
+/// be a parameter in the configuration, and is hidden in texts.
+pub fn is_secret(name: &str) -> bool {
+    let is_source = SOURCES.iter().any(|ending| name.ends_with(ending));
+    !is_source && (WORDS.iter().any(|word| name.contains(word)) || NAMES.contains(&name))
+}
+
+/// Whether the value with this name is hidden.
+pub(super) fn may_be_secret(name: &str) -> bool {
+    is_secret(name) || HINTS.iter().any(|ending| name.ends_with(ending))
+}
 
 /// Replaces what is secret: passwords and tokens that have a name, and in URLs the user, the
 /// password and the query. Of `url = "..."`, which is a webhook, only the host remains.
@@ -96,7 +103,7 @@ fn shown_url(url: &str, is_webhook: bool) -> String {
 fn separator_of_secret<'a>(word: &str, after: &'a str) -> Option<&'a str> {
     let name = word.to_lowercase().replace('_', "-");
     let is_login = matches!(&*name, "-u" | "--user" | "--proxy-user");
-    if !is_login && !NAMES.iter().any(|secret| name.ends_with(secret)) {
+    if !is_login && !may_be_secret(name.trim_start_matches('-')) {
         return None;
     }
     let is_separator = |c: char| matches!(c, ' ' | '\t' | '=' | ':' | ',' | '"' | '\'');
@@ -111,7 +118,14 @@ fn separator_of_secret<'a>(word: &str, after: &'a str) -> Option<&'a str> {
     let is_option = (word.starts_with("--") || name == "bearer") && end > 0;
     // `secret = "/etc/vipd/secret"` in vipd.toml is the path of a file.
     let is_path = word == "secret" && separator.ends_with("= \"") && after[end..].starts_with('/');
-    (!is_path && (is_option || separator.contains(['=', ':']))).then_some(separator)
+    // `token-service: no answer` is a message about a group or a check.
+    let last_word = name.rsplit('-').next().unwrap_or_default();
+    let is_subject =
+        separator == ": " && word == name && last_word != "key" && !may_be_secret(last_word);
+    if is_path || is_subject || word == "password-credential" {
+        return None;
+    }
+    (is_option || separator.contains(['=', ':'])).then_some(separator)
 }
 
 /// Where the secret at the start of `rest` ends. In quotes, it may contain spaces.
@@ -151,6 +165,12 @@ mod tests {
             ("812 /x --db-password s3cret -v", "812 /x --db-password ... -v"),
             ("PGPASSWORD=s3,cret psql\nok", "PGPASSWORD=... psql\nok"),
             ("host=db password='s3 cret' user=app", "host=db password='...' user=app"),
+            ("aws --secret-key=s3cret ec2", "aws --secret-key=... ec2"),
+            ("AWS_SECRET_ACCESS_KEY=s3cret", "AWS_SECRET_ACCESS_KEY=..."),
+            ("aws_secret_access_key = s3cret", "aws_secret_access_key = ..."),
+            ("SecretAccessKey: s3cret", "SecretAccessKey: ..."),
+            ("secret-key: s3cret", "secret-key: ..."),
+            ("fence_apc --community s3cret", "fence_apc --community ..."),
             ("Authorization: Basic s3cret\nok", "Authorization: ...\nok"),
             ("{\"api_key\": \"s3cret\", \"n\": 1}", "{\"api_key\": \"...\", \"n\": 1}"),
         ];
@@ -164,6 +184,7 @@ mod tests {
     #[test]
     fn other_text_stays() {
         let text = "secret = \"/etc/vipd/secret\"\ntoken-file = \"/etc/vipd/hook.token\"\npassword authentication failed\n\
+                    password-credential = \"bmc1\"\ntoken-service: no answer\n\
                     hap1 lässt 10.0.0.1:8008 aus: http://[fd00::1]:80/health";
         assert_eq!(without_secrets(text), text);
         let value = serde_json::json!({ "token": 7, "all": ["--token=s3cret"] });

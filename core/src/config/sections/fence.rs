@@ -1,7 +1,7 @@
 //! `[fencing]` and `[node.fence]`: the devices that cut a node's power, and when they are used.
 
-use crate::config::Config;
 use crate::config::value::integer;
+use crate::config::{Config, is_secret};
 
 use super::prelude::*;
 
@@ -366,15 +366,6 @@ impl Config {
     pub fn has_devices(&self) -> bool {
         self.nodes.iter().any(|n| !n.fence.is_empty())
     }
-}
-
-/// Whether the name of a parameter, written with `-`, indicates a secret.
-pub fn is_secret(name: &str) -> bool {
-    const NOT: [&str; 3] = ["-script", "-file", "-prompt"];
-    const EXACT: [&str; 7] =
-        ["community", "hexadecimal-kg", "apikey", "api-key", "secret-key", "pass", "psk"];
-    let within = ["passw", "passphrase", "secret", "token"].iter().any(|w| name.contains(w));
-    (within || EXACT.contains(&name)) && !NOT.iter().any(|n| name.ends_with(n))
 }
 
 /// The parameter `X` whose secret is in the file that `X-file` names.

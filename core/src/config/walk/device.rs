@@ -5,7 +5,8 @@ use toml::de::{DeTable, DeValue};
 
 use crate::config::diag::{Diagnostic, Span};
 use crate::config::form;
-use crate::config::sections::fence::{DEVICE, is_secret, secret_file};
+use crate::config::secrets::is_secret;
+use crate::config::sections::fence::{DEVICE, secret_file};
 use crate::config::table::Table;
 use crate::config::value::integer;
 

@@ -13,6 +13,7 @@ use crate::config::value::{integer, show};
 
 use super::diag::{Diagnostic, Span};
 use super::form::{self, Form};
+use super::secrets::may_be_secret;
 use super::sections::FILE;
 use super::table::{Key, Kind, Table};
 use foreign_keys::{FOREIGN, INLINE_SECRETS};
@@ -286,7 +287,9 @@ fn unknown(
         return (d.help(help), None);
     }
     let d = Diagnostic::error(at.clone(), format!("unknown key `{}`", brief(name)));
-    let perhaps_secret = plain.contains("pass") || plain.contains("secret");
+    // The key may be misspelt, so a part of its name is enough.
+    let perhaps_secret =
+        plain.contains("pass") || plain.split('-').any(may_be_secret) || may_be_secret(&plain);
     let d = if perhaps_secret { d.hide(value.span()) } else { d };
     if let Some(key) = table.key(&plain) {
         let d = d
