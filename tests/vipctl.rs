@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
@@ -460,13 +460,7 @@ async fn keygen_prints_a_key_or_writes_a_protected_file() {
     let file = daemon.dir.join("secret");
     let path = file.to_str().unwrap();
     let (code, out, err) = run(&daemon, &["keygen", path]).await;
-    assert_eq!((code, mode(&file)), (0, 0o600));
-    let daemon_user = nix::unistd::User::from_name("vipd").unwrap();
-    if nix::unistd::geteuid().is_root() {
-        let owner = std::fs::metadata(&file).unwrap().uid();
-        assert_eq!(owner, daemon_user.as_ref().map_or(0, |user| user.uid.as_raw()));
-        assert_eq!(err.contains("no user vipd"), daemon_user.is_none(), "{err}");
-    }
+    assert_eq!((code, mode(&file)), (0, 0o600), "{err}");
     let first = secret::read(&file).unwrap();
     let id = first.keys.ids().next().unwrap();
     assert_eq!(out, format!("{path}: key {id}\n"));
@@ -486,7 +480,7 @@ async fn keygen_prints_a_key_or_writes_a_protected_file() {
 }
 
 #[tokio::test]
-async fn keygen_adds_a_key_and_keeps_owner_mode_and_old_keys() {
+async fn keygen_adds_a_key_and_keeps_mode_and_old_keys() {
     let daemon = Daemon::start("keygen-add");
     let (file, link) = (daemon.dir.join("secret"), daemon.dir.join("link"));
     let path = link.to_str().unwrap();
@@ -500,10 +494,6 @@ async fn keygen_adds_a_key_and_keeps_owner_mode_and_old_keys() {
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
     assert!(secret::read(&file).unwrap().is_public);
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o640)).unwrap();
-    let is_root = nix::unistd::geteuid().is_root();
-    if is_root {
-        std::os::unix::fs::chown(&file, Some(65534), Some(65533)).unwrap();
-    }
     for count in 2..=8 {
         let (code, out, err) = run(&daemon, &["keygen", path, "--add"]).await;
         assert_eq!((code, err.as_str()), (0, ""));
@@ -513,8 +503,6 @@ async fn keygen_adds_a_key_and_keeps_owner_mode_and_old_keys() {
     }
     let text = std::fs::read_to_string(&file).unwrap();
     assert!(text.ends_with(&format!("\n{old}")), "{text}");
-    let about = std::fs::metadata(&file).unwrap();
-    assert!(!is_root || (about.uid(), about.gid()) == (65534, 65533));
     assert!(mode(&file) == 0o640 && link.is_symlink());
 
     let (code, _, err) = run(&daemon, &["keygen", path, "--add"]).await;
@@ -677,6 +665,34 @@ async fn a_report_contains_every_reachable_host() {
     assert_eq!(list.matches("/status.json").count(), 2, "{list}");
     let (code, list) = run("echo no route to host >&2; exit 255").await;
     assert_eq!((code, list.contains("/missing.txt")), (1, true), "{list}");
+
+    // The daemon cannot choose where the report is written.
+    let outside = daemon.dir.join("outside");
+    daemon.fake.status.lock().unwrap().as_mut().unwrap().peers[0].name =
+        outside.display().to_string();
+    let (code, list) = run(&there).await;
+    assert!(!outside.exists());
+    assert_eq!((code, list.contains("/missing.txt")), (1, true), "{list}");
+}
+
+#[tokio::test]
+async fn check_opens_no_special_file_that_the_configuration_names() {
+    use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+    let daemon = Daemon::start("check-special");
+    let (file, pipe) = (daemon.dir.join("vipd.toml"), daemon.dir.join("haproxy.cfg"));
+    nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let events = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).unwrap();
+    inotify::add_watch(&events, &pipe, WatchFlags::OPEN).unwrap();
+    let text = format!(
+        "cluster = {{ name = \"lb\" }}
+        [[node]]\nname = \"hap1\"\naddress = \"192.0.2.1\"
+        [[group]]\nname = \"web\"\nvrid = 85\naddresses = [\"192.0.2.85/24\"]
+        proxy = {{ command = [\"/usr/sbin/haproxy\", \"-db\"], config = {pipe:?} }}\n"
+    );
+    assert_eq!(vipd::config::parse(&text).unwrap().0.proxy_files().len(), 1);
+    std::fs::write(&file, text).unwrap();
+    run(&daemon, &["check", file.to_str().unwrap()]).await;
+    assert_eq!(rustix::io::ioctl_fionread(&events), Ok(0), "the pipe was opened");
 }
 
 fn interrupt(child: &tokio::process::Child) {

@@ -12,6 +12,7 @@ use crate::daemon::rollout::preflight::{Preflight, Purpose, unknown_host};
 use crate::daemon::setup::instance;
 use crate::io::fence::times::Times;
 use crate::io::net::vrf;
+use crate::io::system::file::{STATE, read_text};
 use crate::io::system::rights::{self, DAEMON, Rights};
 
 use super::doctor::{self, Diagnosis, HostInfo, Verdict};
@@ -61,7 +62,7 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
 fn proxies(config: &config::Config) -> Vec<(String, String, Vec<Diagnostic>)> {
     let files = config.proxy_files().into_iter().filter_map(|(path, vips)| {
         // The proxy need not exist on the host that runs the check.
-        let text = std::fs::read_to_string(path).ok()?;
+        let text = read_text(path, STATE).ok()?;
         let found = config::lint::haproxy(&text, &vips);
         Some((path.display().to_string(), text, found))
     });

@@ -19,6 +19,7 @@ use crate::core::rollout::report::{ApplyReport, FileState};
 use crate::daemon::rollout::joining::{Joining, Token, Welcome};
 use crate::io::container;
 use crate::io::net::vrf;
+use crate::io::process::root::list::OWN_FILE;
 use crate::io::state::durable;
 use crate::io::state::secret::{self, SecretError};
 use crate::io::system::rights::DAEMON;
@@ -159,8 +160,9 @@ async fn start_and_finish(
 ) -> Result<ApplyReport, Failure> {
     let mut daemon = std::pin::pin!(daemon);
     let mut start = async |step: &str| {
-        let why =
-            || Failure::Other(format!("vipd does not start: see `systemctl status vipd`. {step}"));
+        let why = || {
+            Failure::Other(format!("vipd does not start: see {}. {step}", image::service_state()))
+        };
         daemon.as_mut().await.then_some(()).ok_or_else(why)
     };
     if !welcome.starts_last {
@@ -173,8 +175,8 @@ async fn start_and_finish(
     let report = joining.finish().await.map_err(|e| e.to_string()).and_then(|report| report);
     let mut report = report.map_err(|why| {
         Failure::Other(format!(
-            "the other hosts did not load the file with this one: {why}\nRepair that, run \
-             `systemctl stop vipd` here, remove /etc/vipd/vipd.toml, and join with another token"
+            "the other hosts did not load the file with this one: {why}\nRepair that, stop vipd \
+             here, remove /etc/vipd/vipd.toml, and join with another token"
         ))
     })?;
     if welcome.starts_last {
@@ -209,7 +211,7 @@ fn check_address(file: &str, name: &str) -> Result<(), Failure> {
 fn store(welcome: &Welcome, secrets: &[Zeroizing<Vec<u8>>]) -> Result<(), Failure> {
     let (mut stored, mut missing) = (0, welcome.missing.clone());
     for (path, content) in welcome.secrets.iter().zip(secrets) {
-        if is_in_config_dir(path) {
+        if may_be_sent(path) {
             store_secret(path, content)?;
             stored += 1;
         } else {
@@ -231,8 +233,11 @@ fn store(welcome: &Welcome, secrets: &[Zeroizing<Vec<u8>>]) -> Result<(), Failur
 }
 
 /// Whether the other host may choose this path. If somebody has taken over vipd there, no file
-/// elsewhere may make that person root here.
-fn is_in_config_dir(path: &Path) -> bool {
+/// elsewhere may make that person root here, and neither may root's list of scripts.
+fn may_be_sent(path: &Path) -> bool {
+    if path.starts_with(OWN_FILE) {
+        return false;
+    }
     let is_plain = |part| matches!(part, Component::RootDir | Component::Normal(_));
     let dir = Path::new(CONFIG_FILE).parent();
     dir.is_some_and(|dir| path.starts_with(dir)) && path.components().all(is_plain)
@@ -298,10 +303,12 @@ mod tests {
             ("/etc/vipd/secret", true),
             ("/etc/vipd/passwords/db", true),
             ("/etc/vipd/../cron.d/x", false),
+            ("/etc/vipd/allowed", false),
+            ("/etc/vipd/.//allowed", false),
             ("/etc/cron.d/x", false),
             ("/etc/vipd-other/x", false),
         ] {
-            assert_eq!(is_in_config_dir(Path::new(path)), expected, "{path}");
+            assert_eq!(may_be_sent(Path::new(path)), expected, "{path}");
         }
     }
 }

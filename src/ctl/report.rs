@@ -10,9 +10,10 @@ use std::time::Duration;
 use crate::api::client::Client;
 use crate::cli::tools::ReportArgs;
 use crate::cli::{self, Common, exit};
-use crate::config::{json_without_secrets, without_secrets};
+use crate::config::{is_host_name, json_without_secrets, without_secrets};
 use crate::core::model::status::PeerKind;
 use crate::io::state::events::{CAPACITY, EventQuery};
+use crate::io::system::file;
 use jiff::Timestamp;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -53,7 +54,10 @@ pub(super) async fn report(common: &Common, args: &ReportArgs) -> Result<u8, Fai
     let others = collect(common, args, &own).await?;
     let mut missing = Vec::new();
     for (name, address) in others.iter().filter(|(name, _)| !args.local && *name != here) {
-        if let Err(why) = fetch(&all.join(name), address, args).await {
+        // The name comes from the daemon, and becomes a directory to which root writes.
+        if !is_host_name(name) {
+            missing.push(format!("{address}: vipd calls it {name:?}, which is not a host name\n"));
+        } else if let Err(why) = fetch(&all.join(name), address, args).await {
             missing.push(format!("{name}: {why}\n"));
         }
     }
@@ -116,7 +120,8 @@ async fn collect(
     dir: &Path,
 ) -> Result<Vec<(String, String)>, Failure> {
     let file = args.config.display().to_string();
-    let text = fs::read_to_string(&file).unwrap_or_else(|e| format!("# {file}: {e}\n"));
+    let text =
+        file::read_text(&args.config, file::STATE).unwrap_or_else(|e| format!("# {file}: {e}\n"));
     put(&dir.join("vipd.toml"), &text)?;
     let client = Client::new(common.socket());
     let status = client.status().await;

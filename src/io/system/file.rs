@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 /// The largest state file that is read.
@@ -14,6 +14,11 @@ pub const STATE: u64 = 16 << 20;
 /// # Errors
 /// It cannot be read, or is no regular file.
 pub fn open(path: &Path) -> io::Result<File> {
+    // Merely opening a device can have an effect: a watchdog begins to count.
+    let kind = fs::metadata(path)?.file_type();
+    if kind.is_char_device() || kind.is_fifo() {
+        return Err(not_regular());
+    }
     open_regular(File::options().read(true), path)
 }
 
@@ -58,11 +63,11 @@ pub(crate) fn open_regular(options: &mut OpenOptions, path: &Path) -> io::Result
 }
 
 fn regular(file: File) -> io::Result<File> {
-    if file.metadata()?.is_file() {
-        Ok(file)
-    } else {
-        Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"))
-    }
+    if file.metadata()?.is_file() { Ok(file) } else { Err(not_regular()) }
+}
+
+fn not_regular() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")
 }
 
 /// Reads the regular file at `path`, of at most `longest` bytes.
