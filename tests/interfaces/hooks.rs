@@ -7,6 +7,7 @@ use serde_json::Value;
 use vipd::core::hook::call::{Call, CallContext, call};
 use vipd::core::hook::{EventKind, Fencing, HookEvent, State};
 use vipd::io::hook::{Script, run};
+use vipd::io::process::root::scripts;
 use vipd::types::{Instant, Priority};
 
 use super::json::type_of;
@@ -37,6 +38,7 @@ const OF_EVENT: [&str; 8] = [
 ];
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn hooks_receive_what_they_did_in_releases() {
     let mut entries = Vec::new();
     for style in ["vipd", "keepalived", "keepalived-group", "pacemaker"] {
@@ -59,6 +61,17 @@ async fn hooks_receive_what_they_did_in_releases() {
     let names = output.lines().filter_map(|line| Some(line.split_once('=')?.0));
     entries.push(format!("hook environment has {}", list(names)));
     record::hold(&["hook"], entries);
+}
+
+#[test]
+fn a_script_that_runs_as_root_receives_every_variable() {
+    for style in ["vipd", "keepalived", "pacemaker"] {
+        for (event, call) in calls(&format!("run = [\"/bin/true\"]\nstyle = \"{style}\"")) {
+            let sent: Vec<_> =
+                call.env.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+            assert!(scripts::variables(&sent, "").starts_with(&sent), "{event}: {sent:?}");
+        }
+    }
 }
 
 /// The calls of a hook with these keys, one for each kind of event that it is called for.

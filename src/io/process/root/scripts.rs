@@ -17,6 +17,35 @@ use super::list::List;
 /// The search path of scripts.
 pub(in crate::io) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const RECIPIENT: &str = "CRM_alert_recipient";
+/// The variables that describe an event in a sentence, and those with a name, a number or a time.
+/// A prefix would not be enough: `VIPD_RUNTIME_DIR`, for example, redirects `vipctl`.
+const SENTENCES: [&str; 2] = ["VIPD_REASON", "CRM_alert_desc"];
+const WORDS: [&str; 24] = [
+    "VIPD_HOOK",
+    "VIPD_CLUSTER",
+    "VIPD_NODE",
+    "VIPD_KIND",
+    "VIPD_WAS",
+    "VIPD_GROUP",
+    "VIPD_ABOUT",
+    "VIPD_SEVERITY",
+    "VIPD_TIME",
+    "VIPD_PRIORITY",
+    "CRM_alert_kind",
+    "CRM_alert_node",
+    "CRM_alert_nodeid",
+    "CRM_alert_task",
+    "CRM_alert_rsc",
+    "CRM_alert_rc",
+    "CRM_alert_target_rc",
+    "CRM_alert_status",
+    "CRM_alert_interval",
+    "CRM_alert_node_sequence",
+    "CRM_alert_timestamp",
+    "CRM_alert_timestamp_epoch",
+    "CRM_alert_timestamp_usec",
+    "CRM_alert_version",
+];
 /// Programs that run a file which one of their arguments names.
 const INTERPRETERS: [&str; 14] = [
     "sh", "bash", "dash", "ksh", "zsh", "python", "perl", "ruby", "php", "node", "env", "timeout",
@@ -67,18 +96,32 @@ pub fn check_files(script: &Script) -> Result<(), Distrust> {
     }
 }
 
-fn variables(wanted: &[(String, String)], recipient: &str) -> Vec<(String, String)> {
-    let describes_event = |name: &str| {
-        (name.starts_with("VIPD_") || name.starts_with("CRM_alert_"))
-            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
-    };
+/// The environment of a script. `recipient` is the one that the list allows.
+pub fn variables(wanted: &[(String, String)], recipient: &str) -> Vec<(String, String)> {
+    let mut env = Vec::new();
+    for (name, value) in wanted {
+        let value = match name.as_str() {
+            RECIPIENT => recipient.to_owned(),
+            name if SENTENCES.contains(&name) => safe_sentence(value),
+            name if WORDS.contains(&name) => safe_word(value),
+            _ => continue,
+        };
+        env.push((name.clone(), value));
+    }
+    env.extend([("PATH", PATH), ("LANG", "C.UTF-8")].map(|(n, v)| (n.to_owned(), v.to_owned())));
+    env
+}
+
+/// Removes the characters that mean something to a shell. Commas keep the clauses apart.
+fn safe_sentence(text: &str) -> String {
     let is_special = |c: char| !c.is_alphanumeric() && !" .,:/_-+=@%".contains(c);
-    let harmless = |(name, value): &(String, String)| match name.as_str() {
-        RECIPIENT => (name.clone(), recipient.to_owned()),
-        _ => (name.clone(), value.replace(is_special, "")),
-    };
-    let fixed = [("PATH", PATH), ("LANG", "C.UTF-8")].map(|(n, v)| (n.to_owned(), v.to_owned()));
-    wanted.iter().filter(|(name, _)| describes_event(name)).map(harmless).chain(fixed).collect()
+    text.replace(';', ",").replace(" (", ", ").replace(") ", ", ").replace(is_special, "")
+}
+
+/// A script may use a name in a path or as an argument, so it must not lead to another directory,
+/// or look like an option.
+fn safe_word(text: &str) -> String {
+    safe_sentence(text).replace(['/', ' '], "").trim_start_matches(['.', '-']).to_owned()
 }
 
 #[cfg(test)]
@@ -96,22 +139,37 @@ mod tests {
     }
 
     #[test]
+    fn a_sentence_stays_readable_and_a_name_is_neither_a_path_nor_an_option() {
+        for (name, value, expected) in [
+            ("VIPD_REASON", "now on hap1 (moved; no outage)", "now on hap1, moved, no outage"),
+            ("VIPD_GROUP", "../../etc/web", "etcweb"),
+            ("CRM_alert_node", "-o hap1", "ohap1"),
+        ] {
+            assert_eq!(variables(&[(name.to_owned(), value.to_owned())], "")[0].1, expected);
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
     fn a_request_cannot_choose_the_variables_of_a_script() {
         let env = [
             ("LD_PRELOAD", "/tmp/a.so"),
             ("PATH", "/tmp"),
             ("VIPD_A=b", "c"),
+            ("VIPD_RUNTIME_DIR", "/tmp"),
+            ("CRM_alert_path", "/tmp"),
             ("VIPD_REASON", "a[$(id)]; `id`"),
         ];
         let options = permit_with("script root /bin/true", &["/bin/true"], &env).unwrap();
         let env: Vec<_> = options.env.unwrap().iter().map(|(n, v)| format!("{n}={v}")).collect();
-        assert_eq!(env, ["VIPD_REASON=aid id", &format!("PATH={PATH}"), "LANG=C.UTF-8"]);
+        assert_eq!(env, ["VIPD_REASON=aid, id", &format!("PATH={PATH}"), "LANG=C.UTF-8"]);
         assert!(!options.input);
         let other = permit_with("script root /bin/true", &["/bin/true"], &[(RECIPIENT, "/etc/a")]);
         assert!(other.unwrap_err().ends_with("script root recipient=/etc/a /bin/true"));
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_listed_script_that_others_can_change_is_refused() {
         let path = std::env::temp_dir().join(format!("vipd-listed-{}", std::process::id()));
         let file = path.to_str().unwrap();
