@@ -5,9 +5,12 @@
 //! correct. A copy is named after the state of its original, so an outdated one is never used.
 //! Of a file without valid keys, the services learn only what is wrong with it.
 
-use std::fs::{self, DirBuilder, Metadata, Permissions};
+use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown,
+};
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{Group, geteuid};
@@ -47,7 +50,7 @@ fn copies() -> &'static Path {
 }
 
 fn refresh_in(originals: &Path, copies: &Path, group: u32) -> io::Result<()> {
-    let mut current = Vec::new();
+    let mut wanted = Vec::new();
     for entry in fs::read_dir(originals)? {
         let path = entry?.path();
         let Ok(about) = fs::metadata(&path) else { continue };
@@ -57,20 +60,43 @@ fn refresh_in(originals: &Path, copies: &Path, group: u32) -> io::Result<()> {
             continue;
         }
         let Ok(text) = file::read(&path, LONGEST).map(Zeroizing::new) else { continue };
-        let (copy, text) = match Keyring::parse(&text) {
-            Ok(_) => (copies.join(name(&about)), text),
-            Err(why) => (copies.join(name(&about) + MISTAKE), describe(why).into_bytes().into()),
-        };
-        DirBuilder::new().recursive(true).mode(0o700).create(copies)?;
-        share(copies, group, 0o750)?;
+        match Keyring::parse(&text) {
+            Ok(_) => wanted.push((name(&about), text)),
+            Err(why) => wanted.push((name(&about) + MISTAKE, describe(why).into_bytes().into())),
+        }
+    }
+    if wanted.is_empty() && !copies.exists() {
+        return Ok(());
+    }
+    let dir = own_directory(copies)?;
+    // This path leads to the directory that was checked, even if another one gets its name.
+    let copies = PathBuf::from(format!("/proc/self/fd/{}", dir.as_raw_fd()));
+    share(&copies, group, 0o750)?;
+    let mut current = Vec::new();
+    for (name, text) in wanted {
+        let copy = copies.join(name);
         if !copy.exists() {
             durable::replace(&copy, 0o600, &text)?;
         }
         share(&copy, group, 0o640)?;
         current.push(copy);
     }
-    let earlier = fs::read_dir(copies).into_iter().flatten().flatten().map(|entry| entry.path());
+    let earlier = fs::read_dir(copies)?.flatten().map(|entry| entry.path());
     earlier.filter(|copy| !current.contains(copy)).try_for_each(|copy| file::remove(&copy))
+}
+
+/// Opens or creates a directory that no other user can change. In the image, the daemon may have
+/// put a link or a directory of its own there.
+fn own_directory(path: &Path) -> io::Result<File> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    let dir =
+        File::options().read(true).custom_flags(libc::O_PATH | libc::O_NOFOLLOW).open(path)?;
+    let about = dir.metadata()?;
+    if about.is_dir() && about.uid() == geteuid().as_raw() && about.mode() & 0o022 == 0 {
+        return Ok(dir);
+    }
+    let shown = path.display();
+    Err(io::Error::other(format!("{shown} is a link, or another user can change it. Remove it")))
 }
 
 /// Names no character: the file may hold a password that the services must not know.
@@ -122,6 +148,23 @@ pub fn is_denied(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_link_or_an_open_directory_in_the_place_of_the_copies_is_left_alone() {
+        let dir = std::env::temp_dir().join(format!("vipd-key-link-{}", std::process::id()));
+        let (link, target) = (dir.join("link"), dir.join("target"));
+        fs::create_dir_all(&target).unwrap();
+        fs::write(target.join("file"), "").unwrap();
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+        let group = nix::unistd::getegid().as_raw();
+        for (copies, mode) in [(&link, 0o700), (&target, 0o770)] {
+            share(&target, group, mode).unwrap();
+            let result = refresh_in(&dir, copies, group);
+            assert!(target.join("file").exists(), "{copies:?}");
+            assert!(result.unwrap_err().to_string().ends_with("Remove it"));
+        }
+        fs::remove_dir_all(&dir).unwrap();
+    }
 
     #[test]
     fn only_current_keys_that_the_group_cannot_read_are_copied() {
