@@ -1,10 +1,12 @@
 #!/bin/bash
-# Usage: fuzz/run.sh [SECONDS]
-# Runs every fuzz target for that time (default: 60 s), on stable Rust and without cargo-fuzz.
+# Usage: fuzz/run.sh [SECONDS [TARGET...]]
+# Runs these fuzz targets, or all, for that time (default: 60 s), on stable Rust and without cargo-fuzz.
 # Exits with an error at the first crash, and leaves its input in fuzz/artifacts/TARGET/.
 set -euo pipefail
 cd "$(dirname "$0")"
 seconds=${1:-60}
+targets=("${@:2}")
+[ $# -gt 1 ] || targets=(fuzz_targets/*.rs)
 host=$(rustc -vV | sed -n 's/^host: //p')
 
 # The instrumentation of cargo-fuzz without the address sanitizer, which safe Rust does not need.
@@ -34,10 +36,18 @@ openssl req -x509 -newkey ed25519 -nodes -subj /CN=pg1 -addext subjectAltName=DN
 cp ../systemd/vipd.allowed "$seeds"
 echo "script root recipient=a /bin/b 'c d' @STATE" >"$seeds/script"
 echo '{"unit":{"name":"haproxy.service","verb":"start"}}' >"$seeds/root"
+# a request for a script,
+echo '{"argv":["/bin/notify","MASTER","100"],"input":false,"user":"root",
+"env":[["VIPD_GROUP","../a"],["VIPD_REASON","a (b; c)"],["VIPD_STATE_DIR","/"]]}' >"$seeds/scripts"
+# the reply to a ping,
+printf '\0\0\0\0\0\0\0\0the mark' >"$seeds/ping"
+# a chain and an element of nftables,
+printf '\1\0\0\0\10\0\1\0nat\0\14\0\4\0\10\0\1\0\0\0\0\4\10\0\7\0nat\0' >"$seeds/chain"
+printf '\1\0\0\0\24\0\3\0\20\0\1\0\14\0\1\0\10\0\1\0\300\0\2\1' >"$seeds/element"
 # and a table of HAProxy.
 printf '# pxname,svname,status,check_status,type,\nb,s,UP 1/2,"* L4OK",2,\n' >"$seeds/haproxy"
 
-for source in fuzz_targets/*.rs; do
+for source in "${targets[@]}"; do
     target=$(basename "$source" .rs)
     time=$seconds
     # This target needs at least a minute.

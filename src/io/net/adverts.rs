@@ -90,7 +90,7 @@ fn filter() -> [SockFilter; 9] {
 }
 
 /// Reads the advert in an IP packet.
-fn parse(packet: &[u8], is_here: bool) -> Option<Advertiser> {
+pub fn parse(packet: &[u8], is_here: bool) -> Option<Advertiser> {
     let (from, payload) = match packet.first()? >> 4 {
         4 => {
             let length = usize::from(packet[0] & 0xf) * 4;

@@ -5,7 +5,7 @@ pub mod client_probe;
 pub mod firewall;
 pub mod nat;
 pub mod netlink;
-pub(crate) mod nftables;
+pub mod nftables;
 pub mod packet;
 pub mod peer;
 pub mod port;

@@ -25,6 +25,15 @@ const NEW_ELEMENTS: u16 = NEW_TABLE + 12;
 const GET_ELEMENTS: u16 = NEW_TABLE + 13;
 const DEL_ELEMENTS: u16 = NEW_TABLE + 14;
 const GET_GENERATION: u16 = NEW_TABLE + 16;
+// Attributes, which that header calls `NFTA_...`. Every kind of object names its table first.
+const TABLE_NAME: u16 = 1;
+const GEN_ID: u16 = 1;
+const CHAIN_HOOK: u16 = 4;
+const CHAIN_TYPE: u16 = 7;
+const HOOK_HOOKNUM: u16 = 1;
+const SET_ELEM_LIST_ELEMENTS: u16 = 3;
+const SET_ELEM_KEY: u16 = 1;
+const DATA_VALUE: u16 = 1;
 const LIST_ELEMENT: u16 = 1;
 /// `NLM_F_APPEND`: add the rule after the existing ones.
 const APPEND: u16 = 0x800;
@@ -168,7 +177,7 @@ impl Tables {
     pub(crate) fn generation(&mut self) -> io::Result<u32> {
         let mut generation = None;
         self.netlink.get(GET_GENERATION, &header(0).0, |_, payload| {
-            generation = attribute(body(payload), 1).and_then(be32);
+            generation = Reply(payload).generation();
         })?;
         generation.ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
@@ -181,9 +190,9 @@ impl Tables {
         for &family in self.families {
             for (kind, attributes) in [(GET_CHAIN, [3, 4]), (GET_RULE, [2, 4])] {
                 self.netlink.dump(kind, &header(family).text(1, &self.name).0, |_, payload| {
-                    let rest = body(payload);
-                    if attribute(rest, 1).is_some_and(|name| text_value(name) == self.name) {
-                        let parts = attributes.iter().filter_map(|kind| attribute(rest, *kind));
+                    let reply = Reply(payload);
+                    if reply.table() == self.name {
+                        let parts = attributes.iter().filter_map(|kind| reply.get(*kind));
                         content.push([&[family], &*parts.collect::<Vec<_>>().concat()].concat());
                     }
                 })?;
@@ -204,9 +213,9 @@ impl Tables {
     pub(crate) fn of_every_vipd(&mut self) -> io::Result<Vec<String>> {
         let mut found = Vec::new();
         self.netlink.dump(GET_TABLE, &header(INET).0, |_, payload| {
-            let name = attribute(body(payload), 1).map(text_value);
-            found.extend(name.filter(|name| name.starts_with(PREFIX)));
+            found.push(Reply(payload).table());
         })?;
+        found.retain(|name| name.starts_with(PREFIX));
         Ok(found)
     }
 
@@ -214,9 +223,7 @@ impl Tables {
     pub(crate) fn has_foreign_chain(&mut self, kind: &str, hook: u32) -> io::Result<bool> {
         let mut found = false;
         self.netlink.dump(GET_CHAIN, &header(0).0, |_, payload| {
-            let text = |kind| attribute(body(payload), kind).map(text_value).unwrap_or_default();
-            let at = attribute(body(payload), 4).and_then(|hook| be32(attribute(hook, 1)?));
-            found |= at == Some(hook) && text(7) == kind && !text(1).starts_with(PREFIX);
+            found |= Reply(payload).is_foreign_chain(kind, hook);
         })?;
         Ok(found)
     }
@@ -231,11 +238,43 @@ impl Tables {
         let mut found = Vec::new();
         let request = header(family).text(1, table).text(2, set);
         self.netlink.dump(GET_ELEMENTS, &request.0, |_, payload| {
-            let list = attribute(body(payload), 3).unwrap_or_default();
-            let key = |element| attribute(attribute(element, 1)?, 1).map(<[u8]>::to_vec);
-            found.extend(attributes(list).filter_map(|(_, element)| key(element)));
+            found.extend(Reply(payload).keys());
         })?;
         Ok(found)
+    }
+}
+
+/// A message from the kernel, without its netlink header.
+#[derive(Clone, Copy, Debug)]
+pub struct Reply<'a>(pub &'a [u8]);
+
+impl Reply<'_> {
+    fn get(&self, kind: u16) -> Option<&[u8]> {
+        attribute(body(self.0), kind)
+    }
+
+    /// The generation of the packet filter.
+    pub fn generation(&self) -> Option<u32> {
+        be32(self.get(GEN_ID)?)
+    }
+
+    /// The name of the table that the message is about.
+    pub fn table(&self) -> String {
+        text_value(self.get(TABLE_NAME).unwrap_or_default())
+    }
+
+    /// Whether it describes another program's chain of this type at this hook.
+    pub fn is_foreign_chain(&self, kind: &str, hook: u32) -> bool {
+        self.get(CHAIN_HOOK).and_then(|at| be32(attribute(at, HOOK_HOOKNUM)?)) == Some(hook)
+            && self.get(CHAIN_TYPE).is_some_and(|found| text_value(found) == kind)
+            && !self.table().starts_with(PREFIX)
+    }
+
+    /// The keys in a list of elements.
+    pub fn keys(&self) -> impl Iterator<Item = Vec<u8>> {
+        let list = self.get(SET_ELEM_LIST_ELEMENTS).unwrap_or_default();
+        let key = |(_, element)| attribute(attribute(element, SET_ELEM_KEY)?, DATA_VALUE);
+        attributes(list).filter_map(key).map(<[u8]>::to_vec)
     }
 }
 

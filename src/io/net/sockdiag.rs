@@ -16,7 +16,7 @@ use crate::io::system::clock;
 use crate::types::Instant;
 use crate::wire::peer::connections::Connection;
 
-use super::netlink::attributes::Bytes;
+use super::netlink::attributes::{Bytes, u32_value};
 use super::netlink::socket::{End, Limit, NetlinkSocket, Request};
 
 /// For up to this many addresses the kernel gets one request each; for more, one request for all
@@ -51,10 +51,11 @@ const LAST_ACK: u32 = 9;
 
 /// A socket as the kernel identifies it.
 #[derive(Clone, Copy, Debug)]
-struct SocketId {
+pub struct SocketId {
     family: u8,
     state: u8,
     id: [u8; ID],
+    inode: u32,
 }
 
 /// The result of closing the connections to released addresses.
@@ -76,7 +77,7 @@ pub fn connections(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Conn
     if clock::now() >= until {
         return Err(io::ErrorKind::TimedOut.into());
     }
-    Ok(found.iter().filter_map(SocketId::client).collect())
+    Ok(found.iter().filter_map(SocketId::waiting_client).collect())
 }
 
 /// The lowest TCP ports on which programs listen, except on the loopback address.
@@ -102,9 +103,7 @@ pub fn listeners(limit: Duration) -> io::Result<Vec<(Endpoint, u32)>> {
             (BY_FAMILY, NLM_F_DUMP, &request),
             clock::now() + limit,
             |_, message| {
-                let local = SocketId::read(message).map(|socket| socket.local());
-                let inode = message.get(INODE_AT..).and_then(<[u8]>::first_chunk).copied();
-                found.extend(local.zip(inode.map(u32::from_ne_bytes)));
+                found.extend(SocketId::read(message).map(|socket| (socket.local(), socket.inode)));
             },
         )?;
     }
@@ -127,8 +126,8 @@ fn close_all(addresses: &[IpAddr], limit: Duration) -> io::Result<Ended> {
     let until = clock::now() + limit;
     let mut sock_diag = SockDiag::open(limit)?;
     let found = sock_diag.sockets(addresses, STATES, until)?;
-    let waiting = found.iter().filter(|socket| 1 << socket.state & CLIENT_MAY_WAIT != 0);
-    let mut ended = Ended { count: 0, clients: waiting.filter_map(SocketId::client).collect() };
+    let mut ended =
+        Ended { count: 0, clients: found.iter().filter_map(SocketId::waiting_client).collect() };
     for socket in found {
         if clock::now() >= until {
             break;
@@ -244,10 +243,10 @@ fn bytecode(ip: IpAddr) -> Vec<u8> {
 
 impl SocketId {
     /// The socket of a `struct inet_diag_msg`.
-    fn read(message: &[u8]) -> Option<Self> {
+    pub fn read(message: &[u8]) -> Option<Self> {
         let (family, state) = (*message.first()?, *message.get(1)?);
         let id: [u8; ID] = message.get(ID_AT..ID_AT + ID)?.try_into().ok()?;
-        Some(Self { family, state, id })
+        Some(Self { family, state, id, inode: u32_value(message.get(INODE_AT..)?)? })
     }
 
     /// The address in the 16 bytes at `at`, with the port at `port`.
@@ -273,7 +272,11 @@ impl SocketId {
         self.endpoint(2, 20)
     }
 
-    fn client(&self) -> Option<Connection> {
+    /// The connection, if its client may still wait for an answer.
+    pub fn waiting_client(&self) -> Option<Connection> {
+        if 1_u32.checked_shl(self.state.into())? & CLIENT_MAY_WAIT == 0 {
+            return None;
+        }
         Connection::new(self.local(), self.remote())
     }
 }

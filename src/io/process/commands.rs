@@ -44,14 +44,17 @@ const IDLE: Duration = Duration::from_secs(30);
 /// The pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// A command that vipd wants to have run.
 #[derive(Debug, Serialize, Deserialize)]
-struct Request {
-    argv: Vec<String>,
-    env: Option<Vec<(String, String)>>,
+pub struct Request {
+    /// The program and its arguments.
+    pub argv: Vec<String>,
+    /// Its variables.
+    pub env: Option<Vec<(String, String)>>,
     input: bool,
     /// Only for [`Service::Scripts`].
     #[serde(default)]
-    user: String,
+    pub user: String,
 }
 
 /// The two processes that run commands for vipd.

@@ -41,6 +41,16 @@ fn unframed(request: &str) -> Option<&str> {
     (length.parse() == Ok(text.len())).then_some(text)
 }
 
+/// The configuration in a request.
+///
+/// # Errors
+/// It is incomplete, or has mistakes.
+pub fn valid_file(request: &str) -> io::Result<&str> {
+    let text = unframed(request).ok_or_else(|| io::Error::other("the file is incomplete"))?;
+    config::parse(text).map_err(|_| io::Error::other("the file has mistakes"))?;
+    Ok(text)
+}
+
 /// Replaces the configuration file at `path`. The new text is on disk when this returns.
 ///
 /// # Errors
@@ -93,11 +103,8 @@ async fn request(mut stream: UnixStream, text: &str) -> io::Result<()> {
 /// Standard output is closed.
 pub fn serve(path: &Path) -> io::Result<()> {
     let mut request = String::new();
-    let stored = io::stdin().take(LONGEST).read_to_string(&mut request).and_then(|_| {
-        let text = unframed(&request).ok_or_else(|| io::Error::other("the file is incomplete"))?;
-        config::parse(text).map_err(|_| io::Error::other("the file has mistakes"))?;
-        durable::rewrite(path, text.as_bytes())
-    });
+    let read = io::stdin().take(LONGEST).read_to_string(&mut request);
+    let stored = read.and_then(|_| durable::rewrite(path, valid_file(&request)?.as_bytes()));
     let answer = stored.map_or_else(|error| error.to_string(), |()| STORED.to_owned());
     io::stdout().write_all(answer.as_bytes())
 }

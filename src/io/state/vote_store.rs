@@ -295,7 +295,7 @@ fn read_file(path: &Path, origin: Origin) -> Option<Votes> {
 }
 
 /// Reads the records of a file; `None` if it is of another boot or damaged.
-fn read(bytes: &[u8], origin: Origin) -> Option<Votes> {
+pub fn read(bytes: &[u8], origin: Origin) -> Option<Votes> {
     let (head, mut rest) = bytes.split_at_checked(HEAD)?;
     let (magic, of) = head[..STAMP].split_at(MAGIC.len());
     let (boot, names) = of.split_at(16);

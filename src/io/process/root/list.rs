@@ -98,7 +98,7 @@ impl List {
     ///
     /// # Errors
     /// In words, with the line that is missing.
-    pub(super) fn check_script(&self, script: &Script) -> Result<(), String> {
+    pub fn check_script(&self, script: &Script) -> Result<(), String> {
         if self.scripts.iter().any(|listed| listed.allows(script)) {
             return Ok(());
         }
@@ -165,6 +165,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_file_that_others_can_change_is_ignored() {
         let path = std::env::temp_dir().join(format!("vipd-allowed-{}", std::process::id()));
         let read = |owner: u32, mode: u32| {

@@ -1,0 +1,19 @@
+//! Reads any bytes as a reply of the kernel about a socket, and about nftables.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use vipd::io::net::nftables::Reply;
+use vipd::io::net::sockdiag::SocketId;
+
+const POSTROUTING: u32 = 4;
+
+fuzz_target!(|bytes: &[u8]| {
+    if let Some(socket) = SocketId::read(bytes) {
+        socket.waiting_client();
+    }
+    let reply = Reply(bytes);
+    reply.generation();
+    reply.table();
+    reply.is_foreign_chain("nat", POSTROUTING);
+    assert!(reply.keys().flatten().count() <= bytes.len());
+});

@@ -1,0 +1,32 @@
+//! Reads any bytes as a request to `vipd --scripts`, which runs as root. No script is run.
+#![no_main]
+
+use std::path::Path;
+
+use libfuzzer_sys::fuzz_target;
+use vipd::config::Script;
+use vipd::io::process::commands::Request;
+use vipd::io::process::root::list::List;
+use vipd::io::process::root::scripts::variables;
+
+fuzz_target!(|bytes: &[u8]| {
+    let Ok(request) = serde_json::from_slice::<Request>(bytes) else { return };
+    let fixed = variables(&[], "");
+    let env = variables(&request.env.unwrap_or_default(), "");
+    for (name, value) in env.strip_suffix(&fixed[..]).expect("the fixed variables come last") {
+        assert!(name.starts_with("VIPD_") || name.starts_with("CRM_alert_"));
+        assert!(!name.ends_with("_DIR"));
+        assert!(!value.contains(|c: char| c.is_control() || "$`;&|<>()*?'\"\\".contains(c)));
+        if name != "VIPD_REASON" && name != "CRM_alert_desc" {
+            assert!(!value.contains(['/', ' ']) && !value.starts_with(['.', '-']));
+        }
+    }
+    let mut list = List::default();
+    list.add_text(Path::new("allowed"), "script root /bin/notify @STATE @PRIORITY");
+    let script = Script { user: request.user, recipient: String::new(), argv: request.argv };
+    if list.check_script(&script).is_ok() {
+        assert!(script.user == "root" && script.argv.len() == 3 && script.argv[0] == "/bin/notify");
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "@+".contains(c);
+        assert!(script.argv[1..].concat().chars().all(is_plain));
+    }
+});
