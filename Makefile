@@ -47,7 +47,7 @@ guide = $(CURDIR)/target/doc/vipd_core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-netns test-slow storm-lab sim model storm pictures bench bench-bgp fuzz rustdoc doc lint install deb rpm rpmbuild tar image clean
+.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-system test-netns test-slow storm-lab sim model storm pictures bench bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar image clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -56,7 +56,7 @@ deps: ## install the Debian packages for `make test`; none of their daemons star
 	@scripts/deps.sh $(TEST_PACKAGES)
 
 root:
-	@scripts/root.sh $(or $(filter demo lab stack acceptance test bench bench-bgp test-slow test-netns storm-lab pictures,$(MAKECMDGOALS)),test)
+	@scripts/root.sh $(or $(filter demo lab stack acceptance test bench bench-bgp test-slow test-system test-netns storm-lab pictures,$(MAKECMDGOALS)),test)
 
 cargo:
 	@command -v $(firstword $(CARGO)) >/dev/null || { \
@@ -92,14 +92,20 @@ stack: root cargo build ## start ten hosts with PostgreSQL, Patroni, etcd, HAPro
 	@scripts/deps.sh $(STACK_PACKAGES)
 	@target/debug/stack up
 
-test: root cargo deps test-unit test-netns ## run all tests except those that take minutes (root)
+test: root cargo deps test-unit test-system test-netns ## run all tests except those that take minutes (root)
 
-test-unit: cargo
-	@$(CARGO) test --locked --workspace --no-run
-	@$(CARGO) test --locked $(if $(KEEP_GOING),--no-fail-fast) --workspace --lib
-	@$(CARGO) test --locked $(if $(KEEP_GOING),--no-fail-fast) --bins --test '*'
+TEST = $(CARGO) test --locked --workspace $(if $(KEEP_GOING),--no-fail-fast)
 
-test-netns: root cargo deps
+test-unit: cargo ## run the tests that need only Rust
+	@$(TEST) --lib --bins --test '*' --no-run
+	@$(TEST) --lib --bins --test parts --test alloc --test sim --test model
+
+# Outside of tests/system, a test that needs root is marked with #[ignore].
+test-system: root cargo deps ## test single parts against the kernel and real programs (root)
+	@$(TEST) --lib --test parts -- --ignored
+	@$(TEST) --test system
+
+test-netns: root cargo deps ## test whole clusters in network namespaces; TESTS=... selects some (root)
 	@CARGO="$(CARGO)" scripts/netns.sh $(TESTS)
 
 test-slow: root cargo ## run all other tests: those that take minutes, a short storm, and the fuzzers (root)
@@ -160,8 +166,18 @@ lint: cargo ## check formatting, clippy, rustdoc and shellcheck; warnings are er
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
+	@$(CARGO) clippy --locked --workspace --test system -- -D warnings
 	@$(CARGO) clippy --locked --manifest-path fuzz/Cargo.toml --target-dir target --no-default-features -- -D warnings
 	@$(MAKE) --no-print-directory rustdoc
+
+deny: cargo ## check the licences and sources of all dependencies
+	@CARGO="$(CARGO)" scripts/deny.sh
+
+notices: cargo ## collect the licences of the libraries again, after a change of Cargo.lock
+	@command -v jq >/dev/null || scripts/deps.sh jq
+	@mkdir -p target
+	@CARGO="$(CARGO)" scripts/notices.sh >target/THIRD-PARTY-NOTICES
+	@mv target/THIRD-PARTY-NOTICES packaging
 
 install: ## install everything below DESTDIR and PREFIX; run `make release` first
 	install -Dm755 $(BUILD)/vipd $(bindir)/vipd
@@ -204,10 +220,12 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 conf/minimal.toml $(docdir)/examples/minimal.toml
 	install -Dm644 -t $(docdir)/examples/reference conf/reference/*
 	install -Dm644 -t $(docdir)/examples/container conf/container/*
+	install -Dm644 -t $(docdir)/examples/ansible conf/ansible/*
 	install -Dm644 conf/aws-policy.json $(docdir)/examples/aws-policy.json
 	install -Dm644 conf/active-active.toml $(docdir)/examples/active-active.toml
 	install -Dm644 -t $(docdir)/pictures docs/pictures/*
-	install -Dm644 -t $(docdir) docs/*/*.md README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE
+	install -Dm644 -t $(docdir) docs/*/*.md README.md CHANGELOG.md SECURITY.md LICENSE-MIT LICENSE-APACHE
+	install -Dm644 -t $(docdir) packaging/THIRD-PARTY-NOTICES
 	sed -E -i -f scripts/installed-links.sed $(docdir)/*.md
 	install -Dm644 conf/vipd.schema.json $(DESTDIR)$(PREFIX)/share/vipd/vipd.schema.json
 	$(BUILD)/vipctl schema output >$(DESTDIR)$(PREFIX)/share/vipd/output.schema.json

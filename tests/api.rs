@@ -11,7 +11,6 @@ use hyper::StatusCode;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
-use vipd::api::access::Access;
 use vipd::api::client::{Client, ClientError};
 use vipd::api::server::CONNECTIONS;
 use vipd::api::{ReloadError, ReloadReport, Unavailable};
@@ -262,42 +261,4 @@ async fn the_client_times_out_if_the_server_never_answers() {
     let error = Client::new(&dir).status().await.unwrap_err();
     std::fs::remove_file(&dir).unwrap();
     assert!(matches!(error, ClientError::TimedOut(_)), "{error}");
-}
-
-/// Runs `vipctl` as a user who is in these groups.
-async fn vipctl_as(groups: &str, daemon: &Daemon, command: &str) -> std::process::Output {
-    let mut vipctl = std::process::Command::new("setpriv");
-    vipctl
-        .args(["--reuid=61000", "--regid=61000", &format!("--groups={groups}")])
-        .arg(daemon.dir.join("vipctl"))
-        .args([command, "--socket"])
-        .arg(daemon.socket());
-    tokio::task::spawn_blocking(move || vipctl.output()).await.unwrap().unwrap()
-}
-
-/// Only root can start programs as other users.
-#[tokio::test]
-async fn monitors_may_read_and_only_operators_may_change() {
-    if !nix::unistd::Uid::effective().is_root() {
-        return;
-    }
-    let (monitors, operators) = (Some(61_001.into()), Some(61_002.into()));
-    let daemon = Daemon::with("access", Access { monitors, operators });
-    std::fs::set_permissions(&daemon.dir, std::fs::Permissions::from_mode(0o755)).unwrap();
-    // Other users may have no access to the build directory.
-    std::fs::copy(env!("CARGO_BIN_EXE_vipctl"), daemon.dir.join("vipctl")).unwrap();
-    let rows = [
-        ("61003", "status", false),
-        ("61001", "status", true),
-        ("61001", "reload", false),
-        ("61001,61002", "status", true),
-        ("61001,61002", "reload", true),
-    ];
-    for (groups, command, allowed) in rows {
-        let output = vipctl_as(groups, &daemon, command).await;
-        // `vipctl status` also fails if it reports a warning.
-        let worked = output.status.success() || (command == "status" && !output.stdout.is_empty());
-        assert_eq!(worked, allowed, "{groups} {command}: {output:?}");
-    }
-    assert_eq!(daemon.fake.reloads.load(Ordering::Relaxed), 1);
 }

@@ -13,7 +13,7 @@ use std::process::Command;
 use serde_json::Value;
 use vipd::config::{self, Config};
 
-use crate::check::rig::Dir;
+use crate::scratch::Dir;
 
 /// A run of `vipctl import`.
 struct Imported {

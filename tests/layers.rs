@@ -141,7 +141,7 @@ fn imports(file: &Path) -> BTreeSet<PathBuf> {
         for name in path.split("::") {
             match name {
                 "crate" => {
-                    place = file.ancestors().find(|dir| dir.ends_with("src")).unwrap().into()
+                    place = file.ancestors().find(|dir| dir.ends_with("src")).unwrap().into();
                 }
                 "super" => drop(place.pop()),
                 _ => place.push(name),

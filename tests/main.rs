@@ -1,34 +1,26 @@
 //! Tests of single parts of vipd, all in one program, so that it is linked only once. The
 //! simulator, the model and the test that counts allocations are separate programs.
+//!
+//! Any user can run these tests. Those that need root or installed programs are in `system`,
+//! except for a few with `#[ignore]` that share code with their neighbours here.
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 
 mod fake;
 mod kit;
 mod namespace;
+mod scratch;
 
 mod api;
-mod check;
 mod config;
 mod docs;
-mod fence;
-mod gate;
-mod gate_object;
-mod hooks;
 mod import;
 mod interfaces;
-mod io_dumps;
-mod io_netlink;
-mod io_peer;
-mod io_port;
-mod io_sockdiag;
 mod layers;
 mod packaging;
 mod peer;
-mod proxy_command;
 mod reload;
 mod rfc9568;
 mod stored;
 mod vipctl;
-mod web;
 mod wire;

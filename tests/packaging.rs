@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use crate::check::rig::{Dir, mode};
+use crate::scratch::{Dir, mode};
 
 /// Runs a script of the package, and returns its output and the calls of systemctl.
 fn run(dir: &Dir, script: &str, arguments: &[&str]) -> (String, String) {

@@ -151,6 +151,8 @@ impl Daemon {
     pub(crate) fn with(name: &str, access: Access) -> Self {
         let dir = std::env::temp_dir().join(format!("vipd-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
+        // vipd distrusts a directory that the group may write to, which many umasks allow.
+        crate::scratch::mode(&dir, 0o755);
         let fake = Arc::new(Fake {
             events: EventLog::new("hap1", Timestamp::from_second(1).unwrap()),
             status: Mutex::new(Ok(status())),
@@ -209,7 +211,7 @@ impl Drop for Daemon {
 pub(crate) fn status() -> Status {
     let now = Instant::from_nanos(1_000_000_000_000);
     let group = |name: &str, role| GroupStatus {
-        safety: "vrrp".to_owned(),
+        safety: "vrrp".into(),
         name: name.into(),
         role,
         since: now,

@@ -6,7 +6,7 @@ use std::process::Command;
 use vipd::config::{Check, Effect, HookKind, Probe};
 
 use super::{Imported, PAIR, instance};
-use crate::check::rig::Dir;
+use crate::scratch::Dir;
 
 fn with_script(lines: &str, more: &str) -> String {
     format!("vrrp_script c {{\n{lines}\n}}\n")

@@ -11,8 +11,9 @@ use vipd::core::model::status::Status;
 use super::json::Fields;
 use super::record;
 use super::schemas::full_status;
-use crate::check::rig::{in_namespace, mode};
 use crate::fake::{self, Daemon};
+use crate::namespace::in_namespace;
+use crate::scratch::mode;
 
 /// Commands with `--json`, and the documents that they print.
 const OUTPUTS: &[(&str, &str)] = &[
@@ -135,6 +136,7 @@ async fn run(dir: &Path, line: &str) -> Output {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn released_commands_print_the_same_json_documents() {
     in_namespace(|| async {
         let (daemon, fields) = (daemon("outputs", full_status()), Fields::new());
@@ -156,6 +158,7 @@ fn released_commands_print_the_same_json_documents() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn released_exit_statuses_remain() {
     in_namespace(|| async {
         let healthy = Status { conditions: Vec::new(), ..fake::status() };

@@ -13,8 +13,8 @@ use vipd::core::model::status::Role;
 use super::json::Fields;
 use super::record::{self, list};
 use super::schemas::full_status;
-use crate::check::rig::in_namespace;
 use crate::fake::Daemon;
+use crate::namespace::in_namespace;
 
 /// Each route with the fewest and with all parameters, and the document that it answers with.
 const API: &[(&str, &str)] = &[
@@ -68,6 +68,7 @@ const WEB: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "needs root"]
 fn released_routes_answer_as_they_did() {
     in_namespace(|| async {
         let (daemon, fields) = (Daemon::start("routes"), Fields::new());

@@ -23,6 +23,13 @@ pub(crate) fn enter() -> [IfIndex; 2] {
     ["v0", "v1"].map(index)
 }
 
+/// Runs a test in a new network namespace.
+pub(crate) fn in_namespace<F: Future<Output = ()>>(test: impl FnOnce() -> F) {
+    enter();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(test());
+}
+
 /// A second network namespace, for the far end of a cable.
 pub(crate) struct Far(File);
 

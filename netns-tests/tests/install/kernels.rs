@@ -9,6 +9,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use netns_tests::config::{Config, Group, Node, Safety};
 use netns_tests::qemu::{Cluster, HOSTS, Machine, Network, Release, VIP, tools};
 use netns_tests::{Error, Result};
 
@@ -28,23 +29,24 @@ const TCX: [&str; 6] = [
     "a_new_interface_gets_the_gate",
 ];
 
-/// The program with the tests of vipd's parts, from the last `cargo test`.
-fn parts() -> Result<PathBuf> {
+/// The program with the tests of the gate, which `scripts/netns.sh` builds.
+fn system_tests() -> Result<PathBuf> {
     let here = std::env::current_exe().map_err(Error::io("find this program"))?;
     let entries = std::fs::read_dir(here.parent().unwrap_or(Path::new(".")));
     let entries = entries.map_err(Error::io("list the built programs"))?.flatten();
     let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let paths = entries.map(|entry| entry.path());
-    let built = paths.filter(|path| path.extension().is_none() && name(path).starts_with("parts-"));
+    let built =
+        paths.filter(|path| path.extension().is_none() && name(path).starts_with("system-"));
     let built = built.max_by_key(|path| path.metadata().and_then(|meta| meta.modified()).ok());
     built.ok_or_else(|| Error::Answer {
-        what: "the tests of vipd's parts".to_owned(),
-        text: "not there: build them first, with `cargo test --workspace --no-run`".to_owned(),
+        what: "the tests of the gate".to_owned(),
+        text: "not there: build them first, with `make test-system`".to_owned(),
     })
 }
 
 fn gate(name: &str, release: Release, skipped: &[&str]) -> Result {
-    let tests = parts()?;
+    let tests = system_tests()?;
     let programs = [vec![tests.clone()], tools(&TOOLS)?].concat();
     let mut machine = Machine::with(name, release, "", &programs)?;
     println!("{}", machine.run("uname -r")?);
@@ -96,7 +98,7 @@ fn survive_a_frozen_holder(cluster: &mut Cluster) -> Result {
 fn platform(name: &str, release: Release) -> Result {
     let mut cluster = boot(name, release)?;
     cluster.connect(Network::Flat)?;
-    cluster.start(&Cluster::config("lease"))?;
+    cluster.start(&Cluster::config(Safety::Lease).text())?;
     survive_a_frozen_holder(&mut cluster)
 }
 
@@ -136,7 +138,7 @@ fn vlan_on_bond(cluster: &mut Cluster) -> Result {
         // Below the VLAN, so the gate needs no room there.
         tc(cluster, host, "qdisc add dev bond0 ingress")?;
     }
-    cluster.start(&Cluster::config("lease"))?;
+    cluster.start(&Cluster::config(Safety::Lease).text())?;
     survive_a_frozen_holder(cluster)?;
     cluster.stop()?;
     assert_eq!(cluster.run("hap1", "nft list tables")?.trim(), "table ip nat");
@@ -147,7 +149,7 @@ fn vrf(cluster: &mut Cluster) -> Result {
     cluster.connect(Network::Vrf)?;
     // One host enters its VRF only after vipd has started.
     cluster.ip("hap3", "link set lan nomaster")?;
-    let config = Cluster::config("lease");
+    let config = Cluster::config(Safety::Lease).text();
     cluster.start(&config)?;
     cluster.wait_served(None)?;
     cluster.ip("hap3", "link set lan master blue\naddr replace fd00:34::12/64 dev lan nodad")?;
@@ -161,7 +163,7 @@ fn vrf(cluster: &mut Cluster) -> Result {
     cluster.disconnect()?;
 
     cluster.connect(Network::Vrf)?;
-    cluster.start(&Cluster::config("vrrp"))?;
+    cluster.start(&Cluster::config(Safety::Vrrp).text())?;
     let holder = cluster.wait_served(None)?;
     for host in HOSTS.into_iter().filter(|host| *host != holder) {
         cluster.wait("adverts of the holder", |cluster| {
@@ -207,7 +209,7 @@ fn foreign_rules_elsewhere(cluster: &mut Cluster) -> Result {
         before.push(foreign_state(cluster, host, "eth1")?);
     }
     cluster.ip("client", "link set eth1 up\naddr add 10.9.0.9/24 dev eth1")?;
-    cluster.start(&Cluster::config("lease"))?;
+    cluster.start(&Cluster::config(Safety::Lease).text())?;
     let holder = cluster.wait_served(None)?;
     // A frozen holder cannot send from the address there either. Its own address still works.
     cluster.signal(holder, "STOP")?;
@@ -235,7 +237,7 @@ fn foreign_rules_elsewhere(cluster: &mut Cluster) -> Result {
 /// both can work together.
 fn foreign_rules_on_the_interface(cluster: &mut Cluster, has_tcx: bool) -> Result {
     cluster.connect(Network::Flat)?;
-    let config = Cluster::config("lease");
+    let config = Cluster::config(Safety::Lease).text();
     cluster.machine.write("/etc/vipd.toml", &config)?;
     let names =
         ["lan has the qdisc `ingress`", "`u32` filter has preference 1 on the ingress of lan"];
@@ -273,7 +275,7 @@ fn foreign_rules_on_the_interface(cluster: &mut Cluster, has_tcx: bool) -> Resul
     for host in HOSTS {
         tc(cluster, host, "qdisc add dev lan ingress")?;
     }
-    cluster.start(&Cluster::config("vrrp"))?;
+    cluster.start(&Cluster::config(Safety::Vrrp).text())?;
     cluster.wait_served(None)?;
     cluster.stop()?;
     cluster.disconnect()
@@ -333,10 +335,10 @@ fn other_qdiscs_and_filters_are_respected_on_debian_13() -> Result {
 #[ignore = "needs the kernel of Debian 11"]
 fn root_can_check_a_host_and_start_vipd_by_hand() -> Result {
     let mut cluster = boot("by-hand", Release::Bullseye)?;
-    let config = "[cluster]\nname = \"lb\"\n[[node]]\nname = \"hap1\"\naddress = \"192.0.2.1\"\n\
-                  [[group]]\nname = \"web\"\nvrid = 85\naddresses = [\"192.0.2.85/24\"]\n\
-                  interval = \"1s\"";
-    cluster.machine.write("/etc/vipd.toml", config)?;
+    let config = Config::new("lb")
+        .node(Node::new("hap1", "192.0.2.1"))
+        .group(Group::new("web", 85).address("192.0.2.85/24").interval(Duration::from_secs(1)));
+    cluster.machine.write("/etc/vipd.toml", &config.text())?;
     let mut logs = |launcher: &str, text: &str| {
         let vipd = "vipd --config /etc/vipd.toml >/run/log 2>&1 </dev/null";
         cluster.machine.run(&format!("rm -f /run/log; {launcher} {vipd} & vipd=$!"))?;
@@ -395,7 +397,9 @@ fn lvs_and_the_virtual_mac_work_on_debian_12() -> Result {
         }
     }
     cluster.ip("client", &format!("neigh add {VIP} lladdr 00:00:5e:00:01:55 dev lan"))?;
-    let config = Cluster::config("lease").replace("/24\", ", "/24\", \"10.1.0.1/24\", ");
+    let mut config = Cluster::config(Safety::Lease);
+    config.groups[0].addresses.insert(1, "10.1.0.1/24".into());
+    let config = config.text();
     cluster.start(&(config + "virtual-mac = true\n"))?;
     let mut frozen = "";
     for _ in 0..2 {

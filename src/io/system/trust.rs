@@ -207,6 +207,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_program_of_another_user_or_group_is_refused() {
         let path = std::env::temp_dir().join(format!("vipd-stranger-{}", std::process::id()));
         fs::write(&path, "").unwrap();

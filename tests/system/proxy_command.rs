@@ -319,12 +319,10 @@ async fn a_command_has_none_of_vipds_privileges() {
     assert!(field("Max nice priority").starts_with("0 0"));
     let session = field("sid ");
     assert_eq!(session.split(' ').next(), session.split(' ').nth(1), "a session of its own");
-    if nix::unistd::Uid::effective().is_root() {
-        let nobody = nix::unistd::User::from_name("nobody").unwrap().unwrap();
-        let uid = nobody.uid.to_string();
-        assert_eq!(field("Uid:"), [&*uid; 4].join(" "));
-        assert_eq!(field("CapBnd:"), "0000000000000000");
-        assert_eq!(field("Groups:"), nobody.gid.to_string());
-        assert!(text.contains("\nUSER=nobody\n"));
-    }
+    let nobody = nix::unistd::User::from_name("nobody").unwrap().unwrap();
+    let uid = nobody.uid.to_string();
+    assert_eq!(field("Uid:"), [&*uid; 4].join(" "));
+    assert_eq!(field("CapBnd:"), "0000000000000000");
+    assert_eq!(field("Groups:"), nobody.gid.to_string());
+    assert!(text.contains("\nUSER=nobody\n"));
 }

@@ -19,9 +19,16 @@ const ROLE: &str = "VIPD_TEST_FENCE_ROLE";
 /// The directory of one test, with its agents.
 struct AgentDir(PathBuf);
 
+impl Drop for AgentDir {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
 impl AgentDir {
     fn new(name: &str) -> Self {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("fence").join(name);
+        // Under sudo, the build directory belongs to another user, so vipd would refuse agents there.
+        let dir = std::env::temp_dir().join(format!("vipd-agents-{}-{name}", std::process::id()));
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).unwrap();
         Self(dir)
@@ -297,8 +304,9 @@ async fn a_host_counts_as_off_only_if_the_device_confirms_it() {
 
 /// The process that plays the daemon in the next test.
 #[tokio::test]
+#[ignore = "only run by the tests, in a process of its own"]
 async fn daemon_process_to_be_killed() {
-    let Some(dir) = std::env::var_os(ROLE) else { return };
+    let dir = std::env::var_os(ROLE).expect("the directory of the agents");
     let dir = AgentDir(PathBuf::from(dir));
     let script = "echo x >$dir/started\nsleep 1000 & setsid sleep 1000 & sleep 1000";
     let device = dir.agent("agent", script);
@@ -309,7 +317,7 @@ async fn daemon_process_to_be_killed() {
 async fn agents_of_a_killed_daemon_are_ended_at_the_next_start() {
     let (dir, other) = (AgentDir::new("killed"), AgentDir::new("killed-not"));
     let mut daemon = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "fence::daemon_process_to_be_killed", "--nocapture"])
+        .args(["--ignored", "--exact", "fence::daemon_process_to_be_killed", "--nocapture"])
         .env(ROLE, &dir.0)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -341,7 +349,7 @@ async fn agents_of_a_daemon_in_a_container_are_left_alone() {
     let mut container = Command::new("unshare")
         .args(["--net", "--pid", "--kill-child"])
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "fence::daemon_process_to_be_killed"])
+        .args(["--ignored", "--exact", "fence::daemon_process_to_be_killed"])
         .env(ROLE, &dir.0)
         .stdout(Stdio::null())
         .spawn()

@@ -15,8 +15,9 @@ use vipd::io::check::{ProbeError, Prober};
 use vipd::io::hook::{self, Post};
 
 use super::certificates::{self_signed, signed};
-use super::rig::{ANSWER_TIMEOUT, Dir, Program, assert_found, check, in_namespace, probe_until};
-use crate::config::checks::file;
+use super::rig::{
+    ANSWER_TIMEOUT, Dir, Program, assert_found, check, file, in_namespace, probe_until,
+};
 
 const NAMED: &str = "subjectAltName=IP:127.0.0.1";
 const GOOD: Result<&str, &str> = Ok("answered 200 OK");

@@ -1,9 +1,5 @@
 //! Gives each test its own network namespace, and ends the programs that a test started.
 
-use std::fs;
-use std::future::Future;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -12,6 +8,9 @@ use nix::unistd::Pid;
 use vipd::config::Probe;
 use vipd::io::check::Prober;
 
+pub(crate) use crate::namespace::in_namespace;
+pub(crate) use crate::scratch::{Dir, mode};
+
 /// Far more than any program needs. Only a test that fails waits this long.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Enough for an answer over loopback on a busy machine.
@@ -19,22 +18,25 @@ pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// For probes that never get an answer.
 pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Runs a test in a new network namespace.
-pub(crate) fn in_namespace<F: Future<Output = ()>>(test: impl FnOnce() -> F) {
-    crate::namespace::enter();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(test());
-}
-
 /// Probes once, with enough time for an answer.
 pub(crate) async fn probe(check: &Probe) -> Result<String, String> {
     Prober::new(check).probe(ANSWER_TIMEOUT).await.map_err(|e| e.to_string())
 }
 
+/// A configuration with these checks.
+pub(crate) fn file(checks: &str) -> String {
+    const BEFORE: &str = r#"
+        cluster = { name = "lb" }
+        node = [{ name = "hap1", address = "192.0.2.1" }, { name = "hap2", address = "192.0.2.2" }]
+        group = [{ name = "writes", vrid = 85, addresses = ["192.0.2.85/24"] }]
+    "#;
+    format!("{BEFORE}\n{checks}")
+}
+
 /// The check with these keys, in which DIR stands for `dir`.
 pub(crate) fn check(dir: &Dir, keys: &str) -> Probe {
     let keys = keys.replace("DIR", dir.0.to_str().unwrap());
-    let text = crate::config::checks::file(&format!("[[check]]\n{keys}\n"));
+    let text = file(&format!("[[check]]\n{keys}\n"));
     vipd::config::parse(&text).unwrap().0.checks.remove(0).what
 }
 
@@ -67,41 +69,6 @@ pub(crate) async fn probe_until(check: &Probe, expected: &Result<&str, &str>) {
     });
     let found = found.await.is_ok();
     assert!(found, "{check:?}: {seen:?}, not {expected:?}");
-}
-
-/// A directory that every user may read. It is removed at the end of the test.
-pub(crate) struct Dir(pub(crate) PathBuf);
-
-impl Dir {
-    pub(crate) fn new(name: &str) -> Self {
-        assert!(nix::unistd::geteuid().is_root(), "these tests need root");
-        let dir = std::env::temp_dir().join(format!("vipd-check-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&dir);
-        fs::create_dir_all(&dir).unwrap();
-        mode(&dir, 0o755);
-        Self(dir)
-    }
-
-    pub(crate) fn write(&self, name: &str, text: &str) -> PathBuf {
-        let path = self.0.join(name);
-        fs::write(&path, text).unwrap();
-        mode(&path, 0o644);
-        path
-    }
-
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
-    }
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-pub(crate) fn mode(path: &Path, mode: u32) {
-    fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
 }
 
 /// A program that is killed at the end of the test, with everything that it started.

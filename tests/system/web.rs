@@ -305,7 +305,7 @@ fn every_panel_of_the_dashboard_has_data() {
             &format!("--storage.tsdb.path={}", dir.path("data").display()),
             &format!("--web.listen-address=127.0.0.1:{PROMETHEUS}"),
         ]);
-        let board = include_str!("../conf/reference/vipd-dashboard.json");
+        let board = include_str!("../../conf/reference/vipd-dashboard.json");
         let board: serde_json::Value = serde_json::from_str(board).unwrap();
         let panels = board["panels"].as_array().unwrap();
         let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().unwrap());
