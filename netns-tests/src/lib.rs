@@ -30,6 +30,7 @@
 )]
 
 pub mod acceptance;
+pub mod config;
 mod error;
 mod hosts;
 mod lab;

@@ -6,24 +6,11 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::clock::{Stamp, wait_until};
+use crate::config::Config;
 use crate::peer::vipd::Vipd;
 use crate::{Error, Host, Lab, Result, Watch};
 
-/// The beginning of a configuration for two nodes; `hap1` is preferred.
-pub const NODES: &str = r#"
-[cluster]
-name = "lb"
-
-[[node]]
-name = "hap1"
-address = "192.168.34.132"
-
-[[node]]
-name = "hap2"
-address = "192.168.34.133"
-"#;
-
-/// The two hosts of [`NODES`] and a client, all with IPv4 and IPv6 addresses.
+/// The two hosts of [`Config::pair`] and a client, all with IPv4 and IPv6 addresses.
 #[derive(Debug)]
 pub struct Cluster {
     /// Records which host has which address.
@@ -51,10 +38,9 @@ impl Cluster {
         Ok(Self { watch, hap1, hap2, client, lab })
     }
 
-    /// Starts both daemons with [`NODES`] and `groups`, and waits until `hap1` is Active and `hap2`
-    /// is Backup in `group`.
-    pub fn start(&self, groups: &str, group: &str) -> Result<(Vipd, Vipd)> {
-        let config = format!("{NODES}{groups}");
+    /// Starts both daemons, and waits until `hap1` is Active and `hap2` is Backup in `group`.
+    pub fn start(&self, config: &Config, group: &str) -> Result<(Vipd, Vipd)> {
+        let config = config.text();
         let within = Duration::from_secs(5);
         let mut one = Vipd::start(&self.hap1, &config)?;
         one.wait_role(group, "active", within)?;

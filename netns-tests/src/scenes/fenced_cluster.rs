@@ -5,6 +5,7 @@ use std::time::Duration;
 use vipd::api::output::Event;
 
 use crate::clock::{Stamp, wait_until};
+use crate::config::Safety;
 use crate::peer::bmc::{Bmc, Fault, USER};
 use crate::peer::vipd::Vipd;
 use crate::service_monitor::ServiceMonitor;
@@ -55,7 +56,7 @@ impl FencedCluster {
     /// Makes `nodes` hosts with one group that has this `safety`. Each is fenced by its controller.
     /// `keys` are added to the device, and `more` to the configuration, with [`SHORT_WAITS`] if it
     /// has no `[fencing]`.
-    pub fn new(label: &str, nodes: usize, safety: &str, keys: &str, more: &str) -> Result<Self> {
+    pub fn new(label: &str, nodes: usize, safety: Safety, keys: &str, more: &str) -> Result<Self> {
         Self::with_network(label, nodes, safety, keys, more, false)
     }
 
@@ -63,7 +64,7 @@ impl FencedCluster {
     pub fn with_network(
         label: &str,
         nodes: usize,
-        safety: &str,
+        safety: Safety,
         keys: &str,
         more: &str,
         own_network: bool,
@@ -102,7 +103,7 @@ impl FencedCluster {
     pub fn started(
         label: &str,
         nodes: usize,
-        safety: &str,
+        safety: Safety,
         keys: &str,
         more: &str,
     ) -> Result<(Self, usize, ServiceMonitor)> {

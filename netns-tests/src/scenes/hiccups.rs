@@ -7,11 +7,12 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::config::{Config, Group};
 use crate::peer::haproxy;
 use crate::peer::keepalived::{self, Instance};
 use crate::peer::vipd::{Vipd, binary};
 use crate::session::Database;
-use crate::three_nodes::{Daemon, ECHO, GROUP, Kind, ThreeNodes, VIP, VRID};
+use crate::three_nodes::{Daemon, ECHO, Kind, PATIENT_LEASE, ThreeNodes, VIP, VRID};
 use crate::{Host, Probe, Proc, Result, Stamp, pause, wait_until};
 
 use clients::{BusyClient, IdleClient, IdleState, Work};
@@ -19,8 +20,6 @@ pub use disturbance::{Disturbance, Paused};
 
 /// The number of idle connections, and that of busy ones.
 pub const CONNECTIONS: usize = 5;
-/// The line under `[cluster]` that `vipctl init` writes for three hosts.
-pub const PATIENT_LEASE: &str = "lease = \"3s\"\n";
 
 const PORT: u16 = 5000;
 const DATABASE: &str = "192.168.34.140";
@@ -241,27 +240,19 @@ impl ProxyCluster {
     /// A file like that of `vipctl init`, with a check of the proxy.
     fn config(&self) -> String {
         let secret = self.nodes.lab.dir().join("secret");
-        let mut text = format!("[cluster]\nname = \"lb\"\nsecret = \"{}\"\n", secret.display());
+        let mut config = Config::with_nodes(self.nodes.hosts.len()).secret(secret);
+        let mut group = Group::postgres();
         if self.setup.timing == Timing::PatientLease {
-            text += PATIENT_LEASE;
+            config = config.lease(PATIENT_LEASE);
         }
-        for (n, host) in self.nodes.hosts.iter().enumerate() {
-            let (name, number) = (host.name(), 132 + n);
-            text += &format!("[[node]]\nname = \"{name}\"\naddress = \"192.168.34.{number}\"\n");
-            if self.setup.ipv6 {
-                text += &format!("address6 = \"fd00:34::{number}\"\n");
-            }
-        }
-        let mut addresses = vec![format!("{VIP}/24")];
-        if self.setup.ipv6 {
-            addresses.push(format!("{VIP6}/64"));
-        }
-        text +=
-            &format!("[[group]]\nname = \"{GROUP}\"\nvrid = {VRID}\naddresses = {addresses:?}\n");
         if self.setup.timing == Timing::PatientPair {
-            text += "interval = \"1s\"\n";
+            group = group.interval(Duration::from_secs(1));
         }
-        text + &format!("[[check]]\ntcp = \"127.0.0.1:{PORT}\"\n")
+        if self.setup.ipv6 {
+            config = config.map_nodes(|n, node| node.address6(&format!("fd00:34::{}", 132 + n)));
+            group = group.address(format!("{VIP6}/64"));
+        }
+        config.group(group).tables(&format!("[[check]]\ntcp = \"127.0.0.1:{PORT}\"")).text()
     }
 }
 

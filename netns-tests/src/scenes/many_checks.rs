@@ -5,6 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use crate::clock::{pause, wait_until};
+use crate::config::{Config, Group, Safety};
 use crate::hosts::process::{Proc, tree};
 use crate::peer::backend::Backend;
 use crate::peer::haproxy::{self, Mode};
@@ -106,13 +107,7 @@ impl ManyChecks {
 }
 
 fn config(host: &Host, pid: &str, kinds: &[&str]) -> String {
-    let mut text = String::from(
-        "[cluster]\nname = \"lb\"\n\
-         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"\n\
-         [[node]]\nname = \"hap2\"\naddress = \"192.168.34.133\"\n\
-         [[group]]\nname = \"postgres\"\nvrid = 85\nsafety = \"vrrp\"\n\
-         addresses = [\"192.168.34.85/24\"]\n",
-    );
+    let mut text = Config::pair(Group::postgres()).safety(Safety::Vrrp).text();
     let socket = haproxy::socket(host).to_string_lossy().into_owned();
     for (n, kind) in kinds.iter().cycle().take(CHECKS).enumerate() {
         let kind = kind.replace("SOCKET", &socket).replace("PID", pid);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
+use crate::config::{Group, Node};
 use crate::peer::bgp::{self, PASSWORD, Router};
 use crate::three_nodes::{ECHO, GROUP, Kind, ThreeNodes};
 use crate::{Error, Host, Probe, Proc, Result, ServiceMonitor, Stamp, wait_until};
@@ -112,18 +113,14 @@ impl Routed {
 
     /// Sets the configuration, with the lines of `node` for each node, and `rest` after the addresses.
     pub fn configure(&mut self, vips: &[IpAddr], node: impl Fn(usize) -> String, rest: &str) {
-        self.config = self.cluster.config().split("[[node]]").take(1).collect();
+        let mut config = self.cluster.builder_of(&[]);
         for n in 0..3 {
-            let [v4, v6] = addresses(n, 2);
-            self.config += &format!(
-                "[[node]]\nname = 'hap{}'\naddress = '{v4}'\naddress6 = '{v6}'\n{}\n",
-                n + 1,
-                node(n)
-            );
+            let [v4, v6] = addresses(n, 2).map(|ip| ip.to_string());
+            config = config.node(Node::numbered(n).address(&v4).address6(&v6).keys(&node(n)));
         }
-        let vips: Vec<_> =
-            vips.iter().map(|ip| format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 })).collect();
-        self.config += &format!("[[group]]\nname = '{GROUP}'\naddresses = {vips:?}\n{rest}\n");
+        let vips = vips.iter().map(|ip| format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 }));
+        config.groups = vec![Group::new(GROUP, None).addresses(vips).keys(rest)];
+        self.config = config.text();
     }
 
     /// Writes a secret, and returns its path.

@@ -308,10 +308,14 @@ impl Storm {
     /// The text of the newest file.
     fn config(&self) -> String {
         let (term, queue) = self.leases[self.file.lease];
-        let lease = format!("\nlease = \"{term}ms\"\nqueue-time = \"{queue}ms\"\n\n");
-        let second = if self.file.second_address { "\"192.168.34.86/24\", " } else { "" };
-        let text = self.cluster.config_of(&self.file.nodes).replacen("\n\n", &lease, 1);
-        text.replace("addresses = [", &format!("addresses = [{second}"))
+        let mut config = self.cluster.builder_of(&self.file.nodes);
+        if self.file.second_address {
+            config.groups[0].addresses.insert(0, "192.168.34.86/24".into());
+        }
+        config
+            .lease(Duration::from_millis(term.into()))
+            .queue_time(Duration::from_millis(queue.into()))
+            .text()
     }
 
     /// Gives the newest file to each node, at a time of its own.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::clock::wait_until;
 use crate::cluster::printed;
+use crate::config::{Config, Group, Node, Safety};
 use crate::peer::keepalived::{self, Instance};
 use crate::peer::vipd::Vipd;
 use crate::service_monitor::ServiceMonitor;
@@ -192,43 +193,38 @@ impl ThreeNodes {
 
     /// The same with the hosts of these numbers as nodes.
     pub fn config_of(&self, nodes: &[usize]) -> String {
-        let secret = self.lab.dir().join("secret");
-        let safety = if self.kind == Kind::Vrrp { "vrrp" } else { "lease" };
-        let mut text = format!("[cluster]\nname = \"lb\"\nsecret = \"{}\"\n", secret.display());
-        if let Some(lease) = self.lease {
-            text += &format!("lease = \"{}ms\"\n", lease.as_millis());
-        }
-        if let Some(timeout) = self.voter_timeout {
-            text += &format!("voter-timeout = \"{}s\"\n", timeout.as_secs());
-        }
-        for n in nodes.iter().map(|n| n + 1) {
-            text +=
-                &format!("\n[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.13{}\"\n", n + 1);
-            if self.kind == Kind::TwoPaths {
-                text += &format!("paths = [\"10.34.0.13{}\"]\n", n + 1);
-            }
-        }
-        text + &format!(
-            "\n[[group]]\nname = \"{GROUP}\"\nvrid = {VRID}\naddresses = [\"{VIP}/24\"]\n\
-             interface = \"eth0\"\nsafety = \"{safety}\"\n"
-        )
+        self.builder_of(nodes).text()
     }
 
-    /// The same for the first `nodes` hosts, with `safety` for their group. `device` returns the
-    /// fence device of each node.
-    pub fn fenced(&self, nodes: usize, safety: &str, device: impl Fn(usize) -> String) -> String {
-        let mut text = String::new();
-        for part in self.config().split("\n\n") {
-            let name = part.split('"').nth(1).unwrap_or_default();
-            if part.starts_with("[[node]]") {
-                let place = self.hosts.iter().position(|host| host.name() == name);
-                let Some(n) = place.filter(|n| *n < nodes) else { continue };
-                text += &format!("{}\nfence = {}\n\n", part.trim_end(), device(n));
+    /// [`ThreeNodes::config`], for a test that changes it.
+    pub fn builder(&self) -> Config {
+        self.builder_of(&[0, 1, 2])
+    }
+
+    /// The same with the hosts of these numbers as nodes.
+    pub fn builder_of(&self, nodes: &[usize]) -> Config {
+        let node = |&n: &usize| {
+            if self.kind == Kind::TwoPaths {
+                Node::numbered(n).path(&format!("10.34.0.{}", 132 + n))
             } else {
-                text += &format!("{part}\n\n");
+                Node::numbered(n)
             }
-        }
-        text.replace("safety = \"lease\"", &format!("safety = \"{safety}\""))
+        };
+        let safety = if self.kind == Kind::Vrrp { Safety::Vrrp } else { Safety::Lease };
+        Config::new("lb")
+            .secret(self.lab.dir().join("secret"))
+            .lease(self.lease)
+            .voter_timeout(self.voter_timeout)
+            .nodes(nodes.iter().map(node))
+            .group(Group::postgres().interface("eth0").safety(safety))
+    }
+
+    /// The file for the first `nodes` hosts, with `safety` for their group. `device` returns the
+    /// fence device of each node.
+    pub fn fenced(&self, nodes: usize, safety: Safety, device: impl Fn(usize) -> String) -> String {
+        let mut config = self.builder().safety(safety);
+        config.nodes.truncate(nodes);
+        config.map_nodes(|n, node| node.fence(&device(n))).text()
     }
 
     /// Starts the daemon on host number `n`.

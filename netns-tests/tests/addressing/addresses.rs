@@ -3,7 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use netns_tests::cluster::{Cluster, Event, NODES, events, wait_event};
+use netns_tests::cluster::{Cluster, Event, events, wait_event};
+use netns_tests::config::{Address, Config, Group};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::three_nodes::{Kind, ThreeNodes};
 use netns_tests::{Capture, Frame, Host, Injector, Result, Stamp, hex, pause, run, wait_until};
@@ -12,14 +13,8 @@ use serde_json::Value;
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const GROUP: &str = "postgres";
-/// The address of [`ONE_GROUP`].
+/// The address of [`Group::postgres`].
 const VIP: &str = "192.168.34.85";
-const ONE_GROUP: &str = r#"
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.168.34.85/24"]
-"#;
 
 fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
@@ -38,14 +33,12 @@ fn delete(cluster: &Cluster, address: &str) -> Result<Duration> {
 #[test]
 fn a_deleted_address_is_restored_and_no_other_address_changes() -> Result {
     let cluster = Cluster::new("one-of-three")?;
-    let group = r#"
-        [[group]]
-        name = "postgres"
-        vrid = 85
-        addresses = ["192.168.34.85/24", "192.168.34.86/24", "192.168.34.87/24",
-                     "fd00:34::85/64", "fd00:34::86/64", "fd00:34::87/64"]
-    "#;
-    let (vipd1, vipd2) = cluster.start(group, GROUP)?;
+    let group = Group::postgres().addresses(["192.168.34.86/24", "192.168.34.87/24"]).addresses([
+        "fd00:34::85/64",
+        "fd00:34::86/64",
+        "fd00:34::87/64",
+    ]);
+    let (vipd1, vipd2) = cluster.start(&Config::pair(group), GROUP)?;
     cluster.watch.wait_holders(ip("fd00:34::87"), &["hap1"], SECOND)?;
     pause(100 * MS);
     let from = Stamp::now();
@@ -89,7 +82,8 @@ fn contend(host: &Host, vipd: &Vipd) -> Result<u32> {
 #[test]
 fn a_holder_gives_up_an_address_that_is_deleted_again_and_again() -> Result {
     let cluster = Cluster::new("contended")?;
-    let (vipd1, mut vipd2) = cluster.start(&format!("{ONE_GROUP}restore-limit = 3\n"), GROUP)?;
+    let (vipd1, mut vipd2) =
+        cluster.start(&Config::pair(Group::postgres().keys("restore-limit = 3")), GROUP)?;
     let deleted = contend(&cluster.hap1, &vipd1)?;
     println!("deleted {deleted} times");
     assert!(deleted > 3, "{deleted}");
@@ -105,7 +99,7 @@ fn a_holder_gives_up_an_address_that_is_deleted_again_and_again() -> Result {
 #[test]
 fn a_host_without_a_peer_always_restores_a_deleted_address() -> Result {
     let cluster = Cluster::new("contended-alone")?;
-    let config = format!("{NODES}{ONE_GROUP}restore-limit = 3\n");
+    let config = Config::pair(Group::postgres().keys("restore-limit = 3")).text();
     let mut vipd1 = Vipd::start(&cluster.hap1, &config)?;
     vipd1.wait_role(GROUP, "active", 5 * SECOND)?;
     contend(&cluster.hap1, &vipd1)?;
@@ -166,19 +160,13 @@ fn addresses_are_added_as_configured() -> Result {
     }
     cluster.hap1.sysctl("net/ipv6/conf/all/accept_dad", "1")?;
     let adverts = Capture::start(&cluster.client, "eth0", Frame::is_vrrp)?;
-    let group = r#"
-        [[group]]
-        name = "postgres"
-        vrid = 85
-        addresses = [
-            { address = "192.168.34.85/25", label = "eth0:vip" },
-            { address = "10.0.0.85/32", interface = "eth1" },
-            "fd00:34::85/64",
-            { address = "fd00:34::86/128", preferred = true },
-        ]
-    "#;
+    let group = Group::new(GROUP, 85)
+        .address(Address::from("192.168.34.85/25").label("eth0:vip"))
+        .address(Address::from("10.0.0.85/32").interface("eth1"))
+        .address("fd00:34::85/64")
+        .address(Address::from("fd00:34::86/128").preferred());
     let from = Stamp::now();
-    let mut vipd1 = Vipd::start(&cluster.hap1, &format!("{NODES}{group}"))?;
+    let mut vipd1 = Vipd::start(&cluster.hap1, &Config::pair(group).text())?;
     vipd1.wait_role(GROUP, "active", 5 * SECOND)?;
     let link_local = "fe80::200:5eff:fe00:255";
     let all = ["192.168.34.85", "10.0.0.85", "fd00:34::85", "fd00:34::86", link_local].map(ip);
@@ -222,7 +210,7 @@ fn addresses_of_a_subnet_go_together(host: &Host) -> Result {
 fn a_host_keeps_its_own_address_after_it_was_removed_and_added_again() -> Result {
     let cluster = Cluster::new("own-again")?;
     addresses_of_a_subnet_go_together(&cluster.hap1)?;
-    let mut vipd1 = Vipd::start(&cluster.hap1, &format!("{NODES}{ONE_GROUP}"))?;
+    let mut vipd1 = Vipd::start(&cluster.hap1, &Config::pair(Group::postgres()).text())?;
     vipd1.wait_role(GROUP, "active", 5 * SECOND)?;
     for _ in 0..3 {
         cluster.hap1.ip("addr del 192.168.34.132/24 dev eth0\n\
@@ -243,9 +231,9 @@ fn the_own_address_of_a_host_stays_when_a_leftover_virtual_address_is_removed() 
     cluster.hap1.ip("addr del 192.168.34.132/24 dev eth0\n\
          addr add 192.168.34.85/24 dev eth0\n\
          addr add 192.168.34.132/24 dev eth0\n")?;
-    let mut vipd2 = Vipd::start(&cluster.hap2, &format!("{NODES}{ONE_GROUP}"))?;
+    let mut vipd2 = Vipd::start(&cluster.hap2, &Config::pair(Group::postgres()).text())?;
     vipd2.wait_role(GROUP, "active", 5 * SECOND)?;
-    let vipd1 = Vipd::start(&cluster.hap1, &format!("{NODES}{ONE_GROUP}"))?;
+    let vipd1 = Vipd::start(&cluster.hap1, &Config::pair(Group::postgres()).text())?;
     cluster.watch.wait_holders(ip(VIP), &["hap2"], 3 * SECOND)?;
     wait_event(&vipd1, "leftover", "", SECOND)?;
     assert!(cluster.hap1.has(ip("192.168.34.132"))?, "the host's own address is gone");
@@ -257,13 +245,13 @@ fn the_own_address_of_a_host_stays_when_a_leftover_virtual_address_is_removed() 
 #[test]
 fn a_restarted_host_removes_the_address_that_a_killed_vipd_left() -> Result {
     let cluster = Cluster::new("left")?;
-    let (vipd1, mut vipd2) = cluster.start(ONE_GROUP, GROUP)?;
+    let (vipd1, mut vipd2) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
     vipd1.process.kill()?;
     vipd2.wait_role(GROUP, "active", 3 * SECOND)?;
     cluster.watch.wait_holders(ip(VIP), &["hap1", "hap2"], SECOND)?;
     let at = Stamp::now();
     drop(vipd1);
-    let mut vipd1 = Vipd::start(&cluster.hap1, &format!("{NODES}{ONE_GROUP}"))?;
+    let mut vipd1 = Vipd::start(&cluster.hap1, &Config::pair(Group::postgres()).text())?;
     let ended = cluster.watch.wait_holders(ip(VIP), &["hap2"], 3 * SECOND)?;
     println!("two holders for {:?} after the restart", ended.since(at));
     wait_event(&vipd1, "leftover", "1 address", SECOND)?;
@@ -276,7 +264,7 @@ fn a_restarted_host_removes_the_address_that_a_killed_vipd_left() -> Result {
 #[test]
 fn a_single_host_holds_the_address_again_after_vipd_was_killed() -> Result {
     let cluster = Cluster::new("left-alone")?;
-    let config = format!("{NODES}{ONE_GROUP}");
+    let config = Config::pair(Group::postgres()).text();
     let mut vipd1 = Vipd::start(&cluster.hap1, &config)?;
     vipd1.wait_role(GROUP, "active", 5 * SECOND)?;
     vipd1.process.kill()?;
@@ -294,11 +282,9 @@ fn a_single_host_holds_the_address_again_after_vipd_was_killed() -> Result {
 #[test]
 fn a_restart_removes_the_addresses_of_the_old_configuration_and_no_others() -> Result {
     let cluster = Cluster::new("earlier")?;
-    let group = |addresses: &str| {
-        format!("{NODES}[[group]]\nname = \"postgres\"\nvrid = 85\naddresses = {addresses}\n")
-    };
-    let old = r#"["192.168.34.85/24", "192.168.34.86/24", "192.168.34.87/24", "fd00:34::86/64"]"#;
-    let mut vipd1 = Vipd::start(&cluster.hap1, &group(old))?;
+    let old =
+        Group::postgres().addresses(["192.168.34.86/24", "192.168.34.87/24", "fd00:34::86/64"]);
+    let mut vipd1 = Vipd::start(&cluster.hap1, &Config::pair(old).text())?;
     vipd1.wait_role(GROUP, "active", 5 * SECOND)?;
     for vip in ["192.168.34.87", "fd00:34::86"] {
         cluster.watch.wait_holders(ip(vip), &["hap1"], SECOND)?;
@@ -309,7 +295,7 @@ fn a_restart_removes_the_addresses_of_the_old_configuration_and_no_others() -> R
     cluster.hap1.ip("addr del 192.168.34.87/32 dev eth0\n\
          addr add 192.168.34.87/24 dev eth0\n\
          addr add 192.168.34.99/24 dev eth0\n")?;
-    let mut vipd1 = Vipd::start(&cluster.hap1, &group(r#"["192.168.34.85/24"]"#))?;
+    let mut vipd1 = Vipd::start(&cluster.hap1, &Config::pair(Group::postgres()).text())?;
     for vip in ["192.168.34.86", "fd00:34::86"] {
         cluster.watch.wait_holders(ip(vip), &[], 3 * SECOND)?;
     }
@@ -324,7 +310,7 @@ fn a_restart_removes_the_addresses_of_the_old_configuration_and_no_others() -> R
 fn a_virtual_address_on_a_wrong_interface_or_host_is_removed() -> Result {
     let cluster = Cluster::new("wrong-place")?;
     cluster.hap1.plug("eth1", "back", &["10.0.0.1/24"])?;
-    let (vipd1, _two) = cluster.start(ONE_GROUP, GROUP)?;
+    let (vipd1, _two) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
     let carries = |nic: &str| -> Result<bool> {
         let text = run::stdout(&["ip", "-n", cluster.hap1.namespace(), "addr", "show", nic])?;
         Ok(text.contains(VIP))
@@ -355,7 +341,7 @@ fn claim(vip: Ipv4Addr, mac: [u8; 6]) -> Vec<u8> {
 #[test]
 fn another_machine_that_claims_the_address_is_reported_and_answered() -> Result {
     let cluster = Cluster::new("claim")?;
-    let (vipd1, _two) = cluster.start(ONE_GROUP, GROUP)?;
+    let (vipd1, _two) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
     let arp = Capture::start(&cluster.client, "eth0", |f: &Frame| f.is_arp() && !f.outgoing)?;
     // The announcements after the takeover have ended.
     pause(3500 * MS);
@@ -377,7 +363,7 @@ fn another_machine_that_claims_the_address_is_reported_and_answered() -> Result 
 #[test]
 fn an_address_that_was_added_by_hand_to_a_host_without_vipd_is_reported() -> Result {
     let cluster = Cluster::new("byhand")?;
-    let (vipd1, mut vipd2) = cluster.start(ONE_GROUP, GROUP)?;
+    let (vipd1, mut vipd2) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
     vipd2.process.term()?;
     vipd2.process.wait(5 * SECOND)?;
     cluster.hap2.ip("addr add 192.168.34.85/32 dev eth0\n")?;

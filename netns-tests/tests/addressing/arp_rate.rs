@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use netns_tests::config::{Group, Safety};
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
 use netns_tests::{Capture, Frame, Result, Stamp, pause};
 
@@ -27,15 +28,16 @@ impl Scene {
     fn start(kind: Kind, hosts: usize, addresses: u8, is_one_group: bool) -> Result<Self> {
         let mut cluster = ThreeNodes::new("arp", kind)?;
         (3..hosts).try_for_each(|_| cluster.add_host())?;
-        let mut config = cluster.config_of(&(0..hosts).collect::<Vec<_>>());
-        let group = config[config.find("[[group]]").expect("a group")..].to_owned();
+        let mut config = cluster.builder_of(&(0..hosts).collect::<Vec<_>>());
+        let safety = if kind == Kind::Vrrp { Safety::Vrrp } else { Safety::Lease };
         for n in 86..85 + addresses {
             if is_one_group {
-                config = config.replace("/24\"]", &format!("/24\", \"192.168.34.{n}/24\"]"));
+                config = config.map_groups(|group| group.address(format!("192.168.34.{n}/24")));
             } else {
-                config += &group.replace(GROUP, "g85").replace("85", &n.to_string());
+                config = config.group(Group::numbered(&format!("g{n}"), n).interface("eth0"));
             }
         }
+        let config = config.safety(safety).text();
         let capture = |host| Capture::start(host, "eth0", |f: &Frame| f.is_arp() && f.outgoing);
         let ports = cluster.hosts[..hosts].iter().map(capture).collect::<Result<_>>()?;
         let counted_until = Stamp::now();

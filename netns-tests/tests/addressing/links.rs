@@ -6,7 +6,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use netns_tests::cluster::{Cluster, NODES, wait_condition, wait_event};
+use netns_tests::cluster::{Cluster, wait_condition, wait_event};
+use netns_tests::config::{Config, Group};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::{Host, Lab, Result, Stamp, pause, run, wait_until};
 
@@ -15,18 +16,6 @@ const SECOND: Duration = Duration::from_secs(1);
 const GROUP: &str = "postgres";
 const VIP: &str = "192.168.34.85";
 const BOTH: [&str; 2] = [VIP, "fd00:34::85"];
-const GROUPS: &str = r#"
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.168.34.85/24", "fd00:34::85/64"]
-"#;
-const ONE_GROUP: &str = r#"
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.168.34.85/24"]
-"#;
 
 fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
@@ -40,7 +29,8 @@ fn loses_and_regains(
     regain: impl Fn(&Host) -> Result<Stamp>,
 ) -> Result {
     let cluster = Cluster::new(label)?;
-    let (mut vipd1, mut vipd2) = cluster.start(GROUPS, GROUP)?;
+    let config = Config::pair(Group::postgres().address("fd00:34::85/64"));
+    let (mut vipd1, mut vipd2) = cluster.start(&config, GROUP)?;
     let at = lose(&cluster.hap1)?;
     wait_condition(&vipd1, condition, SECOND)?;
     vipd1.wait_role(GROUP, "init", SECOND)?;
@@ -128,7 +118,7 @@ fn a_holder_whose_interface_is_deleted_is_replaced_and_returns_as_backup() -> Re
 fn vipd_waits_for_an_interface_that_appears_later() -> Result {
     let lab = Lab::new("later")?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
-    let config = format!("{NODES}{ONE_GROUP}interface = \"eth1\"\n");
+    let config = Config::pair(Group::postgres().interface("eth1")).text();
     let mut vipd = Vipd::start(&host, &config)?;
     wait_condition(&vipd, "no-interface", 2 * SECOND)?;
     assert_eq!(vipd.role(GROUP)?, "init");
@@ -144,7 +134,7 @@ fn a_start_delay_begins_with_the_carrier() -> Result {
     let lab = Lab::new("start-delay")?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
     host.carrier_down()?;
-    let config = format!("{NODES}{ONE_GROUP}start-delay = \"1s\"\n");
+    let config = Config::pair(Group::postgres().keys("start-delay = \"1s\"")).text();
     let mut vipd = Vipd::start(&host, &config)?;
     wait_condition(&vipd, "no-carrier", 2 * SECOND)?;
     pause(1500 * MS);
@@ -168,7 +158,7 @@ fn burst() -> String {
 fn a_deleted_address_is_restored_during_a_flood_of_kernel_events() -> Result {
     let cluster = Cluster::new("burst")?;
     cluster.hap1.plug("eth1", "back", &["10.0.0.1/24"])?;
-    let (vipd1, vipd2) = cluster.start(ONE_GROUP, GROUP)?;
+    let (vipd1, vipd2) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
     let commands = cluster.hap1.write("burst", &burst())?.display().to_string();
     let mut storm = cluster.hap1.spawn("burst", &["ip", "-batch", &commands])?;
     let mut deleted = 0;
@@ -206,7 +196,7 @@ fn a_paused_daemon_restores_an_address_whose_deletion_it_missed() -> Result {
     let lab = Lab::new("overrun")?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
     host.plug("eth1", "back", &["10.0.0.1/24"])?;
-    let mut vipd = Vipd::start(&host, &format!("{NODES}{ONE_GROUP}"))?;
+    let mut vipd = Vipd::start(&host, &Config::pair(Group::postgres()).text())?;
     vipd.wait_role(GROUP, "active", 5 * SECOND)?;
     vipd.process.freeze()?;
     // Its socket is full before the kernel reports the deletion.
@@ -224,7 +214,8 @@ fn clients_learn_a_new_hardware_address_of_the_holder() -> Result {
     const NEW: &str = "02:00:00:00:01:84";
     let cluster = Cluster::new("newmac")?;
     // The holder announces its address only once after the takeover.
-    let _daemons = cluster.start(&format!("{ONE_GROUP}announce.schedule = [\"0ms\"]\n"), GROUP)?;
+    let _daemons = cluster
+        .start(&Config::pair(Group::postgres().keys("announce.schedule = [\"0ms\"]")), GROUP)?;
     assert!(cluster.client.run(&["ping", "-c", "2", VIP])?.status.success());
     cluster.hap1.ip(&format!("link set eth0 address {NEW}\n"))?;
     let learned = wait_until("the new hardware address on the client", SECOND, || {

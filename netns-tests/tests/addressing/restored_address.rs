@@ -3,7 +3,8 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use netns_tests::peer::vipd::{Setup, Vipd};
+use netns_tests::config::{Config, Group, Safety};
+use netns_tests::peer::vipd::Vipd;
 use netns_tests::{Host, Lab, Random, Result, Stamp, Watch, pause};
 
 const MS: Duration = Duration::from_millis(1);
@@ -14,15 +15,8 @@ const GROUP: &str = "postgres";
 
 /// The configuration of two nodes without a proxy.
 fn config() -> String {
-    let groups = [(GROUP.to_owned(), 85, vec![format!("{VIP}/24")])];
-    Setup {
-        nodes: &[("hap1", "192.168.34.132", 120), ("hap2", "192.168.34.133", 110)],
-        interval: 100 * MS,
-        preempt: false,
-        groups: &groups,
-        proxy: None,
-    }
-    .text()
+    let group = Group::postgres().safety(Safety::Vrrp).interval(100 * MS).preempt(false);
+    Config::pair(group).map_nodes(|n, node| node.priority([120, 110][n])).text()
 }
 
 /// Deletes the address on `host`, and returns how long it was missing.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use netns_tests::cluster::{Cluster, NODES, conditions, events, wait_condition, wait_event};
+use netns_tests::cluster::{Cluster, conditions, events, wait_condition, wait_event};
+use netns_tests::config::{Config, Group};
 use netns_tests::peer::keepalived;
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::three_nodes::{Kind, PATIENT_LEASE, ThreeNodes};
@@ -16,11 +17,7 @@ const VIPS: [&str; 2] = ["192.168.34.85", "fd00:34::85"];
 const ROUTES: [&str; 2] = ["default via 192.168.34.1", "default via fd00:34::1"];
 const RULES: [&str; 2] = ["from 192.168.34.85 lookup 100", "from fd00:34::85 lookup 100"];
 
-const ADDRESSES: &str = r#"
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.168.34.85/24", "fd00:34::85/64"]
+const WITH_ROUTES: &str = r#"
 routes = [
     { to = "default", via = "192.168.34.1", source = "192.168.34.85", table = 100 },
     { to = "default", via = "fd00:34::1", source = "fd00:34::85", table = 100 },
@@ -35,8 +32,13 @@ rules = [
 ]
 "#;
 
-fn group() -> String {
-    format!("{ADDRESSES}{WITH_RULES}")
+/// Two nodes whose group has an address of each family, and these keys.
+fn config(keys: &str) -> Config {
+    Config::pair(Group::postgres().address("fd00:34::85/64").keys(keys))
+}
+
+fn with_rules() -> Config {
+    config(&[WITH_ROUTES, WITH_RULES].concat())
 }
 
 /// Two hosts, a router on their link, and a client behind it. No host has a default route.
@@ -110,7 +112,7 @@ fn reload(host: &Host, vipd: &Vipd, config: &str) -> Result {
 fn clients_behind_a_router_are_answered_only_with_the_policy_rules() -> Result {
     let scene = Scene::new("routes-needed")?;
     let hap1 = &scene.cluster.hap1;
-    let (vipd1, _two) = scene.cluster.start(&group(), GROUP)?;
+    let (vipd1, _two) = scene.cluster.start(&with_rules(), GROUP)?;
     wait_present(hap1, true, 2 * SECOND)?;
     wait_present(&scene.cluster.hap2, false, SECOND)?;
     scene.wait_answers(5 * SECOND)?;
@@ -122,11 +124,11 @@ fn clients_behind_a_router_are_answered_only_with_the_policy_rules() -> Result {
     // Without the rules the routes are of no use.
     let marks = listed(hap1);
     assert!(marks.contains("proto 86"), "{marks}");
-    reload(hap1, &vipd1, &format!("{NODES}{ADDRESSES}"))?;
+    reload(hap1, &vipd1, &config(WITH_ROUTES).text())?;
     wait_event(&vipd1, "reconfigured", "rule 1000", 2 * SECOND)?;
     wait_until("no rule", 2 * SECOND, || Ok(present(hap1) == [true, true, false, false]))?;
     assert_eq!(scene.answers()?, [false; 2]);
-    reload(hap1, &vipd1, &format!("{NODES}{}", group()))?;
+    reload(hap1, &vipd1, &with_rules().text())?;
     wait_present(hap1, true, 2 * SECOND)?;
     scene.wait_answers(5 * SECOND)?;
     assert_eq!(vipd1.role(GROUP)?, "active");
@@ -138,7 +140,7 @@ fn clients_behind_a_router_are_answered_only_with_the_policy_rules() -> Result {
 fn routes_and_rules_move_with_the_addresses() -> Result {
     let scene = Scene::new("routes-move")?;
     let Cluster { hap1, hap2, .. } = &scene.cluster;
-    let (mut vipd1, mut vipd2) = scene.cluster.start(&group(), GROUP)?;
+    let (mut vipd1, mut vipd2) = scene.cluster.start(&with_rules(), GROUP)?;
     wait_present(hap1, true, 2 * SECOND)?;
     let away = vipd1.ctl(&["standby"])?;
     assert!(away.status.success(), "{away:?}");
@@ -177,7 +179,7 @@ fn the_routes_of_a_killed_daemon_are_removed_and_those_of_others_stay() -> Resul
     let scene = Scene::new("routes-killed")?;
     let Cluster { hap1, hap2, .. } = &scene.cluster;
     hap1.ip(OPERATOR_ROUTES)?;
-    let (mut vipd1, mut vipd2) = scene.cluster.start(&group(), GROUP)?;
+    let (mut vipd1, mut vipd2) = scene.cluster.start(&with_rules(), GROUP)?;
     wait_present(hap1, true, 2 * SECOND)?;
     // The mark alone proves nothing: another vipd may run here.
     hap1.ip("route add 10.77.0.0/16 via 192.168.34.1 table 100 proto 86\n")?;
@@ -187,8 +189,7 @@ fn the_routes_of_a_killed_daemon_are_removed_and_those_of_others_stay() -> Resul
     wait_present(hap2, true, 2 * SECOND)?;
     assert_eq!(present(hap1), [true; 4], "a killed daemon removes nothing");
     // The next daemon has no routes in its configuration.
-    let plain = "[[group]]\nname = \"postgres\"\nvrid = 85\naddresses = [\"192.168.34.85/24\"]\n";
-    let mut vipd1 = Vipd::start(hap1, &format!("{NODES}{plain}"))?;
+    let mut vipd1 = Vipd::start(hap1, &Config::pair(Group::postgres()).text())?;
     vipd1.wait_role(GROUP, "backup", 5 * SECOND)?;
     wait_present(hap1, false, 3 * SECOND)?;
     wait_event(&vipd1, "leftover", "route default via 192.168.34.1", SECOND)?;
@@ -202,7 +203,7 @@ fn routes_and_rules_that_are_deleted_by_hand_are_restored() -> Result {
     let scene = Scene::new("routes-deleted")?;
     let hap1 = &scene.cluster.hap1;
     hap1.ip(OPERATOR_ROUTES)?;
-    let (vipd1, _two) = scene.cluster.start(&group(), GROUP)?;
+    let (vipd1, _two) = scene.cluster.start(&with_rules(), GROUP)?;
     wait_present(hap1, true, 2 * SECOND)?;
     for (command, words) in [
         ("-4 route del default via 192.168.34.1 table 100\n", "192.168.34.1 src"),
@@ -245,7 +246,7 @@ fn a_route_of_another_program_is_reported_and_the_addresses_stay() -> Result {
     let scene = Scene::new("routes-refused")?;
     let hap1 = &scene.cluster.hap1;
     hap1.ip("route add default via 192.168.34.200 table 100\n")?;
-    let (vipd1, vipd2) = scene.cluster.start(&group(), GROUP)?;
+    let (vipd1, vipd2) = scene.cluster.start(&with_rules(), GROUP)?;
     wait_condition(&vipd1, "route-refused", 3 * SECOND)?;
     wait_event(&vipd1, "route-refused", "another program", SECOND)?;
     assert!(listed(hap1).contains("default via 192.168.34.200"));
@@ -265,10 +266,6 @@ fn a_route_of_another_program_is_reported_and_the_addresses_stay() -> Result {
 }
 
 const UNUSUAL: &str = r#"
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.168.34.85/24", "fd00:34::85/64"]
 routes = [
     { to = "10.80.0.0/16", via = "10.99.0.1", onlink = true, source = "192.168.34.85" },
     { to = "fd00:80::/32", via = "fd00:99::1", onlink = true },
@@ -300,7 +297,7 @@ fn routes_with_an_onlink_gateway_and_routes_that_drop_packets_work() -> Result {
     let wait = |host: &Host, count: usize| {
         wait_until("those routes", 2 * SECOND, || Ok(shown(host) == count))
     };
-    let (vipd1, mut vipd2) = cluster.start(UNUSUAL, GROUP)?;
+    let (vipd1, mut vipd2) = cluster.start(&config(UNUSUAL), GROUP)?;
     wait(&cluster.hap1, 5)?;
     for (what, to) in [("blackhole", "10.81.0.0/16"), ("unicast", "fd00:80::/32")] {
         cluster.hap1.ip(&format!("route del {what} {to}\n"))?;
@@ -316,7 +313,7 @@ fn routes_with_an_onlink_gateway_and_routes_that_drop_packets_work() -> Result {
     wait(&cluster.hap2, 5)?;
     wait(&cluster.hap1, 0)?;
     let without = UNUSUAL.replace("via = \"10.99.0.1\", onlink = true", "via = \"10.99.0.1\"");
-    reload(&cluster.hap2, &vipd2, &format!("{NODES}{without}"))?;
+    reload(&cluster.hap2, &vipd2, &config(&without).text())?;
     wait_event(&vipd2, "route-refused", "10.80.0.0/16 via 10.99.0.1", 3 * SECOND)?;
     Ok(())
 }

@@ -44,8 +44,11 @@ impl Scene {
 
     /// The file with these keys of the group. The first host that can serve does.
     fn config(&self, keys: &str) -> String {
-        let usual = "addresses = [\"192.168.34.85/24\"]\ninterface = \"eth0\"";
-        self.cluster.config().replace(usual, &format!("{keys}\npreempt = true"))
+        let mut config = self.cluster.builder();
+        let group = &mut config.groups[0];
+        group.addresses.clear();
+        group.interface = None;
+        config.map_groups(|group| group.preempt(true).keys(keys)).text()
     }
 
     fn start(&mut self, keys: &str) -> Result {

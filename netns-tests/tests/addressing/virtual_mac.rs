@@ -59,7 +59,7 @@ fn cluster(label: &str, kind: Kind) -> Result<(ThreeNodes, [Probe; 3])> {
     // Like a switch that has forgotten the MAC address, this one sends its frames to every host.
     rig.lab.flood()?;
     let config =
-        rig.config().replace("/24\"]", &format!("/24\", \"{VIP6_NET}\"]")) + "virtual-mac = true\n";
+        rig.builder().map_groups(|group| group.address(VIP6_NET).keys("virtual-mac = true")).text();
     rig.start_all(&config)?;
     let probes =
         [ask(&rig.client, &VIP.to_string())?, ask(&rig.client, VIP6)?, ask(&rig.client, BEYOND)?];

@@ -8,6 +8,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use netns_tests::cluster::{printed, wait_condition};
+use netns_tests::config::{Address, Config, Group, Safety};
 use netns_tests::netns::run_in;
 use netns_tests::peer::backend::Backend;
 use netns_tests::peer::vipd::Witness;
@@ -26,7 +27,7 @@ struct Scene {
     client: HttpProbe,
     _servers: Vec<Backend>,
     cluster: ThreeNodes,
-    config: String,
+    config: Config,
 }
 
 impl Scene {
@@ -43,10 +44,9 @@ impl Scene {
         let target = SocketAddr::new(vip.parse().expect("an address"), PORT);
         let (every, timeout) = (Duration::from_millis(20), Duration::from_millis(500));
         let prefix = if target.is_ipv4() { 24 } else { 64 };
-        let config = cluster.config().replace(
-            "addresses = [\"192.168.34.85/24\"]\ninterface = \"eth0\"",
-            &format!("addresses = [{{ address = \"{vip}/{prefix}\", interface = \"eth1\" }}]"),
-        );
+        let address = Address::from(format!("{vip}/{prefix}")).interface("eth1");
+        let mut config = cluster.builder();
+        config.groups = vec![Group::new("postgres", 85).address(address).safety(Safety::Lease)];
         Ok(Self {
             client: HttpProbe::start(&cluster.client, target, every, timeout)?,
             _servers: servers.collect::<Result<_>>()?,
@@ -146,17 +146,15 @@ fn the_address_leaves_a_firewall_that_closes_only_the_port_of_the_service() -> R
 /// The adverts for IPv6 come from link-local addresses, which the file does not name.
 #[test]
 fn with_plain_vrrp_a_group_with_ipv6_leaves_an_unfit_holder_too() -> Result {
-    let also = format!("addresses = [\"{FOUR}/24\", ");
-    for (label, addresses, interface) in [
-        ("both", &*also, ""),
-        ("six", "addresses = [", ""),
-        ("apart", &also, "interface = \"eth1\"\n"),
-    ] {
+    for (label, has_ipv4, interface) in
+        [("both", true, ""), ("six", false, ""), ("apart", true, "interface = \"eth1\"\n")]
+    {
         let mut scene = Scene::new(label, SIX, true)?;
-        scene.config = scene.config.replace("addresses = [", addresses);
-        scene.config =
-            scene.config.replace("safety = \"lease\"", "safety = \"vrrp\"\ninterval = \"300ms\"");
-        scene.config = scene.config.replace("lease = \"1000ms\"\n", "");
+        if has_ipv4 {
+            scene.config.groups[0].addresses.insert(0, format!("{FOUR}/24").into());
+        }
+        let plain = scene.config.lease(None).safety(Safety::Vrrp);
+        scene.config = plain.map_groups(|group| group.interval(Duration::from_millis(300)));
         let holder = scene.start(interface)?;
         let rule = format!("icmpv6 type nd-neighbor-solicit accept; {ADD} ip6 daddr {SIX} drop");
         scene.hands_over(holder, |host| firewall(host, &rule), "neither ping nor TCP")?;
@@ -211,7 +209,8 @@ fn in_maintenance_every_host_says_that_nobody_is_served() -> Result {
 #[test]
 fn with_two_nodes_the_backup_learns_of_a_third_machine_from_the_holder() -> Result {
     let mut scene = Scene::new("witness", FOUR, true)?;
-    let config = scene.config.replace("[[node]]\nname = \"hap3\"", "[[witness]]\nname = \"hap3\"");
+    let hap3 = scene.config.nodes.remove(2);
+    let config = scene.config.clone().witness(hap3).text();
     scene.cluster.hosts[2].ip("link del eth1\n")?;
     let witness = Witness::start(&scene.cluster.hosts[2], &[&config])?;
     (0..2).try_for_each(|n| scene.cluster.start_with(n, &config))?;

@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use netns_tests::Stamp;
+use netns_tests::config::{Config, Group, Node};
 use netns_tests::nspawn::{Host, SERVICE};
 use tokio::time::timeout;
 use vipd::config::Probe;
@@ -125,27 +126,24 @@ async fn poll_for_result(prober: &mut Prober, expected: &str) {
     assert!(found.await.is_ok(), "no result {expected:?}");
 }
 
-const CONFIG: &str = r#"cluster = { name = "lb" }
-
-[[node]]
-name = "hap1"
-address = "192.0.2.1"
-
-[[node]]
-name = "hap2"
-address = "192.0.2.2"
-
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.0.2.100/24"]
-proxy = { unit = "haproxy.service" }
-
+const CHECK: &str = r#"
 [[check]]
 name = "unit"
 unit = "good.service"
 interval = "500ms"
 "#;
+
+fn config() -> String {
+    let group = Group::new("postgres", 85)
+        .address("192.0.2.100/24")
+        .keys("proxy = { unit = \"haproxy.service\" }");
+    Config::new("lb")
+        .node(Node::new("hap1", "192.0.2.1"))
+        .node(Node::new("hap2", "192.0.2.2"))
+        .group(group)
+        .tables(CHECK)
+        .text()
+}
 
 /// D-Bus is stopped on a host with the packaged service: the unknown states are reported, the proxy
 /// is left alone, and the address stays, because no host is better.
@@ -154,7 +152,7 @@ fn without_d_bus_the_service_reports_that_and_keeps_the_address() {
     let host = boot("hap1");
     host.install(&SERVICE).unwrap_or_else(|e| panic!("{e}"));
     host.install_programs().unwrap_or_else(|e| panic!("{e}"));
-    host.write("/etc/vipd/vipd.toml", CONFIG.as_bytes(), 0o644).unwrap_or_else(|e| panic!("{e}"));
+    host.write("/etc/vipd/vipd.toml", config().as_bytes(), 0o644).unwrap_or_else(|e| panic!("{e}"));
     host.sh("systemd-sysusers; systemctl daemon-reload; systemctl restart polkit.service");
     host.sh("ip link add eth0 type veth peer name far; ip link set far up; ip link set eth0 up");
     host.sh("ip address add 192.0.2.1/24 dev eth0");

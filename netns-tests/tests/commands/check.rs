@@ -3,16 +3,14 @@
 
 use std::process::Output;
 
-use netns_tests::cluster::{NODES, printed};
+use netns_tests::cluster::printed;
+use netns_tests::config::{Config, Group};
 use netns_tests::peer::vipd::binary;
 use netns_tests::{Host, Lab, Result};
 
-const GROUP: &str = r#"
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.168.34.85/24"]
-"#;
+fn good_file() -> String {
+    Config::pair(Group::postgres()).text()
+}
 
 /// The output of `vipctl check` with `options` for a file with `text`.
 fn check(host: &Host, text: &str, options: &[&str]) -> Result<Output> {
@@ -30,7 +28,7 @@ fn line(text: &str, word: &str) -> usize {
 fn a_good_configuration_is_explained() -> Result {
     let lab = Lab::new("check-good")?;
     let host = lab.host("hap1", &[])?;
-    let good = check(&host, &format!("{NODES}{GROUP}"), &[])?;
+    let good = check(&host, &good_file(), &[])?;
     assert_eq!(good.status.code(), Some(0), "{good:?}");
     for part in ["hap1", "192.168.34.85"] {
         assert!(printed(&good).contains(part), "{part}: {good:?}");
@@ -48,9 +46,8 @@ fn a_good_configuration_is_explained() -> Result {
 fn every_mistake_is_shown_with_its_place_and_a_correction() -> Result {
     let lab = Lab::new("check-bad")?;
     let host = lab.host("hap1", &[])?;
-    let group = GROUP.replace("vrid", "vird").replace("192.168.34.85/24", "192.168.34.85")
+    let text = good_file().replace("vrid", "vird").replace("192.168.34.85/24", "192.168.34.85")
         + "interval = 100\n";
-    let text = format!("{NODES}{group}");
     let bad = check(&host, &text, &[])?;
     assert_eq!(bad.status.code(), Some(1), "{bad:?}");
     let places = [
@@ -70,7 +67,7 @@ fn every_mistake_is_shown_with_its_place_and_a_correction() -> Result {
 fn strict_checks_refuse_warnings_and_every_check_refuses_a_missing_file() -> Result {
     let lab = Lab::new("check-strict")?;
     let host = lab.host("hap1", &[])?;
-    let with_warning = format!("{NODES}{GROUP}preempt-delay = \"3s\"\n");
+    let with_warning = good_file() + "preempt-delay = \"3s\"\n";
     for (options, status) in [(&[][..], 0), (&["--strict"], 1)] {
         let output = check(&host, &with_warning, options)?;
         assert_eq!(output.status.code(), Some(status), "{options:?}: {output:?}");
@@ -88,9 +85,9 @@ fn vipd_check_finds_the_same_mistakes_and_changes_no_address() -> Result {
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
     let vipd = binary("vipd")?.display().to_string();
     let statuses = [
-        (format!("{NODES}{GROUP}"), "hap1", 0),
-        (format!("{NODES}{GROUP}"), "hap9", 78),
-        (format!("{NODES}{}", GROUP.replace("vrid", "vird")), "hap1", 78),
+        (good_file(), "hap1", 0),
+        (good_file(), "hap9", 78),
+        (good_file().replace("vrid", "vird"), "hap1", 78),
     ];
     for (text, node, status) in statuses {
         let file = host.write("vipd.toml", &text)?.display().to_string();
@@ -107,7 +104,7 @@ fn an_address_is_in_use_only_if_a_machine_outside_the_file_answers() -> Result {
     let lab = Lab::new("check-taken")?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
     let _holder = lab.host("hap2", &["192.168.34.133/24", "192.168.34.85/24"])?;
-    let text = format!("{NODES}{GROUP}");
+    let text = good_file();
     let found = printed(&check(&host, &text, &["--node", "hap1"])?);
     assert!(!found.contains("answers for"), "{found}");
 
@@ -131,7 +128,7 @@ fn run_on_hap1(host: &Host, wrapper: &[&str], command: &str, text: &str) -> Resu
 fn the_limits_of_an_unprivileged_container_and_of_macvlan_are_named() -> Result {
     let lab = Lab::new("check-lxc")?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
-    let text = format!("{NODES}{GROUP}");
+    let text = good_file();
     for command in ["check", "doctor"] {
         let found = run_on_hap1(&host, &["unshare", "--map-root-user"], command, &text)?;
         assert!(found.contains("unprivileged LXC") && !found.contains("CAP_BPF"), "{found}");

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use netns_tests::cluster::{events, printed, wait_event};
+use netns_tests::config::Safety;
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
 use netns_tests::{Result, Stamp, pause, wait_until};
 use serde_json::Value;
@@ -321,7 +322,7 @@ fn a_host_that_gives_up_the_lease_waits_until_all_hosts_have_the_configuration()
     let mut cluster = ThreeNodes::started("will-given-up", Kind::Lease)?;
     let holder = cluster.wait_holder(10 * SECOND)?;
     let (alone, other) = ((holder + 1) % 3, (holder + 2) % 3);
-    let plain = cluster.config().replace("\"lease\"", "\"vrrp\"");
+    let plain = cluster.builder().safety(Safety::Vrrp).text();
     cluster.hosts[alone].cut()?;
     cluster.kill(alone);
     let away = Stamp::now();

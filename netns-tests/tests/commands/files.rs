@@ -12,6 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use netns_tests::cluster::{conditions, printed, wait_condition};
+use netns_tests::config::{Config, Safety};
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
 use netns_tests::{Result, Stamp, pause, wait_until};
 
@@ -269,7 +270,7 @@ fn a_reload_that_removes_a_needed_voter_is_refused() -> Result {
 #[test]
 fn a_host_that_restarts_after_the_cluster_was_renamed_is_accepted() -> Result {
     let mut cluster = started("renamed")?;
-    let new = cluster.config().replacen("name = \"lb\"", "name = \"shop\"", 1);
+    let new = cluster.builder().name("shop").text();
     apply(&mut cluster, &new, &[])?;
     cluster.kill(2);
     cluster.start_with(2, &new)?;
@@ -287,8 +288,8 @@ fn add_network(cluster: &ThreeNodes) -> Result {
     (0..3).try_for_each(|n| add(n).map(drop))
 }
 
-fn in_new_network(cluster: &ThreeNodes) -> String {
-    cluster.config().replace("address = \"192.168.34.", "address = \"10.7.0.")
+fn in_new_network(cluster: &ThreeNodes) -> Config {
+    cluster.builder().map_nodes(|n, node| node.address(&format!("10.7.0.{}", 132 + n)))
 }
 
 /// With its old file, the host finds none of the others.
@@ -297,9 +298,9 @@ fn a_host_that_was_away_gets_a_file_with_other_addresses_another_port_or_another
     let mut cluster = started("moved")?;
     add_network(&cluster)?;
     let addresses = in_new_network(&cluster);
-    let port = addresses.replacen("name = \"lb\"", "name = \"lb\"\nport = 8200", 1);
-    let name = port.replacen("name = \"lb\"", "name = \"shop\"", 1);
-    for file in [addresses, port, name] {
+    let port = addresses.clone().port(8200);
+    let name = port.clone().name("shop");
+    for file in [addresses.text(), port.text(), name.text()] {
         let old = stored(&cluster, 2);
         cluster.kill(2);
         apply(&mut cluster, &file, &[])?;
@@ -323,11 +324,8 @@ fn hosts_move_to_a_new_network_by_hand_and_clients_notice_nothing() -> Result {
     let holder = monitor.wait_single(SECOND, FOLLOW)?;
     let from = Stamp::now();
     add_network(&cluster)?;
-    let both = (132..135).fold(cluster.config(), |file, n| {
-        let own = format!("address = \"192.168.34.{n}\"");
-        file.replace(&own, &format!("{own}\npaths = [\"10.7.0.{n}\"]"))
-    });
-    for file in [both, in_new_network(&cluster)] {
+    let both = cluster.builder().map_nodes(|n, node| node.path(&format!("10.7.0.{}", 132 + n)));
+    for file in [both.text(), in_new_network(&cluster).text()] {
         for n in 0..3 {
             cluster.hosts[n].write("vipd/vipd.toml", &file)?;
             cluster.ctl(n, &["reload"])?;
@@ -471,10 +469,7 @@ fn hosts_that_were_removed_while_they_served_keep_their_file() -> Result {
     let holder = cluster.wait_holder(10 * SECOND)?;
     let cut = (holder + 1) % 3;
     cluster.hosts[cut].cut()?;
-    let name = format!("\"{}\"", cluster.hosts[cut].name());
-    let is_kept = |part: &&str| !part.starts_with("[[node]]") || part.contains(&name);
-    let alone = old.split("\n\n").filter(is_kept).collect::<Vec<_>>().join("\n\n");
-    let alone = alone.replace("safety = \"lease\"", "safety = \"vrrp\"");
+    let alone = cluster.builder_of(&[cut]).safety(Safety::Vrrp).text();
     let file = cluster.hosts[cut].write("new.toml", &alone)?;
     wait_condition(cluster.vipd(cut), "no-majority", FOLLOW)?;
     let apply = ["apply", "--yes", &file.to_string_lossy()];

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::time::Duration;
 
-use netns_tests::cluster::{Cluster, NODES, events, printed, wait_event};
+use netns_tests::cluster::{Cluster, events, printed, wait_event};
+use netns_tests::config::{Config, Group, Node};
 use netns_tests::peer::vipd::{Vipd, binary, ctl};
 use netns_tests::{Error, Host, Lab, Proc, Random, Result, Stamp, pause, wait_until};
 
@@ -14,12 +15,6 @@ const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const GROUP: &str = "postgres";
 const VIP: &str = "192.168.34.85";
-const ONE_GROUP: &str = r#"
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.168.34.85/24"]
-"#;
 
 fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
@@ -29,7 +24,7 @@ fn ip(text: &str) -> IpAddr {
 fn single_holder(label: &str) -> Result<(Lab, Host, Vipd)> {
     let lab = Lab::new(label)?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
-    let mut vipd = Vipd::start(&host, &format!("{NODES}{ONE_GROUP}"))?;
+    let mut vipd = Vipd::start(&host, &Config::pair(Group::postgres()).text())?;
     vipd.wait_role(GROUP, "active", 5 * SECOND)?;
     Ok((lab, host, vipd))
 }
@@ -72,12 +67,10 @@ fn a_second_instance_is_refused_and_the_first_one_still_serves() -> Result {
 fn one_host_can_run_vipd_for_several_clusters() -> Result {
     let (_lab, host, mut vipd) = single_holder("several")?;
     host.ip("addr add 192.168.34.142/24 dev eth0\n")?;
-    let config = host.write(
-        "other.toml",
-        "[cluster]\nname = \"other\"\n\
-         [[node]]\nname = \"web1\"\naddress = \"192.168.34.142\"\n\
-         [[group]]\nname = \"web\"\nvrid = 86\naddresses = [\"192.168.34.86/24\"]\n",
-    )?;
+    let config = Config::new("other")
+        .node(Node::new("web1", "192.168.34.142"))
+        .group(Group::numbered("web", 86));
+    let config = host.write("other.toml", &config.text())?;
     let runtime = host.dir().join("other");
     let argv = command(&config, "web1", &runtime)?;
     let mut other = host.spawn("other", &argv.iter().map(String::as_str).collect::<Vec<_>>())?;
@@ -97,7 +90,7 @@ fn one_host_can_run_vipd_for_several_clusters() -> Result {
 #[test]
 fn a_stop_moves_the_address_and_leaves_only_the_lock_file() -> Result {
     let cluster = Cluster::new("sigterm")?;
-    let (mut vipd1, mut vipd2) = cluster.start(ONE_GROUP, GROUP)?;
+    let (mut vipd1, mut vipd2) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
     let at = Stamp::now();
     vipd1.process.term()?;
     assert_eq!(vipd1.process.wait(5 * SECOND)?.code(), Some(0));
@@ -116,8 +109,8 @@ fn a_stop_moves_the_address_and_leaves_only_the_lock_file() -> Result {
 #[test]
 fn there_is_one_holder_after_vipd_was_killed_and_restarted() -> Result {
     let cluster = Cluster::new("kill-9")?;
-    let (mut vipd1, mut vipd2) = cluster.start(ONE_GROUP, GROUP)?;
-    let config = format!("{NODES}{ONE_GROUP}");
+    let (mut vipd1, mut vipd2) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
+    let config = Config::pair(Group::postgres()).text();
     let mut random = Random::new(Stamp::now().nanos());
     for _ in 0..4 {
         let holds = vipd1.role(GROUP)? == "active";
@@ -144,7 +137,7 @@ fn there_is_one_holder_after_vipd_was_killed_and_restarted() -> Result {
 #[test]
 fn a_paused_backup_does_not_take_over_when_it_runs_again() -> Result {
     let cluster = Cluster::new("pause-backup")?;
-    let (vipd1, vipd2) = cluster.start(ONE_GROUP, GROUP)?;
+    let (vipd1, vipd2) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
     for time in [3 * SECOND, 400 * MS, 500 * MS, 600 * MS] {
         vipd2.process.freeze()?;
         pause(time);
@@ -164,7 +157,7 @@ fn a_paused_backup_does_not_take_over_when_it_runs_again() -> Result {
 #[test]
 fn a_paused_holder_and_its_successor_agree_at_once_which_of_them_serves() -> Result {
     let cluster = Cluster::new("pause-holder")?;
-    let (mut vipd1, mut vipd2) = cluster.start(ONE_GROUP, GROUP)?;
+    let (mut vipd1, mut vipd2) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
     vipd1.process.freeze()?;
     vipd2.wait_role(GROUP, "active", 3 * SECOND)?;
     pause(SECOND);
@@ -199,9 +192,9 @@ fn reload(host: &Host, vipd: &Vipd, config: &str) -> Result<Output> {
 #[test]
 fn a_reload_of_a_bad_file_changes_nothing_and_shows_the_mistake() -> Result {
     let cluster = Cluster::new("reload-bad")?;
-    let (vipd1, _two) = cluster.start(ONE_GROUP, GROUP)?;
+    let (vipd1, _two) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
     let from = Stamp::now();
-    let bad = format!("{NODES}{}", ONE_GROUP.replace("vrid", "vird"));
+    let bad = Config::pair(Group::postgres()).text().replace("vrid", "vird");
     let refused = reload(&cluster.hap1, &vipd1, &bad)?;
     assert_eq!(refused.status.code(), Some(1));
     let line = bad.lines().position(|line| line.starts_with("vird")).expect("a bad line") + 1;
@@ -213,7 +206,8 @@ fn a_reload_of_a_bad_file_changes_nothing_and_shows_the_mistake() -> Result {
     let reported = || Ok(vipd1.process.log().contains(&format!("vipd.toml:{line}:1")));
     wait_until("the mistake in the log", 2 * SECOND, reported)?;
     // A file without this node is refused, too.
-    let stranger = reload(&cluster.hap1, &vipd1, &NODES.replace("hap1", "hap9"))?;
+    let stranger =
+        reload(&cluster.hap1, &vipd1, &Config::with_nodes(2).text().replace("hap1", "hap9"))?;
     assert_eq!(stranger.status.code(), Some(1), "{stranger:?}");
     pause(300 * MS);
     assert_eq!(vipd1.role(GROUP)?, "active");
@@ -225,36 +219,32 @@ fn a_reload_of_a_bad_file_changes_nothing_and_shows_the_mistake() -> Result {
 #[test]
 fn a_reload_changes_only_what_differs() -> Result {
     let cluster = Cluster::new("reload-good")?;
-    let (mut vipd1, mut vipd2) = cluster.start(ONE_GROUP, GROUP)?;
-    let everywhere = |groups: &str, nodes: &str| -> Result<Stamp> {
+    let (mut vipd1, mut vipd2) = cluster.start(&Config::pair(Group::postgres()), GROUP)?;
+    let everywhere = |config: Config| -> Result<Stamp> {
         let at = Stamp::now();
         for (host, vipd) in [(&cluster.hap1, &vipd1), (&cluster.hap2, &vipd2)] {
-            let output = reload(host, vipd, &format!("{nodes}{groups}"))?;
+            let output = reload(host, vipd, &config.text())?;
             assert!(output.status.success(), "{output:?}");
         }
         Ok(at)
     };
     // Priorities the other way round: without preempt nothing moves.
-    let upside_down = format!("{ONE_GROUP}priorities = {{ hap1 = 100, hap2 = 200 }}\n");
-    let from = everywhere(&upside_down, NODES)?;
+    let upside_down = Group::postgres().keys("priorities = { hap1 = 100, hap2 = 200 }");
+    let from = everywhere(Config::pair(upside_down))?;
     pause(500 * MS);
     assert_eq!(cluster.watch.holders_now(ip(VIP)), ["hap1".to_owned()].into());
 
-    let two_addresses =
-        ONE_GROUP.replace(r#"["192.168.34.85/24"]"#, r#"["192.168.34.85/24", "192.168.34.86/24"]"#);
-    everywhere(&two_addresses, NODES)?;
+    everywhere(Config::pair(Group::postgres().address("192.168.34.86/24")))?;
     cluster.watch.wait_holders(ip("192.168.34.86"), &["hap1"], SECOND)?;
-    everywhere(ONE_GROUP, NODES)?;
+    everywhere(Config::pair(Group::postgres()))?;
     cluster.watch.wait_holders(ip("192.168.34.86"), &[], SECOND)?;
 
-    let web = |vrid: u8| {
-        format!("[[group]]\nname = \"web\"\nvrid = {vrid}\naddresses = [\"192.168.34.87/24\"]\n")
-    };
-    everywhere(&format!("{ONE_GROUP}{}", web(87)), NODES)?;
+    let web = |vrid: u8| Group::new("web", vrid).address("192.168.34.87/24");
+    everywhere(Config::pair(Group::postgres()).group(web(87)))?;
     wait_until("a holder of the new group", 2 * SECOND, || {
         Ok(cluster.watch.holders_now(ip("192.168.34.87")).len() == 1)
     })?;
-    let changed = everywhere(&format!("{ONE_GROUP}{}", web(88)), NODES)?;
+    let changed = everywhere(Config::pair(Group::postgres()).group(web(88)))?;
     wait_until("the other group to have stopped and started", 3 * SECOND, || {
         let came = cluster
             .watch
@@ -263,7 +253,7 @@ fn a_reload_changes_only_what_differs() -> Result {
             .any(|e| e.at > changed && e.added && e.ip == ip("192.168.34.87"));
         Ok(came && cluster.watch.holders_now(ip("192.168.34.87")).len() == 1)
     })?;
-    everywhere(ONE_GROUP, NODES)?;
+    everywhere(Config::pair(Group::postgres()))?;
     cluster.watch.wait_holders(ip("192.168.34.87"), &[], SECOND)?;
 
     // Through all of that the first address was left alone.
@@ -332,7 +322,7 @@ fn vipctl_says_so_if_vipd_does_not_run() -> Result {
 fn a_runtime_directory_that_cannot_be_made_is_reported() -> Result {
     let lab = Lab::new("unwritable")?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
-    let config = host.write("vipd.toml", &format!("{NODES}{ONE_GROUP}"))?;
+    let config = host.write("vipd.toml", &Config::pair(Group::postgres()).text())?;
     let runtime = host.write("file", "")?.join("vipd");
     let output = run(&host, &command(&config, "hap1", &runtime)?)?;
     assert_eq!(output.status.code(), Some(1), "{output:?}");
@@ -365,7 +355,7 @@ fn nobody() -> Vec<String> {
 fn vipd_names_the_capability_that_it_lacks() -> Result {
     let lab = Lab::new("nobody")?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
-    let config = host.write("vipd.toml", &format!("{NODES}{ONE_GROUP}"))?;
+    let config = host.write("vipd.toml", &Config::pair(Group::postgres()).text())?;
     let (program, runtime) = for_everybody(&host)?;
     let mut argv = command(&config, "hap1", &runtime)?;
     argv[0] = program.display().to_string();
@@ -385,18 +375,16 @@ fn a_password_is_never_shown() -> Result {
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
     let password = host.write("password", "s3cr3t-x\n")?;
     set_mode(&password, 0o600)?;
-    let group = format!(
-        "{ONE_GROUP}version = 2\ninterval = \"1s\"\npassword-file = \"{}\"\n",
-        password.display()
-    );
-    let config = host.write("vipd.toml", &format!("{NODES}{group}"))?;
+    let keys = format!("version = 2\npassword-file = \"{}\"", password.display());
+    let text = Config::pair(Group::postgres().interval(SECOND).keys(&keys)).text();
+    let config = host.write("vipd.toml", &text)?;
     let runtime = host.run_dir()?.join("vipd");
     let argv = [command(&config, "hap1", &runtime)?, vec!["-l".into(), "trace".into()]].concat();
     let vipd: Proc = host.spawn("vipd", &argv.iter().map(String::as_str).collect::<Vec<_>>())?;
     wait_until("the address", 10 * SECOND, || host.has(ip(VIP)))?;
     // A password in the configuration itself is refused, and hidden where the line is shown.
-    let literal = group.replace("password-file = \"", "password = \"s3cr3t-x\" # \"");
-    host.write("vipd.toml", &format!("{NODES}{literal}"))?;
+    let literal = text.replace("password-file = \"", "password = \"s3cr3t-x\" # \"");
+    host.write("vipd.toml", &literal)?;
     let refused = ctl(&host, &runtime, &["reload"])?;
     assert_eq!(refused.status.code(), Some(1), "{refused:?}");
     assert!(printed(&refused).contains("password"), "{refused:?}");

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use netns_tests::config::Node;
 use netns_tests::peer::vipd::{Vipd, Witness};
 use netns_tests::three_nodes::{Kind, ThreeNodes};
 use netns_tests::{Lab, Result, wait_until};
@@ -65,9 +66,8 @@ fn released_signals_keep_their_meaning() -> Result {
 #[test]
 fn a_witness_ignores_sigusr2() -> Result {
     let cluster = ThreeNodes::new("usr2", Kind::Lease)?;
-    let witness = "[[witness]]\nname = \"hap3\"\naddress = \"192.168.34.134\"\n";
-    let mut witness =
-        Witness::start(&cluster.hosts[2], &[&(cluster.config_of(&[0, 1]) + witness)])?;
+    let config = cluster.builder_of(&[0, 1]).witness(Node::numbered(2)).text();
+    let mut witness = Witness::start(&cluster.hosts[2], &[&config])?;
     wait_until("the witness", PATIENCE, || Ok(witness.status().is_ok()))?;
     witness.process.signal(Signal::SIGUSR2)?;
     // A witness that stops would answer the first of these at most.

@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 pub(crate) use netns_tests::cluster::{conditions, wait_condition};
+use netns_tests::config::{Config, Group, Node, Safety};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::{Host, Lab, Result, Stamp, Watch, wait_until};
 use serde_json::Value;
@@ -52,26 +53,19 @@ pub(crate) struct File<'a> {
 
 impl File<'_> {
     pub(crate) fn text(&self) -> String {
-        let node = |(name, n, priority): &(&str, u8, u8)| {
-            let (v4, v6) = (v4(*n), v6(*n));
-            format!(
-                "[[node]]\nname = \"{name}\"\naddress = \"{v4}\"\naddress6 = \"{v6}\"\n\
-                 priority = {priority}\n"
-            )
+        let node = |&(name, n, priority): &(&str, u8, u8)| {
+            Node::new(name, &v4(n)).address6(&v6(n)).priority(priority)
         };
         let router = |(name, address): &(&str, String)| {
             format!("{{ name = \"{name}\", address = \"{address}\" }}")
         };
-        let nodes: Vec<String> = self.nodes.iter().map(node).collect();
         let routers: Vec<String> = self.routers.iter().map(router).collect();
-        format!(
-            "[cluster]\nname = \"lb\"\n{}[[group]]\nname = \"{GROUP}\"\nvrid = {VRID}\n\
-             safety = \"vrrp\"\naddresses = {:?}\nrouters = [{}]\n{}\n",
-            nodes.concat(),
-            self.addresses,
-            routers.join(", "),
-            self.keys
-        )
+        let group = Group::new(GROUP, VRID)
+            .addresses(self.addresses)
+            .safety(Safety::Vrrp)
+            .keys(&format!("routers = [{}]", routers.join(", ")))
+            .keys(&self.keys);
+        Config::new("lb").nodes(self.nodes.iter().map(node)).group(group).text()
     }
 }
 

@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use crate::common::{MS, SECOND};
+use netns_tests::config::{Config, Group, Node, Safety};
 use netns_tests::fenced_cluster::FAST_DEVICE;
 use netns_tests::peer::bmc::{Bmc, Fault, USER};
 use netns_tests::peer::redfish::Redfish;
@@ -79,12 +80,12 @@ impl Rig {
 
 /// A device, parsed from a configuration.
 fn device_of(text: &str) -> Device {
-    let text = format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"/s\"\n\
-         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"\nfence = {text}\n\
-         [[node]]\nname = \"hap2\"\naddress = \"192.168.34.133\"\nfence = {{ agent = \"/x\" }}\n\
-         [[group]]\nname = \"g\"\nvrid = 1\nsafety = \"lease+fence\"\naddresses = [\"192.168.34.85/24\"]\n"
-    );
+    let text = Config::new("lb")
+        .secret("/s")
+        .node(Node::numbered(0).fence(text))
+        .node(Node::numbered(1).fence("{ agent = \"/x\" }"))
+        .group(Group::new("g", 1).address("192.168.34.85/24").safety(Safety::LeaseFence))
+        .text();
     let parsed = parse(&text);
     let (config, _) = parsed.unwrap_or_else(|e| panic!("{}", render(&e, "x", &text, false)));
     config.nodes.into_iter().next().and_then(|n| n.fence.into_iter().next()).expect("a device")

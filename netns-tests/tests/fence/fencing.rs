@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use netns_tests::cluster::{events, printed};
+use netns_tests::config::Safety;
 use netns_tests::fenced_cluster::SHORT_WAITS;
 use netns_tests::three_nodes::{Kind, ThreeNodes};
 use netns_tests::{PowerFault, PowerSwitch, Result, ServiceMonitor, Stamp, pause, wait_until};
@@ -28,7 +29,7 @@ struct TestBed {
 
 impl TestBed {
     /// Starts `nodes` of the three hosts, with `safety` for their group.
-    fn new(label: &str, nodes: usize, safety: &str) -> Result<Self> {
+    fn new(label: &str, nodes: usize, safety: Safety) -> Result<Self> {
         let cluster = ThreeNodes::new(label, Kind::Lease)?;
         let power = PowerSwitch::new(cluster.lab.dir(), cluster.hosts.clone())?;
         let device = |n: usize| power.device(cluster.hosts[n].name());
@@ -72,7 +73,7 @@ impl TestBed {
 
 #[test]
 fn a_dead_fence_device_delays_no_takeover_with_a_lease() -> Result {
-    let mut bed = TestBed::new("plain", 3, "lease")?;
+    let mut bed = TestBed::new("plain", 3, Safety::Lease)?;
     let (holder, monitor) = bed.start_monitor()?;
     for n in 0..3 {
         bed.power.fault(&bed.name(n), Some(PowerFault::Hung));
@@ -94,7 +95,7 @@ fn a_dead_fence_device_delays_no_takeover_with_a_lease() -> Result {
 
 #[test]
 fn the_second_of_two_nodes_takes_over_from_a_dead_holder() -> Result {
-    let mut bed = TestBed::new("pairdead", 2, "lease+fence")?;
+    let mut bed = TestBed::new("pairdead", 2, Safety::LeaseFence)?;
     bed.cluster.wait_devices_asked()?;
     let (holder, monitor) = bed.start_monitor()?;
     pause(SECOND);
@@ -109,7 +110,7 @@ fn the_second_of_two_nodes_takes_over_from_a_dead_holder() -> Result {
 
 #[test]
 fn an_operator_can_fence_a_node() -> Result {
-    let mut bed = TestBed::new("order", 3, "lease")?;
+    let mut bed = TestBed::new("order", 3, Safety::Lease)?;
     let (holder, monitor) = bed.start_monitor()?;
     let (from, victim) = (Stamp::now(), bed.name(holder));
     let other = bed.others(holder)[0];
@@ -128,7 +129,7 @@ fn an_operator_can_fence_a_node() -> Result {
 
 #[test]
 fn a_fence_device_that_does_not_answer_is_reported_before_it_is_needed() -> Result {
-    let mut bed = TestBed::new("check", 3, "lease")?;
+    let mut bed = TestBed::new("check", 3, Safety::Lease)?;
     bed.start_monitor()?;
     bed.power.fault("hap2", Some(PowerFault::Dead));
     bed.config += "check = \"1s\"\n";

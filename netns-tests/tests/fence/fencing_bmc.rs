@@ -8,6 +8,7 @@
 )]
 
 use netns_tests::cluster::printed;
+use netns_tests::config::Safety;
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster, PEERS_KNOWN};
 use netns_tests::peer::bmc::{Fault, USER};
 use netns_tests::peer::redfish::Redfish;
@@ -26,7 +27,7 @@ const WAIT: std::time::Duration = SECOND;
 #[test]
 fn a_lost_holder_is_switched_off_before_another_host_serves_and_on_afterwards() -> Result {
     let (mut rig, holder, monitor) =
-        FencedCluster::started("ipmi", 3, "lease+fence", FAST_DEVICE, "")?;
+        FencedCluster::started("ipmi", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
     let cut = rig.cluster.hosts[holder].cut()?;
     let new = rig.cluster.wait_holder_but(Some(holder), 10 * SECOND)?;
     let name = monitor.wait_single(SECOND / 2, 5 * SECOND)?;
@@ -98,7 +99,7 @@ fn the_command_that_helps_is_shown_in_each_second_of_two_minutes() -> Result {
 fn wait_for_an_operator(seconds: u32) -> Result {
     let keys = "timeout = \"2s\", attempts = 1";
     let (mut rig, holder, monitor) =
-        FencedCluster::started("ipmidead", 3, "lease+fence", keys, "")?;
+        FencedCluster::started("ipmidead", 3, Safety::LeaseFence, keys, "")?;
     rig.bmcs[holder].process.freeze()?;
     let (victim, others) = (rig.name(holder), rig.others(holder));
     let from = rig.cluster.hosts[holder].cut()?;
@@ -179,7 +180,7 @@ fn a_host_that_loses_power_and_controller_is_replaced_when_its_watchdog_must_hav
     let more = format!(
         "{DEFAULT_WAITS}[watchdog]\ndevice = \"/dev/null\"\nreboot = false\nfence = true\n"
     );
-    let mut rig = FencedCluster::new("ipmiwatch", 3, "lease+fence", "attempts = 1", &more)?;
+    let mut rig = FencedCluster::new("ipmiwatch", 3, Safety::LeaseFence, "attempts = 1", &more)?;
     let library = rig.cluster.lab.dir().join("watchdog.so").to_string_lossy().into_owned();
     let source = format!("{library}.c");
     std::fs::write(&source, WATCHDOG).expect("a file of the lab");
@@ -206,14 +207,13 @@ fn a_host_that_loses_power_and_controller_is_replaced_when_its_watchdog_must_hav
 #[test]
 #[ignore = "takes long with the others: make test-slow"]
 fn redfish_cuts_the_power_of_a_lost_holder() -> Result {
-    let mut rig = FencedCluster::new("redfished", 3, "lease+fence", FAST_DEVICE, "")?;
+    let mut rig = FencedCluster::new("redfished", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
     let service = Redfish::for_hosts(&rig.rack, "192.168.34.11", &rig.cluster.hosts)?;
     let secret = rig.cluster.lab.dir().join("bmc");
     let names = [0, 1, 2].map(|n| rig.name(n));
-    rig.config = rig
-        .cluster
-        .fenced(3, "lease+fence", |n| service.device(Some(&names[n]), &secret.to_string_lossy()))
-        + "[fencing]\naction = \"off\"\n";
+    rig.config = rig.cluster.fenced(3, Safety::LeaseFence, |n| {
+        service.device(Some(&names[n]), &secret.to_string_lossy())
+    }) + "[fencing]\naction = \"off\"\n";
     for n in 0..3 {
         rig.start(n)?;
     }
@@ -239,7 +239,8 @@ fn redfish_cuts_the_power_of_a_lost_holder() -> Result {
 #[test]
 #[ignore = "takes long with the others: make test-slow"]
 fn the_faults_of_a_controller_are_reported_to_the_operator() -> Result {
-    let (mut rig, holder, monitor) = FencedCluster::started("faults", 3, "lease", FAST_DEVICE, "")?;
+    let (mut rig, holder, monitor) =
+        FencedCluster::started("faults", 3, Safety::Lease, FAST_DEVICE, "")?;
     let from = Stamp::now();
     let (victim, other) = (rig.others(holder)[0], rig.others(holder)[1]);
     let secret = rig.cluster.lab.dir().join("bmc");
@@ -296,7 +297,7 @@ fn the_faults_of_a_controller_are_reported_to_the_operator() -> Result {
 #[test]
 fn the_second_level_cuts_the_power_if_the_first_fails() -> Result {
     let keys = "timeout = \"2s\", attempts = 1";
-    let mut rig = FencedCluster::new("levels", 3, "lease+fence", keys, "")?;
+    let mut rig = FencedCluster::new("levels", 3, Safety::LeaseFence, keys, "")?;
     let socket = PowerSwitch::new(rig.cluster.lab.dir(), rig.cluster.hosts.clone())?;
     for n in 0..3 {
         let name = rig.name(n);
@@ -331,7 +332,7 @@ fn the_second_level_cuts_the_power_if_the_first_fails() -> Result {
 /// Returns the changes of its power until another host serves.
 fn crash_with_kdump_first(label: &str, saves_memory: bool) -> Result<Vec<bool>> {
     let keys = format!("{FAST_DEVICE}, level = 2");
-    let mut rig = FencedCluster::new(label, 3, "lease+fence", &keys, "")?;
+    let mut rig = FencedCluster::new(label, 3, Safety::LeaseFence, &keys, "")?;
     let kdump = "fence = [{ agent = \"fence_kdump\", timeout = \"4s\" }, ";
     rig.config = rig.config.replace("fence = ", kdump).replace("level = 2 }", "level = 2 }]");
     (0..3).try_for_each(|n| rig.start(n))?;
@@ -363,7 +364,7 @@ fn a_crashed_holder_keeps_its_power_only_while_kdump_saves_its_memory() -> Resul
 #[ignore = "takes minutes: make test-slow"]
 fn a_holder_that_one_other_node_hears_keeps_its_power() -> Result {
     let (rig, holder, monitor) =
-        FencedCluster::started("heard", 3, "lease+fence", FAST_DEVICE, "")?;
+        FencedCluster::started("heard", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
     for other in rig.others(holder) {
         rig.cluster.hosts[holder].cut_between(&rig.cluster.hosts[other])?;
         pause(8 * WAIT);
@@ -379,7 +380,7 @@ fn a_holder_that_one_other_node_hears_keeps_its_power() -> Result {
 #[ignore = "takes minutes: make test-slow"]
 fn a_lost_node_cannot_be_confirmed_as_off_while_its_controller_says_on() -> Result {
     let (mut rig, holder, _monitor) =
-        FencedCluster::started("ison", 2, "lease+fence", FAST_DEVICE, "")?;
+        FencedCluster::started("ison", 2, Safety::LeaseFence, FAST_DEVICE, "")?;
     rig.fault(Fault::StuckOn);
     rig.cluster.hosts[holder].cut()?;
     wait_condition(rig.vipd(1 - holder), "nobody-serves", 10 * SECOND)?;
@@ -394,7 +395,7 @@ fn a_lost_node_cannot_be_confirmed_as_off_while_its_controller_says_on() -> Resu
 #[test]
 #[ignore = "takes minutes: make test-slow"]
 fn a_controller_that_falsely_says_off_does_not_let_two_hosts_serve() -> Result {
-    let mut rig = FencedCluster::new("lies", 3, "lease+fence", FAST_DEVICE, "")?;
+    let mut rig = FencedCluster::new("lies", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
     // The lease outlasts the run of the agent.
     rig.config = rig.config.replace(&format!("\"{}ms\"", DEFAULT_LEASE.as_millis()), "\"8s\"");
     (0..3).try_for_each(|n| rig.start(n))?;

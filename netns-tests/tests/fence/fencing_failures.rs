@@ -8,6 +8,7 @@
 )]
 
 use netns_tests::cluster::{printed, wait_condition, wait_event};
+use netns_tests::config::Safety;
 use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, PEERS_KNOWN, SHORT_WAITS};
 use netns_tests::freezer::Unkillable;
 use netns_tests::peer::bmc::Fault;
@@ -46,7 +47,7 @@ fn proxy(rig: &mut FencedCluster, n: usize) -> Result<i32> {
 #[test]
 fn a_host_whose_proxy_cannot_be_stopped_is_fenced_by_the_others() -> Result {
     let (mut rig, holder, monitor) =
-        FencedCluster::started("stuckproxy", 3, "lease+fence", FAST_DEVICE, PROXY)?;
+        FencedCluster::started("stuckproxy", 3, Safety::LeaseFence, FAST_DEVICE, PROXY)?;
     let pid = proxy(&mut rig, holder)?;
     let stuck = Unkillable::make(rig.cluster.lab.dir(), pid)?;
     let (from, others) = (Stamp::now(), rig.others(holder));
@@ -71,7 +72,7 @@ fn a_host_whose_proxy_cannot_be_stopped_is_fenced_by_the_others() -> Result {
 /// With a long lease, the last report of the host outlasts its fencing.
 #[test]
 fn a_stuck_host_is_not_fenced_again_by_the_node_that_waited() -> Result {
-    let mut rig = FencedCluster::new("stuckonce", 3, "lease+fence", FAST_DEVICE, PROXY)?;
+    let mut rig = FencedCluster::new("stuckonce", 3, Safety::LeaseFence, FAST_DEVICE, PROXY)?;
     let lease = format!("lease = \"{}ms\"", DEFAULT_LEASE.as_millis());
     assert!(rig.config.contains(&lease), "{}", rig.config);
     rig.config = rig.config.replace(&lease, "lease = \"3s\"");
@@ -96,7 +97,7 @@ fn a_stuck_host_is_not_fenced_again_by_the_node_that_waited() -> Result {
 #[test]
 fn a_killed_fencing_node_leaves_no_agent_and_the_power_is_switched_once() -> Result {
     let (mut rig, holder, monitor) =
-        FencedCluster::started("killed", 3, "lease+fence", "attempts = 1", "")?;
+        FencedCluster::started("killed", 3, Safety::LeaseFence, "attempts = 1", "")?;
     rig.fault(Fault::Slow(3 * SECOND));
     let others = rig.others(holder);
     let cut = rig.cluster.hosts[holder].cut()?;
@@ -129,7 +130,7 @@ fn a_killed_fencing_node_leaves_no_agent_and_the_power_is_switched_once() -> Res
 /// The third host finds it off, and therefore switches nothing.
 #[test]
 fn a_node_that_was_killed_after_the_power_cut_switches_the_host_on() -> Result {
-    let mut rig = FencedCluster::new("late", 3, "lease+fence", "attempts = 1", "")?;
+    let mut rig = FencedCluster::new("late", 3, Safety::LeaseFence, "attempts = 1", "")?;
     // The agent waits after the cut, so that the node does not learn of it.
     rig.config = rig.config.replace("power-wait = 0", "power-wait = 3");
     (0..3).try_for_each(|n| rig.start(n))?;
@@ -150,7 +151,8 @@ fn a_node_that_was_killed_after_the_power_cut_switches_the_host_on() -> Result {
 fn a_fenced_host_is_switched_on_after_a_restart_of_the_node_that_had_fenced_it() -> Result {
     // The device never reports that the power is on, so the agent goes on working.
     let keys = "attempts = 1, power-timeout = 20";
-    let (mut rig, holder, monitor) = FencedCluster::started("owed", 3, "lease+fence", keys, "")?;
+    let (mut rig, holder, monitor) =
+        FencedCluster::started("owed", 3, Safety::LeaseFence, keys, "")?;
     rig.fault(Fault::StuckOff);
     let (from, others) = (rig.cluster.hosts[holder].cut()?, rig.others(holder));
     let done = rig.wait_event(&others, "fence-done", 10 * SECOND)?;
@@ -182,7 +184,7 @@ fn a_fenced_host_is_switched_on_after_a_restart_of_the_node_that_had_fenced_it()
 #[test]
 fn a_host_is_switched_on_although_the_first_run_of_the_agent_fails() -> Result {
     let (mut rig, holder, _monitor) =
-        FencedCluster::started("onagain", 3, "lease+fence", FAST_DEVICE, "")?;
+        FencedCluster::started("onagain", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
     rig.fault(Fault::StuckOff);
     rig.cluster.hosts[holder].cut()?;
     let done = rig.wait_event(&rig.others(holder), "fence-done", 10 * SECOND)?;
@@ -206,7 +208,7 @@ fn a_host_is_switched_on_although_the_first_run_of_the_agent_fails() -> Result {
 #[test]
 fn a_host_stays_off_that_was_confirmed_off_on_the_node_that_does_not_fence() -> Result {
     let (mut rig, holder, monitor) =
-        FencedCluster::started("leftoff", 3, "lease+fence", FAST_DEVICE, "")?;
+        FencedCluster::started("leftoff", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
     let (others, name) = (rig.others(holder), rig.name(holder));
     rig.bmcs[holder].set(Fault::Refuses);
     rig.cluster.power_loss(holder)?;
@@ -229,7 +231,7 @@ fn a_host_stays_off_that_was_confirmed_off_on_the_node_that_does_not_fence() -> 
 fn a_host_that_is_switched_off_by_hand_stays_off_although_its_fencing_had_failed_before() -> Result
 {
     let (mut rig, lost, monitor) =
-        FencedCluster::started("byhand", 3, "lease+fence", FAST_DEVICE, "")?;
+        FencedCluster::started("byhand", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
     rig.bmcs[lost].set(Fault::Refuses);
     rig.cluster.hosts[lost].cut()?;
     let failed = rig.wait_event(&rig.others(lost), "fence-failed", 20 * SECOND)?;
@@ -254,7 +256,7 @@ fn a_host_that_is_switched_off_by_hand_stays_off_although_its_fencing_had_failed
 #[test]
 fn two_orders_to_fence_a_host_at_the_same_time_cut_its_power_once() -> Result {
     let (mut rig, victim, monitor) =
-        FencedCluster::started("twoorders", 3, "lease+fence", FAST_DEVICE, "")?;
+        FencedCluster::started("twoorders", 3, Safety::LeaseFence, FAST_DEVICE, "")?;
     let (name, program) = (rig.name(victim), binary("vipctl")?.to_string_lossy().into_owned());
     let mut orders = Vec::new();
     for n in rig.others(victim) {
@@ -275,7 +277,7 @@ fn two_orders_to_fence_a_host_at_the_same_time_cut_its_power_once() -> Result {
 #[test]
 fn one_of_two_nodes_fences_the_lost_holder_although_vipd_was_restarted_meanwhile() -> Result {
     let (mut rig, holder, monitor) =
-        FencedCluster::started("pairagain", 2, "lease+fence", FAST_DEVICE, "")?;
+        FencedCluster::started("pairagain", 2, Safety::LeaseFence, FAST_DEVICE, "")?;
     let (from, left) = (rig.cluster.hosts[holder].cut()?, 1 - holder);
     wait_condition(rig.vipd(left), "voter-silent", 10 * SECOND)?;
     rig.cluster.kill(left);
@@ -290,7 +292,7 @@ fn one_of_two_nodes_fences_the_lost_holder_although_vipd_was_restarted_meanwhile
 fn a_device_that_says_off_for_a_running_host_proves_nothing_until_it_has_said_on() -> Result {
     let waits = format!("{SHORT_WAITS}check = \"2s\"\n");
     let (mut rig, holder, monitor) =
-        FencedCluster::started("saysoff", 2, "lease+fence", FAST_DEVICE, &waits)?;
+        FencedCluster::started("saysoff", 2, Safety::LeaseFence, FAST_DEVICE, &waits)?;
     let (from, left) = (Stamp::now(), 1 - holder);
     rig.bmcs[holder].set(Fault::SaysOff);
     // On a busy machine, the device may also fail by a timeout.

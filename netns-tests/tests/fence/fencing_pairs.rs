@@ -1,6 +1,7 @@
 //! Two nodes that fence each other: what they tell their operator, and how a split brain ends.
 
 use netns_tests::cluster::{conditions, printed, wait_condition};
+use netns_tests::config::Safety;
 use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, SHORT_WAITS};
 use netns_tests::peer::bmc::Fault;
 use netns_tests::{Result, wait_until};
@@ -16,7 +17,7 @@ fn text(rig: &mut FencedCluster, n: usize, arguments: &[&str]) -> Result<String>
 #[test]
 fn a_node_that_cannot_tell_whether_it_is_cut_off_is_warned_of() -> Result {
     const WARNING: &str = "it may switch off the healthy node";
-    let mut rig = FencedCluster::new("blind", 2, "lease+fence", FAST_DEVICE, "")?;
+    let mut rig = FencedCluster::new("blind", 2, Safety::LeaseFence, FAST_DEVICE, "")?;
     rig.start(0)?;
     let file = rig.cluster.hosts[0].dir().join("vipd/vipd.toml").to_string_lossy().into_owned();
     let commands = [&["check", &file, "--node", "hap1"][..], &["doctor", &file, "--node", "hap1"]];
@@ -35,7 +36,7 @@ fn a_node_that_cannot_tell_whether_it_is_cut_off_is_warned_of() -> Result {
 #[test]
 fn neither_node_says_that_nobody_serves_while_the_holder_does() -> Result {
     let (mut rig, holder, monitor) =
-        FencedCluster::started("pairtexts", 2, "lease+fence", FAST_DEVICE, "")?;
+        FencedCluster::started("pairtexts", 2, Safety::LeaseFence, FAST_DEVICE, "")?;
     let other = 1 - holder;
     let well = text(&mut rig, holder, &["status"])?;
     assert!(well.contains("the other host takes over once it is fenced"), "{well}");
@@ -57,7 +58,7 @@ fn neither_node_says_that_nobody_serves_while_the_holder_does() -> Result {
 fn after_a_false_off_the_earlier_holder_gives_way_when_the_nodes_hear_each_other() -> Result {
     let waits = format!("{SHORT_WAITS}check = \"10m\"\n");
     let (mut rig, old, monitor) =
-        FencedCluster::started("falseoff", 2, "lease+fence", FAST_DEVICE, &waits)?;
+        FencedCluster::started("falseoff", 2, Safety::LeaseFence, FAST_DEVICE, &waits)?;
     let new = 1 - old;
     // The regular check at the start would find the devices broken.
     wait_until("an answer of each device", 30 * SECOND, || {

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use netns_tests::config::{Group, Safety};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::peer::bmc::Fault;
 use netns_tests::three_nodes::GROUP;
@@ -21,7 +22,7 @@ const WAIT_AFTER_CUT: Duration = Duration::from_secs(7);
 /// Cuts the link once, and asserts that exactly one node survives. Returns whether it is the
 /// holder.
 fn cut_link(turn: u32) -> Result<bool> {
-    let mut rig = FencedCluster::new("pair", 2, "lease+fence", FAST_DEVICE, "")?;
+    let mut rig = FencedCluster::new("pair", 2, Safety::LeaseFence, FAST_DEVICE, "")?;
     rig.start(0)?;
     rig.start(1)?;
     let (mut holder, monitor) = rig.wait_serving(SECOND)?;
@@ -81,7 +82,7 @@ fn the_holder_survives_a_cut_between_two_nodes() -> Result {
 fn a_holder_that_is_killed_while_it_fences_the_other_node_fences_it_once() -> Result {
     // The controller takes longer than the default allows for.
     let more = "[fencing]\nwait = \"1s\"\nhead-start = \"20s\"\n";
-    let mut rig = FencedCluster::new("pairkill", 2, "lease+fence", "attempts = 1", more)?;
+    let mut rig = FencedCluster::new("pairkill", 2, Safety::LeaseFence, "attempts = 1", more)?;
     rig.start(0)?;
     rig.start(1)?;
     let (holder, monitor) = rig.wait_serving(SECOND)?;
@@ -117,7 +118,7 @@ fn a_holder_that_is_killed_while_it_fences_the_other_node_fences_it_once() -> Re
 /// Everyday events: links that fail for up to three seconds, a backup that is rebooted, a vipd that
 /// is stopped, or killed and started again.
 fn everyday_events(label: &str, cuts: &[Duration], stops: u32) -> Result {
-    let mut rig = FencedCluster::new(label, 2, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    let mut rig = FencedCluster::new(label, 2, Safety::LeaseFence, FAST_DEVICE, DEFAULT_WAITS)?;
     rig.start(0)?;
     rig.start(1)?;
     let (holder, monitor) = rig.wait_serving(SECOND)?;
@@ -174,7 +175,7 @@ fn twenty_link_failures_reboots_and_restarts_cut_no_power() -> Result {
 
 #[test]
 fn a_host_without_power_is_replaced_also_by_a_host_that_boots_alone() -> Result {
-    let mut rig = FencedCluster::new("alone", 2, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    let mut rig = FencedCluster::new("alone", 2, Safety::LeaseFence, FAST_DEVICE, DEFAULT_WAITS)?;
     rig.start(0)?;
     rig.start(1)?;
     let (holder, monitor) = rig.wait_serving(SECOND)?;
@@ -197,7 +198,8 @@ fn a_host_without_power_is_replaced_also_by_a_host_that_boots_alone() -> Result 
 #[test]
 fn a_holder_that_is_cut_off_does_not_fence_the_healthy_node() -> Result {
     // The controllers are reached all the time.
-    let mut rig = FencedCluster::with_network("lonely", 2, "lease+fence", FAST_DEVICE, "", true)?;
+    let mut rig =
+        FencedCluster::with_network("lonely", 2, Safety::LeaseFence, FAST_DEVICE, "", true)?;
     for host in &rig.cluster.hosts[..2] {
         host.ip("route add default via 192.168.34.200 dev eth0\n")?;
     }
@@ -219,12 +221,11 @@ fn a_holder_that_is_cut_off_does_not_fence_the_healthy_node() -> Result {
 
 /// Each of two nodes holds a group, and the link is cut. The controllers take `device` to switch.
 fn both_active(turn: u32, waits: &str, device: Duration) -> Result {
-    let second = "\n[[group]]\nname = \"more\"\nvrid = 86\naddresses = [\"192.168.34.86/24\"]\n\
-                  interface = \"eth0\"\nsafety = \"lease+fence\"\n";
+    let second = Group::numbered("more", 86).interface("eth0").safety(Safety::LeaseFence);
     let mut rig = FencedCluster::new(
         "bothactive",
         2,
-        "lease+fence",
+        Safety::LeaseFence,
         "attempts = 1",
         &format!("{second}{waits}"),
     )?;

@@ -9,6 +9,7 @@
 
 use std::time::{Duration, Instant};
 
+use netns_tests::config::{Config, Group, Node};
 use netns_tests::qemu::Machine;
 use netns_tests::{Result, pause, wait_until};
 use serde_json::Value;
@@ -21,13 +22,12 @@ const SLACK: Duration = Duration::from_secs(1);
 const PROXY: &str = "proxy = { command = [\"/bin/sleep\", \"1000\"], stop-timeout = \"200ms\" }\n";
 
 fn file(proxy: &str, watchdog: &str) -> String {
-    format!(
-        "cluster = {{ name = \"lb\" }}\n\
-         [[node]]\nname = \"hap1\"\naddress = \"192.0.2.1\"\n\
-         [[node]]\nname = \"hap2\"\naddress = \"192.0.2.2\"\n\
-         [[group]]\nname = \"web\"\nvrid = 7\naddresses = [\"192.0.2.100/24\"]\n{proxy}\
-         [watchdog]\ndevice = \"/dev/watchdog0\"\ntimeout = \"5s\"\n{watchdog}"
-    )
+    Config::new("lb")
+        .node(Node::new("hap1", "192.0.2.1"))
+        .node(Node::new("hap2", "192.0.2.2"))
+        .group(Group::new("web", 7).address("192.0.2.100/24").keys(proxy))
+        .tables(&format!("[watchdog]\ndevice = \"/dev/watchdog0\"\ntimeout = \"5s\"\n{watchdog}"))
+        .text()
 }
 
 /// Starts the daemon with that configuration, and waits until it holds the address and has armed

@@ -9,6 +9,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use netns_tests::config::{Config, Group};
 use netns_tests::nspawn::{DEBIAN_11, DEBIAN_13, Host as Machine, Release, Rootfs};
 use netns_tests::three_nodes::KEY;
 use netns_tests::{Host, HttpProbe, Lab, Result, ServiceMonitor, Stamp, Watch, guide};
@@ -35,15 +36,13 @@ const TAR: Package = (
 
 /// The lease outlasts a restart of vipd, also on a busy machine. Only vipd starts the proxy.
 fn config() -> String {
-    let node =
-        |n: u8| format!("[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.{}\"\n", 131 + n);
-    let nodes: String = (1..=3).map(node).collect();
-    format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"/etc/vipd/secret\"\nlease = \"5s\"\n{nodes}\n\
-         [[group]]\nname = \"web\"\nvrid = 85\naddresses = [\"{VIP}/24\"]\n\
-         proxy = {{ unit = \"haproxy.service\", run = \"active\" }}\n\
-         [[hook]]\nrun = [\"/etc/vipd/notify\"]\n"
-    )
+    let proxy = "proxy = { unit = \"haproxy.service\", run = \"active\" }";
+    Config::with_nodes(3)
+        .secret("/etc/vipd/secret")
+        .lease(Duration::from_secs(5))
+        .group(Group::new("web", 85).address(format!("{VIP}/24")).keys(proxy))
+        .tables("[[hook]]\nrun = [\"/etc/vipd/notify\"]")
+        .text()
 }
 
 /// Three hosts that serve, and a client that asks all the time.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use netns_tests::cluster::{conditions, events, printed, wait_condition};
+use netns_tests::config::Node;
 use netns_tests::peer::vipd::Witness;
 use netns_tests::three_nodes::{Kind, ThreeNodes};
 use netns_tests::{Disk, Host, Result, wait_until};
@@ -72,8 +73,7 @@ fn the_decisions_and_the_history_of_earlier_releases_are_in_force() -> Result {
 #[test]
 fn with_every_file_damaged_a_node_and_a_witness_report_them_and_vote_again() -> Result {
     let mut cluster = ThreeNodes::new("stored-bad", Kind::Lease)?;
-    let config = cluster.config_of(&[0, 1])
-        + "\n[[witness]]\nname = \"hap3\"\naddress = \"192.168.34.134\"\n";
+    let config = cluster.builder_of(&[0, 1]).witness(Node::numbered(2)).text();
     let dirs = [state(&cluster.hosts[0]), state(&cluster.hosts[2]).join("lb")];
     for (dir, table) in dirs.iter().zip([NODE, WITNESS]) {
         fs::create_dir_all(dir).unwrap();

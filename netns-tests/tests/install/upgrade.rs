@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use netns_tests::cluster::printed;
+use netns_tests::config::{Config, Group};
 use netns_tests::nspawn::Host as Machine;
 use netns_tests::three_nodes::{DEFAULT_LEASE, ECHO, KEY, PATIENT_LEASE, VIP};
 use netns_tests::{
@@ -30,16 +31,13 @@ const FILE: &str = "/etc/vipd/vipd.toml";
 
 /// No client asks for the second group.
 fn config(lease: Duration) -> String {
-    let lease = lease.as_millis();
-    let node =
-        |n: u8| format!("[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.{}\"\n", 131 + n);
-    let nodes: String = (1..=3).map(node).collect();
-    format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"/etc/vipd/secret\"\nlease = \"{lease}ms\"\n{nodes}\n\
-         [[group]]\nname = \"web\"\nvrid = 85\naddresses = [\"{VIP}/24\"]\n\
-         proxy = {{ unit = \"haproxy.service\" }}\n\
-         [[group]]\nname = \"spare\"\nvrid = 86\naddresses = [\"192.168.34.86/24\"]\n"
-    )
+    let proxy = "proxy = { unit = \"haproxy.service\" }";
+    Config::with_nodes(3)
+        .secret("/etc/vipd/secret")
+        .lease(lease)
+        .group(Group::new("web", 85).address(format!("{VIP}/24")).keys(proxy))
+        .group(Group::numbered("spare", 86))
+        .text()
 }
 
 /// A package, and what the status says about a host that runs it.

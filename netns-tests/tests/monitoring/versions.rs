@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use netns_tests::cluster::printed;
+use netns_tests::config::Node;
 use netns_tests::peer::vipd::{Witness, binary};
 use netns_tests::three_nodes::{Kind, ThreeNodes};
 use netns_tests::{Result, run, wait_until};
@@ -32,8 +33,7 @@ fn nodes_and_witnesses_name_the_build_of_every_host_that_runs() -> Result {
         assert_eq!(said.trim_end(), format!("{program} {build}"));
     }
     let mut cluster = ThreeNodes::new("versions", Kind::Lease)?;
-    let config =
-        cluster.config().replace("[[node]]\nname = \"hap3\"", "[[witness]]\nname = \"hap3\"");
+    let config = cluster.builder_of(&[0, 1]).witness(Node::numbered(2)).text();
     cluster.start_with(0, &config)?;
     cluster.start_with(1, &config)?;
     let witness = Witness::start(&cluster.hosts[2], &[&config])?;

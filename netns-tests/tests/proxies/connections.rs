@@ -15,6 +15,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
 
 use netns_tests::cluster::{printed, wait_event};
+use netns_tests::config::Config;
 use netns_tests::netns::run_in;
 use netns_tests::peer::haproxy::{self, Mode};
 use netns_tests::peer::keepalived::{self, Instance};
@@ -69,7 +70,7 @@ impl Stack {
         let servers = [("db", "192.168.34.140:5432".parse().unwrap())];
         let start = |host: &Host| haproxy::start(host, Mode::Tcp, PORT, &servers);
         let proxies = cluster.hosts.iter().map(start).collect::<Result<_>>()?;
-        let config = both_families(&cluster.config());
+        let config = both_families(cluster.builder());
         for n in 0..3 {
             cluster.wait_turn(n)?;
             if kind == Kind::Keepalived {
@@ -156,16 +157,11 @@ fn keepalived_of_both(host: &Host, n: usize) -> Result<Proc> {
 }
 
 /// The configuration with an address of each family.
-fn both_families(config: &str) -> String {
-    let mut text = config.replace(
-        &format!("addresses = [\"{VIP}/24\"]"),
-        &format!("addresses = [\"{VIP}/24\", \"{VIP6}/64\"]"),
-    );
-    for n in 2..=4 {
-        let v4 = format!("address = \"192.168.34.13{n}\"\n");
-        text = text.replace(&v4, &format!("{v4}address6 = \"fd00:34::13{n}\"\n"));
-    }
-    text
+fn both_families(config: Config) -> String {
+    config
+        .map_nodes(|n, node| node.address6(&format!("fd00:34::{}", 132 + n)))
+        .map_groups(|group| group.address(format!("{VIP6}/64")))
+        .text()
 }
 
 /// What the clients of one run noticed.
@@ -446,7 +442,7 @@ fn a_vipd_that_starts_again_too_late_closes_the_connections_of_its_proxy() -> Re
     stack.cluster.kill(old);
     let has_moved = || Ok(stack.cluster.holders()?.iter().any(|n| *n != old));
     wait_until("another holder", 5 * SECOND, has_moved)?;
-    stack.cluster.start_with(old, &both_families(&stack.cluster.config()))?;
+    stack.cluster.start_with(old, &both_families(stack.cluster.builder()))?;
     let list = ["ss", "-Htn", "state", "established", "src", &VIP.to_string()];
     let are_closed = || Ok(stack.cluster.hosts[old].run(&list)?.stdout.is_empty());
     wait_until("no connection on the old holder", RESET_LIMIT, are_closed).map(drop)

@@ -4,7 +4,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use netns_tests::cluster::{Cluster, NODES, wait_event};
+use netns_tests::cluster::{Cluster, wait_event};
+use netns_tests::config::{Config, Group};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::peer::{backend::Backend, haproxy};
 use netns_tests::{Host, Lab, Result, Stamp, http, pause, wait_until};
@@ -23,10 +24,8 @@ fn vip() -> IpAddr {
 
 /// The configuration of both nodes, with `argv` as the proxy and further keys of its table.
 fn config(argv: &[&str], keys: &str) -> String {
-    format!(
-        "{NODES}[[group]]\nname = \"{GROUP}\"\nvrid = 85\naddresses = [\"{VIP}/24\"]\n\
-         [group.proxy]\ncommand = {argv:?}\nuser = \"haproxy\"\n{keys}"
-    )
+    let proxy = format!("[group.proxy]\ncommand = {argv:?}\nuser = \"haproxy\"\n{keys}");
+    Config::pair(Group::new(GROUP, 85).address(format!("{VIP}/24")).keys(&proxy)).text()
 }
 
 /// A cluster, a server behind it, and the command of an HAProxy in front of that.

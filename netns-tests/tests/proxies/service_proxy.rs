@@ -11,6 +11,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use netns_tests::config::{Config, Group};
 use netns_tests::{Host, Lab, Result, Stamp, Watch, http, nspawn, pause, wait_until};
 
 const VIP: &str = "192.168.34.85";
@@ -20,22 +21,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// With this key, the hosts tell each other the results of their checks.
 const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
-const CONFIG: &str = r#"cluster = { name = "lb", secret = "/etc/vipd/secret" }
-
-[[node]]
-name = "hap1"
-address = "192.168.34.132"
-
-[[node]]
-name = "hap2"
-address = "192.168.34.133"
-
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.168.34.85/24"]
-proxy = { unit = "haproxy.service", migration-threshold = 2 }
-
+const CHECK: &str = r#"
 [[check]]
 name = "front"
 http = "http://127.0.0.1:8080/"
@@ -43,6 +29,11 @@ interval = "200ms"
 timeout = "1s"
 restart-proxy = true
 "#;
+
+fn config() -> String {
+    let proxy = "proxy = { unit = \"haproxy.service\", migration-threshold = 2 }";
+    Config::pair(Group::postgres().keys(proxy)).secret("/etc/vipd/secret").tables(CHECK).text()
+}
 
 fn machine(name: &str, namespace: &str) -> nspawn::Host {
     let netns = format!("/run/netns/{namespace}");
@@ -57,7 +48,7 @@ fn machine(name: &str, namespace: &str) -> nspawn::Host {
     host.install(&nspawn::SERVICE)
         .and_then(|()| host.install_programs())
         .and_then(|()| host.write("/etc/haproxy/haproxy.cfg", haproxy.as_bytes(), 0o644))
-        .and_then(|()| host.write("/etc/vipd/vipd.toml", CONFIG.as_bytes(), 0o644))
+        .and_then(|()| host.write("/etc/vipd/vipd.toml", config().as_bytes(), 0o644))
         .and_then(|()| host.write("/etc/vipd/secret", KEY.as_bytes(), 0o600))
         .unwrap_or_else(|e| panic!("{e}"));
     host.sh("systemctl disable --now haproxy.service; systemd-sysusers; systemctl daemon-reload");

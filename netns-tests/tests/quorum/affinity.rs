@@ -13,6 +13,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use netns_tests::cluster::Cluster;
+use netns_tests::config::{Config, Group};
 use netns_tests::peer::vipd::{Vipd, Witness};
 use netns_tests::three_nodes::{GROUP, KEY, Kind, ThreeNodes, VIP};
 use netns_tests::{Host, Lab, Result, Stamp, Watch, pause, wait_until};
@@ -38,11 +39,8 @@ fn held(watch: &Watch, vips: [IpAddr; 2], by: [&str; 2]) -> bool {
 #[test]
 fn groups_of_one_sync_move_together_with_a_lease() -> Result {
     let mut cluster = ThreeNodes::new("together", Kind::Lease)?;
-    let config = cluster.config().replace("vrid = 85", "vrid = 85\nsync = \"pair\"")
-        + &format!(
-            "\n[[group]]\nname = \"files\"\nvrid = 86\nsync = \"pair\"\n\
-             addresses = [\"{OTHER}/24\"]\ninterface = \"eth0\"\n"
-        );
+    let files = Group::new("files", 86).address(format!("{OTHER}/24")).interface("eth0");
+    let config = cluster.builder().group(files).map_groups(|group| group.sync("pair")).text();
     cluster.start_all(&config)?;
     let both = [IpAddr::from(VIP), other()];
     // Each group may be taken by another host at first.
@@ -94,14 +92,19 @@ fn groups_of_one_sync_move_together_in_plain_vrrp() -> Result {
         host.plug("eth1", "br1", &[&format!("10.34.0.13{}/24", n + 2)])?;
     }
     let group = |name: &str, vrid: u8, vip: &str, nic: &str| {
-        format!(
-            "\n[[group]]\nname = \"{name}\"\nvrid = {vrid}\naddresses = [\"{vip}/24\"]\n\
-             interface = \"{nic}\"\npreempt = true\nsync = \"router\"\n"
-        )
+        Group::new(name, vrid)
+            .address(format!("{vip}/24"))
+            .interface(nic)
+            .preempt(true)
+            .sync("router")
     };
-    let groups =
-        group("outside", 85, "192.168.34.85", "eth0") + &group("inside", 86, "10.34.0.86", "eth1");
-    let (mut one, _two) = cluster.start(&groups, "outside")?;
+    let config = Config::pair(group("outside", 85, "192.168.34.85", "eth0")).group(group(
+        "inside",
+        86,
+        "10.34.0.86",
+        "eth1",
+    ));
+    let (mut one, _two) = cluster.start(&config, "outside")?;
     let both: [IpAddr; 2] = ["192.168.34.85".parse().unwrap(), "10.34.0.86".parse().unwrap()];
     let wait = |host: &str, what: &str| {
         let at = Stamp::now();
@@ -141,6 +144,14 @@ fn groups_of_one_sync_move_together_in_plain_vrrp() -> Result {
     Ok(())
 }
 
+/// A check of `eth1` that concerns only `group`.
+fn storage_check(group: &str) -> String {
+    format!(
+        "[[check]]\nname = \"storage\"\ninterface = \"eth1\"\ninterval = \"200ms\"\n\
+         groups = [\"{group}\"]"
+    )
+}
+
 /// A check of one group fails on a host: all groups leave the host, and come back later. If it
 /// fails on every host, nothing moves.
 #[test]
@@ -150,14 +161,15 @@ fn a_failed_check_of_one_group_moves_all_groups_of_its_sync_in_plain_vrrp() -> R
         host.plug("eth1", "br1", &[])?;
     }
     let group = |name: &str, vrid: u8, vip: &str| {
-        format!(
-            "\n[[group]]\nname = \"{name}\"\nvrid = {vrid}\naddresses = [\"{vip}/24\"]\n\
-             interface = \"eth0\"\npreempt = true\nsync = \"pair\"\n"
-        )
+        Group::new(name, vrid)
+            .address(format!("{vip}/24"))
+            .interface("eth0")
+            .preempt(true)
+            .sync("pair")
     };
-    let mut config = group("writes", 85, "192.168.34.85") + &group("reads", 86, OTHER);
-    config += "\n[[check]]\nname = \"storage\"\ninterface = \"eth1\"\ninterval = \"200ms\"\n\
-               groups = [\"reads\"]\n";
+    let config = Config::pair(group("writes", 85, "192.168.34.85"))
+        .group(group("reads", 86, OTHER))
+        .tables(&storage_check("reads"));
     let (one, _two) = cluster.start(&config, "writes")?;
     let both = [IpAddr::from(VIP), other()];
     let wait = |host: &str, what: &str| {
@@ -200,13 +212,13 @@ fn a_spread_group_with_a_failed_check_moves_to_the_host_without_a_group() -> Res
     }
     let equal_priorities = "spread = \"each\"\npreempt = true\nrecovery-delay = \"500ms\"\n\
                  priorities = { hap1 = 150, hap2 = 150, hap3 = 150 }";
-    let config = cluster.config().replace("vrid = 85", &format!("vrid = 85\n{equal_priorities}"))
-        + &format!(
-            "\n[[group]]\nname = \"files\"\nvrid = 86\n{equal_priorities}\n\
-             addresses = [\"{OTHER}/24\"]\ninterface = \"eth0\"\n\
-             \n[[check]]\nname = \"storage\"\ninterface = \"eth1\"\ninterval = \"200ms\"\n\
-             groups = [\"files\"]\n"
-        );
+    let files = Group::new("files", 86).address(format!("{OTHER}/24")).interface("eth0");
+    let config = cluster
+        .builder()
+        .group(files)
+        .map_groups(|group| group.keys(equal_priorities))
+        .tables(&storage_check("files"))
+        .text();
     cluster.start_all(&config)?;
     let one_of = |cluster: &ThreeNodes, vip| cluster.watch.holders_now(vip).into_iter().next();
     let both =

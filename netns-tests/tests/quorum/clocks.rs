@@ -3,6 +3,7 @@
 
 #![allow(clippy::print_stdout, reason = "prints the figures")]
 
+use netns_tests::config::{Config, Group, Node};
 use netns_tests::qemu::{Machine, Release};
 use netns_tests::three_nodes::{KEY, VIP};
 use netns_tests::{Result, wait_until};
@@ -22,13 +23,12 @@ const CORRECTIONS: [(&str, &str); 6] = [
 /// Starts three nodes on a bridge. The machine itself is their client.
 fn start(machine: &mut Machine) -> Result {
     // Emulation is too slow for the default lease.
-    let head = "cluster = { name = \"lb\", secret = \"/etc/secret\", lease = \"5s\" }\n";
-    let nodes =
-        [1, 2, 3].map(|n| format!("[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.{n}\"\n"));
-    let group = format!(
-        "[[group]]\nname = \"web\"\nvrid = 7\ninterval = \"10s\"\naddresses = [\"{VIP}/24\"]\n"
-    );
-    machine.write("/etc/vipd.toml", &format!("{head}{}{group}", nodes.concat()))?;
+    let config = Config::new("lb")
+        .secret("/etc/secret")
+        .lease(5 * SECOND)
+        .nodes([1, 2, 3].map(|n| Node::new(&format!("hap{n}"), &format!("192.168.34.{n}"))))
+        .group(Group::new("web", 7).address(format!("{VIP}/24")).interval(10 * SECOND));
+    machine.write("/etc/vipd.toml", &config.text())?;
     machine.write("/etc/secret", KEY)?;
     // The `ip` of busybox has no namespaces.
     machine.run("chmod 600 /etc/secret; mkdir /var; ln -s /run /var/run; ip=/usr/bin/ip")?;

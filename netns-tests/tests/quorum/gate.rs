@@ -3,23 +3,22 @@
 use std::process::Output;
 use std::time::Duration;
 
-use netns_tests::cluster::{Cluster, NODES, conditions, wait_condition};
+use netns_tests::cluster::{Cluster, conditions, wait_condition};
+use netns_tests::config::{Config, Group};
 use netns_tests::peer::vipd::{Vipd, binary};
 use netns_tests::{Capture, Frame, Host, Result, Stamp, wait_until};
 
 const SECOND: Duration = Duration::from_secs(1);
 const GROUP: &str = "postgres";
 const VIP: &str = "192.168.34.85";
-const ONE_GROUP: &str = r#"
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.168.34.85/24", "fd00:34::85/64"]
-routes = [{ to = "10.99.0.0/24", via = "192.168.34.200", table = 100 }]
-"#;
+const ROUTES: &str = r#"routes = [{ to = "10.99.0.0/24", via = "192.168.34.200", table = 100 }]"#;
 
 fn config() -> String {
-    format!("{NODES}{ONE_GROUP}")
+    config_with("192.168.34.85/24")
+}
+
+fn config_with(ipv4: &str) -> String {
+    Config::pair(Group::new("postgres", 85).addresses([ipv4, "fd00:34::85/64"]).keys(ROUTES)).text()
 }
 
 /// Everything of vipd in the kernel of a host: addresses, routes, packet filters, BPF programs.
@@ -134,8 +133,7 @@ fn an_old_address_is_removed_at_the_next_start_even_without_the_runtime_director
     // systemd removes the runtime directory of a unit that has failed for good.
     std::fs::remove_dir_all(vipd1.runtime()).expect("a runtime directory");
     drop(vipd1);
-    let other = ONE_GROUP.replace("192.168.34.85/24", "192.168.34.86/24");
-    let mut vipd1 = Vipd::start(&cluster.hap1, &format!("{NODES}{other}"))?;
+    let mut vipd1 = Vipd::start(&cluster.hap1, &config_with("192.168.34.86/24"))?;
     cluster.watch.wait_holders(VIP.parse().expect("an address"), &[], 3 * SECOND)?;
     vipd1.wait_role(GROUP, "active", 5 * SECOND)?;
     Ok(())

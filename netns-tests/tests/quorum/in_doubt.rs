@@ -1,5 +1,6 @@
 //! A lost holder that nothing fences.
 
+use netns_tests::config::Safety;
 use netns_tests::three_nodes::{Kind, ThreeNodes};
 use netns_tests::{PowerFault, PowerSwitch, Result, wait_until};
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ fn a_lost_holder_that_is_not_fenced_is_in_doubt_until_it_is_confirmed_off() -> R
     let patience = 20 * SECOND;
     let mut cluster = ThreeNodes::new("doubt", Kind::Lease)?;
     let power = PowerSwitch::new(cluster.lab.dir(), cluster.hosts.clone())?;
-    let config = cluster.fenced(3, "lease+fence", |n| power.device(cluster.hosts[n].name()));
+    let config = cluster.fenced(3, Safety::LeaseFence, |n| power.device(cluster.hosts[n].name()));
     cluster.start_all(&(config + "[fencing]\nwhen = [\"stuck\"]\n"))?;
     let holder = cluster.wait_holder(patience)?;
     let (name, other) = (cluster.hosts[holder].name().to_owned(), (holder + 1) % 3);

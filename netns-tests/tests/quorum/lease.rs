@@ -11,6 +11,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use netns_tests::cluster::{events, printed};
+use netns_tests::config::Node;
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::service_monitor::Report;
 use netns_tests::three_nodes::{GROUP, KEY, Kind, PATIENT_LEASE, PORT, ThreeNodes, VIP};
@@ -358,9 +359,9 @@ fn a_dead_host_is_replaced_by_a_new_one_without_an_outage() -> Result {
     let [dead, other] = others(holder);
     cluster.power_loss(dead)?;
     let new = cluster.lab.host("hap4", &["192.168.34.135/24"])?;
-    let name = cluster.hosts[dead].name().to_owned();
-    let old = format!("name = \"{name}\"\naddress = \"192.168.34.13{}\"", dead + 2);
-    let file = cluster.config().replace(&old, "name = \"hap4\"\naddress = \"192.168.34.135\"");
+    let mut config = cluster.builder();
+    config.nodes[dead] = Node::numbered(3);
+    let file = config.text();
     let fresh = Vipd::start(&new, &file)?;
     let from = Stamp::now();
     for host in [holder, other] {

@@ -6,11 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use netns_tests::cluster::{audit, printed, wait_condition};
+use netns_tests::config::{Config, Group, Node, Safety};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::three_nodes::{
-    ECHO, GROUP, KEY, Kind, SHORT_VOTER_TIMEOUT, ThreeNodes, VIP, VRID,
-};
+use netns_tests::three_nodes::{ECHO, KEY, Kind, SHORT_VOTER_TIMEOUT, ThreeNodes, VIP};
 use netns_tests::{Disk, Host, Lab, Result, ServiceMonitor, Stamp, pause, wait_until};
 use serde_json::{Value, json};
 
@@ -18,10 +17,6 @@ use crate::common::{MS, SECOND};
 
 /// Longer than a silent host keeps its vote.
 const LIMIT: Duration = Duration::from_secs(20);
-
-fn short_voter_timeout() -> String {
-    format!("voter-timeout = \"{}s\"", SHORT_VOTER_TIMEOUT.as_secs())
-}
 
 /// Any number of nodes and witnesses, and a client that asks all of them.
 struct Cluster {
@@ -37,30 +32,31 @@ struct Cluster {
 impl Cluster {
     /// A cluster whose silent hosts soon lose their votes.
     fn start(label: &str, nodes: usize, witnesses: usize) -> Result<Self> {
-        Self::start_with(label, nodes, witnesses, &short_voter_timeout())
+        Self::start_with(
+            label,
+            nodes,
+            witnesses,
+            Config::new("lb").voter_timeout(SHORT_VOTER_TIMEOUT),
+        )
     }
 
-    /// `keys` are added to `[cluster]`.
-    fn start_with(label: &str, nodes: usize, witnesses: usize, keys: &str) -> Result<Self> {
+    /// Adds the key, the hosts and the group to `config`.
+    fn start_with(label: &str, nodes: usize, witnesses: usize, config: Config) -> Result<Self> {
         let lab = Lab::new(label)?;
         let client = lab.host("client", &["192.168.34.200/24"])?;
         let key = client.write("key", KEY)?;
         std::fs::set_permissions(&key, PermissionsExt::from_mode(0o600))
             .expect("a file of the lab");
-        let mut tables = vec![format!(
-            "[cluster]\nname = \"lb\"\nsecret = \"{}\"\n{keys}\n\
-             [[group]]\nname = \"{GROUP}\"\nvrid = {VRID}\naddresses = [\"{VIP}/24\"]\n",
-            key.display()
-        )];
+        let mut config = config.secret(key).group(Group::postgres());
         let mut hosts = Vec::new();
         for n in 0..nodes + witnesses {
-            let kind = if n < nodes { "node" } else { "witness" };
-            tables.push(format!("[[{kind}]]\nname = \"h{n}\"\naddress = \"192.168.34.13{n}\"\n"));
+            let host = Node::new(&format!("h{n}"), &format!("192.168.34.13{n}"));
+            config = if n < nodes { config.node(host) } else { config.witness(host) };
             hosts.push(lab.host(&format!("h{n}"), &[&format!("192.168.34.13{n}/24")])?);
             hosts[n].echo(ECHO)?;
         }
         let monitor = ServiceMonitor::start(&client, &hosts, (VIP, ECHO), 5 * MS)?;
-        let (daemons, config) = (hosts.iter().map(|_| None).collect(), tables.concat());
+        let (daemons, config) = (hosts.iter().map(|_| None).collect(), config.text());
         let mut cluster =
             Self { daemons, monitor, hosts, nodes, config, began: Stamp::now(), _lab: lab };
         cluster.start_all()?;
@@ -214,7 +210,7 @@ fn the_last_node_of_a_larger_cluster_serves_after_all_others_have_crashed() -> R
 
 #[test]
 fn two_hosts_serve_if_the_holder_fails_during_the_reboot_of_another_one() -> Result {
-    let mut cluster = Cluster::start_with("anytwo", 3, 0, "")?;
+    let mut cluster = Cluster::start_with("anytwo", 3, 0, Config::new("lb"))?;
     let holder = cluster.holder()?;
     let away = cluster.other(holder);
     cluster.shut_down(away)?;
@@ -227,7 +223,7 @@ fn two_hosts_serve_if_the_holder_fails_during_the_reboot_of_another_one() -> Res
 
 #[test]
 fn any_two_fixed_voters_serve_after_all_were_shut_down() -> Result {
-    let mut cluster = Cluster::start_with("fixed", 3, 0, "voters = \"fixed\"")?;
+    let mut cluster = Cluster::start_with("fixed", 3, 0, Config::new("lb").fixed_voters())?;
     let holder = cluster.holder()?;
     let others = [1, 2].map(|n| (holder + n) % 3);
     others.into_iter().chain([holder]).try_for_each(|n| cluster.shut_down(n))?;
@@ -238,7 +234,7 @@ fn any_two_fixed_voters_serve_after_all_were_shut_down() -> Result {
 
 #[test]
 fn the_holder_serves_on_after_the_other_node_and_then_the_witness_were_shut_down() -> Result {
-    let mut cluster = Cluster::start_with("tiestops", 2, 1, "")?;
+    let mut cluster = Cluster::start_with("tiestops", 2, 1, Config::new("lb"))?;
     let holder = cluster.holder()?;
     let since = cluster.active_since(holder)?;
     [1 - holder, 2].into_iter().try_for_each(|n| cluster.shut_down(n))?;
@@ -309,7 +305,7 @@ fn after_a_majority_has_crashed_at_once_a_confirmation_restores_the_service() ->
 
 #[test]
 fn with_fencing_the_last_node_serves_when_the_devices_report_the_others_off() -> Result {
-    let mut rig = FencedCluster::new("alloff", 3, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    let mut rig = FencedCluster::new("alloff", 3, Safety::LeaseFence, FAST_DEVICE, DEFAULT_WAITS)?;
     (0..3).try_for_each(|n| rig.start(n))?;
     let (holder, monitor) = rig.wait_serving(SECOND)?;
     let (left, from) = (rig.others(holder)[0], Stamp::now());
@@ -330,7 +326,8 @@ fn with_fencing_the_last_node_serves_when_the_devices_report_the_others_off() ->
 
 #[test]
 fn with_fencing_the_holder_serves_on_after_a_crash_and_a_stop_of_the_others() -> Result {
-    let mut rig = FencedCluster::new("lastfence", 3, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    let mut rig =
+        FencedCluster::new("lastfence", 3, Safety::LeaseFence, FAST_DEVICE, DEFAULT_WAITS)?;
     (0..3).try_for_each(|n| rig.start(n))?;
     let (holder, monitor) = rig.wait_serving(SECOND)?;
     let (others, from) = (rig.others(holder), Stamp::now());
@@ -349,7 +346,8 @@ fn with_fencing_the_holder_serves_on_after_a_crash_and_a_stop_of_the_others() ->
 
 #[test]
 fn with_fencing_the_holder_serves_on_after_both_others_were_stopped() -> Result {
-    let mut rig = FencedCluster::new("stopfence", 3, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    let mut rig =
+        FencedCluster::new("stopfence", 3, Safety::LeaseFence, FAST_DEVICE, DEFAULT_WAITS)?;
     (0..3).try_for_each(|n| rig.start(n))?;
     let (holder, monitor) = rig.wait_serving(SECOND)?;
     let since = rig.vipd(holder).status()?["groups"][0]["since"].take();

@@ -5,6 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use netns_tests::cluster::{conditions, wait_condition};
+use netns_tests::config::Safety;
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::three_nodes::{DEFAULT_LEASE, GROUP, Kind, PATIENT_LEASE, ThreeNodes};
 use netns_tests::{Result, ServiceMonitor, Stamp, pause, wait_until};
@@ -37,7 +38,9 @@ impl Rig {
     fn start(label: &str, interval: &str, lease: Duration) -> Result<Self> {
         let mut cluster = ThreeNodes::new(label, Kind::Lease)?.with_lease(Some(lease));
         let interval = format!("interval = \"{interval}\"");
-        let file = |nodes| cluster.config_of(nodes).replace("safety = \"lease\"", &interval);
+        let file = |nodes| {
+            cluster.builder_of(nodes).safety(None).map_groups(|group| group.keys(&interval)).text()
+        };
         let (two, three) = (file(&[0, 1]), file(&[0, 1, 2]));
         (0..2).try_for_each(|n| cluster.start_with(n, &two))?;
         let monitor = cluster.monitor(2 * MS)?;
@@ -201,7 +204,7 @@ fn a_host_that_is_cut_off_keeps_the_lease_until_an_operator_insists() -> Result 
         cluster.hosts[cut].cut_between(&cluster.hosts[other])?;
     }
     wait_condition(cluster.vipd(cut), "no-majority", LIMIT)?;
-    let plain = cluster.config().replace("safety = \"lease\"", "safety = \"vrrp\"");
+    let plain = cluster.builder().safety(Safety::Vrrp).text();
     cluster.hosts[cut].write("vipd/vipd.toml", &plain)?;
     assert!(!cluster.vipd(cut).ctl(&["reload"])?.status.success());
     for _ in 0..2 {
@@ -219,7 +222,7 @@ fn start_with_fencing(
     label: &str,
     nodes: usize,
 ) -> Result<(FencedCluster, usize, ServiceMonitor, String)> {
-    let mut rig = FencedCluster::new(label, nodes, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    let mut rig = FencedCluster::new(label, nodes, Safety::LeaseFence, FAST_DEVICE, DEFAULT_WAITS)?;
     (0..nodes).try_for_each(|n| rig.start(n))?;
     let (holder, _) = rig.wait_serving(SECOND)?;
     let monitor = rig.cluster.monitor(2 * MS)?;
@@ -232,7 +235,7 @@ fn start_with_fencing(
 fn two_hosts_change_from_fencing_to_plain_vrrp_and_back() -> Result {
     let (mut rig, holder, monitor, strict) = start_with_fencing("pair", 2)?;
     let (name, from) = (rig.name(holder), Stamp::now());
-    let plain = rig.cluster.config_of(&[0, 1]).replace("\"lease\"", "\"vrrp\"");
+    let plain = rig.cluster.builder_of(&[0, 1]).safety(Safety::Vrrp).text();
     let plain = plain + "interval = \"400ms\"\n";
     for first in [holder, 1 - holder] {
         for (file, safety) in [(&plain, "vrrp"), (&strict, "lease+fence")] {

@@ -10,11 +10,6 @@ use serde_json::Value;
 
 use crate::common::{MS, SECOND};
 
-/// The file of `cluster` with these keys under `[cluster]`.
-fn config(cluster: &ThreeNodes, keys: &str) -> String {
-    cluster.config().replacen("\n\n", &format!("\n{keys}\n\n"), 1)
-}
-
 /// What `vipctl check` or `vipctl doctor` says on host number `n` about a file.
 fn examine(cluster: &ThreeNodes, n: usize, command: &str, text: &str) -> Result<String> {
     let host = &cluster.hosts[n];
@@ -30,7 +25,7 @@ fn voting(cluster: &mut ThreeNodes, n: usize) -> Result<Value> {
 #[test]
 fn two_hosts_never_serve_with_the_shortest_lease() -> Result {
     let mut cluster = ThreeNodes::new("shortest", Kind::Lease)?.with_lease(None);
-    cluster.start_all(&config(&cluster, "lease = \"20ms\"\nqueue-time = \"2ms\""))?;
+    cluster.start_all(&cluster.builder().lease(20 * MS).queue_time(2 * MS).text())?;
     let monitor = cluster.monitor(MS / 4)?;
     let from = Stamp::now();
     for turn in 0..6 {
@@ -109,7 +104,7 @@ fn doctor_finds_no_other_router_if_the_address_moves_while_it_listens() -> Resul
 #[test]
 fn check_warns_of_a_queue_time_that_the_link_does_not_keep() -> Result {
     let cluster = ThreeNodes::new("queues", Kind::Lease)?;
-    let short = config(&cluster, "queue-time = \"2ms\"");
+    let short = cluster.builder().queue_time(2 * MS).text();
     let found = examine(&cluster, 0, "check", &short)?;
     assert!(
         found.contains("including 2ms for frames") && !found.contains("`queue-time"),

@@ -11,7 +11,9 @@ use std::net::IpAddr;
 use std::process::Output;
 use std::time::Duration;
 
+use netns_tests::config::{Config, Group, Node};
 use netns_tests::peer::vipd::{Vipd, Witness};
+use netns_tests::three_nodes::DEFAULT_LEASE;
 use netns_tests::{Host, Lab, Result, Stamp, Watch, pause, wait_until};
 use serde_json::Value;
 
@@ -25,45 +27,20 @@ fn vip(n: usize) -> IpAddr {
 }
 
 /// Cluster `n` of the lab: two nodes at `first` and the address after it, and the witness.
-fn config(lab: &Lab, n: usize, names: [&str; 2], first: u8) -> String {
+fn config(lab: &Lab, n: u8, names: [&str; 2], first: u8) -> Config {
     use std::os::unix::fs::PermissionsExt as _;
     let secret = lab.dir().join("secret");
     std::fs::write(&secret, KEY).expect("the lab has a directory");
     std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600))
         .expect("a mode can be set");
-    format!(
-        r#"
-[cluster]
-name = "lb{n}"
-secret = "{}"
-port = {}
-lease = "220ms"
-
-[[node]]
-name = "{}"
-address = "192.168.34.{first}"
-
-[[node]]
-name = "{}"
-address = "192.168.34.{}"
-
-[[witness]]
-name = "tie"
-address = "192.168.34.140"
-
-[[group]]
-name = "postgres"
-vrid = {}
-addresses = ["{}/24"]
-"#,
-        secret.display(),
-        8600 + n,
-        names[0],
-        names[1],
-        first + 1,
-        85 + n,
-        VIPS[n]
-    )
+    Config::new(&format!("lb{n}"))
+        .secret(secret)
+        .port(8600 + u16::from(n))
+        .lease(DEFAULT_LEASE)
+        .node(Node::new(names[0], &format!("192.168.34.{first}")))
+        .node(Node::new(names[1], &format!("192.168.34.{}", first + 1)))
+        .witness(Node::new("tie", "192.168.34.140"))
+        .group(Group::new("postgres", 85 + n).address(format!("{}/24", VIPS[usize::from(n)])))
 }
 
 struct Site {
@@ -77,12 +54,12 @@ struct Site {
 
 /// Two running nodes, and the host of the witness, which does not run yet.
 fn site(label: &str) -> Result<Site> {
-    site_with(label, "220ms")
+    site_with(label, DEFAULT_LEASE)
 }
 
-fn site_with(label: &str, lease: &str) -> Result<Site> {
+fn site_with(label: &str, lease: Duration) -> Result<Site> {
     let lab = Lab::new(label)?;
-    let config = config(&lab, 0, ["hap1", "hap2"], 132).replace("220ms", lease);
+    let config = config(&lab, 0, ["hap1", "hap2"], 132).lease(lease).text();
     let watch = Watch::new();
     let mut hosts = Vec::new();
     for (name, address) in [("hap1", 132), ("hap2", 133)] {
@@ -160,10 +137,8 @@ fn a_witness_accepts_a_changed_configuration() -> Result {
     let witness = Witness::start(&site.tie, &[&site.config])?;
     holder(&site.watch, 0, &site.hosts)?;
     assert_eq!(witness.status()?["groups"][0]["role"], "votes-only");
-    let more = format!(
-        "{}\n[[group]]\nname = \"more\"\nvrid = 99\naddresses = [\"{MORE}/24\"]\n",
-        site.config
-    );
+    let group = Group::new("more", 99).address(format!("{MORE}/24"));
+    let more = format!("{}\n{group}", site.config);
     for (host, vipd) in site.hosts.iter().zip(&site.vipds) {
         host.write("vipd/vipd.toml", &more)?;
         let reload = vipd.ctl(&["reload"])?;
@@ -192,7 +167,7 @@ fn a_witness_uses_a_file_that_is_repaired_and_reloaded() -> Result {
     let site = site("witness4")?;
     let witness = Witness::start(&site.tie, &[&site.config, "[cluster\n"])?;
     holder(&site.watch, 0, &site.hosts)?;
-    site.tie.write("witness/1.toml", &config(&site.lab, 1, ["app1", "app2"], 150))?;
+    site.tie.write("witness/1.toml", &config(&site.lab, 1, ["app1", "app2"], 150).text())?;
     witness.ctl(&["reload"])?;
     wait_until("the witness votes in both clusters", 20 * SECOND, || {
         Ok(witness.status().is_ok_and(|status| status["further"][0]["cluster"] == "lb1"))
@@ -272,7 +247,7 @@ fn a_witness_is_listed_with_its_file_and_reports_its_removal() -> Result {
 #[test]
 fn the_holder_gets_a_longer_lease_before_a_witness_that_it_needs_ends() -> Result {
     // Shorter than the lease for a restart.
-    let site = site_with("witness6", "200ms")?;
+    let site = site_with("witness6", Duration::from_millis(200))?;
     let witness = Witness::start(&site.tie, &[&site.config])?;
     let name = holder(&site.watch, 0, &site.hosts)?.name().to_owned();
     let n = usize::from(site.hosts[1].name() == name);
@@ -292,7 +267,7 @@ fn the_holder_gets_a_longer_lease_before_a_witness_that_it_needs_ends() -> Resul
 #[test]
 fn one_witness_votes_in_two_clusters() -> Result {
     let site = site("witness2")?;
-    let second = config(&site.lab, 1, ["app1", "app2"], 150);
+    let second = config(&site.lab, 1, ["app1", "app2"], 150).text();
     let mut vipds = Vec::new();
     let mut hosts = Vec::new();
     for (name, address) in [("app1", 150), ("app2", 151)] {
@@ -320,7 +295,7 @@ fn one_witness_votes_in_two_clusters() -> Result {
 
 #[test]
 fn vipctl_wait_returns_only_when_another_host_may_fail() -> Result {
-    let site = site_with("wait", "3s")?;
+    let site = site_with("wait", 3 * SECOND)?;
     let early = site.vipds[0].ctl(&["wait", "--timeout", "1"])?;
     let text = netns_tests::cluster::printed(&early);
     assert!(early.status.code() == Some(1) && text.contains("does not vote"), "{text}");

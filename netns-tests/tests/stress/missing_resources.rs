@@ -7,7 +7,8 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use netns_tests::cluster::{Cluster, NODES};
+use netns_tests::cluster::Cluster;
+use netns_tests::config::{Config, Group, Safety};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::three_nodes::{GROUP, KEY, Kind, PATIENT_LEASE, ThreeNodes};
 use netns_tests::{Disk, Error, ForgedAdvert, Host, Injector, Result, Stamp, pause, wait_until};
@@ -132,10 +133,9 @@ fn hosts_serve_as_soon_as_the_kernels_gate_can_be_opened() -> Result {
 fn hosts_can_change_from_a_lease_to_plain_vrrp_and_remove_their_key() -> Result {
     let mut cluster = ThreeNodes::started("no-key", Kind::Lease)?;
     (0..3).for_each(|n| cluster.kill(n));
-    let secret = cluster.lab.dir().join("secret").display().to_string();
-    let plain = cluster.config().replace(&format!("secret = \"{secret}\"\n"), "");
-    let plain = plain.replace("safety = \"lease\"", "safety = \"vrrp\"");
-    cluster.start_all(&plain)?;
+    let mut plain = cluster.builder().safety(Safety::Vrrp);
+    plain.secret = None;
+    cluster.start_all(&plain.text())?;
     let first = cluster.wait_holder(10 * SECOND)?;
     cluster.power_loss(first)?;
     cluster.wait_holder_but(Some(first), 10 * SECOND).map(drop)
@@ -189,8 +189,7 @@ fn vipd_serves_although_another_user_has_its_port_and_its_names() -> Result {
 fn vipd_waits_for_a_key_that_is_missing() -> Result {
     let cluster = Cluster::new("late-key")?;
     let secret = cluster.hap1.dir().join("secret");
-    let key = format!("[cluster]\nsecret = \"{}\"\n", secret.display());
-    let file = groups([85, 86], [85, 86]).replacen("[cluster]\n", &key, 1);
+    let file = groups([85, 86], [85, 86]).secret(&secret).text();
     let mut vipd = Vipd::start(&cluster.hap1, &file)?;
     wait_until("a message about the key", 5 * SECOND, || {
         Ok(vipd.process.log().contains(&*secret.to_string_lossy()))
@@ -206,7 +205,7 @@ fn vipd_waits_for_a_key_that_is_missing() -> Result {
 #[test]
 fn vipd_restores_its_socket_when_its_directory_was_emptied() -> Result {
     let cluster = Cluster::new("emptied")?;
-    let mut vipd = Vipd::start(&cluster.hap1, &groups([85, 86], [85, 86]))?;
+    let mut vipd = Vipd::start(&cluster.hap1, &groups([85, 86], [85, 86]).text())?;
     vipd.wait_role("one", "active", 5 * SECOND)?;
     let files = std::fs::read_dir(vipd.runtime()).map_err(Error::io("list a directory"))?;
     for file in files.flatten() {
@@ -216,21 +215,17 @@ fn vipd_restores_its_socket_when_its_directory_was_emptied() -> Result {
     Ok(())
 }
 
-fn groups(vrids: [u8; 2], addresses: [u8; 2]) -> String {
-    let group = |(name, (vrid, address))| {
-        format!(
-            "[[group]]\nname = \"{name}\"\nvrid = {vrid}\nsafety = \"vrrp\"\n\
-             addresses = [\"192.168.34.{address}/24\"]\n"
-        )
+fn groups(vrids: [u8; 2], addresses: [u8; 2]) -> Config {
+    let group = |name, n: usize| {
+        Group::new(name, vrids[n]).address(format!("192.168.34.{}/24", addresses[n]))
     };
-    let all = ["one", "two"].into_iter().zip(vrids.into_iter().zip(addresses));
-    format!("{NODES}{}", all.map(group).collect::<Vec<_>>().concat())
+    Config::pair(group("one", 0)).group(group("two", 1)).safety(Safety::Vrrp)
 }
 
 #[test]
 fn a_reload_on_one_processor_under_load_does_not_hang_the_daemon() -> Result {
     let cluster = Cluster::new("one-cpu")?;
-    let files = [groups([85, 86], [85, 86]), groups([86, 85], [86, 85])];
+    let files = [groups([85, 86], [85, 86]).text(), groups([86, 85], [86, 85]).text()];
     let mut vipd = Vipd::start(&cluster.hap1, &files[0])?;
     vipd.wait_role("one", "active", 5 * SECOND)?;
     let pid = vipd.process.pid().to_string();

@@ -5,6 +5,7 @@
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+use netns_tests::config::Group;
 use netns_tests::freezer::StuckDisk;
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
@@ -122,8 +123,8 @@ fn a_disk_that_does_not_answer_delays_a_reload_and_nothing_else() -> Result {
     cluster.wait_ready()?;
 
     disk.freeze()?;
-    let more = "[[group]]\nname = \"more\"\nvrid = 86\naddresses = [\"192.168.34.86/24\"]\n";
-    cluster.hosts[0].write("vipd/vipd.toml", &format!("{}\n{more}", cluster.config()))?;
+    let more = cluster.builder().group(Group::numbered("more", 86));
+    cluster.hosts[0].write("vipd/vipd.toml", &more.text())?;
     let runtime = cluster.vipd(0).runtime().to_string_lossy().into_owned();
     let vipctl = netns_tests::peer::vipd::binary("vipctl")?.to_string_lossy().into_owned();
     let reload =

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use netns_tests::cluster::{Cluster, NODES};
+use netns_tests::cluster::Cluster;
+use netns_tests::config::{Config, Group};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::usage::cpu_percent;
 use netns_tests::{Capture, Frame, Result, Stamp, hex, pause, wait_until};
@@ -54,9 +55,9 @@ struct Takeover {
 }
 
 /// `hap1` loses power, and `hap2` takes all of `addresses`, which `group` lists.
-fn take_over(label: &str, group: &str, addresses: &[IpAddr], source: &str) -> Result<Takeover> {
+fn take_over(label: &str, group: Group, addresses: &[IpAddr], source: &str) -> Result<Takeover> {
     let cluster = Cluster::new(label)?;
-    let config = format!("{NODES}{group}");
+    let config = Config::pair(group).text();
     let mut vipd1 = Vipd::start(&cluster.hap1, &config)?;
     vipd1.wait_role("many", "active", 5 * SECOND)?;
     let wanted_ips: BTreeSet<IpAddr> = addresses.iter().copied().collect();
@@ -129,8 +130,8 @@ fn five_thousand_addresses_move_and_no_advert_is_late() -> Result {
     let addresses: Vec<IpAddr> =
         (0..5000_u32).map(|n| IpAddr::from((0x0a22_0000 + 256 + n).to_be_bytes())).collect();
     let listed: Vec<String> = addresses.iter().map(|ip| format!("{ip}/32")).collect();
-    let group = format!("[[group]]\nname = \"many\"\nvrid = 85\naddresses = {listed:?}\n");
-    let seen = take_over("five-thousand", &group, &addresses, "192.168.34.133")?;
+    let group = Group::new("many", 85).addresses(listed);
+    let seen = take_over("five-thousand", group, &addresses, "192.168.34.133")?;
     assert!(seen.first < 50 * MS, "the first is announced at once: {:?}", seen.first);
     assert!(seen.first < seen.added);
     // An advert can count up to 255 addresses; the others are served all the same.
@@ -144,8 +145,8 @@ fn three_hundred_ipv6_addresses_move_and_no_advert_is_late() -> Result {
     let addresses: Vec<IpAddr> =
         (0..300).map(|n| format!("fd00:34:0:1::{n:x}").parse().expect("an address")).collect();
     let listed: Vec<String> = addresses.iter().map(|ip| format!("{ip}/128")).collect();
-    let group = format!("[[group]]\nname = \"many\"\nvrid = 85\naddresses = {listed:?}\n");
-    let seen = take_over("three-hundred", &group, &addresses, "its link-local address")?;
+    let group = Group::new("many", 85).addresses(listed);
+    let seen = take_over("three-hundred", group, &addresses, "its link-local address")?;
     assert!(seen.first < 50 * MS, "the first is announced at once: {:?}", seen.first);
     let advert = seen.frames.iter().find(|f| f.is_vrrp()).expect("an advert");
     // What fits into 1500 bytes, the link-local one first.
@@ -157,13 +158,9 @@ fn three_hundred_ipv6_addresses_move_and_no_advert_is_late() -> Result {
 #[test]
 fn two_hundred_groups_stay_on_the_holder_and_move_when_it_dies() -> Result {
     let cluster = Cluster::new("two-hundred")?;
-    let vip = |vrid: usize| format!("10.34.0.{vrid}");
-    let group = |vrid: usize| {
-        let vip = vip(vrid);
-        format!("[[group]]\nname = \"g{vrid}\"\nvrid = {vrid}\naddresses = [\"{vip}/32\"]\n")
-    };
-    let groups: String = (1..=200).map(group).collect();
-    let config = format!("{NODES}{groups}");
+    let vip = |vrid: u8| format!("10.34.0.{vrid}");
+    let group = |vrid: u8| Group::new(&format!("g{vrid}"), vrid).address(vip(vrid) + "/32");
+    let config = Config::with_nodes(2).groups((1..=200).map(group)).text();
     let roles = |vipd: &Vipd, role: &str| -> Result<usize> {
         let status = vipd.status()?;
         let groups = status["groups"].as_array().cloned().unwrap_or_default();

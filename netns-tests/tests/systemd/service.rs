@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use netns_tests::config::{Config, Group, Node};
 use netns_tests::nspawn::{Host, SERVICE};
 
 /// `CAP_NET_ADMIN`, `CAP_NET_RAW`, `CAP_IPC_LOCK`, `CAP_SYS_NICE` and `CAP_BPF`.
@@ -12,25 +13,11 @@ const CAPABILITIES: &str = "0000008000807000";
 const VIP: &str = "192.0.2.100";
 const SECOND_VIP: &str = "192.0.2.101";
 
-fn config(addresses: &str, proxy: &str) -> String {
-    format!(
-        r#"cluster = {{ name = "lb" }}
-
-[[node]]
-name = "hap1"
-address = "192.0.2.1"
-
-[[node]]
-name = "hap2"
-address = "192.0.2.2"
-
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = [{addresses}]
-{proxy}
-"#
-    )
+fn config(keys: &str) -> Config {
+    Config::new("lb")
+        .node(Node::new("hap1", "192.0.2.1"))
+        .node(Node::new("hap2", "192.0.2.2"))
+        .group(Group::new("postgres", 85).address(format!("{VIP}/24")).keys(keys))
 }
 
 /// A host with everything of the package but the programs.
@@ -43,18 +30,18 @@ fn packaged() -> Host {
 }
 
 /// A host on which the service can be started.
-fn ready(addresses: &str, proxy: &str) -> Host {
+fn ready(proxy: &str) -> Host {
     let host = packaged();
     host.install_programs().unwrap_or_else(|e| panic!("{e}"));
     host.sh("ip link add eth0 type veth peer name far; ip link set far up; ip link set eth0 up");
     host.sh("ip address add 192.0.2.1/24 dev eth0");
-    configure(&host, &config(addresses, proxy));
+    configure(&host, &config(proxy).text());
     host
 }
 
 /// A host on which the service runs and holds its address.
-fn serving(addresses: &str, proxy: &str) -> Host {
-    let host = ready(addresses, proxy);
+fn serving(proxy: &str) -> Host {
+    let host = ready(proxy);
     host.sh("systemctl start vipd.service || { journalctl -u vipd --no-pager; exit 1; }");
     host.wait_until(&has_address());
     host
@@ -87,7 +74,7 @@ fn has_leftovers() -> String {
 
 #[test]
 fn a_stopped_service_leaves_nothing_in_the_kernel() {
-    let host = serving(&format!("\"{VIP}/24\""), "");
+    let host = serving("");
     host.sh(&has_leftovers());
     host.sh("systemctl stop vipd.service");
     host.sh(&format!("! {}", has_leftovers()));
@@ -95,7 +82,7 @@ fn a_stopped_service_leaves_nothing_in_the_kernel() {
 
 #[test]
 fn the_address_is_removed_when_a_killed_service_cannot_start_again() {
-    let host = serving(&format!("\"{VIP}/24\""), "");
+    let host = serving("");
     host.write("/etc/vipd/vipd.toml", b"no configuration", 0o644).unwrap_or_else(|e| panic!("{e}"));
     host.sh("systemctl kill -s KILL vipd.service");
     host.wait_until("systemctl -q is-failed vipd.service");
@@ -105,7 +92,7 @@ fn the_address_is_removed_when_a_killed_service_cannot_start_again() {
 
 #[test]
 fn a_full_or_read_only_disk_does_not_keep_the_service_from_starting() {
-    let host = ready(&format!("\"{VIP}/24\""), "");
+    let host = ready("");
     // No further file or directory fits there.
     host.sh("mount -t tmpfs -o size=4k,nr_inodes=1 full /tmp");
     host.sh("mount -t tmpfs -o ro full /var/tmp");
@@ -115,7 +102,7 @@ fn a_full_or_read_only_disk_does_not_keep_the_service_from_starting() {
 
 #[test]
 fn a_host_that_gets_its_name_late_serves_without_a_second_start() {
-    let host = ready(&format!("\"{VIP}/24\""), "");
+    let host = ready("");
     host.sh("hostname localhost; systemctl start --no-block vipd.service");
     host.wait_until("systemctl show -P StatusText vipd.service | grep -q localhost");
     host.sh("hostname hap1");
@@ -125,7 +112,7 @@ fn a_host_that_gets_its_name_late_serves_without_a_second_start() {
 /// Here the program is missing for a while, but any other requirement of systemd may be.
 #[test]
 fn a_service_that_systemd_gave_up_is_started_again_until_an_operator_stops_it() {
-    let host = ready(&format!("\"{VIP}/24\""), "");
+    let host = ready("");
     let drop_in = |unit: &str, text: &str| {
         host.write(&format!("/etc/systemd/system/{unit}.d/soon.conf"), text.as_bytes(), 0o644)
             .unwrap_or_else(|e| panic!("{e}"));
@@ -149,7 +136,7 @@ fn a_service_that_systemd_gave_up_is_started_again_until_an_operator_stops_it() 
 
 #[test]
 fn an_address_that_was_added_by_hand_is_removed_after_a_failed_start() {
-    let host = serving(&format!("\"{VIP}/24\""), "");
+    let host = serving("");
     host.sh(&format!("ip address add {VIP}/32 dev lo"));
     configure(&host, "no configuration");
     host.sh("systemctl kill -s KILL vipd.service");
@@ -174,7 +161,7 @@ fn an_address_that_was_added_by_hand_is_removed_after_a_failed_start() {
 /// As after a restore of `/etc/passwd`.
 #[test]
 fn vipd_uses_its_gate_after_its_user_id_has_changed() {
-    let host = serving(&format!("\"{VIP}/24\""), "");
+    let host = serving("");
     host.sh("sed -i 's/^vipd:x:[0-9]*/vipd:x:4242/' /etc/passwd; systemctl restart vipd.service");
     host.sh("test \"$(stat -c %u /run/vipd-bpf/slots)\" = 4242");
     host.wait_until(&has_address());
@@ -241,7 +228,7 @@ fn the_drop_in_for_a_watchdog_is_valid_and_adds_few_rights() {
     host.sh("ip link add eth0 type veth peer name far; ip link set far up; ip link set eth0 up");
     host.sh("ip address add 192.0.2.1/24 dev eth0");
     let watchdog = "[watchdog]\ndevice = \"/dev/watchdog0\"\n";
-    configure(&host, &config(&format!("\"{VIP}/24\""), watchdog));
+    configure(&host, &config(watchdog).text());
     host.sh("systemctl start vipd.service");
     host.wait_until("vipctl status | grep -q watchdog-missing");
     host.wait_until(&format!("ip -o address | grep -q ' {VIP}/'"));
@@ -250,7 +237,7 @@ fn the_drop_in_for_a_watchdog_is_valid_and_adds_few_rights() {
 
 #[test]
 fn the_service_is_not_root_and_leaves_nothing_behind() {
-    let host = serving(&format!("\"{VIP}/24\""), "");
+    let host = serving("");
     assert_eq!(host.sh("systemctl is-active vipd.service"), "active");
     let pid = main_pid(&host);
     assert_eq!(host.sh(&format!("stat -c %U /proc/{pid}")), "vipd");
@@ -274,14 +261,15 @@ fn the_service_is_not_root_and_leaves_nothing_behind() {
 
 #[test]
 fn a_reload_applies_a_good_file_and_a_bad_one_changes_nothing() {
-    let host = serving(&format!("\"{VIP}/24\""), "");
+    let host = serving("");
     let pid = main_pid(&host);
     configure(&host, "this is no configuration");
     fails(&host, "systemctl reload vipd.service");
     host.wait_until("systemctl is-active -q vipd.service");
     host.sh(&format!("ip -o address | grep ' {VIP}/'"));
 
-    configure(&host, &config(&format!("\"{VIP}/24\", \"{SECOND_VIP}/24\""), ""));
+    let two_addresses = config("").map_groups(|group| group.address(format!("{SECOND_VIP}/24")));
+    configure(&host, &two_addresses.text());
     host.sh("systemctl reload vipd.service");
     host.wait_until(&format!("ip -o address | grep -q ' {SECOND_VIP}/'"));
     host.sh(&format!("ip -o address | grep ' {VIP}/'"));
@@ -290,11 +278,10 @@ fn a_reload_applies_a_good_file_and_a_bad_one_changes_nothing() {
 
 #[test]
 fn systemd_leaves_vipd_alone_in_a_pause_that_the_file_tolerates() {
-    let address = format!("\"{VIP}/24\"");
-    let host = serving(&address, "");
+    let host = serving("");
     let pid = main_pid(&host);
     host.sh(&format!("kill -STOP {pid}; sleep 2; kill -CONT {pid}"));
-    configure(&host, &config(&address, "interval = '2s'"));
+    configure(&host, &config("interval = '2s'").text());
     host.sh("systemctl reload vipd");
     host.wait_until("test $(systemctl show -P WatchdogUSec vipd) = 7s");
     host.sh(&format!("systemctl daemon-reload; kill -STOP {pid}; sleep 4; kill -CONT {pid}"));
@@ -304,7 +291,7 @@ fn systemd_leaves_vipd_alone_in_a_pause_that_the_file_tolerates() {
 
 #[test]
 fn systemd_restarts_a_daemon_that_hangs() {
-    let host = serving(&format!("\"{VIP}/24\""), "");
+    let host = serving("");
     let pid = main_pid(&host);
     host.sh(&format!("kill -STOP {pid}"));
     host.wait_until("test $(systemctl show -P NRestarts vipd.service) = 1");
@@ -315,7 +302,7 @@ fn systemd_restarts_a_daemon_that_hangs() {
 
 #[test]
 fn the_service_is_not_restarted_with_a_bad_configuration() {
-    let host = serving(&format!("\"{VIP}/24\""), "");
+    let host = serving("");
     host.sh("systemctl stop vipd.service");
     configure(&host, "this is no configuration");
     fails(&host, "systemctl start vipd.service");
@@ -325,7 +312,7 @@ fn the_service_is_not_restarted_with_a_bad_configuration() {
 #[test]
 fn haproxy_runs_only_on_the_host_with_the_address() {
     let proxy = r#"proxy = { unit = "haproxy.service", run = "active" }"#;
-    let host = serving(&format!("\"{VIP}/24\""), proxy);
+    let host = serving(proxy);
     host.wait_until("systemctl is-active -q haproxy.service");
     let first = host.sh("systemctl show -P MainPID haproxy.service");
     host.sh("systemctl kill -s KILL haproxy.service");
@@ -348,7 +335,7 @@ fn hooks_cannot_read_the_secrets_of_vipd_and_are_also_called_at_the_stop() {
          $(vipctl maintenance on >/dev/null 2>&1 && echo order) $(ls /var/lib/vipd 2>/dev/null)\" >>{CALLS}\n"
     );
     let hook = "[[hook]]\nrun = [\"/etc/vipd/notify\"]\n";
-    let host = serving(&format!("\"{VIP}/24\""), hook);
+    let host = serving(hook);
     host.write("/etc/vipd/secret", b"secret", 0o600).unwrap_or_else(|e| panic!("{e}"));
     host.sh("chown vipd /etc/vipd/secret");
     // The script is missing: that is reported, and everything else works.
@@ -373,8 +360,7 @@ fn hooks_cannot_read_the_secrets_of_vipd_and_are_also_called_at_the_stop() {
 #[test]
 fn without_polkit_vipd_manages_the_units_on_the_lists_and_no_others() {
     let proxy = |unit: &str| format!("proxy = {{ unit = \"{unit}\", run = \"active\" }}");
-    let addresses = format!("\"{VIP}/24\"");
-    let host = ready(&addresses, &proxy("haproxy.service"));
+    let host = ready(&proxy("haproxy.service"));
     host.sh("systemctl mask --now polkit.service");
     host.sh("vipctl check; systemctl start vipd.service");
     host.wait_until("systemctl is-active -q haproxy.service");
@@ -383,7 +369,7 @@ fn without_polkit_vipd_manages_the_units_on_the_lists_and_no_others() {
     // polkit runs again, but its rule does not have this unit.
     host.sh("systemctl unmask polkit.service; systemctl stop vipd-root.socket");
     add_own_unit(&host);
-    configure(&host, &config(&addresses, &proxy("own.service")));
+    configure(&host, &config(&proxy("own.service")).text());
     let remedy = "add the line `unit own.service` to /etc/vipd/allowed";
     let refused = fails(&host, "vipctl check >&2");
     assert!(refused.contains(remedy), "before the first start: {refused}");
@@ -417,7 +403,7 @@ fn add_own_unit(host: &Host) {
 
 #[test]
 fn a_unit_that_only_a_rule_of_polkit_allows_is_managed() {
-    let host = ready(&format!("\"{VIP}/24\""), r#"proxy = { unit = "own.service" }"#);
+    let host = ready(r#"proxy = { unit = "own.service" }"#);
     add_own_unit(&host);
     host.sh("sed s/varnish/own/ /usr/share/polkit-1/rules.d/50-vipd.rules >/etc/polkit-1/rules.d/50-vipd.rules");
     host.sh("systemctl restart polkit.service; vipctl check; systemctl start vipd.service");
@@ -426,7 +412,7 @@ fn a_unit_that_only_a_rule_of_polkit_allows_is_managed() {
 
 #[test]
 fn check_names_a_systemd_that_is_too_old() {
-    let host = ready(&format!("\"{VIP}/24\""), "");
+    let host = ready("");
     host.sh("vipctl check");
     let old = b"#!/bin/sh\necho 'systemd 239 (239-82.el8)'\n";
     host.write("/opt/systemctl", old, 0o755).unwrap_or_else(|e| panic!("{e}"));
@@ -436,7 +422,7 @@ fn check_names_a_systemd_that_is_too_old() {
 
 #[test]
 fn started_by_hand_as_root_vipd_runs_a_script_as_nobody_or_says_why_not() {
-    let host = ready(&format!("\"{VIP}/24\""), "[[hook]]\nrun = [\"/opt/scripts/notify\"]\n");
+    let host = ready("[[hook]]\nrun = [\"/opt/scripts/notify\"]\n");
     let script = b"#!/bin/sh\necho user $(id -un)\n";
     host.write("/opt/scripts/notify", script, 0o755).unwrap_or_else(|e| panic!("{e}"));
     let call = |wrapper: &str| {
@@ -459,8 +445,7 @@ fn started_by_hand_as_root_vipd_runs_a_script_as_nobody_or_says_why_not() {
 
 #[test]
 fn check_doctor_and_apply_see_a_file_as_the_daemon_will() {
-    let addresses = format!("\"{VIP}/24\"");
-    let host = serving(&addresses, "");
+    let host = serving("");
     host.sh("install -m 777 /bin/true /opt/open; install -m 700 /bin/true /opt/closed");
     host.sh("install /bin/true /home/mine; printf '#!/bin/sh\\nkillall -0 systemd' >/opt/alive");
     host.sh("chmod 755 /opt/alive; cp /etc/vipd/vipd.toml /opt/good.toml");
@@ -474,7 +459,9 @@ fn check_doctor_and_apply_see_a_file_as_the_daemon_will() {
     ];
     // Without a key, only a host that is alone can apply a file.
     let alone = |more: &str| {
-        config(&addresses, more).replace("[[node]]\nname = \"hap2\"\naddress = \"192.0.2.2\"", "")
+        let mut config = config(more);
+        config.nodes.truncate(1);
+        config.text()
     };
     configure(&host, &alone(""));
     host.sh("vipctl reload --yes; vipctl apply --yes /etc/vipd/vipd.toml");
@@ -502,7 +489,7 @@ fn check_doctor_and_apply_see_a_file_as_the_daemon_will() {
 
 #[test]
 fn a_shutdown_waits_for_vipd_again_soon_after_a_restart_of_dbus() {
-    let host = serving(&format!("\"{VIP}/24\""), "");
+    let host = serving("");
     let newest = "grep -l WHO=vipd /run/systemd/inhibit/*[0-9] | xargs -r stat -c %y";
     host.wait_until(&format!("{newest} | grep -q ."));
     let before = host.sh(newest);

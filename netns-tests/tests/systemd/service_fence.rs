@@ -12,6 +12,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use netns_tests::config::{Config, Group, Node, Safety};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::nspawn;
 use netns_tests::peer::bmc::{Bmc, USER};
@@ -33,14 +34,12 @@ const PING: &str = "{ agent = \"fence_heuristics_ping\", ping_targets = \"192.16
 
 /// The file of two nodes; `device` fences the second one.
 fn config(secret: &str, device: &str) -> String {
-    format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"{secret}\"\n\
-         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"\n\
-         fence = {{ agent = \"/bin/false\" }}\n\
-         [[node]]\nname = \"hap2\"\naddress = \"192.168.34.133\"\nfence = {device}\n\
-         [[group]]\nname = \"web\"\nvrid = 85\naddresses = [\"192.168.34.85/24\"]\n\
-         safety = \"lease+fence\"\n"
-    )
+    Config::new("lb")
+        .secret(secret)
+        .node(Node::numbered(0).fence("{ agent = \"/bin/false\" }"))
+        .node(Node::numbered(1).fence(device))
+        .group(Group::numbered("web", 85).safety(Safety::LeaseFence))
+        .text()
 }
 
 /// A host with the package and the agent, not started. Only root may read its key.
@@ -128,7 +127,7 @@ fn wait_for_both(machine: &nspawn::Host) -> netns_tests::Result<Value> {
 #[test]
 #[ignore = "takes minutes: make test-slow"]
 fn twenty_reboots_of_the_standby_and_twenty_restarts_cut_no_power() -> netns_tests::Result {
-    let rig = FencedCluster::new("reboots", 2, "lease+fence", FAST_DEVICE, DEFAULT_WAITS)?;
+    let rig = FencedCluster::new("reboots", 2, Safety::LeaseFence, FAST_DEVICE, DEFAULT_WAITS)?;
     let dir = rig.cluster.lab.dir().display();
     let config = rig
         .config

@@ -4,27 +4,16 @@
 
 use std::thread;
 
+use netns_tests::config::{Config, Group};
 use netns_tests::nspawn::{self, SERVICE};
 use netns_tests::{Host, Lab, Result};
 
 const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 /// The file of the first two hosts.
-const FILE: &str = r#"# The load balancers of the shop.
-cluster = { name = "lb", secret = "/etc/vipd/secret" }
-
-[[node]]
-name = "hap1"
-address = "192.168.34.132"
-
-[[node]]
-name = "hap2"
-address = "192.168.34.133"
-
-[[group]]
-name = "postgres"
-vrid = 85
-addresses = ["192.168.34.85/24"]
-"#;
+fn first_file() -> String {
+    let config = Config::pair(Group::postgres()).secret("/etc/vipd/secret");
+    format!("# The load balancers of the shop.\n{config}")
+}
 
 /// A machine on which the package was installed.
 fn machine(name: &str, namespace: &str) -> nspawn::Host {
@@ -48,7 +37,7 @@ fn machines(lab: &Lab, count: u8) -> Result<(Vec<nspawn::Host>, Vec<Host>)> {
         hosts.push(host);
     }
     for old in &machines[..2] {
-        old.write("/etc/vipd/vipd.toml", FILE.as_bytes(), 0o644)
+        old.write("/etc/vipd/vipd.toml", first_file().as_bytes(), 0o644)
             .and_then(|()| old.write("/etc/vipd/secret", KEY.as_bytes(), 0o640))
             .unwrap_or_else(|e| panic!("{e}"));
         old.sh("chown root:vipd /etc/vipd/secret; systemctl start vipd");

@@ -7,6 +7,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use netns_tests::config::{Config, Group};
 use netns_tests::nspawn;
 use netns_tests::session::{Activity, Database, Session};
 use netns_tests::three_nodes::PATIENT_LEASE;
@@ -28,15 +29,11 @@ fn vip() -> IpAddr {
 }
 
 fn config(lease: Option<Duration>) -> String {
-    let lease =
-        lease.map_or_else(String::new, |term| format!("lease = \"{}ms\"\n", term.as_millis()));
-    let node =
-        |n: u8| format!("[[node]]\nname = \"hap{n}\"\naddress = \"192.168.34.{}\"\n", 131 + n);
-    let nodes: String = (1..=3).map(node).collect();
-    format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"/etc/vipd/secret\"\n{lease}{nodes}\n\
-         [[group]]\nname = \"postgres\"\nvrid = 85\naddresses = [\"{VIP}/24\"]\n"
-    )
+    Config::with_nodes(3)
+        .secret("/etc/vipd/secret")
+        .lease(lease)
+        .group(Group::new("postgres", 85).address(format!("{VIP}/24")))
+        .text()
 }
 
 /// Three machines with the packaged service, and a client that asks all the time.

@@ -13,6 +13,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
+use netns_tests::config::{Config, Group, Node};
 use netns_tests::nspawn;
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::{Host, Lab, Result, Stamp, Watch, pause};
@@ -28,14 +29,10 @@ fn vip() -> IpAddr {
 
 /// The configuration, with the key at `secret`: the witness has it elsewhere than the lab.
 fn config(secret: &Path) -> String {
-    format!(
-        "[cluster]\nname = \"lb\"\nsecret = \"{}\"\n\
-         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"\n\
-         [[node]]\nname = \"hap2\"\naddress = \"192.168.34.133\"\n\
-         [[witness]]\nname = \"tie\"\naddress = \"192.168.34.140\"\n\
-         [[group]]\nname = \"postgres\"\nvrid = 85\naddresses = [\"{VIP}/24\"]\n",
-        secret.display()
-    )
+    Config::pair(Group::new("postgres", 85).address(format!("{VIP}/24")))
+        .secret(secret)
+        .witness(Node::new("tie", "192.168.34.140"))
+        .text()
 }
 
 /// A machine with the packaged witness, which does not run yet. Only root may read its key.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use netns_tests::config::Node;
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::session::{Activity, Database, Session, wait_all_ended};
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
@@ -117,8 +118,9 @@ fn a_backup_whose_firewall_drops_everything_draws_no_client_away() -> Result {
 fn a_neighbour_with_the_same_vrid_is_ignored_also_in_a_failover() -> Result {
     let mut pair = Pair::start("neighbour")?;
     let session = pair.connect()?;
-    let text = pair.nodes.config_of(&[2]).replace("34.85/", "34.86/");
-    let text = text.replace("34.134\"", "34.134\"\npriority = 254") + "preempt = true\n";
+    let mut config = pair.nodes.builder_of(&[]).node(Node::numbered(2).priority(254));
+    config.groups[0].addresses = vec!["192.168.34.86/24".into()];
+    let text = config.map_groups(|group| group.preempt(true)).text();
     let _neighbour = Vipd::start(&pair.nodes.hosts[2], &text)?;
     pair.wait_status(1, 1, "192.168.34.134 uses the VRID of this group for other addresses")?;
     assert!(session.end().is_none());

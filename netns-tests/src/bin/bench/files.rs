@@ -1,16 +1,18 @@
 //! The addresses of the lab, and the configuration files of both programs.
 
-use std::fmt::Write as _;
 use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
-use netns_tests::hiccups::PATIENT_LEASE;
+use netns_tests::config::{Config, Group, Node, Safety};
 use netns_tests::peer::keepalived::{self, Instance, real_time};
+use netns_tests::three_nodes::PATIENT_LEASE;
 use netns_tests::{Error, Lab, Result};
 
-use crate::setting::{FAST_INTERVAL, INTERVAL, SHORTEST_LEASE, SLOW_INTERVAL, Setting, Size};
+use crate::setting::{
+    FAST_INTERVAL, INTERVAL, SHORT_QUEUE_TIME, SHORTEST_LEASE, SLOW_INTERVAL, Setting, Size,
+};
 
 /// Priorities of the three hosts. The first one holds everything while it can.
 pub(crate) const PRIORITIES: [u8; 3] = [200, 150, 100];
@@ -37,53 +39,43 @@ pub(crate) fn config(lab: &Lab, setting: Setting, size: Size, index: usize) -> R
         Setting::FastKeepalived => Ok(real_time(&of_keepalived(FAST_INTERVAL, size, index))),
         Setting::SlowKeepalived => Ok(of_keepalived(SLOW_INTERVAL, size, index)),
         Setting::Vrrp => Ok(with_vrrp(size)),
-        Setting::Lease => with_lease(lab, "", &PRIORITIES, size),
-        Setting::PatientLease => with_lease(lab, PATIENT_LEASE, &PRIORITIES, size),
-        Setting::ShortLease => with_lease(lab, SHORTEST_LEASE, &PRIORITIES, size),
+        Setting::Lease => Ok(with_lease(lab, &PRIORITIES, size)?.text()),
+        Setting::PatientLease => {
+            Ok(with_lease(lab, &PRIORITIES, size)?.lease(PATIENT_LEASE).text())
+        }
+        Setting::ShortLease => {
+            let config = with_lease(lab, &PRIORITIES, size)?;
+            Ok(config.lease(SHORTEST_LEASE).queue_time(SHORT_QUEUE_TIME).text())
+        }
     }
 }
 
-/// A cluster with a node for each of `priorities`, and with further `keys`. Writes its secret.
-pub(crate) fn with_lease(lab: &Lab, keys: &str, priorities: &[u8], size: Size) -> Result<String> {
+/// A cluster with a node for each of `priorities`. Writes its secret.
+pub(crate) fn with_lease(lab: &Lab, priorities: &[u8], size: Size) -> Result<Config> {
     let path = lab.dir().join("secret");
     if !path.exists() {
         let file = std::fs::OpenOptions::new().create_new(true).write(true).mode(0o600).open(&path);
         file.and_then(|mut file| file.write_all("5a0f".repeat(16).as_bytes()))
             .map_err(Error::io("write a secret"))?;
     }
-    let cluster = format!("secret = \"{}\"\n{keys}", path.display());
-    Ok(of_vipd(&cluster, priorities, "safety = \"lease\"\n", size))
+    Ok(of_vipd(priorities, size).secret(path).safety(Safety::Lease))
 }
 
 /// Sets the checksum that keepalived uses, so that both daemons send the same packets: by default,
 /// vipd sends each advert with both checksums until it has heard a peer. The restore limit is high
 /// because the benchmark deletes the address often.
 fn with_vrrp(size: Size) -> String {
-    let group = format!(
-        "safety = \"vrrp\"\ninterval = \"{}ms\"\nchecksum = \"pseudo\"\nrestore-limit = 100\n",
-        INTERVAL.as_millis()
-    );
-    of_vipd("", &PRIORITIES, &group, size)
+    let keys = "checksum = \"pseudo\"\nrestore-limit = 100";
+    let config = of_vipd(&PRIORITIES, size).safety(Safety::Vrrp);
+    config.map_groups(|group| group.interval(INTERVAL).keys(keys)).text()
 }
 
-fn of_vipd(cluster_keys: &str, priorities: &[u8], group_keys: &str, size: Size) -> String {
-    let mut text = format!("[cluster]\nname = \"lb\"\n{cluster_keys}");
-    for (index, priority) in priorities.iter().enumerate() {
-        let (name, address) = (host_name(index), host_address(index));
-        let _ = writeln!(
-            text,
-            "[[node]]\nname = \"{name}\"\naddress = \"{address}\"\npriority = {priority}"
-        );
-    }
-    for vrid in 1..=size.groups {
-        let _ = writeln!(
-            text,
-            "[[group]]\nname = \"g{vrid}\"\nvrid = {vrid}\npreempt = true\n{group_keys}\
-             addresses = {:?}",
-            addresses(size, vrid)
-        );
-    }
-    text
+fn of_vipd(priorities: &[u8], size: Size) -> Config {
+    let node = |n| Node::new(&host_name(n), &host_address(n)).priority(priorities[n]);
+    let group = |vrid: u8| {
+        Group::new(&format!("g{vrid}"), vrid).addresses(addresses(size, vrid)).preempt(true)
+    };
+    Config::new("lb").nodes((0..priorities.len()).map(node)).groups((1..=size.groups).map(group))
 }
 
 fn of_keepalived(interval: Duration, size: Size, index: usize) -> String {

@@ -8,8 +8,10 @@ pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const FAST_INTERVAL: Duration = Duration::from_millis(10);
 /// The default interval of keepalived.
 pub(crate) const SLOW_INTERVAL: Duration = Duration::from_secs(1);
-/// The keys under `[cluster]` for the shortest lease, with a queue time that suits a lab.
-pub(crate) const SHORTEST_LEASE: &str = "lease = \"20ms\"\nqueue-time = \"2ms\"\n";
+/// The shortest lease that vipd accepts.
+pub(crate) const SHORTEST_LEASE: Duration = Duration::from_millis(20);
+/// A queue time that suits that lease in a lab.
+pub(crate) const SHORT_QUEUE_TIME: Duration = Duration::from_millis(2);
 
 /// A program with its timing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -19,7 +19,7 @@ const SIZE: Size = Size { groups: 50, addresses: 1 };
 pub(crate) fn measure(window: Duration, progress: &Progress) -> Result<Table> {
     progress.show("seven nodes, fifty groups");
     let lab = Lab::new("seven")?;
-    let config = with_lease(&lab, "", &[100; NODES], SIZE)?;
+    let config = with_lease(&lab, &[100; NODES], SIZE)?.text();
     let start = |index| {
         let host = lab.host(&host_name(index), &[&format!("{}/24", host_address(index))])?;
         Vipd::start(&host, &config)

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::{Machine, Release, tools, unit};
 use crate::clock::wait_until;
+use crate::config::{Config, Group, Node, Safety};
 use crate::three_nodes::KEY;
 use crate::{Error, Result};
 
@@ -76,16 +77,17 @@ impl Cluster {
     }
 
     /// The file of the hosts, with this `safety`.
-    pub fn config(safety: &str) -> String {
-        let mut text =
-            String::from("[cluster]\nname = \"lb\"\nsecret = \"/etc/secret\"\nlease = \"3s\"\n");
-        for (n, name) in HOSTS.iter().enumerate() {
-            text += &format!("[[node]]\nname = \"{name}\"\naddress = \"192.168.34.1{n}\"\n");
-        }
-        text + &format!(
-            "[[group]]\nname = \"web\"\nvrid = 85\naddresses = [\"{VIP}/24\", \"{VIP6}/64\"]\n\
-             interval = \"1s\"\nsafety = \"{safety}\"\n"
-        )
+    pub fn config(safety: Safety) -> Config {
+        let node = |n: usize| Node::new(HOSTS[n], &format!("192.168.34.1{n}"));
+        let group = Group::new("web", 85)
+            .addresses([format!("{VIP}/24"), format!("{VIP6}/64")])
+            .interval(Duration::from_secs(1))
+            .safety(safety);
+        Config::new("lb")
+            .secret("/etc/secret")
+            .lease(Duration::from_secs(3))
+            .nodes((0..HOSTS.len()).map(node))
+            .group(group)
     }
 
     /// Makes the hosts, without daemons, and the client, which asks for the address from now on.
