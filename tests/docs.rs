@@ -13,7 +13,8 @@ const CONDITIONS: &str = "docs/reference/conditions.md";
 const REFERENCE: &str = "docs/reference/reference.md";
 const NAMES: &str = "## Conditions and notes";
 /// Documents outside of `docs/`.
-const TOP: [&str; 4] = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "ARCHITECTURE.md"];
+const TOP: [&str; 5] =
+    ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "ARCHITECTURE.md", "SECURITY.md"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -215,7 +216,8 @@ fn the_readme_links_to_every_page() {
 fn every_link_of_an_installed_document_has_a_target() {
     let installed: BTreeSet<_> = files("docs", ".md")
         .into_iter()
-        .chain(["README.md", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE"].map(PathBuf::from))
+        .chain(["README.md", "CHANGELOG.md", "SECURITY.md"].map(PathBuf::from))
+        .chain(["LICENSE-MIT", "LICENSE-APACHE"].map(PathBuf::from))
         .filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()))
         .chain(["vipd", "minimal", "active-active"].map(|name| format!("examples/{name}.toml")))
         .chain(

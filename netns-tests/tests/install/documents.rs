@@ -1,4 +1,4 @@
-//! The commands of README.md and of the guide from keepalived, run on three new hosts with a real
+//! The commands of install.md and of the guide from keepalived, run on three new hosts with a real
 //! systemd, which serve an address in the end.
 //!
 //! Needs root, `debootstrap`, `systemd-nspawn` and keepalived, and `vipd` built in the profile of
@@ -163,9 +163,9 @@ fn new_host(host: &Host) -> Machine {
 }
 
 #[test]
-fn the_commands_of_the_readme_make_three_new_hosts_serve_an_address() -> Result {
+fn the_commands_of_the_guide_make_three_new_hosts_serve_an_address() -> Result {
     let scene = Scene::new("readme")?;
-    for (info, text) in blocks(&document("README.md"), "## Install") {
+    for (info, text) in blocks(&document("docs/guides/install.md"), "## Set up three hosts") {
         let on: Vec<_> = match &*info {
             "console each" => (0..3).collect(),
             "console hap1" => vec![0],
@@ -222,7 +222,7 @@ fn the_commands_of_the_readme_make_three_new_hosts_serve_an_address() -> Result 
     assert!(!seen.status.success(), "{}", String::from_utf8_lossy(&seen.stdout));
     scene.run_block(
         1,
-        &block(&blocks(&document("docs/guides/concepts.md"), "### Proxy care"), "console"),
+        &block(&blocks(&document("docs/guides/proxies.md"), "## Proxy care"), "console"),
     );
     // A shutdown stops HAProxy together with vipd, which is no failure of HAProxy.
     let _ = first.run(["/usr/bin/systemctl", "poweroff"]);
@@ -357,7 +357,7 @@ fn the_guide_from_keepalived_works_there_and_back() -> Result {
 #[ignore = "takes minutes: make test-slow"]
 fn reloads_of_haproxy_move_nothing_with_the_documented_check_of_its_socket() -> Result {
     let scene = Scene::new("haproxy")?;
-    let care = blocks(&document("docs/guides/concepts.md"), "### Proxy care");
+    let care = blocks(&document("docs/guides/proxies.md"), "## Proxy care");
     scene.write(&[0, 1, 2], &(document("conf/minimal.toml") + &block(&care, "toml")));
     for machine in &scene.machines {
         let installed = machine.install(&nspawn::SERVICE).and_then(|()| machine.install_programs());

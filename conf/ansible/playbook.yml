@@ -1,0 +1,64 @@
+# Installs or upgrades vipd on Debian hosts whose proxy is already installed. See ansible.md.
+- name: Set up vipd
+  hosts: vipd
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  # A new key must be loaded even if a later task fails, because the next run sees no change.
+  force_handlers: true
+  vars_files:
+    - vault.yml
+
+  tasks:
+    - name: Copy the package
+      ansible.builtin.copy:
+        src: vipd.deb
+        dest: /var/cache/vipd.deb
+        mode: "0644"
+
+    - name: Install the package
+      ansible.builtin.apt:
+        deb: /var/cache/vipd.deb
+      # An upgrade restarts vipd, so the hosts take turns.
+      throttle: 1
+
+    # The key comes first, because the validation of the configuration reads it.
+    - name: Write the cluster key
+      ansible.builtin.copy:
+        content: "{{ vipd_key | trim }}\n"
+        dest: /etc/vipd/secret
+        owner: root
+        group: root
+        mode: "0600"
+      no_log: true
+      diff: false
+      notify: Reload vipd
+
+    - name: Write the configuration
+      ansible.builtin.copy:
+        src: vipd.toml
+        dest: /etc/vipd/vipd.toml
+        owner: root
+        group: root
+        mode: "0644"
+        validate: vipctl check %s
+      notify: Reload vipd
+
+    - name: Start vipd
+      ansible.builtin.systemd:
+        name: vipd
+        enabled: true
+        state: started
+
+  handlers:
+    - name: Reload vipd
+      ansible.builtin.systemd:
+        name: vipd
+        state: reloaded
+      throttle: 1
+
+  post_tasks:
+    - name: Wait until the cluster would survive the loss of a host
+      ansible.builtin.command: vipctl wait
+      changed_when: false
+      tags: wait
