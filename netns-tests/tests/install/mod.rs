@@ -5,6 +5,7 @@ mod distributions;
 mod documents;
 mod kernels;
 mod package;
+mod quick_start;
 mod stack;
 mod stored;
 mod upgrade;
