@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use nix::time::ClockId;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -32,7 +33,7 @@ use crate::wire::peer::connections::{Connection, ConnectionList};
 const TICK: Duration = Duration::from_millis(10);
 const LISTS_PER_TICK: usize = 2;
 const RESETS_PER_TICK: usize = 50;
-/// The kernel is asked for connections at most this often, and at most 1/`REST` of the time.
+/// The kernel is asked for connections at most this often, and with at most 1/`REST` of a processor.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
 const REST: u32 = 50;
 /// While the kernel's counters show no change, it is asked only this often.
@@ -187,12 +188,21 @@ impl ClientConnections {
 
 fn ask(addresses: BTreeSet<IpAddr>) -> Listing {
     tokio::task::spawn_blocking(move || {
-        let began = clock::now();
         let list: Vec<_> = addresses.iter().copied().collect();
-        let found =
-            if list.is_empty() { Ok(Vec::new()) } else { sockdiag::connections(&list, LIMIT) };
-        (addresses, clock::now().since(began), found)
+        let (took, found) = with_processor_time(|| {
+            if list.is_empty() { Ok(Vec::new()) } else { sockdiag::connections(&list, LIMIT) }
+        });
+        (addresses, took, found)
     })
+}
+
+/// Waiting for a processor does not count. Otherwise a busy host would list nothing for seconds, and
+/// the clients that connect meanwhile would not be reset after a power loss.
+fn with_processor_time<T>(work: impl FnOnce() -> T) -> (Duration, T) {
+    let used = || ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(Duration::ZERO, Duration::from);
+    let before = used();
+    let result = work();
+    (used().saturating_sub(before), result)
 }
 
 impl State {
@@ -380,6 +390,12 @@ impl ResetReport {
 mod tests {
     use super::*;
     use crate::types::Incarnation;
+
+    #[test]
+    fn a_listing_that_had_to_wait_does_not_delay_the_next_one() {
+        let (took, ()) = with_processor_time(|| std::thread::park_timeout(LIST_INTERVAL));
+        assert!(took < LIST_INTERVAL / 5, "{took:?}");
+    }
 
     #[test]
     fn a_holder_that_gets_its_address_back_resets_only_if_another_one_had_clients() {
