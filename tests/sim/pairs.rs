@@ -394,11 +394,12 @@ fn assert_rules(world: &mut World) {
     let hear_each_other =
         (0..2).all(|n| is_up(n) && (!world.filters.adverts[n] || world.has_channel_to(n)));
     let healthy: Vec<_> = (0..2).filter(|n| is_up(*n) && !world.hosts[*n].check_fails).collect();
-    let twice = world.held_twice;
+    let (twice, moves) = (world.held_twice, world.moves());
     world.run(RECOVERY.saturating_sub(AGREEMENT + 2 * interval(world)));
     let state = format!("{:?} {:?} {}", world.filters, world.clients_network, story(world));
-    // A host that takes over from a live holder serves beside it for a moment.
-    assert!(!hear_each_other || world.held_twice < twice + S / 20, "two holders: {state}");
+    // A host that preempts in that time begins another contest.
+    let allowed = if world.moves() > moves { AGREEMENT } else { Duration::ZERO };
+    assert!(!hear_each_other || world.held_twice <= twice + allowed, "two holders: {state}");
     let holders = world.holders_of(0);
     assert!(healthy.is_empty() || healthy.iter().any(|n| holders.contains(n)), "unserved: {state}");
     assert!(!hear_each_other || world.client() == world.holder(), "the client is lost: {state}");

@@ -100,7 +100,7 @@ impl World {
         if !good && !self.has_failed() {
             let (affinity, all) = (self.shape.affinity, self.all_holders());
             self.fail(format!(
-                "I19: the file demands {affinity:?}, but the groups are held by {all:?}"
+                "service: the file demands {affinity:?}, but the groups are held by {all:?}"
             ));
         }
     }

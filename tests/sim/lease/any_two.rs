@@ -2,6 +2,7 @@
 
 use vipd_core::model::event::Event;
 
+use super::excuses::Excuse;
 use super::losses::{confirm_silent, expect_holder, running};
 use super::plan::{MS, Mutant, Random, Real, Shape};
 use super::scenes::{Scene, serves_on, wait_for_holders};
@@ -127,7 +128,9 @@ pub(crate) fn every_order(world: &mut World, seed: u64) {
             w.holder().is_some() || !is_due(w) || stops_left_the_vote_elsewhere(w, has_stopped)
         };
         if !world.run_until(LIMIT + fencing - pause, is_fine) {
-            world.fail(format!("I22: two hosts run, and nobody serves after {done:?}"));
+            world.fail(format!("any-two: two hosts run, and nobody serves after {done:?}"));
+        } else if world.holder().is_none() && is_due(world) {
+            world.oracle.excuses.insert(Excuse::VoteLeftBehind);
         }
         if world.has_failed() {
             return;

@@ -7,6 +7,7 @@ use vipd_core::config::Config;
 use vipd_core::model::event::{Event, FenceEvent};
 use vipd_core::types::{GateId, GroupId, VoterIx};
 
+use super::excuses::Excuse;
 use super::host::{Arrival, Machine};
 use super::plan::{MS, Mutant, Real, US, nanos, successor};
 use super::world::{Net, World};
@@ -414,7 +415,7 @@ impl World {
         };
         if !held {
             return self.fail(format!(
-                "I14: not every group is held {} s after the repair",
+                "recovery: not every group is held {} s after the repair",
                 limit / MS / 1000
             ));
         }
@@ -449,7 +450,9 @@ impl World {
         }
         let after: Vec<_> = (0..4).map(|g| self.holders(g)).collect();
         if self.oracle.opened != opened || before != after {
-            self.fail(format!("I17: holders change in a healthy network: {before:?}, {after:?}"));
+            self.fail(format!(
+                "no-needless-move: holders change in a healthy network: {before:?}, {after:?}"
+            ));
         }
     }
 
@@ -457,6 +460,7 @@ impl World {
     fn check_preferred(&mut self) {
         if self.misplaced_group().is_some() {
             // After handovers to it have failed, a node is passed over for 1, 2, 4 and 8 s.
+            self.oracle.excuses.insert(Excuse::PassedOver);
             self.run(8000 * MS);
         }
         if let Some(what) = self.misplaced_group() {
@@ -482,7 +486,7 @@ impl World {
             {
                 let names = (self.hosts[holder].name.clone(), self.hosts[by].name.clone());
                 return Some(format!(
-                    "I18: {} holds {}, although {} is better",
+                    "preemption: {} holds {}, although {} is better",
                     names.0, group.name, names.1
                 ));
             }

@@ -3,6 +3,7 @@
 use vipd_core::config::Lease;
 use vipd_core::model::event::Event;
 
+use super::excuses::Excuse;
 use super::host::Arrival;
 use super::plan::{MS, Mutant, Random, Real, Shape};
 use super::power::Mode;
@@ -122,6 +123,7 @@ impl World {
         if !(0..self.names.len()).filter(|host| *host != gone).all(has_one_voter) {
             return false;
         }
+        self.oracle.excuses.insert(Excuse::OperatorNeeded);
         self.power_off(gone);
         self.run(3000 * MS);
         super::losses::confirm_silent(self);
@@ -180,7 +182,7 @@ pub(crate) fn random_fencing_faults(world: &mut World, kinds: &mut [u64; super::
     if world.repair_all_but_one() {
         let since = world.now;
         if !world.recovers_within(40_000 * MS) && !world.recovers_with_operator() {
-            world.fail("I14: not every group is held while one host has failed");
+            world.fail("recovery: not every group is held while one host has failed");
         }
         world.oracle.slowest = world.oracle.slowest.max(world.now - since);
     }
@@ -217,10 +219,10 @@ pub(crate) fn fenced_holder(world: &mut World) {
     // If the machine runs again in time, no proof is needed.
     let back = world.hosts[holder].paused_since.is_none();
     if back || world.mutant != Mutant::None {
-        let took = world.expect_successor(holder, limit, "I19");
+        let took = world.expect_successor(holder, limit, "service");
         world.oracle.slowest = world.oracle.slowest.max(took);
         if world.grid.count.off == off && !world.has_failed() && world.mutant == Mutant::None {
-            world.fail("F7: another host serves, but the holder was not powered off");
+            world.fail("proof-first: another host serves, but the holder was not powered off");
         }
     }
     world.run(3_000 * MS);
@@ -240,14 +242,14 @@ pub(crate) fn two_nodes_split(world: &mut World) {
     for _ in 0..300 {
         world.run(10 * MS);
         if (0..2).all(|h| !world.hosts[h].powered) {
-            return world.fail("F8: both nodes are off");
+            return world.fail("one-survivor: both nodes are off");
         }
     }
     if kind == 2 && world.holder() != Some(holder) {
-        world.fail("F9: the holder was fenced");
+        world.fail("holder-survives: the holder was fenced");
     }
     if !world.all_held() {
-        world.fail("I19: neither node serves");
+        world.fail("service: neither node serves");
     }
     world.repair();
     world.check_recovery();
@@ -279,10 +281,10 @@ pub(crate) fn ordinary_events(world: &mut World) {
     }
     world.run(3_000 * MS);
     if world.grid.count.off != off {
-        world.fail("F11: a healthy host was powered off");
+        world.fail("spare-healthy: a healthy host was powered off");
     }
     if !world.all_held() {
-        world.fail("I19: no host serves");
+        world.fail("service: no host serves");
     }
 }
 
@@ -316,15 +318,16 @@ pub(crate) fn dead_devices(world: &mut World) {
     let limit = super::scenes::takeover_limit(world);
     let other = |w: &World| w.holders(1).first().is_some_and(|h| *h != holder);
     if !world.run_until(limit, other) && !world.has_failed() {
-        return world.fail("I15: a group with a plain lease waits for a fence device");
+        return world.fail("failover-time: a group with a plain lease waits for a fence device");
     }
     world.run(2_000 * MS);
     if !world.holders(0).is_empty() {
-        return world.fail("F7: another host serves without a proof that the holder is off");
+        return world
+            .fail("proof-first: another host serves without a proof that the holder is off");
     }
     super::rules::check_status_names_the_command(world, holder);
     let to = (holder + 1) % 3;
     if world.confirm(to, holder) && !world.run_until(1_000 * MS, World::all_held) {
-        world.fail("I19: a confirmation by the operator does not release the group");
+        world.fail("service: a confirmation by the operator does not release the group");
     }
 }

@@ -80,7 +80,9 @@ impl World {
         let is_excused = excused_at.is_some_and(|at| at + 3000 * MS > lapsed_at);
         // With several files, another host may serve the addresses in a group of another name.
         if holder == host && is_short && !is_excused && self.files.len() == 1 {
-            self.fail(format!("I23: connections of {group} are ended, but no other host served"));
+            self.fail(format!(
+                "connections-kept: connections of {group} are ended, but no other host served"
+            ));
         }
     }
 
@@ -146,13 +148,14 @@ pub(crate) fn everybody_loses_contact(world: &mut World) {
     let holds_all = |w: &World| (0..w.shape.groups).all(|group| w.holders(group) == [holder]);
     world.run(400 * MS);
     if !holds_all(world) {
-        return world.fail("I24: the last holder does not go on after everybody lost contact");
+        return world
+            .fail("first-chance: the last holder does not go on after everybody lost contact");
     }
     serves_on(world, holder, 2000 * MS, "the pause is over");
     let clients = &world.clients;
     let is_told = clients.count(&Name::LeaseRegained) == clients.count(&Name::Releasing);
     if !clients.ended.is_empty() || clients.count(&Name::Moved) > 0 || !is_told {
-        world.fail(format!("I24: a pause is treated as a move: {clients:?}"));
+        world.fail(format!("first-chance: a pause is treated as a move: {clients:?}"));
     }
 }
 
@@ -181,7 +184,7 @@ fn a_patient_lease_rides_out_a_pause_and_fails_over_when_its_votes_end() {
         assert_eq!(world.clients.count(&Name::Releasing), 0, "seed {seed}");
 
         world.power_off(holder);
-        let outage = world.expect_successor(holder, takeover_limit(&world), "I15");
+        let outage = world.expect_successor(holder, takeover_limit(&world), "failover-time");
         world.run(10 * MS);
         let new = world.holder().unwrap();
         let shown = world.status(3 - holder - new).groups[0].active.clone();
@@ -200,7 +203,7 @@ fn a_needless_move_names_its_cause_its_whole_gap_and_a_lease_that_avoids_it() {
     for seed in 0..20 {
         let (mut world, old) = settled(seed, 220);
         world.freeze(old, 1000 * MS);
-        let outage = world.expect_successor(old, takeover_limit(&world), "I15");
+        let outage = world.expect_successor(old, takeover_limit(&world), "failover-time");
         world.run(3000 * MS);
         assert_eq!(world.clients.ended, [old]);
         let moved = world.last_move();
@@ -240,7 +243,7 @@ fn a_holder_that_died_while_everybody_lost_contact_is_replaced_after_its_first_c
         world.power_off(holder);
         world.run(900 * MS);
         world.heal();
-        world.expect_successor(holder, 650 * MS, "I15");
+        world.expect_successor(holder, 650 * MS, "failover-time");
         assert_eq!(world.oracle.violation, None, "seed {seed}");
     }
 }

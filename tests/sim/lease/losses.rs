@@ -39,7 +39,7 @@ pub(crate) fn running(world: &World) -> Vec<usize> {
 
 pub(crate) fn expect_holder(world: &mut World, limit: Real, when: &str) -> usize {
     if !world.run_until(limit, |w| w.holder().is_some()) {
-        world.fail(format!("I21: nobody serves after {when}"));
+        world.fail(format!("last-node-serves: nobody serves after {when}"));
     }
     world.holder().unwrap_or(0)
 }
@@ -217,7 +217,7 @@ pub(crate) fn crash_beside_a_stopped_node(world: &mut World) {
     world.run(12_000 * MS);
     expect_holder(world, 1000 * MS, "the holder has booted");
     if world.grid.count.off > 0 {
-        world.fail("F11: the stopped node was fenced");
+        world.fail("spare-healthy: the stopped node was fenced");
     }
 }
 

@@ -10,6 +10,7 @@ use vipd_core::votes::list::AddressList;
 use vipd_core::votes::stored::StoredVote;
 use vipd_core::wire::peer::{Entry, Payload};
 
+use super::excuses::Excuse;
 use super::plan::{MS, Real, nanos};
 use super::world::World;
 
@@ -25,6 +26,7 @@ struct GivenVote {
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     pub(crate) violation: Option<String>,
+    pub(crate) excuses: BTreeSet<Excuse>,
     /// For each host, its votes by address list. They remain if the host forgets them.
     given: Vec<BTreeMap<ListId, GivenVote>>,
     /// For each host that lends its vote: the gate of the borrower, and until when it may use the
@@ -94,7 +96,7 @@ impl World {
                 .find(|other| *other != host && self.hosts[*other].serves(self.now, ip));
             if let Some(other) = other {
                 let (a, b) = (self.describe_gate(host, ip), self.describe_gate(other, ip));
-                self.fail(format!("I1: two hosts serve {ip}: {a} and {b}"));
+                self.fail(format!("one-holder: two hosts serve {ip}: {a} and {b}"));
             }
         }
     }
@@ -143,7 +145,7 @@ impl World {
             let name = &self.hosts[host].name;
             let left = old.until - self.now;
             let what = format!(
-                "I3, I8: {name} gave its vote for {:?} to gate {:x}, although gate {:x} has it for {:?} for \
+                "one-vote: {name} gave its vote for {:?} to gate {:x}, although gate {:x} has it for {:?} for \
                  another {left} ns",
                 list.addresses(),
                 grant.gate.0,
@@ -208,7 +210,10 @@ impl World {
             let shuts = this.clock.real(gate.until) + self.shape.queue * MS;
             let voters = self.voters_for(this.gate, *ip, shuts, ListId::NONE);
             (open && !self.is_quorum(host, &voters)).then(|| {
-                format!("V8: {} serves {ip} in {name} with votes of only {voters:?}", this.name)
+                format!(
+                    "addresses-covered: {} serves {ip} in {name} with votes of only {voters:?}",
+                    this.name
+                )
             })
         });
         self.oracle.checks += 1;
@@ -236,7 +241,7 @@ impl World {
         let pair = self.shape.strict > 0 && config.voters().count() == 2;
         if !self.is_quorum(host, &outlive) && until > this.local(self.now) && !was && !pair {
             let what = format!(
-                "I2, I4: {name} opens {group}, but only the votes of {outlive:?} last long \
+                "gate-within-votes: {name} opens {group}, but only the votes of {outlive:?} last long \
                  enough"
             );
             return self.fail(what);
@@ -270,7 +275,9 @@ impl World {
             && epoch <= last
             && is_same(&ips)
         {
-            self.fail(format!("I12: {group} has epoch {epoch} after epoch {last} of another host"));
+            self.fail(format!(
+                "epochs-rise: {group} has epoch {epoch} after epoch {last} of another host"
+            ));
         }
     }
 
@@ -311,14 +318,16 @@ impl World {
                 let wrong = addresses.iter().flat_map(AddressList::addresses).find(rests).copied();
                 if let Some(ip) = wrong {
                     let name = this.name.clone();
-                    self.fail(format!("I6: {name} releases votes that it still needs for {ip}"));
+                    self.fail(format!(
+                        "close-before-release: {name} releases votes that it still needs for {ip}"
+                    ));
                 }
             }
             Payload::Request { gate, round, epoch, .. } => {
                 let last = self.oracle.rounds.insert(([host, to.index()], gate, entry.list), round);
                 if last.is_some_and(|last| round < last) {
                     self.fail(format!(
-                        "I5: round {round} of {:?} comes after {last:?}",
+                        "rounds-rise: round {round} of {:?} comes after {last:?}",
                         entry.list
                     ));
                 }
@@ -347,7 +356,9 @@ impl World {
         self.oracle.checks += 1;
         if !late && !this.gates_stuck && leased && open != (priority != Priority::RELEASE) {
             let name = this.name.clone();
-            let what = format!("I10: {name} advertises {group} with {priority}, gate open: {open}");
+            let what = format!(
+                "announce-while-open: {name} advertises {group} with {priority}, gate open: {open}"
+            );
             self.fail(what);
         }
     }
@@ -358,7 +369,9 @@ impl World {
         self.oracle.checks += 1;
         if !late && !this.gates_stuck && !open {
             let name = this.name.clone();
-            self.fail(format!("I10: {name} announces {ip} although its gate is closed"));
+            self.fail(format!(
+                "announce-while-open: {name} announces {ip} although its gate is closed"
+            ));
         }
     }
 }

@@ -265,8 +265,9 @@ impl World {
         let status = node.status(now);
         let (by, whom) = (self.hosts[host].name.clone(), self.names[voter].clone());
         let Some(of) = status.fencing.iter().find(|f| f.node == whom) else {
-            return self
-                .fail(format!("F0: {by} uses a fence device of {whom} without a fence operation"));
+            return self.fail(format!(
+                "fence-with-reason: {by} uses a fence device of {whom} without a fence operation"
+            ));
         };
         let others = self.grid.agents.iter().filter(|a| {
             a.voter == voter
@@ -277,7 +278,7 @@ impl World {
         if others.count() > 0 {
             self.grid.count.at_once += 1;
             if self.grid.one_at_a_time {
-                return self.fail(format!("F1: two hosts fence {whom} at the same time"));
+                return self.fail(format!("one-fencer: two hosts fence {whom} at the same time"));
             }
         }
         if of.why == Some(FenceReason::Ordered) || of.since != Some(now) {
@@ -288,7 +289,7 @@ impl World {
         *begun += 1;
         let begun = *begun;
         if begun > config.fencing.limit {
-            return self.fail(format!("F2: {by} has fenced {whom} {begun} times"));
+            return self.fail(format!("fence-limit: {by} has fenced {whom} {begun} times"));
         }
         let voters = config.voters().count();
         let pair = voters == 2;
@@ -296,19 +297,19 @@ impl World {
         let heard = self.hosts[host].sessions.iter().flatten().filter(|s| recently(s)).count() + 1;
         if !pair && heard < config.majority() {
             return self.fail(format!(
-                "F3: {by} fences {whom} although it hears only {heard} of {voters} voters"
+                "fence-with-majority: {by} fences {whom} although it hears only {heard} of {voters} voters"
             ));
         }
         let last_heard = &self.hosts[host].last_heard;
         let waited = now >= status.started + config.fencing.startup_wait;
         let in_this_boot = pair && self.hosts[host].heard_in_this_boot.contains(&voter);
         if !last_heard.contains_key(&voter) && !in_this_boot && (pair || !waited) {
-            return self.fail(format!("F4: {by} fences {whom} soon after its start"));
+            return self.fail(format!("startup-wait: {by} fences {whom} soon after its start"));
         }
         let fresh = self.hosts[voter].since + 3_500 * MS > self.now;
         let well = self.hosts[voter].powered && self.gone != Some(voter) && !fresh;
         if of.why == Some(FenceReason::Lost) && self.is_repaired && well {
-            return self.fail(format!("F10: {by} fences the healthy host {whom}"));
+            return self.fail(format!("spare-repaired: {by} fences the healthy host {whom}"));
         }
         // The times of a new file count only when the record has them.
         let in_force = self.hosts[host].records[0].as_ref().map(|record| record.times.renew);
@@ -316,7 +317,7 @@ impl World {
         let last = self.hosts[host].last_heard.get(&voter).copied().unwrap_or(0);
         let clear = !self.grid.late;
         if of.why == Some(FenceReason::Lost) && clear && self.now < last + alive / 10 * 9 {
-            self.fail(format!("F5: {by} fences {whom} although it hears it"));
+            self.fail(format!("fence-only-silent: {by} fences {whom} although it hears it"));
         }
     }
 
@@ -414,7 +415,7 @@ impl World {
                 goals.any(|of| of.node == self.names[host] && of.goal.wanted == Wanted::Off);
             if alive && !self.shape.stays_off && !is_confirmed {
                 let name = self.names[host].clone();
-                return self.fail(format!("F6: {name} was powered off and stays off"));
+                return self.fail(format!("power-returns: {name} was powered off and stays off"));
             }
             self.grid.count.left += 1;
             self.press_power_button(host);

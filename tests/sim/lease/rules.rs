@@ -1,4 +1,4 @@
-//! Schedules for the rules of fencing (docs/guides/fencing.md). For each rule, a mutant shows that the
+//! Schedules for the rules of fencing (docs/reference/fencing-rules.md). For each rule, a mutant shows that the
 //! oracle notices if it is violated.
 
 use std::time::Duration;
@@ -60,9 +60,9 @@ pub(crate) fn watchdog_reset(world: &mut World) {
     // Until the host counts as silent, the time of its watchdog, a second for the clocks, and the
     // takeover.
     let limit = nanos(config.reset_after().unwrap() + 6 * config.lease.renew) + 2_000 * MS;
-    world.expect_successor(holder, limit, "I19");
+    world.expect_successor(holder, limit, "service");
     if is_on && world.grid.resets == 0 {
-        world.fail("F12: another host serves, but the lost holder was not reset");
+        world.fail("watchdog-first: another host serves, but the lost holder was not reset");
     }
     world.run(1_000 * MS);
 }
@@ -75,11 +75,11 @@ pub(crate) fn no_gateway(world: &mut World) {
     for _ in 0..300 {
         world.run(10 * MS);
         if !world.hosts[1 - holder].powered {
-            return world.fail("F13: a disconnected host fenced the other one");
+            return world.fail("cut-off-host-waits: a disconnected host fenced the other one");
         }
     }
     if world.holder() != Some(1 - holder) {
-        world.fail("I19: the connected node does not serve");
+        world.fail("service: the connected node does not serve");
     }
 }
 
@@ -102,7 +102,8 @@ pub(crate) fn both_serve(world: &mut World) {
     world.run(300 * MS);
     let turns = [0, 1].map(|host| world.hosts[host].stored.memory.other_node.map(|c| c.turn));
     if turns[0] != turns[1] {
-        return world.fail(format!("F8: the nodes have turns of different lengths: {turns:?}"));
+        return world
+            .fail(format!("one-survivor: the nodes have turns of different lengths: {turns:?}"));
     }
     let fails = world.random.chance(30);
     for outlet in world.grid.outlets.iter_mut().flatten().filter(|_| fails) {
@@ -121,11 +122,11 @@ pub(crate) fn both_serve(world: &mut World) {
             *was_off |= !world.hosts[host].powered;
         }
         if was_off == [true; 2] {
-            return world.fail("F8: both nodes were switched off");
+            return world.fail("one-survivor: both nodes were switched off");
         }
     }
     if !world.all_held() {
-        world.fail("I19: the remaining node does not serve every group");
+        world.fail("service: the remaining node does not serve every group");
     }
 }
 
@@ -140,17 +141,21 @@ pub(crate) fn no_power(world: &mut World) {
     let served = world.run_until(limit, other);
     world.run(1_000 * MS);
     if world.grid.count.begun != begun && !world.has_failed() {
-        return world.fail("F14: a host without power was fenced");
+        return world.fail("spare-powerless: a host without power was fenced");
     }
     if !served && !world.has_failed() {
-        return world.fail("I19: the report of the device does not count as a proof");
+        return world.fail("service: the report of the device does not count as a proof");
     }
     if world.shape.nodes == 2 {
         // The other node boots alone.
         world.power_off(1 - holder);
         world.run(100 * MS);
         world.power_on(1 - holder);
-        world.expect(3_000 * MS, World::all_held, "I19: a node that boots alone does not serve");
+        world.expect(
+            3_000 * MS,
+            World::all_held,
+            "service: a node that boots alone does not serve",
+        );
     }
 }
 
@@ -182,7 +187,7 @@ pub(crate) fn check_status_names_the_command(world: &mut World, lost: usize) {
     if let Some(host) = silent.filter(|_| world.mutant == Mutant::None) {
         let name = world.hosts[host].name.clone();
         world.fail(format!(
-            "F15: no host serves, and {name} does not first show the command that helps"
+            "status-helps: no host serves, and {name} does not first show the command that helps"
         ));
     }
 }

@@ -38,7 +38,7 @@ fn holders(world: &World) -> Vec<Vec<usize>> {
 
 fn serve_on(world: &mut World, before: &[Vec<usize>], time: Real) {
     if world.run_until(time, |w| holders(w) != before) {
-        world.fail("I20: a holder stops serving while the safety changes");
+        world.fail("no-gap: a holder stops serving while the safety changes");
     }
 }
 
@@ -79,10 +79,10 @@ pub(crate) fn changes(world: &mut World) {
         let wanted: Vec<_> = wanted.collect();
         let is_late = world.hosts.iter().any(|host| {
             let status = host.running().status(host.local(world.now));
-            !status.groups.iter().map(|group| &group.safety).eq(&wanted)
+            !status.groups.iter().map(|group| group.safety.as_str()).eq(wanted.iter().copied())
         });
         if is_late {
-            return world.fail("I14: a group does not get the safety of the file");
+            return world.fail("recovery: a group does not get the safety of the file");
         }
     }
     if world.files[world.latest()].config.groups.iter().all(|group| group.safety.is_leased()) {
@@ -108,7 +108,7 @@ fn a_paused_backup_reads_the_adverts_of_a_plain_group_before_it_takes_over() {
         let takeovers = |world: &World| {
             let host = &world.hosts[backup];
             let status = host.running().status(host.local(world.now));
-            assert_eq!(status.groups[1].safety, "vrrp");
+            assert_eq!(status.groups[1].safety.as_str(), "vrrp");
             let mut counters = status.groups[1].elections[0].counters.iter();
             counters.find(|(name, _)| name == "active-transitions").unwrap().1
         };

@@ -10,6 +10,7 @@ use vipd_core::types::VoterIx;
 use super::affinity;
 use super::any_two;
 use super::checks;
+use super::excuses::Excuse;
 use super::faults::KINDS;
 use super::fences;
 use super::hiccups;
@@ -22,7 +23,7 @@ use super::short;
 use super::world::World;
 
 /// The kinds of schedules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scene {
     /// Random faults.
     RandomFaults,
@@ -279,7 +280,16 @@ fn shape(scene: Scene, seed: u64) -> Shape {
 
 /// Runs a schedule.
 pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Outcome {
-    let mut world = World::new(seed, shape(scene, seed), mutant, traced);
+    let mut shape = shape(scene, seed);
+    let is_random = matches!(
+        scene,
+        Scene::RandomFaults | Scene::FencingFaults | Scene::SyncFaults | Scene::SpreadFaults
+    );
+    if is_random && seed % 2 == 1 {
+        // The other seeds have a short one, so that the voters change during a schedule.
+        shape.voter_timeout = shape.config_of_file().voter_timeout;
+    }
+    let mut world = World::new(seed, shape, mutant, traced);
     let about = world.shape.clone();
     world.note(usize::MAX, || format!("{about:?}"));
     let mut kinds = [0; KINDS];
@@ -351,13 +361,22 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
 /// group.
 pub(crate) fn wait_for_holders(world: &mut World) -> usize {
     let settled = 1500 * MS + 3 * world.vote();
-    world.expect(settled, World::all_held, "I14: not every group is held after the start");
+    world.expect(settled, World::all_held, "recovery: not every group is held after the start");
     // A second record follows the first. With slow disks, a failure meanwhile costs more time.
-    world.run_until(3000 * MS, |w| have_long_restarts(w) && has_record_settled(w));
+    put_off_fault(world, 3000 * MS, |w| have_long_restarts(w) && has_record_settled(w));
     // Long enough for every voter to vote for the holder.
     let moment = world.random.between(200, 500) * MS;
     world.run(moment);
     world.holder().unwrap_or(0)
+}
+
+fn put_off_fault(world: &mut World, longest: Real, until: impl Fn(&World) -> bool) {
+    let since = world.now;
+    world.run_until(longest, until);
+    // With strict votes, a new record always takes longer than that.
+    if world.shape.strict == 0 && world.now > since + 500 * MS {
+        world.oracle.excuses.insert(Excuse::FaultPutOff);
+    }
 }
 
 /// Whether every host that runs has stored a record with the long term for restarts.
@@ -411,7 +430,7 @@ fn power_loss(world: &mut World) {
     let holder = wait_for_holders(world);
     world.power_off(holder);
     let limit = takeover_limit(world);
-    world.expect_successor(holder, limit, "I15");
+    world.expect_successor(holder, limit, "failover-time");
     world.run(100 * MS);
 }
 
@@ -424,7 +443,7 @@ fn unreachable(world: &mut World) {
         world.isolate(holder);
     }
     let limit = takeover_limit(world);
-    world.expect_successor(holder, limit, "I15");
+    world.expect_successor(holder, limit, "failover-time");
     world.run(500 * MS);
     world.repair();
     world.check_recovery();
@@ -524,7 +543,7 @@ fn drilled(world: &mut World) {
     );
     world.run(4000 * MS);
     if world.holder().is_none() {
-        world.fail("I14: no host holds the group after a drill");
+        world.fail("recovery: no host holds the group after a drill");
     }
 }
 
@@ -540,7 +559,7 @@ fn last_host(world: &mut World) {
     }
     let serves_on = |world: &mut World, time: Real, when: &str| {
         if world.run_until(time, |w| w.holder() != Some(holder)) {
-            world.fail(format!("I19: the last host stops serving {when}"));
+            world.fail(format!("service: the last host stops serving {when}"));
         }
     };
     serves_on(world, 2000 * MS, "without the others");
@@ -730,7 +749,7 @@ fn files_differ(world: &mut World) {
 pub(crate) fn serves_on(world: &mut World, holder: usize, time: Real, when: &str) {
     let stops = world.run_until(time, |w| w.holder() != Some(holder));
     if stops {
-        world.fail(format!("I20: the holder stops serving while {when}"));
+        world.fail(format!("no-gap: the holder stops serving while {when}"));
     }
 }
 
@@ -767,7 +786,7 @@ fn install(world: &mut World, holder: usize, hosts: &[usize], file: usize) {
         if world.shape.strict > 0 || world.random.chance(70) {
             world.schedule(host, 0, Arrival::Reload(file));
         } else {
-            world.run_until(2000 * MS, has_record_settled);
+            put_off_fault(world, 2000 * MS, has_record_settled);
             world.hosts[host].file = file;
             world.kill(host);
             let soon = world.random.draw(40 * MS);
@@ -804,7 +823,7 @@ fn host_replaced(world: &mut World) {
     }
     // A new host uses a record as soon as it hears of it. A holder with a slow disk would then lack
     // its own vote for a moment.
-    world.run_until(2000 * MS, has_record_settled);
+    put_off_fault(world, 2000 * MS, has_record_settled);
     // The new host has an empty disk.
     world.lose_disk(spare);
     world.hosts[spare].file = file;
@@ -865,7 +884,7 @@ fn lost_disks(world: &mut World) {
         }
         let is_served = world.run_until(20_000 * MS, |w| w.holder().is_some());
         if !is_served && !world.has_failed() {
-            return world.fail("I20: nobody serves after disks were lost");
+            return world.fail("no-gap: nobody serves after disks were lost");
         }
     }
 }

@@ -6,8 +6,9 @@ use vipd_core::model::event::Event;
 use vipd_core::model::status::Role;
 use vipd_core::types::Priority;
 
+use super::excuses::Excuse;
 use super::host::Arrival;
-use super::plan::{Affinity, MS, Real};
+use super::plan::{MS, Real};
 use super::scenes::wait_for_holders;
 use super::world::World;
 
@@ -23,6 +24,8 @@ const MAX_UNSERVED: Real = 2200 * MS;
 pub(crate) struct Unserved {
     checked_at: Real,
     groups: [Real; 4],
+    /// The same while a majority was connected, whatever else stood in the way.
+    connected: [Real; 4],
 }
 
 impl World {
@@ -36,31 +39,71 @@ impl World {
         self.unserved.checked_at = self.now;
         let limit = MAX_UNSERVED * (self.vote() / MS).max(240) / 240;
         for group in 0..self.files[self.latest()].config.groups.len().min(4) {
-            let unserved = self.unserved.groups[group];
-            let unserved = if !self.holders(group).is_empty() {
-                unserved.saturating_sub(gap)
-            } else if self.can_be_served(group) {
-                unserved + gap
-            } else {
-                0
+            let is_held = !self.holders(group).is_empty();
+            let is_connected = !is_held
+                && self.has_majority(|host| self.runs(host), |host| self.has_working_link(host));
+            let excuse = if is_connected { self.excuse_for(group) } else { None };
+            let count = |time: &mut Real, counts: bool| {
+                *time = if is_held {
+                    time.saturating_sub(gap)
+                } else if counts {
+                    *time + gap
+                } else {
+                    0
+                };
+                *time > limit
             };
-            self.unserved.groups[group] = unserved;
-            if unserved > limit {
-                return self
-                    .fail(format!("I19: no host serves group {group}, although one is able to"));
+            if count(&mut self.unserved.groups[group], is_connected && excuse.is_none()) {
+                return self.fail(format!(
+                    "service: no host serves group {group}, although one is able to"
+                ));
+            }
+            if count(&mut self.unserved.connected[group], is_connected) {
+                self.oracle.excuses.extend(excuse);
             }
         }
     }
 
-    fn can_be_served(&self, group: usize) -> bool {
+    /// Why a connected majority need not serve a group.
+    fn excuse_for(&self, group: usize) -> Option<Excuse> {
         let net = &self.net;
-        let bad = net.loss > 5 || net.slow.1 > 10 * MS || self.shape.load > 5 * MS;
-        let other = self.shape.strict > 0 || self.shape.affinity != Affinity::None;
-        if bad || other || self.kernel_fails > 0 || self.hosts.iter().any(|h| h.is_duplicate) {
-            return false;
+        let is_bad = net.loss > 5 || net.slow.1 > 10 * MS || self.shape.load > 5 * MS;
+        let is_trusted = |a: usize| {
+            self.votes(a)
+                && !self.hosts[a].gates_stuck
+                && (0..self.hosts.len()).all(|b| self.hear_each_other(a, b))
+        };
+        if is_bad || self.kernel_fails > 0 || self.hosts.iter().any(|h| h.is_duplicate) {
+            Some(Excuse::BadConditions)
+        } else if self.shape.strict > 0 && !(0..self.hosts.len()).all(is_trusted) {
+            Some(Excuse::AwaitsFencing)
+        } else if self.has_majority(|host| self.votes(host), |host| self.can_serve(host, group)) {
+            None
+        } else {
+            Some(Excuse::DaemonsDecline)
         }
+    }
+
+    fn runs(&self, host: usize) -> bool {
+        let this = &self.hosts[host];
+        this.daemon.is_some()
+            && this.paused_since.is_none()
+            && !this.is_frozen(self.now)
+            && this.pending_actions.is_empty()
+    }
+
+    fn has_working_link(&self, host: usize) -> bool {
+        self.hosts[host].node().is_some() && self.hosts[host].carrier
+    }
+
+    /// Whether a majority of hosts that `count` hear each other, and one of them `is_able`.
+    fn has_majority(
+        &self,
+        counts: impl Fn(usize) -> bool,
+        is_able: impl Fn(usize) -> bool,
+    ) -> bool {
         let config = &self.files[self.latest()].config;
-        let voters: Vec<usize> = (0..self.hosts.len()).filter(|h| self.votes(*h)).collect();
+        let voters: Vec<usize> = (0..self.hosts.len()).filter(|h| counts(*h)).collect();
         let hears: Vec<u32> = voters
             .iter()
             .map(|a| {
@@ -73,16 +116,13 @@ impl World {
             let mut members = (0..voters.len()).filter(|place| set & 1 << place != 0);
             set.count_ones() >= majority
                 && members.clone().all(|place| hears[place] & set == set)
-                && members.any(|place| self.can_serve(voters[place], group))
+                && members.any(|place| is_able(voters[place]))
         })
     }
 
     /// Whether a voter runs with the latest file and votes.
     fn votes(&self, host: usize) -> bool {
         let this = &self.hosts[host];
-        let runs = this.paused_since.is_none()
-            && !this.is_frozen(self.now)
-            && this.pending_actions.is_empty();
         let head = this.daemon.as_ref().and_then(|d| d.head(this.local(self.now)));
         let file = &self.files[self.latest()].config;
         let named: BTreeSet<_> = file.voters().map(|voter| voter.id()).collect();
@@ -91,7 +131,7 @@ impl World {
             let voters: BTreeSet<_> = record.voters.iter().map(|voter| voter.name).collect();
             record.next.is_empty() && voters == named
         });
-        runs && is_latest && head.is_some_and(|head| head.votes)
+        self.runs(host) && is_latest && head.is_some_and(|head| head.votes)
     }
 
     fn hear_each_other(&self, a: usize, b: usize) -> bool {
@@ -146,7 +186,7 @@ pub(crate) fn cannot_win(world: &mut World) {
     world.schedule(0, 0, Arrival::Start);
     world.run(4000 * MS);
     if world.oracle.opened != opened {
-        world.fail("I19: the group was handed to a node that cannot win it");
+        world.fail("service: the group was handed to a node that cannot win it");
     }
 }
 
@@ -169,6 +209,8 @@ pub(crate) fn preferred_returns(world: &mut World) {
     let since = world.now;
     if !world.run_until(20 * MS, |w| w.holder() == Some(0)) {
         let gap = (world.now - since) / MS;
-        world.fail(format!("I19: no host serves for {gap} ms when the preferred node takes over"));
+        world.fail(format!(
+            "service: no host serves for {gap} ms when the preferred node takes over"
+        ));
     }
 }

@@ -115,7 +115,7 @@ fn the_gap_after_a_pause_of_the_holder_begins_with_the_pause() {
         let mut world = World::new(seed, shape, Mutant::None, false);
         let old = wait_for_holders(&mut world);
         world.freeze(old, pause * MS);
-        let outage = world.expect_successor(old, pause * MS, "I15") / MS;
+        let outage = world.expect_successor(old, pause * MS, "failover-time") / MS;
         world.run(3000 * MS);
         let new = &world.hosts[world.holder().unwrap()];
         let moved = new.running().status(new.local(world.now)).groups[0].moved.clone().unwrap();

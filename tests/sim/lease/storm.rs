@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use super::any_two;
+use super::excuses::Excuses;
 use super::faults::KINDS;
 use super::plan::{MS, Mutant};
 use super::power::FenceCount;
@@ -24,11 +25,13 @@ struct Totals {
     slowest: u64,
     kinds: [u64; KINDS],
     fences: FenceCount,
+    excuses: Excuses,
 }
 
 impl Totals {
-    fn add(&mut self, of: &Outcome) {
+    fn add(&mut self, scene: Scene, of: &Outcome) {
         let world = &of.world;
+        self.excuses.add(scene, world.oracle.excuses.iter().copied());
         self.schedules += 1;
         self.steps += world.count.steps;
         self.datagrams += world.count.datagrams;
@@ -52,6 +55,7 @@ impl Totals {
         self.slowest = self.slowest.max(other.slowest);
         self.kinds.iter_mut().zip(other.kinds).for_each(|(sum, n)| *sum += n);
         self.fences.join(&other.fences);
+        self.excuses.join(&other.excuses);
     }
 }
 
@@ -91,7 +95,7 @@ fn search(
                         break;
                     }
                     let outcome = play(scene(seed), seed, mutant, false);
-                    sum.add(&outcome);
+                    sum.add(scene(seed), &outcome);
                     if let Some(what) = outcome.world.oracle.violation
                         && wanted.iter().any(|w| what.starts_with(w))
                     {
@@ -131,7 +135,8 @@ fn check_scene(scene: Scene, count: u64) {
     if number("SIM_SEED").is_some() {
         print_line(&trace(scene, range.start, Mutant::None));
     }
-    print_line(&describe(&sum, began));
+    print_line(&(describe(&sum, began) + &sum.excuses.describe()));
+    sum.excuses.assert_within_caps();
 }
 
 /// One of the schedules must end with a violation that begins with a text in `wanted`.
@@ -191,8 +196,8 @@ fn an_unreachable_holder_is_replaced() {
 #[test]
 fn a_pause_in_which_everybody_loses_contact_ends_no_connection() {
     check_scene(Scene::Hiccup, 400);
-    assert_noticed(Mutant::EndConnectionsAtLapse, Scene::Hiccup, &(0..100), &["I23:"]);
-    assert_noticed(Mutant::NoFirstChance, Scene::Hiccup, &(0..100), &["I24:"]);
+    assert_noticed(Mutant::EndConnectionsAtLapse, Scene::Hiccup, &(0..100), &["connections-kept:"]);
+    assert_noticed(Mutant::NoFirstChance, Scene::Hiccup, &(0..100), &["first-chance:"]);
 }
 
 #[test]
@@ -203,7 +208,12 @@ fn a_patient_lease_delays_no_stop_and_no_move() {
 #[test]
 fn a_short_lease_is_as_safe_as_a_long_one() {
     check_scene(Scene::ShortLease, 1200);
-    assert_noticed(Mutant::ShortQueueTime, Scene::ShortLease, &(0..2000), &["I1:", "I2,", "V8:"]);
+    assert_noticed(
+        Mutant::ShortQueueTime,
+        Scene::ShortLease,
+        &(0..2000),
+        &["one-holder:", "gate-within-votes:", "addresses-covered:"],
+    );
 }
 
 #[test]
@@ -264,9 +274,9 @@ fn a_host_that_boots_alone_does_not_serve_by_its_old_record() {
 #[test]
 fn breaking_a_rule_for_hosts_that_leave_and_return_is_noticed() {
     for (mutant, scene, wanted) in [
-        (Mutant::ShortVoterTimeout, Scene::EveryOrder, "I22:"),
-        (Mutant::WitnessJustEnds, Scene::WitnessStops, "I20:"),
-        (Mutant::MetMajorityAtBoot, Scene::LoneBoot, "I1:"),
+        (Mutant::ShortVoterTimeout, Scene::EveryOrder, "any-two:"),
+        (Mutant::WitnessJustEnds, Scene::WitnessStops, "no-gap:"),
+        (Mutant::MetMajorityAtBoot, Scene::LoneBoot, "one-holder:"),
     ] {
         assert_noticed(mutant, scene, &(0..2000), &[wanted]);
     }
@@ -426,19 +436,19 @@ fn a_running_host_cannot_be_confirmed_as_off() {
     check_scene(Scene::WrongConfirmation, 50);
 }
 
-/// At least one mutant for each rule in docs/guides/fencing.md, in the order of the document. The oracle must
+/// At least one mutant for each rule in docs/reference/fencing-rules.md, in the order of the document. The oracle must
 /// notice each.
 #[test]
 fn breaking_any_rule_of_fencing_is_noticed() {
     for (mutant, scene, wanted) in [
-        (Mutant::HideOtherVoters, Scene::OrdinaryEvents, "F11:"),
-        (Mutant::HideStop, Scene::OrdinaryEvents, "F11:"),
-        (Mutant::FenceAtOnce, Scene::OrdinaryEvents, "F11:"),
-        (Mutant::IgnoreGateway, Scene::NoGateway, "F13:"),
-        (Mutant::NoDeviceTime, Scene::BothServe, "F8:"),
-        (Mutant::NoPowerReport, Scene::NoPower, "F14:"),
-        (Mutant::NoWatchdogReset, Scene::WatchdogReset, "F12:"),
-        (Mutant::ConfirmRunningHost, Scene::WrongConfirmation, "I1:"),
+        (Mutant::HideOtherVoters, Scene::OrdinaryEvents, "spare-healthy:"),
+        (Mutant::HideStop, Scene::OrdinaryEvents, "spare-healthy:"),
+        (Mutant::FenceAtOnce, Scene::OrdinaryEvents, "spare-healthy:"),
+        (Mutant::IgnoreGateway, Scene::NoGateway, "cut-off-host-waits:"),
+        (Mutant::NoDeviceTime, Scene::BothServe, "one-survivor:"),
+        (Mutant::NoPowerReport, Scene::NoPower, "spare-powerless:"),
+        (Mutant::NoWatchdogReset, Scene::WatchdogReset, "watchdog-first:"),
+        (Mutant::ConfirmRunningHost, Scene::WrongConfirmation, "one-holder:"),
     ] {
         assert_noticed(mutant, scene, &(0..2000), &[wanted]);
     }
@@ -529,7 +539,15 @@ fn faults_injected_on_purpose_are_noticed() {
         // Few schedules show these. To begin with one that did saves a minute.
         let is_rare = matches!(mutant, Mutant::OutdatedVoteFile | Mutant::VotesKnownTooEarly);
         let first = if is_rare { 216 } else { 0 };
-        let wanted = ["I1:", "I2,", "I3,", "I6:", "I10:", "I19:", "V8:"];
+        let wanted = [
+            "one-holder:",
+            "gate-within-votes:",
+            "one-vote:",
+            "close-before-release:",
+            "announce-while-open:",
+            "service:",
+            "addresses-covered:",
+        ];
         assert_noticed(mutant, scene, &(first..5000), &wanted);
     }
 }
@@ -590,4 +608,6 @@ fn storm() {
              Repeat one with VIPD_STORM_FROM=SEED make storm STORM=1"
         );
     }
+    print_line(&sum.excuses.describe());
+    sum.excuses.assert_within_caps();
 }
