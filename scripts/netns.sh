@@ -23,7 +23,7 @@ ALONE="proxies::connections::many_clients stress::scale:: stress::storm:: system
     vrrp::wire::priority_0 addressing::restored_address::a_deleted_address_is_back_within
     checks::blind_spots::the_address_leaves_a_hung quorum::lease::the_default_lease_replaces
     install::kernels::three_hosts"
-FIRST="install::kernels:: install::documents:: fence::two_nodes:: fence::fence_agents::redfish"
+FIRST="install::kernels:: install::quick_start:: install::documents:: fence::two_nodes:: fence::fence_agents::redfish"
 # Only other tests, or this script, start a test with this in its name.
 HELPER=::helper_
 
@@ -87,7 +87,7 @@ trap 'exit 130' INT TERM HUP
 mkdir "$dir/running"
 
 # Builds all packages, like `make test`: with other features, every dependency is compiled again.
-"$CARGO" test --locked --workspace --test parts --test netns --no-run --message-format json-render-diagnostics \
+"$CARGO" test --locked --workspace --test system --test netns --no-run --message-format json-render-diagnostics \
     >"$dir/build" || exit 1
 program=$(sed -n 's/.*"executable":"\([^"]*\/netns-[0-9a-f]*\)".*/\1/p' "$dir/build")
 "$program" --list --format terse --ignored >"$dir/ignored" &&

@@ -214,18 +214,17 @@ fn the_readme_links_to_every_page() {
 /// Installed documents are all in one directory, without the source code.
 #[test]
 fn every_link_of_an_installed_document_has_a_target() {
-    let installed: BTreeSet<_> = files("docs", ".md")
-        .into_iter()
-        .chain(["README.md", "CHANGELOG.md", "SECURITY.md"].map(PathBuf::from))
-        .chain(["LICENSE-MIT", "LICENSE-APACHE"].map(PathBuf::from))
-        .filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()))
-        .chain(["vipd", "minimal", "active-active"].map(|name| format!("examples/{name}.toml")))
-        .chain(
-            files("docs/pictures", "").iter().filter_map(|path| {
+    let installed: BTreeSet<_> =
+        files("docs", ".md")
+            .into_iter()
+            .chain(["README.md", "CHANGELOG.md", "SECURITY.md"].map(PathBuf::from))
+            .chain(["LICENSE-MIT", "LICENSE-APACHE"].map(PathBuf::from))
+            .filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()))
+            .chain(["vipd", "minimal", "active-active"].map(|name| format!("examples/{name}.toml")))
+            .chain(files("docs/pictures", "").iter().filter_map(|path| {
                 Some(format!("pictures/{}", path.file_name()?.to_string_lossy()))
-            }),
-        )
-        .collect();
+            }))
+            .collect();
     for name in documents()
         .into_keys()
         .filter(|name| installed.contains(name.rsplit('/').next().unwrap_or(name)))
