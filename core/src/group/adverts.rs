@@ -198,6 +198,10 @@ impl Group {
         if !self.disputes.record(now, from, advert.priority, self.config.interval.duration()) {
             return false;
         }
+        if now < self.since() + self.config.interval.duration() {
+            // This may be the last advert of a node that has just given way. Nobody would serve.
+            return false;
+        }
         if self.anomalies.priorities.record(now, from) {
             self.note_advert(now, from, message::Advert::PrioritiesDiffer, out);
         }
