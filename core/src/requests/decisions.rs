@@ -166,7 +166,10 @@ fn has_other_candidate(status: &Status, group: &GroupStatus, node: &str) -> bool
         let mut votes = lease.votes.iter().filter(|v| v.voter != node && !barred(&v.voter));
         return votes.any(|v| v.priority.is_some_and(can_serve));
     }
-    if group.pair.as_ref().is_some_and(|pair| pair.nodes.len() + 1 == group.candidates.len()) {
+    // In maintenance no node is a candidate, but the decision takes effect only afterwards.
+    if status.maintenance(&group.name).is_none()
+        && group.pair.as_ref().is_some_and(|pair| pair.nodes.len() + 1 == group.candidates.len())
+    {
         let mut others = group.candidates.iter().filter(|c| c.node != node && !barred(&c.node));
         return others.any(|c| c.priority > Some(Priority::LEAST));
     }
