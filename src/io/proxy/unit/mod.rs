@@ -57,6 +57,7 @@ pub(super) async fn run(bus: Bus, name: String, orders: Orders, report: Report) 
         last: None,
         last_run: Vec::new(),
         has_job_ended: false,
+        start_job: None,
         dead: None,
         pidfd: None,
         reported: BTreeSet::new(),
@@ -91,6 +92,8 @@ struct Unit {
     dead: Option<u32>,
     /// A job of the unit has succeeded since the last state was read.
     has_job_ended: bool,
+    /// The last start that vipd has ordered. Its end may be read long after the unit runs.
+    start_job: Option<String>,
     pidfd: Option<(u32, Pidfd)>,
     reported: BTreeSet<ProxyNotice>,
 }
@@ -283,7 +286,9 @@ impl Unit {
         if self.pending.is_none() && now.is_down() {
             // systemd has sent the end of the job before this state.
             while let Some(removed) = session.jobs.next().now_or_never().flatten() {
-                self.has_job_ended = removed.args().is_ok_and(|job| job.result == "done");
+                self.has_job_ended = removed
+                    .args()
+                    .is_ok_and(|job| self.is_foreign_success(job.job.as_str(), job.result));
             }
         }
         let has_job_ended = std::mem::take(&mut self.has_job_ended);
@@ -291,6 +296,10 @@ impl Unit {
         self.last
             .as_ref()?
             .job_before(now, has_job_ended && now.result != "signal" && now.result != "core-dump")
+    }
+
+    fn is_foreign_success(&self, job: &str, result: &str) -> bool {
+        result == "done" && self.start_job.as_deref() != Some(job)
     }
 
     /// What a state of the unit means for the proxy.
@@ -330,7 +339,10 @@ impl Unit {
                         let _ = order(&self.bus, session, &self.name, Verb::ResetFailed).await;
                     }
                     match order(&self.bus, session, &self.name, Verb::Start).await? {
-                        Ok(job) => *stage = Stage::JobRunning(job),
+                        Ok(job) => {
+                            self.start_job.clone_from(&job);
+                            *stage = Stage::JobRunning(job);
+                        }
                         Err(why) => self.answer(ProxyEvent::Failed { why }).await,
                     }
                 }
@@ -373,7 +385,7 @@ impl Unit {
     }
 
     fn job_removed(&mut self, job: &str, result: &str) {
-        self.has_job_ended = self.pending.is_none() && result == "done";
+        self.has_job_ended = self.pending.is_none() && self.is_foreign_success(job, result);
         if let Some(pending) = &mut self.pending
             && matches!(&pending.stage, Stage::JobRunning(Some(running)) if running == job)
         {
