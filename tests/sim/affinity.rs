@@ -92,6 +92,23 @@ fn groups_with_spread_are_on_different_hosts_after_random_faults() {
     survive_random_faults(Affinity::Apart, true);
 }
 
+/// The deaf host takes both groups and does not give way, which starts a dispute.
+#[test]
+fn groups_with_spread_are_served_again_after_the_preferred_host_was_deaf() {
+    for seed in 0..4 {
+        let mut world = world_with(seed, Affinity::Apart, true);
+        world.run(seconds(5));
+        world.inject(Fault::Deaf(0));
+        world.run(seconds(5));
+        world.inject(Fault::Heal);
+        world.run(seconds(10));
+        let moves = world.moves();
+        world.run(seconds(5));
+        assert_placed(&world, Affinity::Apart);
+        assert_eq!(world.moves(), moves, "seed {seed}");
+    }
+}
+
 /// One failing host is enough to move both groups. They move once and do not move back.
 #[test]
 fn groups_with_sync_move_together_when_one_check_fails() {

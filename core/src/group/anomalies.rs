@@ -120,7 +120,7 @@ pub(crate) struct Anomalies {
     /// Another machine answers ARP or neighbour discovery for an address held here.
     pub(crate) conflict: Anomaly,
     pub(crate) conflicting_mac: Option<Mac>,
-    /// That machine is a peer, and the group has no lease.
+    /// That machine is another node of a pair.
     pub(crate) is_conflict_with_peer: bool,
     /// Another program on this host added an address that another node holds.
     pub(crate) unwanted: Anomaly,

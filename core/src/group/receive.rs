@@ -187,7 +187,7 @@ impl Group {
         }
         self.anomalies.conflicting_mac = Some(mac);
         let peer = out.peers.iter().find(|peer| peer.has(mac));
-        self.anomalies.is_conflict_with_peer = !self.is_leased() && peer.is_some();
+        self.anomalies.is_conflict_with_peer = !self.pair_peers().is_empty() && peer.is_some();
         if self.anomalies.is_conflict_with_peer {
             self.tolerate_peer(now);
         }
