@@ -156,6 +156,8 @@ pub fn run(options: Options, say: &dyn Fn(&str)) -> Result<Report> {
     stack.run(BALANCERS[0].0, &format!("{fast} && vipctl apply --yes new.toml"))?;
     Manager::Vipd.wait_well(&stack, BALANCERS[0].0)?;
     let mut run = Run::start(&mut stack, say)?;
+    // Until the votes for the lease of 3 s have ended, a failover would wait for them.
+    pause(Duration::from_secs(8));
 
     let mut rows = run.series(Manager::Vipd, &Step::FAULTS, false)?;
     rows.extend(run.series(Manager::Vipd, &Step::WORK, false)?);
