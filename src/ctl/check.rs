@@ -151,7 +151,7 @@ fn arp_rate(config: &config::Config) -> Option<Diagnosis> {
 }
 
 /// Formats a finding.
-fn finding_text(finding: &Finding, color: bool) -> String {
+pub(super) fn finding_text(finding: &Finding, color: bool) -> String {
     let (word, on) = match finding.verdict {
         output::Verdict::Error => ("error", "\x1b[1;31m"),
         output::Verdict::Warning => ("warning", "\x1b[33m"),

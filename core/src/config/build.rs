@@ -21,10 +21,11 @@ impl FileKeys {
         let explicit: Vec<_> = self.nodes.iter().map(|n| n.priority.get()).collect();
         let derive = |g| Some((assign(&overrides(&self, g)).ok()?, safety(&self, g)));
         let derived: Vec<_> = self.groups.iter().map(derive).collect::<Option<_>>()?;
-        let nodes = self.nodes.iter_mut().zip(assign(&explicit).ok()?);
         let groups = self.groups.iter_mut().zip(derived);
-        let groups: Vec<_> =
-            groups.map(|(g, (all, safety))| g.build(all, safety)).collect::<Option<_>>()?;
+        let groups: Vec<_> = groups
+            .map(|(g, (all, safety))| g.build(&self.nodes, all, safety))
+            .collect::<Option<_>>()?;
+        let nodes = self.nodes.iter_mut().zip(assign(&explicit).ok()?);
         let cluster = self.cluster.as_ref()?;
         Some(Config {
             cluster: cluster.name.value(),

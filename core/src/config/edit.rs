@@ -1,4 +1,4 @@
-//! Changes the list of hosts in the text of a file. Comments, order and everything else stay.
+//! Changes the hosts or the safety in the text of a file. Comments, order and everything else stay.
 
 use std::net::IpAddr;
 
@@ -35,7 +35,7 @@ pub enum Edit {
 }
 
 /// Keys of a node that belong to the machine. Its fence devices would cut the power of the old one.
-const OF_THE_MACHINE: [&str; 3] = ["address6", "paths", "fence"];
+const OF_THE_MACHINE: [&str; 4] = ["address6", "paths", "unicast", "fence"];
 
 impl Edit {
     /// The node that is added or removed.
@@ -50,8 +50,7 @@ impl Edit {
     /// # Errors
     /// The file has no such node, or already has it.
     pub fn apply(&self, text: &str) -> Result<String, String> {
-        let mut file: DocumentMut =
-            text.parse().map_err(|e| format!("the file is not TOML: {e}"))?;
+        let mut file = document(text)?;
         match self {
             Self::Add { name, address, keys } => {
                 if place(&mut file, name).is_some() {
@@ -92,6 +91,44 @@ impl Edit {
         }
         Ok(file.to_string())
     }
+}
+
+/// Gives the cluster a lease with this term, for all groups with plain VRRP and without `routers`.
+/// Their adverts stay as they are, so no group restarts.
+///
+/// # Errors
+/// The text is not TOML.
+pub fn with_lease(text: &str, term: &str) -> Result<String, String> {
+    let mut file = document(text)?;
+    if let Some(cluster) = file.get_mut("cluster").and_then(Item::as_table_like_mut) {
+        set(cluster, "lease", term);
+    }
+    for group in tables(file.as_table_mut(), "group") {
+        let is_plain = group.get("safety").and_then(Item::as_str) == Some("vrrp");
+        if is_plain && !group.contains_key("routers") {
+            set(group, "safety", "lease");
+        }
+    }
+    Ok(file.to_string())
+}
+
+/// Gives all groups plain VRRP.
+///
+/// # Errors
+/// The text is not TOML.
+pub fn without_lease(text: &str) -> Result<String, String> {
+    let mut file = document(text)?;
+    if let Some(cluster) = file.get_mut("cluster").and_then(Item::as_table_like_mut) {
+        cluster.remove("lease");
+    }
+    for group in tables(file.as_table_mut(), "group") {
+        set(group, "safety", "vrrp");
+    }
+    Ok(file.to_string())
+}
+
+fn document(text: &str) -> Result<DocumentMut, String> {
+    text.parse().map_err(|e| format!("the file is not TOML: {e}"))
 }
 
 /// The tables of an array, in either of its two notations.

@@ -39,6 +39,7 @@ pub use digest::name_id;
 pub use form::{PasswordError, is_host_name, password};
 pub use host::HostError;
 pub use lease::{Lease, Member, Voter};
+pub use rules::same_host;
 pub use schema::{manual, reference, schema};
 pub use secrets::{is_secret, json_without_secrets, without_secrets};
 pub use sections::attach::Attach;

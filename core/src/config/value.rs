@@ -194,6 +194,7 @@ pub(super) type Map<T> = Vec<(At<String>, At<T>)>;
 
 impl<T: Value> Value for Map<T> {
     fn read(value: &Toml<'_>, kind: &Kind) -> Option<Self> {
+        let kind = if let Kind::Map { of, .. } = kind { of } else { kind };
         let all = value.get_ref().as_table()?.iter().filter_map(|(name, value)| {
             Some((
                 At { at: name.span(), value: name.get_ref().to_string() },

@@ -252,6 +252,8 @@ impl Group {
         let change = self.health.record(now, result);
         let waiting = self.state() == State::Init { start_at: None } && !self.stopping;
         if waiting && self.ready.is_ok() && !self.is_resuming() {
+            // Hooks must not hear of a backup first if its check fails from the start.
+            self.note_fitness(now, out);
             self.leave_init_when_ready(now, out);
         }
         if !was_confirmed

@@ -76,7 +76,7 @@ pub(crate) use settings::{Settings, spec};
 const HANDOVER_TIME: Duration = Duration::from_secs(1);
 /// How long a release waits for the kernel to remove the addresses.
 const RELEASE_LIMIT: Duration = Duration::from_secs(5);
-/// The time between the takeovers of unfit nodes, which all have the same priority.
+/// The time between the takeovers of nodes that have the same priority.
 const STAGGER: Duration = Duration::from_millis(5);
 /// One group on this node.
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
@@ -112,8 +112,8 @@ pub(crate) struct Group {
     pub(crate) gap: GapMeter,
     /// Priority 0 must be sent as soon as the gate is closed.
     must_send_priority0: bool,
-    /// How much later than the first node this one takes over while it is unfit.
-    stagger: Duration,
+    /// The index of this node in the configuration.
+    node_index: u32,
     connections: Connections,
     /// After a lapse, until this host is in contact again: when it last renewed the lease.
     lapsed_since: Option<Instant>,
@@ -152,7 +152,6 @@ impl Group {
         } = settings;
         let mut health = Health::new(now, &checks);
         health.tie_to_proxy(&config, settings.own_address);
-        let stagger = STAGGER * node_index;
         let recovery_delay = settings::recovery_delay(&config, &checks);
         let proxy = config.proxy.clone().map(|p| ProxySupervisor::new(now, p));
         let elections =
@@ -178,7 +177,7 @@ impl Group {
             resumed_until,
             gap: GapMeter::default(),
             must_send_priority0: false,
-            stagger,
+            node_index,
             due: None,
             connections: Connections::Normal,
             lapsed_since: None,
@@ -453,12 +452,27 @@ impl Group {
         }
     }
 
-    /// When a Backup takes over: when all elections are down. Unfit nodes have the same priority,
-    /// so they take over in the order of the configuration.
+    /// When a Backup takes over: when all elections are down. Nodes with the same priority, such as
+    /// all unfit ones, take over in the order of the configuration.
     fn down_at(&self, own: Priority) -> Option<Instant> {
         let last = self.elections.iter().filter_map(|e| e.down_at(own)).max()?;
         let last = self.affinity.silent_at().map_or(last, |others| others.max(last));
-        Some(if own == Priority::LEAST { last + self.stagger } else { last })
+        let turn = if own == Priority::LEAST {
+            self.node_index
+        } else {
+            self.equal_nodes().filter(|node| *node < self.node_index).map(|_| 1).sum()
+        };
+        Some(last + STAGGER * turn)
+    }
+
+    /// The other nodes that the file gives the priority of this one, so that `preempt` does not apply
+    /// between them.
+    fn equal_nodes(&self) -> impl Iterator<Item = u32> {
+        let nodes = (0..).zip(&self.config.priorities);
+        let equal = nodes.filter(|(node, priority)| {
+            self.config.preempt && *node != self.node_index && **priority == self.priority
+        });
+        equal.map(|(node, _)| node)
     }
 
     fn tick_adverts(&mut self, now: Instant, out: &mut Out<'_>) {

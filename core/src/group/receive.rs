@@ -111,6 +111,7 @@ impl Group {
         } else if advert.priority == own
             && own > Priority::LEAST
             && self.has_priority_of(from)
+            && (self.rival(from).is_none() || self.equal_nodes().next().is_none())
             && self.anomalies.equal.record(now, from)
         {
             self.note_advert(now, from, message::Advert::EqualPriority, out);

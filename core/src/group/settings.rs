@@ -14,7 +14,7 @@ use super::anomalies::Anomaly;
 use super::election::Election;
 use super::out::Out;
 use super::pair::PairPeer;
-use super::{Group, STAGGER, State};
+use super::{Group, State};
 
 /// Adverts must fit into one Ethernet frame, as they are never fragmented.
 const MTU: u32 = 1500;
@@ -70,7 +70,7 @@ impl Group {
         self.health.configure(now, &checks);
         self.health.tie_to_proxy(&self.config, settings.own_address);
         self.history.set_recovery_delay(recovery_delay(&self.config, &checks));
-        self.stagger = STAGGER * node_index;
+        self.node_index = node_index;
         self.priority = priority;
         self.rivals = rivals;
         self.destinations = destinations;

@@ -285,7 +285,7 @@ impl Host {
         let families: Vec<_> = config.families().collect();
         let destinations = nodes
             .clone()
-            .flat_map(|(_, n)| families.iter().filter_map(|f| n.address_of(*f)))
+            .flat_map(|(_, n)| families.iter().filter_map(|f| config.source(n, *f)))
             .chain(config.routers.iter().map(|r| r.address))
             .collect();
         let may_pair = self.config.has_channel() && config.routers.is_empty();
@@ -294,7 +294,7 @@ impl Host {
         let rival = |(ix, n): (usize, &config::Node)| {
             let priority = rival_priority(&self.config, &config, ix);
             let all =
-                families.iter().filter_map(|f| n.address_of(*f)).chain(n.paths.iter().copied());
+                families.iter().filter_map(|f| config.source(n, *f)).chain(n.paths.iter().copied());
             // Its state over the channel counts as an advert from its main address.
             all.chain(may_pair.then_some(n.address)).map(|ip| (ip, priority)).collect::<Vec<_>>()
         };

@@ -222,7 +222,7 @@ impl Links {
         family: Family,
         is_virtual: impl Fn(IpAddr) -> bool,
     ) -> Option<IpAddr> {
-        let own = node.address_of(family).filter(|ip| match (ip, group.transport) {
+        let own = group.source(node, family).filter(|ip| match (ip, group.transport) {
             (IpAddr::V4(_), _) | (IpAddr::V6(_), Transport::Unicast { .. }) => true,
             (IpAddr::V6(ip), Transport::Multicast) => is_link_local(*ip),
         });

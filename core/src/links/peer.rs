@@ -176,18 +176,18 @@ pub(crate) fn peers(config: &Config, me: VoterIx) -> Vec<Peer> {
     let nodes =
         config.nodes.iter().enumerate().filter(|(ix, _)| *ix != me.index()).flat_map(|(_, n)| {
             let addresses = [Some(n.address), n.address6.map(IpAddr::V6)];
-            addresses
-                .into_iter()
-                .flatten()
-                .map(|ip| (n.name.clone(), ip, PeerKind::Node, &*n.paths))
+            let sources = config.groups.iter().filter_map(|group| group.sources.get(&n.name));
+            let paths: BTreeSet<_> = n.paths.iter().chain(sources).copied().collect();
+            let peer = move |ip| (n.name.clone(), ip, PeerKind::Node, paths.clone());
+            addresses.into_iter().flatten().map(peer)
         });
     let routers = config.groups.iter().flat_map(|g| &g.routers);
-    let routers = routers.map(|r| (r.name.clone(), r.address, PeerKind::Router, &[][..]));
+    let routers = routers.map(|r| (r.name.clone(), r.address, PeerKind::Router, BTreeSet::new()));
     let mut peers: Vec<Peer> = Vec::new();
     for (name, ip, kind, paths) in nodes.chain(routers) {
         if !peers.iter().any(|p| p.ip == ip) {
             let mut peer = Peer::new(name, ip, kind);
-            peer.paths = paths.to_vec();
+            peer.paths = paths.into_iter().collect();
             peers.push(peer);
         }
     }

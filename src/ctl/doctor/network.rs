@@ -301,6 +301,7 @@ fn foreign_routers(
             let node = config.nodes.iter().position(|n| {
                 n.address == from
                     || n.paths.contains(&from)
+                    || group.sources.get(&n.name) == Some(&from)
                     || n.address6.is_some_and(|ip| IpAddr::V6(ip) == from)
                     || status.is_some_and(|s| {
                         let known = |p: &PeerStatus| {

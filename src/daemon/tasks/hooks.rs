@@ -1,5 +1,6 @@
 //! Calls hooks without delaying anybody. Each group has a queue, and events without a group have
 //! one. The calls of a queue run one after the other, those of different queues at the same time.
+//! A slow hook with `background` leaves its queue and runs on.
 //!
 //! A full queue drops its oldest event, because the current state of a group matters most.
 
@@ -30,6 +31,10 @@ use crate::types::Instant;
 const WAITING: usize = 32;
 /// Calls that may run at the same time.
 const AT_ONCE: usize = 8;
+/// Calls with `background` that may run at the same time, in addition to those.
+const IN_BACKGROUND: usize = 64;
+/// How long a queue waits for such a call, so that quick scripts still run in order.
+const HEAD_START: Duration = Duration::from_millis(200);
 /// How long the last calls may take when vipd ends. Its unit allows more time than that.
 const LAST_CALLS: Duration = Duration::from_secs(10);
 /// The kind of a result that is not from a call, but from checking a script.
@@ -46,7 +51,8 @@ struct Shared {
     events: Arc<EventLog>,
     all: Mutex<All>,
     permits: Semaphore,
-    /// How many queues are running.
+    background_permits: Arc<Semaphore>,
+    /// How many queues and calls in the background are running.
     busy: watch::Sender<usize>,
 }
 
@@ -83,6 +89,7 @@ impl Hooks {
             events,
             all: Mutex::default(),
             permits: Semaphore::new(AT_ONCE),
+            background_permits: Arc::new(Semaphore::new(IN_BACKGROUND)),
             busy: watch::Sender::new(0),
         }))
     }
@@ -269,12 +276,30 @@ impl Shared {
             };
             let (event, at) = next;
             for hook in hooks.iter().filter(|hook| event.is_for(hook)) {
+                if hook.background {
+                    self.call_in_background(hook.clone(), event.clone(), at).await;
+                    continue;
+                }
                 // The semaphore is never closed.
                 let Ok(_permit) = self.permits.acquire().await else { continue };
                 self.call(hook, &event, at, hook.timeout).await;
             }
         }
         self.busy.send_modify(|busy| *busy -= 1);
+    }
+
+    /// Starts a call, and returns when it has ended or has had its head start.
+    async fn call_in_background(self: &Arc<Self>, hook: Hook, event: HookEvent, at: Timestamp) {
+        let Ok(permit) = Arc::clone(&self.background_permits).acquire_owned().await else { return };
+        self.busy.send_modify(|busy| *busy += 1);
+        let shared = Arc::clone(self);
+        let call = tokio::spawn(async move {
+            shared.call(&hook, &event, at, hook.timeout).await;
+            drop(permit);
+            shared.busy.send_modify(|busy| *busy -= 1);
+        });
+        // The task records its own result.
+        let _ = tokio::time::timeout(HEAD_START, call).await;
     }
 
     /// Makes one call; `None` if the hook's style has no name for the event.
@@ -290,7 +315,13 @@ impl Shared {
         let outcome = match &hook.what {
             HookKind::Run { user, .. } => {
                 let Call { argv, env, body } = call;
-                let script = Script { argv, env, input: body, user: user.clone() };
+                let script = Script {
+                    argv,
+                    env,
+                    input: body,
+                    user: user.clone(),
+                    ignores_status: hook.background,
+                };
                 hook::run(script, limit).await
             }
             HookKind::Post { url, token_file, tls } => match token(token_file.as_deref()).await {

@@ -106,6 +106,21 @@ async fn calls_of_a_group_are_in_order_and_do_not_delay_another_group() {
 }
 
 #[tokio::test]
+async fn a_script_in_the_background_delays_no_other_and_its_exit_status_is_ignored() {
+    // The first call cannot end before the second one has run.
+    let script = format!(
+        "[ $VIPD_KIND = backup ] && until grep -q active LOG; do sleep 0.05; done\n{WRITE}\nexit 1"
+    );
+    let rig = Rig::new("background", &script, &["background = true"]);
+    rig.queue_event("a", "backup");
+    rig.queue_event("a", "active");
+    rig.idle().await;
+    assert_eq!(rig.log(), ["h0 a active", "h0 a backup"]);
+    let (hooks, conditions) = rig.hooks.status();
+    assert_eq!((hooks[0].calls, hooks[0].failures, conditions.len()), (2, 0, 0));
+}
+
+#[tokio::test]
 async fn a_full_queue_drops_and_counts_the_oldest_events() {
     let rig = Rig::new("full", &format!("sleep 0.02; {WRITE}"), &[""]);
     let turns = ["backup", "active"];

@@ -35,6 +35,8 @@ pub struct Script {
     pub input: Option<String>,
     /// Its user. It gets root's rights only if this is "root".
     pub user: Option<String>,
+    /// Whether it has succeeded whatever its exit status is.
+    pub ignores_status: bool,
 }
 
 /// The user for a script that passed the check.
@@ -91,6 +93,7 @@ pub(in crate::io) async fn run_until_killed(
             biased;
             status = child.ended() => break match status {
                 Ok(status) if status.success() => Ok(()),
+                Ok(status) if script.ignores_status && status.code().is_some() => Ok(()),
                 Ok(status) => Err(spawn::describe_end(status)),
                 Err(e) => Err(e.to_string()),
             },

@@ -20,6 +20,7 @@ pub(super) fn check(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnost
     version(group, found);
     group_priorities(file, group, found);
     transport(file, group, found);
+    sources(file, group, found);
     routers(file, group, found);
     schedule(group, found);
     if let (Some(delay), false) = (group.preempt_delay.given(), group.preempt.value())
@@ -117,6 +118,7 @@ fn transport(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
             && group.has(Family::V6)
             && address.value.is_ipv4()
             && node.address6.given().is_none()
+            && !group.source_of(node).is_some_and(|source| source.value.is_ipv6())
         {
             let d = Diagnostic::error(node.at.clone(), "`address6` is missing")
                 .label("a group with IPv6 addresses uses unicast")
@@ -124,6 +126,22 @@ fn transport(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
                 .help("write `address6 = \"2001:db8:34::132\"` with the node's fixed IPv6 address");
             found.push(d);
         }
+    }
+}
+
+/// If one node has an address for the group's interface, the others cannot use their main ones.
+fn sources(file: &FileKeys, group: &GroupKeys, found: &mut Vec<Diagnostic>) {
+    let Some(first) = file.nodes.iter().find_map(|node| group.source_of(node)) else { return };
+    let interface = group.interface.get().unwrap_or_default();
+    for node in file.nodes.iter().filter(|node| group.source_of(node).is_none()) {
+        let d =
+            Diagnostic::error(node.at.clone(), format!("`unicast` has no entry for {interface}"))
+                .label("the other nodes would not know where to send their adverts")
+                .related(first.at.clone(), "this node has one")
+                .help(format!(
+                    "write `unicast = {{ {interface} = \"ADDRESS\" }}` with its address there"
+                ));
+        found.push(d);
     }
 }
 

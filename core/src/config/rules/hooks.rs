@@ -63,6 +63,7 @@ fn style(hook: &HookKeys, found: &mut Vec<Diagnostic>) {
 /// Finds keys that have no effect on this kind of hook.
 fn misplaced(hook: &HookKeys, found: &mut Vec<Diagnostic>) {
     let user = hook.user.given().filter(|_| hook.url.given().is_some());
+    let background = hook.background.given().filter(|_| hook.url.given().is_some());
     let token = hook.token_file.given().filter(|_| hook.run.given().is_some());
     let recipient = hook.recipient.given().filter(|_| !hook.style.is(&Style::Pacemaker));
     let is_notify = matches!(hook.style.value(), Style::Keepalived { .. });
@@ -72,6 +73,7 @@ fn misplaced(hook: &HookKeys, found: &mut Vec<Diagnostic>) {
     let errors = [
         ca.map(|key| key.error("`ca` is for a `url` with https only")),
         user.map(|key| key.error("`user` is for `run` only")),
+        background.map(|key| key.error("`background` is for `run` only")),
         token.map(|key| key.error("`token-file` is for `url` only")),
         name.map(|key| key.error("`instance-name` is for the styles of keepalived only")),
         recipient.map(|key| key.error("`recipient` is for style \"pacemaker\" only")),

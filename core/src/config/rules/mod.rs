@@ -22,7 +22,8 @@ use crate::config::sections::group::GroupKeys;
 use crate::config::value::At;
 use crate::config::{Diagnostic, Span};
 
-pub(super) use nodes::{assign, overrides, same_host, short};
+pub use nodes::same_host;
+pub(super) use nodes::{assign, overrides, short};
 pub(super) use voters::safety;
 
 /// Runs all comparisons.

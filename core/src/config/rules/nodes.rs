@@ -44,7 +44,7 @@ pub(crate) fn short(name: &str) -> &str {
 }
 
 /// Whether two names can belong to one host: they are equal, or one is the short form of the other.
-pub(crate) fn same_host(a: &str, b: &str) -> bool {
+pub fn same_host(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b)
         || (a.contains('.') != b.contains('.') && short(a).eq_ignore_ascii_case(short(b)))
 }
@@ -224,6 +224,10 @@ pub(super) fn group_priorities(file: &FileKeys, group: &GroupKeys, found: &mut V
         }
         return;
     };
+    if group.preempt.value() && all.iter().any(|priority| *priority != all[0]) {
+        // That is how to say that some nodes do not preempt each other.
+        return;
+    }
     for (i, priority) in all.iter().enumerate() {
         let Some(first) = all[..i].iter().position(|p| p == priority) else { continue };
         let place = |i: usize| priority_at(file, group, i);

@@ -72,6 +72,11 @@ table! {
         interfaces: Field<Map<String>> =
             key("interfaces", Kind::Map { name: "interface", of: &Text(&INTERFACE) })
             .default("{}").example(r#"{ eth0 = "ens3" }"#);
+        /// Its own addresses on further interfaces, by the names that those have in this file. A
+        /// group with that `interface` sends its unicast adverts between these addresses.
+        unicast: Field<Map<IpAddr>> =
+            key("unicast", Kind::Map { name: "interface", of: &Text(&NODE_IP) })
+            .default("{}").example(r#"{ eth1 = "198.51.100.1" }"#);
         /// The device that cuts its power, or a list of devices.
         fence: Vec<DeviceKeys> = key("fence", Kind::Devices { of: &DEVICE, max: 32 })
             .otherwise(r#"none; needed by `safety = "lease+fence"`"#)
@@ -105,6 +110,12 @@ impl ClusterKeys {
 }
 
 impl NodeKeys {
+    /// Its entry of `unicast` for an interface.
+    pub(crate) fn unicast_on(&self, interface: &str) -> Option<&At<IpAddr>> {
+        let mut entries = self.unicast.entries().iter();
+        entries.find(|(name, _)| name.value == interface).map(|(_, address)| address)
+    }
+
     pub(in crate::config) fn build(&mut self, priority: Priority) -> Option<Node> {
         let (address, paths) = (self.address.get()?, self.paths.values());
         let all = [&[address], &paths[..]].concat();

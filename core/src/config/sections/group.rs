@@ -1,6 +1,9 @@
 //! `[[group]]`: addresses that move together.
 
+use std::collections::BTreeMap;
+
 use super::attach::{ATTACH, Attach, AttachKeys};
+use super::cluster::{Node, NodeKeys};
 use super::prelude::*;
 use super::proxy::{PROXY, Proxy, ProxyKeys};
 use super::routing::{ROUTE, RULE, Route, RouteKeys, Rule, RuleKeys};
@@ -58,7 +61,8 @@ table! {
         priorities: Field<Map<Priority>> =
             key("priorities", Kind::Map { name: "node", of: &PRIORITY })
             .default("{}").example("{ hap2 = 200 }");
-        /// Whether a node of higher priority takes the addresses from a healthy holder.
+        /// Whether a node of higher priority takes the addresses from a healthy holder. Nodes with
+        /// the same priority never take them from each other.
         preempt: Field<bool> = key("preempt", Bool).default("false").example("true");
         /// How long a node waits before it takes the addresses from a holder with lower priority.
         preempt_delay: Field<Duration> =
@@ -204,8 +208,17 @@ impl GroupKeys {
         self.routers.iter().filter_map(|router| router.address.given())
     }
 
+    /// The entry of a node's `unicast` that this group uses.
+    pub(crate) fn source_of<'n>(&self, node: &'n NodeKeys) -> Option<&'n At<IpAddr>> {
+        if !self.transport.is(&TransportKind::Unicast) {
+            return None;
+        }
+        node.unicast_on(&self.interface.given()?.value).filter(|ip| self.has(Family::of(ip.value)))
+    }
+
     pub(in crate::config) fn build(
         &mut self,
+        nodes: &[NodeKeys],
         priorities: Vec<Priority>,
         safety: Safety,
     ) -> Option<Group> {
@@ -221,6 +234,8 @@ impl GroupKeys {
         let families: Vec<_> =
             [Family::V4, Family::V6].into_iter().filter(|f| self.has(*f)).collect();
         let unicast = Transport::Unicast { min_hops: self.min_ttl.value() };
+        let source = |node: &NodeKeys| Some((node.name.get()?, self.source_of(node)?.value));
+        let sources = nodes.iter().filter_map(source).collect();
         let AnnounceKeys { schedule, refresh, .. } = self.announce.get_or_insert_default();
         Some(Group {
             name: self.name.value(),
@@ -240,6 +255,7 @@ impl GroupKeys {
             } else {
                 Transport::Multicast
             },
+            sources,
             routers: self.routers.iter_mut().map(RouterKeys::build).collect::<Option<_>>()?,
             password_file: self.password_file.get(),
             addresses,
@@ -369,6 +385,8 @@ pub struct Group {
     pub checksum: Checksum,
     /// Whether adverts are sent by multicast or by unicast.
     pub transport: Transport,
+    /// The nodes that send their unicast adverts from another address than their main one, by name.
+    pub sources: BTreeMap<String, IpAddr>,
     /// Routers of other vendors in the same virtual router.
     pub routers: Vec<Router>,
     /// File with the simple-text password of version 2.
@@ -420,6 +438,12 @@ impl Group {
             .filter(|f| !self.is_routed() && self.addresses.iter().any(|a| Family::of(a.ip) == *f))
     }
 
+    /// The address that the file gives a node for the adverts of one family.
+    pub fn source(&self, node: &Node, family: Family) -> Option<IpAddr> {
+        let own = self.sources.get(&node.name).copied();
+        own.filter(|ip| Family::of(*ip) == family).or(node.address_of(family))
+    }
+
     /// The interfaces that the file names for the adverts, the addresses and the routes.
     pub fn named_interfaces(&self) -> impl Iterator<Item = &str> {
         let addresses = self.addresses.iter().map(|address| &address.interface);
@@ -435,7 +459,10 @@ impl Group {
 
     /// Whether a host that still has this group would ignore the adverts of `new`.
     pub fn ignores_adverts_of(&self, new: &Self) -> bool {
+        let has_moved = |(node, ip)| new.sources.get(node).is_some_and(|other| other != ip);
         self.is_other_router(new)
+            || self.sources.is_empty() != new.sources.is_empty()
+            || self.sources.iter().any(has_moved)
             || self.password_file != new.password_file
             || (self.version == Version::V2 && self.interval != new.interval)
     }

@@ -33,6 +33,9 @@ table! {
             key("nodes", super::NODES).otherwise("all").example(r#"["hap1"]"#);
         /// The time limit of a call. After that, a script is killed with all its children.
         timeout: Field<Duration> = key("timeout", time(100, HOUR)).default("30s").example("10s");
+        /// Whether the script runs like a notify script of keepalived: later calls do not wait for its
+        /// end, and its exit status is ignored.
+        background: Field<bool> = key("background", Bool).default("false").example("true");
         /// User that runs the script, outside the sandbox. In the package, /etc/vipd/allowed must
         /// have the command.
         user: Field<String> = key("user", Text(&USER))
@@ -103,6 +106,7 @@ impl HookKeys {
             groups: self.groups.values(),
             nodes: self.nodes.values(),
             timeout: self.timeout.value(),
+            background: self.background.value(),
             argument: self.argument.get(),
             recipient: self.recipient.get(),
         })
@@ -126,6 +130,8 @@ pub struct Hook {
     pub nodes: Vec<String>,
     /// The time limit of a call.
     pub timeout: Duration,
+    /// Whether later calls do not wait for the script, and its exit status is ignored.
+    pub background: bool,
     /// The name that a notify script receives instead of that of the group.
     pub argument: Option<String>,
     /// The recipient that an alert agent receives.

@@ -12,6 +12,9 @@ use crate::types::{Named as _, named};
 
 use super::{Diagnosis, Preflight, Purpose, Verdict};
 
+/// The name of the test that compares the scripts with root's list.
+pub(crate) const UNLISTED: &str = "script";
+
 /// What a program is run for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -107,7 +110,7 @@ pub(super) fn unlisted(tests: &Preflight, config: &Config) -> Vec<Diagnosis> {
     };
     let refusals = List::refusals(config.scripts_with_user().into_iter().filter(needs_root));
     let verdict = tests.fault(Verdict::Warning);
-    let result = |why| Diagnosis::new("script", verdict, format!("a script would not run: {why}"));
+    let result = |why| Diagnosis::new(UNLISTED, verdict, format!("a script would not run: {why}"));
     refusals.into_iter().map(result).collect()
 }
 

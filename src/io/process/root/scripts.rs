@@ -47,9 +47,9 @@ const WORDS: [&str; 24] = [
     "CRM_alert_version",
 ];
 /// Programs that run a file which one of their arguments names.
-const INTERPRETERS: [&str; 14] = [
+const INTERPRETERS: [&str; 15] = [
     "sh", "bash", "dash", "ksh", "zsh", "python", "perl", "ruby", "php", "node", "env", "timeout",
-    "nice", "sudo",
+    "nice", "sudo", "fifo",
 ];
 
 /// How to run a script that is allowed.
