@@ -22,6 +22,8 @@ SEED ?=
 HOSTS ?= 4
 # SHORT=1 runs `make storm-lab` with the shortest lease.
 SHORT ?=
+# Duration of `make stories`. SEED is the number of its first story.
+MINUTES ?= 20
 # Number of schedules for `make storm`.
 STORM ?= 1000000
 
@@ -47,7 +49,7 @@ guide = $(CURDIR)/target/doc/vipd_core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-system test-netns test-slow storm-lab sim model storm pictures bench bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar image clean
+.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-system test-netns test-slow stories storm-lab sim model storm pictures bench bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar image clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -56,7 +58,7 @@ deps: ## install the Debian packages for `make test`; none of their daemons star
 	@scripts/deps.sh $(TEST_PACKAGES)
 
 root:
-	@scripts/root.sh $(or $(filter demo lab stack acceptance test bench bench-bgp test-slow test-system test-netns storm-lab pictures,$(MAKECMDGOALS)),test)
+	@scripts/root.sh $(or $(filter demo lab stack acceptance test bench bench-bgp test-slow test-system test-netns stories storm-lab pictures,$(MAKECMDGOALS)),test)
 
 cargo:
 	@command -v $(firstword $(CARGO)) >/dev/null || { \
@@ -146,6 +148,10 @@ bench-bgp: root cargo ## compare outages behind a router with vipd's BGP and wit
 	@$(CARGO) build --locked --release --workspace --bin vipd --bin vipctl --bin bench_bgp
 	@target/release/bench_bgp
 
+stories: root cargo deps ## compare imported files with keepalived in random stories, for MINUTES=20 (root)
+	@VIPD_STORY_MINUTES=$(MINUTES) VIPD_FIRST_STORY=$(or $(SEED),0) \
+	    $(CARGO) test --locked --workspace --test parts --test netns stories:: -- --nocapture
+
 storm-lab: root cargo deps ## random faults for real daemons, for SECONDS=600; SEED=... repeats them (root)
 	@VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_HOSTS=$(HOSTS) VIPD_STORM_SHORT=$(SHORT) \
 	    $(CARGO) test --locked --workspace --test parts --test netns storm::random_faults -- --nocapture
@@ -162,7 +168,7 @@ doc: rustdoc ## document the code, and open the guide to the core
 
 lint: cargo ## check formatting, clippy, rustdoc and shellcheck; warnings are errors
 	@command -v shellcheck >/dev/null || scripts/deps.sh shellcheck
-	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh tests/import/pacemaker/make.sh packaging/attach/* packaging/mail packaging/move-members packaging/post* packaging/prerm
+	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh tests/import/pacemaker/make.sh packaging/attach/* packaging/mail packaging/fifo packaging/move-members packaging/post* packaging/prerm
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
@@ -202,7 +208,7 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	    $(unitdir)/vipd-cleanup.service $(unitdir)/vipd-witness.service $(unitdir)/vipd-commands.service \
 	    $(unitdir)/vipd-store@.service $(unitdir)/vipd-root@.service $(unitdir)/vipd-scripts.service
 	install -Dm644 systemd/vipd.allowed $(DESTDIR)/usr/lib/vipd/allowed
-	install -Dm755 packaging/mail $(DESTDIR)/usr/lib/vipd/mail
+	install -Dm755 -t $(DESTDIR)/usr/lib/vipd packaging/mail packaging/fifo
 	install -Dm755 -t $(DESTDIR)/usr/lib/vipd/attach packaging/attach/aws packaging/attach/hetzner
 	install -Dm644 -t $(DESTDIR)/usr/lib/vipd/attach packaging/attach/common
 	install -Dm644 systemd/vipd.sysusers $(DESTDIR)/usr/lib/sysusers.d/vipd.conf

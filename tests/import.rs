@@ -1,6 +1,7 @@
 //! What `vipctl import` makes of the files of keepalived and Pacemaker.
 //!
-//! `netns-tests/tests/vrrp/import_generated.rs` compares the results with the real keepalived.
+//! `import_generated.rs` and `stories` in `netns-tests/tests/vrrp` compare the results with the real
+//! keepalived.
 
 mod files;
 mod keepalived;

@@ -6,6 +6,7 @@
 //! turns the plan into a file that is valid.
 
 mod keepalived;
+mod lease;
 mod notes;
 mod pacemaker;
 mod passwords;
@@ -18,9 +19,10 @@ use std::net::IpAddr;
 
 use vipd_core::model::finding::{Finding, Step};
 
+pub use lease::LeaseAdvice;
 use notes::Notes;
 pub use notes::Report;
-pub use plan::{Content, NewFile};
+pub use plan::{Content, HostFile, NewFile, Purpose};
 
 /// The most bytes that are read for one host.
 pub const LONGEST: u64 = 4 << 20;
@@ -36,6 +38,8 @@ pub struct Request {
     pub keep: BTreeSet<String>,
     /// The directory for the new files.
     pub dir: String,
+    /// Whether hosts that come from keepalived get a cluster key. Those of Pacemaker always do.
+    pub with_key: bool,
 }
 
 /// A file to convert.
@@ -43,7 +47,7 @@ pub struct Request {
 pub struct Source {
     /// The name of its host.
     pub host: String,
-    /// Its path.
+    /// Its path. If that begins with `HOST:`, so do the paths of all files that it names.
     pub name: String,
     /// Its content.
     pub bytes: Vec<u8>,
@@ -71,6 +75,8 @@ pub struct Import {
     pub toml: String,
     /// The other files to write.
     pub files: Vec<NewFile>,
+    /// Those of them that one host installs, as the `steps` say.
+    pub host_files: Vec<HostFile>,
     /// What the operator has to do before vipd starts.
     pub steps: Vec<Step>,
     /// What became of each setting.

@@ -108,6 +108,18 @@ impl Notes {
         }
     }
 
+    /// The places that something was recorded for.
+    pub(super) fn places(&self) -> BTreeSet<Place> {
+        let remarks = self.remarks.iter().map(|(at, ..)| at);
+        remarks.chain(self.known.iter().map(|known| &known.at)).cloned().collect()
+    }
+
+    /// The places of everything that was left out.
+    pub(super) fn places_left_out(&self) -> BTreeSet<Place> {
+        let errors = self.remarks.iter().filter(|(_, verdict, _)| *verdict == Verdict::Error);
+        errors.map(|(at, ..)| at.clone()).collect()
+    }
+
     /// Ends the import, because nothing can be written.
     pub(super) fn fail(&mut self, at: &Place, text: impl Into<String>) -> ImportError {
         self.left_out(at, text);

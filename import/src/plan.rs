@@ -19,7 +19,10 @@ pub(super) struct Plan {
     /// Its tables, each with its header, such as `[[node]]`.
     pub(super) tables: Vec<(&'static str, Table)>,
     pub(super) files: Vec<NewFile>,
+    pub(super) host_files: Vec<HostFile>,
     pub(super) steps: Vec<Step>,
+    /// Whether the groups have plain VRRP only until the migration is finished.
+    pub(super) awaits_lease: bool,
 }
 
 /// A table of `vipd.toml`.
@@ -54,7 +57,34 @@ pub enum Content {
     ToInstall(Vec<u8>),
 }
 
+/// A file that one host needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostFile {
+    /// The name of the host.
+    pub host: String,
+    /// What it is for.
+    pub purpose: Purpose,
+    /// Its content.
+    pub text: Vec<u8>,
+}
+
+/// What a [`HostFile`] is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The edited copy of a script, which root runs at this path.
+    Script(String),
+    /// The configuration with which keepalived goes on with LVS.
+    Lvs,
+}
+
 impl Plan {
+    /// Adds a file for one host, and returns the path at which the import writes it.
+    pub(super) fn add_host_file(&mut self, name: &str, file: HostFile) -> String {
+        let path = self.add_file(name, Content::ToInstall(file.text.clone()));
+        self.host_files.push(file);
+        path
+    }
+
     /// Adds a file, and returns its path.
     pub(super) fn add_file(&mut self, name: &str, content: Content) -> String {
         let path = Path::new(&self.dir).join(name).display().to_string();

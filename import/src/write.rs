@@ -10,7 +10,7 @@ use vipd_core::config::{self, Config, Diagnostic, ProxyKind, Severity, Span};
 
 use super::notes::{Notes, Place};
 use super::plan::{Content, Plan, Table, quoted};
-use super::{Import, ImportError};
+use super::{Import, ImportError, lease};
 
 /// How often parts are left out. Each time can make another part invalid, such as a group without
 /// addresses.
@@ -38,8 +38,11 @@ pub(super) fn finish(mut plan: Plan, mut notes: Notes) -> Result<Import, ImportE
                         || named.contains(&Path::new(&file.path))
                 });
                 share_passwords(&mut plan);
-                let Plan { files, steps, .. } = plan;
-                return Ok(Import { toml, files, steps, report: notes.finish() });
+                if plan.awaits_lease {
+                    lease::report(&config, &whole, &mut notes);
+                }
+                let Plan { files, host_files, steps, .. } = plan;
+                return Ok(Import { toml, files, host_files, steps, report: notes.finish() });
             }
             Err(mistakes) => mistakes,
         };

@@ -30,6 +30,7 @@ pub(super) fn import(common: &Common, args: &ImportArgs) -> Result<u8, Failure> 
         addresses: args.address.iter().cloned().collect(),
         keep: args.keep.iter().cloned().collect(),
         dir: dir.display().to_string(),
+        with_key: false,
     };
     let mut made = import::import(&request, &ThisHost);
     if let Err(ImportError::UnknownAddresses(hosts)) = made {
@@ -41,21 +42,23 @@ pub(super) fn import(common: &Common, args: &ImportArgs) -> Result<u8, Failure> 
             write(&dir, &file, &made, args.replace)?;
             report(common, &file, made)
         }
-        Err(ref why @ ImportError::Unusable(ref findings)) => {
-            let text = if common.json {
-                json(&Findings::new(findings.clone(), Timestamp::now()))
-            } else {
-                findings_text(findings)
-            };
-            print(text.as_bytes())?;
-            Err(Failure::Other(why.to_string()))
-        }
-        Err(why) => Err(Failure::Usage(why.to_string())),
+        Err(why) => Err(refuse(common, &why)),
     }
 }
 
+/// Shows why the files cannot be converted.
+pub(super) fn refuse(common: &Common, why: &ImportError) -> Failure {
+    let ImportError::Unusable(findings) = why else { return Failure::Usage(why.to_string()) };
+    let text = if common.json {
+        json(&Findings::new(findings.clone(), Timestamp::now()))
+    } else {
+        findings_text(findings)
+    };
+    print(text.as_bytes()).err().unwrap_or_else(|| Failure::Other(why.to_string()))
+}
+
 /// The host on which `vipctl` runs.
-struct ThisHost;
+pub(super) struct ThisHost;
 
 impl Machine for ThisHost {
     fn list(&self, pattern: &str) -> Option<Vec<String>> {
@@ -113,7 +116,7 @@ fn host_of(path: &Path) -> Result<String, Failure> {
 }
 
 /// Adds the addresses that the files do not show: this host knows its own, and the others have names.
-fn find_addresses(
+pub(super) fn find_addresses(
     request: &mut Request,
     mut hosts: Vec<(String, Option<IpAddr>)>,
 ) -> Result<(), Failure> {
@@ -169,7 +172,7 @@ fn write(dir: &Path, file: &Path, made: &Import, replace: bool) -> Result<(), Fa
 }
 
 fn report(common: &Common, file: &Path, made: Import) -> Result<u8, Failure> {
-    let Import { toml, files, steps, report } = made;
+    let Import { toml, files, steps, report, .. } = made;
     let Report { mut findings, unchanged, not_needed } = report;
     let name = file.display().to_string();
     let (config, warnings) =
@@ -218,7 +221,7 @@ fn report(common: &Common, file: &Path, made: Import) -> Result<u8, Failure> {
 }
 
 /// Formats the findings, the worst first.
-fn findings_text(findings: &[Finding]) -> String {
+pub(super) fn findings_text(findings: &[Finding]) -> String {
     let mut out = String::new();
     for (verdict, head) in [
         (Verdict::Error, "Not converted:"),

@@ -292,3 +292,80 @@ fn lvs_stays_with_keepalived() {
     Imported::pair(instance("") + &server("DR", "192.0.2.2"))
         .assert_said("error", "lb2 could answer only while");
 }
+
+/// Imports one file as that of three hosts.
+fn three(text: &str) -> Imported {
+    let third = ["lb3=k.conf", "--address", "lb3=192.0.2.3"];
+    Imported::run(&[("k.conf", text.as_bytes())], &[&PAIR[..], &third].concat())
+}
+
+#[test]
+fn hosts_with_equal_priorities_do_not_preempt_each_other() {
+    for more in ["priority 77", "# no priority"] {
+        assert!(!Imported::pair(instance(more)).working().groups[0].preempt, "{more}");
+    }
+    let made = three(&instance("@lb1 priority 101\n@^lb1 priority 100"));
+    let (config, warnings) = vipd::config::parse(&made.file("vipd.toml")).unwrap();
+    assert_eq!((priorities(&config), config.groups[0].preempt), (vec![101, 100, 100], true));
+    assert!(warnings.is_empty() && made.lists("unchanged", "priority"), "{warnings:?}");
+}
+
+#[test]
+fn unicast_stays_on_a_second_network() {
+    for has_sources in [true, false] {
+        let unicast = |net: &str| {
+            let sources = format!("@lb1 unicast_src_ip {net}.1\n@lb2 unicast_src_ip {net}.2\n");
+            let sources = if has_sources { &sources } else { "" };
+            format!("{sources}unicast_peer {{\n@lb1 {net}.2\n@lb2 {net}.1\n}}")
+        };
+        let more =
+            format!("interface eth1\n{}\nvirtual_ipaddress {{\n10.9.0.9/24\n}}", unicast("10.9.0"));
+        let text = instance(&unicast("192.0.2")) + &second(&more);
+        let made = Imported::run(&[("k.conf", text.as_bytes())], &PAIR[..2]);
+        let config = made.working();
+        assert_eq!(config.nodes[1].address.to_string(), "192.0.2.2");
+        let [main, further] = &config.groups[..] else { panic!("{:?}", config.groups) };
+        assert!(main.sources.is_empty() && further.routers.is_empty());
+        assert_eq!(further.transport, Transport::Unicast { min_hops: 255 });
+        assert_eq!(further.sources["lb2"].to_string(), "10.9.0.2");
+        assert_eq!(made.said("warning"), "");
+    }
+}
+
+#[test]
+fn a_block_that_keepalived_skips_is_skipped() {
+    let made =
+        Imported::pair("vrrp_sync_groups S {\ngroup {\nA\n}\n}\n".to_owned() + &instance(""));
+    made.working();
+    made.assert_said("warning", "vrrp_sync_groups: keepalived 2.2.7 has no such block");
+    let last = instance("").replace("}\n}\n", "}\ntrack_scripts {\nc\n}\n}\n");
+    Imported::pair(last).working();
+    // Its closing brace would end the instance before the address.
+    Imported::pair(instance("track_scripts {\nc\n}")).assert_said("error", "no such block");
+}
+
+#[test]
+fn the_lease_is_as_patient_as_the_adverts_or_the_report_says_that_it_cannot_be() {
+    let said = |more: &str| {
+        three(&instance(&format!("{more}\n@lb3 priority 50\n@lb2 priority 100\n@lb1 priority 150")))
+            .said("note")
+    };
+    assert!(
+        said("advert_int 1")
+            .contains("a lease of 3700ms, which prevents split brain. That tolerates")
+    );
+    assert!(
+        said("advert_int 5").contains("a lease of 10s")
+            && said("advert_int 5").contains("cannot tolerate")
+    );
+    assert!(!Imported::pair(instance("")).said("note").contains("lease"));
+}
+
+#[test]
+fn a_fault_of_one_member_is_a_fault_of_the_whole_sync_group() {
+    let text = "vrrp_script c {\nscript /bin/true\n}\nvrrp_sync_group S {\ngroup {\nA\nB\n}\n}\n"
+        .to_owned()
+        + &instance("track_script {\nc\n}")
+        + &second("");
+    assert_eq!(Imported::pair(text).working().checks_of("B").count(), 1);
+}

@@ -110,3 +110,103 @@ fn an_address_beside_a_file_system_stays_in_pacemaker() {
     let cut = &include_str!("pacemaker/storage.xml")[..900];
     import(cut, 2).assert_refused("no valid XML");
 }
+
+/// A CIB with an address beside HAProxy. `options` are those of the cluster, `service` is within the
+/// primitive of HAProxy, and `more` are further resources.
+fn small(hosts: usize, options: &str, service: &str, more: &str) -> Imported {
+    let nodes: Vec<_> = (1..=hosts).map(|n| format!("<node id='{n}' uname='lb{n}'/>")).collect();
+    let cib = format!(
+        "<cib><configuration><crm_config><cluster_property_set>{options}</cluster_property_set>\
+         </crm_config><nodes>{}</nodes><resources><group id='front'>{}\
+         <primitive id='proxy' class='systemd' type='haproxy'>{service}</primitive></group>{more}\
+         </resources></configuration></cib>",
+        nodes.concat(),
+        address("ip", 200)
+    );
+    import(&cib, hosts)
+}
+
+fn address(id: &str, number: u32) -> String {
+    let ip = std::net::Ipv4Addr::from(0x0a00_0000 + number);
+    format!(
+        "<primitive id='{id}' class='ocf' provider='heartbeat' type='IPaddr2'><instance_attributes>\
+         <nvpair name='ip' value='{ip}'/></instance_attributes></primitive>"
+    )
+}
+
+const UNFENCED: &str = "<nvpair name='fencing-enabled' value='false'/>";
+
+#[test]
+fn the_names_of_pacemaker_3_are_read() {
+    let device = "<primitive id='bmc' class='stonith' type='fence_ipmilan'><instance_attributes>\
+                  <nvpair name='ip' value='10.1.0.1'/></instance_attributes></primitive>";
+    for more in ["", device] {
+        let made = small(2, UNFENCED, "", more);
+        let config = made.working();
+        assert!(config.groups[0].safety == Safety::Vrrp && !config.has_devices());
+        assert!(made.lists("unchanged", "fencing-enabled"));
+    }
+    let off = "<crm_config><cluster_property_set><nvpair name='fencing-action' value='off'/>\
+               </cluster_property_set></crm_config>";
+    let made = import(&include_str!("pacemaker/fenced.xml").replace("<crm_config/>", off), 3);
+    assert!(made.file("vipd.toml").contains("action = \"off\""));
+}
+
+#[test]
+fn on_fail_is_converted_or_named() {
+    for (action, threshold) in [("standby", 1), ("fence", 1), ("block", 1000), ("restart", 1000)] {
+        let op = format!(
+            "<operations><op name='monitor' interval='5s' on-fail='{action}'/></operations>"
+        );
+        let made = small(2, UNFENCED, &op, "");
+        assert_eq!(made.working().groups[0].proxy.as_ref().unwrap().migration_threshold, threshold);
+        let is_named = made.said("note").contains(&format!("proxy: on-fail={action}"));
+        assert_eq!(
+            (is_named, made.lists("unchanged", "on-fail")),
+            (action != "restart", action == "restart")
+        );
+    }
+}
+
+#[test]
+fn every_attribute_is_in_a_list() {
+    let service = "<instance_attributes><nvpair name='flavour' value='a'/></instance_attributes>\
+                   <utilization><nvpair name='cpu' value='2'/></utilization>\
+                   <operations><op name='stop' interval='0' start-delay='5' on-fail='block'/></operations>";
+    let made = small(2, UNFENCED, service, "");
+    for name in ["flavour", "cpu", "start-delay", "on-fail"] {
+        made.assert_said("note", &format!("proxy: vipd works as if `{name}`"));
+    }
+    for (cib, hosts) in
+        [(include_str!("pacemaker/fenced.xml"), 3), (include_str!("pacemaker/clones.xml"), 2)]
+    {
+        let made = import(cib, hosts);
+        let (_, rest) = cib.split_once("<configuration>").unwrap();
+        let (configuration, _) = rest.split_once("</configuration>").unwrap();
+        let listed = made.json.to_string();
+        for part in configuration.split("<nvpair ").skip(1) {
+            let name = part.split("name=\"").nth(1).unwrap().split('"').next().unwrap();
+            assert!(listed.contains(name), "{name}: {listed}");
+        }
+        assert!(!made.said("note").contains("works as if `"), "{}", made.said("note"));
+    }
+}
+
+#[test]
+fn each_limit_of_size_is_named() {
+    small(17, UNFENCED, "", "").assert_refused("more than 16 nodes");
+    let many: Vec<_> = (1..=255).map(|n| address(&format!("ip{n}"), 1000 + n)).collect();
+    small(2, UNFENCED, "", &many.concat()).assert_said(
+        "error",
+        "ip255 must stay in Pacemaker: the import converts at most 255 groups",
+    );
+}
+
+#[test]
+fn the_text_that_pcs_prints_gets_the_advice_to_use_cibadmin() {
+    for text in
+        ["Group: g\n  Resource: a (class=ocf provider=heartbeat type=IPaddr2)\n", "Resources:\n"]
+    {
+        Imported::pair(text).assert_refused("cibadmin --query");
+    }
+}

@@ -105,13 +105,120 @@ fn a_password_in_a_command_reaches_neither_the_file_nor_the_report() {
     }
 }
 
+/// Imports a pair whose check runs this script.
+fn with_probe(lines: &str, script: &[u8]) -> Imported {
+    let text = with_script(&format!("script /etc/keepalived/probe\n{lines}"), "");
+    Imported::run(&[("k.conf", text.as_bytes()), ("probe", script)], &PAIR)
+}
+
 #[test]
-fn a_script_that_stops_keepalived_is_named_with_its_line() {
-    let text = with_script("script \"/bin/sh /etc/keepalived/probe.sh\"", "");
-    let script = b"#!/bin/sh\npidof nginx ||\n  systemctl stop keepalived\n";
-    let made = Imported::run(&[("k.conf", text.as_bytes()), ("probe.sh", script)], &PAIR);
-    made.assert_said("error", "probe.sh stops, starts or tests keepalived in line 3");
-    made.assert_said("error", "`exit 1`");
+fn a_check_that_stops_keepalived_works_without_an_edit() {
+    let script =
+        "#!/bin/bash\npidof a ||\n  systemctl stop keepalived\npidof b || killall keepalived\n";
+    let made = with_probe("weight -5", script.as_bytes());
+    let check = made.working().checks.remove(0);
+    let copy = made.dir.path("new/scripts/probe").display().to_string();
+    assert_eq!(check.what, Probe::Run { argv: vec![copy.clone()], user: Some("root".into()) });
+    assert_eq!(check.effect, Effect::Require);
+    assert_eq!(
+        made.file("script.probe.lb2"),
+        "#!/bin/bash\npidof a ||\n  exit 1\npidof b || exit 1\n"
+    );
+    assert!(made.json["steps"].to_string().contains(&format!("script.probe.lb2 {copy}")));
+    made.assert_said("note", "probe stops keepalived in lines 3, 4");
+    assert_eq!(made.said("warning"), "", "the address did move");
+    assert_eq!(std::fs::read_to_string(made.dir.path("probe")).unwrap(), script);
+
+    let inline = check_of("script \"/bin/sh -c 'pidof a || service keepalived stop'\"");
+    assert!(matches!(inline, Probe::Run { argv, .. } if argv[2] == "pidof a || exit 1"));
+}
+
+fn check_of(lines: &str) -> Probe {
+    check(lines, "").what
+}
+
+#[test]
+fn any_other_control_of_keepalived_is_named_with_all_its_lines() {
+    let made =
+        with_probe("", b"#!/bin/sh\npidof keepalived || exit\n\nsystemctl stop keepalived\n");
+    made.assert_said("error", "probe stops, starts or tests keepalived in lines 2, 4");
+    made.assert_said("error", "only when that host changes to vipd");
+    let text = instance("notify_fault \"/bin/systemctl stop keepalived\"");
+    Imported::pair(text).assert_said("error", "`vipctl standby --yes`");
+    with_probe("", b"#!/bin/sh\nstate=/var/lib/keepalived\npgrep a >$state/a\n").working();
+}
+
+#[test]
+fn a_script_that_was_not_read_is_named() {
+    for command in
+        ["/srv/probe -v", "/bin/bash -e /srv/probe", "/usr/bin/docker exec a /srv/probe.sh"]
+    {
+        let made = Imported::pair(with_script(&format!("script \"{command}\""), ""));
+        made.assert_said("note", "of lb2 was not read");
+        made.assert_said("note", ": /srv/probe");
+    }
+    Imported::pair(instance("notify /srv/tell"))
+        .assert_said("note", "/srv/tell of lb1 was not read");
+    let plain = Imported::pair(with_script("script \"/usr/bin/test -e /run/missing\"", ""));
+    assert!(!plain.said("note").contains("not read"));
+}
+
+#[test]
+fn a_script_that_keepalived_cannot_start_moves_nothing() {
+    for (script, flaw) in [
+        ("!/bin/bash\n[[ -e /a ]]\n", "does not begin with #!"),
+        ("\u{feff}#!/bin/sh\n", "does not begin with #!"),
+        ("#!/bin/sh\r\ntrue\r\n", "has the line ends of Windows"),
+    ] {
+        let made = with_probe("", script.as_bytes());
+        made.assert_said("warning", flaw);
+        assert_eq!(made.working().checks[0].effect, Effect::Warn);
+    }
+}
+
+#[test]
+fn a_check_without_a_weight_forbids_serving_and_a_recovery_counts_at_once() {
+    let made = Imported::pair(with_script("script \"/bin/pidof a\"\ninterval 5\nrise 9", ""));
+    let config = made.working();
+    assert_eq!(config.checks[0].effect, Effect::Require);
+    assert_eq!(config.groups[0].recovery_delay, Some(std::time::Duration::ZERO));
+    made.assert_said("note", "gentler effect");
+}
+
+#[test]
+fn weights_that_choose_another_host_than_with_keepalived_are_named_with_an_example() {
+    let note = "weigh least";
+    assert!(
+        !Imported::pair(with_script("script /bin/true\nweight -60", ""))
+            .said("note")
+            .contains(note)
+    );
+    let two = "vrrp_script d {\nscript /bin/false\nweight -30\n}\n".to_owned()
+        + &with_script("script /bin/true\nweight -30", "track_script {\nd\n}");
+    let made = Imported::pair(two);
+    made.assert_said("note", note);
+    made.assert_said(
+        "note",
+        "lb2 now takes the address from lb1 while c fails on lb1 and no check fails on lb2",
+    );
+}
+
+#[test]
+fn notify_scripts_wait_for_nothing() {
+    let hooks =
+        Imported::pair(instance("notify_backup /bin/true\nnotify /bin/false")).working().hooks;
+    assert_eq!(hooks.iter().map(|hook| hook.background).collect::<Vec<_>>(), [true, true]);
+}
+
+#[test]
+fn a_fifo_becomes_a_hook() {
+    let globals = "global_defs {\nscript_user daemon\nvrrp_notify_fifo /run/states root\n\
+                   vrrp_notify_fifo_script \"/bin/cat -u\"\n}\n";
+    let made = Imported::pair(globals.to_owned() + &instance(""));
+    made.working();
+    let line = "script root /usr/lib/vipd/fifo '--path=/run/states' '--owner=root' '--user=daemon' \
+                /bin/cat -u INSTANCE A @STATE @PRIORITY\n";
+    assert!(made.file("allowed.lb1").ends_with(line), "{}", made.file("allowed.lb1"));
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Converts what keepalived tracks into checks.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Machine;
@@ -8,9 +7,10 @@ use crate::notes::{Notes, Place};
 use crate::plan::{Names, Plan, Table, time};
 
 use super::host::Host;
-use super::instance::Instance;
 use super::merge::Group;
-use super::tracking::{Probe, Track, Tracked, Tracker};
+use super::scripts::{Found, Scripts, Use};
+use super::tracking::{Probe, Tracked};
+use super::weights::{self, Effect, Scored};
 
 /// Where a check or a hook was used: the nodes of each group.
 #[derive(Debug, Default)]
@@ -20,14 +20,11 @@ pub(super) struct Uses<'a> {
 }
 
 impl<'a> Uses<'a> {
-    /// Records a use. Returns whether it is the first on that host.
-    pub(super) fn add(&mut self, at: &Place, group: &'a Group<'_>, host: &'a Host) -> bool {
-        let is_first = !self.nodes.values().any(|nodes| nodes.contains(host.name.as_str()));
+    pub(super) fn add(&mut self, at: &Place, group: &'a Group<'_>, host: &'a Host) {
         if self.nodes.is_empty() {
             self.at = at.clone();
         }
         self.nodes.entry(&group.name).or_default().insert(&host.name);
-        is_first
     }
 
     /// Copies of `table` that apply exactly where it was used, each with a name of its own.
@@ -54,54 +51,50 @@ impl<'a> Uses<'a> {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Effect {
-    Require,
-    Disqualify,
-    Score(u32),
-    Warn,
-}
-
 pub(super) fn add(
     plan: &mut Plan,
     hosts: &[Host],
     groups: &[Group<'_>],
-    machine: &dyn Machine,
+    scripts: &mut Scripts<'_>,
     notes: &mut Notes,
 ) {
-    let mut all = BTreeMap::<(&str, &Probe, Effect), Uses<'_>>::new();
+    let mut all = BTreeMap::<(&str, Probe, Effect), Uses<'_>>::new();
     for group in groups {
+        let mut scored = Vec::new();
         for (host, member) in group.on_nodes(hosts) {
-            let all_weights = member
-                .watched
-                .tracks
-                .iter()
-                .filter_map(|t| t.tracker.as_ref())
-                .map(|t| t.weight.abs())
-                .sum();
             for track in &member.watched.tracks {
                 let Some(tracker) = &track.tracker else { continue };
-                let Some(effect) = effect(group, (track, tracker), all_weights, notes) else {
+                let mut probe = tracker.probe.clone();
+                let found = match &probe.what {
+                    Tracked::Script(command) => {
+                        scripts.inspect(command, Use::Check, &tracker.at, host, notes)
+                    }
+                    Tracked::Interface(_) => Found::Nothing,
+                };
+                let Some(effect) = weights::effect(group, member, track, &found, notes) else {
                     continue;
                 };
-                let uses = all.entry((&track.id.1, &tracker.probe, effect)).or_default();
-                if let (true, Tracked::Script(command)) =
-                    (uses.add(&tracker.at, group, host), &tracker.probe.what)
-                {
-                    command.inspect(&tracker.at, host, machine, notes);
+                if let Found::Stops(command) = found {
+                    probe.what = Tracked::Script(command);
                 }
+                if let Effect::Score(_) = effect {
+                    scored.push(Scored { host: &host.name, track });
+                }
+                all.entry((&track.id.1, probe, effect)).or_default().add(&tracker.at, group, host);
             }
         }
+        weights::compare(hosts, group, &scored, notes);
     }
     let mut names = Names::default();
     for ((name, probe, effect), uses) in &all {
-        let table = table(name, (probe, *effect), &uses.at, machine, notes);
+        let table = table(name, (probe, *effect), &uses.at, scripts.machine, notes);
         let tables = uses.tables(&table, (hosts, groups.len()), &mut names);
         plan.tables.extend(tables.into_iter().map(|table| ("[[check]]", table)));
     }
     if let Some((_, uses)) = all.iter().find(|((.., effect), _)| *effect == Effect::Require) {
-        let text = "a check without a weight gets `effect = \"require\"`: if it fails on every host, no host \
-                    has the address, as with keepalived. Without that line, the address stays where it is";
+        let text = "`effect = \"require\"` keeps the meaning of a check without a weight: a host on which \
+                    it fails or times out does not serve, even if no other host can. vipd has a gentler \
+                    effect: without that line, the address stays if the check fails on every host";
         notes.changed(&uses.at, text);
     }
 }
@@ -146,61 +139,4 @@ fn table(
         }
     }
     table
-}
-
-/// What a failure does with vipd; `None` if the check is left out.
-fn effect(
-    group: &Group<'_>,
-    (track, tracker): (&Track, &Tracker),
-    all_weights: i32,
-    notes: &mut Notes,
-) -> Option<Effect> {
-    let (name, weight) = (&track.id.1, tracker.weight.abs());
-    if let Some(why) = track.ignored {
-        let text = format!(
-            "{name}: keepalived ignores this check, because {why}. vipd only warns when it fails"
-        );
-        notes.mistake(&track.at, text);
-        return Some(Effect::Warn);
-    }
-    if tracker.reverse {
-        let text = "vipd has no `reverse`. Write a script that fails when this host must not serve";
-        notes.left_out(&track.at, format!("{name}: {text}"));
-        return None;
-    }
-    let mut ranked: Vec<(u8, &Instance)> = group
-        .priorities
-        .iter()
-        .zip(&group.members)
-        .filter_map(|(p, m)| Some((*p, (*m)?)))
-        .collect();
-    ranked.sort_by_key(|(priority, _)| Reverse(*priority));
-    let score = Some(Effect::Score(weight.unsigned_abs()));
-    let (gap, next) = match ranked[..] {
-        _ if weight == 0 => return Some(Effect::Require),
-        [(first, _), (second, next), ..] => (i32::from(first) - i32::from(second), next),
-        _ => return score,
-    };
-    let group = &group.name;
-    let why = if next.nopreempt {
-        "the other host has nopreempt".to_owned()
-    } else if weight > gap {
-        return score;
-    } else if all_weights > gap {
-        let text = format!(
-            "{group}: with keepalived, the address moved only after several checks had failed. vipd \
-             moves it to a healthier host after the first failure. `stickiness` in the group sets by \
-             how much the holder's penalty may be higher"
-        );
-        notes.changed(&track.at, text);
-        return score;
-    } else {
-        format!("its weight is {weight}, but the priorities differ by {gap}")
-    };
-    let text = format!(
-        "{group}: with keepalived, a failure of {name} did not move the address: {why}. With vipd, a \
-         host on which it fails serves only if no other can"
-    );
-    notes.mistake(&track.at, text);
-    Some(Effect::Disqualify)
 }

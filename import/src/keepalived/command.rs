@@ -1,15 +1,11 @@
 //! Converts the commands of checks and notify scripts.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 
 use crate::Machine;
-use crate::notes::{Notes, Place};
 use crate::passwords::has_password;
 use crate::plan::Table;
 
-use super::host::Host;
-use super::lines::locate;
 use super::syntax::command_words;
 
 const SEARCH_PATH: [&str; 6] =
@@ -23,7 +19,7 @@ pub(super) struct Command {
     /// `None` if it needs no rights.
     pub(super) user: Option<String>,
     /// Whether a shell was put before it.
-    has_shell: bool,
+    pub(super) has_shell: bool,
 }
 
 impl Command {
@@ -70,8 +66,8 @@ impl Command {
         self.argv[0].rsplit('/').next().unwrap_or_default()
     }
 
-    /// Makes it the `run` of a hook or a check.
-    pub(super) fn put_into(&self, table: &mut Table, machine: &dyn Machine) {
+    /// Its words, beginning with the absolute path of a program.
+    pub(super) fn absolute(&self, machine: &dyn Machine) -> Vec<String> {
         let mut argv = self.argv.clone();
         if !argv[0].starts_with('/') {
             let mut paths = SEARCH_PATH.iter().map(|dir| format!("{dir}/{}", argv[0]));
@@ -82,7 +78,12 @@ impl Command {
                 None => argv.insert(0, "/usr/bin/env".to_owned()),
             }
         }
-        table.set("run", argv);
+        argv
+    }
+
+    /// Makes it the `run` of a hook or a check.
+    pub(super) fn put_into(&self, table: &mut Table, machine: &dyn Machine) {
+        table.set("run", self.absolute(machine));
         table.set_some("user", self.user.as_deref());
     }
 
@@ -118,76 +119,6 @@ impl Command {
         }
         command.put_into(table, machine);
     }
-
-    /// Reports what will not work as it did, as far as the command and its script show.
-    pub(super) fn inspect(
-        &self,
-        at: &Place,
-        host: &Host,
-        machine: &dyn Machine,
-        notes: &mut Notes,
-    ) {
-        if self.has_shell {
-            let text = "this command needs a shell, which keepalived 2 does not use. vipd runs it with bash";
-            notes.mistake(at, text);
-        }
-        let main = Path::new(&*host.file.file);
-        let files = self.argv.iter().flat_map(|word| word.split_whitespace());
-        let scripts = files.filter(|word| word.starts_with('/')).take(2).filter_map(|path| {
-            let copy = locate(main, main, path).display().to_string();
-            let bytes = machine.read(&copy).or_else(|_| machine.read(path)).ok()?;
-            Some((path.to_owned(), String::from_utf8_lossy(&bytes).into_owned()))
-        });
-        let own = ("the command".to_owned(), self.argv.join(" ").replace("-c ", ";"));
-        for (name, text) in scripts.chain([own]).filter(|(_, text)| !text.contains('\0')) {
-            let Some((line, _)) =
-                (1..).zip(text.lines()).find(|(_, line)| acts_on_keepalived(line))
-            else {
-                continue;
-            };
-            let text = format!(
-                "{name} stops, starts or tests keepalived in line {line}. That moves no address of vipd. \
-                 In a check, write `exit 1` instead: vipd gives up the address while a check fails. \
-                 In a notify script, write `vipctl standby`"
-            );
-            notes.left_out(at, text);
-        }
-    }
-}
-
-/// Whether a line of a shell script controls keepalived, or depends on its process.
-fn acts_on_keepalived(line: &str) -> bool {
-    const CONTROLS: [&str; 12] = [
-        "systemctl",
-        "service",
-        "rc-service",
-        "invoke-rc.d",
-        "supervisorctl",
-        "docker",
-        "killall",
-        "pkill",
-        "kill",
-        "pidof",
-        "pgrep",
-        "keepalived",
-    ];
-    const BEFORE: [&str; 12] =
-        ["if", "then", "else", "elif", "do", "!", "sudo", "exec", "nohup", "env", "xargs", "{"];
-    let code = line.split(" #").next().filter(|code| !code.trim_start().starts_with('#'));
-    let code = code.unwrap_or_default();
-    let name = |word: &'_ str| {
-        word.trim_matches(['"', '\'']).rsplit('/').next().unwrap_or_default().to_owned()
-    };
-    let is_daemon =
-        |word: &str| ["keepalived", "keepalived.service", "keepalived.pid"].contains(&&*name(word));
-    code.split([';', '&']).any(|pipeline| {
-        let commands = || pipeline.split(['|', '(', ')', '`']).map(str::split_whitespace);
-        let mut programs = commands().filter_map(|mut words| {
-            words.find(|w| !BEFORE.contains(&&*name(w)) && !w.starts_with('-'))
-        });
-        programs.any(|program| CONTROLS.contains(&&*name(program)))
-            && commands().flatten().any(is_daemon)
-    })
 }
 
 /// Recognizes a `curl` that only fetches one page, and fails if the server reports an error.
@@ -236,32 +167,4 @@ fn redirection(text: &str) -> Option<String> {
 fn socket(host: &str, port: &str) -> Option<String> {
     let host = if host == "localhost" { "127.0.0.1" } else { host };
     Some(SocketAddr::new(host.parse::<IpAddr>().ok()?, port.parse().ok()?).to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_that_control_keepalived_are_told_from_those_that_mention_it() {
-        for line in [
-            "  systemctl stop keepalived",
-            "[ $n = 0 ] && sudo /usr/sbin/service keepalived stop",
-            "then /etc/init.d/keepalived stop; fi",
-            "kill -TERM $(cat /run/keepalived.pid)",
-            "pidof nginx || killall keepalived",
-            "ps -e | grep keepalived | cut -c1-7 | xargs kill",
-        ] {
-            assert!(acts_on_keepalived(line), "{line}");
-        }
-        for line in [
-            "# systemctl stop keepalived",
-            "echo 'killall keepalived' >>/var/log/keepalived.log",
-            "logger -t keepalived restarting; systemctl restart nginx",
-            "systemctl start nginx >>/var/log/keepalived/notify.log",
-            "/etc/keepalived/other.sh stop",
-        ] {
-            assert!(!acts_on_keepalived(line), "{line}");
-        }
-    }
 }

@@ -7,6 +7,7 @@ use crate::plan::time;
 use vipd_core::types::is_link_local;
 
 use super::addresses::Address;
+use super::complete::OWNER;
 use super::host::Host;
 use super::instance::Instance;
 use super::interfaces::by_ip;
@@ -112,13 +113,20 @@ fn behaviour(
             notes.changed(member.place(key), text);
         }
     };
-    let why = ". With vipd, priorities are from 2 to 254, differ between the hosts, and are the same \
-               within a sync group";
+    let why = if group.are_all_equal() {
+        ". That only decides which host takes a free address. As with keepalived, no host takes it \
+         from a healthy one"
+    } else {
+        ". With vipd, priorities are from 2 to 254, are the same within a sync group, and differ \
+         between hosts that do not preempt"
+    };
     compare("priority", healthy_priority(member).to_string(), priority.to_string(), why);
     let switch = |is_on: bool| if is_on { "on" } else { "off" }.to_owned();
     let why = ", because all hosts have the same setting";
-    compare("nopreempt", switch(member.nopreempt), switch(common.nopreempt), why);
-    compare("preempt_delay", time(member.preempt_delay), time(common.preempt_delay), why);
+    if !group.are_all_equal() {
+        compare("nopreempt", switch(member.nopreempt), switch(common.nopreempt), why);
+        compare("preempt_delay", time(member.preempt_delay), time(common.preempt_delay), why);
+    }
     compare("use_vmac", switch(member.vmac.is_some()), switch(common.vmac.is_some()), why);
     compare("vrrp_startup_delay", time(host.globals.start_delay), time(start_delay), why);
     compare("garp_master_refresh", member.refresh.to_string(), common.refresh.to_string(), why);
@@ -127,6 +135,14 @@ fn behaviour(
     }
     if common.sync.is_some() {
         compare("vrrp_sync_group", switch(member.sync.is_some()), switch(true), why);
+    }
+    if member.priority == OWNER {
+        let text = format!(
+            "{}: with priority 255, {} took the address as soon as keepalived started. With vipd it \
+             first listens as a backup, and calls the notify scripts for that",
+            common.name, host.name
+        );
+        notes.changed(member.place("priority"), text);
     }
     if group.name != member.name {
         let text = format!("{}: vipd calls this group {}", member.name, group.name);

@@ -30,8 +30,26 @@ pub(super) fn complete(instances: &mut [Instance], syncs: &[Sync], context: &mut
     for sync in syncs {
         join(sync, instances, &places, context.notes);
     }
-    for instance in instances {
+    for instance in instances.iter_mut() {
         tracks(instance, context);
+    }
+    share_faults(instances);
+}
+
+/// A fault of one member of a sync group is a fault of all, so each gets the checks that cause one.
+fn share_faults(instances: &mut [Instance]) {
+    let mut of_syncs = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for instance in instances.iter().filter(|instance| instance.sync.is_some()) {
+        let faults = instance.watched.tracks.iter().filter(|track| track.weight() == Some(0));
+        let shared = of_syncs.entry(instance.sync.clone()).or_default();
+        shared.extend(faults.map(|track| (track.id.clone(), track.clone())));
+    }
+    for instance in instances {
+        for track in of_syncs.get(&instance.sync).into_iter().flat_map(BTreeMap::values) {
+            if instance.watched.tracks.iter().all(|own| own.id != track.id) {
+                instance.watched.tracks.push(track.clone());
+            }
+        }
     }
 }
 
@@ -144,6 +162,7 @@ fn join(
             }
         }
         if std::mem::take(&mut is_first) {
+            member.leads_sync = true;
             let of_sync =
                 |script: &Notify| Notify { of_sync: member.sync.clone(), ..script.clone() };
             let scripts: Vec<_> = sync.watched.scripts.iter().map(of_sync).collect();

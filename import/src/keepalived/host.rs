@@ -39,6 +39,15 @@ pub(super) struct Globals {
     /// The user of scripts that name none.
     pub(super) user: String,
     pub(super) mail: Mail,
+    /// `notify_fifo` and `vrrp_notify_fifo`.
+    pub(super) fifos: [Fifo; 2],
+}
+
+/// The lines that name a FIFO for the states, and its reader. Each may end with a user.
+#[derive(Debug, Default)]
+pub(super) struct Fifo {
+    pub(super) file: Option<Statement>,
+    pub(super) reader: Option<Statement>,
 }
 
 /// The settings for `smtp_alert`.
@@ -80,11 +89,6 @@ impl Context<'_> {
 }
 
 impl Host {
-    /// The unicast peers of all instances.
-    pub(super) fn peers(&self) -> impl Iterator<Item = IpAddr> {
-        self.instances.iter().flat_map(|instance| instance.peers.iter().copied())
-    }
-
     pub(super) fn has_address(&self, ip: IpAddr) -> bool {
         self.address == ip || self.address6 == Some(ip)
     }
@@ -154,6 +158,10 @@ impl Globals {
                 self.mail.to.extend(setting.block.iter().map(|line| line.key().to_owned()));
             }
             "notification_email_from" => self.mail.from = Some(value.to_owned()),
+            "notify_fifo" => self.fifos[0].file = Some(setting.clone()),
+            "notify_fifo_script" => self.fifos[0].reader = Some(setting.clone()),
+            "vrrp_notify_fifo" => self.fifos[1].file = Some(setting.clone()),
+            "vrrp_notify_fifo_script" => self.fifos[1].reader = Some(setting.clone()),
             "no_email_faults" => self.mail.skips_faults = true,
             "smtp_alert_vrrp" => self.mail.defaults[0] = Some((at.clone(), setting.is_on())),
             "smtp_alert" => self.mail.defaults[1] = Some((at.clone(), setting.is_on())),

@@ -55,6 +55,8 @@ pub(super) struct Instance {
     pub(super) watched: Watched,
     /// The name of its sync group.
     pub(super) sync: Option<String>,
+    /// Whether it is the first member of that, and so reports the states of the sync group.
+    pub(super) leads_sync: bool,
 }
 
 pub(super) fn read(block: &Statement, context: &mut Context<'_>) -> Option<Instance> {

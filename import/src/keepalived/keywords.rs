@@ -25,7 +25,10 @@ const NOT_NEEDED_PREFIXES: &str = "bfd_cpu bfd_no bfd_pr bfd_r checker_ garp_ lv
 
 /// Keywords with what vipd does instead.
 const CHANGED: [(&str, &str); 6] = [
-    ("down_timer_adverts vrrp_down_timer_adverts", "vipd takes over after three missing adverts"),
+    (
+        "down_timer_adverts vrrp_down_timer_adverts",
+        "vipd takes over after three missing adverts, and its lease lasts as long as those",
+    ),
     ("interface_up_down_delays", "vipd reacts to a link at once. `start-delay` makes it wait"),
     (
         "dont_track_primary",
@@ -44,14 +47,10 @@ const CHANGED: [(&str, &str); 6] = [
 ];
 
 /// Keywords with what to use instead.
-const LEFT_OUT: [(&str, &str); 9] = [
+const LEFT_OUT: [(&str, &str); 8] = [
     (
         "static_ipaddress static_routes static_rules",
         "vipd manages only what moves. Put this into the network configuration of the host",
-    ),
-    (
-        "notify_fifo notify_fifo_script vrrp_notify_fifo vrrp_notify_fifo_script",
-        "vipd writes to no FIFO. Use a [[hook]], or `vipctl events --follow`",
     ),
     (
         "enable_traps enable_dbus enable_snmp_vrrp enable_snmp_keepalived enable_snmp_rfc \
@@ -95,12 +94,29 @@ pub(super) fn report(statement: &Statement, notes: &mut Notes) {
         notes.changed(at, format!("{key}: {instead}"));
     } else if let Some(instead) = find(&LEFT_OUT) {
         notes.left_out(at, format!("{key}: {instead}"));
-    } else if statement.has_block {
-        let text = "keepalived has no such block here, and may misread what follows. Correct or \
-                    remove it, and import again";
+    } else if statement.has_block && is_misread(statement) {
+        let text = "keepalived has no such block here. It takes the lines within it and after it for \
+                    settings of other blocks. Correct or remove it, and import again";
         notes.left_out(at, format!("{key}: {text}"));
+    } else if statement.has_block {
+        let text = "keepalived 2.2.7 has no such block here and skips it. So does vipd";
+        notes.mistake(at, format!("{key}: {text}"));
     } else {
         let text = "keepalived 2.2.7 has no such keyword here and ignores the line. So does vipd";
         notes.mistake(at, format!("{key}: {text}"));
     }
+}
+
+/// keepalived ignores the first line of a block that it does not know, and reads on. So it follows
+/// the keywords within it that belong to the block around it, and the closing brace ends that block.
+fn is_misread(unknown: &Statement) -> bool {
+    const AT_THE_TOP: &str = "global_defs vrrp_instance vrrp_script vrrp_sync_group \
+        vrrp_track_process vrrp_track_file virtual_server virtual_server_group";
+    const IN_AN_INSTANCE: &str = "advert_int authentication interface nopreempt notify \
+        notify_backup notify_fault notify_master notify_stop preempt_delay priority state \
+        track_interface track_process track_script unicast_peer unicast_src_ip use_vmac \
+        virtual_ipaddress virtual_router_id virtual_routes";
+    let around = if unknown.is_nested { IN_AN_INSTANCE } else { AT_THE_TOP };
+    let is_known = |inner: &Statement| around.split_whitespace().any(|key| key == inner.key());
+    unknown.is_followed || unknown.block.iter().any(is_known)
 }

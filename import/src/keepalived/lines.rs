@@ -53,12 +53,20 @@ pub(super) fn locate(main: &Path, from: &Path, path: &str) -> PathBuf {
     let dir = |file: &Path| file.parent().unwrap_or(Path::new("")).to_owned();
     if path.is_relative() {
         dir(from).join(path)
+    } else if let Some(host) = host_of(main) {
+        PathBuf::from(format!("{host}:{}", path.display()))
     } else if main.starts_with(HOME) {
         path.to_owned()
     } else {
         let inside = path.strip_prefix(HOME).or_else(|_| path.strip_prefix("/"));
         dir(main).join(inside.unwrap_or(path))
     }
+}
+
+/// The host in a path such as `hap1:/etc/keepalived/keepalived.conf`.
+pub(super) fn host_of(path: &Path) -> Option<&str> {
+    let (host, _) = path.to_str()?.split_once(":/")?;
+    (!host.contains('/')).then_some(host)
 }
 
 #[derive(Default)]
@@ -133,7 +141,10 @@ impl Reader<'_> {
     fn read_line(&mut self, at: &Place, line: &str, depth: usize) -> Result<(), Refusal> {
         self.spend(at, line.len())?;
         if depth > MAX_DEPTH || line.len() > MAX_LINE_BYTES {
-            return refuse(at, "the line is too long, or its variables refer to each other");
+            return refuse(
+                at,
+                "the line is too long (16 KiB at most), or its variables refer to each other",
+            );
         }
         let line = line.trim();
         if let Some(rest) = line.strip_prefix('@') {
@@ -228,12 +239,14 @@ impl Reader<'_> {
         let path = locate(main, Path::new(&*at.file), pattern).display().to_string();
         self.used.includes += 1;
         if self.used.includes > MAX_INCLUDES || self.open_files.len() > MAX_DEPTH {
-            return refuse(at, "there are too many includes: do they form a loop?");
+            let text = "there are more than 2,000 includes, or more than 16 within each other";
+            return refuse(at, text);
         }
         let found = self.machine.list(&path);
         let is_optional = found.is_some() && pattern.contains(['*', '?', '[']);
         let found = found.unwrap_or_default();
-        if found.is_empty() && !is_optional && !main.starts_with(HOME) {
+        let is_copy = !main.starts_with(HOME) && host_of(main).is_none();
+        if found.is_empty() && !is_optional && is_copy {
             let host = &self.source.host;
             self.notes.left_out(at, format!("there is no {path}. Copy the whole {HOME} of {host}"));
         } else if found.is_empty() && !is_optional {

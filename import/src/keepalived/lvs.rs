@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::notes::Notes;
-use crate::plan::{Content, Plan, quoted};
+use crate::plan::{HostFile, Plan, Purpose, quoted};
 use crate::text;
 
 use super::host::Host;
@@ -27,11 +27,9 @@ pub(super) fn add(plan: &mut Plan, hosts: &[Host], notes: &mut Notes) {
         for block in &host.for_lvs {
             write(&mut out, block, 0);
         }
-        let content = Content::ToInstall(text::encode(&out));
-        let path = plan.add_file(&format!("keepalived-lvs.{name}.conf"), content);
-        let text = format!(
-            "virtual_server: LVS stays with keepalived, which runs beside vipd with {path}"
-        );
+        let file = HostFile { host: name.clone(), purpose: Purpose::Lvs, text: text::encode(&out) };
+        let path = plan.add_host_file(&format!("keepalived-lvs.{name}.conf"), file);
+        let text = "virtual_server: LVS stays with keepalived, which runs beside vipd without VRRP";
         notes.changed(&first.at, text);
         plan.add_step(
             format!(
@@ -73,7 +71,8 @@ fn check_real_servers(server: &Statement, hosts: &[Host], notes: &mut Notes) {
 
 fn write(out: &mut String, statement: &Statement, depth: usize) {
     let (key, indent) = (statement.key(), "    ".repeat(depth));
-    if key.starts_with("vrrp_") {
+    // vipd feeds the common FIFO and starts its reader.
+    if key.starts_with("vrrp_") || key == "notify_fifo_script" {
         return;
     }
     // Without an instance to follow, keepalived runs both directions of the daemon.

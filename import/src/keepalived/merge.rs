@@ -10,6 +10,7 @@ use crate::plan::{Content, Names, Plan, Table, time};
 use super::host::Host;
 use super::instance::Instance;
 use super::peers::{self, Transport};
+use super::tracking::Track;
 
 /// A group of vipd.
 pub(super) struct Group<'a> {
@@ -28,7 +29,7 @@ pub(super) fn groups<'a>(hosts: &'a [Host], notes: &mut Notes) -> Vec<Group<'a>>
     let merge = |members: Vec<Option<&'a Instance>>| {
         let common = common(hosts, &members)?;
         let transport = peers::transport(hosts, &members, &common, notes);
-        let (name, priorities) = (names.like(&common.name), priorities(&members));
+        let (name, priorities) = (names.like(&common.name), distinct_priorities(&members));
         Some(Group { name, members, common, priorities, transport })
     };
     let mut groups: Vec<_> = virtual_routers(hosts).into_iter().filter_map(merge).collect();
@@ -127,16 +128,15 @@ fn per_node(
 
 /// The priority that keepalived advertises while all checks pass.
 pub(super) fn healthy_priority(instance: &Instance) -> u8 {
-    let counted = instance.watched.tracks.iter().filter(|track| track.ignored.is_none());
-    let trackers = counted.filter_map(|track| track.tracker.as_ref()).filter(|t| !t.reverse);
-    let bonus: i32 = trackers.map(|tracker| tracker.weight.max(0)).sum();
+    let weights = instance.watched.tracks.iter().filter_map(Track::weight);
+    let bonus: i32 = weights.map(|weight| weight.max(0)).sum();
     let sum = u8::try_from((i32::from(instance.priority) + bonus).min(254)).unwrap_or(254);
     sum.max(instance.priority)
 }
 
 /// Returns a different priority for each host, in the order of keepalived's. To vipd, 255 means the
 /// owner of the address and 1 an unhealthy host, so these are avoided.
-fn priorities(members: &[Option<&Instance>]) -> Vec<u8> {
+fn distinct_priorities(members: &[Option<&Instance>]) -> Vec<u8> {
     let mut all: Vec<_> = members.iter().map(|member| member.map(healthy_priority)).collect();
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_by_key(|ix| Reverse(all[*ix]));
@@ -173,12 +173,34 @@ fn align_syncs(groups: &mut [Group<'_>]) {
 }
 
 impl Group<'_> {
-    /// The preferred host is the one that preempts, so its settings decide.
+    /// The preferred host is the one that preempts, so its settings decide. keepalived never preempts
+    /// a host with the same priority.
     fn choose_preemption(&mut self) {
         let all = self.members.iter().zip(&self.priorities);
         if let Some((Some(preferred), _)) = all.max_by_key(|(_, priority)| **priority) {
             self.common.nopreempt = preferred.nopreempt;
             self.common.preempt_delay = preferred.preempt_delay;
+        }
+        if self.are_all_equal() {
+            (self.common.nopreempt, self.common.preempt_delay) = (true, 0);
+        } else if !self.common.nopreempt {
+            self.restore_ties();
+        }
+    }
+
+    /// Whether there are several instances, and all had the same priority.
+    pub(super) fn are_all_equal(&self) -> bool {
+        let all: Vec<_> = self.members.iter().flatten().map(|m| healthy_priority(m)).collect();
+        all.len() > 1 && all.iter().all(|priority| *priority == all[0])
+    }
+
+    /// Gives hosts that had the same priority the highest of their new ones.
+    fn restore_ties(&mut self) {
+        let old: Vec<_> = self.members.iter().map(|member| member.map(healthy_priority)).collect();
+        let new = self.priorities.clone();
+        for (was, is) in old.iter().zip(&mut self.priorities).filter(|(was, _)| was.is_some()) {
+            let equals = old.iter().zip(&new).filter(|(other, _)| *other == was);
+            *is = equals.map(|(_, priority)| *priority).max().unwrap_or(*is);
         }
     }
 
@@ -194,8 +216,8 @@ impl Group<'_> {
     pub(super) fn table(&self, hosts: &[Host], with_priorities: bool, plan: &mut Plan) -> Table {
         let common = &self.common;
         let mut table = Table::new(&common.at, &common.name);
-        table.comment = "# keepalived has no lease. When all hosts run vipd, remove `safety`, `version`, \
-                         `interval` and\n# `password-file`, and add a `secret` to [cluster].\n";
+        table.comment =
+            "# keepalived has no lease, so `safety` is \"vrrp\" until `vipctl migrate --finish`.\n";
         table.set("name", self.name.as_str());
         table.set("vrid", common.vrid);
         table.set("safety", "vrrp");
@@ -208,6 +230,10 @@ impl Group<'_> {
             "preempt-delay",
             (common.preempt_delay > 0).then(|| time(common.preempt_delay)),
         );
+        if self.on_nodes(hosts).any(|(_, member)| !member.watched.tracks.is_empty()) {
+            // To keepalived, a host has recovered as soon as its checks pass.
+            table.set("recovery-delay", "0s");
+        }
         if with_priorities {
             let nodes = hosts.iter().zip(&self.priorities).filter(|(host, _)| host.is_node);
             let all = nodes.map(|(host, priority)| (host.name.clone(), (*priority).into()));

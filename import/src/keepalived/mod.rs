@@ -3,7 +3,8 @@
 //! `lines` and `syntax` read the text. `host`, `instance`, `addresses`, `routing` and `tracking` find
 //! out what it means on one host, and `complete` adds what keepalived corrects by itself. `merge`,
 //! `peers` and `interfaces` make one group of the instances of all hosts, and `compare` names every
-//! difference between the two. `checks`, `hooks` and `lvs` convert the rest.
+//! difference between the two. `checks`, `hooks` and `lvs` convert the rest. `weights` decides what a
+//! failing check does, and `scripts` reads the scripts that checks and hooks run.
 
 mod addresses;
 mod checks;
@@ -20,16 +21,19 @@ mod lvs;
 mod merge;
 mod peers;
 mod routing;
+mod scripts;
 mod syntax;
 mod tracking;
+mod weights;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::notes::{Notes, Place};
-use super::plan::{Plan, Table};
+use super::plan::{Content, Plan, Table};
 use super::{ImportError, Machine, Request, Source};
 use host::Host;
+use scripts::Scripts;
 
 /// The most hosts of a file of vipd.
 const MAX_HOSTS: usize = 16;
@@ -48,17 +52,22 @@ pub(super) fn plan(
         hosts.push(host::read(source, is_node, statements, machine, notes));
     }
     if hosts.iter().all(|host| host.instances.is_empty()) {
-        let text =
-            "no file has a vrrp_instance with an address. Name the keepalived.conf of each host";
+        let text = "no file has a vrrp_instance with an address. Name the keepalived.conf of each \
+                    host, or for Pacemaker the file that `cibadmin --query >cib.xml` writes";
         return Err(notes.fail(&hosts[0].file, text));
     }
     find_addresses(&mut hosts, request)?;
     let comment = format!("Converted from keepalived's files of {}.", names.join(", "));
-    let mut plan = Plan { dir: request.dir.clone(), comment, ..Plan::default() };
+    let mut plan =
+        Plan { dir: request.dir.clone(), comment, awaits_lease: true, ..Plan::default() };
     let mut groups = merge::groups(&hosts, notes);
     let cards = interfaces::merge(&hosts, &mut groups);
+    peers::check_shared_interfaces(&groups, notes);
     let mut cluster = Table::new(&hosts[0].file, "the cluster");
     cluster.set("name", "lb");
+    if request.with_key {
+        cluster.set("secret", plan.add_file("secret", Content::Key));
+    }
     plan.tables.push(("[cluster]", cluster));
     let first = groups.first().map(|group| &group.priorities);
     let shared = first.filter(|first| groups.iter().all(|group| group.priorities == **first));
@@ -69,6 +78,7 @@ pub(super) fn plan(
         node.set_some("address6", host.address6.map(|ip| ip.to_string()));
         node.set_some("priority", shared.map(|priorities| priorities[ix]));
         node.set_some("interfaces", cards.of_host(ix));
+        node.set_some("unicast", peers::further_sources(&groups, ix));
         plan.tables.push(("[[node]]", node));
     }
     for group in &groups {
@@ -76,8 +86,10 @@ pub(super) fn plan(
         let table = group.table(&hosts, shared.is_none(), &mut plan);
         plan.tables.push(("[[group]]", table));
     }
-    checks::add(&mut plan, &hosts, &groups, machine, notes);
-    hooks::add(&mut plan, &hosts, &groups, machine, notes);
+    let mut scripts = Scripts::new(machine, &request.dir);
+    checks::add(&mut plan, &hosts, &groups, &mut scripts, notes);
+    hooks::add(&mut plan, &hosts, &groups, &mut scripts, notes);
+    scripts.add_copies(&mut plan);
     lvs::add(&mut plan, &hosts, notes);
     Ok(plan)
 }
@@ -107,6 +119,9 @@ fn read(
         ["primitive ", "pcs ", "crm ", "totem ", "Cluster Name:"]
             .iter()
             .any(|w| line.starts_with(w))
+            || ["(class=ocf ", "(class=systemd ", "(ocf:", "(systemd:"]
+                .iter()
+                .any(|w| line.contains(w))
     };
     if text.lines().any(is_pacemaker) && !text.contains("vrrp_instance") {
         let at = Place { file: source.name.as_str().into(), ..Place::default() };
@@ -123,13 +138,18 @@ fn find_addresses(hosts: &mut [Host], request: &Request) -> Result<(), ImportErr
     let given = |host: &Host| request.addresses.get(&host.name).copied();
     let sources = hosts.iter().flat_map(|host| &host.instances).filter_map(|i| i.source);
     let taken: BTreeSet<_> = sources.chain(hosts.iter().filter_map(given)).collect();
-    let all_peers: BTreeSet<_> = hosts.iter().flat_map(Host::peers).collect();
+    // The first instance with unicast shows the main network.
+    let main_peers = |host: &Host, is_v4: bool| -> BTreeSet<_> {
+        let first = host.instances.iter().find(|i| i.is_unicast() && i.is_v4 == Some(is_v4));
+        first.into_iter().flat_map(|instance| instance.peers.iter().copied()).collect()
+    };
     let find = |host: &Host, is_v4: bool| {
         let fits = |ip: &IpAddr| ip.is_ipv4() == is_v4 && !vipd_core::types::is_link_local(*ip);
         let named = given(host).into_iter().chain(host.instances.iter().filter_map(|i| i.source));
         named.into_iter().find(fits).or_else(|| {
             // The peer of the others that is not one of its own.
-            let others = &(&all_peers - &host.peers().collect()) - &taken;
+            let all: BTreeSet<_> = hosts.iter().flat_map(|host| main_peers(host, is_v4)).collect();
+            let others = &(&all - &main_peers(host, is_v4)) - &taken;
             let mut others = others.into_iter().filter(fits);
             others.next().filter(|_| others.next().is_none())
         })

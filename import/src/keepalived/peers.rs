@@ -10,6 +10,7 @@ use vipd_core::types::is_link_local;
 
 use super::host::Host;
 use super::instance::Instance;
+use super::merge::Group;
 
 /// How adverts travel, and between whom.
 #[derive(Debug, Default)]
@@ -18,9 +19,39 @@ pub(super) struct Transport {
     pub(super) unicast: Option<u8>,
     /// The sources of other routers, such as hosts that still run keepalived, with their names.
     routers: BTreeMap<IpAddr, Option<String>>,
+    /// If the nodes do not use their main addresses: that of each host.
+    sources: Vec<Option<IpAddr>>,
 }
 
 impl Transport {
+    /// Takes the `sources` unless all nodes use their main addresses. Returns whether each node has
+    /// an address for every family of the group.
+    fn choose_sources(
+        &mut self,
+        hosts: &[Host],
+        sources: &[Option<IpAddr>],
+        common: &Instance,
+    ) -> bool {
+        let nodes = || hosts.iter().zip(sources).filter(|(host, _)| host.is_node);
+        let has_v6 = common.addresses.iter().any(|address| address.ip.is_ipv6());
+        let lacks_v6 = |(host, source): (&Host, &Option<IpAddr>)| {
+            host.address.is_ipv4()
+                && host.address6.is_none()
+                && !source.is_some_and(|s| s.is_ipv6())
+        };
+        if has_v6 && nodes().any(lacks_v6) {
+            return false;
+        }
+        if nodes().all(|(host, source)| source.is_none_or(|ip| host.has_address(ip))) {
+            return true;
+        }
+        if common.interface.is_none() || nodes().any(|(_, source)| source.is_none()) {
+            return false;
+        }
+        self.sources = sources.to_vec();
+        true
+    }
+
     pub(super) fn put_into(&self, group: &mut Table) {
         group.set_some("transport", self.unicast.map(|_| "unicast"));
         group.set_some("min-ttl", self.unicast.filter(|ttl| *ttl < 255));
@@ -43,41 +74,90 @@ pub(super) fn transport(
 ) -> Transport {
     let present = || hosts.iter().zip(members).filter_map(|(host, m)| Some((host, (*m)?)));
     let mut transport = Transport::default();
-    let has_v6 = common.addresses.iter().any(|address| address.ip.is_ipv6());
-    let lacks_address = |host: &Host| has_v6 && host.address.is_ipv4() && host.address6.is_none();
-    // vipd sends unicast only between the addresses that its nodes have in the file.
-    let is_elsewhere =
-        |(host, m): (&Host, &Instance)| m.source.is_some_and(|ip| !host.has_address(ip));
-    let is_possible = !present().filter(|(host, _)| host.is_node).any(is_elsewhere)
-        && !hosts.iter().filter(|host| host.is_node).any(lacks_address);
-    if common.is_unicast() && is_possible {
-        transport.unicast = present().map(|(host, member)| lowest_ttl(host, member)).min();
-        let sources: BTreeSet<_> = present().filter_map(|(_, member)| member.source).collect();
-        let is_other =
-            |ip: &IpAddr| !sources.contains(ip) && !hosts.iter().any(|h| h.has_address(*ip));
+    let sources = unicast_sources(hosts, members);
+    if common.is_unicast() && transport.choose_sources(hosts, &sources, common) {
+        let all = hosts.iter().zip(members).zip(&sources);
+        let ttls = all.filter_map(|((host, member), own)| Some(lowest_ttl(host, (*member)?, *own)));
+        transport.unicast = ttls.min();
+        let is_other = |ip: &IpAddr| {
+            !sources.contains(&Some(*ip)) && !hosts.iter().any(|h| h.has_address(*ip))
+        };
         let others =
             present().flat_map(|(_, member)| member.peers.iter().copied()).filter(is_other);
         transport.routers.extend(others.map(|ip| (ip, None)));
-        present().for_each(|(host, member)| check_peers(host, member, present(), notes));
+        for (host, member) in present() {
+            let others = hosts.iter().zip(members).zip(&sources);
+            let others = others.filter(|((other, m), _)| m.is_some() && other.name != host.name);
+            check_peers(host, member, others.map(|((other, _), source)| (other, *source)), notes);
+        }
     } else if common.is_unicast() {
         let text = format!(
-            "{}: vipd sends unicast only between the main addresses of the hosts, so this group uses \
-             multicast. Check that the network passes it, and change keepalived to multicast before \
-             you convert the first host",
+            "{}: the files do not show from which address each host sends its adverts, so this group \
+             uses multicast. Give the instance an `interface` and a `unicast_src_ip` on every host, \
+             and import again",
             common.name
         );
         notes.left_out(common.place("unicast_peer"), text);
     }
-    for (host, member) in present().filter(|(host, _)| !host.is_node) {
-        let source = source(host, member, notes);
+    let kept = hosts.iter().zip(members).zip(&sources).filter(|((host, _), _)| !host.is_node);
+    for ((host, member), known) in kept {
+        let Some(member) = member else { continue };
+        let source = known.filter(|_| member.is_unicast()).or_else(|| source(host, member, notes));
         transport.routers.extend(source.map(|ip| (ip, Some(host.name.clone()))));
     }
     transport
 }
 
+/// The source of each host's unicast adverts: that in its file, or else the only peer of the others
+/// that is neither one of its own peers nor another host's source.
+fn unicast_sources(hosts: &[Host], members: &[Option<&Instance>]) -> Vec<Option<IpAddr>> {
+    let all = || members.iter().flatten();
+    let named: BTreeSet<_> = all().filter_map(|member| member.source).collect();
+    let peers: BTreeSet<_> = all().flat_map(|member| member.peers.iter().copied()).collect();
+    let find = |(host, member): (&Host, Option<&Instance>)| {
+        let member = member.filter(|member| member.is_unicast())?;
+        let is_of_other =
+            |ip: IpAddr| hosts.iter().any(|h| h.name != host.name && h.has_address(ip));
+        let is_free = |ip: &IpAddr| !member.peers.contains(ip) && !is_of_other(*ip);
+        let free: Vec<_> = peers.difference(&named).copied().filter(is_free).collect();
+        let main = peers.iter().copied().find(|ip| host.has_address(*ip));
+        member.source.or(main).or(if free.len() == 1 { free.first().copied() } else { None })
+    };
+    hosts.iter().zip(members.iter().copied()).map(find).collect()
+}
+
+/// The key `unicast` of the host with this index.
+pub(super) fn further_sources(groups: &[Group<'_>], host: usize) -> Option<toml::Table> {
+    let entry = |group: &Group<'_>| {
+        let source = (*group.transport.sources.get(host)?)?;
+        Some((group.common.interface.clone()?, source.to_string().into()))
+    };
+    Some(groups.iter().filter_map(entry).collect()).filter(|all: &toml::Table| !all.is_empty())
+}
+
+/// A host has one source on each interface. Reports the groups that had another one.
+pub(super) fn check_shared_interfaces(groups: &[Group<'_>], notes: &mut Notes) {
+    let unicast = || groups.iter().filter(|group| group.transport.unicast.is_some());
+    let key = |group: &Group<'_>| (group.common.interface.clone(), group.common.is_v4);
+    let further = unicast().filter(|group| !group.transport.sources.is_empty());
+    let chosen: BTreeMap<_, _> = further.map(|g| (g.common.interface.clone(), g)).collect();
+    for group in unicast() {
+        let Some(other) = chosen.get(&group.common.interface) else { continue };
+        let is_affected = key(group) == key(other) || !group.transport.sources.is_empty();
+        if is_affected && group.transport.sources != other.transport.sources {
+            let text = format!(
+                "{}: vipd sends the unicast adverts of one interface from one address, but {} has \
+                 another one. Give both the same addresses, or use multicast, and import again",
+                group.common.name, other.common.name
+            );
+            notes.left_out(group.common.place("unicast_peer"), text);
+        }
+    }
+}
+
 /// keepalived accepts unicast adverts with any TTL, unless a peer has `min_ttl`.
-fn lowest_ttl(host: &Host, member: &Instance) -> u8 {
-    let own = member.source.or(host.address6.filter(|_| member.is_v4 == Some(false)));
+fn lowest_ttl(host: &Host, member: &Instance, source: Option<IpAddr>) -> u8 {
+    let own = source.or(host.address6.filter(|_| member.is_v4 == Some(false)));
     let own = own.unwrap_or(host.address);
     let link = Net::of(own, if own.is_ipv4() { 24 } else { 64 });
     let sent = member.ttl.unwrap_or(if own.is_ipv4() { 255 } else { 64 });
@@ -89,11 +169,12 @@ fn lowest_ttl(host: &Host, member: &Instance) -> u8 {
 fn check_peers<'a>(
     host: &Host,
     member: &Instance,
-    all: impl Iterator<Item = (&'a Host, &'a Instance)>,
+    others: impl Iterator<Item = (&'a Host, Option<IpAddr>)>,
     notes: &mut Notes,
 ) {
-    for (other, theirs) in all.filter(|(other, _)| other.name != host.name && member.is_unicast()) {
-        if !member.peers.iter().any(|ip| other.has_address(*ip) || theirs.source == Some(*ip)) {
+    for (other, source) in others {
+        let is_its = |ip: &IpAddr| other.has_address(*ip) || source == Some(*ip);
+        if member.is_unicast() && !member.peers.iter().any(is_its) {
             let text = format!(
                 "{}: {} sends no adverts to {} ({}), so both can serve the address",
                 member.name, host.name, other.name, other.address

@@ -20,6 +20,10 @@ pub(super) struct Statement {
     pub(super) has_block: bool,
     pub(super) block: Vec<Statement>,
     pub(super) at: Place,
+    /// Whether it is within a block.
+    pub(super) is_nested: bool,
+    /// Whether further statements of that block follow.
+    pub(super) is_followed: bool,
 }
 
 impl Statement {
@@ -72,21 +76,26 @@ pub(super) fn parse(lines: Vec<(Place, String)>) -> Result<Vec<Statement>, Refus
         for part in split_braces(&line) {
             at.nth += 1;
             let refuse = |why: &str| Err((at.clone(), why.to_owned()));
-            let is_deep = open.len() >= MAX_DEPTH;
+            let (is_nested, is_deep) = (!open.is_empty(), open.len() >= MAX_DEPTH);
             let block = open.last_mut().map_or(&mut top, |around| &mut around.block);
             match part {
-                "{" if is_deep => return refuse("too many blocks are open: is a `}` missing?"),
+                "{" if is_deep => {
+                    return refuse("too many blocks are open (8 at most): is a `}` missing?");
+                }
                 "{" => match block.pop().filter(|last| !last.has_block) {
                     Some(last) => open.push(Statement { has_block: true, ..last }),
                     None => return refuse("this `{` follows no keyword"),
                 },
                 "}" => match open.pop() {
-                    Some(done) => open.last_mut().map_or(&mut top, |a| &mut a.block).push(done),
+                    Some(mut done) => {
+                        done.block.iter_mut().rev().skip(1).for_each(|s| s.is_followed = true);
+                        open.last_mut().map_or(&mut top, |a| &mut a.block).push(done);
+                    }
                     None => return refuse("this `}` closes no block"),
                 },
                 text => {
                     let (text, words, at) = (text.to_owned(), words(text), at.clone());
-                    block.push(Statement { text, words, at, ..Statement::default() });
+                    block.push(Statement { text, words, at, is_nested, ..Statement::default() });
                 }
             }
         }

@@ -66,6 +66,14 @@ pub(super) struct Watched {
     pub(super) mail: Option<(Place, bool)>,
 }
 
+impl Track {
+    /// Its weight, if keepalived acts on it.
+    pub(super) fn weight(&self) -> Option<i32> {
+        let tracker = self.tracker.as_ref().filter(|tracker| !tracker.reverse)?;
+        self.ignored.is_none().then_some(tracker.weight)
+    }
+}
+
 impl Tracker {
     fn new(at: &Place, what: Tracked) -> Self {
         let probe = Probe { what, interval: 1, timeout: None, rise: 1, fall: 1 };

@@ -7,6 +7,9 @@ use crate::notes::{Notes, Place};
 use super::resources::Resources;
 use super::xml::{Cib, INFINITY, children, score};
 
+/// The most resources that a tag stands for.
+pub(super) const MAX_TAGGED: usize = 100;
+
 /// A resource that a constraint names: its position among all, and the id that was used.
 pub(super) type Named<'a> = (usize, &'a str);
 
@@ -67,7 +70,7 @@ pub(super) fn read<'a>(
             let ids =
                 ids.flat_map(|id| match cib.find(id).filter(|found| found.has_tag_name("tag")) {
                     Some(tag) => children(tag, "obj_ref")
-                        .take(100)
+                        .take(MAX_TAGGED)
                         .filter_map(|n| n.attribute("id"))
                         .collect(),
                     None => vec![id],

@@ -18,6 +18,8 @@ const FOR_ONE_HOST: [&str; 9] =
 /// Agents that cut off storage, or need it.
 const FOR_STORAGE: [&str; 3] = ["fence_sbd", "fence_scsi", "fence_mpath"];
 
+const MAX_DEVICES: usize = 1000;
+
 /// The converted devices.
 #[derive(Debug, Default)]
 pub(super) struct Devices {
@@ -46,20 +48,27 @@ pub(super) fn devices<'a>(
     let primitives =
         resources.all.iter().flat_map(|r| &r.primitives).filter(|p| p.kind == Kind::Fence);
     notes.enter(&cib.file);
-    if properties.take("stonith-enabled", notes).is_some_and(|(_, value)| !is_true(value)) {
-        primitives.for_each(|primitive| notes.not_needed(&primitive.at, primitive.agent));
+    if option("enabled", properties, notes).is_some_and(|value| !is_true(value)) {
+        for primitive in primitives {
+            notes.not_needed(&primitive.at, primitive.agent);
+            for (name, at, _) in primitive.parameters.iter().chain(primitive.meta.iter()) {
+                notes.not_needed(at, name);
+            }
+        }
         return result;
     }
     let mut settings = Table::new(&cib.file, "the options of fencing");
-    let action = properties.take("stonith-action", notes).filter(|(_, action)| *action != "reboot");
+    let action = option("action", properties, notes).filter(|action| *action != "reboot");
     settings.set_some("action", action.map(|_| "off"));
-    let timeout =
-        properties.take("stonith-timeout", notes).and_then(|(_, value)| milliseconds(value));
+    let timeout = option("timeout", properties, notes).and_then(milliseconds);
+    if let Some(extra) = primitives.clone().nth(MAX_DEVICES) {
+        notes.left_out(&extra.at, "only the first 1,000 fence devices are converted");
+    }
     let mut names = Names::default();
     let convert = |p: &Primitive<'a>| {
         Some((p.id, device(p, (members, timeout), &mut settings, (&mut *plan, &mut names), notes)?))
     };
-    let all: BTreeMap<_, _> = primitives.take(1000).filter_map(convert).collect();
+    let all: BTreeMap<_, _> = primitives.take(MAX_DEVICES).filter_map(convert).collect();
     for (node, tables) in members.iter().zip(&mut result.of_nodes) {
         for (level, ids) in (1..).zip(levels(cib, topology, node, &all, notes)) {
             for device in ids.iter().filter_map(|id| all.get(id)) {
@@ -84,6 +93,12 @@ pub(super) fn devices<'a>(
     result.is_complete = lacking.is_none() && members.len() > 1;
     result.settings = Some(settings).filter(|settings| !settings.keys.is_empty());
     result
+}
+
+/// Takes an option of the cluster. Since Pacemaker 3.0.2 its name begins with `fencing`, not `stonith`.
+fn option<'a>(name: &str, properties: &mut Values<'a>, notes: &mut Notes) -> Option<&'a str> {
+    let old = properties.take(&format!("stonith-{name}"), notes);
+    properties.take(&format!("fencing-{name}"), notes).or(old).map(|(_, value)| value)
 }
 
 /// The devices of each level of a node. Without levels, any one of its devices is enough.

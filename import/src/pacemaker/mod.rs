@@ -1,13 +1,15 @@
 //! Converts the configuration of Pacemaker, its CIB.
 //!
 //! `xml` reads sets of values, `resources` and `constraints` their sections. `groups` makes a group of
-//! each address with what runs beside it, and `fencing` and `alerts` convert the rest.
+//! each address with what runs beside it, and `fencing` and `alerts` convert the rest. `rest`
+//! reports everything that none of them has read.
 
 mod alerts;
 mod constraints;
 mod fencing;
 mod groups;
 mod resources;
+mod rest;
 mod xml;
 
 use std::collections::BTreeMap;
@@ -26,7 +28,12 @@ const NOT_NEEDED: &str = "batch-limit cluster-delay cluster-infrastructure clust
     cluster-recheck-interval concurrent-fencing dc-deadtime dc-version election-timeout enable-acl \
     expected-quorum-votes have-watchdog last-lrm-refresh migration-limit pe-error-series-max \
     pe-input-series-max pe-warn-series-max priority-fencing-delay shutdown-escalation \
-    stonith-max-attempts transition-delay";
+    stonith-max-attempts fencing-max-attempts transition-delay";
+/// The most nodes of a file of vipd.
+const MAX_NODES: usize = 16;
+
+const UNFENCED_PAIR: &str = "two hosts without fencing use plain VRRP, so both serve while the \
+    network between them is cut. A [[witness]] prevents that";
 
 /// Whether a file is XML, which keepalived's never is.
 pub(super) fn is_cib(bytes: &[u8]) -> bool {
@@ -69,8 +76,14 @@ fn convert(
         comment: "Converted from Pacemaker's CIB.".to_owned(),
         ..Plan::default()
     };
-    let resources = resources::read(cib, section("resources"), &defaults, notes);
+    let mut op_defaults = cib.values(section("op_defaults"), "meta_attributes", notes);
+    let on_fail = op_defaults.take("on-fail", notes);
+    let resources = resources::read(cib, section("resources"), &defaults, on_fail.as_ref(), notes);
     let mut hosts = nodes(cib, section("nodes"), &mut plan, notes);
+    if let Some(extra) = hosts.get(MAX_NODES) {
+        let text = "this CIB has more than 16 nodes, which is the limit for a cluster of vipd";
+        return Err(notes.fail(&extra.at, text));
+    }
     let names: Vec<_> = hosts.iter().map(|node| node.label.clone()).collect();
     let constraints = constraints::read(cib, section("constraints"), &resources, notes);
     let devices = fencing::devices(
@@ -96,11 +109,7 @@ fn convert(
         return Err(notes.fail(&cib.file, text));
     }
     add_addresses(&mut hosts, first, request)?;
-    let mut cluster = Table::new(&cib.file, "the cluster");
-    let name = properties.take("cluster-name", notes).map_or("lb", |(_, name)| name);
-    cluster.set("name", Names::default().like(name));
-    cluster.set("secret", plan.add_file("secret", Content::Key));
-    plan.tables.push(("[cluster]", cluster));
+    add_cluster(cib, &mut properties, &mut plan, notes);
     for (mut node, devices) in hosts.into_iter().zip(devices.of_nodes) {
         node.lists.push(("fence", devices));
         plan.tables.push(("[[node]]", node));
@@ -110,12 +119,19 @@ fn convert(
     alerts::add(cib, section("alerts"), &mut plan, notes);
     report_properties(&properties, notes);
     report_sections(cib, top, notes);
+    rest::report(cib, top, notes);
     if names.len() == 2 && !devices.is_complete {
-        let text = "two hosts without fencing use plain VRRP, so both serve while the network between \
-                    them is cut. A [[witness]] prevents that";
-        notes.changed(&cib.file, text);
+        notes.changed(&cib.file, UNFENCED_PAIR);
     }
     Ok(plan)
+}
+
+fn add_cluster(cib: &Cib<'_>, properties: &mut Values<'_>, plan: &mut Plan, notes: &mut Notes) {
+    let mut cluster = Table::new(&cib.file, "the cluster");
+    let name = properties.take("cluster-name", notes).map_or("lb", |(_, name)| name);
+    cluster.set("name", Names::default().like(name));
+    cluster.set("secret", plan.add_file("secret", Content::Key));
+    plan.tables.push(("[cluster]", cluster));
 }
 
 fn nodes(cib: &Cib<'_>, section: Node<'_, '_>, plan: &mut Plan, notes: &mut Notes) -> Vec<Table> {
@@ -133,7 +149,7 @@ fn nodes(cib: &Cib<'_>, section: Node<'_, '_>, plan: &mut Plan, notes: &mut Note
         values.report_rest(name, notes);
         table
     };
-    members.take(17).map(convert).collect()
+    members.take(MAX_NODES + 1).map(convert).collect()
 }
 
 /// The CIB has only the names of the hosts.

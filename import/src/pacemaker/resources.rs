@@ -35,6 +35,8 @@ pub(super) struct Primitive<'a> {
     pub(super) meta: Values<'a>,
     /// The time limit of each operation, in milliseconds.
     pub(super) timeouts: BTreeMap<&'a str, u64>,
+    /// What Pacemaker does when the monitor finds a failure.
+    pub(super) on_fail: Option<(Place, &'a str)>,
 }
 
 /// A primitive, a group or a clone at the top of the section.
@@ -80,6 +82,7 @@ pub(super) fn read<'a>(
     cib: &Cib<'a>,
     section: Node<'a, 'a>,
     defaults: &Values<'a>,
+    default_on_fail: Option<&(Place, &'a str)>,
     notes: &mut Notes,
 ) -> Resources<'a> {
     let is_resource = |node: &Node<'_, '_>| {
@@ -98,6 +101,7 @@ pub(super) fn read<'a>(
                     primitive.meta.inherit(&cib.values(around, "meta_attributes", notes));
                 }
                 primitive.meta.inherit(defaults);
+                primitive.on_fail = primitive.on_fail.or(default_on_fail.cloned());
                 primitives.push(primitive);
             } else {
                 notes.converted(&cib.place(node), node.tag_name().name());
@@ -130,9 +134,16 @@ fn primitive<'a>(cib: &Cib<'a>, node: Node<'a, 'a>, notes: &mut Notes) -> Primit
     let operations = both()
         .rev()
         .flat_map(|node| children(node, "operations"))
-        .flat_map(|all| children(all, "op"));
+        .flat_map(|all| children(all, "op"))
+        .collect::<Vec<_>>();
     let timeout =
         |op: Node<'a, 'a>| Some((op.attribute("name")?, milliseconds(op.attribute("timeout")?)?));
+    let on_fail = |op: Node<'a, 'a>| {
+        let in_set = || cib.values(op, "meta_attributes", notes).take("on-fail", notes);
+        op.attribute("on-fail").map(|value| (cib.place(op), value)).or_else(in_set)
+    };
+    let monitors = operations.iter().copied().filter(|op| op.attribute("name") == Some("monitor"));
+    let on_fail = monitors.filter_map(on_fail).last();
     let (id, class, agent) = (attribute("id"), attribute("class"), attribute("type"));
     let unit = |name: &str| Kind::Service(format!("{}.service", name.trim_end_matches(".service")));
     let kind = match (class, agent) {
@@ -165,6 +176,7 @@ fn primitive<'a>(cib: &Cib<'a>, node: Node<'a, 'a>, notes: &mut Notes) -> Primit
         kind,
         parameters,
         meta,
-        timeouts: operations.filter_map(timeout).collect(),
+        timeouts: operations.into_iter().filter_map(timeout).collect(),
+        on_fail,
     }
 }

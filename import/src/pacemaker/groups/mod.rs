@@ -46,7 +46,7 @@ pub(super) fn convert(
     let (mut names, mut groups, mut used) = (Names::default(), BTreeMap::new(), BTreeSet::new());
     let with_address =
         |set: &Set| set.members.iter().any(|ix| resources.all[*ix].has(&Kind::Address));
-    for (id, set) in sets.iter().filter(|(_, set)| with_address(set)).take(MAX_GROUPS) {
+    for (count, (id, set)) in sets.iter().filter(|(_, set)| with_address(set)).enumerate() {
         let of =
             |all: &BTreeSet<usize>| all.iter().map(|ix| &resources.all[*ix]).collect::<Vec<_>>();
         let (members, needed) = (of(&set.members), of(&set.needed));
@@ -54,7 +54,10 @@ pub(super) fn convert(
             continue;
         };
         used.extend(&set.members);
-        if let Some(why) = members.iter().chain(&needed).find_map(|resource| resource.obstacle()) {
+        let obstacle = members.iter().chain(&needed).find_map(|resource| resource.obstacle());
+        let limit =
+            || "the import converts at most 255 groups, because each needs a VRID".to_owned();
+        if let Some(why) = obstacle.or((count >= MAX_GROUPS).then(limit)) {
             for resource in &members {
                 notes.block_left_out(
                     &resource.at,

@@ -12,6 +12,9 @@ use vipd_core::types::Family;
 /// Options of a resource that are used for its whole group, or not at all.
 const KNOWN_META: &str = "clone-max clone-node-max globally-unique interleave is-managed notify ordered target-role description";
 
+/// The most targets of `ping` that become checks.
+const MAX_PINGS: usize = 16;
+
 /// Collects what the groups have in common.
 pub(super) struct Builder<'p> {
     pub(super) plan: &'p mut Plan,
@@ -106,6 +109,7 @@ impl<'p> Builder<'p> {
         // To Pacemaker, 0 means never. So does its default.
         let threshold =
             service.meta.get("migration-threshold").map(score).filter(|n| (1..=1000).contains(n));
+        let threshold = if leaves_at_once(service) { Some(1) } else { threshold };
         proxy.insert("migration-threshold", threshold.unwrap_or(1000).into());
         let expiry =
             service.meta.get("failure-timeout").and_then(milliseconds).filter(|ms| *ms > 0);
@@ -171,7 +175,10 @@ impl<'p> Builder<'p> {
         let wait = parameters.take("dampen", notes).and_then(|(_, value)| milliseconds(value));
         parameters.skip("attempts debug multiplier name pidfile timeout", notes);
         parameters.report_rest(ping.id, notes);
-        let hosts: Vec<_> = list.split_whitespace().take(16).collect();
+        let hosts: Vec<_> = list.split_whitespace().take(MAX_PINGS).collect();
+        if list.split_whitespace().count() > MAX_PINGS {
+            notes.changed(&ping.at, format!("{}: vipd pings only the first 16 targets", ping.id));
+        }
         for host in &hosts {
             let check = self.add_check(group, ping, ("ping", host));
             check.set_some("effect", (hosts.len() > 1 || !is_mandatory).then_some("score"));
@@ -230,6 +237,29 @@ impl<'p> Builder<'p> {
     }
 }
 
+/// Whether Pacemaker moved a resource at its first failure.
+fn leaves_at_once(primitive: &Primitive<'_>) -> bool {
+    primitive.on_fail.as_ref().is_some_and(|(_, action)| ["standby", "fence"].contains(action))
+}
+
+fn report_on_fail(primitive: &Primitive<'_>, notes: &mut Notes) {
+    let Some((at, action)) = &primitive.on_fail else { return };
+    let instead = match (*action, unit(primitive)) {
+        ("restart", _) => return notes.converted(at, "on-fail"),
+        (_, None) => {
+            "vipd restores an address or a route that is missing, and moves the group if it cannot"
+        }
+        (_, Some(_)) if leaves_at_once(primitive) => {
+            "the first failure of a group's proxy moves the address, but vipd neither fences the host \
+             nor puts it into standby"
+        }
+        (_, Some(_)) => {
+            "vipd restarts a failed proxy, and moves the address after `migration-threshold` failures"
+        }
+    };
+    notes.changed(at, format!("{}: on-fail={action}: {instead}", primitive.id));
+}
+
 /// Reports the options of a primitive, and the parameters of a service.
 fn report(primitive: &Primitive<'_>, notes: &mut Notes) {
     let Primitive { id, at, class, agent, .. } = primitive;
@@ -239,6 +269,7 @@ fn report(primitive: &Primitive<'_>, notes: &mut Notes) {
         meta.take(name, notes);
     }
     meta.report_rest(id, notes);
+    report_on_fail(primitive, notes);
     match unit(primitive) {
         Some(name) if *class != "systemd" => {
             let text = format!(

@@ -1,0 +1,181 @@
+//! Decides what a failing check does with vipd, and names the cases in which another host serves than
+//! with keepalived. keepalived compares priorities that include the weights. vipd compares the
+//! weights of the failing checks first, and then the priorities.
+
+use std::cmp::Reverse;
+
+use vipd_core::health::rank::Rank;
+use vipd_core::health::takeover::TakeoverPolicy;
+use vipd_core::types::Priority;
+
+use crate::notes::Notes;
+
+use super::host::Host;
+use super::instance::Instance;
+use super::merge::Group;
+use super::scripts::Found;
+use super::tracking::Track;
+
+/// Of each host, all combinations of so many checks are compared.
+const MAX_COMPARED: usize = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Effect {
+    Require,
+    Disqualify,
+    Score(u32),
+    Warn,
+}
+
+/// What a failure does with vipd; `None` if the check is left out.
+pub(super) fn effect(
+    group: &Group<'_>,
+    member: &Instance,
+    track: &Track,
+    found: &Found,
+    notes: &mut Notes,
+) -> Option<Effect> {
+    let name = &track.id.1;
+    if let Some(why) = track.ignored {
+        let text = format!(
+            "{name}: keepalived ignores this check, because {why}. vipd only warns when it fails"
+        );
+        notes.mistake(&track.at, text);
+        return Some(Effect::Warn);
+    }
+    let Some(weight) = track.weight().map(i32::abs) else {
+        let text = "vipd has no `reverse`. Write a script that fails when this host must not serve";
+        notes.left_out(&track.at, format!("{name}: {text}"));
+        return None;
+    };
+    match found {
+        Found::NotStarted => return Some(Effect::Warn),
+        // A host whose keepalived had stopped did not serve, whatever the weight was.
+        Found::Stops(_) | Found::Controls => return Some(Effect::Require),
+        Found::Nothing if weight == 0 => return Some(Effect::Require),
+        Found::Nothing => {}
+    }
+    let Some(why) = why_ineffective(group, member, weight) else {
+        return Some(Effect::Score(weight.unsigned_abs()));
+    };
+    let text = format!(
+        "{}: with keepalived, a failure of {name} did not move the address: {why}. With vipd, a host \
+         on which it fails serves only if no other can, and otherwise reports FAULT. To keep the old \
+         behaviour, give the check `effect = \"warn\"`",
+        group.name
+    );
+    notes.mistake(&track.at, text);
+    Some(Effect::Disqualify)
+}
+
+/// Why the weights of an instance never moved the address from the best host to the next one.
+fn why_ineffective(group: &Group<'_>, member: &Instance, weight: i32) -> Option<String> {
+    let members = group.members.iter().flatten();
+    let mut ranked: Vec<_> = members.map(|member| (priority(member, &[]), *member)).collect();
+    ranked.sort_by_key(|(priority, _)| Reverse(*priority));
+    let [(first, _), (second, next), ..] = ranked[..] else { return None };
+    let gap = first - second;
+    let all: i32 = member.watched.tracks.iter().filter_map(Track::weight).map(i32::abs).sum();
+    if next.nopreempt {
+        Some("the other host has nopreempt".to_owned())
+    } else if all <= gap {
+        Some(format!("its weight is {weight}, but the priorities differ by {gap}"))
+    } else {
+        None
+    }
+}
+
+/// The priority that keepalived advertises while some checks fail.
+fn priority(instance: &Instance, failing: &[&Track]) -> i32 {
+    let counted = |track: &Track| {
+        let fails = failing.iter().any(|other| other.id == track.id);
+        track.weight().filter(|weight| (*weight < 0) == fails)
+    };
+    let sum: i32 = instance.watched.tracks.iter().filter_map(counted).sum();
+    if sum == 0 {
+        instance.priority.into()
+    } else {
+        (i32::from(instance.priority) + sum).clamp(1, 254)
+    }
+}
+
+/// A check that costs points on one host.
+pub(super) struct Scored<'a> {
+    pub(super) host: &'a str,
+    pub(super) track: &'a Track,
+}
+
+/// A host on which some checks fail.
+struct Case<'a> {
+    host: &'a str,
+    member: &'a Instance,
+    failing: Vec<&'a Track>,
+    /// The priority with keepalived, and the rank with vipd.
+    priority: i32,
+    rank: Rank,
+}
+
+/// Names one case in which keepalived and vipd disagree whether a backup replaces a living holder.
+pub(super) fn compare(hosts: &[Host], group: &Group<'_>, scored: &[Scored<'_>], notes: &mut Notes) {
+    let Some(first) = scored.first() else { return };
+    let preempt_after = (!group.common.nopreempt).then_some(std::time::Duration::ZERO);
+    let policy = TakeoverPolicy { stickiness: 0, preempt_after };
+    let cases = cases(hosts, group, scored);
+    let pairs = cases.iter().flat_map(|holder| cases.iter().map(move |backup| (holder, backup)));
+    let mut pairs = pairs.filter(|(holder, backup)| {
+        holder.host != backup.host && holder.failing.len() + backup.failing.len() > 0
+    });
+    let example = pairs.find_map(|(holder, backup)| {
+        let was = !backup.member.nopreempt && backup.priority > holder.priority;
+        let is = policy.advantage(backup.rank, holder.rank).is_some();
+        let change = if is { "now takes" } else { "no longer takes" };
+        (was != is).then(|| {
+            let (to, from) = (backup.host, holder.host);
+            let (here, there) = (holder.describe(), backup.describe());
+            format!(" For example, {to} {change} the address from {from} while {here} and {there}.")
+        })
+    });
+    let has_many =
+        |host: &Host| scored.iter().filter(|s| s.host == host.name).count() > MAX_COMPARED;
+    if example.is_some() || hosts.iter().any(has_many) || group.common.sync.is_some() {
+        let text = format!(
+            "{}: vipd prefers the host whose failing checks weigh least, whatever the priorities are.{} \
+             `stickiness` in the group sets by how much the holder's checks may weigh more",
+            group.name,
+            example.unwrap_or_default()
+        );
+        notes.changed(&first.track.at, text);
+    }
+}
+
+/// Each node with each combination of its failing checks.
+fn cases<'a>(hosts: &'a [Host], group: &'a Group<'_>, scored: &[Scored<'a>]) -> Vec<Case<'a>> {
+    let mut cases = Vec::new();
+    for ((host, member), configured) in hosts.iter().zip(&group.members).zip(&group.priorities) {
+        let Some(member) = member.filter(|_| host.is_node) else { continue };
+        let own = scored.iter().filter(|one| one.host == host.name).map(|one| one.track);
+        let own: Vec<_> = own.take(MAX_COMPARED).collect();
+        for combination in 0..1_u32 << own.len() {
+            let failing = own.iter().enumerate().filter(|(bit, _)| combination >> bit & 1 == 1);
+            let failing: Vec<_> = failing.map(|(_, track)| *track).collect();
+            let penalty: i32 =
+                failing.iter().filter_map(|track| track.weight()).map(i32::abs).sum();
+            let penalty = u8::try_from(penalty).unwrap_or(u8::MAX).min(Rank::LAST_RESORT);
+            let (priority, rank) =
+                (priority(member, &failing), Rank::new(Priority(*configured), penalty));
+            cases.push(Case { host: &host.name, member, failing, priority, rank });
+        }
+    }
+    cases
+}
+
+impl Case<'_> {
+    fn describe(&self) -> String {
+        let names: Vec<_> = self.failing.iter().map(|track| track.id.1.as_str()).collect();
+        match names[..] {
+            [] => format!("no check fails on {}", self.host),
+            [name] => format!("{name} fails on {}", self.host),
+            _ => format!("{} fail on {}", names.join(" and "), self.host),
+        }
+    }
+}

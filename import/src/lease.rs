@@ -1,0 +1,73 @@
+//! Chooses the lease that replaces VRRP's timers at the end of a migration from keepalived.
+
+use std::time::Duration;
+
+use vipd_core::config::{Config, Group, Lease};
+
+use super::notes::{Notes, Place};
+use super::plan;
+
+/// The lease for a file with plain VRRP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseAdvice {
+    /// The term that tolerates the same pauses as the timers of the most patient group.
+    needed: Duration,
+}
+
+impl LeaseAdvice {
+    /// `None` if the file has fewer than three voters, or other routers in every group.
+    pub fn of(config: &Config) -> Option<Self> {
+        if config.voters().count() < 3 {
+            return None;
+        }
+        let groups = config.groups.iter().filter(|group| group.routers.is_empty());
+        groups.map(needed_term).max().map(|needed| Self { needed })
+    }
+
+    /// The value of the key `lease`.
+    pub fn term(self) -> String {
+        time(self.needed.min(Lease::LONGEST))
+    }
+
+    /// What the lease changes for clients.
+    pub fn describe(self) -> String {
+        let patience = if self.needed > Lease::LONGEST {
+            format!(
+                "That is the longest lease, so it cannot tolerate pauses for as long as keepalived \
+                 did, which would need {}",
+                time(self.needed)
+            )
+        } else {
+            "That tolerates pauses for as long as three adverts of keepalived did".to_owned()
+        };
+        format!(
+            "With `vipctl migrate --finish`, the hosts get a lease of {}, which prevents split brain. \
+             {patience}. From then on, a host serves only with a majority: if two of three hosts \
+             crash, the third one does not take over",
+            self.term()
+        )
+    }
+}
+
+/// With VRRP, the holder is replaced when the timer of the best backup ends. A pause may begin just
+/// before an advert, so the pause that never moves the address is one interval shorter.
+fn needed_term(group: &Group) -> Duration {
+    let mut priorities = group.priorities.clone();
+    priorities.sort_unstable();
+    let backup = priorities.iter().rev().nth(1).or(priorities.first());
+    let silence = backup.map(|backup| group.interval.down_interval(group.version, *backup));
+    let silence = silence.unwrap_or_default();
+    let pause = silence.saturating_sub(group.interval.duration());
+    Lease::term_for_delay(pause).max(silence)
+}
+
+/// Rounds up to a tenth of a second.
+fn time(time: Duration) -> String {
+    plan::time(u64::try_from(time.as_millis().next_multiple_of(100)).unwrap_or(u64::MAX))
+}
+
+pub(super) fn report(config: &Config, at: &Place, notes: &mut Notes) {
+    if let Some(advice) = LeaseAdvice::of(config) {
+        notes.changed(at, advice.describe());
+    }
+}
