@@ -295,6 +295,13 @@ pub enum Command {
     /// prints what remains to do. With --keep, some hosts can continue with keepalived for now.
     /// Changes nothing on other hosts. The exit status is 1 if something is left out or cannot work.
     Import(tools::ImportArgs),
+    /// Replace keepalived with vipd on this host
+    ///
+    /// On the first host, name the other hosts; on each further host, name none. The command converts
+    /// keepalived's files, shows its plan and asks. It tests what it can while keepalived still runs,
+    /// replaces keepalived, and waits until vipd is ready. If that fails, it starts keepalived again.
+    /// keepalived's files are never changed. When all hosts run vipd, use --finish on one of them.
+    Migrate(tools::MigrateArgs),
     /// Show who serves each address, the state of each host, and all problems
     ///
     /// Prints one line for each group, one row for each host, and one entry for each cause of

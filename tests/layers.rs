@@ -55,7 +55,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("import/src", "keepalived pacemaker"),
     ("src", "io gate cli api daemon ctl bin"),
     ("src/api", "view web"),
-    ("src/ctl", "status doctor init"),
+    ("src/ctl", "status doctor init migrate"),
     ("src/daemon", "setup kernel mailbox state realtime tasks rollout service witness"),
     ("src/io", "system state net client process hook proxy check fence attach bgp container"),
     ("src/io/net", "netlink port"),

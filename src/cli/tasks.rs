@@ -9,7 +9,7 @@ const TASKS: [(&str, &[&str]); 6] = [
     ("Work on a host", &["standby", "resume", "move", "ban", "unban", "maintenance", "wait"]),
     ("Recover and test", &["fence", "cleanup", "drill", "hook"]),
     ("Change the cluster", &["check", "apply", "reload", "config", "node", "join"]),
-    ("Set up", &["init", "import", "keygen"]),
+    ("Set up", &["init", "import", "migrate", "keygen"]),
     ("Other", &["schema", "completions", "man", "replay"]),
 ];
 

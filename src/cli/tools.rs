@@ -1,4 +1,4 @@
-//! The arguments of `vipctl apply`, `import`, `drill` and `report`.
+//! The arguments of `vipctl apply`, `import`, `migrate`, `drill` and `report`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -90,6 +90,41 @@ pub struct ImportArgs {
     /// Replace the files of an earlier import; each is kept as FILE.old
     #[arg(long)]
     pub replace: bool,
+}
+
+/// `vipctl migrate`.
+#[allow(clippy::struct_excessive_bools, reason = "each is an option of its own")]
+#[derive(Clone, Debug, Args)]
+#[command(group = clap::ArgGroup::new("task").args(["hosts", "finish", "undo", "send", "receive"]))]
+pub struct MigrateArgs {
+    /// On the first host: all other hosts. HOST is asked by ssh, as root. HOST=FILE names a copy of its
+    /// keepalived.conf, or of its /etc/keepalived
+    #[arg(value_name = "HOST")]
+    pub hosts: Vec<String>,
+    /// Address of a host, if its file does not contain it and its name does not resolve
+    #[arg(long, value_name = "HOST=ADDRESS", value_parser = address, requires = "hosts")]
+    pub address: Vec<(String, IpAddr)>,
+    /// When all hosts run vipd: give three voters or more the lease, or confirm the rules for two hosts
+    #[arg(long)]
+    pub finish: bool,
+    /// Go back to keepalived on this host
+    #[arg(long)]
+    pub undo: bool,
+    /// Do not ask for confirmation, also not for the scripts that will run as root
+    #[arg(short, long)]
+    pub yes: bool,
+    /// Only show what would happen
+    #[arg(long, conflicts_with = "yes")]
+    pub dry_run: bool,
+    /// Go on although settings are not converted, or a check fails on the holder
+    #[arg(long)]
+    pub force: bool,
+    /// Print keepalived's files for the first host, which runs this by ssh
+    #[arg(long, hide = true)]
+    pub send: bool,
+    /// Store the record of the migration from the standard input; the first host runs this by ssh
+    #[arg(long, hide = true)]
+    pub receive: bool,
 }
 
 /// `vipctl drill`.

@@ -15,6 +15,7 @@ mod hook;
 mod import;
 mod init;
 mod keygen;
+mod migrate;
 mod moving;
 mod node;
 mod replay;
@@ -100,6 +101,8 @@ fn run(args: &Vipctl) -> Result<u8, Failure> {
     match &args.command {
         Command::Init(args) => init::init(common, args),
         Command::Import(args) => import::import(common, args),
+        // Not `on_runtime`: Ctrl-C is no success.
+        Command::Migrate(args) => runtime()?.block_on(migrate::migrate(common, args)),
         Command::Status(args) => on_runtime(status::status(common, args)),
         // Not `on_runtime`: after Ctrl-C, a script must not go on to the next host.
         Command::Wait { timeout } => runtime()?.block_on(status::wait(common, *timeout)),

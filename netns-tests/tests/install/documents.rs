@@ -1,27 +1,24 @@
-//! The commands of install.md and of the guide from keepalived, run on three new hosts with a real
-//! systemd, which serve an address in the end.
+//! The commands of install.md, run on three new hosts with a real systemd, which serve an address in
+//! the end.
 //!
-//! Needs root, `debootstrap`, `systemd-nspawn` and keepalived, and `vipd` built in the profile of
+//! Needs root, `debootstrap` and `systemd-nspawn`, and `vipd` built in the profile of
 //! the test.
 
 #![allow(clippy::print_stdout, reason = "prints what went wrong")]
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use netns_tests::guide::{self, block, blocks, document};
 use netns_tests::nspawn::{self, Host as Machine};
-use netns_tests::peer::keepalived::{self, Instance};
 use netns_tests::three_nodes::KEY;
-use netns_tests::{Host, HttpProbe, Lab, Result, ServiceMonitor, Stamp, Watch, http, wait_until};
+use netns_tests::{Host, HttpProbe, Lab, Result, Stamp, Watch, http, wait_until};
 use nix::sys::signal::kill;
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 85);
 const PORT: u16 = 5000;
-/// Port of the echo servers, which answer without HAProxy.
-const ECHO: u16 = 7;
 const SECOND: Duration = Duration::from_secs(1);
 /// Long enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -30,7 +27,6 @@ const FILE: &str = "/etc/vipd/vipd.toml";
 /// Three load balancers with Debian's HAProxy, and a client.
 struct Scene {
     machines: Vec<Machine>,
-    hosts: Vec<Host>,
     client: Host,
     watch: Watch,
     package: PathBuf,
@@ -45,7 +41,6 @@ impl Scene {
         for n in 1..=3 {
             let host = lab.host(&format!("hap{n}"), &[&format!("192.168.34.{}/24", 131 + n)])?;
             watch.follow(&host)?;
-            host.echo(ECHO)?;
             hosts.push(host);
         }
         let client = lab.host("client", &["192.168.34.10/24"])?;
@@ -55,7 +50,7 @@ impl Scene {
             boots.into_iter().map(|boot| boot.join().expect("a host")).collect()
         });
         let package = guide::package(lab.dir());
-        Ok(Self { machines, hosts, client, watch, package, _lab: lab })
+        Ok(Self { machines, client, watch, package, _lab: lab })
     }
 
     /// Runs the commands of a block, each of which must succeed. Returns their output.
@@ -133,10 +128,9 @@ impl Scene {
 
     fn print_logs(&self) {
         for machine in &self.machines {
-            let printed = machine.sh(
-                "vipctl status || true; ip -br address; journalctl -u vipd -u keepalived --no-pager | \
-                 tail -40",
-            );
+            let printed = machine
+                .sh("vipctl status || true; ip -br address; journalctl -u vipd --no-pager | \
+                 tail -40");
             println!("--- {}\n{printed}", machine.name());
         }
     }
@@ -232,124 +226,6 @@ fn the_commands_of_the_guide_make_three_new_hosts_serve_an_address() -> Result {
         is_off && !failures.as_deref().unwrap_or_default().contains("postgres"),
         "{failures:?}"
     );
-    Ok(())
-}
-
-/// Installs the keepalived package of this machine.
-fn add_keepalived(machine: &Machine, priority: u8) {
-    let copy = |path: &str, mode: u32| {
-        machine.copy_in(Path::new(path), path, mode).unwrap_or_else(|e| panic!("{e}"));
-    };
-    copy("/usr/sbin/keepalived", 0o755);
-    copy("/lib/systemd/system/keepalived.service", 0o644);
-    let needs = netns_tests::run::stdout(&["ldd", "/usr/sbin/keepalived"]);
-    let needs = needs.unwrap_or_else(|e| panic!("{e}"));
-    let libraries = needs.split_whitespace().filter(|word| word.starts_with("/lib/"));
-    libraries.filter(|path| !machine.path(path).exists()).for_each(|path| copy(path, 0o644));
-    let mut instance = Instance::new(85, priority, &[&format!("{VIP}/24")]);
-    (instance.version, instance.interval) = (2, SECOND);
-    let text = keepalived::config(machine.name(), &[instance]);
-    let written = machine.write("/etc/keepalived/keepalived.conf", text.as_bytes(), 0o644);
-    written.unwrap_or_else(|e| panic!("{e}"));
-    machine.sh("systemctl daemon-reload; systemctl enable --now keepalived");
-}
-
-/// The configuration of the guide when the last `hosts` hosts run vipd.
-fn config_after_moving(first: &str, hosts: usize) -> String {
-    let mut text = first.to_owned();
-    for n in (4 - hosts..3).rev() {
-        let address = format!("192.168.34.{}", 131 + n);
-        text = text.replace(&format!("{{ name = \"hap{n}\", address = \"{address}\" }},\n"), "");
-        let node = format!(
-            "[[node]]\nname = \"hap{n}\"\naddress = \"{address}\"\npriority = {}\n\n[[group]]",
-            160 - 10 * n
-        );
-        text = text.replace("[[group]]", &node);
-    }
-    text
-}
-
-#[test]
-fn the_guide_from_keepalived_works_there_and_back() -> Result {
-    let scene = Scene::new("guide")?;
-    let guide = blocks(&document("docs/guides/migrate.md"), "## Moving from keepalived");
-    let (first, change) = (block(&guide, "toml"), block(&guide, "console change"));
-    for (n, machine) in scene.machines.iter().enumerate() {
-        let installed = machine.install(&nspawn::SERVICE).and_then(|()| machine.install_programs());
-        installed.unwrap_or_else(|e| panic!("{e}"));
-        machine.sh("systemd-sysusers; systemctl daemon-reload");
-        add_keepalived(machine, [150, 140, 130][n]);
-    }
-    scene.served_by(&["hap1"])?;
-
-    // `vipctl import` makes the configuration from that of keepalived.
-    for name in ["hap1", "hap2"] {
-        let other = scene.machines.iter().find(|machine| machine.name() == name).expect("a host");
-        let from = other.path("/etc/keepalived/keepalived.conf");
-        let copied = scene.machines[2].copy_in(&from, &format!("/root/{name}.conf"), 0o644);
-        copied.unwrap_or_else(|e| panic!("{e}"));
-    }
-    scene.machines[2].sh("printf '192.168.34.132 hap1\n192.168.34.133 hap2\n' >>/etc/hosts");
-    scene.run_block(2, &block(&guide, "console import"));
-    scene.machines[2].sh("vipctl check");
-
-    // One host changes to vipd, then the next one; that one changes back, and again to vipd.
-    scene.write(&[2], &first);
-    scene.run_block(2, &change);
-    scene.write(&[1, 2], &config_after_moving(&first, 2));
-    scene.run_line(2, "vipctl reload");
-    scene.run_block(1, &change);
-    assert_eq!(scene.served_by(&["hap1"])?, "hap1");
-    scene.run_block(1, &block(&guide, "console back"));
-    scene.write(&[2], &first);
-    scene.run_line(2, "vipctl reload");
-    scene.served_by(&["hap1"])?;
-    scene.write(&[1, 2], &config_after_moving(&first, 2));
-    scene.run_line(2, "vipctl reload");
-    scene.run_block(1, &change);
-
-    // The holder changes last.
-    scene.write(&[0, 1, 2], &config_after_moving(&first, 3));
-    scene.run_line(2, "vipctl reload");
-    scene.run_line(1, "vipctl reload");
-    scene.run_block(0, &change);
-    scene.served_by(&["hap1", "hap2", "hap3"])?;
-
-    // The hosts get a key, and change to a lease.
-    let with_key = config_after_moving(&first, 3)
-        .replace("name = \"lb\"", "name = \"lb\", secret = \"/etc/vipd/secret\"");
-    scene.write(&[0, 1, 2], &with_key);
-    scene.run_line(0, "vipctl keygen /etc/vipd/secret");
-    for name in ["hap2", "hap3"] {
-        scene.run_line(0, &format!("scp /etc/vipd/secret {name}:/etc/vipd/"));
-    }
-    for n in 0..3 {
-        scene.run_line(n, "chown vipd /etc/vipd/secret");
-        scene.run_block(n, &block(&guide, "console key"));
-    }
-    let leased = with_web_server(&document("conf/minimal.toml"));
-    let written = scene.machines[0].write("/root/vipd.toml", leased.as_bytes(), 0o644);
-    written.unwrap_or_else(|e| panic!("{e}"));
-    scene.run_block(0, &block(&guide, "console lease"));
-    scene.served_by(&["hap1", "hap2", "hap3"])?;
-
-    // All hosts change back to keepalived, and two hosts never answer at once.
-    let every = Duration::from_millis(5);
-    let monitor = ServiceMonitor::start(&scene.client, &scene.hosts, (VIP, ECHO), every)?;
-    for step in ["console stop", "console start"] {
-        (0..3).for_each(|n| drop(scene.run_block(n, &block(&guide, step))));
-    }
-    scene.served_by(&["hap1"])?;
-    println!("to keepalived: outage {:.1?}", monitor.report(Stamp::default()).longest_outage());
-
-    // They change to vipd once more, with the files that they had.
-    let again = Stamp::now();
-    for line in ["systemctl disable --now keepalived", "systemctl enable --now vipd"] {
-        (0..3).rev().for_each(|n| drop(scene.run_line(n, line)));
-    }
-    scene.served_by(&["hap1", "hap2", "hap3"])?;
-    println!("to vipd: outage {:.1?}", monitor.report(again).longest_outage());
-    assert_eq!(monitor.report(Stamp::default()).overlaps(), []);
     Ok(())
 }
 

@@ -4,6 +4,7 @@ mod containers;
 mod distributions;
 mod documents;
 mod kernels;
+mod migrate;
 mod package;
 mod quick_start;
 mod stack;

@@ -19,6 +19,10 @@ cp "$root/root/.ssh/id_ed25519.pub" "$root/root/.ssh/authorized_keys"
 echo 'StrictHostKeyChecking accept-new' >"$root/root/.ssh/config"
 "#;
 
+pub(super) fn web_root() -> Rootfs {
+    Rootfs::ensure_with("web-1", PACKAGES, FINISH).expect("a root file system")
+}
+
 /// Two web servers that have the package in root's home directory, and a client.
 struct WebPair {
     machines: Vec<Machine>,
@@ -29,7 +33,7 @@ struct WebPair {
 
 impl WebPair {
     fn boot(label: &str) -> Result<Self> {
-        let rootfs = Rootfs::ensure_with("web-1", PACKAGES, FINISH).expect("a root file system");
+        let rootfs = web_root();
         let lab = Lab::new(label)?;
         let package = guide::package(lab.dir());
         let copy = format!("/root/{}", package.file_name().unwrap_or_default().display());

@@ -43,7 +43,7 @@ pub(super) fn all() -> Result<Vec<Own>, Failure> {
 }
 
 /// Whether this host has the address now.
-pub(super) fn is_here(address: IpAddr) -> bool {
+pub(in crate::ctl) fn is_here(address: IpAddr) -> bool {
     all().is_ok_and(|all| all.iter().any(|own| own.ip == address))
 }
 

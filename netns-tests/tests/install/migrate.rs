@@ -1,0 +1,318 @@
+//! `vipctl migrate` with the package, on hosts with systemd, ssh and keepalived, while a client watches.
+
+#![allow(clippy::print_stdout, reason = "prints what an operator would see")]
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+use std::time::Duration;
+
+use netns_tests::guide::{self, block, blocks, document};
+use netns_tests::nspawn::Host as Machine;
+use netns_tests::{
+    Host, Lab, Result, ServiceMonitor, Stamp, Watch, http, side_by_side, wait_until,
+};
+
+use super::quick_start::web_root;
+
+const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 85);
+const ECHO: u16 = 7;
+const ROUND: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(40);
+
+const NOTIFY: &str = "#!/bin/sh\necho \"$(id -un) $3\" >>/root/calls\nexit 1\n";
+const READER: &str = "#!/bin/sh\nexec cat \"$1\" >>/root/lines\n";
+/// As in many tutorials, it gives up the address by stopping keepalived.
+const WATCH_NGINX: &str = "#!/bin/sh\npidof nginx >/dev/null || systemctl stop keepalived\n";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Proxy {
+    Nginx,
+    Haproxy,
+}
+
+/// Hosts on which keepalived serves, and a client. The first host is preferred.
+struct Scene {
+    machines: Vec<Machine>,
+    client: Host,
+    monitor: ServiceMonitor,
+    watch: Watch,
+    _lab: Lab,
+}
+
+impl Scene {
+    fn boot(label: &str, count: usize, proxy: Proxy) -> Result<Self> {
+        let (rootfs, lab, watch) = (web_root(), Lab::new(label)?, Watch::new());
+        let package = guide::package(lab.dir());
+        let mut hosts = Vec::new();
+        for n in 1..=count {
+            let host = lab.host(&format!("hap{n}"), &[&format!("192.168.34.{}/24", 131 + n)])?;
+            watch.follow(&host)?;
+            host.echo(ECHO)?;
+            hosts.push(host);
+        }
+        let machines = side_by_side(hosts.iter().zip([150, 140, 130]), |(host, priority)| {
+            let netns = format!("/run/netns/{}", host.namespace());
+            let machine = Machine::boot_from(&rootfs, host.name(), Some(&netns)).expect("a host");
+            let copy = format!("/root/{}", package.file_name().unwrap_or_default().display());
+            machine.copy_in(&package, &copy, 0o644).expect("a copy of the package");
+            add_proxy(&machine, proxy);
+            add_keepalived(&machine, priority, proxy);
+            machine
+        });
+        machines[0].sh("systemctl start keepalived");
+        watch.wait_holders(VIP.into(), &["hap1"], TIMEOUT)?;
+        for machine in &machines[1..] {
+            machine.sh("systemctl start keepalived");
+        }
+        let client = lab.host("client", &["192.168.34.10/24"])?;
+        let monitor = ServiceMonitor::start(&client, &hosts, (VIP, ECHO), ROUND)?;
+        let scene = Self { machines, client, monitor, watch, _lab: lab };
+        scene.wait_served_by("hap1")?;
+        for n in 0..count {
+            scene.type_block(n, "console each");
+        }
+        Ok(scene)
+    }
+
+    fn type_line(&self, n: usize, line: &str) -> String {
+        let (machine, from) = (&self.machines[n], Stamp::now());
+        // The test has no terminal for the answer.
+        let line = line.replace("vipctl migrate", "vipctl migrate --yes");
+        let printed = machine.sh(&format!("export HOME=/root; cd; {line} 2>&1"));
+        let gap = self.monitor.report(from).longest_outage();
+        println!("{}# {line}\n{printed}\n(longest gap: {gap:.2?})", machine.name());
+        printed
+    }
+
+    /// Types a block of the guide.
+    fn type_block(&self, n: usize, info: &str) -> String {
+        let guide = blocks(&document("docs/guides/migrate.md"), "## Moving from keepalived");
+        let mut line = block(&guide, info).trim_start_matches("# ").trim_end().to_owned();
+        if self.machines.len() == 2 {
+            line = line.replace("hap1 hap2", "hap1");
+        }
+        self.type_line(n, &line)
+    }
+
+    fn wait_served_by(&self, name: &str) -> Result {
+        let ip = IpAddr::V4(VIP);
+        wait_until(&format!("an answer by {name} alone"), TIMEOUT, || {
+            let by = http::get(&self.client, (ip, 80).into(), Duration::from_secs(1))?;
+            Ok(by == name && self.watch.holders_now(ip).into_iter().eq([by]))
+        })
+        .map(drop)
+    }
+
+    /// Which of the two programs are enabled, and which run.
+    fn programs(&self, n: usize) -> [String; 2] {
+        ["is-enabled", "is-active"].map(|verb| {
+            let each =
+                format!("for u in keepalived vipd; do ! systemctl -q {verb} $u || echo $u; done");
+            self.machines[n].sh(&each)
+        })
+    }
+
+    fn calls(&self) -> Vec<String> {
+        self.machines.iter().map(|machine| machine.sh("cat /root/calls")).collect()
+    }
+
+    fn keepalived_files(&self) -> Vec<String> {
+        let hashes = "sha256sum /etc/keepalived/* /usr/local/bin/*";
+        self.machines.iter().map(|machine| machine.sh(hashes)).collect()
+    }
+
+    fn assert_one_holder(&self) {
+        let report = self.monitor.report(Stamp::default());
+        println!("{} rounds; calls: {:?}", report.asked(), self.calls());
+        assert_eq!(report.overlaps(), []);
+    }
+}
+
+/// The proxy answers with the name of its host.
+fn add_proxy(machine: &Machine, proxy: Proxy) {
+    let name = machine.name();
+    machine.sh(
+        "printf '192.168.34.132 hap1\n192.168.34.133 hap2\n192.168.34.134 hap3\n' >>/etc/hosts",
+    );
+    machine.sh(&match proxy {
+        Proxy::Nginx => format!("printf {name} >/var/www/html/index.html"),
+        Proxy::Haproxy => format!(
+            "printf 'frontend front\\n bind :80\\n http-request return status 200 hdr x-proxy {name}\\n' \
+             >>/etc/haproxy/haproxy.cfg; systemctl disable --now nginx; systemctl enable --now haproxy"
+        ),
+    });
+}
+
+/// Installs the keepalived package of this machine, with a usual configuration.
+fn add_keepalived(machine: &Machine, priority: u8, proxy: Proxy) {
+    let copy =
+        |path: &str, mode: u32| machine.copy_in(Path::new(path), path, mode).expect("a copy");
+    copy("/usr/sbin/keepalived", 0o755);
+    copy("/lib/systemd/system/keepalived.service", 0o644);
+    let needs = netns_tests::run::stdout(&["ldd", "/usr/sbin/keepalived"]).expect("ldd");
+    let libraries = needs.split_whitespace().filter(|word| word.starts_with("/lib/"));
+    libraries.filter(|path| !machine.path(path).exists()).for_each(|path| copy(path, 0o644));
+    let (check, preemption) = match proxy {
+        Proxy::Nginx => ("script /usr/local/bin/watch-nginx\nweight 2", "nopreempt"),
+        Proxy::Haproxy => ("script \"/usr/bin/pgrep -x haproxy\"", ""),
+    };
+    let main = "global_defs {\nnotify_fifo /run/states\nnotify_fifo_script /etc/keepalived/reader\n}\n\
+                include /etc/keepalived/*.part\n";
+    let part = format!(
+        "vrrp_script proxy {{\n{check}\ninterval 2\n}}\n\
+         vrrp_instance web {{\nstate BACKUP\ninterface eth0\nvirtual_router_id 85\npriority {priority}\n\
+         {preemption}\nauthentication {{\nauth_type PASS\nauth_pass pear\n}}\n\
+         virtual_ipaddress {{\n{VIP}/24\n}}\ntrack_script {{\nproxy\n}}\nnotify /etc/keepalived/notify\n}}\n"
+    );
+    for (path, text, mode) in [
+        ("/etc/keepalived/keepalived.conf", main, 0o644),
+        ("/etc/keepalived/web.part", &part, 0o644),
+        ("/etc/keepalived/notify", NOTIFY, 0o755),
+        ("/etc/keepalived/reader", READER, 0o755),
+        ("/usr/local/bin/watch-nginx", WATCH_NGINX, 0o755),
+    ] {
+        machine.write(path, text.as_bytes(), mode).expect("a file");
+    }
+    machine.sh("systemctl daemon-reload; systemctl enable keepalived");
+}
+
+#[test]
+fn a_pair_with_nginx_and_a_script_that_stops_keepalived() -> Result {
+    let scene = Scene::boot("pair", 2, Proxy::Nginx)?;
+    let (files, from) = (scene.keepalived_files(), Stamp::now());
+    let printed = scene.type_block(1, "console first");
+    assert!(
+        printed.contains("script root /etc/keepalived/notify INSTANCE web")
+            && !printed.contains("pear")
+    );
+    assert_eq!(
+        scene.monitor.report(from).hosts().len(),
+        1,
+        "the backup's migration moved the address"
+    );
+    assert!(
+        scene.type_line(1, "! vipctl migrate --finish").contains("vipd does not answer on hap1")
+    );
+    scene.type_block(0, "console next");
+    scene.wait_served_by("hap2")?;
+    let calls = scene.calls();
+    assert!(scene.type_block(0, "console finish").contains("rules for two hosts"));
+    assert_eq!(scene.calls(), calls);
+    // systemd may end keepalived's last script before it has run.
+    assert_eq!(calls[1].replacen("root STOP\n", "", 1), "root BACKUP\nroot BACKUP\nroot MASTER");
+    for (n, machine) in scene.machines.iter().enumerate() {
+        assert_eq!(scene.programs(n), ["vipd", "vipd"]);
+        machine.wait_until("vipctl status");
+    }
+    scene.machines[1].wait_until("tail -1 /root/lines | grep -qx 'INSTANCE \"web\" MASTER 142'");
+
+    scene.machines[1].sh("systemctl stop nginx");
+    scene.wait_served_by("hap1")?;
+    scene.machines[1].sh("systemctl start nginx");
+    for n in [1, 0] {
+        scene.type_block(n, "console undo");
+        assert_eq!(scene.programs(n), ["keepalived", "keepalived"]);
+        scene.machines[n].wait_until("[ $(pgrep -cf '^cat /run/states') = 1 ]");
+    }
+    scene.wait_served_by("hap2")?;
+    assert_eq!(scene.keepalived_files(), files);
+    scene.assert_one_holder();
+    Ok(())
+}
+
+#[test]
+fn three_hosts_with_haproxy_get_the_lease_and_go_back() -> Result {
+    let scene = Scene::boot("three", 3, Proxy::Haproxy)?;
+    scene.type_block(2, "console first");
+    scene.type_block(1, "console next");
+    scene.type_block(0, "console next");
+    scene.wait_served_by("hap1")?;
+    scene.machines[0].wait_until("tail -1 /root/calls | grep -q MASTER");
+
+    let (calls, from) = (scene.calls(), Stamp::now());
+    scene.type_block(1, "console finish");
+    for machine in &scene.machines {
+        machine.wait_until("vipctl status");
+        machine.sh("vipctl status --json | grep -q '\"epoch\": [0-9]'");
+    }
+    assert_eq!(scene.calls(), calls);
+    scene.monitor.assert_undisturbed("the change to the lease", "hap1", from);
+    // Neither command harms a finished cluster.
+    scene.type_block(2, "console finish");
+    assert!(scene.type_block(2, "console next").contains("complete"));
+
+    for n in 0..3 {
+        scene.type_block(n, "console undo");
+        assert_eq!(scene.programs(n), ["keepalived", "keepalived"]);
+        scene.wait_served_by("hap1")?;
+    }
+    scene.assert_one_holder();
+    Ok(())
+}
+
+#[test]
+fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
+    let scene = Scene::boot("broken", 2, Proxy::Haproxy)?;
+    let holder = &scene.machines[0];
+    holder.sh("scp -rq hap2:/etc/keepalived /root/hap2");
+    let migrate = "vipctl migrate hap2=/root/hap2";
+
+    holder.sh("echo '}' >>/root/hap2/web.part");
+    assert!(scene.type_line(0, &format!("! {migrate}")).contains("hap2:/etc/keepalived/web.part:"));
+    holder.sh("sed -i '$d' /root/hap2/web.part; chmod 777 /etc/keepalived/notify");
+    assert!(scene.type_line(0, &format!("! {migrate}")).contains("chmod"));
+    holder.sh("chmod 755 /etc/keepalived/notify; [ -z \"$(ls /etc/vipd)\" ]");
+
+    let drop_in = "/etc/systemd/system/vipd.service.d/broken.conf";
+    holder.write(drop_in, b"[Service]\nExecStart=\nExecStart=/bin/false\n", 0o644).expect("a file");
+    let printed = scene.type_line(0, &format!("systemctl daemon-reload; ! {migrate}"));
+    assert!(printed.contains("vipd does not start") && printed.contains("keepalived runs again"));
+    assert_eq!(scene.programs(0), ["keepalived", "keepalived"]);
+    holder.sh("! systemctl is-active vipd-retry@vipd.timer");
+    scene.wait_served_by("hap1")?;
+
+    // The second host notices that it is not what the first one has converted.
+    holder.sh("scp -p /etc/vipd/migration hap2:/etc/vipd/");
+    scene.machines[1].sh("sed -i 's/priority 140/priority 120/' /etc/keepalived/web.part");
+    assert!(
+        scene
+            .type_line(1, "! vipctl migrate")
+            .contains("`priority = 120` instead of `priority = 140`")
+    );
+    scene.assert_one_holder();
+    Ok(())
+}
+
+#[test]
+fn a_migration_that_is_killed_at_any_step_can_be_repeated_or_undone() -> Result {
+    /// Kills `vipctl` when it runs `systemctl` with this verb, before or after the call.
+    const SYSTEMCTL: &str = "#!/bin/sh\n\
+        [ before-$2 != \"$KILL\" ] || { kill -9 $PPID; exit; }\n\
+        /usr/bin/systemctl \"$@\"; status=$?\n\
+        [ after-$2 != \"$KILL\" ] || kill -9 $PPID\n\
+        exit $status\n";
+    let scene = Scene::boot("killed", 2, Proxy::Haproxy)?;
+    scene.machines[1].write("/root/bin/systemctl", SYSTEMCTL.as_bytes(), 0o755).expect("a file");
+    let kill = |when: &str, command: &str| {
+        scene.type_line(1, &format!("! KILL={when} PATH=/root/bin:$PATH vipctl migrate {command}"));
+        let [enabled, _] = scene.programs(1);
+        assert!(["keepalived", "vipd"].contains(&&*enabled), "{when}: {enabled:?}");
+    };
+    for when in ["before-preset", "after-preset", "after-stop", "after-restart"] {
+        kill(when, "hap1");
+        scene.type_line(1, "vipctl migrate --undo");
+        assert_eq!(scene.programs(1), ["keepalived", "keepalived"], "{when}");
+    }
+    for when in ["after-preset", "after-stop"] {
+        kill(when, "hap1");
+    }
+    scene.type_line(1, "vipctl migrate hap1");
+    assert_eq!(scene.programs(1), ["vipd", "vipd"]);
+    for when in ["after-preset", "after-stop"] {
+        kill(when, "--undo");
+    }
+    scene.type_line(1, "vipctl migrate --undo");
+    assert_eq!(scene.programs(1), ["keepalived", "keepalived"]);
+    assert_eq!(scene.monitor.report(Stamp::default()).hosts().len(), 1, "the address has moved");
+    Ok(())
+}

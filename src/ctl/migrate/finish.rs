@@ -1,0 +1,221 @@
+//! `vipctl migrate --finish` and `--undo`: the changes between plain VRRP and the lease, and the way back
+//! to keepalived.
+
+use std::time::Duration;
+
+use crate::api::client::Client;
+use crate::cli::tools::{ApplyArgs, MigrateArgs};
+use crate::cli::{CONFIG_FILE, Common, exit};
+use crate::config::{self, Config, edit};
+use crate::core::model::status::Status;
+use crate::core::rollout::report::FileState;
+use crate::ctl::failure::Failure;
+use crate::ctl::files::apply_text;
+use crate::import::LeaseAdvice;
+use crate::io::system::clock;
+
+use super::ready::{Before, wait_for_keepalived};
+use super::record::{self, Record};
+use super::units::{self, State, Units};
+use super::{confirm, ignore_signals, plan, say};
+
+/// How long the hosts may take to agree, besides the term of the lease.
+const LIMIT: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Failure> {
+    let client = Client::new(common.socket());
+    client.status().await?;
+    let (config, text) = plan::installed().ok_or_else(|| {
+        Failure::Other(format!("{CONFIG_FILE} is missing or has mistakes. Run `vipctl check`"))
+    })?;
+    check_hosts(&client, &config).await?;
+    let Some(advice) = LeaseAdvice::of(&config) else {
+        return finish_without_lease(common, &client, &config).await;
+    };
+    if !config.needs_lease() {
+        let changed = edit::with_lease(&text, &advice.term()).map_err(Failure::Other)?;
+        say(common, &format!("{}.\n\n", advice.describe()));
+        let status = apply(common, args, &changed).await?;
+        if args.dry_run || status != exit::OK {
+            return Ok(status);
+        }
+    }
+    let has_begun = |status: &Status| {
+        status.groups.iter().all(|group| group.lease.is_some() || !group.routers.is_empty())
+    };
+    wait_for(&client, has_begun, "the lease has not begun, and plain VRRP still elects the holder")
+        .await?;
+    say(
+        common,
+        "The migration is complete: a host now serves only with the votes of a majority.\n",
+    );
+    Ok(exit::OK)
+}
+
+/// All hosts must run vipd, and must be able to exchange files.
+async fn check_hosts(client: &Client, config: &Config) -> Result<(), Failure> {
+    if config.secret.is_none() {
+        return Err(Failure::Other(
+            "the hosts have no cluster key. Create one with `vipctl keygen /etc/vipd/secret`, copy it to \
+             every host, name it as `secret` under [cluster], and run `vipctl reload` on each"
+                .to_owned(),
+        ));
+    }
+    let hosts = client.files().await?;
+    let Some(silent) = hosts.iter().find(|host| host.state == FileState::NoAnswer) else {
+        return Ok(());
+    };
+    Err(Failure::Other(format!(
+        "vipd does not answer on {}: {}\nNothing was changed. Run `vipctl migrate` there. If you have, \
+         let UDP and TCP port {} pass between the hosts; `vipctl doctor` tests that",
+        silent.name,
+        silent.details.join("; "),
+        config.port
+    )))
+}
+
+async fn finish_without_lease(
+    common: &Common,
+    client: &Client,
+    config: &Config,
+) -> Result<u8, Failure> {
+    let is_paired = |status: &Status| {
+        let others = || config.nodes.iter().filter(|node| node.name != status.node);
+        let mut groups = config.groups.iter().filter(|group| group.routers.is_empty());
+        groups.all(|group| others().all(|node| status.is_paired(&group.name, &node.name)))
+    };
+    let missing =
+        format!("the hosts exchange no heartbeats. Let UDP port {} pass between them", config.port);
+    wait_for(client, is_paired, &missing).await?;
+    let text = if config.groups.iter().all(|group| !group.routers.is_empty()) {
+        "All hosts run vipd. The groups keep plain VRRP, because they have further `routers`.\n"
+    } else {
+        "The migration is complete: both hosts run vipd, and follow the rules for two hosts. If they lose \
+         all contact, both serve, as with keepalived. A witness prevents that.\n"
+    };
+    say(common, text);
+    Ok(exit::OK)
+}
+
+async fn apply(common: &Common, args: &MigrateArgs, text: &str) -> Result<u8, Failure> {
+    let (file, yes, dry_run) = (CONFIG_FILE.into(), args.yes, args.dry_run);
+    apply_text(common, &ApplyArgs { file, yes, overwrite: false, dry_run }, text, None).await
+}
+
+async fn wait_for(
+    client: &Client,
+    is_done: impl Fn(&Status) -> bool,
+    missing: &str,
+) -> Result<(), Failure> {
+    let end = clock::now() + LIMIT + config::Lease::LONGEST;
+    while !is_done(&client.status().await?) {
+        if clock::now() >= end {
+            return Err(Failure::Other(format!("{missing}. `vipctl status` says more")));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Failure> {
+    let units = Units::read().await?;
+    if units.is_unmigrated() {
+        say(common, "This host already runs keepalived, and not vipd.\n");
+        return Ok(exit::OK);
+    }
+    let converted = Record::read()?.and_then(|record| config::parse(&record.toml).ok());
+    let Some((converted, _)) = converted else {
+        return Err(Failure::Other(format!(
+            "there is no {}, so this host was not migrated by this command. Stop vipd on all hosts, and \
+             then start keepalived on all of them",
+            record::PATH
+        )));
+    };
+    let installed = plan::installed();
+    let config = installed.as_ref().map_or(&converted, |(config, _)| config);
+    if !args.force {
+        check_undo(&converted, config, &units)?;
+    }
+    let leased =
+        installed.as_ref().filter(|(c, _)| c.needs_lease() && units.vipd.state == State::Running);
+    if leased.is_some() {
+        say(
+            common,
+            "keepalived cannot vote, so all hosts first give up the lease and use plain VRRP.\n",
+        );
+    }
+    say(
+        common,
+        "vipd will be stopped and disabled on this host, and keepalived enabled and started. Addresses that \
+         this host serves move to another one, which cuts their connections.\n",
+    );
+    if args.dry_run {
+        return Ok(exit::OK);
+    }
+    confirm(args, "Go back to keepalived?")?;
+    let _signals = ignore_signals()?;
+    if let Some((_, text)) = leased {
+        end_lease(common, args, text).await?;
+    }
+    let before = Before::of_addresses(config).await;
+    units::switch_to_keepalived().await.map_err(|why| {
+        Failure::Other(format!(
+            "keepalived does not run again: {why}\nRepair that, and repeat this command"
+        ))
+    })?;
+    if let Some(ip) = wait_for_keepalived(config, &before).await {
+        let text = format!(
+            "keepalived runs, but no host answers for {ip}. See `journalctl -u keepalived`"
+        );
+        return Err(Failure::Other(text));
+    }
+    say(
+        common,
+        "This host runs keepalived again. It works together with the hosts that still run vipd.\n",
+    );
+    Ok(exit::OK)
+}
+
+/// Refuses to start a keepalived that would serve beside the other hosts.
+fn check_undo(converted: &Config, config: &Config, units: &Units) -> Result<(), Failure> {
+    let is_changed = |was: &&config::Group| {
+        let ips = |group: &config::Group| group.addresses.iter().map(|a| a.ip).collect::<Vec<_>>();
+        let mut same = config.groups.iter().filter(|is| ips(is) == ips(was));
+        !same.any(|is| !was.ignores_adverts_of(is))
+    };
+    if let Some(group) = converted.groups.iter().find(is_changed) {
+        return Err(Failure::Other(format!(
+            "the addresses or the adverts of {} have changed since the migration, so keepalived would \
+             serve beside vipd. Nothing was changed. Stop vipd on all hosts, and then repeat this command \
+             on each with --force",
+            group.name
+        )));
+    }
+    if config.needs_lease() && units.vipd.state != State::Running {
+        return Err(Failure::Other(
+            "the hosts use a lease, and keepalived would serve beside its holder. vipd does not run here, \
+             so this host cannot end the lease. Nothing was changed. Run this command first on a host \
+             where vipd runs, or stop vipd on all hosts. Then repeat it here with --force"
+                .to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+async fn end_lease(common: &Common, args: &MigrateArgs, text: &str) -> Result<(), Failure> {
+    let plain = edit::without_lease(text).map_err(Failure::Other)?;
+    let confirmed = MigrateArgs { yes: true, ..args.clone() };
+    if apply(common, &confirmed, &plain).await? != exit::OK {
+        return Err(Failure::Other(
+            "not all hosts have given up the lease, so vipd still runs here".to_owned(),
+        ));
+    }
+    let has_ended = |status: &Status| status.groups.iter().all(|group| group.lease.is_none());
+    wait_for(
+        &Client::new(common.socket()),
+        has_ended,
+        "the lease has not ended, so vipd still runs here",
+    )
+    .await
+}

@@ -1,0 +1,82 @@
+//! Installs the converted files on this host. Every step can be repeated.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use crate::cli::CONFIG_FILE;
+use crate::ctl::failure::{Failure, cannot, cannot_write};
+use crate::ctl::keygen::give_to_daemon;
+use crate::import::{Content, Purpose};
+use crate::io::process::root::list::OWN_FILE;
+use crate::io::state::durable;
+
+use super::plan::Plan;
+use super::units::LVS_FILE;
+
+/// Makes the directory of a file. Everybody may enter it, whatever the umask is.
+pub(super) fn make_directory(file: &Path) -> io::Result<()> {
+    let Some(dir) = file.parent().filter(|dir| !dir.exists()) else { return Ok(()) };
+    fs::create_dir_all(dir)?;
+    fs::set_permissions(dir, fs::Permissions::from_mode(0o755))
+}
+
+/// Replaces a file in one step.
+pub(super) fn write_file(path: &Path, mode: u32, bytes: &[u8]) -> Result<(), Failure> {
+    let write = || {
+        make_directory(path)?;
+        durable::replace(path, mode, bytes)?;
+        fs::set_permissions(path, fs::Permissions::from_mode(mode))
+    };
+    write().map_err(|e| cannot_write(path, &e))
+}
+
+/// The same, but a file with another content is kept as `FILE.old`.
+fn replace_file(path: &Path, mode: u32, bytes: &[u8]) -> Result<(), Failure> {
+    if let Some(old) = fs::read(path).ok().filter(|old| old != bytes) {
+        write_file(Path::new(&format!("{}.old", path.display())), 0o600, &old)?;
+    }
+    write_file(path, mode, bytes)
+}
+
+pub(super) fn install(plan: &Plan) -> Result<(), Failure> {
+    let (import, record) = (&plan.conversion.import, &plan.conversion.record);
+    record.store()?;
+    for file in &import.files {
+        let secret = match &file.content {
+            Content::Key => record.key.as_bytes(),
+            Content::Password(password) => password,
+            Content::ToInstall(_) => continue,
+        };
+        replace_file(Path::new(&file.path), 0o600, secret)?;
+        give_to_daemon(Path::new(&file.path))?;
+    }
+    for file in plan.own_files() {
+        match &file.purpose {
+            Purpose::Script(path) => replace_file(Path::new(path), 0o700, &file.text)?,
+            Purpose::Lvs => replace_file(Path::new(LVS_FILE), 0o600, &file.text)?,
+        }
+    }
+    allow_scripts(plan)?;
+    replace_file(Path::new(CONFIG_FILE), 0o644, import.toml.as_bytes())
+}
+
+/// Adds the lines that root's list does not have yet.
+fn allow_scripts(plan: &Plan) -> Result<(), Failure> {
+    let listed = match fs::read_to_string(OWN_FILE) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        read => read.map_err(|e| cannot(&format!("read {OWN_FILE}"), &e))?,
+    };
+    let mut lines: Vec<_> = listed.lines().map(str::to_owned).collect();
+    let before = lines.len();
+    for line in plan.local.scripts_with_user().iter().map(ToString::to_string) {
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+    if lines.len() == before {
+        return Ok(());
+    }
+    write_file(Path::new(OWN_FILE), 0o644, (lines.join("\n") + "\n").as_bytes())
+}

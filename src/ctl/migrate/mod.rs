@@ -1,0 +1,368 @@
+//! `vipctl migrate`: replaces keepalived with vipd on this host.
+//!
+//! All hosts get the same file, with plain VRRP, so that they work together with those that still run
+//! keepalived. `sources` converts the files, and `record` passes them on to the other hosts. `plan`
+//! shows the steps, `install` and `units` carry them out, and `ready` judges the result. `finish` ends
+//! or undoes the migration. The command keeps no state of its own, so it can be repeated at any step.
+
+mod finish;
+mod install;
+mod plan;
+mod program;
+mod ready;
+mod record;
+mod sources;
+mod units;
+
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::net::TcpStream;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::api::client::Client;
+use crate::api::output::Verdict;
+use crate::api::summary::{Level, Summary};
+use crate::cli::tools::MigrateArgs;
+use crate::cli::{self, CONFIG_FILE, Common, exit};
+use crate::config::Config;
+use crate::io::state::secret;
+
+use super::failure::{Failure, cannot};
+use super::terminal::{confirmed, json_line, print, print_text};
+use plan::Plan;
+use ready::Before;
+use record::Record;
+use sources::Here;
+use units::{State, Units};
+
+const LOCK: &str = "/run/vipd-migrate.lock";
+/// How long `vipctl check` may take.
+const CHECK_LIMIT: Duration = Duration::from_mins(2);
+/// How long another host may take to accept a connection.
+const CONNECT_LIMIT: Duration = Duration::from_secs(1);
+
+pub(super) async fn migrate(common: &Common, args: &MigrateArgs) -> Result<u8, Failure> {
+    if !nix::unistd::geteuid().is_root() {
+        return Err(Failure::Other("only root can do that: use sudo".to_owned()));
+    }
+    if args.send {
+        let here = here(&Units::read().await?, None)?;
+        return print(json_line(&sources::describe(&here)?).as_bytes()).map(|()| exit::OK);
+    }
+    let _lock = lock()?;
+    if args.receive {
+        receive()
+    } else if args.finish {
+        finish::finish(common, args).await
+    } else if args.undo {
+        finish::undo(common, args).await
+    } else {
+        replace_keepalived(common, args).await
+    }
+}
+
+fn lock() -> Result<File, Failure> {
+    let file = File::create(LOCK).map_err(|e| cannot(&format!("create {LOCK}"), &e))?;
+    let busy =
+        |_| Failure::Other("another `vipctl migrate` runs on this host. Wait for it".to_owned());
+    file.try_lock().map_err(busy)?;
+    Ok(file)
+}
+
+/// Stores the record that the first host sends.
+fn receive() -> Result<u8, Failure> {
+    let mut bytes = Vec::new();
+    let read = io::stdin().take(record::LONGEST).read_to_end(&mut bytes);
+    read.map_err(|e| cannot("read the record", &e))?;
+    Record::parse(&bytes)?.store().map(|()| exit::OK)
+}
+
+fn here(units: &Units, record: Option<&Record>) -> Result<Here, Failure> {
+    let name = cli::host_name().map_err(|e| Failure::Other(e.to_string()))?;
+    let recorded = || record?.hosts.get(&name).cloned();
+    let file = units.keepalived_file(&name)?.or_else(recorded);
+    Ok(Here { file: file.unwrap_or_else(|| sources::USUAL_FILE.to_owned()), name })
+}
+
+async fn replace_keepalived(common: &Common, args: &MigrateArgs) -> Result<u8, Failure> {
+    let (units, record) = (Units::read().await?, Record::read()?);
+    if units.vipd.state == State::Running && units.vipd.is_enabled && !units.keepalived_serves() {
+        return confirm_earlier_run(common).await;
+    }
+    check_start(&units, record.as_ref())?;
+    let here = here(&units, record.as_ref())?;
+    let plan = make_plan(common, args, &here, record).await?;
+    let tests = plan.test_host();
+    plan.show(common, &tests, args.dry_run)?;
+    if tests.iter().any(|finding| finding.verdict == Verdict::Error) {
+        let text =
+            "vipd could not work on this host, so nothing was changed. Repair the errors above";
+        return Err(Failure::Other(text.to_owned()));
+    }
+    if plan.has_losses() && !args.force {
+        let text = "some settings are not converted, so nothing was changed. Deal with them as the \
+                    report says, or add --force to do without them";
+        return Err(Failure::Other(text.to_owned()));
+    }
+    if args.dry_run {
+        return Ok(exit::OK);
+    }
+    let has_scripts = !plan.local.scripts_with_user().is_empty();
+    confirm(
+        args,
+        if has_scripts {
+            "\nAllow these scripts, and replace keepalived?"
+        } else {
+            "\nReplace keepalived?"
+        },
+    )?;
+    install::install(&plan)?;
+    let before = test_installed(common, args, &plan).await?;
+    let without_record = send_record(common, &plan).await;
+    let summary = switch(common, &units, &plan, &before).await?;
+    say(common, &success(&summary));
+    say(common, &next_step(&plan.config, &summary.node, &without_record).await);
+    Ok(exit::OK)
+}
+
+/// Refuses a host that is neither before a migration nor in the middle of one.
+fn check_start(units: &Units, record: Option<&Record>) -> Result<(), Failure> {
+    let installed = plan::installed().map(|(_, text)| text);
+    let is_interrupted = record.is_some_and(|record| Some(&record.toml) == installed.as_ref());
+    let text = if is_interrupted {
+        return Ok(());
+    } else if units.vipd.is_enabled || units.vipd.state == State::Running {
+        format!(
+            "vipd is already set up on this host, with {CONFIG_FILE}. See `systemctl status vipd`"
+        )
+    } else if !units.keepalived_serves() {
+        "keepalived.service does not run on this host. Start it, so that the migration can compare \
+         the two programs. If keepalived runs in another way, convert its files with `vipctl import`"
+            .to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::Other(format!("{text}\nNothing was changed")))
+}
+
+async fn make_plan(
+    common: &Common,
+    args: &MigrateArgs,
+    here: &Here,
+    earlier: Option<Record>,
+) -> Result<Plan, Failure> {
+    if args.hosts.is_empty() {
+        let record = earlier.ok_or_else(|| {
+            Failure::Usage(format!(
+                "on the first host, name the other hosts, as in `vipctl migrate hap2 hap3`. On a further \
+                 host, copy {} from the first one",
+                record::PATH
+            ))
+        })?;
+        return Plan::new(sources::repeat(common, here, record)?, &here.name);
+    }
+    let mut record = Record::new(match &earlier {
+        Some(earlier) => earlier.key.clone(),
+        None => secret::new_key()?.to_string(),
+    });
+    record.addresses = args.address.iter().cloned().collect();
+    let plan = Plan::new(sources::begin(common, here, &args.hosts, record).await?, &here.name)?;
+    if earlier.is_some_and(|earlier| earlier.toml == plan.conversion.record.toml) {
+        return Ok(plan);
+    }
+    let others = other_hosts(&plan.config, plan.name()).await;
+    match others.iter().find(|other| other.runs_vipd) {
+        None => Ok(plan),
+        Some(Other { name, .. }) => Err(Failure::Other(format!(
+            "{name} already runs vipd, and all hosts need the same file and key. Nothing was changed. Copy \
+             {} from there, and run `vipctl migrate` without hosts. To convert changed files, first run \
+             `vipctl migrate --undo` there",
+            record::PATH
+        ))),
+    }
+}
+
+/// Tests the installed files while keepalived still runs.
+async fn test_installed(
+    common: &Common,
+    args: &MigrateArgs,
+    plan: &Plan,
+) -> Result<Before, Failure> {
+    let stop = |why: String| {
+        Failure::Other(format!(
+            "{why}\nkeepalived was left as it is. Repair that, and repeat this command"
+        ))
+    };
+    let own = std::env::current_exe().map_err(|e| cannot("find vipctl", &e))?;
+    let checked = program::run(&[&own.to_string_lossy(), "check", CONFIG_FILE], CHECK_LIMIT).await;
+    checked.map_err(|printed| stop(format!("`vipctl check` has found errors:\n{printed}")))?;
+    let before = Before::of(&plan.local).await;
+    if let Some(why) = before.obstacle(plan).filter(|_| !args.force) {
+        return Err(stop(why));
+    }
+    for (check, why) in &before.failing {
+        say(
+            common,
+            &format!("warning: the check {} fails on this host already: {why}\n", check.name),
+        );
+    }
+    Ok(before)
+}
+
+/// Sends the record to the hosts that were asked by ssh. Returns the hosts that do not have it.
+async fn send_record(common: &Common, plan: &Plan) -> Vec<String> {
+    let mut without = Vec::new();
+    for (host, target) in &plan.conversion.others {
+        let Some(target) = target else {
+            without.push(host.clone());
+            continue;
+        };
+        if let Err(why) = sources::ssh(target, "--receive", &plan.conversion.record.bytes()).await {
+            say(common, &format!("warning: cannot copy {} to {target}: {why}\n", record::PATH));
+            without.push(host.clone());
+        }
+    }
+    without
+}
+
+/// Replaces keepalived, and brings it back if vipd does not become ready.
+async fn switch(
+    common: &Common,
+    units: &Units,
+    plan: &Plan,
+    before: &Before,
+) -> Result<Summary, Failure> {
+    let _signals = ignore_signals()?;
+    say(
+        common,
+        "Replacing keepalived. From here on, Ctrl-C or a lost connection does not stop this command.\n",
+    );
+    let client = Client::new(common.socket());
+    let switched = async {
+        units.switch_to_vipd(plan.has_lvs()).await?;
+        ready::wait_for_vipd(&client, &plan.local, before).await
+    };
+    let why = match switched.await {
+        Ok(summary) => return Ok(summary),
+        Err(why) => why,
+    };
+    let log = units::log_of_vipd().await;
+    let outcome = match units::switch_to_keepalived().await {
+        Err(why) => format!(
+            "keepalived does not run either, so this host cannot serve: {why}\nRepair that, and run \
+             `vipctl migrate --undo`"
+        ),
+        Ok(()) => match ready::wait_for_keepalived(&plan.local, before).await {
+            Some(ip) => format!(
+                "keepalived runs again, but no host answers for {ip}. See `journalctl -u keepalived`"
+            ),
+            None => "keepalived runs again, as before. Repair the cause, and repeat this command"
+                .to_owned(),
+        },
+    };
+    Err(Failure::Other(format!("{why}\nThe end of its log:\n{log}\n{outcome}")))
+}
+
+/// On a host that runs vipd already, only looks whether it is ready.
+async fn confirm_earlier_run(common: &Common) -> Result<u8, Failure> {
+    let (config, _) = plan::installed().ok_or_else(|| {
+        Failure::Other(format!(
+            "vipd runs, but {CONFIG_FILE} is missing or has mistakes. Run `vipctl check`"
+        ))
+    })?;
+    let client = Client::new(common.socket());
+    let summary = ready::wait_for_vipd(&client, &config, &Before::default()).await.map_err(|why| {
+        Failure::Other(format!(
+            "this host already runs vipd, but {why}\nSee `vipctl status`. To go back to keepalived, run \
+             `vipctl migrate --undo`"
+        ))
+    })?;
+    say(common, &success(&summary));
+    say(common, &next_step(&config, &summary.node, &[]).await);
+    Ok(exit::OK)
+}
+
+fn success(summary: &Summary) -> String {
+    let mut lines = vec![format!("{} runs vipd and is ready.\n", summary.node)];
+    for group in &summary.groups {
+        let holder = group.holder.as_deref().unwrap_or("no host");
+        lines.push(format!(
+            "{} {} is served by {holder}.\n",
+            group.name,
+            group.addresses.join(" ")
+        ));
+    }
+    // Hosts that still run keepalived do not answer vipd, which is expected.
+    let own = summary.problems.iter().filter(|p| p.severity >= Level::Warn && p.host.is_none());
+    lines.extend(own.map(|problem| format!("warning: {}\n", problem.text)));
+    lines.concat()
+}
+
+/// Another node.
+struct Other {
+    name: String,
+    runs_vipd: bool,
+}
+
+async fn other_hosts(config: &Config, me: &str) -> Vec<Other> {
+    let ask = async |node: &crate::config::Node| {
+        let connect = TcpStream::connect(SocketAddr::new(node.address, config.port));
+        let answer = tokio::time::timeout(CONNECT_LIMIT, connect).await;
+        Other { name: node.name.clone(), runs_vipd: matches!(answer, Ok(Ok(_))) }
+    };
+    join_all(config.nodes.iter().filter(|node| node.name != me).map(ask)).await
+}
+
+async fn next_step(config: &Config, me: &str, without_record: &[String]) -> String {
+    let others = other_hosts(config, me).await;
+    let left: Vec<_> = others.iter().filter(|o| !o.runs_vipd).map(|o| o.name.as_str()).collect();
+    if config.needs_lease() {
+        return "The migration is complete.\n".to_owned();
+    } else if left.is_empty() {
+        return "\nAll hosts run vipd. Next, run `vipctl migrate --finish` on one of them.\n"
+            .to_owned();
+    }
+    let copies =
+        without_record.iter().map(|host| format!("  scp -p {} {host}:/etc/vipd/\n", record::PATH));
+    let copies: String = copies.collect();
+    let copy = if copies.is_empty() {
+        ""
+    } else {
+        "\nThe other hosts need this file, which only root may read:\n"
+    };
+    format!(
+        "{copy}{copies}\nNext, run `vipctl migrate` on {}; the holder should come last. Until then, `vipctl \
+         status` warns that vipd does not run there. If the warning stays afterwards, let UDP and TCP \
+         port {} pass between the hosts.\n",
+        left.join(" and "),
+        config.port
+    )
+}
+
+fn confirm(args: &MigrateArgs, question: &str) -> Result<(), Failure> {
+    if args.yes || confirmed(question)? {
+        Ok(())
+    } else {
+        Err(Failure::Other("cancelled: nothing was changed".to_owned()))
+    }
+}
+
+/// Keeps this process alive until it ends by itself. An operator's ssh session may use the very address
+/// that moves.
+fn ignore_signals() -> Result<Vec<Signal>, Failure> {
+    let kinds = [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::terminate()];
+    kinds.into_iter().map(|kind| signal(kind).map_err(|e| cannot("handle signals", &e))).collect()
+}
+
+/// Prints progress. A terminal that has gone must not stop the work.
+fn say(common: &Common, text: &str) {
+    if common.json {
+        let _ = io::stderr().write_all(text.as_bytes());
+    } else {
+        let _ = print_text(common, text);
+    }
+}

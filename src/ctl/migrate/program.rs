@@ -1,0 +1,65 @@
+//! Runs other programs, each with a time limit.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::Command;
+
+use super::record::LONGEST;
+
+/// Runs a program that the terminal's signals do not reach. Returns its output; an error has what it
+/// printed.
+pub(super) async fn run(argv: &[&str], limit: Duration) -> Result<String, String> {
+    let mut command = Command::new(argv[0]);
+    command.process_group(0);
+    let output = finish(command, argv, &[], limit).await?;
+    Ok(String::from_utf8_lossy(&output).into_owned())
+}
+
+/// The same for a program that may ask for a password.
+pub(super) async fn run_in_foreground(
+    argv: &[&str],
+    input: &[u8],
+    limit: Duration,
+) -> Result<Vec<u8>, String> {
+    finish(Command::new(argv[0]), argv, input, limit).await
+}
+
+async fn finish(
+    mut command: Command,
+    argv: &[&str],
+    input: &[u8],
+    limit: Duration,
+) -> Result<Vec<u8>, String> {
+    command.args(&argv[1..]).kill_on_drop(true);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().map_err(|e| format!("cannot run {}: {e}", argv[0]))?;
+    let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
+    let write = async move {
+        if let Some(mut stdin) = stdin {
+            // A program that ends early says why.
+            let _ = stdin.write_all(input).await;
+        }
+    };
+    let all = async { tokio::join!(write, read(stdout), read(stderr), child.wait()) };
+    let Ok(((), output, errors, status)) = tokio::time::timeout(limit, all).await else {
+        return Err(format!("`{}` did not end within {} s", argv.join(" "), limit.as_secs()));
+    };
+    let status = status.map_err(|e| format!("{}: {e}", argv[0]))?;
+    if status.success() {
+        return Ok(output);
+    }
+    let printed = String::from_utf8_lossy(if errors.is_empty() { &output } else { &errors });
+    let printed = printed.trim().replace(|c: char| c.is_control() && c != '\n', "");
+    Err(if printed.is_empty() { format!("`{}`: {status}", argv.join(" ")) } else { printed })
+}
+
+async fn read(pipe: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if let Some(pipe) = pipe {
+        // After an error, the exit status tells more.
+        let _ = pipe.take(LONGEST).read_to_end(&mut bytes).await;
+    }
+    bytes
+}

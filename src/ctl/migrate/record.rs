@@ -1,0 +1,106 @@
+//! The record of a migration: what the first host has read, and the cluster key. Every other host
+//! repeats the import from it, with its own files, and so gets the same configuration.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ctl::failure::{Failure, cannot, cannot_write};
+use crate::io::state::durable;
+use crate::io::system::file;
+use crate::io::system::trust::{self, Distrust};
+
+/// Where every host keeps it. Only root may read it, because it has passwords.
+pub(super) const PATH: &str = "/etc/vipd/migration";
+/// The most bytes of a record, and of what one host sends for it.
+pub(super) const LONGEST: u64 = 256 << 20;
+const FORMAT: u32 = 1;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Record {
+    format: u32,
+    /// The path of each host's `keepalived.conf`, by the name of the host.
+    pub(super) hosts: BTreeMap<String, String>,
+    /// The addresses that the files do not show.
+    pub(super) addresses: BTreeMap<String, IpAddr>,
+    pub(super) answers: Answers,
+    /// The content of the file with the cluster key.
+    pub(super) key: String,
+    /// The result of the import.
+    pub(super) toml: String,
+}
+
+/// What the import has asked for. A path on one of the hosts begins with `HOST:`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Answers {
+    pub(super) files: BTreeMap<String, Result<Vec<u8>, String>>,
+    pub(super) lists: BTreeMap<String, Option<Vec<String>>>,
+    pub(super) users: BTreeMap<String, bool>,
+}
+
+impl Answers {
+    /// Forgets the files of a host.
+    pub(super) fn remove_host(&mut self, host: &str) {
+        self.files.retain(|path, _| !is_on(host, path));
+        self.lists.retain(|path, _| !is_on(host, path));
+    }
+
+    /// Takes what `host` has said about its own files.
+    pub(super) fn add_host(&mut self, host: &str, theirs: Self) {
+        self.files.extend(theirs.files.into_iter().filter(|(path, _)| is_on(host, path)));
+        self.lists.extend(theirs.lists.into_iter().filter(|(path, _)| is_on(host, path)));
+    }
+}
+
+fn is_on(host: &str, path: &str) -> bool {
+    path.split_once(':').is_some_and(|(first, _)| first == host)
+}
+
+impl Record {
+    pub(super) fn new(key: String) -> Self {
+        let (hosts, addresses, answers, toml) = Default::default();
+        Self { format: FORMAT, hosts, addresses, answers, key, toml }
+    }
+
+    /// The record of this host, if it has one.
+    pub(super) fn read() -> Result<Option<Self>, Failure> {
+        match trust::check_file(Path::new(PATH), &[]) {
+            Ok(_) => {}
+            Err(Distrust::Missing(_)) => return Ok(None),
+            Err(why) => {
+                return Err(Failure::Other(format!("{PATH} is not used, because of {why}")));
+            }
+        }
+        let bytes = file::read(Path::new(PATH), LONGEST);
+        Self::parse(&bytes.map_err(|e| cannot(&format!("read {PATH}"), &e))?).map(Some)
+    }
+
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, Failure> {
+        let why = match serde_json::from_slice::<Self>(bytes) {
+            Ok(record) if record.format == FORMAT => return Ok(record),
+            Ok(_) => "it is from a later version of vipd".to_owned(),
+            // The error itself may quote the key.
+            Err(error) => format!("it is damaged at byte {}", error.column()),
+        };
+        Err(Failure::Other(format!(
+            "cannot use {PATH}: {why}. Install the same version on all hosts, and copy the file from \
+             the first host again"
+        )))
+    }
+
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a record has only string keys")
+    }
+
+    pub(super) fn store(&self) -> Result<(), Failure> {
+        let path = Path::new(PATH);
+        let write = || -> io::Result<()> {
+            super::install::make_directory(path)?;
+            durable::replace(path, 0o600, &self.bytes())
+        };
+        write().map_err(|e| cannot_write(path, &e))
+    }
+}

@@ -1,0 +1,252 @@
+//! Collects keepalived's files of all hosts, and converts them.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cli::{self, Common};
+use crate::config;
+use crate::ctl::failure::Failure;
+use crate::ctl::import::{ThisHost, find_addresses, refuse};
+use crate::ctl::init::own;
+use crate::import::{self, Import, ImportError, Machine, Request, Source};
+
+use super::program;
+use super::record::{Answers, Record};
+
+const HOME: &str = "/etc/keepalived";
+pub(super) const USUAL_FILE: &str = "/etc/keepalived/keepalived.conf";
+/// Long enough to type a password.
+const SSH_LIMIT: Duration = Duration::from_mins(2);
+
+/// This host, and the path of the file that its keepalived uses.
+#[derive(Clone, Debug)]
+pub(super) struct Here {
+    pub(super) name: String,
+    pub(super) file: String,
+}
+
+/// What a host sends to the first one.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Sent {
+    name: String,
+    file: String,
+    address: Option<IpAddr>,
+    answers: Answers,
+}
+
+/// The converted files.
+pub(super) struct Conversion {
+    pub(super) import: Import,
+    pub(super) record: Record,
+    /// The other hosts, each with the argument for ssh if it was asked that way. Only the first host
+    /// knows them.
+    pub(super) others: BTreeMap<String, Option<String>>,
+}
+
+/// Answers the import from a record. What is missing there is read from this host or from a copy of
+/// another one's files, and is added.
+struct Files<'a> {
+    here: &'a str,
+    /// The copy of `keepalived.conf`, by the name of its host.
+    copies: BTreeMap<String, PathBuf>,
+    answers: RefCell<Answers>,
+}
+
+impl Files<'_> {
+    /// The directory of a host's copy, and the beginning of `path` that it stands for.
+    fn copy_of(&self, host: &str, path: &str) -> Option<(String, &'static str)> {
+        let dir = self.copies.get(host)?.parent()?.display().to_string();
+        Some((dir, if Path::new(path).starts_with(HOME) { HOME } else { "" }))
+    }
+
+    fn read_now(&self, name: &str) -> Result<Vec<u8>, String> {
+        let Some((host, path)) = name.split_once(':') else { return ThisHost.read(name) };
+        if host == self.here {
+            return ThisHost.read(path);
+        }
+        let (dir, root) = self.copy_of(host, path).ok_or("that host has not sent it")?;
+        if path == USUAL_FILE {
+            return ThisHost.read(&self.copies[host].display().to_string());
+        }
+        // A script of this host stands in for one that was not copied. The other host compares it.
+        ThisHost.read(&path.replacen(root, &dir, 1)).or_else(|_| ThisHost.read(path))
+    }
+
+    fn list_now(&self, name: &str) -> Option<Vec<String>> {
+        let Some((host, pattern)) = name.split_once(':') else { return ThisHost.list(name) };
+        let (dir, root) =
+            if host == self.here { (String::new(), "") } else { self.copy_of(host, pattern)? };
+        let found = ThisHost.list(&pattern.replacen(root, &dir, 1))?;
+        Some(found.iter().map(|path| format!("{host}:{}", path.replacen(&dir, root, 1))).collect())
+    }
+}
+
+impl Machine for Files<'_> {
+    fn list(&self, pattern: &str) -> Option<Vec<String>> {
+        let lists = &mut self.answers.borrow_mut().lists;
+        lists.entry(pattern.to_owned()).or_insert_with(|| self.list_now(pattern)).clone()
+    }
+
+    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+        // Of a compiled program, the import needs to know only that it is one.
+        let shorten = |bytes: Vec<u8>| if bytes.starts_with(b"\x7fELF") { vec![0] } else { bytes };
+        let files = &mut self.answers.borrow_mut().files;
+        files.entry(path.to_owned()).or_insert_with(|| self.read_now(path).map(shorten)).clone()
+    }
+
+    fn has_user(&self, name: &str) -> bool {
+        let users = &mut self.answers.borrow_mut().users;
+        *users.entry(name.to_owned()).or_insert_with(|| ThisHost.has_user(name))
+    }
+}
+
+fn request(record: &Record, files: &Files<'_>) -> Result<Request, Failure> {
+    let source = |(host, path): (&String, &String)| {
+        let name = format!("{host}:{path}");
+        let bytes = files.read(&name).map_err(|why| {
+            let shown = files.copies.get(host).map_or(name.clone(), |p| p.display().to_string());
+            Failure::Other(format!("cannot read {shown} (4 MiB at most): {why}"))
+        })?;
+        Ok(Source { host: host.clone(), name, bytes })
+    };
+    let dir = Path::new(cli::CONFIG_FILE).parent().unwrap_or(Path::new("/"));
+    Ok(Request {
+        sources: record.hosts.iter().map(source).collect::<Result<_, Failure>>()?,
+        addresses: record.addresses.clone(),
+        dir: dir.display().to_string(),
+        with_key: true,
+        ..Request::default()
+    })
+}
+
+/// Reads the files of this host for the first one.
+pub(super) fn describe(here: &Here) -> Result<Sent, Failure> {
+    let files = Files { here: &here.name, copies: BTreeMap::new(), answers: RefCell::default() };
+    let mut record = Record::new(String::new());
+    record.hosts.insert(here.name.clone(), here.file.clone());
+    let mut request = request(&record, &files)?;
+    let mut address = None;
+    // The first host reports all other errors.
+    if let Err(ImportError::UnknownAddresses(hosts)) = import::import(&request, &files) {
+        address = own::address_for(hosts.first().and_then(|(_, near)| *near), &[]);
+        // With any address, the import goes on to the scripts.
+        let any = address.unwrap_or(IpAddr::from([192, 0, 2, 1]));
+        request.addresses.insert(here.name.clone(), any);
+        drop(import::import(&request, &files));
+    }
+    let Here { name, file } = here.clone();
+    Ok(Sent { name, file, address, answers: files.answers.into_inner() })
+}
+
+/// Runs `vipctl migrate` with an option as root on another host.
+pub(super) async fn ssh(target: &str, option: &str, input: &[u8]) -> Result<Vec<u8>, String> {
+    let ssh = ["ssh", "-l", "root", "-o", "ConnectTimeout=10", "--", target];
+    let argv = [&ssh[..], &["vipctl", "migrate", option]].concat();
+    program::run_in_foreground(&argv, input, SSH_LIMIT).await
+}
+
+async fn ask(target: &str) -> Result<Sent, Failure> {
+    let answer = ssh(target, "--send", &[]).await.and_then(|bytes| {
+        // Before it, the remote shell may have printed a greeting.
+        let line = bytes.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
+        let sent = serde_json::from_slice::<Sent>(line).ok();
+        sent.filter(|sent| config::is_host_name(&sent.name))
+            .ok_or("its answer is damaged".to_owned())
+    });
+    answer.map_err(|why| {
+        Failure::Other(format!(
+            "cannot get keepalived's files from {target}: {why}\nNothing was changed. Install this \
+             version of vipd there, and let root log in by ssh. Or copy its {HOME} here, and write \
+             HOST=DIRECTORY"
+        ))
+    })
+}
+
+/// On the first host: converts the files of the hosts that `arguments` name. `record` has the key.
+pub(super) async fn begin(
+    common: &Common,
+    here: &Here,
+    arguments: &[String],
+    mut record: Record,
+) -> Result<Conversion, Failure> {
+    let (mut copies, mut others, mut offered) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut answers = Answers::default();
+    for argument in arguments.iter().filter(|argument| **argument != here.name) {
+        if let Some((host, path)) = argument.split_once('=') {
+            let path = std::path::absolute(path).unwrap_or_default();
+            let file = if path.is_dir() { path.join("keepalived.conf") } else { path };
+            copies.insert(host.to_owned(), file);
+            others.insert(host.to_owned(), None);
+            record.hosts.insert(host.to_owned(), USUAL_FILE.to_owned());
+        } else {
+            let sent = ask(argument).await?;
+            answers.add_host(&sent.name, sent.answers);
+            offered.extend(sent.address.map(|address| (sent.name.clone(), address)));
+            others.insert(sent.name.clone(), Some(argument.clone()));
+            record.hosts.insert(sent.name, sent.file);
+        }
+    }
+    // The same command may be typed on every host.
+    others.retain(|host, _| !config::same_host(host, &here.name));
+    record.hosts.retain(|host, _| others.contains_key(host));
+    if others.is_empty() {
+        return Err(Failure::Usage("name the other hosts that run keepalived".to_owned()));
+    }
+    record.hosts.insert(here.name.clone(), here.file.clone());
+    let files = Files { here: &here.name, copies, answers: answers.into() };
+    let mut request = request(&record, &files)?;
+    let mut made = import::import(&request, &files);
+    if let Err(ImportError::UnknownAddresses(mut hosts)) = made {
+        offered.retain(|name, _| hosts.iter().any(|(host, _)| host == name));
+        hosts.retain(|(host, _)| !offered.contains_key(host));
+        request.addresses.append(&mut offered);
+        find_addresses(&mut request, hosts)?;
+        made = import::import(&request, &files);
+    }
+    let import = made.map_err(|why| refuse(common, &why))?;
+    record.addresses = request.addresses;
+    record.answers = files.answers.into_inner();
+    record.toml.clone_from(&import.toml);
+    Ok(Conversion { import, record, others })
+}
+
+/// On a further host: repeats the import of the first one, with the files that are here now.
+pub(super) fn repeat(
+    common: &Common,
+    here: &Here,
+    mut record: Record,
+) -> Result<Conversion, Failure> {
+    let Some(name) = record.hosts.keys().find(|host| config::same_host(host, &here.name)).cloned()
+    else {
+        let names: Vec<_> = record.hosts.keys().map(String::as_str).collect();
+        return Err(Failure::Other(format!(
+            "this host is called {}, but the migration was begun for {}. Undo it on the hosts that run \
+             vipd, and begin again with the host names that `hostname` prints",
+            here.name,
+            names.join(", ")
+        )));
+    };
+    record.hosts.insert(name.clone(), here.file.clone());
+    record.answers.remove_host(&name);
+    let answers = std::mem::take(&mut record.answers).into();
+    let files = Files { here: &name, copies: BTreeMap::new(), answers };
+    let made = import::import(&request(&record, &files)?, &files);
+    let import = made.map_err(|why| refuse(common, &why))?;
+    if import.toml != record.toml {
+        let line = import.toml.lines().zip(record.toml.lines()).find(|(is, was)| is != was);
+        let line =
+            line.map_or_else(String::new, |(is, was)| format!(" (`{is}` instead of `{was}`)"));
+        return Err(Failure::Other(format!(
+            "keepalived's files or scripts on this host differ from those that the first host has \
+             converted{line}. Nothing was changed. Run `vipctl migrate --undo` on the hosts that run \
+             vipd, and begin again with the current files"
+        )));
+    }
+    record.answers = files.answers.into_inner();
+    Ok(Conversion { import, record, others: BTreeMap::new() })
+}
