@@ -22,8 +22,8 @@ ALONE="proxies::connections::many_clients stress::scale:: stress::storm:: system
     quorum::lease::a_killed_vipd_can_keep commands::drill:: vrrp::wire::every_packet
     vrrp::wire::priority_0 addressing::restored_address::a_deleted_address_is_back_within
     checks::blind_spots::the_address_leaves_a_hung quorum::lease::the_default_lease_replaces
-    install::kernels::three_hosts"
-FIRST="install::kernels:: install::quick_start:: install::documents:: fence::two_nodes:: fence::fence_agents::redfish"
+    install::kernels::three_hosts vrrp::stories::"
+FIRST="install::kernels:: install::quick_start:: install::migrate:: install::documents:: fence::two_nodes:: fence::fence_agents::redfish"
 # Only other tests, or this script, start a test with this in its name.
 HELPER=::helper_
 

@@ -7,5 +7,6 @@ mod import_generated;
 mod keepalived;
 mod pairs;
 mod partition;
+mod stories;
 mod unicast;
 mod wire;
