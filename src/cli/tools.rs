@@ -116,7 +116,7 @@ pub struct MigrateArgs {
     /// Only show what would happen
     #[arg(long, conflicts_with = "yes")]
     pub dry_run: bool,
-    /// Go on although settings are not converted, or a check fails on the holder
+    /// Go on although settings are not converted, a peer is not named, or a check fails on the holder
     #[arg(long)]
     pub force: bool,
     /// Print keepalived's files for the first host, which runs this by ssh

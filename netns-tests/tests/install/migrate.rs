@@ -271,6 +271,17 @@ fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
     holder.sh("! systemctl is-active vipd-retry@vipd.timer");
     scene.wait_served_by("hap1")?;
 
+    // A host that is a peer in the files must not be forgotten.
+    holder.sh("cp -r /root/hap2 /root/more");
+    let unicast = "/^virtual_router_id/a unicast_src_ip 192.168.34.133\\nunicast_peer {\\n192.168.34.132\\n192.168.34.134\\n}";
+    let own = unicast.replace(".133", ".X").replace(".132", ".133").replace(".X", ".132");
+    holder.sh(&format!(
+        "sed -i '{unicast}' /root/more/web.part; sed -i.old '{own}' /etc/keepalived/web.part"
+    ));
+    let printed = scene.type_line(0, "! vipctl migrate hap2=/root/more");
+    assert!(printed.contains("192.168.34.134, which you have not named"));
+    holder.sh("mv /etc/keepalived/web.part.old /etc/keepalived/web.part");
+
     // The second host notices that it is not what the first one has converted.
     holder.sh("scp -p /etc/vipd/migration hap2:/etc/vipd/");
     scene.machines[1].sh("sed -i 's/priority 140/priority 120/' /etc/keepalived/web.part");
@@ -279,6 +290,18 @@ fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
             .type_line(1, "! vipctl migrate")
             .contains("`priority = 120` instead of `priority = 140`")
     );
+    scene.assert_one_holder();
+    Ok(())
+}
+
+#[test]
+fn a_host_with_the_record_of_an_earlier_migration_goes_back() -> Result {
+    let scene = Scene::boot("stale", 2, Proxy::Haproxy)?;
+    scene.type_line(1, "vipctl migrate hap1 && vipctl migrate --undo && rm /etc/vipd/migration");
+    scene.type_line(1, "scp -rq hap1:/etc/keepalived hap1 && vipctl migrate hap1=hap1");
+    assert!(scene.type_line(0, "! vipctl migrate").contains("part of another migration"));
+    assert_eq!(scene.programs(0), ["keepalived", "keepalived"]);
+    scene.type_line(0, "scp -p hap2:/etc/vipd/migration /etc/vipd/ && vipctl migrate");
     scene.assert_one_holder();
     Ok(())
 }

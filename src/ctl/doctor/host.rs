@@ -59,6 +59,10 @@ pub fn network(config: &Config) -> Vec<Diagnosis> {
 
 /// Whether keepalived starts at boot with one of the addresses.
 fn keepalived(config: &Config) -> Option<Diagnosis> {
+    // After `vipctl migrate`, it does only LVS, with another file.
+    if Path::new(crate::ctl::migrate::LVS_DROP_IN).exists() {
+        return None;
+    }
     let path = Path::new("/etc/keepalived/keepalived.conf");
     let text = file::read_text(path, file::STATE).ok()?;
     let ip = virtual_address(config, &text).filter(|_| starts_at_boot("keepalived.service"))?;

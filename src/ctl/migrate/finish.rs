@@ -50,6 +50,7 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
         common,
         "The migration is complete: a host now serves only with the votes of a majority.\n",
     );
+    report_routers(common, &config);
     Ok(exit::OK)
 }
 
@@ -88,14 +89,26 @@ async fn finish_without_lease(
     let missing =
         format!("the hosts exchange no heartbeats. Let UDP port {} pass between them", config.port);
     wait_for(client, is_paired, &missing).await?;
-    let text = if config.groups.iter().all(|group| !group.routers.is_empty()) {
-        "All hosts run vipd. The groups keep plain VRRP, because they have further `routers`.\n"
-    } else {
-        "The migration is complete: both hosts run vipd, and follow the rules for two hosts. If they lose \
-         all contact, both serve, as with keepalived. A witness prevents that.\n"
-    };
-    say(common, text);
+    if config.groups.iter().any(|group| group.routers.is_empty()) {
+        say(
+            common,
+            "The migration is complete: both hosts run vipd, and follow the rules for two hosts. If they \
+             lose all contact, both serve, as with keepalived. A witness prevents that.\n",
+        );
+    }
+    report_routers(common, config);
     Ok(exit::OK)
+}
+
+fn report_routers(common: &Common, config: &Config) {
+    let routers = plan::routers(config);
+    if !routers.is_empty() {
+        let text = format!(
+            "vipd does not run on {routers}. The groups that list these `routers` keep plain VRRP, \
+             which does not prevent split brain.\n"
+        );
+        say(common, &text);
+    }
 }
 
 async fn apply(common: &Common, args: &MigrateArgs, text: &str) -> Result<u8, Failure> {
@@ -142,7 +155,8 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
     if leased.is_some() {
         say(
             common,
-            "keepalived cannot vote, so all hosts first give up the lease and use plain VRRP.\n",
+            "keepalived cannot vote, so all hosts first give up the lease and use plain VRRP. If they then \
+             lose contact, two hosts may serve.\n",
         );
     }
     say(

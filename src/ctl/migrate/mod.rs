@@ -29,6 +29,7 @@ use crate::api::summary::{Level, Summary};
 use crate::cli::tools::MigrateArgs;
 use crate::cli::{self, CONFIG_FILE, Common, exit};
 use crate::config::Config;
+use crate::core::rollout::report::FileState;
 use crate::io::state::secret;
 
 use super::failure::{Failure, cannot};
@@ -37,7 +38,9 @@ use plan::Plan;
 use ready::Before;
 use record::Record;
 use sources::Here;
-use units::{State, Units};
+use units::{KEEPALIVED, State, Unit, Units};
+
+pub(super) use units::LVS_DROP_IN;
 
 const LOCK: &str = "/run/vipd-migrate.lock";
 /// How long `vipctl check` may take.
@@ -108,16 +111,25 @@ async fn replace_keepalived(common: &Common, args: &MigrateArgs) -> Result<u8, F
                     report says, or add --force to do without them";
         return Err(Failure::Other(text.to_owned()));
     }
+    let routers = plan::routers(&plan.config);
+    if !routers.is_empty() && !args.hosts.is_empty() && !args.force {
+        return Err(Failure::Other(format!(
+            "keepalived also sends its adverts to {routers}, which you have not named. Nothing was \
+             changed. Name all hosts. To keep a router that cannot run vipd, add --force: its groups \
+             then stay with plain VRRP"
+        )));
+    }
     if args.dry_run {
         return Ok(exit::OK);
     }
+    say(common, "\n");
     let has_scripts = !plan.local.scripts_with_user().is_empty();
     confirm(
         args,
         if has_scripts {
-            "\nAllow these scripts, and replace keepalived?"
+            "Allow these scripts, and replace keepalived?"
         } else {
-            "\nReplace keepalived?"
+            "Replace keepalived?"
         },
     )?;
     install::install(&plan)?;
@@ -244,7 +256,8 @@ async fn switch(
     let client = Client::new(common.socket());
     let switched = async {
         units.switch_to_vipd(plan.has_lvs()).await?;
-        ready::wait_for_vipd(&client, &plan.local, before).await
+        let summary = ready::wait_for_vipd(&client, &plan.local, before).await?;
+        check_surroundings(&client, plan).await.map(|()| summary)
     };
     let why = match switched.await {
         Ok(summary) => return Ok(summary),
@@ -264,7 +277,31 @@ async fn switch(
                 .to_owned(),
         },
     };
-    Err(Failure::Other(format!("{why}\nThe end of its log:\n{log}\n{outcome}")))
+    Err(Failure::Other(format!("{why}\nThe end of vipd's log:\n{log}\n{outcome}")))
+}
+
+/// Besides vipd itself, LVS must work, and the other hosts that run vipd must accept this one.
+async fn check_surroundings(client: &Client, plan: &Plan) -> Result<(), String> {
+    if plan.has_lvs() && Unit::read(KEEPALIVED).await?.state != State::Running {
+        return Err(
+            "keepalived does not run with LVS alone. See `journalctl -u keepalived`".to_owned()
+        );
+    }
+    let others = other_hosts(&plan.config, plan.name()).await;
+    let runs_vipd = |name: &str| others.iter().any(|other| other.runs_vipd && other.name == name);
+    if !others.iter().any(|other| other.runs_vipd) {
+        return Ok(());
+    }
+    let hosts = client.files().await.map_err(|error| error.to_string())?;
+    match hosts.iter().find(|host| host.state == FileState::NoAnswer && runs_vipd(&host.name)) {
+        None => Ok(()),
+        Some(host) => Err(format!(
+            "vipd on {} does not accept this host. It is probably part of another migration, with \
+             another key. Copy {} from there",
+            host.name,
+            record::PATH
+        )),
+    }
 }
 
 /// On a host that runs vipd already, only looks whether it is ready.

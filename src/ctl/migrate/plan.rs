@@ -1,5 +1,6 @@
 //! What the migration will do on this host, and what speaks against it.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -191,4 +192,11 @@ impl Plan {
 pub(super) fn installed() -> Option<(Config, String)> {
     let (_, text) = crate::ctl::file(Path::new(CONFIG_FILE)).ok()?;
     Some((config::parse(&text).ok()?.0, text))
+}
+
+/// The addresses of the routers that are no nodes, for a message.
+pub(super) fn routers(config: &Config) -> String {
+    let all = config.groups.iter().flat_map(|group| &group.routers);
+    let addresses: BTreeSet<_> = all.map(|router| router.address.to_string()).collect();
+    Vec::from_iter(addresses).join(", ")
 }

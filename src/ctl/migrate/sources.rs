@@ -160,9 +160,9 @@ async fn ask(target: &str) -> Result<Sent, Failure> {
     });
     answer.map_err(|why| {
         Failure::Other(format!(
-            "cannot get keepalived's files from {target}: {why}\nNothing was changed. Install this \
-             version of vipd there, and let root log in by ssh. Or copy its {HOME} here, and write \
-             HOST=DIRECTORY"
+            "cannot get keepalived's files from {target}: {why}\nNothing was changed. Check the \
+             name, that root can log in there by ssh, and that this version of vipd is installed there. \
+             Or copy its {HOME} here, and write HOST=DIRECTORY"
         ))
     })
 }
