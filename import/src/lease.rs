@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipd_core::config::{Config, Group, Lease};
+use vipd_core::config::{Config, Effect, Group, Lease};
 
 use super::notes::{Notes, Place};
 use super::plan;
@@ -69,5 +69,11 @@ fn time(time: Duration) -> String {
 pub(super) fn report(config: &Config, at: &Place, notes: &mut Notes) {
     if let Some(advice) = LeaseAdvice::of(config) {
         notes.changed(at, advice.describe());
+        if config.checks.iter().any(|check| matches!(check.effect, Effect::Score(_))) {
+            let text = "when a check with a weight fails on the holder, the backups run their own checks \
+                        again. The one that finishes first may be MASTER for a moment before the best one \
+                        takes over. With the lease, that happens only if it is 0.2 s quicker";
+            notes.changed(at, text);
+        }
     }
 }

@@ -33,11 +33,11 @@ pub(super) fn complete(instances: &mut [Instance], syncs: &[Sync], context: &mut
     for instance in instances.iter_mut() {
         tracks(instance, context);
     }
-    share_faults(instances);
+    share_faults(instances, context);
 }
 
 /// A fault of one member of a sync group is a fault of all, so each gets the checks that cause one.
-fn share_faults(instances: &mut [Instance]) {
+fn share_faults(instances: &mut [Instance], context: &mut Context<'_>) {
     let mut of_syncs = BTreeMap::<_, BTreeMap<_, _>>::new();
     for instance in instances.iter().filter(|instance| instance.sync.is_some()) {
         let faults = instance.watched.tracks.iter().filter(|track| track.weight() == Some(0));
@@ -45,10 +45,17 @@ fn share_faults(instances: &mut [Instance]) {
         shared.extend(faults.map(|track| (track.id.clone(), track.clone())));
     }
     for instance in instances {
+        let own_tracks = instance.watched.tracks.len();
         for track in of_syncs.get(&instance.sync).into_iter().flat_map(BTreeMap::values) {
             if instance.watched.tracks.iter().all(|own| own.id != track.id) {
                 instance.watched.tracks.push(track.clone());
             }
+        }
+        let notifies = !instance.watched.scripts.is_empty() || !context.globals.fifos.is_empty();
+        if notifies && instance.watched.tracks.len() > own_tracks {
+            let text = "its notify scripts and FIFOs also get FAULT if a check of another member of the \
+                        sync group fails from the start. keepalived told them nothing then";
+            context.notes.changed(&instance.at, format!("{}: {text}", instance.name));
         }
     }
 }

@@ -41,6 +41,10 @@ enum Excuse {
     Preemption,
     /// With priority 255, keepalived does not begin as a backup.
     Owner,
+    /// A backup took over from a less healthy holder before a better one did.
+    QuickerChecks,
+    /// A host starts while a check of another member of a sync group fails.
+    SharedFault,
     /// With the lease, one of three hosts has no majority.
     NoMajority,
 }
@@ -122,6 +126,10 @@ impl Comparison<'_> {
                 && differing.iter().all(|host| has_rival(host) && !has_held(host))
         };
         let has_same_holders = self.old.holders == self.new.holders;
+        let is_overtaken = now.running.len() > 2
+            && matches!(step, Step::Fail(_, check) | Step::Hang(_, check) if setup.checks[check].weight != 0)
+            && !differing.iter().any(has_held);
+        let starts_failing = |(host, _): &(usize, usize)| step == Step::Start(*host);
         if now.has_lease && now.running.len().min(before.running.len()) < 2 {
             report.contains("serves only with a majority").then_some(Excuse::NoMajority)
         } else if failures.iter().any(is_ineffective) {
@@ -132,10 +140,17 @@ impl Comparison<'_> {
             Some(Excuse::Tie)
         } else if has_same_holders && is_race(1) {
             Some(Excuse::CloseRace)
+        } else if has_same_holders && is_overtaken && report.contains("finishes first") {
+            Some(Excuse::QuickerChecks)
         } else if !has_same_holders && report.contains("nopreempt is now") {
             Some(Excuse::Preemption)
         } else if has_same_holders && differing.iter().all(|host| setup.priorities[*host] == 255) {
             report.contains("with priority 255").then_some(Excuse::Owner)
+        } else if has_same_holders && now.failing.iter().any(starts_failing) {
+            let has_only_more =
+                self.old.calls.iter().all(|(key, old)| self.new.calls.get(key) == Some(old));
+            (has_only_more && report.contains("fails from the start"))
+                .then_some(Excuse::SharedFault)
         } else {
             None
         }
