@@ -37,8 +37,9 @@ pub(super) const LONGEST_RETRY: Duration = Duration::from_millis(250);
 /// How long an ordered move waits, so that the successor can see which host has the addresses.
 pub(super) const MOVE_DELAY: Duration = Duration::from_millis(5);
 /// When one node wants the group, a holder waits this long for a still better one, which is
-/// probably still checking its health. Otherwise the group would move twice.
-const BETTER_CANDIDATE_WAIT: Duration = Duration::from_millis(20);
+/// probably still checking its health. Otherwise the group would move twice. The same script can take
+/// much longer on one host than on another.
+const BETTER_CANDIDATE_WAIT: Duration = Duration::from_millis(200);
 
 /// This node's state for a group, as the lease needs it.
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent of each other")]

@@ -164,6 +164,8 @@ mod tests {
         heads: Vec<Head>,
         candidate: Candidate,
         wants: bool,
+        /// A node between this one and the preferred one, which wants the group.
+        second_best: Option<VoterIx>,
         /// The last epoch that the others report.
         epoch: u64,
         out: Vec<Action>,
@@ -206,7 +208,7 @@ mod tests {
                 ..Candidate::NONE
             };
             let (heads, out) = (vec![head; 5], Vec::new());
-            Self { now, lease, heads, candidate, wants: false, epoch: 0, out }
+            Self { now, lease, heads, candidate, wants: false, second_best: None, epoch: 0, out }
         }
 
         /// Every node reports and grants this node's requests. Returns to which node this one gives
@@ -221,10 +223,17 @@ mod tests {
             for voter in (1..5).map(VoterIx) {
                 let head = &mut self.heads[voter.index()];
                 head.clock = self.now;
-                let priority = if voter == PREFERRED { 200 } else { 50 };
+                let is_second = self.second_best == Some(voter);
+                let priority = if voter == PREFERRED {
+                    200
+                } else if is_second {
+                    150
+                } else {
+                    50
+                };
                 let report = Report {
                     priority: Some(Priority(priority)),
-                    wants: self.wants && voter == PREFERRED,
+                    wants: is_second || self.wants && voter == PREFERRED,
                     holds: Duration::ZERO,
                     epoch: self.epoch,
                     vote: None,
@@ -283,6 +292,18 @@ mod tests {
         let mut starting = Rig::new();
         starting.heads[1].votes = false;
         assert_eq!(starting.handover_after(), None, "it has just started");
+    }
+
+    #[test]
+    fn a_holder_waits_for_the_best_node_while_that_runs_a_script() {
+        let mut rig = Rig::new();
+        while !rig.candidate.keeps {
+            assert_eq!(rig.step(), None);
+        }
+        rig.second_best = Some(VoterIx(2));
+        assert_eq!((0..15).find_map(|_| rig.step()), None);
+        rig.wants = true;
+        assert_eq!(rig.step(), Some(PREFERRED));
     }
 
     #[test]
