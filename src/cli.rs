@@ -778,7 +778,7 @@ mod tests {
         let pages = man_pages().unwrap();
         let names: Vec<_> = pages.iter().map(|(n, _)| n.as_str()).collect();
         assert_eq!(names[..3], ["vipctl.8", "vipd.8", "vipctl-init.8"]);
-        assert_eq!(names.len(), 33);
+        assert_eq!(names.len(), 34);
         for (name, text) in pages.iter().filter(|(name, _)| name.ends_with(".8")) {
             let text = String::from_utf8(text.clone()).unwrap();
             assert!(text.contains(".SH \"EXIT STATUS\"\n.TP\n\\fB0\\fR\n"), "{name}: {text}");

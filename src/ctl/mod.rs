@@ -43,6 +43,9 @@ use files::reload;
 use moving::hand_over;
 use terminal::{print, print_error};
 
+/// With this drop-in, `vipctl migrate` makes keepalived do only LVS.
+const LVS_DROP_IN: &str = "/etc/systemd/system/keepalived.service.d/vipd-lvs.conf";
+
 /// The interval of attempts while vipd does not answer.
 const RETRY: Duration = Duration::from_secs(1);
 

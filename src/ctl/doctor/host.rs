@@ -60,7 +60,7 @@ pub fn network(config: &Config) -> Vec<Diagnosis> {
 /// Whether keepalived starts at boot with one of the addresses.
 fn keepalived(config: &Config) -> Option<Diagnosis> {
     // After `vipctl migrate`, it does only LVS, with another file.
-    if Path::new(crate::ctl::migrate::LVS_DROP_IN).exists() {
+    if Path::new(crate::ctl::LVS_DROP_IN).exists() {
         return None;
     }
     let path = Path::new("/etc/keepalived/keepalived.conf");

@@ -40,8 +40,6 @@ use record::Record;
 use sources::Here;
 use units::{KEEPALIVED, State, Unit, Units};
 
-pub(super) use units::LVS_DROP_IN;
-
 const LOCK: &str = "/run/vipd-migrate.lock";
 /// How long `vipctl check` may take.
 const CHECK_LIMIT: Duration = Duration::from_mins(2);

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::ctl::LVS_DROP_IN;
 use crate::ctl::failure::Failure;
 use crate::io::system::file;
 
@@ -13,10 +14,8 @@ use super::sources::USUAL_FILE;
 
 pub(super) const VIPD: &str = "vipd.service";
 pub(super) const KEEPALIVED: &str = "keepalived.service";
-/// The configuration with which keepalived does only LVS, and the drop-in that makes it use that.
+/// The configuration with which keepalived does only LVS.
 pub(super) const LVS_FILE: &str = "/etc/vipd/keepalived-lvs.conf";
-pub(in crate::ctl) const LVS_DROP_IN: &str =
-    "/etc/systemd/system/keepalived.service.d/vipd-lvs.conf";
 /// Of all files with presets, the one with the first name decides.
 const PRESET: &str = "/run/systemd/system-preset/00-0-vipd-migrate.preset";
 /// Longer than systemd waits for a service to stop.
