@@ -116,7 +116,10 @@ fn a_check_that_stops_keepalived_works_without_an_edit() {
     let script =
         "#!/bin/bash\npidof a ||\n  systemctl stop keepalived\npidof b || killall keepalived\n";
     let made = with_probe("weight -5", script.as_bytes());
-    let check = made.working().checks.remove(0);
+    // If an ordinary user runs this test, the copy belongs to that user, and root must not run it.
+    let errors = made.said("error");
+    assert!(errors.lines().all(|line| line.contains("`chown root`")), "{errors}");
+    let check = made.config().checks.remove(0);
     let copy = made.dir.path("new/scripts/probe").display().to_string();
     assert_eq!(check.what, Probe::Run { argv: vec![copy.clone()], user: Some("root".into()) });
     assert_eq!(check.effect, Effect::Require);
