@@ -16,10 +16,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::types::Instant;
-use crate::wire::peer::connections::{BUCKETS, Connection};
+use crate::wire::peer::connections::{ALL_BUCKETS, Connection};
 
 /// The maximum number of connections that a holder reports.
-pub const MAX_CONNECTIONS: usize = 20_000;
+pub const MAX_CONNECTIONS: usize = 125_000;
 
 /// Connections by bucket, each with the time when this node first saw it.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ struct Buckets {
 
 impl Default for Buckets {
     fn default() -> Self {
-        Self { buckets: vec![Vec::new(); BUCKETS.into()], count: 0 }
+        Self { buckets: vec![Vec::new(); ALL_BUCKETS.into()], count: 0 }
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::types::{Incarnation, Instant, VoterIx};
-use crate::wire::peer::connections::{BUCKETS, Connection, ConnectionList};
+use crate::wire::peer::connections::{ALL_BUCKETS, BUCKETS, Connection, ConnectionList};
 
 use super::{Buckets, Count, MAX_CONNECTIONS};
 
@@ -29,7 +29,7 @@ struct Peer {
 
 impl Peer {
     fn new(run: Incarnation) -> Self {
-        let versions = vec![0; BUCKETS.into()];
+        let versions = vec![0; ALL_BUCKETS.into()];
         Self { run, versions, buckets: Buckets::default(), total: 0, latest: 0, at: Instant::BOOT }
     }
 }
@@ -46,6 +46,10 @@ impl PeerTables {
         if peer.run != run {
             // The new run replaces the old entries one list at a time.
             *peer = Peer { buckets: std::mem::take(&mut peer.buckets), ..Peer::new(run) };
+            // It sends only the overflow buckets that it needs itself.
+            for bucket in BUCKETS..ALL_BUCKETS {
+                peer.buckets.put(now, bucket, &[]);
+            }
         }
         peer.at = now;
         if list.version >= peer.latest {
@@ -58,7 +62,7 @@ impl PeerTables {
         by_bucket.sort_unstable();
         let (mut rest, mut new) = (by_bucket.as_slice(), Vec::new());
         for bucket in list.buckets.clone() {
-            let here = rest.iter().take_while(|(of, _)| *of == bucket).count();
+            let here = rest.iter().take_while(|(of, _)| *of == bucket % BUCKETS).count();
             let (these, after) = rest.split_at(here);
             rest = after;
             let Some(version) = peer.versions.get_mut(usize::from(bucket)) else { continue };

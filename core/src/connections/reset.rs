@@ -17,7 +17,7 @@ const PAUSES: [Duration; ROUNDS - 1] = [Duration::from_millis(700), Duration::fr
 /// it would repeat that only after a second.
 const IPV6_DELAY: Duration = Duration::from_millis(50);
 /// The maximum number of connections that wait for the first round.
-const MAX_WAITING: usize = 4 * super::MAX_CONNECTIONS;
+const MAX_WAITING: usize = 2 * super::MAX_CONNECTIONS;
 
 /// The connections to reset, by round.
 #[derive(Debug, Default)]
@@ -40,6 +40,9 @@ impl ResetQueue {
         let due = |queue: &VecDeque<(Instant, _)>| queue.front().is_some_and(|(at, _)| *at <= now);
         let round = self.rounds.iter().position(due)?;
         let (_, connection) = self.rounds[round].pop_front()?;
+        if self.rounds[round].is_empty() {
+            self.rounds[round].shrink_to_fit();
+        }
         if let (Some(pause), Some(next)) = (PAUSES.get(round), self.rounds.get_mut(round + 1)) {
             next.push_back((now + *pause, connection));
         }

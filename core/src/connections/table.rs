@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::types::Instant;
-use crate::wire::peer::connections::{BUCKETS, Connection, ConnectionList, Room};
+use crate::wire::peer::connections::{ALL_BUCKETS, BUCKETS, Connection, ConnectionList, Room};
 
 use super::{Buckets, Count, MAX_CONNECTIONS};
 
@@ -35,6 +35,8 @@ pub struct ConnectionTable {
     buckets: Buckets,
     /// Including those that are left out.
     total: usize,
+    /// How many buckets are sent. This grows when overflow buckets are first needed.
+    in_use: u16,
     /// By bucket.
     due: Vec<Due>,
     /// The number of buckets that have to be sent.
@@ -55,7 +57,8 @@ impl Default for ConnectionTable {
         Self {
             buckets: Buckets::default(),
             total: 0,
-            due: vec![Due::No; BUCKETS.into()],
+            in_use: BUCKETS,
+            due: vec![Due::No; ALL_BUCKETS.into()],
             due_count: 0,
             from: 0,
             repeats: VecDeque::new(),
@@ -94,31 +97,52 @@ impl ConnectionTable {
         found: Vec<Connection>,
     ) {
         let kept = self.buckets.all().map(|(c, _)| c).filter(|c| !is_replaced(c.ip()));
-        let found = found.into_iter().filter(|c| allowed.contains(&c.ip()));
-        let mut all: Vec<_> = kept.chain(found).map(|c| (c.bucket(), c)).collect();
-        all.sort_unstable();
-        all.dedup();
-        self.total = all.len();
+        let mut all = found;
+        all.retain(|c| allowed.contains(&c.ip()));
+        all.extend(kept);
+        // The kernel lists in no useful order, and many small sorts are quicker than a large one.
+        let mut places: Vec<Vec<u32>> = vec![Vec::new(); BUCKETS.into()];
+        for (place, connection) in (0..).zip(&all) {
+            places[usize::from(connection.bucket())].push(place);
+        }
+        self.total = 0;
         self.version = self.version.max(now.nanos());
         let mut room = MAX_CONNECTIONS;
-        let mut rest = all.as_slice();
-        for bucket in 0..BUCKETS {
-            let here = rest.iter().take_while(|(of, _)| *of == bucket).count();
-            let (these, after) = rest.split_at(here);
+        for (bucket, places) in (0..).zip(places) {
+            let mut these: Vec<_> = places.into_iter().map(|place| all[place as usize]).collect();
+            these.sort_unstable();
+            these.dedup();
+            self.total += these.len();
+            these.truncate(room);
+            room -= self.fill(now, bucket, &these);
+        }
+    }
+
+    /// Puts `connections` into a bucket and its overflow buckets. Returns how many fit.
+    fn fill(&mut self, now: Instant, first: u16, connections: &[Connection]) -> usize {
+        let mut rest = connections;
+        for bucket in (first..ALL_BUCKETS).step_by(BUCKETS.into()) {
+            if rest.is_empty() && bucket >= self.in_use {
+                break;
+            }
+            self.in_use = self.in_use.max((bucket + 1).next_multiple_of(BUCKETS));
+            let (these, after) = rest.split_at(Room::default().take(rest.iter().copied()));
             rest = after;
-            let these: Vec<_> = these.iter().map(|(_, c)| *c).take(room).collect();
-            let fits = Room::default().take(these.iter().copied());
-            let these = these.get(..fits).unwrap_or_default();
-            room -= these.len();
             if self.buckets.put(now, bucket, these).is_some() {
                 self.set_due(bucket, Due::Changed);
             }
         }
+        connections.len() - rest.len()
+    }
+
+    /// The number of connections that are sent.
+    pub fn known(&self) -> usize {
+        self.buckets.count
     }
 
     /// A node without any table has joined: sends everything again.
     pub fn resend_all(&mut self) {
-        (0..BUCKETS).for_each(|bucket| self.set_due(bucket, Due::Changed));
+        (0..self.in_use).for_each(|bucket| self.set_due(bucket, Due::Changed));
     }
 
     fn set_due(&mut self, bucket: u16, due: Due) {
@@ -137,7 +161,7 @@ impl ConnectionTable {
     pub fn next(&mut self, now: Instant, holds: bool) -> Option<ConnectionList> {
         self.repeat(now);
         let (start, may_follow): (u16, &dyn Fn(u16) -> bool) = if self.due_count > 0 {
-            let mut buckets = (self.from..BUCKETS).chain(0..self.from);
+            let mut buckets = (self.from..self.in_use).chain(0..self.from);
             (buckets.find(|bucket| self.is_due(*bucket))?, &|bucket| self.is_due(bucket))
         } else if self.needs_refresh(holds) && now >= self.refresh.0 {
             (self.refresh.1, &|_| true)
@@ -148,7 +172,8 @@ impl ConnectionTable {
         let mut connections: Vec<_> = self.buckets.bucket(start).collect();
         room.take(connections.iter().copied());
         let mut end = start;
-        for bucket in (start + 1..BUCKETS).take_while(|bucket| may_follow(*bucket)) {
+        let following = start + 1..(start + 1).next_multiple_of(BUCKETS);
+        for bucket in following.take_while(|bucket| may_follow(*bucket)) {
             let mut next = room.clone();
             let before = connections.len();
             connections.extend(self.buckets.bucket(bucket));
@@ -166,7 +191,7 @@ impl ConnectionTable {
 
     /// A list with these buckets was sent.
     pub fn sent(&mut self, now: Instant, buckets: &RangeInclusive<u16>) {
-        let next = (buckets.end() + 1) % BUCKETS;
+        let next = (buckets.end() + 1) % self.in_use;
         if self.due_count == 0 {
             self.refresh = (now + if self.total == 0 { IDLE_REFRESH } else { REFRESH }, next);
             return;

@@ -77,11 +77,39 @@ fn a_table_is_sent_once_in_full_and_then_only_its_changes() {
 fn connections_above_the_limit_are_left_out_and_counted() {
     let held = BTreeSet::from([vip(85)]);
     let (mut table, mut peers) = (ConnectionTable::default(), PeerTables::default());
-    table.update(at(1000), &held, (0..25_000).map(|n| client(vip(85), n)).collect());
+    table.update(at(1000), &held, (0..130_000).map(|n| client(vip(85), n)).collect());
     send_all(&mut table, at(1000), &mut peers, |_| false);
     let expected = Count { known: MAX_CONNECTIONS, older: MAX_CONNECTIONS, left_out: 5000 };
     assert_eq!(table.count(&held, at(1000)), expected);
     assert_eq!(peers.count(VoterIx(1), &held, at(1000)), expected);
+}
+
+#[test]
+fn many_ipv6_connections_continue_in_overflow_buckets() {
+    let ip = |n: u128| IpAddr::from((0xfd00 << 112 | n).to_be_bytes());
+    let held = BTreeSet::from([ip(1)]);
+    let one = |n| Connection::new((ip(1), 443).into(), (ip(n + 2), 40_000).into()).unwrap();
+    let (mut table, mut peers) = (ConnectionTable::default(), PeerTables::default());
+    for (ms, count) in [(1000, 100_000), (9000, 10)] {
+        let all: Vec<_> = (0..count).map(one).collect();
+        table.update(at(ms), &held, all.clone());
+        send_all(&mut table, at(ms), &mut peers, |_| false);
+        let mut known = peers.to(&held);
+        known.sort_unstable();
+        assert!(known == all, "{} of {count}", known.len());
+    }
+}
+
+#[test]
+fn a_table_of_the_old_size_sends_nothing_that_older_releases_drop() {
+    let mut table = ConnectionTable::default();
+    table.update(at(0), &[vip(85)].into(), (0..20_000).map(|n| client(vip(85), n)).collect());
+    table.resend_all();
+    for now in (0..1000).map(|second| at(1000 * second)) {
+        let list = table.next(now, true).unwrap();
+        assert!(*list.buckets.end() < 1024, "{:?}", list.buckets);
+        table.sent(now, &list.buckets);
+    }
 }
 
 #[test]

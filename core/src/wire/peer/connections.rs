@@ -4,6 +4,9 @@
 //! connections of some neighbouring buckets, so it can be used without any other list. A lost list is
 //! replaced by the next one about the same buckets, and a change costs no more than one bucket.
 //!
+//! What does not fit into the datagram of a bucket continues in an overflow bucket, whose number is
+//! [`BUCKETS`] higher. Releases before 0.3.0 drop every list that includes one.
+//!
 //! ```text
 //! list    version 8, total 4, first bucket 2, last bucket 2, then blocks to the end
 //! block   family 1 (4 or 6), local address 4 or 16, local port 2, number 2,
@@ -20,6 +23,8 @@ use super::datagram;
 
 /// The number of buckets.
 pub const BUCKETS: u16 = 1024;
+/// The same with the overflow buckets.
+pub const ALL_BUCKETS: u16 = 4 * BUCKETS;
 /// The most bytes of a list: the room in one datagram.
 pub const MAX_LIST: usize = datagram::ROOM;
 
@@ -109,7 +114,7 @@ pub struct ConnectionList {
     pub version: u64,
     /// The number of all connections of the holder, including those that it does not send.
     pub total: u32,
-    /// The buckets; never empty, and below [`BUCKETS`].
+    /// The buckets; never empty, below [`ALL_BUCKETS`], and not across a multiple of [`BUCKETS`].
     pub buckets: RangeInclusive<u16>,
     /// All connections in these buckets, sorted.
     pub connections: Vec<Connection>,
@@ -153,9 +158,15 @@ impl ConnectionList {
         let version = u64::from_be_bytes(take(&mut rest)?);
         let total = u32::from_be_bytes(take(&mut rest)?);
         let buckets = u16::from_be_bytes(take(&mut rest)?)..=u16::from_be_bytes(take(&mut rest)?);
-        if bytes.len() > MAX_LIST || buckets.is_empty() || *buckets.end() >= BUCKETS {
+        let (first, last) = (*buckets.start(), *buckets.end());
+        if bytes.len() > MAX_LIST
+            || first > last
+            || last >= ALL_BUCKETS
+            || first / BUCKETS != last / BUCKETS
+        {
             return None;
         }
+        let hashes = first % BUCKETS..=last % BUCKETS;
         let mut connections: Vec<Connection> = Vec::new();
         while !rest.is_empty() {
             let [family] = take(&mut rest)?;
@@ -168,8 +179,7 @@ impl ConnectionList {
                 let connection = Connection::new(local, take_end(family, &mut rest)?)?;
                 let rises = connections.last().is_none_or(|last| *last < connection);
                 // This also refuses mapped addresses, which [`Connection::new`] changes.
-                if !rises || connection.local() != local || !buckets.contains(&connection.bucket())
-                {
+                if !rises || connection.local() != local || !hashes.contains(&connection.bucket()) {
                     return None;
                 }
                 connections.push(connection);
