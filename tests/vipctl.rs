@@ -296,7 +296,8 @@ async fn a_move_with_drain_waits_for_existing_connections() {
     assert_eq!(out, "postgres moved from hap1 to hap2: clients got no answer for 2.1 ms\n");
     let lines: Vec<_> = err.lines().collect();
     assert!(lines[0].starts_with("waiting for 3 connection(s) to postgres on hap1"), "{err}");
-    assert_eq!((lines.len(), lines[3]), (4, "every connection has ended"), "{err}");
+    assert_eq!(lines.len(), 4, "{err}");
+    assert!(lines[3].contains("the move breaks 1 connection(s) that began since"), "{err}");
 
     let (code, _, err) = run(&daemon, &["move", "postgres", "hap9", "--drain", "30"]).await;
     assert_eq!(code, 1);

@@ -47,7 +47,7 @@ pub async fn drain(
             )));
         }
         if left == 0 || rest.is_zero() {
-            report(&view::drained(left));
+            report(&view::drained(&latest));
             return Ok(Ok(()));
         }
         if reported.replace(left) != Some(left) {

@@ -385,7 +385,7 @@ fn a_move_with_drain_waits_for_the_connections_that_are_open() -> Result {
     assert!(drain.wait(5 * SECOND)?.success());
     let log = drain.log();
     assert!(log.contains("2 connection(s) to postgres on"), "{log}");
-    assert!(log.contains("every connection has ended"), "{log}");
+    assert!(log.contains("the move breaks 1 connection(s) that began since"), "{log}");
     assert_eq!(stack.cluster.wait_holder(SECOND)?, next);
     wait_all_ended(&[later], RESET_LIMIT)?;
 

@@ -49,10 +49,16 @@ pub fn draining(connections: &Connections, rest: Duration) -> String {
     )
 }
 
-/// The end of waiting, with the number of connections that are left.
-pub fn drained(left: usize) -> String {
-    match left {
-        0 => "every connection has ended\n".to_owned(),
-        _ => format!("time is up: the move breaks {left} connection(s)\n"),
+/// The end of waiting, and what the move cuts.
+pub fn drained(connections: &Connections) -> String {
+    let advice = "With --graceful instead of --drain, they could finish";
+    match (connections.left(), connections.known + connections.left_out) {
+        (_, 0) => "every connection has ended; the move breaks only those that begin right now\n"
+            .to_owned(),
+        (0, all) => format!(
+            "the earlier connections have ended, but the move breaks {all} connection(s) that began \
+             since. {advice}\n"
+        ),
+        (_, all) => format!("time is up: the move breaks {all} connection(s). {advice}\n"),
     }
 }
