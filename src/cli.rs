@@ -359,9 +359,16 @@ pub enum Command {
         /// First wait until the existing connections have ended, for this time at most
         ///
         /// New connections are served, but not waited for. Ctrl-C cancels the move. The move breaks
-        /// the connections that are left when the time is up.
+        /// all connections that are open then; --graceful does not.
         #[arg(long, value_name = "SECONDS", value_parser = whole_seconds)]
         drain: Option<Duration>,
+        /// Let the open TCP connections finish on the old host, for this time at most: 90s, 10m, 2h
+        ///
+        /// The addresses move at once, and new connections go to the new holder. The command returns
+        /// when no connection is left, or resets the rest when the time is up. Ctrl-C ends only the
+        /// waiting.
+        #[arg(long, value_name = "TIME", value_parser = decisions::seconds, conflicts_with = "drain")]
+        graceful: Option<u32>,
     },
     /// Silence the holder of a group as if it had lost its power, and measure the outage
     ///

@@ -51,7 +51,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("core/src/wire", "peer bgp"),
     ("core/src/config", "sections walk rules"),
     ("core/src/group", "proxy pair"),
-    ("core/src/cluster", "holders client_probe"),
+    ("core/src/cluster", "holders client_probe drain"),
     ("import/src", "keepalived pacemaker"),
     ("src", "io gate cli api daemon ctl bin"),
     ("src/api", "view web"),

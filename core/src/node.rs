@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::attach::Attachments;
 use crate::bgp::Speaker;
 use crate::cluster::client_probe::ClientProbe;
+use crate::cluster::drain::{self, Drains};
 use crate::cluster::hiccups::Hiccups;
 use crate::cluster::holders::Holders;
 use crate::cluster::move_watch::MoveWatch;
@@ -22,6 +23,7 @@ use crate::health::check::CheckResult;
 use crate::host::{Host, interfaces, presence};
 use crate::lease::{LONGEST_SUSPENSION, Lease, PlainRole, Verdict};
 use crate::links::arp::ArpBudget;
+use crate::model::drain::DrainEvent;
 use crate::model::event::{
     Action, AllDecisions, BootMemory, Event, Failure, FenceEvent, ProbeEvent, ProxyEvent, Resume,
     Secrets, Task,
@@ -73,6 +75,7 @@ pub struct Node {
     holders: Holders,
     hiccups: Hiccups,
     pairs: Pairs,
+    drains: Drains,
     routing: Routing,
     kernel: Kernel,
     leases: GroupLeases,
@@ -115,6 +118,7 @@ impl Node {
             holders: Holders::default(),
             hiccups: Hiccups::default(),
             pairs: Pairs::default(),
+            drains: Drains::default(),
             routing: Routing::default(),
             kernel: Kernel::new(start.orphans.clone()),
             leases: GroupLeases::new(start.record.clone()),
@@ -197,6 +201,7 @@ impl Node {
             Event::Watchdog(told) => self.self_fence.on_watchdog(host, now, told, out),
             Event::Move(group, to) => moves::order_move(host, now, &group, to, out),
             Event::Drill(group) => moves::order_drill(host, now, &group, out),
+            Event::Drain(event) => self.on_drain_event(now, event, out),
             Event::CheckResult(told) => self.on_check_result(now, &told, out),
             Event::ClientProbe(told) => {
                 if !self.on_probe_event(now, told, out) && !expired {
@@ -238,6 +243,7 @@ impl Node {
         let mut status = view.status(now);
         for group in &mut status.groups {
             self.client_probe.describe(&self.host, now, group);
+            self.drains.describe(&self.host, now, group);
             self.attachments.describe(&self.host, &self.peer_health, now, group);
         }
         self.bgp.describe(&mut status);
@@ -309,6 +315,7 @@ impl Node {
             self.stale_sessions.deadline(),
             self.holders.deadline(),
             self.pairs.deadline(),
+            self.drains.deadline(),
             self.kernel.lifetimes.deadline(),
             self.kernel.missing.deadline(),
             self.attachments.deadline(),
@@ -454,6 +461,10 @@ impl Node {
         self.update_fencing(now, out);
         if let Some(why) = self.self_fence.update(&self.host, now, &touched) {
             self.reset_host(now, why, out);
+            touched = EVERY_GROUP;
+        }
+        let mut step = drain::Step { now, host: &mut self.host, gate: &self.gate, out };
+        if self.drains.update(self.lifecycle.is_restarting(), &mut self.stale_sessions, &mut step) {
             touched = EVERY_GROUP;
         }
         moves::probe_gaps(&mut self.host, now, out);
@@ -666,6 +677,11 @@ impl Node {
         }
     }
 
+    fn on_drain_event(&mut self, now: Instant, event: DrainEvent, out: &mut Vec<Action>) {
+        let mut step = drain::Step { now, host: &mut self.host, gate: &self.gate, out };
+        self.drains.on_event(event, &mut step);
+    }
+
     fn on_agent_answer(
         &mut self,
         now: Instant,
@@ -767,6 +783,8 @@ impl Node {
         self.hiccups.receive(&self.host, now, message);
         let paired = self.pairs.receive(&mut self.host, now, from, message, out);
         interfaces::receive(&mut self.host, now, from, message);
+        let mut step = drain::Step { now, host: &mut self.host, gate: &self.gate, out };
+        self.drains.receive(from, message, &mut step);
         self.holders.receive(&self.host, &self.fencing, now, from, message, out);
         let file = self.safety.receive(&self.host, from, &message.head, out);
         if let Some((config, secrets)) = file.filter(|_| !self.is_ending()) {
@@ -888,7 +906,7 @@ impl Node {
                 before,
                 &verdict,
             );
-            if verdict == Verdict::Won {
+            if verdict == Verdict::Won && !self.drains.is_under_way(id) {
                 self.stale_sessions.check_old_holder(&self.host, now, id, before);
             }
             let lapsed = self.host.lease().and_then(|lease| lease.lapsed_holder(place));

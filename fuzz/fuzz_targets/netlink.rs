@@ -1,7 +1,8 @@
-//! Reads any bytes as a reply of the kernel about a socket, and about nftables.
+//! Reads any bytes as a reply of the kernel about a socket, a tracked connection, and nftables.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
+use vipd::io::net::conntrack::read_redirected;
 use vipd::io::net::nftables::Reply;
 use vipd::io::net::sockdiag::SocketId;
 
@@ -11,6 +12,7 @@ fuzz_target!(|bytes: &[u8]| {
     if let Some(socket) = SocketId::read(bytes) {
         socket.waiting_client();
     }
+    read_redirected(bytes);
     let reply = Reply(bytes);
     reply.generation();
     reply.table();

@@ -169,6 +169,43 @@ impl Client {
         self.ask(Method::POST, &path, LIMIT).await
     }
 
+    /// The same, but the connections have so many seconds to finish on the old host.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; an `Answer` if the group cannot move in that way.
+    pub async fn hand_over_gracefully(
+        &self,
+        group: &str,
+        node: &str,
+        seconds: u32,
+    ) -> Result<MoveReport, ClientError> {
+        self.ask_gracefully(
+            &format!("/v1/move?group={}&node={}", percent(group), percent(node)),
+            seconds,
+        )
+        .await
+    }
+
+    async fn ask_gracefully<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        seconds: u32,
+    ) -> Result<T, ClientError> {
+        let mut answer =
+            self.ask(Method::POST, &format!("{path}&graceful={seconds}"), 2 * LIMIT).await;
+        if let Err(ClientError::Answer {
+            status: StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND,
+            body,
+        }) = &mut answer
+        {
+            body.detail =
+                "this host runs an older release of vipd, without --graceful. Nothing has \
+                           moved. Upgrade and restart vipd on every host first"
+                    .into();
+        }
+        answer
+    }
+
     /// Silences the holder of a group as if it had lost its power. Returns the holder's name.
     ///
     /// # Errors
@@ -210,12 +247,15 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; an impossible decision is an `Answer`.
     pub async fn decide(&self, asked: &DecisionRequest) -> Result<DecisionReport, ClientError> {
-        let DecisionRequest { topic, on, node, group, for_ms, why, by, force } = asked;
+        let DecisionRequest { topic, on, node, group, for_ms, why, by, force, graceful } = asked;
         let mut query = format!("topic={}&on={on}&force={force}", topic.name());
         for (key, value) in [("node", node), ("group", group), ("why", why), ("by", by)] {
             query.extend(value.iter().map(|value| format!("&{key}={}", percent(value))));
         }
         query.extend(for_ms.map(|ms| format!("&for-ms={ms}")));
+        if let Some(seconds) = graceful {
+            return self.ask_gracefully(&format!("/v1/decisions?{query}"), *seconds).await;
+        }
         match self.ask(Method::POST, &format!("/v1/decisions?{query}"), LIMIT).await {
             // The first release has only the earlier name of the route.
             Err(ClientError::Answer { status: StatusCode::NOT_FOUND, .. }) => {

@@ -46,6 +46,15 @@ pub trait Backend: Send + Sync + 'static {
         std::future::ready(only_nodes())
     }
 
+    /// Makes the move or the standby that follows a graceful one, or refuses that.
+    fn prepare_drains(
+        &self,
+        _departure: Departure,
+        _seconds: u32,
+    ) -> impl Future<Output = Result<(), ReloadError>> + Send {
+        std::future::ready(only_nodes())
+    }
+
     /// Silences the holder of a group as if it had lost its power. Returns the holder's name.
     fn drill(&self, _group: String) -> impl Future<Output = Result<String, ReloadError>> + Send {
         std::future::ready(only_nodes())
@@ -127,6 +136,7 @@ fn only_nodes<T>() -> Result<T, ReloadError> {
 }
 
 pub use crate::core::requests::decisions::{DecisionReport, DecisionRequest};
+pub use crate::core::requests::drain::Departure;
 pub use crate::core::requests::errors::{ReloadError, Unavailable};
 pub use crate::core::requests::fencing::FenceOrder;
 pub use crate::core::requests::moving::MoveReport;

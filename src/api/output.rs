@@ -6,6 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::core::model::drain::DrainStatus;
 pub use crate::core::model::finding::{Finding, Step, Verdict};
 use crate::core::model::moves::Move;
 use crate::core::model::status::{Cause, GroupStatus, HookCall, HookStatus, Status};
@@ -223,13 +224,16 @@ pub struct Handover {
     /// With `attach`: whether the cloud has confirmed the move within a minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<bool>,
+    /// With `--graceful`: how the drain of each group has ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drains: Vec<DrainStatus>,
 }
 
 impl Handover {
     /// A move that ended at `time`.
     pub fn new(report: &MoveReport, time: Timestamp) -> Self {
         let MoveReport { group, from, to, gap_us } = report.clone();
-        Self { format: FORMAT, time, group, from, to, gap_us, attached: None }
+        Self { format: FORMAT, time, group, from, to, gap_us, attached: None, drains: Vec::new() }
     }
 }
 
@@ -284,13 +288,16 @@ pub struct Decision {
     /// Why the decision could not be written to disk, so that a restart may lose it; null if it
     /// was.
     pub not_kept: Option<String>,
+    /// With `--graceful`: how the drain of each group has ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drains: Vec<DrainStatus>,
 }
 
 impl Decision {
     /// A decision that was made at `time`.
     pub fn new(report: &DecisionReport, time: Timestamp) -> Self {
         let DecisionReport { text, shared, unheard, not_kept } = report.clone();
-        Self { format: FORMAT, time, text, shared, unheard, not_kept }
+        Self { format: FORMAT, time, text, shared, unheard, not_kept, drains: Vec::new() }
     }
 }
 

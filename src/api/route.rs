@@ -22,8 +22,8 @@ use crate::types::Instant;
 
 use super::access::Caller;
 use super::{
-    ApplyReport, ApplyRequest, Backend, Connections, DecisionReport, DecisionRequest, ErrorBody,
-    FenceOrder, Health, HookReport, Invitation, LONGEST_WAIT, MoveReport, ReloadError,
+    ApplyReport, ApplyRequest, Backend, Connections, DecisionReport, DecisionRequest, Departure,
+    ErrorBody, FenceOrder, Health, HookReport, Invitation, LONGEST_WAIT, MoveReport, ReloadError,
     ReloadReport, Unavailable,
 };
 
@@ -192,6 +192,8 @@ async fn reload<B: Backend>(
 struct MoveQuery {
     group: String,
     node: String,
+    /// Seconds.
+    graceful: Option<u32>,
 }
 
 async fn hand_over<B: Backend>(
@@ -199,8 +201,12 @@ async fn hand_over<B: Backend>(
     Extension(caller): Extension<Caller>,
     query: Result<Query<MoveQuery>, QueryRejection>,
 ) -> Result<Json<MoveReport>, Problem> {
-    let Query(MoveQuery { group, node }) = query?;
+    let Query(MoveQuery { group, node, graceful }) = query?;
     log_request(&caller, &format!("move group {group} to {node}"));
+    if let Some(seconds) = graceful {
+        let departure = Departure::Move { group: group.clone(), to: node.clone() };
+        shared.backend.prepare_drains(departure, seconds).await?;
+    }
     Ok(Json(shared.backend.hand_over(group, node).await?))
 }
 
@@ -237,6 +243,12 @@ async fn decide<B: Backend>(
     };
     log_request(&caller, what);
     wanted.by = Some(caller.name(wanted.by.take()).await);
+    if let Some(seconds) = wanted.graceful {
+        if wanted.topic != Topic::Standby || !wanted.on {
+            return Err(Problem::new(StatusCode::BAD_REQUEST, "only a standby can be graceful"));
+        }
+        shared.backend.prepare_drains(Departure::Standby(wanted.node.clone()), seconds).await?;
+    }
     Ok(Json(shared.backend.decide(wanted).await?))
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::EffectKind;
 use crate::core::model::decisions::{About, Topic};
+use crate::core::model::drain::DrainStatus;
 use crate::core::model::moves::Move;
 use crate::core::model::reach::BgpStatus;
 use crate::core::model::status::{
@@ -152,6 +153,9 @@ pub struct Group {
     /// without `attach`, and if that is not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<bool>,
+    /// A graceful move that is under way, or has ended within the last minute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<DrainStatus>,
     /// Whether it goes where a database server has a certain role.
     #[serde(default)]
     pub follows_database: bool,
@@ -516,6 +520,7 @@ fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Grou
         maintenance,
         epoch: group.lease.as_ref().map(|lease| lease.epoch),
         attached,
+        drain: group.drain.clone(),
         follows_database: group.follows_database,
         unwatched: group.unwatched,
     }

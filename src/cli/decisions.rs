@@ -79,6 +79,13 @@ pub struct StandbyArgs {
     /// End by itself after this time: 30m, 2h, 7d
     #[arg(long = "for", value_name = "TIME", value_parser = time)]
     pub lasts: Option<Duration>,
+    /// Let the open TCP connections finish on the old host, for this time at most: 90s, 10m, 2h
+    ///
+    /// The addresses move at once, and new connections go to the new holder. The command returns
+    /// when no connection is left, or resets the rest when the time is up. Ctrl-C ends only the
+    /// waiting.
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    pub graceful: Option<u32>,
     /// Do not ask for confirmation, even if no other node can serve a group
     #[arg(short, long, visible_alias = "force")]
     pub yes: bool,
@@ -148,6 +155,11 @@ pub(super) fn time(text: &str) -> Result<Duration, String> {
     let time = count.checked_mul(seconds).map(Duration::from_secs).ok_or_else(expected)?;
     let longest = Duration::from_hours(366 * 24);
     if time.is_zero() || time > longest { Err(expected()) } else { Ok(time) }
+}
+
+/// The same, as a number of seconds.
+pub(super) fn seconds(text: &str) -> Result<u32, String> {
+    Ok(u32::try_from(time(text)?.as_secs()).unwrap_or(u32::MAX))
 }
 
 #[cfg(test)]

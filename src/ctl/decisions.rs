@@ -54,7 +54,7 @@ pub(super) async fn decide(common: &Common, command: &DecisionCommand) -> Result
     Ok(if report.not_kept.is_some() { exit::FAILED } else { exit::OK })
 }
 
-fn asked(command: &DecisionCommand) -> (DecisionRequest, bool) {
+pub(super) fn asked(command: &DecisionCommand) -> (DecisionRequest, bool) {
     let of = |topic, on, node: Option<&String>, group: Option<&String>, saying: &Saying| {
         DecisionRequest {
             topic,
@@ -65,13 +65,17 @@ fn asked(command: &DecisionCommand) -> (DecisionRequest, bool) {
             why: saying.reason.clone(),
             by: operator(),
             force: false,
+            graceful: None,
         }
     };
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     match command {
         DecisionCommand::Standby(args) => {
             let asked = of(Topic::Standby, true, args.node.as_ref(), None, &args.saying);
-            (DecisionRequest { for_ms: args.lasts.map(ms), ..asked }, args.yes)
+            (
+                DecisionRequest { for_ms: args.lasts.map(ms), graceful: args.graceful, ..asked },
+                args.yes,
+            )
         }
         DecisionCommand::Resume { node, saying } => {
             (of(Topic::Standby, false, node.as_ref(), None, saying), false)

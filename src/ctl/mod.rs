@@ -11,6 +11,7 @@ mod explain;
 mod failure;
 mod fence;
 mod files;
+mod graceful;
 mod hook;
 mod import;
 mod init;
@@ -32,6 +33,7 @@ use clap::CommandFactory as _;
 use clap_complete::env::CompleteEnv;
 
 use crate::api::client::ClientError;
+use crate::cli::decisions::{DecisionCommand, StandbyArgs};
 use crate::cli::{self, CONFIG_FILE, Command, Common, Shape, Vipctl, exit};
 use crate::config::{self, Member};
 use crate::io::state::secret::SecretError;
@@ -112,10 +114,18 @@ fn run(args: &Vipctl) -> Result<u8, Failure> {
         Command::Events(args) => on_runtime(events::events(common, args)),
         Command::Audit(args) => on_runtime(audit::audit(common, args)),
         Command::Replay { file } => replay::replay(file),
-        Command::Move { group, node, drain } => on_runtime(hand_over(common, group, node, *drain)),
+        Command::Move { group, node, graceful: Some(seconds), .. } => {
+            runtime()?.block_on(graceful::hand_over(common, group, node, *seconds))
+        }
+        Command::Move { group, node, drain, .. } => {
+            on_runtime(hand_over(common, group, node, *drain))
+        }
         Command::Drill(args) => on_runtime(drill::drill(common, args)),
         Command::Report(args) => on_runtime(report::report(common, args)),
         Command::Explain { name } => on_runtime(explain::explain(common, &name.join(" "))),
+        Command::Decide(
+            command @ DecisionCommand::Standby(StandbyArgs { graceful: Some(_), .. }),
+        ) => runtime()?.block_on(graceful::standby(common, &decisions::asked(command).0)),
         Command::Decide(command) => on_runtime(decisions::decide(common, command)),
         Command::Fence(args) => on_runtime(fence::fence(common, args)),
         Command::Hook(args) => on_runtime(hook::hook(common, args)),

@@ -45,7 +45,7 @@ const F_BEFORE: u32 = 1 << 3;
 
 /// The most programs per direction of an interface (`BPF_MPROG_MAX`).
 const PROGRAMS: usize = 64;
-/// The most maps of a program that are read; the gate's programs have three.
+/// The most maps of a program that are read; the gate's programs have up to six.
 const MAPS: usize = 8;
 /// The most entries of a map that one call reads.
 const BATCH: usize = 1024;

@@ -4,10 +4,12 @@
 // deadline of the address's slot. scripts/gate.sh compiles this file to gate.bpf.o. Building and
 // running vipd needs neither a compiler nor kernel headers.
 //
-// Each frame is parsed twice. First as an Ethernet frame from its first byte: for outgoing frames,
-// only that is reliable, because a packet socket can set any protocol. Then from the kernel's
+// A plain IP packet that may pass costs one search for its address: see `passes_at_once`.
+//
+// Any other frame is parsed twice. First as an Ethernet frame from its first byte: for outgoing
+// frames, only that is reliable, because a packet socket can set any protocol. Then from the kernel's
 // network header, because tunnels have no Ethernet header. The first parse may mistake a tunneled
-// packet for a frame to a virtual address, but only if somebody builds it that way; it is then
+// packet for a frame to a virtual address, but only if somebody builds it that way; it may then be
 // dropped while the gate is closed.
 //
 // A virtual MAC address needs no interface of its own. While its slot is open, frames to it count as
@@ -18,7 +20,8 @@
 // beginning of a slot of 8 bytes. Without CAP_PERFMON, many kernels up to 6.12 then refuse a
 // shorter write to that slot, even by a helper; which values count differs between them. So the
 // program always writes whole slots, and helpers write only to the second half of one that is used
-// for nothing else. A test in object.rs checks the instructions.
+// for nothing else. A test in object.rs checks the instructions. The kernel also puts a barrier
+// against speculation after the first write to a slot, so the short way uses few of them.
 
 typedef unsigned char u8;
 typedef unsigned short u16;
@@ -46,6 +49,11 @@ static long (*load_bytes_relative)(const struct __sk_buff *, u32 at, void *to, u
 				   u32 start) = (void *)68;
 static long (*route)(struct __sk_buff *, volatile void *wanted, int size, u32 flags) = (void *)69;
 static u64 (*boot_ns)(void) = (void *)125;
+// These read from the frame without the stack, and return numbers in the order of the host. If the
+// frame is too short, they end the program and let it pass, so check its length first.
+u64 frame_u8(void *skb, u64 at) asm("llvm.bpf.load.byte");
+u64 frame_u16(void *skb, u64 at) asm("llvm.bpf.load.half");
+u64 frame_u32(void *skb, u64 at) asm("llvm.bpf.load.word");
 
 #define SEC(name) __attribute__((section(name), used))
 #define INLINE static inline __attribute__((always_inline))
@@ -62,6 +70,8 @@ struct slot {
 	u64 owner[2]; // for user space
 	u64 router; // for a virtual MAC address: the interface in the upper half, and the VRID
 };
+// A further bit of `router`: the addresses of the slot may have a drain (drain.bpf.h).
+enum { HAS_DRAIN = 1 << 8 };
 enum { SLOTS = 4096, ADDRESSES = 65536 };
 
 SEC("maps") struct map addresses = {
@@ -114,6 +124,8 @@ struct reader {
 	u32 *word;
 	// Whether offsets count from the network header, or from the beginning of the frame.
 	int net;
+	// Collects `router` of the slots that the frame concerns.
+	u64 *routers;
 };
 
 // Looks up an element of an array. Its key is the lower half of `index`.
@@ -132,18 +144,25 @@ INLINE u32 *slot_number(struct address address)
 	return lookup(&addresses, key);
 }
 
-INLINE enum verdict of_address(struct address address)
+INLINE int is_open(const volatile u64 *until)
+{
+	// Read the deadline first: a pause before reading the clock can only close the gate too early.
+	u64 deadline = *until;
+	u64 now = boot_ns();
+	return deadline > now && deadline - now <= CAP;
+}
+
+INLINE enum verdict of_address(struct address address, u64 *routers)
 {
 	u32 *number = slot_number(address);
 	if (!number)
 		return NOTHING;
-	struct slot *slot = element(&slots, *number);
+	struct slot *slot = lookup(&slots, number);
 	if (!slot)
 		return SHUT;
-	// Read the deadline first: a pause before reading the clock can only close the gate too early.
-	u64 deadline = *(volatile u64 *)&slot->deadline;
-	u64 now = boot_ns();
-	return deadline <= now || deadline - now > CAP ? SHUT : LET_IN;
+	if (routers)
+		*routers |= slot->router;
+	return is_open(&slot->deadline) ? LET_IN : SHUT;
 }
 
 INLINE struct address mapped(u64 ip)
@@ -151,9 +170,9 @@ INLINE struct address mapped(u64 ip)
 	return (struct address){ { 0, ip << 32 | __builtin_bswap32(0xffff) } };
 }
 
-INLINE enum verdict of_address4(u64 ip)
+INLINE enum verdict of_address4(u64 ip, u64 *routers)
 {
-	return of_address(mapped(ip));
+	return of_address(mapped(ip), routers);
 }
 
 // Reads 1, 2 or 4 bytes, in the order of the frame. Negative if the frame is too short.
@@ -197,7 +216,7 @@ INLINE enum verdict arp(struct reader from, u32 at, int way)
 	// Allow another host's announcement of the address, so that a conflict is noticed.
 	if (way == IN && sender == target)
 		return LET_IN;
-	return of_address4(way == IN ? target : sender);
+	return of_address4(way == IN ? target : sender, from.routers);
 }
 
 INLINE enum verdict ipv6(struct reader from, u32 at, int way)
@@ -205,7 +224,7 @@ INLINE enum verdict ipv6(struct reader from, u32 at, int way)
 	struct address own, target;
 	if (!load_address(from, at + (way == IN ? 24 : 8), &own))
 		return NOTHING;
-	enum verdict verdict = of_address(own);
+	enum verdict verdict = of_address(own, from.routers);
 	if (verdict == SHUT || load(from, at + 6, 1) != ICMPV6)
 		return verdict;
 	s64 type = load(from, at + 40, 1);
@@ -216,7 +235,7 @@ INLINE enum verdict ipv6(struct reader from, u32 at, int way)
 			      : type == ADVERTISEMENT || (type == SOLICITATION && none);
 	if (!claim || !load_address(from, at + 48, &target))
 		return verdict;
-	return of_address(target) == SHUT ? SHUT : LET_IN;
+	return of_address(target, 0) == SHUT ? SHUT : LET_IN;
 }
 
 // Parses the packet at `at`, of type `protocol`, after at most TAGS VLAN tags.
@@ -231,7 +250,7 @@ INLINE enum verdict packet(struct reader from, u32 at, s64 protocol, int way)
 	}
 	if (protocol == IPV4) {
 		s64 ip = load(from, at + (way == IN ? 16 : 12), 4);
-		return ip < 0 ? NOTHING : of_address4(ip);
+		return ip < 0 ? NOTHING : of_address4(ip, from.routers);
 	}
 	if (protocol == ARP)
 		return arp(from, at, way);
@@ -287,7 +306,7 @@ enum { TO = 0, FROM = 6, TYPE = 12, NET = 14, ND = NET + 40 };
 // Its entry is an address of 100::/64 with the interface: see config/virtual_mac.rs.
 INLINE enum verdict of_mac(struct __sk_buff *skb, u64 mac)
 {
-	return of_address((struct address){ { 1, mac << 32 | __builtin_bswap32(skb->ifindex) } });
+	return of_address((struct address){ { 1, mac << 32 | __builtin_bswap32(skb->ifindex) } }, 0);
 }
 
 INLINE enum verdict of_mac_at(struct reader frame, u32 at)
@@ -305,7 +324,7 @@ INLINE u64 mac_of(struct __sk_buff *skb, struct address address, u64 family)
 	u32 *number = slot_number(address);
 	if (!number)
 		return 0;
-	struct slot *slot = element(&slots, *number);
+	struct slot *slot = lookup(&slots, number);
 	if (!slot)
 		return 0;
 	u64 router = slot->router;
@@ -387,6 +406,8 @@ INLINE void use_virtual_mac(struct reader frame)
 	}
 }
 
+#include "drain.bpf.h"
+
 INLINE int drop(int way)
 {
 	u64 *count = element(&drops, way);
@@ -395,21 +416,108 @@ INLINE int drop(int way)
 	return DROP;
 }
 
+// Whether an outgoing frame has an Ethernet header of this type, and no virtual MAC address.
+INLINE int has_plain_header(struct __sk_buff *skb, u16 type, u32 length)
+{
+	return skb->len >= length && frame_u16(skb, TYPE) == BE16(type) &&
+	       frame_u32(skb, FROM) != 0x5e00;
+}
+
+// Whether the packets of an address need no closer look: it has no slot, or an open one.
+INLINE int admit(struct __sk_buff *skb, int way, const volatile u64 *address)
+{
+	u32 *number = lookup(&addresses, address);
+	if (!number)
+		return 1;
+	struct slot *slot = lookup(&slots, number);
+	if (!slot || (way == IN && slot->router & HAS_DRAIN) || !is_open(&slot->deadline))
+		return 0;
+	if (way == IN)
+		skb->priority = PROOF;
+	return 1;
+}
+
+// Reads four bytes of the IP header. An incoming packet is what the kernel takes it for. For an
+// outgoing one, the result is negative unless both parses find the same bytes.
+INLINE s64 load_agreed(struct reader net, int way, u32 at)
+{
+	if (load_bytes_relative(net.skb, at, net.word, 4, START_NET))
+		return -1;
+	if (way == OUT && __builtin_bswap32(frame_u32(net.skb, NET + at)) != *(volatile u32 *)net.word)
+		return -1;
+	return *net.word;
+}
+
+INLINE int admit_ipv4(struct reader net, int way)
+{
+	struct __sk_buff *skb = net.skb;
+	if (way == OUT && (!has_plain_header(skb, IPV4, NET + 20) || frame_u8(skb, NET + 9) == VRRP))
+		return 0;
+	s64 ip = load_agreed(net, way, way == IN ? 16 : 12);
+	if (ip < 0)
+		return 0;
+	volatile u64 key[2];
+	key[0] = 0;
+	key[1] = mapped(ip).half[1];
+	return admit(skb, way, key);
+}
+
+INLINE int admit_ipv6(struct reader net, int way)
+{
+	if (way == OUT && !has_plain_header(net.skb, IPV6, ND))
+		return 0;
+	s64 second = load_agreed(net, way, 4);
+	u8 next = second >> 16;
+	if (second < 0 || next == ICMPV6 || next == VRRP)
+		return 0;
+	volatile u64 key[2];
+#pragma clang loop unroll(full)
+	for (int half = 0; half < 2; half++) {
+		u32 at = (way == IN ? 24 : 8) + 8 * half;
+		s64 low = load_agreed(net, way, at);
+		if (low < 0)
+			return 0;
+		s64 high = load_agreed(net, way, at + 4);
+		if (high < 0)
+			return 0;
+		key[half] = (u64)high << 32 | low;
+	}
+	return admit(net.skb, way, key);
+}
+
+// The short way for nearly all packets. It never drops one: if in doubt, it returns 0.
+INLINE int passes_at_once(struct reader net, int way)
+{
+	u32 protocol = net.skb->protocol;
+	return protocol == IPV4 ? admit_ipv4(net, way) : protocol == IPV6 && admit_ipv6(net, way);
+}
+
 INLINE int judge(struct __sk_buff *skb, int way)
 {
 	// It must be initialised: without CAP_PERFMON, Linux 7.3 refuses to read it otherwise.
 	struct { u32 unused, word; } __attribute__((aligned(8))) buffer;
 	buffer.word = 0;
-	struct reader from_frame = { skb, &buffer.word, 0 }, from_net = { skb, &buffer.word, 1 };
-	if (way == OUT || skb->pkt_type == OTHERHOST) {
-		enum verdict mac = of_mac_at(from_frame, way == IN ? TO : FROM);
+	u64 routers = 0;
+	struct reader from_frame = { skb, &buffer.word, 0, &routers };
+	struct reader from_net = { skb, &buffer.word, 1, 0 };
+	if (way == IN && skb->pkt_type == OTHERHOST) {
+		enum verdict mac = of_mac_at(from_frame, TO);
 		if (mac == SHUT)
 			return drop(way);
 		// Frames for other hosts, received for a bridge or in promiscuous mode, do not matter.
-		if (way == IN && (mac == NOTHING || change_type(skb, HOST)))
+		if (mac == NOTHING || change_type(skb, HOST))
 			return PASS;
 	}
+	if (passes_at_once(from_net, way))
+		return PASS;
+	if (way == OUT && of_mac_at(from_frame, FROM) == SHUT)
+		return drop(way);
 	enum verdict frame = packet(from_frame, NET, load(from_frame, TYPE, 2), way);
+	if (routers & HAS_DRAIN) {
+		int result = judge_drain(from_frame, way, frame == SHUT);
+		if (result != UNDECIDED)
+			return result;
+	}
 	enum verdict net = frame == SHUT ? SHUT : packet(from_net, 0, (u16)skb->protocol, way);
 	if (net == SHUT && !is_forwarded(from_net, way))
 		return drop(way);

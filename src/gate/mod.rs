@@ -25,6 +25,7 @@
 mod bpf;
 mod clsact;
 mod deny;
+mod drains;
 mod error;
 mod links;
 mod mount;
@@ -37,6 +38,7 @@ mod tcx;
 mod trial;
 
 pub use deny::Deny;
+pub use drains::Drains;
 pub use error::{GateError, Obstacle};
 pub use links::{GateLink, list_links};
 pub use removal::remove_all;
@@ -65,7 +67,17 @@ const CLOCK_TOLERANCE: Duration = Duration::from_millis(1);
 /// The prefix of the program names of every gate.
 const PREFIX: &str = "vipd_";
 /// The names of everything in a gate's directory, except the links.
-const PINNED: [&str; 6] = ["identity", "slots", "addresses", "drops", "program-in", "program-out"];
+const PINNED: [&str; 9] = [
+    "identity",
+    "slots",
+    "addresses",
+    "drops",
+    "drains",
+    "recent",
+    "translated",
+    "program-in",
+    "program-out",
+];
 /// The index of the loopback interface in every network namespace.
 const LOOPBACK: IfIndex = IfIndex(1);
 
@@ -184,6 +196,11 @@ impl Gate {
         let open = resume_slots(&slots, clock::boot());
         let resumed = Resumed { id: gate.maps.id, open, addresses };
         Ok((gate, slots, resumed))
+    }
+
+    /// The drains of graceful moves.
+    pub fn drains(&self) -> Drains {
+        Drains(self.maps.drains.clone())
     }
 
     /// The addresses that are in the gate now.

@@ -143,13 +143,21 @@ mod tests {
         let object = Object::built_in().unwrap();
         let mut names: Vec<_> = object.maps.iter().map(|map| map.name.as_str()).collect();
         names.sort_unstable();
-        assert_eq!(names, ["addresses", "drops", "identity", "slots"]);
+        assert_eq!(
+            names,
+            ["addresses", "drains", "drops", "identity", "recent", "slots", "translated"]
+        );
         for name in ["in", "out"] {
             let code = object.code(name).unwrap();
             let mut used: Vec<_> = code.maps.iter().map(|(_, map)| map.as_str()).collect();
             used.sort_unstable();
             used.dedup();
-            assert_eq!(used, ["addresses", "drops", "slots"], "{name}");
+            let unused: &[&str] =
+                if name == "in" { &["identity"] } else { &["identity", "recent", "translated"] };
+            assert!(
+                used.iter().eq(names.iter().filter(|map| !unused.contains(map))),
+                "{name}: {used:?}"
+            );
         }
         assert!(object.code("clock").unwrap().maps.is_empty());
         assert_eq!(object.license.as_c_str(), c"Dual MIT/GPL");

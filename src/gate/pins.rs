@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
+use std::sync::Arc;
 
 use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 
@@ -26,6 +27,9 @@ pub(super) struct Maps {
     pub(super) addresses: Map,
     pub(super) slots: Map,
     pub(super) drops: Map,
+    pub(super) drains: Arc<Map>,
+    recent: Map,
+    translated: Map,
     identity: Map,
 }
 
@@ -36,24 +40,30 @@ impl Maps {
             Some(found) => found,
             None => create_slots(dir, object)?,
         };
-        Ok(Self {
-            id,
-            identity,
-            addresses: pinned_or_new(dir, &spec(object, "addresses")?)?,
-            drops: pinned_or_new(dir, &spec(object, "drops")?)?,
-            slots,
-        })
+        Self::with(id, slots, identity, |name| pinned_or_new(dir, &spec(object, name)?))
     }
 
     /// Creates maps that end with this value.
     pub(super) fn unpinned(object: &Object) -> Result<Self, GateError> {
-        let new = |name| create_map(&spec(object, name)?);
+        let new = |name: &str| create_map(&spec(object, name)?);
+        Self::with(GateId(0), new("slots")?, new("identity")?, new)
+    }
+
+    fn with(
+        id: GateId,
+        slots: Map,
+        identity: Map,
+        map: impl Fn(&str) -> Result<Map, GateError>,
+    ) -> Result<Self, GateError> {
         Ok(Self {
-            id: GateId(0),
-            slots: new("slots")?,
-            identity: new("identity")?,
-            addresses: new("addresses")?,
-            drops: new("drops")?,
+            id,
+            slots,
+            identity,
+            addresses: map("addresses")?,
+            drops: map("drops")?,
+            drains: Arc::new(map("drains")?),
+            recent: map("recent")?,
+            translated: map("translated")?,
         })
     }
 
@@ -65,29 +75,20 @@ impl Maps {
         if identity.exists() {
             return Ok(false);
         }
-        for (map, name) in
-            [(&self.slots, "slots"), (&self.addresses, "addresses"), (&self.drops, "drops")]
-        {
-            pin_replacing(map.fd.as_fd(), &dir.join(name))?;
+        for map in self.of_programs() {
+            pin_replacing(map.fd.as_fd(), &dir.join(&map.spec.name))?;
         }
         pin_replacing(self.identity.fd.as_fd(), &identity)?;
         Ok(true)
     }
 
-    fn named(&self, name: &str) -> Option<&Map> {
-        match name {
-            "addresses" => Some(&self.addresses),
-            "slots" => Some(&self.slots),
-            "drops" => Some(&self.drops),
-            _ => None,
-        }
+    /// The maps that the programs use.
+    fn of_programs(&self) -> [&Map; 6] {
+        [&self.slots, &self.addresses, &self.drops, &self.drains, &self.recent, &self.translated]
     }
 
-    /// The sorted ids of the maps that the programs use.
-    fn sorted_ids(&self) -> Vec<u32> {
-        let mut numbers = vec![self.addresses.id, self.slots.id, self.drops.id];
-        numbers.sort_unstable();
-        numbers
+    fn named(&self, name: &str) -> Option<&Map> {
+        self.of_programs().into_iter().find(|map| map.spec.name == name)
     }
 
     /// Loads a program with these maps, without pinning it.
@@ -119,7 +120,7 @@ impl Maps {
         // Loading takes milliseconds, which would delay a restart.
         if let Ok(pinned) = bpf::open_pinned(&path).and_then(Program::new)
             && pinned.name == bpf::name(&program_name(object, name))
-            && pinned.maps == self.sorted_ids()
+            && pinned.maps.iter().all(|id| self.of_programs().iter().any(|map| map.id == *id))
         {
             return Ok(pinned);
         }

@@ -11,6 +11,8 @@ use crate::types::Instant;
 /// The words of a slot, as in `struct slot` of the BPF program: deadline, two halves of the owner,
 /// and its virtual router.
 pub(super) const WORDS: usize = 4;
+/// A bit in the word of the virtual router.
+const HAS_DRAIN: u64 = 1 << 8;
 
 /// The deadlines of all slots. Clones share the same slots.
 ///
@@ -43,8 +45,23 @@ impl Slots {
     pub fn set_virtual_mac(&self, slot: u16, mac: Option<VirtualMac>) {
         let router = mac.map_or(0, |mac| u64::from(mac.link) << 32 | u64::from(mac.vrid.get()));
         if let Some(word) = self.word(slot, 3) {
-            word.store(router, Ordering::SeqCst);
+            word.store(router | word.load(Ordering::SeqCst) & HAS_DRAIN, Ordering::SeqCst);
         }
+    }
+
+    /// Says whether the programs must look for a [drain](super::Drains) for the frames of a slot.
+    pub fn set_has_drain(&self, slot: u16, has_drain: bool) {
+        let Some(word) = self.word(slot, 3) else { return };
+        if has_drain {
+            word.fetch_or(HAS_DRAIN, Ordering::SeqCst);
+        } else {
+            word.fetch_and(!HAS_DRAIN, Ordering::SeqCst);
+        }
+    }
+
+    /// Whether they do.
+    pub fn has_drain(&self, slot: u16) -> bool {
+        self.word(slot, 3).is_some_and(|word| word.load(Ordering::SeqCst) & HAS_DRAIN != 0)
     }
 
     /// Lets no more frames pass.

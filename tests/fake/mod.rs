@@ -45,6 +45,10 @@ impl Backend for Fake {
         }
     }
 
+    async fn prepare_drains(&self, _: vipd::api::Departure, _: u32) -> Result<(), ReloadError> {
+        Ok(())
+    }
+
     async fn drill(&self, group: String) -> Result<String, ReloadError> {
         match group.as_str() {
             "postgres" => Ok("hap1".to_owned()),

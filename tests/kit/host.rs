@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use vipd_core::Node;
 use vipd_core::config::Config;
+use vipd_core::model::drain::{ConnectionCount, DrainEvent, DrainGate};
 use vipd_core::model::event::{
     Action, BootMemory, Event, KernelAddress, Link, NodePower, ProxyEvent, ProxyOrder, Resume,
     Secrets, Task,
@@ -65,6 +66,20 @@ pub(crate) struct Gate {
     pub(crate) shuts: Instant,
 }
 
+/// What a graceful move means for a host. All its groups share this.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Draining {
+    /// Until when the gate lets connections finish, and until when it passes packets on.
+    pub(crate) finishes_until: Instant,
+    pub(crate) forwards_until: Instant,
+    /// The open client connections; `None` if the kernel cannot count them.
+    pub(crate) connections: Option<u32>,
+    /// Whether an address or its connections were removed.
+    pub(crate) has_cut: bool,
+    /// Whether the last drain ended with resets of another host's clients.
+    pub(crate) resets: bool,
+}
+
 /// What the proxy does when it is started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Proxy {
@@ -100,6 +115,7 @@ pub(crate) struct Host {
     pub(crate) gates: BTreeMap<String, Gate>,
     /// The group whose gate each address passes.
     pub(crate) guard: BTreeMap<IpAddr, String>,
+    pub(crate) drain: Draining,
     pub(crate) stored: Stored,
     /// The content of all password files.
     pub(crate) password: Option<[u8; 8]>,
@@ -124,6 +140,7 @@ impl Host {
             gate: GateId(1 + number as u128),
             gates: BTreeMap::new(),
             guard: BTreeMap::new(),
+            drain: Draining::default(),
             stored: Stored { record, ..Stored::default() },
             password: None,
             check_fails: false,
@@ -221,6 +238,7 @@ impl Host {
         self.addresses.clear();
         self.gates.clear();
         self.guard.clear();
+        self.drain = Draining::default();
         self.gate.0 += 1000;
         self.stored.votes = None;
         self.stored.borrowed.clear();
@@ -242,6 +260,22 @@ impl Host {
                 self.gates.insert(name(group), Gate { until, shuts: until });
             }
             Action::Gate { group, until: None } => drop(self.gates.remove(&name(group))),
+            Action::Drain(_, DrainGate::Open { until, addresses, .. }) => {
+                if addresses[0].forward.is_some() {
+                    self.drain.forwards_until = until;
+                } else {
+                    self.drain.finishes_until = until;
+                }
+            }
+            Action::Drain(_, DrainGate::Close { resets, .. }) => {
+                (self.drain.finishes_until, self.drain.forwards_until) = Default::default();
+                self.drain.resets = resets;
+            }
+            Action::CountConnections(request) => {
+                let count =
+                    self.drain.connections.map(|open| ConnectionCount { open, stranded: 0 });
+                return Some(Event::Drain(DrainEvent::Counted(request, count)));
+            }
             Action::SaveVote { list, vote } => {
                 if !daemon.config().voters().map(|voter| voter.name).eq(&self.stored.numbers) {
                     self.stored.numbers = voter_names(daemon.config());
@@ -325,6 +359,7 @@ impl Host {
 
     /// The kernel carries out a request. Returns its report of the changed address.
     pub(crate) fn run_task(&mut self, task: &Task) -> Option<Event<'static>> {
+        self.drain.has_cut |= matches!(task, Task::DelAddress { .. } | Task::Disconnect { .. });
         match task {
             Task::AddAddress { spec, .. } => drop(self.addresses.insert(spec.ip)),
             Task::DelAddress { spec, .. } => drop(self.addresses.take(&spec.ip)?),

@@ -468,6 +468,9 @@ impl World {
             // A holder that loses sends its last advert as Backup.
             let role = self.status(host).groups[usize::from(group.0)].role;
             assert_ne!(role, Role::Init, "seed {seed}: host {host} advertises");
+        } else if self.now < self.hosts[host].drain.finishes_until {
+            let serves = addresses.iter().any(|a| self.serves(host, a.ip));
+            assert!(!serves, "seed {seed}: host {host} sent priority 0 with an open gate");
         } else if addresses.iter().all(|a| a.ip.is_ipv4()) {
             let has_any = addresses.iter().any(|a| self.hosts[host].addresses.contains(&a.ip));
             assert!(!has_any, "seed {seed}: host {host} sent priority 0 too early");

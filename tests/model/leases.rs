@@ -240,6 +240,7 @@ impl Scene {
             | Payload::ClientProbe(_)
             | Payload::Hiccup { .. }
             | Payload::Pair(_)
+            | Payload::Drain(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }
@@ -360,6 +361,8 @@ impl Scene {
                 | Action::ProbeIp(..)
                 | Action::ListNeighbours(_)
                 | Action::ListPorts
+                | Action::Drain(..)
+                | Action::CountConnections(_)
                 | Action::RunAgents(_)
                 | Action::Bgp(..)
                 | Action::Routed(_)

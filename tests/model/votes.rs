@@ -337,6 +337,7 @@ impl Scene {
             | Payload::ClientProbe(_)
             | Payload::Hiccup { .. }
             | Payload::Pair(_)
+            | Payload::Drain(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

@@ -28,6 +28,7 @@ mod kit;
 mod affinity;
 mod client_probe;
 mod cluster;
+mod drain;
 mod interfaces;
 mod lease;
 mod pairs;

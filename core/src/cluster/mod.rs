@@ -1,6 +1,7 @@
 //! What the nodes tell each other besides votes: decisions of operators, health, and moves.
 
 pub(crate) mod client_probe;
+pub(crate) mod drain;
 pub(crate) mod hiccups;
 pub(crate) mod holders;
 pub(crate) mod move_watch;

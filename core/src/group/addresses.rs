@@ -209,6 +209,8 @@ pub(crate) struct Addresses {
     slots: Vec<Slot>,
     configured: usize,
     want: bool,
+    /// They are only wanted for the connections of a drain, and are not announced.
+    is_draining: bool,
     counts: Counts,
     queue: VecDeque<AddressIx>,
     /// When to announce which address first in a round, and when again. An entry whose round has
@@ -248,7 +250,7 @@ impl Addresses {
     /// Changes whether the addresses are needed. A problem with adding them remains for a while
     /// after the release, so that this host does not claim the group again at once.
     pub(crate) fn set_wanted(&mut self, now: Instant, want: bool) {
-        self.want = want;
+        (self.want, self.is_draining) = (want, false);
         self.forget_problems_at = if want { None } else { Some(now + PROBLEM_LIFETIME) };
         self.conflict_probe.0 = now + CONFLICT_PROBE_INTERVAL;
         for slot in &mut self.slots {
@@ -262,6 +264,24 @@ impl Addresses {
             }
         }
         self.queue_all();
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.is_draining
+    }
+
+    /// Keeps the addresses on this host although it gives the group away.
+    pub(super) fn begin_drain(&mut self) {
+        self.is_draining = true;
+    }
+
+    /// A draining host has got the group back. For clients, its addresses are as good as new.
+    pub(super) fn serve_again(&mut self, now: Instant) {
+        self.is_draining = false;
+        for (ix, slot) in AddressIx::all().zip(&mut self.slots).filter(|(_, slot)| slot.have) {
+            slot.begin_round(now, Occasion::Added);
+            self.due.insert((now, ix));
+        }
     }
 
     /// Whether no address is on this host and no request is open.
@@ -551,7 +571,8 @@ impl Addresses {
                 _ if planned < REPEATED => Occasion::Repeat,
                 _ => Occasion::Reminder,
             };
-            if self.muted == Muted::All
+            if self.is_draining
+                || self.muted == Muted::All
                 || (self.muted == Muted::Repeats && occasion != Occasion::Added)
             {
                 slot.round = None;

@@ -123,7 +123,10 @@ impl Group {
     pub(crate) fn is_lost_to_other_router(&self, now: Instant) -> bool {
         let taken = self.availability() == Availability::Available
             && self.advertisers(now).next().is_some();
-        !self.is_leased() && (taken || self.availability() == Availability::Releasing)
+        // The release for a drain has no addresses to wait for, so it ends in the step that began it.
+        let is_leaving = self.availability() == Availability::Releasing
+            || (self.is_draining() && self.since() == now);
+        !self.is_leased() && (taken || is_leaving)
     }
 
     /// The last advert of each family, if another router is Active.

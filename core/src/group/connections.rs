@@ -3,6 +3,7 @@
 //! A holder that hands the group over ends them at once. One that only lost its lease or its link is
 //! suspended: it leaves the active state as usual, but keeps the sockets. If it gets the group back
 //! before another node has served it, TCP repeats what was lost, and clients only notice a delay.
+//! In a graceful move the host drains: it keeps the addresses, too, until `cluster::drain` ends that.
 
 use std::time::Duration;
 
@@ -40,6 +41,35 @@ impl Group {
     /// Whether this host would learn that another one has served the group.
     fn can_suspend(&self) -> bool {
         self.is_leased() || self.is_paired()
+    }
+
+    /// Whether this host has given the group away, and is finishing its connections.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.addresses.is_draining()
+    }
+
+    /// Whether nothing demands that this host falls silent altogether.
+    pub(crate) fn may_keep_draining(&self) -> bool {
+        !self.stopping && self.unmet_requirement().is_none()
+    }
+
+    pub(super) fn begin_drain_if_planned(&mut self, why: &Reason, out: &mut Out<'_>) {
+        let is_planned =
+            matches!(why, Reason::Ordered { .. } | Reason::Forbidden(_) | Reason::Together(_));
+        if std::mem::take(&mut self.may_drain) && is_planned {
+            self.addresses.begin_drain();
+            // The addresses stay, so only the gate keeps this host from answering beside the next one.
+            out.push(Action::Gate { group: self.id, until: None });
+        }
+    }
+
+    /// Removes the addresses of a drain, and then ends the connections that are left.
+    pub(crate) fn end_drain(&mut self, now: Instant, out: &mut Out<'_>) {
+        self.may_drain = false;
+        if self.is_draining() {
+            self.addresses.set_wanted(now, false);
+            self.settle(now, out);
+        }
     }
 
     /// This host stops serving for this reason.
@@ -126,7 +156,7 @@ impl Group {
     /// Ends the connections unless they are kept, so that clients reconnect. This is ordered before
     /// any address is added again; the worker keeps the order.
     pub(super) fn end_connections(&mut self, out: &mut Out<'_>) {
-        if self.connections == Connections::Ending {
+        if self.connections == Connections::Ending && !self.is_draining() {
             self.connections = Connections::Normal;
             let addresses = self.addresses.slots().iter().map(|s| s.spec.ip).collect();
             out.push(Action::Kernel(Task::Disconnect { group: self.id, addresses }));

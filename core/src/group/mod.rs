@@ -115,6 +115,8 @@ pub(crate) struct Group {
     /// The index of this node in the configuration.
     node_index: u32,
     connections: Connections,
+    /// Whether a planned release begins a drain. The successors have agreed to that.
+    pub(crate) may_drain: bool,
     /// After a lapse, until this host is in contact again: when it last renewed the lease.
     lapsed_since: Option<Instant>,
     /// See [`Group::take_hiccup`].
@@ -180,6 +182,7 @@ impl Group {
             node_index,
             due: None,
             connections: Connections::Normal,
+            may_drain: false,
             lapsed_since: None,
             hiccup: None,
             lifecycle: Lifecycle::new(now, State::Init { start_at: None }, Reason::Starting),
@@ -524,6 +527,7 @@ impl Group {
     /// [`Group::send_priority0_advert`].
     fn release(&mut self, now: Instant, then: AfterRelease, why: Reason, out: &mut Out<'_>) {
         self.must_send_priority0 = self.is_leased();
+        self.begin_drain_if_planned(&why, out);
         self.leave_connections(now, &why);
         self.enter(now, State::Releasing { until: now + RELEASE_LIMIT, then }, why, out);
     }
@@ -583,7 +587,7 @@ impl Group {
         self.enforce_requirements(now, out);
         self.removal.track(now, &self.addresses);
         if let State::Releasing { until, then } = self.state()
-            && (self.addresses.all_gone() || now >= until)
+            && (self.is_released() || now >= until)
         {
             self.finish_release(now, then, out);
         }
@@ -598,8 +602,13 @@ impl Group {
         }
     }
 
+    /// Whether the next holder may serve. The addresses of a drain are behind a closed gate.
+    fn is_released(&self) -> bool {
+        self.addresses.all_gone() || self.is_draining()
+    }
+
     fn finish_release(&mut self, now: Instant, then: AfterRelease, out: &mut Out<'_>) {
-        let clean = self.addresses.all_gone();
+        let clean = self.is_released();
         if clean && self.port.is_some() && !self.is_leased() && !self.is_in_drill() {
             self.send_all(Priority::RELEASE, out);
         }
@@ -657,7 +666,11 @@ impl Group {
             out.push(Action::Gate { group: self.id, until: None });
         }
         let want = self.state() == State::Active;
-        if self.addresses.wanted() != want {
+        if self.is_draining() {
+            if want {
+                self.addresses.serve_again(now);
+            }
+        } else if self.addresses.wanted() != want {
             self.addresses.set_wanted(now, want);
         }
         if !want {

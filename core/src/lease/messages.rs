@@ -147,9 +147,7 @@ impl Lease {
                 let groups = self.keys(list);
                 groups.for_each(|group| self.handle_report(now, (group, list), from, report, out));
             }
-            Payload::Move { to } => {
-                self.keys(list).for_each(|key| _ = self.order_move(now, key, *to));
-            }
+            &Payload::Move { to } => self.keys(list).for_each(|k| _ = self.order_move(now, k, to)),
             Payload::ListQuery => self.send_list(list, from, out),
             Payload::Addresses(received) => _ = self.add_addresses(now, list, received),
             Payload::Unresolved(held) => self.answer_unresolved(now, (list, from), held, out),
@@ -172,6 +170,7 @@ impl Lease {
             | Payload::ClientProbe(_)
             | Payload::Hiccup { .. }
             | Payload::Pair(_)
+            | Payload::Drain(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

@@ -77,6 +77,7 @@ impl Lease {
             | Payload::ClientProbe(_)
             | Payload::Hiccup { .. }
             | Payload::Pair(_)
+            | Payload::Drain(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

@@ -21,6 +21,7 @@ use crate::wire::peer::{Entry, Message};
 use crate::wire::vrrp::Meta;
 
 use super::decisions::{Decision, Order};
+use super::drain::{CountRequest, DrainEvent, DrainGate};
 use super::faults::Mismatch;
 use super::leased::Leased;
 use super::moves::PastMove;
@@ -93,6 +94,8 @@ pub enum Event<'a> {
     Move(Box<str>, VoterIx),
     /// An operator silences the holder of a group, as if it had lost its power.
     Drill(Box<str>),
+    /// About a graceful move.
+    Drain(DrainEvent),
     /// The result of a check.
     CheckResult(CheckResult),
     /// What the client probe has received.
@@ -146,6 +149,7 @@ impl Event<'_> {
             Self::Watchdog(event) => Event::Watchdog(event.clone()),
             Self::Move(group, to) => Event::Move(group.clone(), *to),
             Self::Drill(group) => Event::Drill(group.clone()),
+            Self::Drain(event) => Event::Drain(event.clone()),
             Self::CheckResult(event) => Event::CheckResult(event.clone()),
             Self::ClientProbe(event) => Event::ClientProbe(event.clone()),
             Self::Agent(run, answer) => Event::Agent(*run, answer.clone()),
@@ -514,6 +518,10 @@ pub enum Action {
         /// The end of the time; `None` closes the gate.
         until: Option<Instant>,
     },
+    /// Change what the gate allows for the drain of a group. Done before the next action.
+    Drain(GroupId, DrainGate),
+    /// Count the connections that a draining host has left. Answered by [`DrainEvent::Counted`].
+    CountConnections(CountRequest),
     /// Save a vote so that it survives this process, before it is sent. Done before the next
     /// action.
     SaveVote {
@@ -673,6 +681,7 @@ impl Action {
             // These are repeated on a schedule, or only save time.
             Self::ListNeighbours(_)
             | Self::ListPorts
+            | Self::CountConnections(_)
             | Self::RunChecksNow(_)
             | Self::EndSessions { .. }
             | Self::ResetHost { .. }
@@ -687,6 +696,7 @@ impl Action {
             | Self::Heartbeat { .. }
             | Self::SendRecord { .. }
             | Self::Gate { .. }
+            | Self::Drain(..)
             | Self::SaveVote { .. }
             | Self::SaveBorrowedVotes(_)
             | Self::SaveBootMemory(_)

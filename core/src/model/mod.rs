@@ -2,6 +2,7 @@
 
 pub(crate) mod candidate_status;
 pub mod decisions;
+pub mod drain;
 pub mod duration;
 pub mod event;
 pub mod faults;

@@ -12,6 +12,7 @@ use crate::config::{EffectKind, Safety};
 use crate::types::{Family, Instant, Priority, Version, VoterIx, VrId};
 
 use super::decisions::Topic;
+use super::drain::DrainStatus;
 use super::fencing::FenceReason;
 use super::moves::Move;
 use super::reach::{AttachStatus, BgpStatus};
@@ -404,6 +405,9 @@ pub struct GroupStatus {
     /// What the cloud says, for a group with `attach`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attach: Option<AttachStatus>,
+    /// A graceful move that is under way, or has just ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<DrainStatus>,
     /// Whether the group goes where a database server has a certain role.
     #[serde(default)]
     pub follows_database: bool,

@@ -216,6 +216,7 @@ impl View<'_> {
             routing: self.routing.status(self.host, group),
             probes: Vec::new(),
             attach: None,
+            drain: None,
             follows_database: self.host.config().role_checks(&group.config).next().is_some(),
             unwatched: !self.host.config().watches(&group.config),
             pair: pair_status::pair_status(group),

@@ -33,6 +33,8 @@ pub struct DecisionRequest {
     /// Whether to do it even if no node could serve a group then.
     #[serde(default)]
     pub force: bool,
+    /// For a standby: how many seconds the connections of the node have to finish.
+    pub graceful: Option<u32>,
 }
 
 /// The result of a decision.

@@ -27,7 +27,17 @@ fn status() -> Status {
 fn asked(topic: Topic, node: Option<&str>, group: Option<&str>) -> DecisionRequest {
     let (node, group) = (node.map(str::to_owned), group.map(str::to_owned));
     let by = Some("root".to_owned());
-    DecisionRequest { topic, on: true, node, group, for_ms: None, why: None, by, force: false }
+    DecisionRequest {
+        topic,
+        on: true,
+        node,
+        group,
+        for_ms: None,
+        why: None,
+        by,
+        force: false,
+        graceful: None,
+    }
 }
 
 fn ordered(status: &Status, shared: bool, asked: &DecisionRequest) -> Result<Order, String> {

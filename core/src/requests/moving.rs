@@ -58,7 +58,11 @@ fn holder(group: &GroupStatus) -> Result<String, String> {
 }
 
 /// Refuses an order that `node` would not get or not understand.
-fn check_contact(status: &Status, group: &GroupStatus, node: &str) -> Result<(), String> {
+pub(super) fn check_contact(
+    status: &Status,
+    group: &GroupStatus,
+    node: &str,
+) -> Result<(), String> {
     if node == status.node {
         return Ok(());
     }
@@ -92,6 +96,15 @@ fn check_contact(status: &Status, group: &GroupStatus, node: &str) -> Result<(),
     }
 }
 
+/// The effective priority of a node; `None` if it cannot hold the group.
+pub(super) fn priority(group: &GroupStatus, node: &str) -> Option<u8> {
+    let priority = match &group.lease {
+        Some(lease) => lease.votes.iter().find(|vote| vote.voter == node)?.priority,
+        None => group.candidates.iter().find(|candidate| candidate.node == node)?.priority,
+    };
+    priority.map(|priority| priority.0)
+}
+
 /// Returns the holder of a group that can move to `node`. That is `node` if the group is there
 /// already.
 ///
@@ -120,16 +133,9 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
     if found.lease.is_none() {
         check_contact(status, found, &holder)?;
     }
-    let priority = |name: &str| {
-        let priority = match &found.lease {
-            Some(lease) => lease.votes.iter().find(|v| v.voter == name)?.priority,
-            None => found.candidates.iter().find(|candidate| candidate.node == name)?.priority,
-        };
-        priority.map(|p| p.0)
-    };
     let preempt = found.lease.as_ref().is_some_and(|lease| lease.preempt)
         || found.pair.as_ref().is_some_and(|pair| pair.preempt);
-    let (current, new) = (priority(&holder), priority(node));
+    let (current, new) = (priority(found, &holder), priority(found, node));
     match new {
         None if found.follows_database => Err(follows_database(group)),
         None => Err(format!("{node} cannot hold {group} now. `vipctl status` on {node} says why")),

@@ -85,7 +85,10 @@ fn priority(group: &GroupStatus) -> Cell {
 
 /// Addresses in a wrong state come first, so that "more" never hides them.
 fn addresses(group: &GroupStatus, all: bool) -> Cell {
-    let mut sorted: Vec<_> = group.addresses.iter().map(|a| (tone(a, group.role), a)).collect();
+    // A draining host is still releasing its addresses.
+    let has_drain = group.drain.as_ref().is_some_and(|drain| !drain.is_over());
+    let role = if has_drain && group.role != Role::Active { Role::Releasing } else { group.role };
+    let mut sorted: Vec<_> = group.addresses.iter().map(|a| (tone(a, role), a)).collect();
     sorted.sort_by_key(|(tone, _)| match tone {
         Tone::Bad => 0,
         Tone::Warn => 1,

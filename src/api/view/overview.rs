@@ -8,6 +8,7 @@ use jiff::{Timestamp, Zoned};
 use crate::api::summary::{
     BgpSession, Group, Host, HostState, Level, Problem, State, Summary, refuses_clients,
 };
+use crate::core::model::drain::DrainPhase;
 use crate::core::model::duration::format_duration;
 use crate::core::model::status::ProxyState;
 
@@ -256,7 +257,11 @@ fn hosts(page: &mut Page, summary: &Summary, view: &View) {
     let any_file = summary.hosts.iter().any(|h| h.same_file.is_some());
     let any_version = summary.hosts.iter().any(|h| h.version.is_some());
     let row = |host: &Host| {
-        let (words, tone) = state_text(host, several, view);
+        let (mut words, tone) = state_text(host, several, view);
+        let mut drains = summary.groups.iter().filter_map(|group| group.drain.as_ref());
+        if drains.any(|drain| drain.node == host.name && drain.phase == DrainPhase::Draining) {
+            words.push_str(", draining");
+        }
         let mut cells = vec![cell(&host.name, Tone::Head), cell(words, tone)];
         if any_proxy {
             cells.push(proxy_cell(host));

@@ -16,6 +16,7 @@ use prometheus_client::registry::Registry;
 use serde::Serialize;
 
 use crate::api::summary::{self, Level, Now, State, Summary};
+use crate::core::model::drain::DrainPhase;
 use crate::core::model::moves::Move;
 use crate::core::model::status::{
     AddressState, Cause, GroupStatus, ProxyState, Role, Severity, Status,
@@ -173,6 +174,7 @@ pub fn text(
         "How long no host served a group before this host took it over",
         takeovers.gap.clone(),
     );
+    drains(&mut sheet, status);
     voters(&mut sheet, status);
     checks(&mut sheet, status);
     fencing(&mut sheet, status);
@@ -300,6 +302,25 @@ fn groups(sheet: &mut MetricSheet, status: &Status, now: Instant) {
         )
     });
     sheet.gauges("vipd_connections", "TCP connections to the group's holder", connections);
+}
+
+fn drains(sheet: &mut MetricSheet, status: &Status) {
+    let all = status.groups.iter().filter_map(|group| group.drain.as_ref());
+    let all = all.map(|drain| (labels([("group", &drain.group), ("host", &drain.node)]), drain));
+    let draining = all.clone().map(|(of, drain)| (of, flag(drain.phase == DrainPhase::Draining)));
+    sheet.gauges(
+        "vipd_draining",
+        "1 while a host finishes its connections after a graceful move",
+        draining,
+    );
+    let left = all.filter_map(|(of, drain)| {
+        Some((of, if drain.is_over() { 0.0 } else { drain.connections?.into() }))
+    });
+    sheet.gauges(
+        "vipd_draining_connections",
+        "TCP connections that a draining host has left",
+        left,
+    );
 }
 
 fn voters(sheet: &mut MetricSheet, status: &Status) {

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Config, Group, VirtualMac};
+use crate::core::model::drain::DrainGate;
 use crate::core::model::event::KernelAddress;
 use crate::core::model::status::GateStatus;
 use crate::core::votes::stored::OpenGate;
-use crate::gate::{self, Cover, Deny, Gate, GateError, Mode, Resumed, Slots};
+use crate::gate::{self, Cover, Deny, Drains, Gate, GateError, Mode, Resumed, Slots};
 use crate::io::net::netlink::{Change, Requests};
 use crate::io::net::worker::Gatekeeper;
 use crate::io::state::vote_store::name_hash;
@@ -89,7 +90,7 @@ pub(crate) fn open(dir: &Path, groups: &[Group]) -> Result<OpenedGate, GateError
     let guarded = addresses.keys().map(slot_now).collect();
     gate.set_addresses(&guarded)?;
     let receiving = Receiving::new(slots.clone(), &guarded);
-    let deadlines = Deadlines { slots, groups: BTreeMap::new(), left };
+    let deadlines = Deadlines { slots, drains: gate.drains(), groups: BTreeMap::new(), left };
     // Each network namespace has its own packet filters. There, each directory has its own rule.
     let deny = filter(dir).ok();
     let keeper = KernelGate {
@@ -126,6 +127,7 @@ pub(crate) fn table_name(dir: &Path) -> String {
 #[derive(Debug)]
 pub(crate) struct Deadlines {
     slots: Slots,
+    drains: Drains,
     groups: BTreeMap<GroupId, GroupSlots>,
     /// What an earlier run left open, by group name.
     left: BTreeMap<String, GroupSlots>,
@@ -204,8 +206,27 @@ impl Deadlines {
             return None;
         };
         self.slots.open_until(slot, until);
+        self.slots.set_has_drain(slot, self.slots.has_drain(was.slot));
         was.former.push(was.slot);
         Some(GroupSlots { slot, former: was.former, addresses })
+    }
+
+    /// Begins, renews or ends the drain of a group.
+    pub(crate) fn set_drain(&self, group: GroupId, drain: &DrainGate) -> io::Result<()> {
+        if let Some(GroupSlots { slot, .. }) = self.groups.get(&group) {
+            self.slots.set_has_drain(*slot, matches!(drain, DrainGate::Open { .. }));
+        }
+        match drain {
+            DrainGate::Open { id, until, addresses } => {
+                let deadline = clock::gate_deadline(*until);
+                addresses
+                    .iter()
+                    .try_for_each(|address| self.drains.open_until(address, *id, deadline))
+            }
+            DrainGate::Close { addresses, .. } => {
+                addresses.iter().try_for_each(|ip| self.drains.shut(*ip))
+            }
+        }
     }
 
     /// Opens the gate of a group until a deadline, or closes it.

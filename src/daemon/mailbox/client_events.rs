@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use tokio::sync::mpsc;
 
+use crate::core::model::drain::DrainGate;
 use crate::types::{Incarnation, Instant, VoterIx};
 use crate::wire::peer::connections::Connection;
 
@@ -32,6 +33,12 @@ pub(crate) enum Change {
     /// It is served again, with the connections that this host has kept.
     Regained,
     Released,
+    /// Two hosts have clients of it, so only those are reset that come from this own address.
+    DrainBegan(Option<IpAddr>),
+    /// With `resets`, the clients of the other host are reset now.
+    DrainEnded {
+        resets: bool,
+    },
 }
 
 /// The core thread's end of the queue. It never blocks.
@@ -39,12 +46,21 @@ pub(crate) enum Change {
 pub(crate) struct ClientEvents {
     to: mpsc::Sender<ClientEvent>,
     served: BTreeSet<IpAddr>,
+    draining: BTreeSet<IpAddr>,
     changes: Vec<(IpAddr, Change)>,
 }
 
 pub(crate) fn client_events() -> (ClientEvents, mpsc::Receiver<ClientEvent>) {
     let (to, events) = mpsc::channel(WAITING);
-    (ClientEvents { to, served: BTreeSet::new(), changes: Vec::new() }, events)
+    (
+        ClientEvents {
+            to,
+            served: BTreeSet::new(),
+            draining: BTreeSet::new(),
+            changes: Vec::new(),
+        },
+        events,
+    )
 }
 
 impl ClientEvents {
@@ -53,6 +69,24 @@ impl ClientEvents {
         if !self.served.contains(&ip) {
             self.served.insert(ip);
             self.changes.push((ip, resets_from.map_or(Change::Regained, Change::Taken)));
+        }
+    }
+
+    pub(crate) fn drain_changed(&mut self, drain: &DrainGate) {
+        match drain {
+            DrainGate::Open { addresses, .. } => {
+                for address in addresses {
+                    if self.draining.insert(address.ip) {
+                        self.changes.push((address.ip, Change::DrainBegan(address.own)));
+                    }
+                }
+            }
+            DrainGate::Close { addresses, resets } => {
+                for ip in addresses {
+                    self.draining.remove(ip);
+                    self.changes.push((*ip, Change::DrainEnded { resets: *resets }));
+                }
+            }
         }
     }
 

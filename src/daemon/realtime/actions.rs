@@ -5,6 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 
+use crate::core::model::drain::DrainGate;
 use crate::core::model::event::{Action, BootMemory, Overload, ProxyOrder, Task};
 use crate::core::model::message;
 use crate::core::model::status::Note;
@@ -113,6 +114,7 @@ impl Shell {
                 }
             }
 
+            Action::Drain(group, drain) => self.set_drain(group, &drain),
             Action::SaveBorrowedVotes(voters) => self.store_loans(voters, node),
             Action::SaveBootMemory(memory) => self.store_memory(memory),
             Action::SaveSafety { ref plain, .. } => {
@@ -130,6 +132,16 @@ impl Shell {
                 self.pass_on(now, action, node, scratch);
             }
             other => self.pass_on(now, other, node, scratch),
+        }
+    }
+
+    fn set_drain(&mut self, group: GroupId, drain: &DrainGate) {
+        self.client_events.drain_changed(drain);
+        if let Some(Err(error)) = self.deadlines.as_ref().map(|gate| gate.set_drain(group, drain)) {
+            tracing::error!(
+                "the kernel's gate does not take a graceful move: {error}. The open connections are \
+                 cut. Stop and start vipd on this host before the next such move"
+            );
         }
     }
 

@@ -1,7 +1,7 @@
 //! Answers the requests of the API: each goes to the task that it concerns.
 
 use crate::api::{
-    ApplyReport, ApplyRequest, Backend, Connections, FenceOrder, FileOfHost, HookReport,
+    ApplyReport, ApplyRequest, Backend, Connections, Departure, FenceOrder, FileOfHost, HookReport,
     Invitation, MoveReport, ReloadError, ReloadReport, Unavailable,
 };
 use crate::config::edit::Edit;
@@ -42,6 +42,10 @@ impl Backend for Service {
 
     async fn hand_over(&self, group: String, node: String) -> Result<MoveReport, ReloadError> {
         moving::hand_over(&self.shared.inbox, &group, &node).await
+    }
+
+    async fn prepare_drains(&self, departure: Departure, seconds: u32) -> Result<(), ReloadError> {
+        moving::prepare_drains(&self.shared.inbox, &self.shared.config(), &departure, seconds).await
     }
 
     async fn drill(&self, group: String) -> Result<String, ReloadError> {

@@ -28,11 +28,12 @@ use crate::io::system::clock;
 use crate::types::{Instant, VoterIx};
 use crate::wire::peer::connections::{Connection, ConnectionList};
 
-/// While there is something to send, this much is sent per tick: 200 datagrams and 5000 segments a
-/// second.
+/// While there is something to send, this much is sent per tick: 200 datagrams and 30,000 segments
+/// a second. A large table gets another datagram per tick for each `CONNECTIONS_PER_LIST`.
 const TICK: Duration = Duration::from_millis(10);
 const LISTS_PER_TICK: usize = 2;
-const RESETS_PER_TICK: usize = 50;
+const CONNECTIONS_PER_LIST: usize = 25_000;
+const RESETS_PER_TICK: usize = 300;
 /// The kernel is asked for connections at most this often, and with at most 1/`REST` of a processor.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
 const REST: u32 = 50;
@@ -60,6 +61,8 @@ struct State {
     needing_resets: BTreeSet<IpAddr>,
     /// Addresses that this host has held, and no longer holds.
     released: BTreeSet<IpAddr>,
+    /// The addresses that have a drain, each with an own address of this host.
+    draining: BTreeMap<IpAddr, Option<IpAddr>>,
     report: Option<ResetReport>,
     /// The kernel's counters before the last listing, and when that was; `None` if it is outdated.
     listed: Option<(TcpCounters, Instant)>,
@@ -118,8 +121,9 @@ impl ClientConnections {
                     listing = None;
                     let now = clock::now();
                     if let Ok((asked, took, found)) = answer {
+                        let update = || self.state().update_table(now, &asked, found);
+                        let took = took + with_processor_time(update).0;
                         next_listing = next_listing.max(now + took * REST);
-                        self.state().update_table(now, &asked, found);
                     }
                 }
                 () = tokio::time::sleep(pause) => {
@@ -141,7 +145,7 @@ impl ClientConnections {
     fn share(&self, now: Instant) {
         let mut state = self.state();
         let holds = !state.held.is_empty();
-        for _ in 0..LISTS_PER_TICK {
+        for _ in 0..LISTS_PER_TICK + state.table.known() / CONNECTIONS_PER_LIST {
             let Some(list) = state.table.next(now, holds) else { return };
             // If the mailbox is full, the list stays due.
             if self.inbox.try_send(Input::Connections(list.encode())).is_err() {
@@ -257,7 +261,17 @@ impl State {
     }
 
     fn change_addresses(&mut self, now: Instant, changes: &[(IpAddr, Change)]) {
-        let latest: BTreeMap<IpAddr, Change> = changes.iter().copied().collect();
+        let (mut latest, mut abandoned) = (BTreeMap::new(), BTreeSet::new());
+        for &(ip, change) in changes {
+            if let Change::DrainBegan(own) = change {
+                self.draining.insert(ip, own);
+            } else if let Change::DrainEnded { resets } = change {
+                self.draining.remove(&ip);
+                abandoned.extend(resets.then_some(ip));
+            } else {
+                latest.insert(ip, change);
+            }
+        }
         let (mut taken, mut removed) = (BTreeSet::new(), BTreeSet::new());
         let mut resets_from = now;
         for (ip, change) in latest {
@@ -277,6 +291,7 @@ impl State {
                     removed.insert(ip);
                     self.held.remove(&ip);
                 }
+                Change::DrainBegan(_) | Change::DrainEnded { .. } => {}
             }
         }
         self.listed = None;
@@ -292,13 +307,17 @@ impl State {
         // clients.
         let mut clients = self.peer_tables.to(&taken);
         clients.extend(self.table.to(&taken));
+        clients.extend(self.peer_tables.to(&(&abandoned & &self.held)));
         clients.sort_unstable();
         clients.dedup();
         self.reset(resets_from, clients);
     }
 
     /// Resets connections that clients had to an earlier holder.
-    fn reset(&mut self, now: Instant, clients: Vec<Connection>) {
+    fn reset(&mut self, now: Instant, mut clients: Vec<Connection>) {
+        // A drain cannot save the connections of clients that run on the new holder.
+        clients
+            .retain(|c| self.draining.get(&c.ip()).is_none_or(|own| *own == Some(c.remote().ip())));
         if clients.is_empty() {
             return;
         }

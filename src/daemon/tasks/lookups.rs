@@ -1,12 +1,13 @@
-//! Asks the kernel for what the client probe needs: neighbours and open ports.
+//! Asks the kernel for what the core needs to know: neighbours, open ports, and connections.
 
 use std::io;
 use std::time::Duration;
 
+use crate::core::model::drain::{ConnectionCount, CountRequest, DrainEvent};
 use crate::core::model::event::{Event, ProbeEvent};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::io::net::{netlink, sockdiag};
+use crate::io::net::{conntrack, netlink, sockdiag};
 use crate::types::IfIndex;
 
 /// Reads the kernel's neighbour table for the core.
@@ -17,6 +18,33 @@ pub(crate) fn list_neighbours(index: IfIndex, inbox: &Inbox) {
 /// Lists the open ports of this host for the core.
 pub(crate) fn list_ports(inbox: &Inbox) {
     tell(inbox, || sockdiag::listening_ports(Duration::from_secs(1)).map(ProbeEvent::Ports));
+}
+
+/// Counts the connections that a draining host has left.
+pub(crate) fn count_connections(request: CountRequest, inbox: &Inbox) {
+    let inbox = inbox.clone();
+    tokio::task::spawn_blocking(move || {
+        let count = count(&request);
+        inbox.send_blocking(Input::Event(Event::Drain(DrainEvent::Counted(request, count))));
+    });
+}
+
+/// `None` unless all connections can be seen. The drain then lasts for its whole time.
+fn count(request: &CountRequest) -> Option<ConnectionCount> {
+    if conntrack::has_lvs_services() {
+        return None;
+    }
+    let mut all = sockdiag::unfinished(&request.addresses, Duration::from_secs(5)).ok()?;
+    all.extend(conntrack::redirected(&request.addresses).ok()?);
+    let mut count = ConnectionCount::default();
+    for connection in all {
+        if request.holder.contains(&connection.remote().ip()) {
+            count.stranded += 1;
+        } else {
+            count.open += 1;
+        }
+    }
+    Some(count)
 }
 
 /// Sends the core what `read` finds. If that fails, the core asks again.

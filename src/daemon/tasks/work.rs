@@ -22,7 +22,7 @@ use crate::types::GroupId;
 
 use super::checks::Checks;
 use super::fencing::Fencing;
-use super::lookups::{list_neighbours, list_ports};
+use super::lookups::{count_connections, list_neighbours, list_ports};
 use super::reach::Reach;
 use super::shared::Shared;
 use super::{stale_sessions, watchdog};
@@ -102,6 +102,7 @@ impl Work {
             Action::EndSessions { of } => stale_sessions::begin(&self.shared, config, of),
             Action::ListNeighbours(index) => list_neighbours(index, inbox),
             Action::ListPorts => list_ports(inbox),
+            Action::CountConnections(request) => count_connections(request, inbox),
             Action::SaveRecord { .. } | Action::SaveLoan(_) => files.membership.save(action, inbox),
             Action::SaveDecisions(all) => drop(files.decisions.save(all)),
             Action::SaveSafety { leased, .. } => files.history.save_leased(leased),
@@ -121,6 +122,7 @@ impl Work {
             | Action::GuardAddresses(_)
             | Action::SetRoutes(_)
             | Action::Gate { .. }
+            | Action::Drain(..)
             | Action::SaveVote { .. }
             | Action::SaveBorrowedVotes(_)
             | Action::SaveBootMemory(_)

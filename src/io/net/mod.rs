@@ -2,6 +2,7 @@
 
 pub mod adverts;
 pub mod client_probe;
+pub mod conntrack;
 pub mod firewall;
 pub mod nat;
 pub mod netlink;

@@ -11,7 +11,6 @@ use std::net::IpAddr;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
-use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::sys::socket::{
     AddressFamily, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, socket,
 };
@@ -20,34 +19,15 @@ use tokio::net::UdpSocket;
 use crate::io::system::file;
 use crate::wire::vrrp::PROTOCOL as VRRP;
 
-use super::netlink::attributes::{Bytes, attribute, attributes, ip_bytes, ip_value};
-use super::netlink::socket::NetlinkSocket;
-use super::nftables::{Field, INET, IPV4, IPV6, POSTROUTING, Tables, be32, body, header};
+use super::conntrack::{self, TCP, UDP};
+use super::netlink::attributes::ip_bytes;
+use super::nftables::{Field, INET, IPV4, IPV6, POSTROUTING, Tables};
 
-const TCP: u8 = 6;
-const UDP: u8 = 17;
 /// Before other chains: `srcnat` is 100, and the kernel allows no less than -199.
 const PRIORITY: i32 = -199;
 /// The bit of `NFNLGRP_NFTABLES`, and how many of its messages are read at once.
 const NFTABLES_GROUP: u32 = 1 << 6;
 const DISCARDED: usize = 1024;
-
-// linux/netfilter/nfnetlink_conntrack.h
-const GET_CONNECTIONS: u16 = 1 << 8 | 1;
-const DELETE_CONNECTION: u16 = 1 << 8 | 2;
-const CTA_TUPLE_ORIG: u16 = 1;
-const CTA_STATUS: u16 = 3;
-const CTA_ZONE: u16 = 18;
-const CTA_FILTER: u16 = 25;
-const CTA_TUPLE_IP: u16 = 1;
-const CTA_TUPLE_PROTO: u16 = 2;
-const CTA_PROTO_NUM: u16 = 1;
-const CTA_PROTO_DST_PORT: u16 = 3;
-/// Which parts of a tuple a filter compares.
-const BY_PROTOCOL: u32 = 1 << 3;
-const BY_PORT: u32 = 1 << 5;
-/// `IPS_SRC_NAT`: the source of the connection is changed.
-const TRANSLATED: u32 = 1 << 4;
 
 /// Where this node talks to the other voters. Adverts are known by their protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +76,7 @@ impl Exemption {
             self.remove()?;
         } else if !(is_same && self.exists()? && self.table.is_intact()?) {
             self.add(channel)?;
-            forget_translations(channel)?;
+            conntrack::forget_translations(&channel.addresses, channel.port)?;
         }
         self.seen = Some(now);
         Ok(())
@@ -185,51 +165,5 @@ pub fn has_legacy_nat() -> bool {
         Ok(names) => names.lines().any(|name| name == "nat"),
         Err(_) => Path::new(&format!("/sys/module/{family}table_nat")).exists(),
     };
-    (has_table("ip") || has_table("ip6"))
-        && text("/proc/sys/net/netfilter/nf_conntrack_count").is_ok_and(|n| n.trim() != "0")
-}
-
-/// Deletes the tracked connections of adverts and votes that are translated already. They would
-/// stay so for as long as packets flow.
-fn forget_translations(channel: &Channel) -> io::Result<()> {
-    let mut netlink = NetlinkSocket::open(NETLINK_NETFILTER)?;
-    let protocol = |number| Bytes::default().with(CTA_PROTO_NUM, &[number]);
-    let votes = protocol(UDP).with(CTA_PROTO_DST_PORT, &channel.port.to_be_bytes());
-    for family in [IPV4, IPV6] {
-        for (wanted, parts) in [(&protocol(VRRP), BY_PROTOCOL), (&votes, BY_PROTOCOL | BY_PORT)] {
-            let request = header(family)
-                .nest(CTA_TUPLE_ORIG, &Bytes::default().nest(CTA_TUPLE_PROTO, wanted))
-                .nest(CTA_FILTER, &Bytes::default().with(1, &parts.to_ne_bytes()));
-            let mut deletions = Vec::new();
-            netlink.dump(GET_CONNECTIONS, &request.0, |_, payload| {
-                deletions.extend(deletion(family, body(payload), channel));
-            })?;
-            for deletion in deletions {
-                match netlink.request(DELETE_CONNECTION, 0, &deletion.0) {
-                    Err(e) if e.raw_os_error() == Some(libc::ENOENT) => {}
-                    other => other?,
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-/// The request that deletes a tracked connection, if it is a translated one of adverts or votes.
-fn deletion(family: u8, connection: &[u8], channel: &Channel) -> Option<Bytes> {
-    let tuple = attribute(connection, CTA_TUPLE_ORIG)?;
-    let protocol = |kind| attribute(attribute(tuple, CTA_TUPLE_PROTO)?, kind);
-    let mut ends = attributes(attribute(tuple, CTA_TUPLE_IP)?).filter_map(|(_, ip)| ip_value(ip));
-    let is_ours = match protocol(CTA_PROTO_NUM)? {
-        [VRRP] => true,
-        [UDP] => {
-            protocol(CTA_PROTO_DST_PORT)? == channel.port.to_be_bytes()
-                && ends.any(|ip| channel.addresses.contains(&ip))
-        }
-        _ => false,
-    };
-    let is_translated = be32(attribute(connection, CTA_STATUS)?)? & TRANSLATED != 0;
-    let request = header(family).nest(CTA_TUPLE_ORIG, &Bytes(tuple.to_vec()));
-    let zone = attribute(connection, CTA_ZONE).into_iter();
-    (is_ours && is_translated).then(|| zone.fold(request, |r, zone| r.with(CTA_ZONE, zone)))
+    (has_table("ip") || has_table("ip6")) && conntrack::is_in_use()
 }

@@ -46,8 +46,10 @@ const CLOSE: u32 = 7;
 const CLIENT_MAY_WAIT: u32 = 1 << ESTABLISHED | 1 << FIN_WAIT1 | 1 << CLOSE_WAIT | 1 << LAST_ACK;
 const ESTABLISHED: u32 = 1;
 const FIN_WAIT1: u32 = 4;
+const FIN_WAIT2: u32 = 5;
 const CLOSE_WAIT: u32 = 8;
 const LAST_ACK: u32 = 9;
+const CLOSING: u32 = 11;
 
 /// A socket as the kernel identifies it.
 #[derive(Clone, Copy, Debug)]
@@ -72,12 +74,33 @@ pub struct Ended {
 /// # Errors
 /// The kernel refuses; [`io::ErrorKind::TimedOut`] if it took longer than `limit`.
 pub fn connections(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Connection>> {
+    list(addresses, CLIENT_MAY_WAIT, limit, |socket| socket.waiting_client())
+}
+
+/// The same, and those on which only the client may still send.
+///
+/// # Errors
+/// As [`connections`].
+pub fn unfinished(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Connection>> {
+    list(addresses, CLIENT_MAY_WAIT | 1 << FIN_WAIT2 | 1 << CLOSING, limit, |socket| {
+        // The client has got everything, and no program would read what it sends.
+        let is_closed = u32::from(socket.state) == FIN_WAIT2 && socket.inode == 0;
+        Connection::new(socket.local(), socket.remote()).filter(|_| !is_closed)
+    })
+}
+
+fn list(
+    addresses: &[IpAddr],
+    states: u32,
+    limit: Duration,
+    select: impl Fn(SocketId) -> Option<Connection>,
+) -> io::Result<Vec<Connection>> {
     let until = clock::now() + limit;
-    let found = SockDiag::open(limit)?.sockets(addresses, CLIENT_MAY_WAIT, until)?;
+    let found = SockDiag::open(limit)?.sockets(addresses, states, until, select)?;
     if clock::now() >= until {
         return Err(io::ErrorKind::TimedOut.into());
     }
-    Ok(found.iter().filter_map(SocketId::waiting_client).collect())
+    Ok(found)
 }
 
 /// The lowest TCP ports on which programs listen, except on the loopback address.
@@ -125,7 +148,7 @@ pub fn end_connections(addresses: &[IpAddr], limit: Duration) -> io::Result<Ende
 fn close_all(addresses: &[IpAddr], limit: Duration) -> io::Result<Ended> {
     let until = clock::now() + limit;
     let mut sock_diag = SockDiag::open(limit)?;
-    let found = sock_diag.sockets(addresses, STATES, until)?;
+    let found = sock_diag.sockets(addresses, STATES, until, Some)?;
     let mut ended =
         Ended { count: 0, clients: found.iter().filter_map(SocketId::waiting_client).collect() };
     for socket in found {
@@ -156,12 +179,13 @@ impl SockDiag {
         Ok(Self { socket: NetlinkSocket::open(NETLINK_SOCK_DIAG)?, wait })
     }
 
-    fn sockets(
+    fn sockets<T>(
         &mut self,
         addresses: &[IpAddr],
         states: u32,
         until: Instant,
-    ) -> io::Result<Vec<SocketId>> {
+        select: impl Fn(SocketId) -> Option<T>,
+    ) -> io::Result<Vec<T>> {
         let mut found = Vec::new();
         let wanted: BTreeSet<IpAddr> = addresses.iter().copied().collect();
         let conditions: Vec<Option<IpAddr>> = if addresses.len() <= MAX_FILTERED {
@@ -181,7 +205,8 @@ impl SockDiag {
                 self.exchange((BY_FAMILY, NLM_F_DUMP, &request), until, |_, message| {
                     found.extend(
                         SocketId::read(message)
-                            .filter(|socket| wanted.contains(&socket.local().ip())),
+                            .filter(|socket| wanted.contains(&socket.local().ip()))
+                            .and_then(&select),
                     );
                 })?;
             }

@@ -369,7 +369,9 @@ impl ClientProbe {
         let other_list = group.anomalies.list.recent(now);
         let adverts = 4 * group.config.interval.duration();
         let differs = other_list.is_some_and(|seen| now <= seen.last + adverts);
-        let holder = host.active_node(now, group).filter(|name| name != host.name() && !differs);
+        // A draining host has the addresses itself, so it ignores the holder's ARP requests.
+        let can_judge = !differs && !group.is_draining();
+        let holder = host.active_node(now, group).filter(|name| name != host.name() && can_judge);
         let (hash, lookout) = (holder.as_deref().map(name_hash), &mut probe.lookout);
         let is_round = probe.round_at.take_if(|at| now >= *at).is_some() | lookout.set_holder(hash);
         if let Some(hash) = hash.filter(|_| is_round) {

@@ -727,7 +727,7 @@ impl Config {
     }
 
     /// The group, and those with the same `sync`.
-    fn kept_together<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a Group> {
+    pub(crate) fn kept_together<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a Group> {
         self.groups
             .iter()
             .filter(|g| g.name == group.name || g.sync.is_some() && g.sync == group.sync)

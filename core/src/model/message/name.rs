@@ -183,6 +183,10 @@ names! {
     SessionsEnded = "sessions-ended",
     SessionsKept = "sessions-kept",
     ConnectionsKept = "connections-kept",
+    // Graceful moves
+    Draining = "draining",
+    Drained = "drained",
+    DrainBroken = "drain-broken",
     // Fencing
     FenceStarted = "fence-started",
     FenceRunning = "fence-running",

@@ -35,6 +35,7 @@
 //! 28 power goal     voter 1, wanted 1, number 8
 //! 30 hiccup         group 8, silence 4, seconds ago 8
 //! 31 pair           see `pair`
+//! 32 drain          see `drain`
 //! 14 stopped, 19 drill, 21 lend, 22 borrowed, 26 restarting, 29 long restarts   nothing
 //! ```
 //!
@@ -55,7 +56,7 @@ use std::time::Duration;
 use super::power::{PowerGoal, Wanted};
 use super::{
     Addresses, Denial, Entry, Head, Message, Payload, Report, Unresolved, client_probe, decisions,
-    health, moved, pair,
+    drain, health, moved, pair,
 };
 use crate::types::{Digest, GateId, Instant, ListId, Priority, VoterIx, Voters};
 
@@ -101,6 +102,7 @@ const POWER_GOAL: u8 = 28;
 const LONG_RESTARTS: u8 = 29;
 const HICCUP: u8 = 30;
 const PAIR: u8 = 31;
+const DRAIN: u8 = 32;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -286,12 +288,10 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
             out.push(LOOKED);
             health::put_check(&looked, out);
         }
-        Payload::Moved(moved) => {
-            out.push(MOVED);
-            moved::put(&moved, out);
-        }
+        Payload::Moved(moved) => put_moved(&moved, out),
         Payload::ClientProbe(report) => put_probe_report(&report, out),
         Payload::Pair(entry) => put_pair(&entry, out),
+        Payload::Drain(entry) => put_drain(&entry, out),
         Payload::ListQuery => out.push(LIST_QUERY),
         Payload::Addresses(some) => put_addresses(&some, out),
         Payload::Unresolved(unresolved) => {
@@ -337,6 +337,16 @@ pub(super) fn put_ip(ip: &IpAddr, out: &mut Vec<u8>) {
 fn put_probe_report(report: &client_probe::ProbeReport, out: &mut Vec<u8>) {
     out.push(CLIENT_PROBE);
     client_probe::put(report, out);
+}
+
+fn put_moved(moved: &moved::Moved, out: &mut Vec<u8>) {
+    out.push(MOVED);
+    moved::put(moved, out);
+}
+
+fn put_drain(entry: &drain::DrainEntry, out: &mut Vec<u8>) {
+    out.push(DRAIN);
+    drain::put(entry, out);
 }
 
 fn put_pair(entry: &pair::PairEntry, out: &mut Vec<u8>) {
@@ -471,7 +481,7 @@ impl<'a> Input<'a> {
 }
 
 impl Input<'_> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+    pub(super) fn take<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let (taken, rest) = self.0.split_first_chunk().ok_or(Malformed::Short)?;
         self.0 = rest;
         Ok(*taken)
@@ -485,7 +495,7 @@ impl Input<'_> {
         self.take().map(u16::from_be_bytes)
     }
 
-    fn u32(&mut self) -> Result<u32, Malformed> {
+    pub(super) fn u32(&mut self) -> Result<u32, Malformed> {
         self.take().map(u32::from_be_bytes)
     }
 
@@ -611,6 +621,7 @@ impl Input<'_> {
             CLIENT_PROBE => Payload::ClientProbe(client_probe::take(self)?),
             MOVED => Payload::Moved(moved::take(self)?),
             PAIR => Payload::Pair(pair::take(self)?),
+            DRAIN => Payload::Drain(drain::take(self)?),
             _ => return Err(Malformed::Kind(kind)),
         };
         Ok(Entry { list, payload })
@@ -817,6 +828,7 @@ mod tests {
             }),
             any::<IpAddr>().prop_map(Payload::AdvertSource),
             pair::tests::pair_entry().prop_map(Payload::Pair),
+            drain::tests::drain_entry().prop_map(Payload::Drain),
             client_probe::tests::probe_report().prop_map(Payload::ClientProbe),
             failed().prop_map(Payload::ProxyHealth),
             looked().prop_map(Payload::CheckHealth),

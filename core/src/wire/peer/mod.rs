@@ -11,6 +11,7 @@
 //! * [`client_probe`]: what a node sees on the networks of the clients.
 //! * [`moved`]: why a group moved.
 //! * [`pair`]: the state of a group without a lease.
+//! * [`drain`]: a graceful move.
 //! * [`record`]: who votes.
 //! * [`channel`]: authenticates datagrams, and drops old and repeated ones.
 //! * [`connections`]: lists of client connections, in datagrams of their own.
@@ -23,6 +24,7 @@ pub mod codec;
 pub mod connections;
 mod datagram;
 pub mod decisions;
+pub mod drain;
 pub mod health;
 pub mod keys;
 mod link;
@@ -234,6 +236,8 @@ pub enum Payload {
     ClientProbe(client_probe::ProbeReport),
     /// About a group without a lease, which is named inside.
     Pair(pair::PairEntry),
+    /// About a graceful move of a group, which is named inside.
+    Drain(drain::DrainEntry),
 }
 
 /// Some of the addresses of a list. A voter that has received all of them knows the list, because

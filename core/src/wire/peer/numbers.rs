@@ -1,6 +1,7 @@
 //! Messages refer to voters by their position in the sender's file. The receiver may have another
 //! file, so it replaces these numbers by its own.
 
+use super::drain::{DrainContent, DrainEntry};
 use super::moved::Step;
 use super::{Denial, Message, Payload, Report, Unresolved};
 use crate::types::{VoterIx, Voters};
@@ -41,6 +42,9 @@ impl Message {
                     Step::Unserved { last, .. } => last.iter_mut().for_each(one),
                     Step::Released { .. } => {}
                 },
+                Payload::Drain(DrainEntry { content: DrainContent::Order(order), .. }) => {
+                    set(&mut order.successors);
+                }
                 Payload::Unresolved(unresolved) => set(&mut unresolved.nodes),
                 Payload::Report(Report { vote, unresolved, .. }) => {
                     if let Some((voter, _)) = vote {
@@ -70,6 +74,7 @@ impl Message {
                 | Payload::ClientProbe(_)
                 | Payload::Hiccup { .. }
                 | Payload::Pair(_)
+                | Payload::Drain(_)
                 | Payload::FencingTurn { .. } => {}
             }
         }

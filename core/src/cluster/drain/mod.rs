@@ -1,0 +1,283 @@
+//! Graceful moves. A drain decides nothing about who holds a group: it is prepared first, and an
+//! ordinary move or standby follows.
+//!
+//! The old host sends the state of its drain to all nodes, again and again. A node that answers with
+//! a grant passes packets on for a term from when it got the state. The old host may finish its
+//! connections for a term from when it sent the state, so its right ends first.
+//!
+//! | file | job |
+//! |---|---|
+//! | `old_host` | the phases of a drain, and when it ends |
+//! | `successor` | what all other nodes do |
+//! | `links` | whether and how frames can get from one host to the other |
+
+mod links;
+mod old_host;
+mod successor;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::group::Group;
+use crate::host::Host;
+use crate::model::decisions::name_hash;
+use crate::model::drain::{DrainAddress, DrainEvent, DrainGate, DrainStatus};
+use crate::model::event::Action;
+use crate::model::message::{self, Words};
+use crate::model::status::{Condition, GroupStatus};
+use crate::types::{GroupId, Instant, VoterIx};
+use crate::voting::gate_state::GateState;
+use crate::wire::peer::drain::{
+    DrainContent, DrainEntry, DrainOrder, DrainPhase, DrainState, Obstacle,
+};
+use crate::wire::peer::{Entry, Message, Payload};
+
+use super::stale_sessions::StaleSessions;
+use old_host::Progress;
+
+/// Nobody waits for the end of a drain, so it outlasts a pause even where the lease does not.
+const SHORTEST_TERM: Duration = Duration::from_secs(3);
+const LONGEST_TERM: Duration = Duration::from_secs(30);
+/// How long the status shows a drain that has ended.
+const SHOWN: Duration = Duration::from_mins(1);
+
+/// The latest drain of each group.
+#[derive(Debug, Default)]
+pub(crate) struct Drains(BTreeMap<GroupId, Drain>);
+
+#[derive(Debug)]
+struct Drain {
+    id: u64,
+    group: GroupId,
+    group_name: String,
+    /// The name of the old host.
+    node: String,
+    state: DrainState,
+    /// When its phase began.
+    since: Instant,
+    term: Duration,
+    /// When it ends unless it is renewed.
+    until: Instant,
+    /// The addresses for which the gate has it.
+    gated: Vec<IpAddr>,
+    /// `None` on all nodes but the old host.
+    progress: Option<Progress>,
+}
+
+/// What a drain may use during a step.
+pub(crate) struct Step<'a> {
+    pub(crate) now: Instant,
+    pub(crate) host: &'a mut Host,
+    pub(crate) gate: &'a GateState,
+    pub(crate) out: &'a mut Vec<Action>,
+}
+
+impl Drains {
+    pub(crate) fn on_event(&mut self, event: DrainEvent, step: &mut Step<'_>) {
+        match event {
+            DrainEvent::Order { group, id, order } => {
+                let entry = DrainEntry {
+                    group: name_hash(&group),
+                    id,
+                    content: DrainContent::Order(order),
+                };
+                step.out.extend(step.host.others().map(|to| send(to, entry)));
+                self.prepare(&entry, order, true, step);
+            }
+            DrainEvent::Counted(request, count) => {
+                if let Some(drain) = self.0.get_mut(&request.group) {
+                    drain.on_count(step.now, request.at, count);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn receive(&mut self, from: VoterIx, message: &Message, step: &mut Step<'_>) {
+        for entry in &message.entries {
+            let Payload::Drain(entry) = &entry.payload else { continue };
+            let is_same_file = message.head.file == step.host.config().file_hash();
+            let own =
+                self.0.values_mut().find(|drain| drain.id == entry.id && drain.progress.is_some());
+            match (entry.content, own) {
+                (DrainContent::Order(order), None) => {
+                    self.prepare(entry, order, is_same_file, step);
+                }
+                (DrainContent::State(state), None) => {
+                    self.follow(from, entry, state, is_same_file, step);
+                }
+                (DrainContent::Grant { sent_at, is_holder }, Some(drain)) => {
+                    drain.on_grant(from, sent_at, is_holder, step);
+                }
+                (DrainContent::Refusal(why), Some(drain)) => drain.on_refusal(from, why, step),
+                _ => {}
+            }
+        }
+    }
+
+    /// Prepares a drain, if this host holds the group and no other host drains.
+    fn prepare(
+        &mut self,
+        entry: &DrainEntry,
+        order: DrainOrder,
+        is_same_file: bool,
+        step: &mut Step<'_>,
+    ) {
+        let Some(group) = group_of(step.host, entry).filter(|group| group.is_active()) else {
+            return;
+        };
+        let is_busy =
+            |drain: &Drain| drain.id == entry.id || drain.state.phase == DrainPhase::Draining;
+        if self.0.get(&group.id).is_some_and(is_busy) {
+            return;
+        }
+        let drain = Drain::new(step.now, step.host, group, entry.id, step.host.me());
+        let drain = self.replace(drain, step);
+        drain.progress = Some(Progress::new(step.now, order));
+        if !is_same_file {
+            drain.refuse(step.host.me(), Obstacle::OtherFile, step);
+        }
+    }
+
+    fn replace(&mut self, new: Drain, step: &mut Step<'_>) -> &mut Drain {
+        if let Some(mut old) = self.0.remove(&new.group) {
+            old.close_gate(false, step);
+        }
+        self.0.entry(new.group).or_insert(new)
+    }
+
+    /// Does what is due. Returns whether a group may have changed.
+    pub(crate) fn update(
+        &mut self,
+        is_restarting: bool,
+        sessions: &mut StaleSessions,
+        step: &mut Step<'_>,
+    ) -> bool {
+        let mut has_changed = false;
+        for drain in self.0.values_mut() {
+            if drain.progress.is_some() {
+                has_changed |= drain.advance(is_restarting, step);
+            } else if !drain.state.phase.is_over() && step.now >= drain.until {
+                drain.give_up(sessions, step);
+            }
+        }
+        self.0.retain(|_, drain| drain.is_shown(step.now));
+        has_changed
+    }
+
+    /// Whether the last holder of a group may still have clients.
+    pub(crate) fn is_under_way(&self, group: GroupId) -> bool {
+        self.0.get(&group).is_some_and(|drain| !drain.gated.is_empty())
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let ends =
+            self.0.values().filter(|drain| !drain.state.phase.is_over()).map(|drain| drain.until);
+        let sends = self.0.values().filter_map(|drain| drain.progress.as_ref()?.send_at);
+        ends.chain(sends).min()
+    }
+
+    pub(crate) fn describe(&self, host: &Host, now: Instant, group: &mut GroupStatus) {
+        let mut shown = self.0.values().filter(|drain| drain.is_shown(now));
+        let Some(drain) = shown.find(|drain| drain.group_name == group.name) else { return };
+        let words = drain.words(host);
+        group.drain = Some(DrainStatus {
+            id: format!("{:x}", drain.id),
+            group: group.name.clone(),
+            node: drain.node.clone(),
+            phase: drain.state.phase.into(),
+            connections: drain.state.connections,
+            seconds_left: drain.state.seconds_left,
+            text: words.text(),
+        });
+        if drain.state.phase == DrainPhase::Draining {
+            group.conditions.push(Condition::new(drain.since, words));
+        }
+    }
+}
+
+impl Drain {
+    fn new(now: Instant, host: &Host, group: &Group, id: u64, old_host: VoterIx) -> Self {
+        let term = host.config().patience(&group.config).clamp(SHORTEST_TERM, LONGEST_TERM);
+        let state = DrainState {
+            sent_at: Instant::BOOT,
+            phase: DrainPhase::Preparing,
+            obstacle: None,
+            peer: None,
+            connections: None,
+            seconds_left: 0,
+            macs: Default::default(),
+        };
+        Self {
+            id,
+            group: group.id,
+            group_name: group.config.name.clone(),
+            node: host.voter_name(old_host),
+            state,
+            since: now,
+            term,
+            until: now + term,
+            gated: Vec::new(),
+            progress: None,
+        }
+    }
+
+    fn is_shown(&self, now: Instant) -> bool {
+        !self.state.phase.is_over() || now < self.since + SHOWN
+    }
+
+    /// Begins a phase, and logs it if it concerns clients.
+    fn enter(&mut self, phase: DrainPhase, step: &mut Step<'_>) {
+        (self.state.phase, self.since) = (phase, step.now);
+        if let Some(progress) = &mut self.progress {
+            progress.send_at = Some(step.now);
+        }
+        if (DrainPhase::Draining..=DrainPhase::Returned).contains(&phase) {
+            step.out.push(Action::group_note(
+                step.now,
+                Some(&self.group_name),
+                self.words(step.host),
+            ));
+        }
+    }
+
+    fn open_gate(&mut self, until: Instant, addresses: Vec<DrainAddress>, step: &mut Step<'_>) {
+        // A reload may have changed the addresses. All that were ever opened must be closed.
+        self.gated.extend(addresses.iter().map(|address| address.ip));
+        self.gated.sort_unstable();
+        self.gated.dedup();
+        step.out.push(Action::Drain(self.group, DrainGate::Open { id: self.id, until, addresses }));
+    }
+
+    fn close_gate(&mut self, resets: bool, step: &mut Step<'_>) {
+        let addresses = std::mem::take(&mut self.gated);
+        if !addresses.is_empty() {
+            step.out.push(Action::Drain(self.group, DrainGate::Close { addresses, resets }));
+        }
+    }
+
+    fn send(&self, to: VoterIx, content: DrainContent, step: &mut Step<'_>) {
+        step.out.push(send(
+            to,
+            DrainEntry { group: name_hash(&self.group_name), id: self.id, content },
+        ));
+    }
+
+    fn peer<'a>(&self, host: &'a Host) -> Option<&'a crate::config::Node> {
+        host.config().nodes.iter().find(|node| Some(name_hash(&node.name)) == self.state.peer)
+    }
+
+    fn words(&self, host: &Host) -> Words {
+        let peer = self.peer(host).map_or("the new holder", |node| &node.name);
+        message::Drain { group: &self.group_name, node: &self.node, peer, state: &self.state }
+            .into()
+    }
+}
+
+fn group_of<'a>(host: &'a Host, entry: &DrainEntry) -> Option<&'a Group> {
+    host.groups().values().find(|g| !g.is_retired() && name_hash(&g.config.name) == entry.group)
+}
+
+fn send(to: VoterIx, entry: DrainEntry) -> Action {
+    Action::Send { to, entry: Entry::general(Payload::Drain(entry)) }
+}
