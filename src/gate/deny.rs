@@ -19,7 +19,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use crate::io::net::netlink::attributes::ip_bytes;
 use crate::io::net::nftables::{
-    ARP, Field, INET, IPV4, IPV6, POSTROUTING, SetChange, Table, Tables, verdict,
+    ARP, Field, INET, IPV4, IPV6, POSTROUTING, SetChange, Table, Tables, go_to, verdict,
 };
 use crate::types::IfIndex;
 
@@ -179,22 +179,30 @@ fn keys<'a>(addresses: impl Iterator<Item = &'a IpAddr>) -> [BTreeSet<Vec<u8>>; 
     [v4, v6, groups]
 }
 
-/// Adds the chains for incoming packets.
+/// Adds the chains for incoming packets. Every packet of the host pays for each test that it meets,
+/// so a marked one meets only one at each hook.
 fn drop_unmarked(inet: &mut Table, arp: &mut Table) {
     let unmarked = Field::Priority.is_not(&PROOF.to_ne_bytes());
     let (from_bridge, discard) = (Field::IncomingKind.is(BRIDGE), verdict(libc::NF_DROP));
     inet.chain("in", "filter", INET_PREROUTING, FIRST);
-    inet.rule("in", &[&from_bridge, &verdict(RETURN)]);
     inet.chain("bridged", "filter", INET_INPUT, FIRST);
+    for name in ["in-unmarked", "bridged-unmarked", "drop-unless-bridged"] {
+        inet.branch(name);
+    }
+    inet.rule("in", &[&unmarked, &go_to("in-unmarked")]);
+    inet.rule("bridged", &[&unmarked, &from_bridge, &go_to("bridged-unmarked")]);
+    // This takes two rules: a physical interface has no kind, so "is not a bridge" would not match.
+    inet.rule("drop-unless-bridged", &[&from_bridge, &verdict(RETURN)]);
+    inet.rule("drop-unless-bridged", &[&discard]);
     let to = |family, set, at, length| {
         [Field::Family.is(&[family]), Field::Network(at, length).is_in(set)].concat()
     };
     // Switches send their multicast queries to the same group, and those must be answered.
     let solicits = [Field::Protocol.is(&[ICMPV6]), Field::Transport(0, 1).is(&[SOLICITATION])];
-    let solicitation = [to(IPV6, "solicited", 24, 16), solicits.concat()].concat();
+    let solicitation = [solicits.concat(), to(IPV6, "solicited", 24, 16)].concat();
     for packet in [to(IPV4, "v4", 16, 4), to(IPV6, "v6", 24, 16), solicitation] {
-        inet.rule("in", &[&packet, &unmarked, &discard]);
-        inet.rule("bridged", &[&from_bridge, &packet, &unmarked, &discard]);
+        inet.rule("in-unmarked", &[&packet, &go_to("drop-unless-bridged")]);
+        inet.rule("bridged-unmarked", &[&packet, &discard]);
     }
     arp.chain("in", "filter", ARP_INPUT, FIRST);
     // The requested address of an ARP packet.

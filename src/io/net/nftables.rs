@@ -293,6 +293,11 @@ impl Table {
         self.requests.push((NEW_CHAIN, NLM_F_CREATE, message));
     }
 
+    /// Adds a chain that packets reach only by [`go_to`].
+    pub(crate) fn branch(&mut self, name: &str) {
+        self.requests.push((NEW_CHAIN, NLM_F_CREATE, self.head.clone().text(3, name)));
+    }
+
     /// Adds a set. `kind` is the type of its elements as nft(8) shows it, and their length.
     pub(crate) fn set(&mut self, name: &str, kind: (u32, u32), keys: &BTreeSet<Vec<u8>>) {
         let id = u32::try_from(self.requests.len()).unwrap_or(u32::MAX);
@@ -383,7 +388,16 @@ impl Field {
 }
 
 pub(crate) fn verdict(code: i32) -> [Bytes; 1] {
-    let data = Bytes::default().nest(2, &numbers(&[(1, code.cast_unsigned())]));
+    decide(&numbers(&[(1, code.cast_unsigned())]))
+}
+
+/// Continues with the rules of `chain`, and does not come back.
+pub(crate) fn go_to(chain: &str) -> [Bytes; 1] {
+    decide(&numbers(&[(1, libc::NFT_GOTO.cast_unsigned())]).text(2, chain))
+}
+
+fn decide(verdict: &Bytes) -> [Bytes; 1] {
+    let data = Bytes::default().nest(2, verdict);
     [expression("immediate", &numbers(&[(1, VERDICT)]).nest(2, &data))]
 }
 

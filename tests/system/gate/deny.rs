@@ -208,6 +208,7 @@ fn a_changed_rule_is_detected_and_restored() {
         "flush ruleset",
         "delete element inet vipd-test v4 { 192.0.2.9 }",
         "flush chain arp vipd-test in",
+        "flush chain inet vipd-test drop-unless-bridged",
         "insert rule inet vipd-test in drop",
     ] {
         nft(change);
