@@ -22,10 +22,10 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const SOLICITED: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 9);
 pub(crate) const BROADCAST: [u8; 6] = [0xff; 6];
 const SOMEBODY: [u8; 6] = [2, 0, 0, 0, 0, 7];
-const ALL: u16 = 0x0003;
+pub(crate) const ALL: u16 = 0x0003;
 pub(crate) const IPV4: u16 = 0x0800;
 const ARP: u16 = 0x0806;
-const IPV6: u16 = 0x86dd;
+pub(crate) const IPV6: u16 = 0x86dd;
 
 /// A packet socket on one interface.
 pub(crate) struct Tap {
@@ -169,7 +169,7 @@ fn mac_of(name: &str) -> [u8; 6] {
     bytes.try_into().unwrap()
 }
 
-fn ethernet(to: [u8; 6], kind: u16, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn ethernet(to: [u8; 6], kind: u16, payload: &[u8]) -> Vec<u8> {
     let mut frame = to.to_vec();
     frame.extend(SOMEBODY);
     frame.extend(kind.to_be_bytes());
@@ -207,7 +207,17 @@ pub(crate) fn ipv4_with(from: Ipv4Addr, to: Ipv4Addr, data: &[u8]) -> Vec<u8> {
     ethernet(BROADCAST, IPV4, &packet4(from, to, data))
 }
 
-fn marker() -> Vec<u8> {
+/// The Internet checksum of an even number of bytes.
+pub(crate) fn checksum(bytes: &[u8]) -> [u8; 2] {
+    let add = |sum: u16, word: &[u8; 2]| {
+        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes(*word));
+        sum + u16::from(carry)
+    };
+    (!bytes.as_chunks().0.iter().fold(0, add)).to_be_bytes()
+}
+
+/// A frame that the gate ignores.
+pub(crate) fn marker() -> Vec<u8> {
     ipv4(BROADCAST, Ipv4Addr::new(198, 51, 100, 1), Ipv4Addr::new(198, 51, 100, 2))
 }
 

@@ -217,6 +217,33 @@ fn frames_of_the_address_pass_a_tunnel_only_while_the_gate_is_open() {
     assert_eq!(senders, ["192.0.2.1", "192.0.2.9"]);
 }
 
+/// With the source 8.0.x.x, a packet has the type of IPv4 where an Ethernet frame has its type.
+#[test]
+fn a_packet_in_a_tunnel_does_not_pass_as_the_frame_that_it_resembles() {
+    enter();
+    ip("tuntap add mode tun name t0");
+    let mut tunnel = File::options().read(true).write(true).open("/dev/net/tun").unwrap();
+    attach(&tunnel);
+    ip("link set t0 up");
+    let (mut gate, slots, slot) = gate(&Pins::new(), None);
+    let source = [8, 0, 0x45, 0];
+    gate.set_addresses(&[(VIP4.into(), slot), (source.into(), slot)].into()).unwrap();
+    let mut packet = packet4(source.into(), VIP4, &[0; 40]);
+    frames::Tap::open(index("t0"), 0).send_as(&packet, IPV4);
+    tunnel.write_all(&packet).unwrap();
+    assert_eq!(gate.drops().unwrap(), [1, 1]);
+
+    // As a frame, it would now be a TCP segment that a draining host lets in.
+    packet[20..24].copy_from_slice(&[0, 0, 64, 6]);
+    packet[30..34].copy_from_slice(&VIP4.octets());
+    let address =
+        vipd::core::model::drain::DrainAddress { ip: VIP4.into(), own: None, forward: None };
+    gate.drains().open_until(&address, 1, clock::boot() + LONG).unwrap();
+    slots.set_has_drain(slot, true);
+    tunnel.write_all(&packet).unwrap();
+    assert_eq!(gate.drops().unwrap(), [2, 1]);
+}
+
 /// Connects `file` to the tunnel `t0`.
 #[allow(unsafe_code, reason = "no safe API attaches to a tunnel")]
 fn attach(file: &File) {

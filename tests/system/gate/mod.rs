@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 
 mod deny;
+mod drain;
 mod frames;
 mod interfaces;
 mod persistence;
@@ -104,7 +105,10 @@ fn frames_of_a_virtual_mac_pass_only_while_the_gate_is_open() {
         gate.set_addresses(&[(own.entry(), slot), (other_link.entry(), slot)].into()).unwrap();
         for (way, place) in [(Way::In, 0..6), (Way::Out, 6..12)] {
             let frame = |mac: VirtualMac| {
-                let mut frame = ipv4([0xff; 6], OTHER4, OTHER4);
+                let mut frame = match family {
+                    Family::V4 => ipv4([0xff; 6], OTHER4, OTHER4),
+                    Family::V6 => frames::ipv6([0xff; 6], frames::OTHER6, frames::OTHER6),
+                };
                 frame[place.clone()].copy_from_slice(&mac.mac().0);
                 frame
             };
@@ -112,6 +116,8 @@ fn frames_of_a_virtual_mac_pass_only_while_the_gate_is_open() {
             assert!(cable.passes(&gate, way, &frame(own)), "{family:?} {way:?}, open");
             slots.shut(slot);
             assert!(!cable.passes(&gate, way, &frame(own)), "{family:?} {way:?}, shut");
+            // Some of the gate's instructions let a frame pass if they read beyond its end.
+            assert!(!cable.passes(&gate, way, &frame(own)[..20]), "{family:?} {way:?}, short");
             assert!(cable.passes(&gate, way, &frame(other_router)), "{family:?} {way:?}, other");
         }
     }
@@ -130,6 +136,26 @@ fn a_sender_cannot_bypass_the_gate_by_declaring_another_protocol() {
     slots.open_until(slot, clock::boot() + LONG);
     let frame = ipv4([0xff; 6], VIP4, OTHER4);
     assert!(cable.passes_as(&gate, Way::Out, &frame, 0x0806));
+}
+
+#[test]
+fn a_frame_that_ends_after_the_address_is_dropped() {
+    let cable = Cable::new();
+    let (gate, ..) = gate(&Pins::new(), None);
+    for (way, frame, end) in [
+        (Way::In, ipv4(cable.mac, OTHER4, VIP4), 34),
+        (Way::Out, ipv4(cable.mac, VIP4, OTHER4), 30),
+        (Way::In, frames::ipv6(cable.mac, frames::OTHER6, VIP6), 54),
+        (Way::Out, frames::ipv6(cable.mac, VIP6, frames::OTHER6), 38),
+    ] {
+        for length in end - 8..frame.len() {
+            assert_eq!(
+                cable.passes(&gate, way, &frame[..length]),
+                length < end,
+                "{way:?} {length}"
+            );
+        }
+    }
 }
 
 #[test]
