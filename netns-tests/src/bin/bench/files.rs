@@ -40,14 +40,18 @@ pub(crate) fn config(lab: &Lab, setting: Setting, size: Size, index: usize) -> R
         Setting::SlowKeepalived => Ok(of_keepalived(SLOW_INTERVAL, size, index)),
         Setting::Vrrp => Ok(with_vrrp(size)),
         Setting::Lease => Ok(with_lease(lab, &PRIORITIES, size)?.text()),
-        Setting::PatientLease => {
-            Ok(with_lease(lab, &PRIORITIES, size)?.lease(PATIENT_LEASE).text())
-        }
+        Setting::PatientLease => Ok(with_times_of_init(lab, size)?.text()),
         Setting::ShortLease => {
             let config = with_lease(lab, &PRIORITIES, size)?;
             Ok(config.lease(SHORTEST_LEASE).queue_time(SHORT_QUEUE_TIME).text())
         }
     }
+}
+
+/// Three nodes with the lease and the interval that `vipctl init` writes.
+pub(crate) fn with_times_of_init(lab: &Lab, size: Size) -> Result<Config> {
+    let config = with_lease(lab, &PRIORITIES, size)?.lease(PATIENT_LEASE);
+    Ok(config.map_groups(|group| group.interval(SLOW_INTERVAL)))
 }
 
 /// A cluster with a node for each of `priorities`. Writes its secret.

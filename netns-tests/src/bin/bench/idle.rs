@@ -8,13 +8,13 @@ use netns_tests::{Result, Stamp, pause};
 use crate::bed::{BACKUP, Bed, HOLDER};
 use crate::measure::{PERCENT, Samples, Table};
 use crate::progress::Progress;
-use crate::setting::Setting::{self, Lease, ShortLease, Vrrp};
+use crate::setting::Setting::{self, Keepalived, Lease, PatientLease, ShortLease, Vrrp};
 use crate::setting::Size;
 
 /// Number of measurements of processor time; their median is the result.
 pub(crate) const REPETITIONS: usize = 5;
 /// Both programs have sent their last announcements after this time.
-const START_UP: Duration = Duration::from_secs(6);
+pub(crate) const START_UP: Duration = Duration::from_secs(6);
 pub(crate) const ROLES: [(usize, &str); 2] = [(HOLDER, "holder"), (BACKUP, "backup")];
 
 /// The costs by setting, size and host.
@@ -28,7 +28,9 @@ pub(crate) struct Costs {
 /// Measures the daemons of all settings with one group.
 pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress) -> Result<Table> {
     progress.show("idle: starting the hosts");
-    let mut beds = Bed::start_all(&Setting::QUICK.map(|setting| (setting, Size::ONE)), chosen)?;
+    let settings = Setting::QUICK.into_iter().chain([PatientLease]);
+    let wanted: Vec<_> = settings.map(|setting| (setting, Size::ONE)).collect();
+    let mut beds = Bed::start_all(&wanted, chosen)?;
     let costs = costs(&mut beds, window, "idle", progress)?;
     let mut rows = Vec::new();
     for (setting, target) in [(Lease, Some(3.0)), (Vrrp, Some(1.0)), (ShortLease, None)] {
@@ -39,6 +41,16 @@ pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress)
             rows.push(cpu);
             rows.push(costs.wake_ups.row(&format!("wake-ups, {role}"), "a second", setting, key));
         }
+    }
+    for (index, role) in ROLES {
+        let row = |samples: &Samples<_>, what, unit| {
+            let theirs = samples.of((Keepalived, (Size::ONE, HOLDER)));
+            let row =
+                samples.row(&format!("{what}, {role}"), unit, PatientLease, (Size::ONE, index));
+            row.against("keepalived 100 ms, holder", theirs)
+        };
+        rows.push(row(&costs.cpu, "CPU", PERCENT).target(1.0));
+        rows.push(row(&costs.wake_ups, "wake-ups", "a second"));
     }
     for setting in [Lease, Vrrp] {
         let key = (Size::ONE, HOLDER);
@@ -90,6 +102,6 @@ pub(crate) fn costs(
     Ok(costs)
 }
 
-fn number(count: u64) -> f64 {
+pub(crate) fn number(count: u64) -> f64 {
     u32::try_from(count).map_or(f64::MAX, f64::from)
 }

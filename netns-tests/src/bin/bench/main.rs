@@ -8,15 +8,18 @@ mod addresses;
 mod bed;
 mod busy;
 mod checks;
+mod connections;
 mod disturbances;
 mod files;
 mod groups;
 mod idle;
 mod measure;
 mod outages;
+mod packets;
 mod print;
 mod progress;
 mod setting;
+mod site;
 mod voters;
 
 use std::path::PathBuf;
@@ -29,6 +32,7 @@ use netns_tests::Result;
 use measure::Table;
 use progress::Progress;
 use setting::Setting;
+use site::Program;
 
 /// Measures vipd against keepalived: outages, connections cut, processor time, memory, reloads.
 #[derive(Parser)]
@@ -39,7 +43,7 @@ struct Arguments {
     /// Number of runs of each disturbance
     #[arg(long, default_value_t = 5, value_name = "N")]
     runs: usize,
-    /// Add columns for the vipd in this directory to the table of disturbances
+    /// Also measure the vipd in this directory, in the parts `disturbances`, `packets` and `connections`
     #[arg(long, value_name = "DIRECTORY", value_parser = vipd_in)]
     before: Option<PathBuf>,
     /// Seconds for each of the five measurements of processor time
@@ -84,6 +88,10 @@ enum Only {
     Disturbances,
     /// Processor time, wake-ups and memory with one group
     Idle,
+    /// Processor time of a small packet, and requests a second through HAProxy
+    Packets,
+    /// The holder of 100,000 connections, and the clients that are told of its power loss
+    Connections,
     /// Processor time with hundreds of groups
     Groups,
     /// Reloads, takeovers and processor time with thousands of addresses
@@ -112,7 +120,15 @@ impl Arguments {
     }
 
     fn parts(&self) -> Vec<Only> {
-        let usual = [Only::Outages, Only::Disturbances, Only::Idle, Only::Groups, Only::Addresses];
+        let usual = [
+            Only::Outages,
+            Only::Disturbances,
+            Only::Idle,
+            Only::Packets,
+            Only::Connections,
+            Only::Groups,
+            Only::Addresses,
+        ];
         let all = usual.into_iter().chain([Only::Repairs, Only::Voters, Only::Checks]);
         let named: Vec<Only> =
             all.clone().chain([Only::Power]).filter(|part| self.only.contains(part)).collect();
@@ -150,17 +166,20 @@ fn measure(arguments: &Arguments) -> Vec<Result<Table>> {
     if let Some(minutes) = arguments.busy {
         return vec![busy::measure(&settings, minutes, &progress)];
     }
+    let before = arguments.before.as_deref();
+    let builds = Program::builds(&settings, before);
     let mut results = Vec::new();
     for part in arguments.parts() {
         results.push(match part {
             Only::Outages => outages::of_failures(&settings, faults, &progress),
             Only::Power => outages::of_power(&settings, faults, &progress),
             Only::Disturbances => {
-                let before = arguments.before.as_deref();
                 results.extend(disturbances::measure(&settings, arguments.runs, before, &progress));
                 continue;
             }
             Only::Idle => idle::measure(&settings, window, &progress),
+            Only::Packets => packets::measure(&builds, &progress),
+            Only::Connections => connections::measure(&builds, &progress),
             Only::Groups => groups::measure(&settings, window, &progress),
             Only::Addresses => addresses::measure(&settings, faults, window, &progress),
             Only::Repairs => outages::of_repairs(&settings, faults, &progress),

@@ -52,6 +52,10 @@ pub(crate) struct Measure {
     pub(crate) unit: &'static str,
     /// Largest allowed ratio of the medians.
     pub(crate) target: Option<f64>,
+    /// Whether the smallest value is the worst.
+    pub(crate) more_is_better: bool,
+    /// Smallest allowed ratio of the medians.
+    pub(crate) floor: Option<f64>,
     /// Largest allowed median of vipd.
     pub(crate) limit: Option<f64>,
     /// Whether every value of vipd must be zero.
@@ -65,7 +69,18 @@ pub(crate) struct Measure {
 impl Measure {
     pub(crate) fn new(name: &str, unit: &'static str, vipd: Vec<f64>) -> Self {
         let (name, peer, theirs) = (name.to_owned(), String::new(), Vec::new());
-        Self { name, unit, target: None, limit: None, never: false, peer, theirs, vipd }
+        Self {
+            name,
+            unit,
+            target: None,
+            more_is_better: false,
+            floor: None,
+            limit: None,
+            never: false,
+            peer,
+            theirs,
+            vipd,
+        }
     }
 
     pub(crate) fn against(self, peer: &str, theirs: Vec<f64>) -> Self {
@@ -74,6 +89,10 @@ impl Measure {
 
     pub(crate) fn target(self, ratio: f64) -> Self {
         Self { target: Some(ratio), ..self }
+    }
+
+    pub(crate) fn floor(self, ratio: f64) -> Self {
+        Self { floor: Some(ratio), ..self }
     }
 
     pub(crate) fn limit(self, median: f64) -> Self {
@@ -92,7 +111,7 @@ impl Measure {
 
     /// Whether there is a target, and everything that it needs was measured.
     pub(crate) fn is_judged(&self) -> bool {
-        let has_ratio = self.target.is_some() && !self.theirs.is_empty();
+        let has_ratio = self.target.or(self.floor).is_some() && !self.theirs.is_empty();
         !self.vipd.is_empty() && (has_ratio || self.limit.is_some() || self.never)
     }
 
@@ -100,14 +119,16 @@ impl Measure {
         let Some(ours) = Summary::of(&self.vipd) else { return false };
         let by_peer = self.target.zip(Summary::of(&self.theirs)).map(|(t, peer)| t * peer.median);
         by_peer.into_iter().chain(self.limit).any(|most| ours.median > most)
+            || self.floor.zip(self.ratio()).is_some_and(|(least, ratio)| ratio < least)
             || (self.never && ours.max > 0.0)
     }
 
     pub(crate) fn goal(&self) -> String {
         let ratio = self.target.map(|t| format!("<= {t}x"));
+        let floor = self.floor.map(|f| format!(">= {f}x"));
         let limit = self.limit.map(|l| format!("<= {l}"));
         let never = self.never.then(|| "always 0".to_owned());
-        [ratio, limit, never].into_iter().flatten().collect::<Vec<_>>().join(", ")
+        [ratio, floor, limit, never].into_iter().flatten().collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -161,6 +182,12 @@ mod tests {
         assert!(measure(&[1.0], &[0.0]).target(1.0).missed());
         assert!(!measure(&[0.0], &[0.0]).target(1.0).missed());
         assert!(!measure(&[1.0], &[]).target(1.0).is_judged());
+    }
+
+    #[test]
+    fn a_floor_is_missed_by_a_lower_ratio() {
+        assert!(measure(&[98.0], &[100.0]).floor(0.99).missed());
+        assert!(!measure(&[101.0], &[100.0]).floor(0.99).missed());
     }
 
     #[test]

@@ -19,6 +19,7 @@ pub(crate) fn json(table: &Table) {
             "vipd": Summary::of(&measure.vipd),
             "ratio": measure.ratio(),
             "target": measure.target,
+            "floor": measure.floor,
             "limit": if measure.never { Some(0.0) } else { measure.limit },
             "missed": measure.missed(),
         });
@@ -82,15 +83,16 @@ fn grid(lines: &[Vec<Cell>], paint: Paint) {
 
 fn cells(measure: &Measure) -> [String; 8] {
     let number = |value: Option<f64>| value.map_or("-".to_owned(), short);
+    let worst = |s: Summary| if measure.more_is_better { s.min } else { s.max };
     let (ours, theirs) = (Summary::of(&measure.vipd), Summary::of(&measure.theirs));
     [
         measure.name.clone(),
         measure.unit.to_owned(),
         number(ours.map(|s| s.median)),
-        number(ours.map(|s| s.max)),
+        number(ours.map(worst)),
         measure.peer.clone(),
         number(theirs.map(|s| s.median)),
-        number(theirs.map(|s| s.max)),
+        number(theirs.map(worst)),
         number(measure.ratio()),
     ]
 }
