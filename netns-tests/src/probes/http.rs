@@ -174,18 +174,28 @@ fn responder(response: &[u8]) -> Option<String> {
 /// # Errors
 /// If there is no answer within `timeout`, or it is no success.
 pub fn get(client: &Host, target: SocketAddr, timeout: Duration) -> Result<String> {
+    get_path(client, target, "/", timeout)
+}
+
+/// The same for another path.
+pub fn get_path(
+    client: &Host,
+    target: SocketAddr,
+    path: &str,
+    timeout: Duration,
+) -> Result<String> {
     run_in(client.namespace(), || {
         let fetch = || -> std::io::Result<Vec<u8>> {
             let mut stream = TcpStream::connect_timeout(&target, timeout)?;
             stream.set_read_timeout(Some(timeout))?;
-            stream.write_all(b"GET / HTTP/1.0\r\nHost: vip\r\n\r\n")?;
+            stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: vip\r\n\r\n").as_bytes())?;
             let mut response = Vec::new();
             stream.read_to_end(&mut response)?;
             Ok(response)
         };
-        let response = fetch().map_err(Error::io(format!("GET http://{target}/")))?;
+        let response = fetch().map_err(Error::io(format!("GET http://{target}{path}")))?;
         responder(&response).ok_or_else(|| Error::Answer {
-            what: format!("GET http://{target}/"),
+            what: format!("GET http://{target}{path}"),
             text: String::from_utf8_lossy(&response).into_owned(),
         })
     })

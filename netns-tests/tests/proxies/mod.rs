@@ -1,6 +1,7 @@
 //! Proxies, and the connections of their clients.
 
 mod connections;
+mod graceful;
 mod hiccups;
 mod proxy;
 mod proxy_supervision;

@@ -1,0 +1,139 @@
+//! What the commands, the events and the metrics tell an operator.
+
+use std::path::Path;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+
+use netns_tests::cluster::{printed, wait_event};
+use netns_tests::load_balancers::assert_contains;
+use netns_tests::peer::vipd::Vipd;
+use netns_tests::session::{Activity, Session};
+use netns_tests::three_nodes::Daemon;
+use netns_tests::{Result, Stamp, http, run, wait_until};
+
+use super::{DATABASE, LONG, Layout, Site, TIMEOUT, assert_exit, assert_work, wait_reset};
+use crate::common::{GROUP, SECOND, VIP};
+
+/// Asserts that host number `n` refuses a graceful move to host number `to`.
+fn assert_refused(site: &mut Site, n: usize, to: usize, why: &str) -> Result {
+    let to = site.name(to);
+    let output = site.nodes.vipd(n).ctl(&["move", GROUP, &to, "--graceful", LONG])?;
+    assert!(!output.status.success(), "{}", printed(&output));
+    assert_contains(&printed(&output), &[why, "Nothing has moved"]);
+    Ok(())
+}
+
+/// Waits until every host has the event, and these values of the two metrics.
+fn wait_reported(site: &mut Site, event: &str, draining: u8, connections: usize) -> Result {
+    let old = site.name(site.old);
+    let labels = format!("{{group=\"{GROUP}\",host=\"{old}\"}}");
+    let lines = [
+        format!("vipd_draining{labels} {draining}"),
+        format!("vipd_draining_connections{labels} {connections}"),
+    ];
+    for n in 0..site.nodes.hosts.len() {
+        wait_event(site.nodes.vipd(n), event, &old, TIMEOUT)?;
+        let server = format!("192.168.34.{}:8113", 132 + n).parse().expect("an address");
+        wait_until(&format!("the metrics {lines:?}"), TIMEOUT, || {
+            let metrics = http::get_path(&site.nodes.client, server, "/metrics", TIMEOUT)?;
+            Ok(lines.iter().all(|line| metrics.contains(line)))
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_drain_is_reported_outlasts_ctrl_c_and_excludes_a_second_one() -> Result {
+    let mut site = Site::start("command", Layout::Lease, "[http]\nport = 8113")?;
+    let third = 3 - site.old - site.new;
+    let connections = site.connect()?;
+    let command = site.begin_move(third)?;
+    command.signal(Signal::SIGINT)?;
+    assert_exit(command, 1, "Repeat the command")?;
+    wait_reported(&mut site, "draining", 1, connections.len())?;
+    for n in 0..3 {
+        assert_refused(&mut site, n, third, "one draining host at a time")?;
+    }
+    assert!(site.is_served_by(site.new)?);
+
+    let command = site.begin_move(third)?;
+    assert_work(&connections);
+    drop(connections);
+    site.assert_finishes(command)?;
+    wait_reported(&mut site, "drained", 0, 0)
+}
+
+#[test]
+fn a_repeated_standby_waits_for_the_same_connections() -> Result {
+    let mut site = Site::start("standby", Layout::Pair, "")?;
+    let (connections, standby) = (site.connect()?, ["standby", "--graceful", LONG]);
+    let command = site.begin(site.old, &standby)?;
+    command.signal(Signal::SIGINT)?;
+    assert_exit(command, 1, "Repeat the command")?;
+    let command = site.begin(site.old, &standby)?;
+    site.wait_served_by(site.new)?;
+    assert_work(&connections);
+    drop(connections);
+    site.assert_finishes(command)?;
+    assert_contains(&site.nodes.ctl(site.old, &standby)?, &["no connections to finish"]);
+    Ok(())
+}
+
+fn run_out_of_time(mut site: Site) -> Result {
+    let (sessions, began) = (site.sessions()?, Stamp::now());
+    let output = site.nodes.ctl(site.old, &["standby", "--graceful", "3s"])?;
+    assert_contains(&output, &["the time is up", "has reset 6 connection(s)"]);
+    println!("all clients were reset after {:.1?}", wait_reset(&sessions)?.since(began));
+    assert!(sessions.iter().filter_map(Session::end).all(|end| end.at >= began + 3 * SECOND));
+    let holder = site.nodes.wait_holder_but(Some(site.old), TIMEOUT)?;
+    site.wait_only_holder(holder)?;
+    site.wait_served_by(holder).map(drop)
+}
+
+#[test]
+fn the_rest_is_reset_and_counted_when_the_time_is_up_with_a_lease() -> Result {
+    run_out_of_time(Site::start("time-up", Layout::Lease, "")?)
+}
+
+#[test]
+fn the_rest_is_reset_and_counted_when_the_time_is_up_in_a_pair() -> Result {
+    run_out_of_time(Site::start("pair-time-up", Layout::Pair, "")?)
+}
+
+/// Its packets for the address no longer leave its host.
+#[test]
+fn a_client_on_the_new_holder_is_reset_and_counted() -> Result {
+    let mut site = Site::start("local", Layout::Lease, "")?;
+    let new = site.nodes.hosts[site.new].clone();
+    let session = Session::open(&new, (VIP, DATABASE).into(), Activity::Waiting)?;
+    let output = site.nodes.ctl(site.old, &["move", GROUP, new.name(), "--graceful", LONG])?;
+    assert_contains(&output, &["cut 1 connection(s)"]);
+    wait_reset(&[session]).map(drop)
+}
+
+#[test]
+#[ignore = "builds an earlier release"]
+fn a_move_to_or_from_an_earlier_release_is_refused() -> Result {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/old-package.sh");
+    let made = run::output(&[script, "c0ab011"], "", Duration::from_hours(1))?;
+    assert!(made.status.success(), "{}", printed(&made));
+    let program = Path::new(String::from_utf8_lossy(&made.stdout).trim()).with_file_name("vipd");
+
+    let mut site = Site::start("earlier", Layout::Lease, "")?;
+    let (current, earlier) = (site.old, site.new);
+    site.quit(earlier)?;
+    let vipd = Vipd::start_program(&program, &site.nodes.hosts[earlier], &site.config, &[], &[])?;
+    site.nodes.daemons[earlier] = Some(Daemon::Vipd(vipd));
+    for (from, to) in [(current, earlier), (earlier, current)] {
+        site.nodes.ctl(to, &["wait"])?;
+        site.wait_served_by(from)?;
+        let connections = site.connect()?;
+        assert_refused(&mut site, current, to, "older release")?;
+        assert_work(&connections);
+        assert_eq!(site.nodes.holders()?, [from]);
+        let name = site.name(to);
+        site.nodes.ctl(current, &["move", GROUP, &name])?;
+    }
+    Ok(())
+}
