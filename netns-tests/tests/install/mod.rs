@@ -7,6 +7,7 @@ mod kernels;
 mod migrate;
 mod package;
 mod quick_start;
+mod reboots;
 mod stack;
 mod stored;
 mod upgrade;
