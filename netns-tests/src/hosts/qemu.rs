@@ -20,7 +20,7 @@ use std::time::Duration;
 use crate::clock::{pause, wait_until};
 use crate::{Error, Result, run};
 
-pub use cluster::{Cluster, HOSTS, Network, VIP};
+pub use cluster::{Cluster, HOSTS, Network, VIP, VIP6};
 pub use image::Release;
 pub use qmp::Event;
 use qmp::Qmp;

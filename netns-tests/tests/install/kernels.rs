@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use netns_tests::config::{Config, Group, Node, Safety};
-use netns_tests::qemu::{Cluster, HOSTS, Machine, Network, Release, VIP, tools};
+use netns_tests::qemu::{Cluster, HOSTS, Machine, Network, Release, VIP, VIP6, tools};
 use netns_tests::{Error, Result};
 
 /// Time limit for all tests of the gate.
@@ -117,6 +117,68 @@ fn three_hosts_serve_with_the_rights_of_the_unit_on_debian_12() -> Result {
 #[ignore = "takes minutes"]
 fn three_hosts_serve_with_the_rights_of_the_unit_on_debian_13() -> Result {
     platform("unit-13", Release::Trixie)
+}
+
+/// A client that sends one line at once, and another one when the file `/run/moved` appears.
+const TWO_LINES: &str = "(echo; until [ -e /run/moved ]; do sleep 1; done; echo) | nc $1 7";
+
+/// A connection of each family finishes on the old host, while the new one accepts others.
+fn graceful_move(name: &str, release: Release) -> Result {
+    let mut cluster = boot(name, release)?;
+    cluster.connect(Network::Flat)?;
+    cluster.machine.write("/run/server", "while read -r line; do echo $1; done")?;
+    cluster.machine.write("/run/client", TWO_LINES)?;
+    for host in HOSTS {
+        cluster.run(host, &format!("nc -ll -p 7 -e sh /run/server {host} </dev/null &"))?;
+    }
+    cluster.start(&Cluster::config(Safety::Lease).text())?;
+    for host in HOSTS {
+        cluster.wait("a host that is ready", |cluster| {
+            Ok(cluster.ctl(host, "wait --timeout 5")?.0 == "0")
+        })?;
+    }
+    let old = cluster.wait_served(None)?;
+    let wait_printed = |cluster: &mut Cluster, text: &str| {
+        cluster.wait(text, |cluster| Ok(cluster.machine.run("cat /run/log")?.contains(text)))
+    };
+    let answers = |cluster: &mut Cluster| {
+        cluster.machine.run("cat /run/answers").map(|all| all.matches(old).count())
+    };
+    for address in [VIP, VIP6] {
+        cluster.run("client", &format!("sh /run/client {address} >>/run/answers </dev/null &"))?;
+    }
+    cluster.wait("two connections", |cluster| Ok(answers(cluster)? == 2))?;
+
+    cluster.ctl(old, "standby --graceful 10m >/run/log 2>&1 </dev/null & vipctl=$!")?;
+    wait_printed(&mut cluster, "is finishing 2 connection(s)")?;
+    let new = cluster.wait_served(Some(old))?;
+    for address in [VIP, VIP6] {
+        assert_eq!(cluster.run("client", &format!("sh -c 'echo | nc {address} 7'"))?.trim(), new);
+    }
+    cluster.machine.run("touch /run/moved")?;
+    wait_printed(&mut cluster, "none was cut")?;
+    println!("{}", cluster.machine.run("wait $vipctl && cat /run/log")?);
+    assert_eq!(answers(&mut cluster)?, 4);
+    assert_eq!(cluster.rounds()?.1, 0);
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn three_hosts_move_gracefully_on_debian_11() -> Result {
+    graceful_move("graceful-11", Release::Bullseye)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn three_hosts_move_gracefully_on_debian_12() -> Result {
+    graceful_move("graceful-12", Release::Bookworm)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn three_hosts_move_gracefully_on_debian_13() -> Result {
+    graceful_move("graceful-13", Release::Trixie)
 }
 
 /// Runs commands of `tc` on a host.

@@ -14,9 +14,10 @@ use crate::{Error, Result};
 
 /// The names of the hosts. Each has a directory of that name in `/run`.
 pub const HOSTS: [&str; 3] = ["hap1", "hap2", "hap3"];
-/// The virtual addresses.
+/// The virtual IPv4 address.
 pub const VIP: &str = "192.168.34.85";
-const VIP6: &str = "fd00:34::85";
+/// The virtual IPv6 address.
+pub const VIP6: &str = "fd00:34::85";
 /// Programs of which `busybox` has no version, or one that can do too little.
 const TOOLS: [&str; 6] = ["ipvsadm", "ip", "tc", "nft", "prlimit", "setpriv"];
 /// How long to wait for a state. Beside other emulated machines, a daemon needs over a minute to start.

@@ -39,7 +39,7 @@ const MODULES: [&str; 12] = [
 ];
 
 /// Further modules of a machine for tests of the network.
-const NETWORK_MODULES: [&str; 12] = [
+const NETWORK_MODULES: [&str; 13] = [
     "ip_vs",
     "ip_vs_rr",
     "bonding",
@@ -52,6 +52,7 @@ const NETWORK_MODULES: [&str; 12] = [
     "nft_chain_nat",
     "nft_nat",
     "nft_ct",
+    "tcp_diag",
 ];
 
 /// A Debian release, for its kernel.
