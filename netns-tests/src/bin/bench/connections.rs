@@ -88,16 +88,18 @@ fn costs(site: &Site, ip: IpAddr) -> Result<Costs> {
     let (listener, pids) = (listen(site, ip)?, tree(site.daemons[HOLDER].pid()));
     run_in(site.client.namespace(), || {
         let (mut costs, mut open) = (Costs::default(), Vec::new());
+        // The holder lists its connections only every few seconds, which a short window could miss.
+        let (before, began) = (Usage::of(&pids), Stamp::now());
         for _ in 0..REPETITIONS {
-            let (before, began) = (Usage::of(&pids), Stamp::now());
             for _ in 0..NEW {
                 open.push(connect(&listener).map_err(Error::io("open a further connection"))?);
                 pause(EVERY);
             }
-            let (after, time) = (Usage::of(&pids), Stamp::now().since(began));
-            costs.cpu.push(100.0 * after.cpu.saturating_sub(before.cpu).div_duration_f64(time));
-            costs.rss.push(number(after.rss_kib) * 1024.0 / 1e6);
+            costs.rss.push(number(Usage::of(&pids).rss_kib) * 1024.0 / 1e6);
         }
+        let (after, time) = (Usage::of(&pids), Stamp::now().since(began));
+        costs.cpu.push(100.0 * after.cpu.saturating_sub(before.cpu).div_duration_f64(time));
+
         Ok(costs)
     })
 }
