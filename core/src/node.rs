@@ -464,7 +464,7 @@ impl Node {
             touched = EVERY_GROUP;
         }
         let mut step = drain::Step { now, host: &mut self.host, gate: &self.gate, out };
-        if self.drains.update(self.lifecycle.is_restarting(), &mut self.stale_sessions, &mut step) {
+        if self.drains.update(&self.lifecycle, &mut self.stale_sessions, &mut step) {
             touched = EVERY_GROUP;
         }
         moves::probe_gaps(&mut self.host, now, out);

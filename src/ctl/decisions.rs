@@ -12,6 +12,7 @@ use crate::core::requests::decisions::{DecisionRequest, groups_left_unserved};
 use jiff::Timestamp;
 
 use super::failure::Failure;
+use super::graceful::warn_of_drains;
 use super::terminal::{confirmed, json_line, print};
 
 const MAINTENANCE_WARNING: &str = "\
@@ -27,6 +28,9 @@ pub(super) async fn decide(common: &Common, command: &DecisionCommand) -> Result
         let node = asked.node.as_deref().unwrap_or(&status.node);
         let group = asked.group.as_deref();
         let about = group.map_or_else(|| About::standby(node), |group| About::ban(group, node));
+        warn_of_drains(&status, |found, _| {
+            found.active.as_deref() == Some(node) && group.is_none_or(|name| name == found.name)
+        });
         let left = groups_left_unserved(&status, &about);
         if !left.is_empty() {
             let question = format!(

@@ -10,6 +10,7 @@ use crate::cli::tools::DrillArgs;
 use crate::cli::{CONFIG_FILE, Common, exit};
 use crate::config;
 use crate::core::model::status::Status;
+use crate::core::requests::moving::check_drill;
 use crate::io::system::clock;
 use crate::types::Instant;
 use jiff::Timestamp;
@@ -34,6 +35,10 @@ pub(super) async fn drill(common: &Common, args: &DrillArgs) -> Result<u8, Failu
     let client = Client::new(common.socket());
     let status = client.status().await?;
     let at = address(&status, args)?;
+    if status.groups.iter().any(|group| group.name == args.group && group.draining().is_some()) {
+        // The draining host cannot reach the address, which would hide the real reason.
+        check_drill(&status, &args.group).map_err(Failure::Other)?;
+    }
     let elections = status.groups.iter().filter(|g| g.lease.is_none()).flat_map(|g| &g.elections);
     let interval = elections.map(|election| election.learned_interval_ms).max().unwrap_or(0);
     let limit = LIMIT + status.vote_time() + 4 * Duration::from_millis(interval);

@@ -11,7 +11,7 @@ use crate::api::output::{Decision, Handover};
 use crate::api::{DecisionRequest, view};
 use crate::cli::{Common, exit};
 use crate::core::model::drain::{DrainPhase, DrainStatus};
-use crate::core::model::status::Status;
+use crate::core::model::status::{GroupStatus, Status};
 use crate::io::system::clock;
 
 use super::failure::Failure;
@@ -55,6 +55,18 @@ pub(super) async fn standby(common: &Common, asked: &DecisionRequest) -> Result<
     }
     finish(common, &drains, &json_line(&Decision { drains: drains.clone(), ..decision }))?;
     Ok(if report.not_kept.is_some() { exit::FAILED } else { exit::OK })
+}
+
+/// Says which drains an ordinary move or standby is about to break.
+pub(super) fn warn_of_drains(
+    status: &Status,
+    moves_on: impl Fn(&GroupStatus, &DrainStatus) -> bool,
+) {
+    for group in &status.groups {
+        if let Some(drain) = group.draining().filter(|drain| moves_on(group, drain)) {
+            let _ = writeln!(io::stderr(), "warning: {}. Another move cuts them", drain.text);
+        }
+    }
 }
 
 /// A closed output must not end the waiting, nor hide a failure.
@@ -105,7 +117,7 @@ async fn wait(client: &Client, mut watched: Vec<DrainStatus>) -> Result<Vec<Drai
             } else if clock::now() >= seen_at + PATIENCE {
                 return Err(Failure::Other(format!(
                     "vipd on this host has stopped or restarted, so it is not known whether {} has \
-                     finished its connections. Check `vipctl events` on another host",
+                     finished its connections. Check `vipctl events`",
                     drain.node
                 )));
             }

@@ -13,6 +13,7 @@ use crate::core::model::duration::format_duration;
 use crate::io::system::clock;
 
 use super::failure::Failure;
+use super::graceful::warn_of_drains;
 use super::terminal::{json_line, print};
 
 /// How long a cloud may take to follow, and how often the status is read meanwhile.
@@ -32,6 +33,11 @@ pub(super) async fn hand_over(
         let report = |text: &str| drop(io::stderr().write_all(text.as_bytes()));
         let waited = draining::drain(&client, (group, node), limit, report).await?;
         waited.map_err(Failure::Other)?;
+    }
+    if let Ok(status) = client.status().await {
+        warn_of_drains(&status, |found, drain| {
+            found.name == group && found.active.as_deref() != Some(node) && drain.node != node
+        });
     }
     let began = clock::now();
     let report = client.hand_over(group, node).await?;

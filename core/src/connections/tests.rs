@@ -88,7 +88,7 @@ fn connections_above_the_limit_are_left_out_and_counted() {
 fn many_ipv6_connections_continue_in_overflow_buckets() {
     let ip = |n: u128| IpAddr::from((0xfd00 << 112 | n).to_be_bytes());
     let held = BTreeSet::from([ip(1)]);
-    let one = |n| Connection::new((ip(1), 443).into(), (ip(n + 2), 40_000).into()).unwrap();
+    let one = |n: u128| Connection::new((ip(1), 443).into(), (ip(n + 2), 40_000).into()).unwrap();
     let (mut table, mut peers) = (ConnectionTable::default(), PeerTables::default());
     for (ms, count) in [(1000, 100_000), (9000, 10)] {
         let all: Vec<_> = (0..count).map(one).collect();

@@ -63,13 +63,12 @@ impl Group {
         }
     }
 
-    /// Removes the addresses of a drain, and then ends the connections that are left.
+    /// Removes the addresses of a drain. Its connections end at once, as the other hosts are told,
+    /// even if this host gets the group back before the addresses are gone.
     pub(crate) fn end_drain(&mut self, now: Instant, out: &mut Out<'_>) {
-        self.may_drain = false;
-        if self.is_draining() {
-            self.addresses.set_wanted(now, false);
-            self.settle(now, out);
-        }
+        self.addresses.set_wanted(now, false);
+        self.end_connections(out);
+        self.settle(now, out);
     }
 
     /// This host stops serving for this reason.

@@ -39,7 +39,7 @@ pub(crate) fn forbidden_by_file(config: &Config, group: &Group) -> Option<&'stat
 /// An input of the core about a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DrainEvent {
-    /// An operator wants the holder to prepare one. It may be repeated.
+    /// An operator wants the holder to prepare one, or sets a new time for one that is under way.
     Order {
         /// The name of the group.
         group: Box<str>,
@@ -140,6 +140,11 @@ pub struct DrainStatus {
 }
 
 impl DrainStatus {
+    /// Its id, as orders name it.
+    pub fn number(&self) -> Option<u64> {
+        u64::from_str_radix(&self.id, 16).ok()
+    }
+
     /// Whether it has ended.
     pub fn is_over(&self) -> bool {
         self.phase.known().is_none_or(DrainPhase::is_over)

@@ -12,7 +12,7 @@ use crate::config::{EffectKind, Safety};
 use crate::types::{Family, Instant, Priority, Version, VoterIx, VrId};
 
 use super::decisions::Topic;
-use super::drain::DrainStatus;
+use super::drain::{DrainPhase, DrainStatus};
 use super::fencing::FenceReason;
 use super::moves::Move;
 use super::reach::{AttachStatus, BgpStatus};
@@ -890,4 +890,11 @@ pub struct ProbeStatus {
     pub judges: bool,
     /// What it finds, or why it cannot judge.
     pub found: String,
+}
+
+impl GroupStatus {
+    /// Its drain, while a host is finishing its connections.
+    pub fn draining(&self) -> Option<&DrainStatus> {
+        self.drain.as_ref().filter(|drain| drain.phase == DrainPhase::Draining)
+    }
 }

@@ -5,7 +5,7 @@ use crate::model::drain::forbidden_by_file;
 use crate::model::message::{drain_obstacle, drain_refusal};
 use crate::model::status::{GroupStatus, Status};
 use crate::types::{Priority, VoterIx, Voters};
-use crate::wire::peer::drain::{DrainPhase, Obstacle};
+use crate::wire::peer::drain::Obstacle;
 
 use super::moving::{check_contact, check_move, priority};
 
@@ -28,8 +28,10 @@ pub enum Departure {
 pub struct DrainPlan {
     /// The group.
     pub group: String,
-    /// Its holder.
+    /// The host that is to drain.
     pub holder: String,
+    /// The id of its drain, if that is under way and only gets a new time.
+    pub running: Option<u64>,
     /// The nodes that may get it.
     pub successors: Voters,
 }
@@ -41,7 +43,7 @@ impl DrainPlan {
     }
 }
 
-/// Returns a plan for each group that the command would move.
+/// Returns a plan for each group that the command would move, or whose drain it would wait for.
 ///
 /// # Errors
 /// Why one of them cannot move gracefully.
@@ -64,12 +66,24 @@ pub fn plan_drains(
         }
     };
     let mut plans = Vec::new();
-    for group in groups.into_iter().filter(|_| to != Some(&holder)) {
+    for group in groups {
         let Some(found) = status.groups.iter().find(|found| found.name == group.name) else {
             continue;
         };
+        let has_arrived = to == Some(&holder);
+        if let Some(drain) = found.draining().filter(|drain| has_arrived || drain.node == holder) {
+            plans.push(DrainPlan {
+                group: group.name.clone(),
+                holder: drain.node.clone(),
+                running: drain.number(),
+                successors: Voters::NONE,
+            });
+            continue;
+        }
         // Without a known holder, this node can only be sure about itself.
-        if found.active.as_ref().map_or(holder == status.node, |active| *active != holder) {
+        let is_elsewhere =
+            found.active.as_ref().map_or(holder == status.node, |active| *active != holder);
+        if has_arrived || is_elsewhere {
             continue;
         }
         let successors = match forbidden_by_file(config, group) {
@@ -77,7 +91,12 @@ pub fn plan_drains(
             None => successors(config, status, found, to),
         };
         let successors = successors.map_err(|why| drain_refusal(&group.name, &why))?;
-        plans.push(DrainPlan { group: group.name.clone(), holder: holder.clone(), successors });
+        plans.push(DrainPlan {
+            group: group.name.clone(),
+            holder: holder.clone(),
+            running: None,
+            successors,
+        });
     }
     Ok(plans)
 }
@@ -90,7 +109,7 @@ fn successors(
     to: Option<&str>,
 ) -> Result<Voters, String> {
     let holder = group.active.as_ref().ok_or("this host does not know who serves it now")?;
-    if let Some(drain) = group.drain.as_ref().filter(|drain| drain.phase == DrainPhase::Draining) {
+    if let Some(drain) = group.draining() {
         return Err(format!("a group has one draining host at a time, and {}", drain.text));
     }
     if status.maintenance(&group.name).is_some() {

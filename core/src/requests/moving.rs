@@ -173,6 +173,9 @@ pub fn check_drill(status: &Status, group: &str) -> Result<String, String> {
     if found.follows_database && !found.candidates.iter().any(|candidate| candidate.next) {
         return Err(follows_database(group));
     }
+    if let Some(drain) = found.draining() {
+        return Err(format!("{}. A drill would cut them, so run it afterwards", drain.text));
+    }
     if found.safety == Safety::LeaseFence {
         return Err(format!(
             "{group} moves only after {holder} has lost its power. To test that, run `vipctl fence \

@@ -24,6 +24,7 @@ fn cluster(status: &Status, group: &str, view: &View) -> Option<String> {
     out.push_str(&table(&["NODE", "PRIO", "PENALTY", "STATE"], &rows, view.width, view.color));
     out.push('\n');
     out.push_str(&line(&group.outlook, Tone::Plain));
+    out.extend(group.draining().map(|drain| line(&drain.text, Tone::Plain)));
     let checks = checks(&[group], view, &clocks);
     if !checks.is_empty() {
         out.push_str("\nThe checks of this node:\n");

@@ -58,6 +58,10 @@ async fn files(config: &Config, status: &Status) -> Vec<Diagnosis> {
 async fn clients(config: &Config, status: &Status) -> Vec<Diagnosis> {
     let served = status.groups.iter().filter_map(|group| {
         let holder = group.active.as_ref().filter(|holder| **holder != status.node)?;
+        if group.draining().is_some_and(|drain| drain.node == status.node) {
+            // This host still has the address, so its own connections do not leave it.
+            return None;
+        }
         // With `client-probe = false`, backups cannot reach the address in the way that clients do.
         config.groups.iter().find(|g| g.name == group.name && (g.client_probe || g.is_routed()))?;
         let port = config.client_port(&group.name)?;

@@ -99,6 +99,9 @@ fn missing_vote(status: &Status, since: Instant) -> Option<String> {
 
 fn missing_here(summary: &Summary) -> Option<String> {
     let me = summary.hosts.iter().find(|host| host.name == summary.node)?;
+    if me.state == HostState::Standby {
+        return Some(format!("{} cannot take over until you run `vipctl resume`", me.name));
+    }
     if !is_ready(me.state) {
         return Some(format!("{} cannot take over", me.name));
     }
@@ -110,6 +113,9 @@ fn missing_here(summary: &Summary) -> Option<String> {
 fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
     if group.state == State::NotServed {
         return Some(format!("{} is not served", group.name));
+    }
+    if let Some(drain) = group.drain.as_ref().filter(|drain| !drain.is_over()) {
+        return Some(format!("{} is still draining", drain.node));
     }
     let unready = summary.hosts.iter().filter(|host| !is_ready(host.state));
     let unready: Vec<_> = unready.map(|host| host.name.as_str()).collect();

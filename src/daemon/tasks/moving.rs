@@ -34,25 +34,28 @@ pub(crate) async fn prepare_drains(
     let plans =
         plan_drains(config, &inbox.status().await?, departure).map_err(ReloadError::Refused)?;
     let new_id = || u64::from(random::word()) << 32 | u64::from(random::word());
-    let mut waiting: Vec<_> = plans.into_iter().map(|plan| (plan, new_id())).collect();
+    let mut waiting: Vec<_> =
+        plans.into_iter().map(|plan| (plan.running.unwrap_or_else(new_id), plan)).collect();
     let end = clock::now() + PREPARE_LIMIT;
     while !waiting.is_empty() {
-        for (plan, id) in &waiting {
+        for (id, plan) in &waiting {
             let order = DrainOrder { successors: plan.successors, seconds };
             let event = DrainEvent::Order { group: plan.group.as_str().into(), id: *id, order };
             inbox.try_send(Input::Event(Event::Drain(event)))?;
         }
         tokio::time::sleep(PREPARE_LOOK).await;
         let status = inbox.status().await?;
-        for (plan, id) in std::mem::take(&mut waiting) {
+        for (id, plan) in std::mem::take(&mut waiting) {
             let mut drains = status.groups.iter().filter_map(|group| group.drain.as_ref());
-            match drains.find(|drain| u64::from_str_radix(&drain.id, 16) == Ok(id)) {
+            match drains.find(|drain| drain.number() == Some(id)) {
+                Some(drain) if drain.is_over() && plan.running.is_some() => {}
                 Some(drain) if drain.is_over() => {
                     return Err(ReloadError::Refused(drain.text.clone()));
                 }
-                Some(drain) if drain.phase != DrainPhase::Preparing => {}
+                Some(drain)
+                    if drain.phase != DrainPhase::Preparing && drain.seconds_left == seconds => {}
                 _ if status.now >= end => return Err(ReloadError::Refused(plan.unanswered())),
-                _ => waiting.push((plan, id)),
+                _ => waiting.push((id, plan)),
             }
         }
     }

@@ -28,6 +28,7 @@ use crate::model::message::{self, Words};
 use crate::model::status::{Condition, GroupStatus};
 use crate::types::{GroupId, Instant, VoterIx};
 use crate::voting::gate_state::GateState;
+use crate::voting::lifecycle::Lifecycle;
 use crate::wire::peer::drain::{
     DrainContent, DrainEntry, DrainOrder, DrainPhase, DrainState, Obstacle,
 };
@@ -83,7 +84,7 @@ impl Drains {
                     content: DrainContent::Order(order),
                 };
                 step.out.extend(step.host.others().map(|to| send(to, entry)));
-                self.prepare(&entry, order, true, step);
+                self.on_order(&entry, order, true, step);
             }
             DrainEvent::Counted(request, count) => {
                 if let Some(drain) = self.0.get_mut(&request.group) {
@@ -100,8 +101,8 @@ impl Drains {
             let own =
                 self.0.values_mut().find(|drain| drain.id == entry.id && drain.progress.is_some());
             match (entry.content, own) {
-                (DrainContent::Order(order), None) => {
-                    self.prepare(entry, order, is_same_file, step);
+                (DrainContent::Order(order), _) => {
+                    self.on_order(entry, order, is_same_file, step);
                 }
                 (DrainContent::State(state), None) => {
                     self.follow(from, entry, state, is_same_file, step);
@@ -115,20 +116,23 @@ impl Drains {
         }
     }
 
-    /// Prepares a drain, if this host holds the group and no other host drains.
-    fn prepare(
+    /// Sets the time of a known drain. Prepares a new one if this host holds the group, and no other
+    /// host drains.
+    fn on_order(
         &mut self,
         entry: &DrainEntry,
         order: DrainOrder,
         is_same_file: bool,
         step: &mut Step<'_>,
     ) {
+        if let Some(known) = self.0.values_mut().find(|drain| drain.id == entry.id) {
+            return known.set_limit(step.now, order.seconds);
+        }
         let Some(group) = group_of(step.host, entry).filter(|group| group.is_active()) else {
             return;
         };
-        let is_busy =
-            |drain: &Drain| drain.id == entry.id || drain.state.phase == DrainPhase::Draining;
-        if self.0.get(&group.id).is_some_and(is_busy) {
+
+        if self.0.get(&group.id).is_some_and(|drain| drain.state.phase == DrainPhase::Draining) {
             return;
         }
         let drain = Drain::new(step.now, step.host, group, entry.id, step.host.me());
@@ -149,14 +153,14 @@ impl Drains {
     /// Does what is due. Returns whether a group may have changed.
     pub(crate) fn update(
         &mut self,
-        is_restarting: bool,
+        lifecycle: &Lifecycle,
         sessions: &mut StaleSessions,
         step: &mut Step<'_>,
     ) -> bool {
         let mut has_changed = false;
         for drain in self.0.values_mut() {
             if drain.progress.is_some() {
-                has_changed |= drain.advance(is_restarting, step);
+                has_changed |= drain.advance(lifecycle, step);
             } else if !drain.state.phase.is_over() && step.now >= drain.until {
                 drain.give_up(sessions, step);
             }

@@ -7,6 +7,7 @@ use crate::model::decisions::name_hash;
 use crate::model::drain::{ConnectionCount, CountRequest, forbidden_by_file};
 use crate::model::event::Action;
 use crate::types::{Instant, VoterIx};
+use crate::voting::lifecycle::Lifecycle;
 use crate::wire::peer::drain::{DrainContent, DrainOrder, DrainPhase, Obstacle};
 
 use super::links::GroupLinks;
@@ -28,6 +29,7 @@ const COUNT_RETRY: Duration = Duration::from_secs(10);
 pub(super) struct Progress {
     /// Its successors are those that have not agreed yet.
     order: DrainOrder,
+    ordered_at: Instant,
     pub(super) send_at: Option<Instant>,
     count_at: Instant,
     /// See [`ConnectionCount::stranded`].
@@ -37,11 +39,20 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn new(now: Instant, order: DrainOrder) -> Self {
-        Self { order, send_at: Some(now), count_at: now, stranded: 0, is_finished: false }
+        Self {
+            order,
+            ordered_at: now,
+            send_at: Some(now),
+            count_at: now,
+            stranded: 0,
+            is_finished: false,
+        }
     }
 
-    fn limit(&self) -> Duration {
-        Duration::from_secs(self.order.seconds.into())
+    /// The time of a drain that began at `since` counts from then, or from a later order.
+    fn seconds_left(&self, now: Instant, since: Instant) -> u32 {
+        let passed = now.since(since.max(self.ordered_at)).as_secs();
+        self.order.seconds.saturating_sub(u32::try_from(passed).unwrap_or(u32::MAX))
     }
 }
 
@@ -72,12 +83,22 @@ impl Drain {
         }
     }
 
+    /// An operator has repeated the command, whose time counts from now.
+    pub(super) fn set_limit(&mut self, now: Instant, seconds: u32) {
+        if let Some(progress) =
+            self.progress.as_mut().filter(|_| self.state.phase == DrainPhase::Draining)
+        {
+            (progress.order.seconds, progress.ordered_at, progress.send_at) =
+                (seconds, now, Some(now));
+        }
+    }
+
     pub(super) fn on_refusal(&mut self, from: VoterIx, why: Obstacle, step: &mut Step<'_>) {
         let is_needed = self.progress.as_ref().is_some_and(|own| own.order.successors.has(from));
         if self.state.phase == DrainPhase::Preparing && is_needed {
             self.refuse(from, why, step);
         } else if self.state.phase == DrainPhase::Draining && why == Obstacle::MovedOn {
-            self.until = step.now;
+            self.state.obstacle = Some(why);
         }
     }
 
@@ -105,21 +126,31 @@ impl Drain {
         }
     }
 
-    /// Goes to the next phase and sends the state, as far as that is due. Returns whether the drain
-    /// has ended now.
-    pub(super) fn advance(&mut self, is_restarting: bool, step: &mut Step<'_>) -> bool {
-        let was_over = self.state.phase.is_over();
+    /// Goes to the next phase and sends the state, as far as that is due. Returns whether the group
+    /// has changed.
+    pub(super) fn advance(&mut self, lifecycle: &Lifecycle, step: &mut Step<'_>) -> bool {
         if self.state.phase == DrainPhase::Preparing {
             self.check_preparation(step);
         }
-        while let Some(phase) = self.next_phase(is_restarting, step) {
+        if !self.state.phase.is_over() {
+            self.state.obstacle = self.state.obstacle.or_else(|| self.obstacle(lifecycle, step));
+        }
+        while let Some(phase) = self.next_phase(step) {
             if phase.is_over() { self.end(phase, step) } else { self.enter(phase, step) }
         }
-        let is_ready = self.state.phase == DrainPhase::Ready;
-        step.host.with_group(self.group, step.out, |group, _| group.may_drain = is_ready);
+        let (phase, mut has_changed) = (self.state.phase, false);
+        step.host.with_group(self.group, step.out, |group, out| {
+            group.may_drain = phase == DrainPhase::Ready;
+            // A run that ends for a restart has no time to close the sockets. The next one does that
+            // when it finds the addresses.
+            has_changed = phase.is_over() && group.is_draining() && !lifecycle.is_restarting();
+            if has_changed {
+                group.end_drain(step.now, out);
+            }
+        });
         self.send_if_due(step);
         self.count_if_due(step);
-        !was_over && self.state.phase.is_over()
+        has_changed
     }
 
     fn check_preparation(&mut self, step: &mut Step<'_>) {
@@ -131,16 +162,29 @@ impl Drain {
         }
     }
 
-    fn next_phase(&self, is_restarting: bool, step: &Step<'_>) -> Option<DrainPhase> {
+    /// Why the drain cannot go on.
+    fn obstacle(&self, lifecycle: &Lifecycle, step: &Step<'_>) -> Option<Obstacle> {
+        let is_allowed = step.host.groups().get(&self.group).is_some_and(|group| {
+            group.may_keep_draining()
+                && forbidden_by_file(step.host.config(), &group.config).is_none()
+        });
+        if lifecycle.is_restarting() || lifecycle.is_ending() {
+            Some(Obstacle::Stopped)
+        } else if step.gate.problem().is_some() {
+            Some(Obstacle::NoGate)
+        } else if !is_allowed {
+            Some(Obstacle::Forbidden)
+        } else {
+            (step.now >= self.until).then_some(Obstacle::Silent)
+        }
+    }
+
+    fn next_phase(&self, step: &Step<'_>) -> Option<DrainPhase> {
         let progress = self.progress.as_ref().filter(|_| !self.state.phase.is_over())?;
         let Some(group) = step.host.groups().get(&self.group) else {
             return Some(DrainPhase::Broken);
         };
-        let may_go_on = step.now < self.until
-            && !is_restarting
-            && step.gate.problem().is_none()
-            && group.may_keep_draining()
-            && forbidden_by_file(step.host.config(), &group.config).is_none();
+        let may_go_on = self.state.obstacle.is_none();
         let age = step.now.since(self.since);
         if self.state.phase != DrainPhase::Draining {
             if group.is_draining() {
@@ -157,19 +201,19 @@ impl Drain {
             Some(DrainPhase::Finished)
         } else {
             // Without a new holder, the drain must not count as a success.
-            (age >= progress.limit() && self.state.peer.is_some()).then_some(DrainPhase::TimeUp)
+            (progress.seconds_left(step.now, self.since) == 0 && self.state.peer.is_some())
+                .then_some(DrainPhase::TimeUp)
         }
     }
 
     fn end(&mut self, phase: DrainPhase, step: &mut Step<'_>) {
-        let (now, has_returned) = (step.now, phase == DrainPhase::Returned);
+        let has_returned = phase == DrainPhase::Returned;
         let stranded = self.progress.as_ref().map_or(0, |progress| progress.stranded);
         let cut = self.state.connections.filter(|_| !has_returned);
         self.state.connections = cut.map(|open| open.saturating_add(stranded));
         self.state.seconds_left = 0;
         self.close_gate(has_returned, step);
         self.enter(phase, step);
-        step.host.with_group(self.group, step.out, |group, out| group.end_drain(now, out));
     }
 
     fn send_if_due(&mut self, step: &mut Step<'_>) {
@@ -183,8 +227,7 @@ impl Drain {
             progress.send_at = Some(step.now + INTERVAL);
         }
         if self.state.phase == DrainPhase::Draining {
-            let passed = u32::try_from(age.as_secs()).unwrap_or(u32::MAX);
-            self.state.seconds_left = progress.order.seconds.saturating_sub(passed);
+            self.state.seconds_left = progress.seconds_left(step.now, self.since);
         } else if !self.state.phase.is_over() {
             self.state.seconds_left = progress.order.seconds;
         }

@@ -43,15 +43,21 @@ impl From<Drain<'_>> for Words {
             DrainPhase::TimeUp => {
                 ended(format!("the time is up, so {node} has reset {connections}"))
             }
-            DrainPhase::Broken => warn(
-                Name::DrainBroken,
-                format!(
-                    "{node} could not finish {connections}: either it or {peer} failed, stopped or \
-                     lost contact, or the group moved again"
-                ),
-                "These clients are reset and must reconnect",
-                "`vipctl events` on both hosts shows the cause",
-            ),
+            DrainPhase::Broken => {
+                let why = match state.obstacle {
+                    None => "it has failed or lost contact".to_owned(),
+                    Some(Obstacle::Silent) => {
+                        format!("{peer} no longer serves, or has lost contact")
+                    }
+                    Some(other) => drain_obstacle(node, other),
+                };
+                warn(
+                    Name::DrainBroken,
+                    format!("{node} could not finish {connections}, because {why}"),
+                    "These clients are reset and must reconnect",
+                    "Check `vipctl status` before you work on another host",
+                )
+            }
             DrainPhase::Returned => warn(
                 Name::DrainBroken,
                 format!("{group} has returned to {node} while that host was draining"),
@@ -71,10 +77,7 @@ impl From<Drain<'_>> for Words {
 }
 
 pub(crate) fn drain_refusal(group: &str, why: &str) -> String {
-    format!(
-        "{group} cannot move gracefully: {why}. Nothing has moved. Without --graceful, a move cuts \
-         the open connections"
-    )
+    format!("{group} cannot move gracefully: {why}. Nothing has moved")
 }
 
 pub(crate) fn drain_obstacle(node: &str, obstacle: Obstacle) -> String {
@@ -94,6 +97,10 @@ pub(crate) fn drain_obstacle(node: &str, obstacle: Obstacle) -> String {
         Obstacle::ManyInterfaces => {
             format!("it has more than {MAX_INTERFACES} interfaces on {node}")
         }
-        Obstacle::MovedOn => format!("{node} has taken it over"),
+        Obstacle::MovedOn => "the group has moved on to a third host".to_owned(),
+        Obstacle::Stopped => format!("vipd on {node} was stopped or restarted"),
+        Obstacle::Forbidden => {
+            format!("a new file or a required check has stopped the group on {node}")
+        }
     }
 }

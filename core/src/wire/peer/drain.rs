@@ -65,7 +65,7 @@ pub struct DrainState {
     pub sent_at: Instant,
     /// How far the drain is.
     pub phase: DrainPhase,
-    /// Why it was refused.
+    /// Why it was refused, or broke. A drain that breaks without one has a silent old host.
     pub obstacle: Option<Obstacle>,
     /// The new holder, or the node that has the obstacle. Never zero.
     pub peer: Option<u64>,
@@ -146,16 +146,22 @@ pub enum Obstacle {
     ManyInterfaces,
     /// It has got the group after another new holder.
     MovedOn,
+    /// Its vipd stops or restarts.
+    Stopped,
+    /// A new file or a required check forbids it to go on.
+    Forbidden,
 }
 
 impl Obstacle {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 8] = [
         Self::Silent,
         Self::NoGate,
         Self::OtherFile,
         Self::OtherLink,
         Self::ManyInterfaces,
         Self::MovedOn,
+        Self::Stopped,
+        Self::Forbidden,
     ];
 }
 

@@ -137,3 +137,54 @@ fn a_move_to_or_from_an_earlier_release_is_refused() -> Result {
     }
     Ok(())
 }
+
+#[test]
+fn other_commands_know_of_a_drain() -> Result {
+    let mut site = Site::start("others", Layout::Lease, "")?;
+    let (old, third) = (site.old, 3 - site.old - site.new);
+    let sessions = site.sessions()?;
+    let command = site.begin_move(old)?;
+    for n in 0..3 {
+        let output = site.nodes.vipd(n).ctl(&["wait", "--timeout", "2"])?;
+        assert!(!output.status.success(), "{}", printed(&output));
+        assert_contains(&printed(&output), &["draining"]);
+    }
+    let drill = site.nodes.vipd(old).ctl(&["drill", GROUP, "--yes", "--port", "80"])?;
+    assert_contains(&printed(&drill), &["A drill would cut them"]);
+    assert_contains(&site.nodes.ctl(third, &["explain", GROUP])?, &["is finishing"]);
+    let name = site.name(third);
+    let moved = site.nodes.vipd(third).ctl(&["move", GROUP, &name])?;
+    assert_contains(&printed(&moved), &["Another move cuts them"]);
+    assert_exit(command, 1, "has moved on to a third host")?;
+    wait_reset(&sessions).map(drop)
+}
+
+#[test]
+fn a_repeated_command_sets_a_new_time() -> Result {
+    let mut site = Site::start("new-time", Layout::Pair, "")?;
+    let (sessions, old) = (site.sessions()?, site.name(site.old));
+    let command = site.begin_move(site.old)?;
+    site.nodes.ctl(site.new, &["standby", &old, "--graceful", "1s"])?;
+    assert_exit(command, 0, "the time is up")?;
+    wait_reset(&sessions).map(drop)
+}
+
+/// The next drain would wait for them.
+#[test]
+fn a_restart_of_the_old_host_leaves_no_dead_sockets() -> Result {
+    for layout in [Layout::Pair, Layout::Lease] {
+        let mut site = Site::start("old-restart", layout, "")?;
+        let sessions = site.sessions()?;
+        let command = site.begin_move(site.new)?;
+        site.quit(site.old)?;
+        site.nodes.start_with(site.old, &site.config)?;
+        assert_exit(command, 1, "was stopped or restarted")?;
+        let (old, vip) = (&site.nodes.hosts[site.old], VIP.to_string());
+        wait_until("no connection on the old host", TIMEOUT, || {
+            Ok(old.run(&["ss", "-Htn", "state", "established", "src", &vip])?.stdout.is_empty())
+        })?;
+        site.wait_only_holder(site.new)?;
+        drop(sessions);
+    }
+    Ok(())
+}
