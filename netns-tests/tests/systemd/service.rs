@@ -395,6 +395,18 @@ fn without_polkit_vipd_manages_the_units_on_the_lists_and_no_others() {
     assert!(refused.contains("systemctl restart vipd-root.socket"), "{refused}");
 }
 
+#[test]
+fn check_finds_no_fault_while_polkit_hangs_or_the_bus_is_slow() {
+    let host = ready(r#"proxy = { unit = "haproxy.service" }"#);
+    for fault in [
+        "bus=$(systemctl show -P MainPID dbus); kill -STOP $bus; { sleep 3; kill -CONT $bus; } &",
+        "systemctl kill --signal=STOP polkit.service;",
+    ] {
+        let printed = host.sh(&format!("{fault} vipctl check 2>&1"));
+        assert!(!printed.contains("cannot start or stop"), "{fault} {printed}");
+    }
+}
+
 fn add_own_unit(host: &Host) {
     let unit = b"[Service]\nExecStart=/bin/sleep infinity\n";
     host.write("/etc/systemd/system/own.service", unit, 0o644).unwrap_or_else(|e| panic!("{e}"));

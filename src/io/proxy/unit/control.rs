@@ -3,18 +3,22 @@
 
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use zbus::proxy::CacheProperties;
 
 use crate::io::process::root::list::{List, OWN_FILE};
 use crate::io::process::root::{self, Answer, Request, SOCKET_UNIT, Verb};
-use crate::io::proxy::boxed;
+use crate::io::proxy::{GRACE, boxed};
+use crate::io::system::clock;
 
 use super::bus::{Bus, Session, UnitProxy, has_no_process, is_denied, no_systemd, refusal};
 use super::snapshot::LoadState;
 
 /// The unit of the packaged daemon, which starts [`SOCKET_UNIT`].
 const DAEMON_UNIT: &str = "vipd.service";
+/// For how long a test is repeated while systemd is too busy to answer.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Why vipd cannot start and stop a unit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -111,18 +115,41 @@ pub(super) async fn order(
 /// # Errors
 /// The reason why not.
 pub async fn may_manage(name: &str) -> Result<(), Unmanageable> {
+    let end = clock::now() + PATIENCE;
+    loop {
+        let began = clock::now();
+        let result = test_access(name).await;
+        let now = clock::now();
+        // On a host without D-Bus, the error comes at once.
+        let is_busy = matches!(result, Err(Unmanageable::NoAnswer(_))) && now >= began + GRACE;
+        if !is_busy || now >= end {
+            return result;
+        }
+    }
+}
+
+/// Tries both ways of [`order`] once.
+async fn test_access(name: &str) -> Result<(), Unmanageable> {
     let session = open(name).await?;
     if session.read().await.map_err(Unmanageable::NoAnswer)?.load == LoadState::NotFound {
         return Err(Unmanageable::Missing);
     }
     let Err(error) = call(&session, name, Verb::Test).await else { return Ok(()) };
-    refusal(&error).ok_or_else(|| Unmanageable::NoAnswer(no_systemd(&error)))?;
+    let by_helper = test_helper(&session, name).await;
+    if by_helper.is_err() && refusal(&error).is_none() {
+        // polkit is starting or hangs, and may have a rule for this unit.
+        return Err(Unmanageable::NoAnswer(no_systemd(&error)));
+    }
+    by_helper
+}
+
+async fn test_helper(session: &Session, name: &str) -> Result<(), Unmanageable> {
     match ask_helper(name, Verb::Test).await {
         Ok(answer) => answer.map(drop),
         Err(error) if error.kind() == io::ErrorKind::NotFound && helper_starts_later().await? => {
             let list = List::read();
             let flaws = || Unmanageable::NotListed(list.flaws().to_vec());
-            is_listed(&list, &session, name).then_some(()).ok_or_else(flaws)
+            is_listed(&list, session, name).then_some(()).ok_or_else(flaws)
         }
         Err(error) => Err(no_helper(&error)),
     }
