@@ -396,7 +396,7 @@ unsafe fn object_info<T>(fd: BorrowedFd<'_>, info: &mut T) -> io::Result<()> {
 pub(super) struct Program {
     pub(super) fd: OwnedFd,
     pub(super) id: u32,
-    /// The sorted ids of its maps.
+    /// The ids of its maps.
     pub(super) maps: Vec<u32>,
     pub(super) name: [u8; 16],
 }
@@ -427,7 +427,6 @@ impl Program {
         // integers. The kernel writes at most `map_count` ids.
         unsafe { object_info(fd.as_fd(), &mut info) }?;
         maps.truncate(info.map_count as usize);
-        maps.sort_unstable();
         Ok(Self { fd, id: info.id, maps, name: info.name })
     }
 

@@ -78,6 +78,21 @@ fn another_program_can_use_the_address_after_vipd_was_stopped() -> Result {
     serves_by_hand(&cluster)
 }
 
+#[test]
+fn a_gate_that_was_removed_is_put_back_with_a_line_in_the_log() -> Result {
+    const REPAIR: &str = "the kernel's gate on eth0 was removed";
+    let cluster = Cluster::new("gate-repair")?;
+    let mut vipd1 = Vipd::start(&cluster.hap1, &config())?;
+    vipd1.wait_role(GROUP, "active", 5 * SECOND)?;
+    assert!(!vipd1.process.log().contains(REPAIR));
+    // The first command is for kernels without TCX.
+    let remove = "tc filter del dev eth0 ingress; find \"$0\" -name 'link-*-in' -delete";
+    cluster.hap1.run(&["sh", "-c", remove, &cluster.hap1.gate_dir()?.display().to_string()])?;
+    wait_until(REPAIR, 5 * SECOND, || Ok(vipd1.process.log().contains(REPAIR)))?;
+    assert!(cluster.client.run(&["ping", "-c1", "-w5", VIP])?.status.success());
+    Ok(())
+}
+
 /// As on hosts with containers or virtual machines.
 #[test]
 fn a_host_with_the_address_on_a_bridge_serves() -> Result {

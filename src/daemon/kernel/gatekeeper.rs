@@ -13,7 +13,7 @@ use crate::core::model::drain::DrainGate;
 use crate::core::model::event::KernelAddress;
 use crate::core::model::status::GateStatus;
 use crate::core::votes::stored::OpenGate;
-use crate::gate::{self, Cover, Deny, Drains, Gate, GateError, Mode, Resumed, Slots};
+use crate::gate::{self, Cover, Coverage, Deny, Drains, Gate, GateError, Mode, Resumed, Slots};
 use crate::io::net::netlink::{Change, Requests};
 use crate::io::net::worker::Gatekeeper;
 use crate::io::state::vote_store::name_hash;
@@ -97,6 +97,7 @@ pub(crate) fn open(dir: &Path, groups: &[Group]) -> Result<OpenedGate, GateError
         gate,
         deny,
         receiving,
+        covered: BTreeSet::new(),
         // The rule of the earlier run protects them, until this run has its own list.
         addresses: Arc::new(addresses.into_keys().collect()),
         uses: Uses::default(),
@@ -250,6 +251,8 @@ pub(crate) struct KernelGate {
     /// Drops packets that did not pass a gate; `None` on a kernel without nftables.
     deny: Option<Deny>,
     receiving: Receiving,
+    /// The interfaces that had the gate at the last check.
+    covered: BTreeSet<IfIndex>,
     /// Shared with the rules below, so that a check neither copies nor compares them.
     addresses: Arc<BTreeSet<IpAddr>>,
     uses: Uses,
@@ -284,7 +287,9 @@ impl KernelGate {
     fn attach(&mut self) -> io::Result<(GateStatus, BTreeMap<IfIndex, String>)> {
         let links = gate::list_links()?;
         let (mut mode, mut interfaces, mut failed) = ("none", 0, BTreeMap::new());
-        for (index, cover) in self.gate.cover(&links).links {
+        let coverage = self.gate.cover(&links);
+        self.log_repairs(&coverage);
+        for (index, cover) in coverage.links {
             match cover {
                 Cover::Covered(how) => {
                     mode = if how == Mode::Tcx { "tcx" } else { "clsact" };
@@ -303,6 +308,20 @@ impl KernelGate {
         }
         let [dropped_in, dropped_out] = self.gate.drops().unwrap_or_default();
         Ok((GateStatus { mode: mode.to_owned(), interfaces, dropped_in, dropped_out }, failed))
+    }
+
+    /// Names the interfaces that had the gate, and have needed it again.
+    fn log_repairs(&mut self, coverage: &Coverage) {
+        for index in coverage.changed.intersection(&self.covered) {
+            let Ok(name) = nix::net::if_::if_indextoname(index.0) else { continue };
+            tracing::warn!(
+                "the kernel's gate on {} was removed or displaced, and vipd has put it back. \
+                 Clients may have got no answer meanwhile. If this happens again, look for a \
+                 program that manages tc filters or BPF programs, such as a CNI plugin",
+                name.to_string_lossy()
+            );
+        }
+        self.covered = coverage.covered();
     }
 
     /// Checks the gate, and decides what the packet filter has to drop. The inner error names an
@@ -407,6 +426,7 @@ impl Gatekeeper for KernelGate {
         self.receiving.update(&[]);
         let before = self.verified.clone()?;
         let coverage = self.gate.verify();
+        self.log_repairs(&coverage);
         if !coverage.is_complete() || !coverage.changed.is_empty() {
             return None;
         }
