@@ -21,9 +21,9 @@ use crate::core::model::status::{ConnectionsStatus, GroupStatus, Note, Role, Sta
 use crate::daemon::mailbox::client_events::{Change, ClientEvent};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::io::net::sockdiag;
 use crate::io::net::tcp_counters::TcpCounters;
 use crate::io::net::tickle::Tickles;
+use crate::io::net::{published, sockdiag};
 use crate::io::system::clock;
 use crate::types::{Instant, VoterIx};
 use crate::wire::peer::connections::{Connection, ConnectionList};
@@ -54,6 +54,8 @@ pub(crate) struct ClientConnections {
 struct State {
     held: BTreeSet<IpAddr>,
     table: ConnectionTable,
+    /// Those of the table that end in a container.
+    published: Vec<Connection>,
     peer_tables: PeerTables,
     resets: ResetQueue,
     /// Addresses that this host has lost, and at which clients of another holder may wait: their resets
@@ -81,8 +83,15 @@ struct ResetReport {
     left_out: usize,
 }
 
+/// The connections that the kernel has listed.
+#[derive(Debug, Default)]
+struct Found {
+    sockets: Vec<Connection>,
+    published: Vec<Connection>,
+}
+
 /// A running request to the kernel: the addresses, how long it took, and their connections.
-type Listing = JoinHandle<(BTreeSet<IpAddr>, Duration, io::Result<Vec<Connection>>)>;
+type Listing = JoinHandle<(BTreeSet<IpAddr>, Duration, io::Result<Found>)>;
 
 impl ClientConnections {
     pub(crate) fn new(inbox: Inbox) -> Arc<Self> {
@@ -194,7 +203,12 @@ fn ask(addresses: BTreeSet<IpAddr>) -> Listing {
     tokio::task::spawn_blocking(move || {
         let list: Vec<_> = addresses.iter().copied().collect();
         let (took, found) = with_processor_time(|| {
-            if list.is_empty() { Ok(Vec::new()) } else { sockdiag::connections(&list, LIMIT) }
+            if list.is_empty() {
+                return Ok(Found::default());
+            }
+            let sockets = sockdiag::connections(&list, LIMIT)?;
+            // A kernel that cannot list its tracked connections still has a use for the sockets.
+            Ok(Found { sockets, published: published::connections(&list).unwrap_or_default() })
         });
         (addresses, took, found)
     })
@@ -238,7 +252,11 @@ impl State {
     fn handle(&mut self, now: Instant, event: ClientEvent) {
         match event {
             ClientEvent::AddressesChanged(changes) => self.change_addresses(now, &changes),
-            ClientEvent::ConnectionsReset(addresses, clients) => {
+            ClientEvent::ConnectionsReset(addresses, mut clients) => {
+                // These sockets replace the list, unless there are none.
+                if !clients.is_empty() {
+                    clients.extend(&self.published);
+                }
                 self.table.release(now, &addresses.into_iter().collect(), clients);
             }
             ClientEvent::PeerConnections { from, run, bytes } => {
@@ -334,16 +352,13 @@ impl State {
         report.left_out += all - self.resets.add(now, clients);
     }
 
-    fn update_table(
-        &mut self,
-        now: Instant,
-        asked: &BTreeSet<IpAddr>,
-        found: io::Result<Vec<Connection>>,
-    ) {
+    fn update_table(&mut self, now: Instant, asked: &BTreeSet<IpAddr>, found: io::Result<Found>) {
         // Without an answer the last list stays in use.
-        if let Ok(found) = found {
+        if let Ok(Found { mut sockets, published }) = found {
             let held = self.held.intersection(asked).copied().collect();
-            self.table.update(now, &held, found);
+            sockets.extend(&published);
+            self.table.update(now, &held, sockets);
+            self.published = published;
         } else {
             self.listed = None;
         }
@@ -423,7 +438,7 @@ mod tests {
             |port| Connection::new((ip, 5000).into(), ([192, 0, 2, 9], port).into()).unwrap();
         let (mut state, held) = (State::default(), BTreeSet::from([ip]));
         state.change_addresses(now, &[(ip, Change::Taken(now))]);
-        state.update_table(now, &held, Ok(vec![client(1)]));
+        state.update_table(now, &held, Ok(Found { sockets: vec![client(1)], ..Found::default() }));
         state.change_addresses(now, &[(ip, Change::Released)]);
         state.change_addresses(now, &[(ip, Change::Regained)]);
         assert_eq!(state.resets.waiting(), 0);

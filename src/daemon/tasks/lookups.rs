@@ -35,7 +35,12 @@ fn count(request: &CountRequest) -> Option<ConnectionCount> {
         return None;
     }
     let mut all = sockdiag::unfinished(&request.addresses, Duration::from_secs(5)).ok()?;
-    all.extend(conntrack::redirected(&request.addresses).ok()?);
+    for redirected in conntrack::redirected(&request.addresses).ok()? {
+        // A connection that only gets another port is among the sockets already.
+        if !request.addresses.contains(&redirected.target) {
+            all.push(redirected.connection);
+        }
+    }
     let mut count = ConnectionCount::default();
     for connection in all {
         if request.holder.contains(&connection.remote().ip()) {

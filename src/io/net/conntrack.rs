@@ -21,6 +21,7 @@ pub(super) const UDP: u8 = 17;
 const GET_CONNECTIONS: u16 = 1 << 8 | 1;
 const DELETE_CONNECTION: u16 = 1 << 8 | 2;
 const CTA_TUPLE_ORIG: u16 = 1;
+const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
 const CTA_ZONE: u16 = 18;
@@ -56,11 +57,20 @@ pub fn has_lvs_services() -> bool {
     }
 }
 
+/// A connection whose destination NAT changes.
+#[derive(Clone, Copy, Debug)]
+pub struct Redirected {
+    /// As its client sees it.
+    pub connection: Connection,
+    /// Where it really ends.
+    pub target: IpAddr,
+}
+
 /// The open TCP connections to `addresses` that NAT hands on, for example to a container.
 ///
 /// # Errors
 /// The kernel refuses, or does not answer in time.
-pub fn redirected(addresses: &[IpAddr]) -> io::Result<Vec<Connection>> {
+pub fn redirected(addresses: &[IpAddr]) -> io::Result<Vec<Redirected>> {
     let mut found = Vec::new();
     if is_in_use() {
         // Kernels before 5.15 ignore this filter.
@@ -69,7 +79,8 @@ pub fn redirected(addresses: &[IpAddr]) -> io::Result<Vec<Connection>> {
             GET_CONNECTIONS,
             &request.0,
             |_, payload| {
-                found.extend(read_redirected(payload).filter(|one| addresses.contains(&one.ip())));
+                let one = read_redirected(payload);
+                found.extend(one.filter(|one| addresses.contains(&one.connection.ip())));
             },
         )?;
     }
@@ -77,7 +88,7 @@ pub fn redirected(addresses: &[IpAddr]) -> io::Result<Vec<Connection>> {
 }
 
 /// The connection in a message of the kernel, if it is an open one of TCP that NAT hands on.
-pub fn read_redirected(payload: &[u8]) -> Option<Connection> {
+pub fn read_redirected(payload: &[u8]) -> Option<Redirected> {
     let all = body(payload);
     let tcp = attribute(attribute(all, CTA_PROTOINFO)?, CTA_PROTOINFO_TCP)?;
     let is_open = OPEN_STATES.contains(attribute(tcp, CTA_PROTOINFO_TCP_STATE)?.first()?);
@@ -92,7 +103,10 @@ pub fn read_redirected(payload: &[u8]) -> Option<Connection> {
         Some(SocketAddr::new(ips.next()?, u16::from_be_bytes(*port)))
     };
     let client = end(CTA_PROTO_SRC_PORT)?;
-    Connection::new(end(CTA_PROTO_DST_PORT)?, client)
+    let connection = Connection::new(end(CTA_PROTO_DST_PORT)?, client)?;
+    let replies = attribute(attribute(all, CTA_TUPLE_REPLY)?, CTA_TUPLE_IP)?;
+    let target = attributes(replies).find_map(|(_, ip)| ip_value(ip))?;
+    Some(Redirected { connection, target })
 }
 
 /// Deletes the tracked connections of adverts and votes that are translated already. They would

@@ -10,6 +10,7 @@ pub mod nftables;
 pub mod packet;
 pub mod peer;
 pub mod port;
+pub mod published;
 pub mod queues;
 pub(crate) mod raw_udp;
 pub mod sockdiag;

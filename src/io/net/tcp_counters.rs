@@ -10,6 +10,8 @@ use crate::io::system::file;
 pub struct TcpCounters {
     accepted: u64,
     established: u64,
+    /// IPv4 packets that were passed on, among them those for containers.
+    forwarded: u64,
 }
 
 impl TcpCounters {
@@ -20,10 +22,16 @@ impl TcpCounters {
 
     /// Each protocol has a line with names, and one with their values.
     fn parse(text: &str) -> Option<Self> {
-        let mut lines = text.lines().filter(|line| line.starts_with("Tcp:"));
-        let all = lines.next()?.split(' ').zip(lines.next()?.split(' '));
-        let value = |wanted| all.clone().find(|(name, _)| *name == wanted)?.1.parse().ok();
-        Some(Self { accepted: value("PassiveOpens")?, established: value("CurrEstab")? })
+        let value = |protocol: &str, wanted: &str| {
+            let mut lines = text.lines().filter(|line| line.starts_with(protocol));
+            let mut all = lines.next()?.split(' ').zip(lines.next()?.split(' '));
+            all.find(|(name, _)| *name == wanted)?.1.parse().ok()
+        };
+        Some(Self {
+            accepted: value("Tcp:", "PassiveOpens")?,
+            established: value("Tcp:", "CurrEstab")?,
+            forwarded: value("Ip:", "ForwDatagrams")?,
+        })
     }
 }
 
@@ -35,9 +43,13 @@ mod tests {
 
     #[test]
     fn the_values_are_found_by_their_names() {
-        let text = "Ip: PassiveOpens\nIp: 1\nTcp: MaxConn PassiveOpens CurrEstab\nTcp: -1 70 3\n";
-        assert_eq!(TcpCounters::parse(text), Some(TcpCounters { accepted: 70, established: 3 }));
-        assert_eq!(TcpCounters::parse("Tcp: PassiveOpens CurrEstab\nTcp: 70\n"), None);
+        let text = "Ip: PassiveOpens ForwDatagrams\nIp: 1 9\n\
+                    Tcp: MaxConn PassiveOpens CurrEstab\nTcp: -1 70 3\n";
+        assert_eq!(
+            TcpCounters::parse(text),
+            Some(TcpCounters { accepted: 70, established: 3, forwarded: 9 })
+        );
+        assert_eq!(TcpCounters::parse(text.trim_end_matches(" 3\n")), None);
     }
 
     #[test]
