@@ -297,7 +297,11 @@ async fn a_move_with_drain_waits_for_existing_connections() {
     let lines: Vec<_> = err.lines().collect();
     assert!(lines[0].starts_with("waiting for 3 connection(s) to postgres on hap1"), "{err}");
     assert_eq!(lines.len(), 4, "{err}");
-    assert!(lines[3].contains("the move breaks 1 connection(s) that began since"), "{err}");
+    assert_eq!(
+        lines[3],
+        "the earlier connections have ended, but the move breaks 1 connection(s) that began since. \
+         With --graceful instead of --drain, they could finish"
+    );
 
     let (code, _, err) = run(&daemon, &["move", "postgres", "hap9", "--drain", "30"]).await;
     assert_eq!(code, 1);

@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::config::edit::Edit;
 use crate::core::model::decisions::Topic;
+use crate::core::requests::decisions::decision_order;
 use crate::io::state::events::{CAPACITY, EventQuery};
 use crate::types::Instant;
 
@@ -247,6 +248,10 @@ async fn decide<B: Backend>(
         if wanted.topic != Topic::Standby || !wanted.on {
             return Err(Problem::new(StatusCode::BAD_REQUEST, "only a standby can be graceful"));
         }
+        // A request with a mistake must not change the time of a running drain.
+        let trial = DecisionRequest { force: true, ..wanted.clone() };
+        let status = shared.backend.status().await?;
+        decision_order(&status, true, &trial, 0).map_err(ReloadError::Refused)?;
         shared.backend.prepare_drains(Departure::Standby(wanted.node.clone()), seconds).await?;
     }
     Ok(Json(shared.backend.decide(wanted).await?))

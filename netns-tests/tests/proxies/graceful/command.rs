@@ -164,6 +164,10 @@ fn a_repeated_command_sets_a_new_time() -> Result {
     let mut site = Site::start("new-time", Layout::Pair, "")?;
     let (sessions, old) = (site.sessions()?, site.name(site.old));
     let command = site.begin_move(site.old)?;
+    let mistaken = ["standby", &old, "--graceful", "1s", "--reason", "two\nlines"];
+    assert!(!site.nodes.vipd(site.new).ctl(&mistaken)?.status.success());
+    netns_tests::pause(2 * SECOND);
+    assert!(sessions.iter().all(|session| session.end().is_none()));
     site.nodes.ctl(site.new, &["standby", &old, "--graceful", "1s"])?;
     assert_exit(command, 0, "the time is up")?;
     wait_reset(&sessions).map(drop)
