@@ -155,6 +155,9 @@ pub struct ReportArgs {
     /// How much of the journal to include
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = super::decisions::time)]
     pub since: Duration,
+    /// Read the log from standard input instead of the journal, such as that of `docker logs`
+    #[arg(long)]
+    pub log_stdin: bool,
 }
 
 /// `vipctl audit`.

@@ -1,7 +1,7 @@
 //! `vipctl report`: collects information for support from all hosts in one archive.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -13,8 +13,9 @@ use crate::cli::{self, Common, exit};
 use crate::config::{is_host_name, json_without_secrets, without_secrets};
 use crate::core::model::status::PeerKind;
 use crate::io::state::events::{CAPACITY, EventQuery};
-use crate::io::system::file;
+use crate::io::system::{file, image};
 use jiff::Timestamp;
+use nix::unistd::{AccessFlags, access};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -26,22 +27,40 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// The size limit of one program's output.
 const MAX_OUTPUT: usize = 16 << 20;
 
-/// The programs to run on each host, and the files for their output.
-const PROGRAMS: [(&str, &[&str]); 13] = [
+/// The file for the output of a program, and its command line.
+type Program<'a> = (&'a str, &'a [&'a str]);
+
+/// The programs to run on each host.
+const PROGRAMS: &[Program<'_>] = &[
     ("leases", &["vipctl", "audit", "--export"]),
     ("version.txt", &["vipctl", "--version"]),
+    ("routes.txt", &["ip", "route", "show", "table", "all"]),
+    ("kernel.txt", &["uname", "-a"]),
+    ("memory.txt", &["free", "-m"]),
+    ("disks.txt", &["df", "-h"]),
+];
+const WITH_SYSTEMD: &[Program<'_>] = &[
     ("units.txt", &["systemctl", "status", "--no-pager", "--full", "vipd*", "haproxy*"]),
     ("addresses.txt", &["ip", "-details", "address"]),
-    ("routes.txt", &["ip", "route", "show", "table", "all"]),
     ("rules.txt", &["ip", "-details", "rule"]),
     ("neighbours.txt", &["ip", "neighbour"]),
     ("sockets.txt", &["ss", "-lntup"]),
     ("firewall.txt", &["nft", "--stateless", "list", "ruleset"]),
     ("clock.txt", &["timedatectl", "status"]),
-    ("kernel.txt", &["uname", "-a"]),
-    ("memory.txt", &["free", "-m"]),
-    ("disks.txt", &["df", "-h"]),
 ];
+/// The image has only `BusyBox`.
+const IN_CONTAINER: &[Program<'_>] = &[
+    ("processes.txt", &["ps"]),
+    ("addresses.txt", &["ip", "address"]),
+    ("rules.txt", &["ip", "rule"]),
+    ("neighbours.txt", &["ip", "neigh"]),
+    ("sockets.txt", &["netstat", "-lntu"]),
+    ("clock.txt", &["date", "-u"]),
+];
+
+/// What a report says in a container if it did not get the log.
+const LOG_OF_ENGINE: &str = "only the container engine has the log. To include it, pipe it into \
+                             `vipctl report --log-stdin`\n";
 
 pub(super) async fn report(common: &Common, args: &ReportArgs) -> Result<u8, Failure> {
     let now = Timestamp::now();
@@ -51,9 +70,11 @@ pub(super) async fn report(common: &Common, args: &ReportArgs) -> Result<u8, Fai
     let all = work.0.join(&top);
     let own = all.join(&here);
     fs::create_dir_all(&own).map_err(|e| cannot_write(&own, &e))?;
-    let others = collect(common, args, &own).await?;
+    let mut others = collect(common, args, &own).await?;
+    // The image has no ssh.
+    others.retain(|(name, _)| !args.local && !image::is_inside() && *name != here);
     let mut missing = Vec::new();
-    for (name, address) in others.iter().filter(|(name, _)| !args.local && *name != here) {
+    for (name, address) in &others {
         // The name comes from the daemon, and becomes a directory to which root writes.
         if !is_host_name(name) {
             missing.push(format!("{address}: vipd calls it {name:?}, which is not a host name\n"));
@@ -64,7 +85,8 @@ pub(super) async fn report(common: &Common, args: &ReportArgs) -> Result<u8, Fai
     if !missing.is_empty() {
         put(&all.join("missing.txt"), &missing.concat())?;
     }
-    let file = args.file.clone().unwrap_or_else(|| PathBuf::from(format!("{top}.tar.gz")));
+    let file =
+        args.file.clone().unwrap_or_else(|| writable(PathBuf::new()).join(format!("{top}.tar.gz")));
     let pack = ["tar", "--create", "--gzip", "--file", "-", "--directory"].map(str::to_owned);
     let pack = pack.into_iter().chain([work.0.display().to_string(), top]).collect::<Vec<_>>();
     let archive = run(&pack).await.map_err(Failure::Other)?;
@@ -74,14 +96,28 @@ pub(super) async fn report(common: &Common, args: &ReportArgs) -> Result<u8, Fai
     let created = File::options().write(true).create_new(true).mode(0o600).open(&file);
     let written = created.and_then(|mut out| out.write_all(&archive));
     written.map_err(|e| cannot_write(&file, &e))?;
-    let all = 1 + others.iter().filter(|(name, _)| !args.local && *name != here).count();
+    let all = 1 + others.len();
     let mut text = format!("wrote {}: {} of {all} hosts\n", file.display(), all - missing.len());
     text.extend(missing.iter().map(|why| format!("missing: {why}")));
     if !missing.is_empty() {
         text += "run `vipctl report --local` on these hosts, and send the archives as well\n";
     }
+    if image::is_inside() && !args.local {
+        text += "a container reports only on its own host, so run this on the other hosts, too\n";
+    }
+    if image::is_inside() && !args.log_stdin {
+        text += LOG_OF_ENGINE;
+    }
     print(text.as_bytes())?;
     Ok(if missing.is_empty() { exit::OK } else { exit::FAILED })
+}
+
+/// `dir`, unless it is read-only in a container. The state directory is also on the host.
+fn writable(dir: PathBuf) -> PathBuf {
+    if image::is_inside() && access(&dir.join("."), AccessFlags::W_OK).is_err() {
+        return cli::STATE_DIR.into();
+    }
+    dir
 }
 
 /// A private directory that is removed at the end.
@@ -90,7 +126,7 @@ struct Work(PathBuf);
 impl Work {
     fn new(now: Timestamp) -> Result<Self, Failure> {
         let name = format!("vipd-report-{}-{}", std::process::id(), now.as_nanosecond());
-        let path = std::env::temp_dir().join(name);
+        let path = writable(std::env::temp_dir()).join(name);
         DirBuilder::new().mode(0o700).create(&path).map_err(|e| cannot_write(&path, &e))?;
         Ok(Self(path))
     }
@@ -135,16 +171,11 @@ async fn collect(
         let lines = page.events.iter().map(|event| json_line(&json_without_secrets(event)));
         put_json(&dir.join("events.json"), &lines.collect::<String>())?;
     }
-    let since = format!("--since=-{}s", args.since.as_secs());
-    let journal = ["journalctl", "--no-pager", "--output=short-precise", "--unit=vipd*", &since];
-    let doctor = ["vipctl", "doctor", &file];
-    let more = [("journal.txt", &journal[..]), ("doctor.txt", &doctor[..])];
-    let programs = PROGRAMS.iter().map(|(file, words)| (*file, *words)).chain(more);
-    for (file, words) in programs {
-        let words: Vec<_> = words.iter().map(|word| (*word).to_owned()).collect();
-        let mut output = run(&words).await.unwrap_or_else(String::into_bytes);
-        output.truncate(MAX_OUTPUT);
-        put(&dir.join(file), &String::from_utf8_lossy(&output))?;
+    put(&dir.join("journal.txt"), &log(args).await?)?;
+    put(&dir.join("doctor.txt"), &output_of(&["vipctl", "doctor", &file]).await)?;
+    let of_platform = if image::is_inside() { IN_CONTAINER } else { WITH_SYSTEMD };
+    for (file, words) in PROGRAMS.iter().chain(of_platform) {
+        put(&dir.join(file), &output_of(words).await)?;
     }
     let config = crate::config::parse(&text).ok().map(|(config, _)| config);
     let voters = config.iter().flat_map(crate::config::Config::voters);
@@ -156,6 +187,29 @@ async fn collect(
     all.sort();
     all.dedup_by(|a, b| a.0 == b.0);
     Ok(all)
+}
+
+async fn log(args: &ReportArgs) -> Result<String, Failure> {
+    if args.log_stdin {
+        let mut log = Vec::new();
+        let read = std::io::stdin().take(MAX_OUTPUT as u64).read_to_end(&mut log);
+        read.map_err(|e| Failure::Other(format!("cannot read the log from standard input: {e}")))?;
+        return Ok(String::from_utf8_lossy(&log).into_owned());
+    }
+    if image::is_inside() {
+        return Ok(LOG_OF_ENGINE.to_owned());
+    }
+    let since = format!("--since=-{}s", args.since.as_secs());
+    let journal = ["journalctl", "--no-pager", "--output=short-precise", "--unit=vipd*", &since];
+    Ok(output_of(&journal).await)
+}
+
+/// The output of a program, or why it has none.
+async fn output_of(words: &[&str]) -> String {
+    let words: Vec<_> = words.iter().map(|word| (*word).to_owned()).collect();
+    let mut output = run(&words).await.unwrap_or_else(String::into_bytes);
+    output.truncate(MAX_OUTPUT);
+    String::from_utf8_lossy(&output).into_owned()
 }
 
 /// Collects the information of another host by ssh.
