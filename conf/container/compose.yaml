@@ -1,4 +1,4 @@
-# vipd with Docker Compose or Podman, the same on every host. See containers.md.
+# vipd with Docker Compose, the same on every host. For Podman, use vipd.container. See containers.md.
 services:
   vipd:
     image: localhost/vipd:0.3.0
@@ -11,7 +11,9 @@ services:
     cap_drop: [ALL]
     # SETUID and SETGID are given up at the start. SYS_NICE and IPC_LOCK keep renewals on time under load.
     cap_add: [NET_ADMIN, NET_RAW, BPF, SETUID, SETGID, SYS_NICE, IPC_LOCK]
-    security_opt: ["no-new-privileges:true"]
+    # SELinux does not let a confined container use BPF.
+    security_opt: ["no-new-privileges:true", "label=disable"]
+    healthcheck: {test: [CMD, /usr/lib/vipd/health], interval: 10s}
     stop_grace_period: 45s
     tmpfs: [/tmp]
     volumes:

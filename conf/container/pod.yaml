@@ -15,7 +15,13 @@ spec:
       # No limit of processor time: a throttled holder loses its lease.
       resources:
         requests: {cpu: 100m, memory: 64Mi}
+      # No liveness probe: the container ends by itself if vipd hangs.
+      readinessProbe:
+        exec: {command: [/usr/lib/vipd/health]}
+        timeoutSeconds: 10
       securityContext:
+        # SELinux does not let a confined container use BPF.
+        seLinuxOptions: {type: spc_t}
         readOnlyRootFilesystem: true
         allowPrivilegeEscalation: false
         capabilities:
@@ -27,7 +33,9 @@ spec:
         - {name: state, mountPath: /var/lib/vipd}
         - {name: votes, mountPath: /run/vipd}
         - {name: gate, mountPath: /run/vipd-bpf}
+        - {name: tmp, mountPath: /tmp}
   volumes:
+    - {name: tmp, emptyDir: {medium: Memory}}
     - {name: config, hostPath: {path: /etc/vipd, type: DirectoryOrCreate}}
     - {name: state, hostPath: {path: /var/lib/vipd, type: DirectoryOrCreate}}
     # The votes and the gate must outlast the pod, but not a boot.

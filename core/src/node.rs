@@ -120,7 +120,7 @@ impl Node {
             pairs: Pairs::default(),
             drains: Drains::default(),
             routing: Routing::default(),
-            kernel: Kernel::new(start.orphans.clone()),
+            kernel: Kernel::new(start.orphans.clone(), start.lacks_cleanup),
             leases: GroupLeases::new(start.record.clone()),
             safety,
             affinity: Affinity::default(),

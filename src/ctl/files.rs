@@ -92,8 +92,8 @@ pub(super) async fn apply_text(
 pub(super) async fn reload(common: &Common, yes: bool) -> Result<u8, Failure> {
     // vipd reports a key that it cannot read.
     let _ = crate::io::state::key_copies::refresh();
-    // And `vipctl apply` reports a file that vipd cannot replace.
-    let _ = crate::io::container::hand_over_file(crate::cli::CONFIG_FILE.as_ref());
+    // The same holds for the configuration.
+    let _ = crate::io::container::prepare_file(crate::cli::CONFIG_FILE.as_ref());
     let report = match Client::new(common.socket()).reload(yes).await {
         Err(ClientError::Answer { status: hyper::StatusCode::UNPROCESSABLE_ENTITY, body }) => {
             let e = body.detail;

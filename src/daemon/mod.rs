@@ -59,7 +59,10 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
         return fail(exit::FAILED, &why);
     }
     if args.store {
-        let stored = args.config.first().map_or(Ok(()), |path| config_file::serve(path));
+        let stored = args
+            .config
+            .first()
+            .map_or(Ok(()), |path| config_file::serve(path, std::io::stdin(), std::io::stdout()));
         return ExitCode::from(if stored.is_ok() { exit::OK } else { exit::FAILED });
     }
     if args.root_helper {
@@ -77,7 +80,7 @@ fn enter_container(args: &cli::Vipd) -> Option<ExitCode> {
     let mut dirs = vec![&*args.runtime_dir, &args.state_dir];
     dirs.extend(args.cache_dir.as_deref());
     dirs.extend(args.gate_dir.ancestors().find(|dir| dir.exists()).filter(|_| !args.witness));
-    match container::enter(args.config.first()?, &dirs) {
+    match container::enter(args.config.first()?, &args.runtime_dir, &dirs) {
         Ok(status) => status.map(ExitCode::from),
         Err(error) => Some(fail(
             exit::FAILED,
@@ -170,7 +173,9 @@ fn run_commands((runtime, mut signals): Started, service: commands::Service) -> 
         let serve = commands::serve(socket?.into(), service);
         tokio::select! {
             served = serve => served,
-            _ = signals.next() => Ok(()),
+            // At a shutdown, all processes of a container may get the signal at once. This one must
+            // still run the last hooks, and ends with the container.
+            _ = signals.next(), if !image::is_inside() => Ok(()),
         }
     });
     match served {

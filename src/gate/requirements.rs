@@ -2,6 +2,7 @@
 
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 
+use crate::io::system::image;
 use crate::io::system::release::Linux;
 
 /// The first version with `CAP_BPF`, and with the boot clock for programs.
@@ -56,8 +57,12 @@ impl Platform {
                     `safety = \"vrrp\"`, and no `virtual-mac`"
                 .to_owned();
         }
-        let rights = "vipd needs CAP_BPF and CAP_NET_ADMIN, and no seccomp filter or security \
-                      module may block bpf(2)";
+        let rights = image::choose(
+            "vipd needs CAP_BPF and CAP_NET_ADMIN, and no seccomp filter or security module may \
+             block bpf(2)",
+            "the container needs the capabilities BPF and NET_ADMIN. If it has them, its seccomp \
+             profile (Podman 4) or SELinux blocks bpf(2): see container-engines.md",
+        );
         match (self.too_old(), self.linux.filter(|linux| *linux < UNLOCKED).zip(self.locked)) {
             (Some(advice), _) => advice,
             (None, Some((linux, bytes))) => format!(

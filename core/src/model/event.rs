@@ -242,6 +242,9 @@ pub struct Resume {
     /// The last move of each group.
     #[serde(default)]
     pub moves: Vec<PastMove>,
+    /// Whether nothing removes the addresses if this run is killed, as in a container.
+    #[serde(default)]
+    pub lacks_cleanup: bool,
 }
 
 impl Resume {

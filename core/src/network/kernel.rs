@@ -55,8 +55,8 @@ struct AnnounceRate {
 }
 
 impl Kernel {
-    pub(crate) fn new(orphans: BTreeSet<IpAddr>) -> Self {
-        Self { orphans, ..Self::default() }
+    pub(crate) fn new(orphans: BTreeSet<IpAddr>, lacks_cleanup: bool) -> Self {
+        Self { orphans, lifetimes: Lifetimes::new(lacks_cleanup), ..Self::default() }
     }
 
     pub(crate) fn group_of_router(

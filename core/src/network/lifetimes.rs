@@ -1,5 +1,6 @@
 //! Lets the kernel delete the addresses of a dead or frozen vipd. The gate already silences them, but
-//! a routing daemon on the host would go on announcing them.
+//! a routing daemon on the host would go on announcing them, and the host's own programs could not
+//! reach the next holder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,23 +12,52 @@ use crate::host::Host;
 use crate::model::event::{Action, AddressSpec, Task};
 use crate::types::{GroupId, Instant};
 
-/// How often the lifetimes are renewed.
-const INTERVAL: Duration = Duration::from_millis(250);
+/// Why an address gets a lifetime.
+#[derive(Clone, Copy, Debug)]
+enum Expiry {
+    /// Clients wait until a routing daemon withdraws the address.
+    Route,
+    /// Nothing else would remove it. That is not urgent, so it also outlasts a long pause.
+    Cleanup,
+}
+
+impl Expiry {
+    /// How often the lifetime is renewed.
+    fn interval(self) -> Duration {
+        match self {
+            Self::Route => Duration::from_millis(250),
+            Self::Cleanup => Duration::from_secs(1),
+        }
+    }
+
+    /// How much longer the address stays than its gate may be open.
+    fn margin(self) -> Duration {
+        match self {
+            Self::Route => 2 * self.interval(),
+            Self::Cleanup => Duration::from_secs(10),
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Lifetimes {
     /// The addresses that get a lifetime while they are here.
-    wanted: BTreeMap<GroupId, BTreeSet<IpAddr>>,
+    wanted: BTreeMap<GroupId, BTreeMap<IpAddr, Expiry>>,
     /// Those that have one.
     limited: BTreeSet<IpAddr>,
     due: Option<Instant>,
     /// Whether the kernel has not answered the last request yet.
     is_waiting: bool,
     outlasts_restart: bool,
+    lacks_cleanup: bool,
 }
 
 impl Lifetimes {
-    /// Finds the addresses that clients can only reach by a route, unless the file decides.
+    pub(super) fn new(lacks_cleanup: bool) -> Self {
+        Self { lacks_cleanup, ..Self::default() }
+    }
+
+    /// Finds the addresses that need a lifetime, unless the file decides.
     pub(super) fn plan(&mut self, host: &Host, is_virtual: impl Fn(IpAddr) -> bool) {
         let own = host.links.addresses().filter(|a| !a.ours && !is_virtual(a.ip));
         let own: BTreeSet<_> = own.map(|a| Net::of(a.ip, a.prefix)).collect();
@@ -44,9 +74,13 @@ impl Lifetimes {
         for (id, Group { config, addresses, .. }) in host.groups() {
             for spec in addresses.slots().iter().filter(|slot| !slot.retired).map(|slot| &slot.spec)
             {
-                if config.expire.unwrap_or_else(|| !config.is_routed() && needs_route(spec)) {
-                    self.wanted.entry(*id).or_default().insert(spec.ip);
-                }
+                let expiry = match config.expire {
+                    Some(true) => Expiry::Route,
+                    None if !config.is_routed() && needs_route(spec) => Expiry::Route,
+                    None if self.lacks_cleanup => Expiry::Cleanup,
+                    Some(false) | None => continue,
+                };
+                self.wanted.entry(*id).or_default().insert(spec.ip, expiry);
             }
         }
     }
@@ -79,17 +113,18 @@ impl Lifetimes {
         }
         let (before, mut all) = (std::mem::take(&mut self.limited), Vec::new());
         for (id, group) in host.groups() {
-            let seconds = lifetime(host, group, is_restart);
             for spec in group.addresses.held() {
-                if self.wanted.get(id).is_some_and(|wanted| wanted.contains(&spec.ip)) {
+                if let Some(expiry) = self.wanted.get(id).and_then(|wanted| wanted.get(&spec.ip)) {
                     self.limited.insert(spec.ip);
-                    all.push((spec.clone(), Some(seconds)));
+                    all.push((spec.clone(), Some(lifetime(host, group, *expiry, is_restart))));
                 } else if before.contains(&spec.ip) {
                     all.push((spec.clone(), None));
                 }
             }
         }
-        self.due = (!self.limited.is_empty()).then(|| now + INTERVAL);
+        let expiries = self.wanted.values().flat_map(BTreeMap::values);
+        let next = expiries.map(|expiry| now + expiry.interval()).min();
+        self.due = next.filter(|_| !self.limited.is_empty());
         (self.is_waiting, self.outlasts_restart) = (!all.is_empty(), is_restart);
         if self.is_waiting {
             out.push(Action::Kernel(Task::SetLifetimes(all)));
@@ -98,9 +133,9 @@ impl Lifetimes {
 }
 
 /// In whole seconds, as the kernel counts. An address must stay as long as its gate may be open.
-fn lifetime(host: &Host, group: &Group, is_restart: bool) -> u32 {
+fn lifetime(host: &Host, group: &Group, expiry: Expiry, is_restart: bool) -> u32 {
     let lease = host.lease().filter(|_| group.is_leased()).map(|lease| lease.terms().term);
     let open = lease.unwrap_or(GATE_INTERVALS * group.config.interval.duration());
     let open = if is_restart { open.max(Lease::LONG_RESTART) } else { open };
-    u32::try_from((open + 2 * INTERVAL).as_millis().div_ceil(1000)).unwrap_or(u32::MAX)
+    u32::try_from((open + expiry.margin()).as_millis().div_ceil(1000)).unwrap_or(u32::MAX)
 }

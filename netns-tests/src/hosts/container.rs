@@ -1,4 +1,4 @@
-//! vipd's image under crun, with the least that `docs/guides/containers.md` asks for.
+//! vipd's image under crun, with the least that `docs/reference/container-engines.md` asks for.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -18,17 +18,30 @@ const CAPABILITIES: [&str; 5] =
 /// A host of the lab has no cgroups. Its first argument is the directory of crun's state.
 const CRUN: &str = "mount -t tmpfs none /sys/fs/cgroup && exec crun --cgroup-manager=disabled --root \"$0\" \"$@\"";
 
-/// Builds the image of this build, and unpacks it below `dir`. Returns the bundle.
-pub fn unpack_image(dir: &Path) -> Result<PathBuf> {
+/// Builds the image of this build in `dir`. Returns the archive.
+pub fn build_image(dir: &Path) -> Result<PathBuf> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/image.sh");
-    let commands = "mkdir \"$2/oci\" && tar -C \"$2/oci\" -xf \"$(\"$0\" \"$1\" \"$2\")\" && \
-                    umoci unpack --image \"$2/oci:$3\" \"$2/bundle\"";
     let [build, out] =
         [&binary("vipd")?.with_file_name(""), dir].map(|path| path.display().to_string());
-    let made =
-        run::output(&["sh", "-c", commands, script, &build, &out, vipd::cli::VERSION], "", LIMIT)?;
-    let failed = || Error::Answer { what: "the image".to_owned(), text: printed(&made) };
-    made.status.success().then(|| dir.join("bundle")).ok_or_else(failed)
+    make(&[script, &build, &out]).map(PathBuf::from)
+}
+
+/// Builds the image, and unpacks it below `dir`. Returns the bundle.
+pub fn unpack_image(dir: &Path) -> Result<PathBuf> {
+    let commands =
+        r#"cd "$1" && mkdir oci && tar -C oci -xf "$0" && umoci unpack --image "oci:$2" bundle"#;
+    let [archive, out] = [&build_image(dir)?, dir].map(|path| path.display().to_string());
+    make(&["sh", "-c", commands, &archive, &out, vipd::cli::VERSION])?;
+    Ok(dir.join("bundle"))
+}
+
+/// Runs a step in the making of the image, and returns its output.
+fn make(argv: &[&str]) -> Result<String> {
+    let made = run::output(argv, "", LIMIT)?;
+    if !made.status.success() {
+        return Err(Error::Answer { what: "the image".to_owned(), text: printed(&made) });
+    }
+    Ok(String::from_utf8_lossy(&made.stdout).trim().to_owned())
 }
 
 /// A running container. Its `/etc/vipd` is the directory `etc` of its host.

@@ -3,16 +3,18 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use netns_tests::cluster::printed;
 use netns_tests::container::{Container, unpack_image};
 use netns_tests::three_nodes::{KEY, Kind, ThreeNodes};
 use netns_tests::{Result, Stamp, wait_until};
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
-use crate::common::{MS, SECOND};
+use crate::common::{MS, SECOND, VIP};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -52,7 +54,7 @@ fn field(container: &Container, name: &str) -> Vec<String> {
 }
 
 #[test]
-fn three_containers_serve_without_root_through_an_upgrade_and_a_kill() -> Result {
+fn three_containers_serve_with_few_rights_through_an_upgrade_and_a_kill() -> Result {
     let cluster = ThreeNodes::new("image", Kind::Lease)?.with_lease(Some(5 * SECOND));
     let image = unpack_image(cluster.lab.dir())?;
     let config = cluster.config().replace(cluster.lab.dir().to_str().unwrap(), "/etc/vipd") + CHECK;
@@ -66,7 +68,9 @@ fn three_containers_serve_without_root_through_an_upgrade_and_a_kill() -> Result
     let (monitor, holder) = (cluster.monitor(5 * MS)?, cluster.wait_holder(LIMIT)?);
     let (name, from) = (monitor.wait_single(SECOND, LIMIT)?, Stamp::now());
 
-    assert!(field(&all[0], "Uid:").iter().all(|ids| ids.split('\t').all(|id| id != "0")));
+    let mut of_root = field(&all[0], "Uid:");
+    of_root.retain(|ids| ids.split('\t').any(|id| id == "0"));
+    assert_eq!(of_root.len(), 1, "only the process that stores the file");
     let mut capable = field(&all[0], "CapPrm:");
     capable.retain(|set| set != "0000000000000000");
     assert_eq!(capable, ["0000008000003000"], "only the daemon, with NET_ADMIN, NET_RAW and BPF");
@@ -127,5 +131,68 @@ fn one_container_grows_to_three_as_kubeadm_needs() -> Result {
     cluster.wait_holder_but(Some(holder), LIMIT)?;
     assert_ne!(monitor.wait_single(SECOND, LIMIT)?, cluster.hosts[holder].name());
     assert_eq!(monitor.report(Stamp::default()).overlaps(), []);
+    Ok(())
+}
+
+/// One container that serves with the file of `vipctl init`.
+struct Single {
+    container: Container,
+    image: PathBuf,
+    cluster: ThreeNodes,
+}
+
+impl Single {
+    fn start(label: &str) -> Result<Self> {
+        let cluster = ThreeNodes::new(label, Kind::Lease)?;
+        let image = unpack_image(cluster.lab.dir())?;
+        let container = Container::start(&cluster.hosts[0], &image, "rw")?;
+        sh(&container, "vipctl init --address 192.168.34.85 hap1");
+        wait_status(&container, "is served by");
+        Ok(Self { container, image, cluster })
+    }
+}
+
+#[test]
+fn a_hung_daemon_ends_its_container_and_its_address_goes_away() -> Result {
+    let mut single = Single::start("hung")?;
+    let container = &mut single.container;
+    sh(container, "/usr/lib/vipd/health");
+    let is_daemon = |pid: &i32| {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+        status.contains("CapPrm:\t0000008000003000")
+    };
+    let daemon = container.processes().into_iter().find(is_daemon).unwrap();
+    kill(Pid::from_raw(daemon), Signal::SIGSTOP).unwrap();
+    assert_eq!(container.process.wait(LIMIT)?.code(), Some(137));
+    wait_until("no address", LIMIT, || Ok(!single.cluster.hosts[0].has(VIP.into())?))?;
+    Ok(())
+}
+
+/// With `fs.protected_regular=2`, root cannot write to the file of another user in a sticky directory.
+#[test]
+fn the_file_belongs_to_root_also_after_an_upgrade_from_0_2_0() -> Result {
+    let mut single = Single::start("owner")?;
+    // A shutdown signals all processes, and may begin with the helpers.
+    for pid in single.container.processes().into_iter().skip(1) {
+        // The container may have ended already.
+        let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
+    }
+    assert_eq!(single.container.process.wait(LIMIT)?.code(), Some(0));
+
+    let host = &single.cluster.hosts[0];
+    let (dir, file) = (host.dir().join("etc"), host.dir().join("etc/vipd.toml"));
+    let before = fs::read_to_string(&file).unwrap();
+    chown(&file, Some(8112), Some(8112)).unwrap();
+    fs::set_permissions(&dir, Permissions::from_mode(0o1775)).unwrap();
+    let container = Container::start(host, &single.image, "rw")?;
+    wait_status(&container, "is served by");
+    assert_eq!(fs::read_to_string(&file).unwrap(), before);
+
+    let after = before + "[[check]]\ninterface = 'lo'\n";
+    let applied = container.run("vipctl apply --yes /dev/stdin", &after)?;
+    assert!(applied.status.success(), "{}", printed(&applied));
+    assert_eq!(fs::read_to_string(&file).unwrap(), after);
+    assert_eq!(fs::metadata(file).unwrap().uid(), 0);
+    assert_eq!(fs::metadata(dir).unwrap().mode() & 0o7777, 0o755);
     Ok(())
 }

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use crate::config::{Http, Probe, TlsClient, Trust};
 use crate::ctl::doctor::proxy_check::{Proposal, advice, local};
 use crate::io::process::root::list::{List, OWN_FILE};
+use crate::io::system::image;
 
 use super::own;
 use super::service::{Service, listeners_of_patroni};
@@ -49,6 +50,12 @@ pub(super) async fn find(
         Some("none") => return Watch::nothing("You can add a `proxy` or a `[[check]]` later."),
         Some("patroni") => return patroni(hosts).await,
         Some(name) => return proxy(&Service::named(name).await, address).await,
+        None if image::is_inside() => {
+            return Watch::nothing(
+                "A container cannot see the services of its host. Add a `[[check]]` of your \
+                 service's port, as containers.md shows.",
+            );
+        }
         None => {}
     }
     let mut found = join_all(List::with_packaged().units().map(Service::named)).await;

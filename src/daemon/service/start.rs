@@ -34,7 +34,7 @@ use crate::io::net::worker::Gatekeeper;
 use crate::io::state::membership::Membership;
 use crate::io::state::name_list::NameList;
 use crate::io::state::{history, lease_trace, power, vote_store};
-use crate::io::system::random;
+use crate::io::system::{image, random};
 use crate::types::{GateId, Incarnation};
 
 use super::Service;
@@ -148,6 +148,7 @@ fn resume_state(
             fenced: history::past_fencings(&options.state_dir),
             power: power::read(&options.state_dir, jiff::Timestamp::now()),
             run: Incarnation(run),
+            lacks_cleanup: image::is_inside(),
             ..Resume::default()
         },
         keeper: keeper.map(|k| Box::new(k) as Box<dyn Gatekeeper>),

@@ -1,24 +1,31 @@
 //! In a container, vipd does for itself what its units do on a host: it prepares the directories,
-//! starts the process for scripts, and gives up root. That needs only `CAP_SETUID` and `CAP_SETGID`.
+//! starts its helpers, gives up root, and watches the daemon. That needs only `CAP_SETUID` and
+//! `CAP_SETGID`.
 
 mod init;
+mod store;
+mod watchdog;
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::net::UnixListener;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signalfd::SignalFd;
-use nix::unistd::{Pid, Uid, geteuid, setfsuid};
+use nix::unistd::{Pid, geteuid};
 
 use super::process::commands;
-use super::state::{durable, key_copies};
+use super::state::key_copies;
 use super::system::{file, image, rights};
+
+use init::Helper;
+
+pub use store::prepare_file;
 
 /// The group may make files, but not replace those of root.
 const SHARED_DIRECTORY: u32 = 0o1070;
@@ -30,15 +37,19 @@ const LOOK: u8 = 200;
 ///
 /// # Errors
 /// With the step that has failed.
-pub fn enter(config: &Path, dirs: &[&Path]) -> io::Result<Option<u8>> {
-    let mut helper = None;
+pub fn enter(config: &Path, runtime_dir: &Path, dirs: &[&Path]) -> io::Result<Option<u8>> {
+    let mut helpers = Vec::new();
     if image::is_inside() && geteuid().is_root() {
         if !wait_for_file(config)? {
             return Ok(Some(0));
         }
-        helper = Some(give_up_root(config, dirs)?);
+        helpers = give_up_root(config, dirs)?;
     }
-    if std::process::id() == 1 { init::split(helper) } else { Ok(None) }
+    // With `docker run --init`, another program is process 1, but it does not watch the daemon.
+    if std::process::id() == 1 || !helpers.is_empty() {
+        return init::split(helpers, runtime_dir);
+    }
+    Ok(None)
 }
 
 /// Keeps a container that waits for this file from starting vipd, until the result is dropped.
@@ -73,8 +84,8 @@ fn wait_for_file(config: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Returns the process for scripts.
-fn give_up_root(config: &Path, dirs: &[&Path]) -> io::Result<Pid> {
+/// Returns the processes that it has started with other users before.
+fn give_up_root(config: &Path, dirs: &[&Path]) -> io::Result<Vec<Helper>> {
     let failed =
         |step: &'static str| move |error| io::Error::other(format!("cannot {step}: {error}"));
     if !rights::may_change_user() {
@@ -90,41 +101,34 @@ fn give_up_root(config: &Path, dirs: &[&Path]) -> io::Result<Pid> {
             ));
         }
     }
-    let helper = start_helper().map_err(failed("start the process for scripts in /run/vipd"))?;
+    let scripts = start_scripts().map_err(failed("start the process for scripts in /run/vipd"))?;
     key_copies::refresh().map_err(failed("copy the key from /etc/vipd"))?;
     // On a read-only mount, everything works except `vipctl apply`, which then says so.
-    let _ = hand_over_file(config);
+    let _ = prepare_file(config);
+    let store = store::start(config).map_err(failed("start the process that stores the file"))?;
     rights::become_service().map_err(failed("change to the user vipd"))?;
-    Ok(helper)
+    Ok([scripts].into_iter().chain(store).collect())
 }
 
 fn is_roots(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|about| about.uid() == 0 && !about.is_symlink())
 }
 
-/// Lets the daemon replace the configuration, but no key or script beside it. Root may not give a file
-/// away here, so the daemon's user writes a copy.
-///
-/// # Errors
-/// The directory is read-only, or has another owner.
-pub fn hand_over_file(config: &Path) -> io::Result<()> {
-    if !image::is_inside() || !is_roots(config) {
-        return Ok(());
+/// Creates a socket to which only root and the daemon can connect.
+fn listen_for_daemon(path: &Path) -> io::Result<UnixListener> {
+    // A second container must not take the helpers away from the daemon of the first.
+    if UnixStream::connect(path).is_ok() {
+        return Err(io::Error::other("another container of vipd uses that directory"));
     }
-    let (text, mode) = (fs::read(config)?, fs::metadata(config)?.mode() & 0o644 | 0o640);
-    let copy = config.with_extension("copy");
-    image::share(config.parent().unwrap_or(config), SHARED_DIRECTORY)?;
-    let root = setfsuid(Uid::from_raw(image::DAEMON));
-    let written = durable::replace(&copy, 0o600, &text).and_then(|()| image::share(&copy, mode));
-    setfsuid(root);
-    written.and_then(|()| fs::rename(copy, config))
+    file::remove(path)?;
+    let listener = UnixListener::bind(path)?;
+    fs::set_permissions(path, Permissions::from_mode(0o600))?;
+    image::share(path, 0o060)?;
+    Ok(listener)
 }
 
-fn start_helper() -> io::Result<Pid> {
-    let path = Path::new(commands::socket());
-    file::remove(path)?;
-    let socket = OwnedFd::from(UnixListener::bind(path)?);
-    image::share(path, 0o060)?;
+fn start_scripts() -> io::Result<Helper> {
+    let socket = OwnedFd::from(listen_for_daemon(Path::new(commands::socket()))?);
     let mut helper = Command::new(std::env::current_exe()?);
     helper
         .arg("--commands")
@@ -132,7 +136,7 @@ fn start_helper() -> io::Result<Pid> {
         .uid(image::COMMANDS)
         .gid(image::COMMANDS)
         .process_group(0);
-    Ok(Pid::from_raw(helper.spawn()?.id().cast_signed()))
+    Ok(Helper { pid: Pid::from_raw(helper.spawn()?.id().cast_signed()), purpose: "scripts" })
 }
 
 /// The log is not open yet.

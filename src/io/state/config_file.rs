@@ -5,7 +5,7 @@
 //! thing: replace this one file by a valid configuration. So a vipd that was taken over can
 //! neither change the keys and passwords beside it, nor lead root to another file by a link.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,15 +19,18 @@ use crate::io::system::image;
 
 /// The file of `vipd-store@.service`. Another vipd replaces its file itself, if it may.
 const FILE: &str = "/etc/vipd/vipd.toml";
-/// The socket that systemd creates; `vipd-store.socket` has the same path.
-const SOCKET: &str = "/run/vipd-store.sock";
 /// The time to store a file. A disk may not answer.
-const LIMIT: Duration = Duration::from_secs(10);
+pub(in crate::io) const LIMIT: Duration = Duration::from_secs(10);
 /// The longest request, which has a file of at most 4 MiB, and the longest answer.
 const LONGEST: u64 = (4 << 20) + 32;
 const ANSWER: u64 = 4096;
 /// The answer after the file was stored; any other one is an error.
 const STORED: &str = "stored";
+
+/// The socket of the process that stores the file. `vipd-store.socket` has the same path.
+pub(in crate::io) fn socket() -> &'static str {
+    image::choose("/run/vipd-store.sock", "/run/vipd/store.sock")
+}
 
 /// The length of the file in a line of its own, and the file. Without the length, a part of a file
 /// could pass for a valid one after vipd was killed.
@@ -57,8 +60,8 @@ pub fn valid_file(request: &str) -> io::Result<&str> {
 /// It could not be stored; the old text is still there.
 pub async fn store(path: &Path, text: String) -> io::Result<()> {
     let stored = async {
-        let connected =
-            if path == Path::new(FILE) { UnixStream::connect(SOCKET).await } else { absent() };
+        let has_helper = path == Path::new(FILE) || image::is_inside();
+        let connected = if has_helper { UnixStream::connect(socket()).await } else { absent() };
         match connected {
             Ok(stream) => request(stream, &text).await,
             // vipd was not installed from a package.
@@ -77,7 +80,7 @@ fn with_advice(error: io::Error) -> io::Error {
     let step = if error.kind() == io::ErrorKind::ReadOnlyFilesystem {
         "Mount its directory writable, or change the file on every host and run `vipctl reload`"
     } else if error.kind() == io::ErrorKind::PermissionDenied && image::is_inside() {
-        "Run `vipctl reload` in that container, which gives the file back to vipd"
+        "On that host, give the file and its directory to root, and restart the container"
     } else {
         return error;
     };
@@ -96,17 +99,17 @@ async fn request(mut stream: UnixStream, text: &str) -> io::Result<()> {
     if answer == STORED { Ok(()) } else { Err(io::Error::other(answer)) }
 }
 
-/// Serves one request: replaces the file at `path` by the one on standard input, and says on
-/// standard output whether that succeeded.
+/// Serves one request: replaces the file at `path` by the one in `input`, and writes to `output`
+/// whether that succeeded.
 ///
 /// # Errors
-/// Standard output is closed.
-pub fn serve(path: &Path) -> io::Result<()> {
+/// The output is closed.
+pub fn serve(path: &Path, input: impl Read, mut output: impl Write) -> io::Result<()> {
     let mut request = String::new();
-    let read = io::stdin().take(LONGEST).read_to_string(&mut request);
+    let read = input.take(LONGEST).read_to_string(&mut request);
     let stored = read.and_then(|_| durable::rewrite(path, valid_file(&request)?.as_bytes()));
-    let answer = stored.map_or_else(|error| error.to_string(), |()| STORED.to_owned());
-    io::stdout().write_all(answer.as_bytes())
+    let answer = stored.map_or_else(|error| with_advice(error).to_string(), |()| STORED.to_owned());
+    output.write_all(answer.as_bytes())
 }
 
 #[cfg(test)]

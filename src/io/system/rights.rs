@@ -49,6 +49,16 @@ pub fn become_service() -> io::Result<Rights> {
     )
 }
 
+/// Gives up all capabilities of this thread.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn drop_capabilities() -> io::Result<()> {
+    let none = CapabilitySet::empty();
+    let sets = CapabilitySets { effective: none, permitted: none, inheritable: none };
+    Ok(set_capabilities(None, sets)?)
+}
+
 /// Whether this thread may change to any user.
 pub fn may_change_user() -> bool {
     capabilities(None)

@@ -129,7 +129,8 @@ table! {
         /// Whether the holder announces each address by BGP, as a /32 or /128, instead of ARP.
         bgp: Field<bool> = key("bgp", Bool).default("false").example("true");
         /// Whether the kernel deletes the addresses about a second after vipd has died or frozen, so
-        /// that a routing daemon on the host withdraws them.
+        /// that a routing daemon on the host withdraws them. In a container, the other addresses are
+        /// deleted 10 s later, unless you set this to false.
         expire: Field<bool> = key("expire", Bool)
             .otherwise("true for a /32 or /128 outside the host's networks, if its interface has no \
                 ARP or the nodes are in different networks; false with `attach` or `bgp`")

@@ -1,6 +1,7 @@
 //! The one list of tests that say whether this host could use a configuration. `vipctl check` and
 //! `vipctl doctor` run it themselves; for `vipctl apply`, the daemon of each node does.
 
+mod container;
 mod interfaces;
 pub(crate) mod programs;
 mod sandbox;
@@ -150,6 +151,9 @@ fn kernel(config: &Config, me: usize) -> Vec<Diagnosis> {
     } else {
         (Verdict::Warning, "this host would go on answering if vipd is killed")
     };
+    if let Some(missing) = container::missing_capability(verdict, effect) {
+        return vec![missing];
+    }
     let describe = |flaw| match flaw {
         Flaw::Kernel(why) => finding(verdict, format!("{effect}: {why}")),
         Flaw::Blocked(Obstacle { what, remedy }) => {
