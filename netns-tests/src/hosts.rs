@@ -2,6 +2,7 @@
 
 pub mod container;
 pub(crate) mod disk;
+mod engines;
 pub mod freezer;
 pub(crate) mod host;
 pub mod netns;

@@ -19,6 +19,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::engines;
 use crate::peer::vipd::binary;
 
 /// A release of Debian, and what its root file system has.
@@ -155,6 +156,13 @@ rm -r "$root/tmp/pip"
 printf '[global]\nno-index = true\nfind-links = /var/cache/wheels\n' >"$root/etc/pip.conf"
 "#;
 
+/// Lets root log in from one host to another, in a root file system with an ssh server.
+pub const TRUST_SSH: &str = r#"
+chroot "$root" ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
+cp "$root/root/.ssh/id_ed25519.pub" "$root/root/.ssh/authorized_keys"
+echo 'StrictHostKeyChecking accept-new' >"$root/root/.ssh/config"
+"#;
+
 /// The root file system that all hosts share, read-only.
 #[derive(Clone, Debug)]
 pub struct Rootfs {
@@ -207,11 +215,23 @@ impl Rootfs {
     /// # Errors
     /// As [`Rootfs::ensure_stack`].
     pub fn ensure_with(name: &'static str, packages: &str, finish: &str) -> Result<Self, Error> {
-        let plain = Self::ensure()?;
-        let extended = Self { name, ..plain.clone() };
+        Self::ensure()?.extend(name, packages, finish)
+    }
+
+    /// Debian 13 with Docker, Podman, kubeadm and ssh. It needs `micromamba` and `umoci`.
+    ///
+    /// # Errors
+    /// As [`Rootfs::ensure_stack`].
+    pub fn ensure_engines() -> Result<Self, Error> {
+        let finish = [TRUST_SSH, engines::FINISH].concat();
+        Self::ensure_release(DEBIAN_13)?.extend(engines::ROOT, engines::PACKAGES, &finish)
+    }
+
+    fn extend(&self, name: &'static str, packages: &str, finish: &str) -> Result<Self, Error> {
+        let extended = Self { name, ..self.clone() };
         let _one_at_a_time = lock(&extended.base.join(format!("lock-{name}")))?;
         if !extended.path().exists() {
-            extended.add_packages(&plain, packages, finish)?;
+            extended.add_packages(self, packages, finish)?;
         }
         Ok(extended)
     }
@@ -286,6 +306,7 @@ pub struct Host {
     /// Overlay, mount point and console.
     dir: PathBuf,
     netns: Option<String>,
+    rootfs: Rootfs,
     nspawn: Child,
     leader: Pid,
 }
@@ -308,12 +329,13 @@ impl Host {
     pub fn boot_from(rootfs: &Rootfs, name: &str, netns: Option<&str>) -> Result<Self, Error> {
         let number = HOSTS.fetch_add(1, Ordering::Relaxed);
         let dir = rootfs.base.join(format!("host-{}-{number}-{name}", std::process::id()));
-        let made = overlay(rootfs, &dir, name).and_then(|()| launch(&dir, name, netns));
+        let made = overlay(rootfs, &dir, name).and_then(|()| launch(rootfs, &dir, name, netns));
         let nspawn = made.inspect_err(|_| clean_up(&dir, &label(&dir)))?;
         let mut host = Self {
             name: name.to_owned(),
             dir,
             netns: netns.map(str::to_owned),
+            rootfs: rootfs.clone(),
             nspawn,
             leader: Pid::from_raw(0),
         };
@@ -484,7 +506,7 @@ impl Host {
     /// # Errors
     /// As [`Host::boot`].
     pub fn power_on(&mut self) -> Result<(), Error> {
-        self.nspawn = launch(&self.dir, &self.name, self.netns.as_deref())?;
+        self.nspawn = launch(&self.rootfs, &self.dir, &self.name, self.netns.as_deref())?;
         self.wait_until_up()
     }
 
@@ -587,7 +609,7 @@ fn overlay(rootfs: &Rootfs, dir: &Path, name: &str) -> Result<(), Error> {
     io(format!("mount an overlay: {options}"), mounted)
 }
 
-fn launch(dir: &Path, name: &str, netns: Option<&str>) -> Result<Child, Error> {
+fn launch(rootfs: &Rootfs, dir: &Path, name: &str, netns: Option<&str>) -> Result<Child, Error> {
     let console = io("create console.log", File::create(dir.join("console.log")))?;
     let errors = io("create console.log", console.try_clone())?;
     let groups = cgroups(&label(dir));
@@ -602,7 +624,8 @@ fn launch(dir: &Path, name: &str, netns: Option<&str>) -> Result<Child, Error> {
         || "--private-network".to_owned(),
         |path| format!("--network-namespace-path={path}"),
     );
-    let child = Command::new("/bin/sh")
+    let mut nspawn = Command::new("/bin/sh");
+    nspawn
         .args(["-c", &script, "nspawn"])
         .args(["-q", "-b", "-D"])
         .arg(dir.join("root"))
@@ -612,9 +635,11 @@ fn launch(dir: &Path, name: &str, netns: Option<&str>) -> Result<Child, Error> {
         .args(["--kill-signal=SIGRTMIN+3", "--capability=all", "--system-call-filter=bpf"])
         .stdin(Stdio::null())
         .stdout(console)
-        .stderr(errors)
-        .spawn();
-    io("run systemd-nspawn", child)
+        .stderr(errors);
+    if rootfs.name == engines::ROOT {
+        io("create the storage of the engines", engines::allow(&mut nspawn, dir))?;
+    }
+    io("run systemd-nspawn", nspawn.spawn())
 }
 
 /// The cgroups of a host: in the v2 hierarchy, and in systemd's own where there are both.

@@ -3,6 +3,7 @@
 mod containers;
 mod distributions;
 mod documents;
+mod engines;
 mod kernels;
 mod migrate;
 mod package;

@@ -7,20 +7,17 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use netns_tests::guide::{self, block, blocks, document};
-use netns_tests::nspawn::{Host as Machine, Rootfs};
+use netns_tests::nspawn::{Host as Machine, Rootfs, TRUST_SSH};
 use netns_tests::{Host, Lab, Result, Watch, http, wait_until};
 
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 34, 85));
 const PACKAGES: &str = "nginx openssh-server openssl python3-apt ansible-core";
-/// Leaves nginx as the only proxy, and lets root log in from one host to another.
-const FINISH: &str = r#"chroot "$root" systemctl disable haproxy
-chroot "$root" ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
-cp "$root/root/.ssh/id_ed25519.pub" "$root/root/.ssh/authorized_keys"
-echo 'StrictHostKeyChecking accept-new' >"$root/root/.ssh/config"
-"#;
+/// Leaves nginx as the only proxy.
+const FINISH: &str = r#"chroot "$root" systemctl disable haproxy"#;
 
 pub(super) fn web_root() -> Rootfs {
-    Rootfs::ensure_with("web-1", PACKAGES, FINISH).expect("a root file system")
+    Rootfs::ensure_with("web-1", PACKAGES, &[FINISH, TRUST_SSH].concat())
+        .expect("a root file system")
 }
 
 /// Two web servers that have the package in root's home directory, and a client.
