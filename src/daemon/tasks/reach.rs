@@ -39,8 +39,10 @@ impl Reach {
             let task = old.remove(&run).unwrap_or_else(|| {
                 let tag = agents.new_tag();
                 let (group, inbox) = (group.clone(), shared.inbox.clone());
+                let all = config.groups.clone();
                 self.spawn(async move {
-                    inbox.report(Event::Agent(run, attach::run(&group, verb, &tag).await)).await;
+                    let answer = attach::run_among(&group, &all, verb, &tag).await;
+                    inbox.report(Event::Agent(run, answer)).await;
                 })
             });
             self.agents.insert(run, task);

@@ -10,15 +10,17 @@ use crate::config::{Attach, Group};
 use crate::core::model::reach::{AgentAnswer, AgentVerb};
 use crate::io::fence::agent::{self, Ended};
 use crate::io::fence::trust;
+use crate::io::process::root::scripts::PATH;
 use crate::io::state::passwords::{self, SecretValue};
 
 /// What the agents of the package run.
 const TOOLS: [&str; 2] = ["curl", "jq"];
-const TOOL_DIRS: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
 /// `OCF_NOT_RUNNING`.
 const NOT_HERE: i32 = 7;
 /// Begins the line with which an agent of OCF names its error.
 const REASON: &str = "ocf-exit-reason:";
+/// Begins each line of a preview.
+const WARNING: &str = "vipd-warning:";
 
 /// Checks that this user can run the agent, and that no other user can change it.
 ///
@@ -29,7 +31,7 @@ pub fn check_agent(attach: &Attach) -> Result<(), String> {
     trust::check_program(&path)?;
     eaccess(&path, AccessFlags::X_OK)
         .map_err(|_| format!("vipd may not run its agent: run `chmod 755 {}`", path.display()))?;
-    let is_missing = |tool: &&str| !TOOL_DIRS.iter().any(|dir| Path::new(dir).join(tool).exists());
+    let is_missing = |tool: &&str| !PATH.split(':').any(|dir| Path::new(dir).join(tool).exists());
     match TOOLS.into_iter().filter(|_| !attach.agent.starts_with('/')).find(is_missing) {
         Some(tool) => {
             Err(format!("the agent {} needs {tool}, which is not installed", attach.agent))
@@ -41,19 +43,63 @@ pub fn check_agent(attach: &Attach) -> Result<(), String> {
 /// Runs the agent of `group` once. `tag` marks its processes, all of which are killed at its time
 /// limit, or when the future is dropped.
 pub async fn run(group: &Group, verb: AgentVerb, tag: &str) -> AgentAnswer {
-    let answer = match &group.attach {
-        Some(attach) => try_run(group, attach, verb, tag).await,
-        None => Err("the group has no agent any more".to_owned()),
-    };
-    answer.unwrap_or_else(|why| AgentAnswer::Failed(why.into()))
+    run_among(group, std::slice::from_ref(group), verb, tag).await
 }
 
-async fn try_run(
+/// The same, and tells the agent the addresses of `all` groups, which a `start` must leave alone.
+pub async fn run_among(group: &Group, all: &[Group], verb: AgentVerb, tag: &str) -> AgentAnswer {
+    let exit = match execute(group, all, &[], verb, tag).await {
+        Ok(exit) => exit,
+        Err(why) => return AgentAnswer::Failed(why.into()),
+    };
+    match (exit.status, verb) {
+        (0, AgentVerb::Start) => AgentAnswer::Accepted,
+        (0, AgentVerb::Monitor) => AgentAnswer::Here,
+        (NOT_HERE, AgentVerb::Monitor) => AgentAnswer::Elsewhere,
+        _ => AgentAnswer::Failed(exit.error().into()),
+    }
+}
+
+/// Asks the agent of `group` what harm it would do if this host took all of `arriving`. The action
+/// is `monitor`, so an agent that knows no previews changes nothing either.
+///
+/// # Errors
+/// Why the agent could not tell.
+pub async fn preview(
     group: &Group,
-    attach: &Attach,
+    all: &[Group],
+    arriving: &[&Group],
+    tag: &str,
+) -> Result<Vec<String>, String> {
+    let exit = execute(group, all, arriving, AgentVerb::Monitor, tag).await?;
+    if !matches!(exit.status, 0 | NOT_HERE) {
+        return Err(exit.error());
+    }
+    Ok(exit.text.lines().filter_map(|line| line.strip_prefix(WARNING)).map(str::to_owned).collect())
+}
+
+/// The result of an agent that ended by itself.
+struct Exit {
+    status: i32,
+    /// Its output, without secrets.
+    text: String,
+}
+
+impl Exit {
+    fn error(&self) -> String {
+        let reason = self.text.lines().find_map(|line| line.strip_prefix(REASON));
+        agent::error_line(reason.unwrap_or(&self.text), &format!("exit status {}", self.status))
+    }
+}
+
+async fn execute(
+    group: &Group,
+    all: &[Group],
+    previewed: &[&Group],
     verb: AgentVerb,
     tag: &str,
-) -> Result<AgentAnswer, String> {
+) -> Result<Exit, String> {
+    let attach = group.attach.as_ref().ok_or("the group has no agent any more")?;
     let (path, copy) = (attach.path().to_string_lossy().into_owned(), attach.clone());
     let read = tokio::task::spawn_blocking(move || {
         check_agent(&copy)?;
@@ -61,31 +107,35 @@ async fn try_run(
     });
     let read = tokio::time::timeout(attach.timeout, read).await.ok().and_then(Result::ok);
     let secrets = read.ok_or("the disk with the agent and its secrets does not answer")??;
-    let (argv, env) =
-        (vec![path.clone(), verb.name().to_owned()], variables(group, attach, &secrets));
+    let argv = vec![path.clone(), verb.name().to_owned()];
+    let mut env = variables(group, attach, &secrets);
+    let in_cloud = all.iter().filter(|group| group.attach.is_some());
+    env.push(("VIPD_ALL_ADDRESSES".to_owned(), addresses(in_cloud)));
+    env.push(("VIPD_PREVIEW".to_owned(), addresses(previewed.iter().copied())));
     let run =
         agent::execute_with(argv, env, tag, Zeroizing::default(), attach.timeout, agent::TAIL);
     let output = run.await.map_err(|error| format!("{path}: {error}"))?;
-    match (&output.ended, verb) {
-        (Ended::Exited(0), AgentVerb::Start) => Ok(AgentAnswer::Accepted),
-        (Ended::Exited(0), AgentVerb::Monitor) => Ok(AgentAnswer::Here),
-        (Ended::Exited(NOT_HERE), AgentVerb::Monitor) => Ok(AgentAnswer::Elsewhere),
-        (Ended::Exited(status), _) => {
+    match output.ended {
+        Ended::Exited(status) => {
             let hidden: Vec<_> = secrets.iter().map(|secret| &secret.value).collect();
-            let text = agent::printable(&output, &hidden);
-            let reason = text.lines().find_map(|line| line.strip_prefix(REASON));
-            Err(agent::error_line(reason.unwrap_or(&text), &format!("exit status {status}")))
+            Ok(Exit { status, text: agent::printable(&output, &hidden) })
         }
-        (Ended::Killed(how), _) => Err(how.clone()),
-        (Ended::TimedOut, _) => Err(format!("killed: not done after {:?}", attach.timeout)),
+        Ended::Killed(how) => Err(how),
+        Ended::TimedOut => Err(format!("killed: not done after {:?}", attach.timeout)),
     }
 }
 
+/// The addresses of `groups`, separated by spaces.
+fn addresses<'a>(groups: impl IntoIterator<Item = &'a Group>) -> String {
+    let all = groups.into_iter().flat_map(|group| &group.addresses);
+    all.map(|address| address.ip.to_string()).collect::<Vec<_>>().join(" ")
+}
+
 fn variables(group: &Group, attach: &Attach, secrets: &[SecretValue]) -> Vec<(String, String)> {
-    let addresses: Vec<_> = group.addresses.iter().map(|address| address.ip.to_string()).collect();
-    let (addresses, timeout) = (addresses.join(" "), attach.timeout.as_millis().to_string());
+    let (addresses, timeout) = (addresses([group]), attach.timeout.as_millis().to_string());
     let fixed = [
         ("VIPD_ADDRESSES", addresses.as_str()),
+        ("PATH", PATH),
         ("OCF_ROOT", "/usr/lib/ocf"),
         ("OCF_RESOURCE_INSTANCE", &group.name),
         ("OCF_RESKEY_CRM_meta_timeout", &timeout),

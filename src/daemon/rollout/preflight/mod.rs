@@ -2,6 +2,7 @@
 //! `vipctl doctor` run it themselves; for `vipctl apply`, the daemon of each node does.
 
 mod container;
+mod elastic_ips;
 mod interfaces;
 pub(crate) mod programs;
 mod sandbox;
@@ -83,6 +84,9 @@ impl Preflight {
         };
         if asks_agents && self.config.has_devices() {
             found.extend(fence_devices(&self.config).await);
+        }
+        if asks_agents && self.node().is_some() {
+            found.extend(elastic_ips::run_tests(&self.config).await);
         }
         found
     }
