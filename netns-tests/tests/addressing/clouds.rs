@@ -7,10 +7,15 @@
     reason = "a panic is how a test fails; prints the figures"
 )]
 
+mod elastic_ips;
+mod floating_ips;
+
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 
 use netns_tests::cluster::{printed, wait_event};
-use netns_tests::peer::cloud::{ADDRESS, Cloud, TOKEN, moto};
+use netns_tests::peer::cloud::ec2::POLICY;
+use netns_tests::peer::cloud::{ADDRESS, BEHIND_PROXY, Cloud, TOKEN, moto};
 use netns_tests::routed::{Fault, LIMIT, Routed, VIP, VIPS};
 use netns_tests::three_nodes::GROUP;
 use netns_tests::{Proc, Result, Stamp, pause, run, wait_until};
@@ -20,7 +25,6 @@ use crate::common::{MS, SECOND};
 
 const AGENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/attach");
 const MOTO: &str = "http://10.1.1.1:5000";
-const POLICY: &str = include_str!("../../../conf/aws-policy.json");
 
 fn script(site: &Routed, name: &str, text: &str) -> Result<String> {
     let path = site.router.write(name, &format!("#!/bin/sh\n{text}\n"))?;
@@ -33,20 +37,36 @@ fn start(site: &mut Routed, keys: &str) -> Result {
     site.cluster.start_all(&site.config)
 }
 
-fn hetzner(label: &str) -> Result<(Routed, Cloud)> {
-    let mut site = Routed::new(label)?;
-    let (cloud, token) = (Cloud::start(&site)?, site.secret("token", TOKEN)?);
-    // vipd runs no agent from a checkout that another user owns.
+/// The path of a copy of a shipped agent. vipd runs none from a checkout that another user owns.
+fn install(site: &Routed, agent: &str) -> Result<String> {
     let dir = site.router.dir().display().to_string();
     run::stdout(&["cp", "-r", AGENTS, &dir])?;
-    start(
-        &mut site,
-        &format!(
-            "agent = '{dir}/attach/hetzner'\ntoken-file = '{token}'\nendpoint = 'http://{ADDRESS}/v1'\n\
-         [[hook]]\nrun = ['/bin/true']\non = ['attached']"
-        ),
-    )?;
+    Ok(format!("{dir}/attach/{agent}"))
+}
+
+fn hetzner(label: &str) -> Result<(Routed, Cloud)> {
+    hetzner_with(label, &VIPS[..1])
+}
+
+fn hetzner_with(label: &str, vips: &[IpAddr]) -> Result<(Routed, Cloud)> {
+    let mut site = Routed::new(label)?;
+    let (cloud, token) = (Cloud::start(&site)?, site.secret("token", TOKEN)?);
+    let keys = format!(
+        "[group.attach]\nagent = '{}'\ntoken-file = '{token}'\nendpoint = 'http://{ADDRESS}/v1'\n\
+         [[hook]]\nrun = ['/bin/true']\non = ['attached']",
+        install(&site, "hetzner")?
+    );
+    site.configure(vips, |_| String::new(), &keys);
+    site.cluster.start_all(&site.config)?;
     Ok((site, cloud))
+}
+
+fn assert_no_run_failed(site: &mut Routed) -> Result {
+    for n in 0..3 {
+        let events = site.cluster.ctl(n, &["events", "--json"])?;
+        assert!(events.contains("\"attached\"") && !events.contains("attach-failed"), "{events}");
+    }
+    Ok(())
 }
 
 /// Waits until host number `n` says so.
@@ -66,14 +86,17 @@ fn the_cloud_follows_the_holder_and_a_late_start_of_an_old_one_is_repaired() -> 
     let (second, third) = ((first + 1) % 3, (first + 2) % 3);
     clients.wait_served_by(|n| n == first)?;
     let moved = site.cluster.ctl(third, &["move", GROUP, &format!("hap{}", second + 1)])?;
-    assert!(moved.contains("is attached to") && cloud.state().target == Some(second), "{moved}");
+    assert!(
+        moved.contains("is attached to") && cloud.state().hetzner.targets[&VIP] == second,
+        "{moved}"
+    );
     wait_until("the hook", LIMIT, || {
         Ok(site.cluster.vipd(second).status()?["hooks"][0]["calls"] == 1)
     })?;
 
-    cloud.state().held_back.extend([first, third]);
+    cloud.state().hetzner.held_back.extend([first, third]);
     site.cause(Fault::Kill, second)?;
-    wait_until("a start", LIMIT, || Ok(!cloud.state().moves.is_empty()))?;
+    wait_until("a start", LIMIT, || Ok(cloud.state().hetzner.is_busy()))?;
     site.repair(Fault::Kill, second)?;
     let old = site.wait_ready()?;
     wait_attached(&mut site, second, false)?;
@@ -85,7 +108,7 @@ fn the_cloud_follows_the_holder_and_a_late_start_of_an_old_one_is_repaired() -> 
     site.cluster.ctl(old, &["move", GROUP, &format!("hap{}", second + 1)])?;
 
     let from = Stamp::now();
-    cloud.state().held_back.clear();
+    cloud.state().hetzner.held_back.clear();
     wait_event(site.cluster.vipd(second), "not-attached", "no longer", LIMIT)?;
     clients.wait_served_by(|n| n == second)?;
     println!("after the late start, clients waited {:?}", clients.longest_waits(from));
@@ -175,8 +198,8 @@ fn a_bad_cloud_follows_each_of_20_moves() -> Result {
         site.repair(fault, old)?;
         wait_until("a cloud at rest", 2 * LIMIT, || {
             let target = Some(cloud.state())
-                .filter(|state| state.moves.is_empty())
-                .and_then(|state| state.target);
+                .filter(|state| !state.hetzner.is_busy())
+                .and_then(|state| state.hetzner.targets.get(&VIP).copied());
             target.map_or(Ok(false), |n| Ok(site.cluster.vipd(n).role(GROUP)? == "active"))
         })?;
         clients.wait_served_by(|_| true)?;
@@ -213,6 +236,39 @@ fn the_agent_for_hetzner_finds_the_network_of_an_ipv6_address() -> Result {
     Ok(())
 }
 
+#[test]
+fn both_agents_reach_the_api_through_a_proxy_and_the_metadata_without_it() -> Result {
+    for agent in ["aws", "hetzner"] {
+        let mut site = Routed::new(agent)?;
+        let _cloud = Cloud::start(&site)?;
+        let own = if agent == "aws" {
+            format!("endpoint = '{BEHIND_PROXY}'\nmode = 'elastic-ip'")
+        } else {
+            format!(
+                "endpoint = '{BEHIND_PROXY}/v1'\ntoken-file = '{}'",
+                site.secret("token", TOKEN)?
+            )
+        };
+        let keys = format!(
+            "agent = '{}'\n{own}\nproxy = 'http://{ADDRESS}:80'\nproxy-user = 'vipd'\n\
+             proxy-password-file = '{}'",
+            install(&site, agent)?,
+            site.secret("password", "s3cret")?
+        );
+        start(&mut site, &keys)?;
+        site.clients(&VIPS[..1], 50 * MS)?.wait_served_by(|_| true)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn an_agent_finds_programs_in_usr_local() -> Result {
+    let mut site = Routed::new("path")?;
+    let agent = script(&site, "agent", "echo \"$PATH\" | grep /usr/local/bin")?;
+    start(&mut site, &format!("agent = '{agent}'"))?;
+    wait_attached(&mut site, 0, true)
+}
+
 /// Starts moto with three instances whose role has `policy`.
 fn aws(site: &Routed, policy: &str) -> Result<(Proc, Cloud, Value)> {
     let (python, cloud) = (moto()?.display().to_string(), Cloud::start(site)?);
@@ -230,12 +286,9 @@ fn aws(site: &Routed, policy: &str) -> Result<(Proc, Cloud, Value)> {
         let own = |key| account["instances"][n][key].as_str().unwrap();
         metadata.extend(
             [
-                ("placement/region", "us-east-1"),
                 ("instance-id", own("id")),
-                ("mac", "m"),
                 ("network/interfaces/macs/m/interface-id", own("eni")),
                 ("network/interfaces/macs/m/local-ipv4s", "192.0.2.8"),
-                ("iam/security-credentials/", "vipd"),
                 ("iam/security-credentials/vipd", &account["role"].to_string()),
             ]
             .map(|(path, text)| (path.to_owned(), text.to_owned())),

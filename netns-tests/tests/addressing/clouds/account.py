@@ -21,8 +21,12 @@ for number in range(3):
     ec2.modify_network_interface_attribute(NetworkInterfaceId=eni, SourceDestCheck={"Value": number == 2})
     instances.append({"id": instance["InstanceId"], "eni": eni})
 
+# moto compares every request to EC2 with the resource "*". The lab's own fake checks the names.
+policy = json.loads(policy)
+for statement in policy["Statement"]:
+    statement["Resource"] = "*"
 role = iam.create_role(RoleName="vipd", AssumeRolePolicyDocument="{}")["Role"]["Arn"]
-iam.put_role_policy(RoleName="vipd", PolicyName="vipd", PolicyDocument=policy)
+iam.put_role_policy(RoleName="vipd", PolicyName="vipd", PolicyDocument=json.dumps(policy))
 login = sts.assume_role(RoleArn=role, RoleSessionName="vipd")["Credentials"]
 iam.create_user(UserName="nobody")
 made = {

@@ -1,7 +1,10 @@
-//! A fake cloud on the router of a [`Routed`] lab: the metadata services of AWS and Hetzner, and
-//! Hetzner's Floating IPs. It moves a real route, late and with errors if it is told to.
+//! A fake cloud on the router of a [`Routed`] lab: the metadata services and APIs of AWS and Hetzner,
+//! and a web proxy. It moves real traffic, late and with errors if it is told to.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub mod ec2;
+pub mod hetzner;
+
+use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsFd as _;
@@ -9,32 +12,35 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use crate::netns::run_in;
-use crate::routed::{Routed, VIP, addresses};
+use crate::routed::{Routed, addresses};
 use crate::support::worker::Worker;
 use crate::{Error, Host, Random, Result, Stamp};
+
+use ec2::Ec2;
+use hetzner::{Hetzner, error};
 
 /// Where agents look for the metadata. Here it is an address of the lab's router.
 pub const ADDRESS: &str = "169.254.169.254";
 /// The only valid token of the API.
 pub const TOKEN: &str = "s3cret-of-the-cloud";
+/// A name of the APIs that only the proxy knows. The proxy is at [`ADDRESS`], port 80.
+pub const BEHIND_PROXY: &str = "http://api.invalid";
+/// The user `vipd` with the password `s3cret`.
+const PROXY_LOGIN: &str = "Proxy-Authorization: Basic dmlwZDpzM2NyZXQ=";
 const SESSION: &str = "session-of-the-metadata";
 const SECOND: Duration = Duration::from_secs(1);
 
 /// What a test may see and change.
 #[derive(Debug, Default)]
 pub struct State {
-    /// The node that gets the packets.
-    pub target: Option<usize>,
-    /// Accepted moves, and when each is carried out.
-    pub moves: Vec<(Stamp, usize)>,
-    /// The moves to these nodes wait.
-    pub held_back: BTreeSet<usize>,
+    /// The Floating IPs.
+    pub hetzner: Hetzner,
+    /// The Elastic IPs.
+    pub ec2: Ec2,
     /// Whether 30 % of the requests fail and 30 % are late, and only five a second are allowed.
     pub is_bad: bool,
-    /// AWS's metadata of each node, by path.
+    /// AWS's metadata of each node, by path, where it differs from that of [`Self::ec2`].
     pub metadata: [BTreeMap<String, String>; 3],
     recent: Vec<Stamp>,
 }
@@ -66,7 +72,9 @@ impl Cloud {
                 let request = is_asked.then(|| Request::read(listener.accept().ok()?.0)).flatten();
                 let mut state = shared.lock().unwrap_or_else(PoisonError::into_inner);
                 answers.extend(
-                    request.map(|request| (state.answer(&request, &mut random), request.stream)),
+                    request.map(|request| {
+                        (state.answer(&request, &router, &mut random), request.stream)
+                    }),
                 );
                 for ((_, code, body), mut stream) in
                     answers.extract_if(.., |((at, ..), _)| *at <= Stamp::now())
@@ -74,7 +82,7 @@ impl Cloud {
                     // The agent may have been killed.
                     let _ = write!(stream, "HTTP/1.0 {code} -\r\n\r\n{body}");
                 }
-                state.carry_out(&router);
+                state.hetzner.carry_out(&router);
             }
         })?;
         Ok(Self { state, _worker: worker })
@@ -90,7 +98,8 @@ struct Request {
     stream: TcpStream,
     node: usize,
     head: Vec<String>,
-    body: Value,
+    body: String,
+    is_proxied: bool,
 }
 
 impl Request {
@@ -98,12 +107,17 @@ impl Request {
         stream.set_read_timeout(Some(5 * SECOND)).ok()?;
         let from = stream.peer_addr().ok()?.ip();
         let mut reader = BufReader::new(&stream);
-        let head: Vec<_> =
+        let mut head: Vec<_> =
             (&mut reader).lines().map_while(|l| l.ok().filter(|l| !l.is_empty())).collect();
         let length =
             head.iter().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
-        let body = serde_json::from_reader(reader.take(length.unwrap_or(0))).unwrap_or_default();
-        Some(Self { node: (0..3).find(|n| addresses(*n, 2)[0] == from)?, stream, head, body })
+        let body = std::io::read_to_string(reader.take(length.unwrap_or(0))).ok()?;
+        let is_proxied = head.iter().any(|line| line == PROXY_LOGIN);
+        if is_proxied {
+            head[0] = head[0].replace(BEHIND_PROXY, "");
+        }
+        let node = (0..3).find(|n| addresses(*n, 2)[0] == from)?;
+        Some(Self { stream, node, head, body, is_proxied })
     }
 
     fn line(&self) -> &str {
@@ -113,17 +127,28 @@ impl Request {
 
 impl State {
     /// When to answer what.
-    fn answer(&mut self, request: &Request, random: &mut Random) -> (Stamp, u16, String) {
+    fn answer(
+        &mut self,
+        request: &Request,
+        router: &Host,
+        random: &mut Random,
+    ) -> (Stamp, u16, String) {
         let now = Stamp::now();
         if let Some(path) = request.line().strip_prefix("GET /latest/meta-data/") {
             let has_session = request.head.iter().any(|line| line.ends_with(SESSION));
-            let found = self.metadata[request.node].get(path).filter(|_| has_session);
-            return found.map_or((now, 404, String::new()), |text| (now, 200, text.clone()));
+            let given = self.metadata[request.node].get(path).cloned();
+            let found =
+                given.or_else(|| self.ec2.metadata(request.node, path)).filter(|_| has_session);
+            return found.map_or((now, 404, String::new()), |text| (now, 200, text));
         }
         match request.line() {
             "PUT /latest/api/token" => return (now, 200, SESSION.to_owned()),
             "GET /hetzner/v1/metadata/instance-id" => {
                 return (now, 200, (100 + request.node).to_string());
+            }
+            "POST /" => {
+                let (code, body) = self.ec2.answer(request, router);
+                return (now, code, body);
             }
             _ => {}
         }
@@ -131,44 +156,15 @@ impl State {
         let delay = Duration::from_millis(if is_late { random.below(3000) as u64 } else { 0 });
         self.recent.retain(|at| now.since(*at) < SECOND);
         self.recent.push(now);
-        let error =
-            |status, code: &str| (status, json!({ "error": { "code": code, "message": code } }));
-        let to = (0..3).find(|n| request.body["server"] == 100 + n);
-        let (code, body) = match (request.line(), to) {
-            _ if !request.head.contains(&format!("Authorization: Bearer {TOKEN}")) => {
-                error(401, "unauthorized")
-            }
-            _ if self.is_bad && self.recent.len() > 5 => error(429, "rate_limit_exceeded"),
-            _ if fails => error(503, "unavailable"),
-            ("GET /v1/floating_ips?per_page=50&page=1", _) => (200, self.floating_ips()),
-            ("POST /v1/floating_ips/7/actions/assign", Some(to)) => {
-                self.moves.push((now + 3 * delay, to));
-                (201, json!({ "action": { "status": "running" } }))
-            }
-            _ => error(404, "not_found"),
+        let (code, body) = if !request.head.contains(&format!("Authorization: Bearer {TOKEN}")) {
+            error(401, "unauthorized")
+        } else if self.is_bad && self.recent.len() > 5 {
+            error(429, "rate_limit_exceeded")
+        } else if fails {
+            error(503, "unavailable")
+        } else {
+            self.hetzner.answer(request, 3 * delay).unwrap_or_else(|| error(404, "not_found"))
         };
         (now + delay, code, format!("{body:#}"))
-    }
-
-    /// Beside [`VIP`] there are a similar address and an IPv6 network, which stay on the first node.
-    fn floating_ips(&self) -> Value {
-        json!({
-            "floating_ips": [
-                { "id": 6, "ip": "192.0.2.8", "server": 100 },
-                { "id": 7, "ip": VIP, "server": self.target.map(|n| 100 + n) },
-                { "id": 8, "ip": "2001:db8::/64", "server": 100 },
-            ],
-            "meta": { "pagination": { "next_page": null } },
-        })
-    }
-
-    fn carry_out(&mut self, router: &Host) {
-        for (_, to) in self
-            .moves
-            .extract_if(.., |(at, to)| *at <= Stamp::now() && !self.held_back.contains(to))
-        {
-            let done = router.ip(&format!("route replace {VIP} via {}", addresses(to, 2)[0]));
-            self.target = done.ok().map(|()| to);
-        }
     }
 }
