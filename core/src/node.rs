@@ -215,7 +215,7 @@ impl Node {
             Event::Bgp(connection, event) => self.bgp.on_event(now, connection, event, out),
             Event::Decide(order) => self.operator.record(host, now, &order, out),
             Event::Stop => self.lifecycle.stop(host, now, out),
-            Event::Restart => self.lifecycle.prepare_restart(host, &self.gate, now, out),
+            Event::Restart => self.prepare_restart(now, out),
             Event::Reload(config, secrets) => self.reload(now, config, &secrets, out),
         }
         self.finish_step(now, if expired { EVERY_GROUP } else { touched }, out);
@@ -543,6 +543,11 @@ impl Node {
         if std::mem::replace(&mut self.memory, memory) != memory {
             out.push(Action::SaveBootMemory(memory));
         }
+    }
+
+    fn prepare_restart(&mut self, now: Instant, out: &mut Vec<Action>) {
+        let router = self.bgp.router_against_restart(&self.host, now);
+        self.lifecycle.prepare_restart(&mut self.host, &self.gate, router, now, out);
     }
 
     /// Ends a daemon that is stopping, once no other host needs its vote.

@@ -224,3 +224,31 @@ fn diagnostics_never_show_a_secret() {
         assert!(!answer.contains("hunter2"), "{answer}");
     }
 }
+
+#[test]
+fn the_failover_names_the_hold_time_where_routers_cannot_compare_the_meds() {
+    let [a, b] = [1, 2].map(|n| format!("{{ address = '10.0.{n}.1', as = {n} }}"));
+    let both = format!("{a}, {b}");
+    for (first_node, peers, waits) in [
+        ("bgp-as = 9".to_owned(), &a, false),
+        ("bgp-as = 8".to_owned(), &a, true),
+        (format!("bgp-peers = [{b}]"), &a, true),
+        (format!("bgp-peers = [{b}]"), &both, true),
+        (format!("bgp-peers = [{b}, {a}]"), &both, false),
+    ] {
+        let text = format!(
+            "cluster = {{ name = 'lb', secret = '/s' }}\n\
+             node = [{{ name = 'a', address = '10.0.0.1', {first_node} }},\n\
+             {{ name = 'b', address = '10.0.0.2' }}, {{ name = 'c', address = '10.0.0.3' }}]\n\
+             group = [{{ name = 'web', addresses = ['192.0.2.85/32'], bgp = true }}]\n\
+             bgp = {{ as = 9, hold-time = '30s', peers = [{peers}] }}"
+        );
+        let meaning = good(&text).meaning();
+        let line = meaning.iter().find(|line| line.starts_with("  failover")).unwrap();
+        assert_eq!(
+            (line.contains("hold time of 30s"), line.contains("213 ms")),
+            (waits, !waits),
+            "{text}"
+        );
+    }
+}

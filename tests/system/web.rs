@@ -66,6 +66,7 @@ fn moved() -> Move {
         from: Some("hap2".into()),
         since: clock::now(),
         gap_ms: Some(240),
+        hold_time_ms: None,
         cause: Cause::HostSilent,
         detail: String::new(),
         number: 1,

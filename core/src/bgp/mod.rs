@@ -1,7 +1,8 @@
 //! The BGP speaker. Every node keeps its sessions up, and the holder of a group announces its addresses.
 //!
 //! Each holder has a higher epoch than the one before, and so a lower MED. Routers prefer its route at
-//! once, although that of a dead holder stays until its hold time is over.
+//! once, although that of a dead holder stays until its hold time is over. [`Config::bgp_wait`] says
+//! where they cannot.
 
 mod session;
 
@@ -51,6 +52,11 @@ impl Speaker {
         for settings in settings(host.config(), host.me().index()) {
             let same = old.extract_if(.., |session| session.settings == settings).next();
             self.sessions.push(same.unwrap_or_else(|| Session::new(now, settings)));
+        }
+        if let Some(bgp) = &host.config().bgp {
+            for session in &mut self.sessions {
+                session.set_communities(now, &bgp.communities);
+            }
         }
         for session in old {
             session.close(&Notification::RECONFIGURED, out);
@@ -155,6 +161,20 @@ impl Speaker {
         })
     }
 
+    /// A router that would drop the routes during a restart, if clients fare better with a stop: a fit
+    /// host can take each group that is served here.
+    pub(crate) fn router_against_restart(&self, host: &Host, now: Instant) -> Option<IpAddr> {
+        let session = self.sessions.iter().find(|session| session.loses_routes_in_restart())?;
+        let lease = host.lease()?;
+        let can_move = |group: &Group| {
+            let has_successor = |place| lease.has_fit_successor(now, place);
+            !group.is_in_maintenance()
+                && (!group.is_leased() || host.place(group.id).is_some_and(has_successor))
+        };
+        let mut served = host.groups().values().filter(|group| group.is_active());
+        served.all(can_move).then_some(session.settings.router.address.ip())
+    }
+
     /// vipd stops for good.
     pub(crate) fn stop(&mut self, out: &mut Vec<Action>) {
         for session in std::mem::take(self).sessions {
@@ -185,6 +205,7 @@ fn settings(config: &Config, me: usize) -> Vec<Settings> {
     let Some((bgp, node)) = config.bgp.as_ref().zip(config.nodes.get(me)) else {
         return Vec::new();
     };
+    let Some(asn) = config.bgp_as(me) else { return Vec::new() };
     let routers = config.bgp_peers(me);
     let id = match node.address {
         IpAddr::V4(ip) => ip.to_bits(),
@@ -197,7 +218,7 @@ fn settings(config: &Config, me: usize) -> Vec<Settings> {
             has(router) || node.address_of(*family).is_some() && !routers.iter().any(has)
         };
         let own = Open {
-            asn: bgp.asn,
+            asn,
             hold_time: u16::try_from(bgp.hold_time.as_secs()).unwrap_or(u16::MAX),
             id,
             families: FAMILIES.into_iter().filter(carries).collect(),

@@ -5,12 +5,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::config::{Bgp, BgpPeer};
+use crate::model::duration::format_duration;
 use crate::model::event::Action;
 use crate::model::message;
 use crate::model::reach::{BgpConnection, BgpEvent, BgpOrder, BgpStatus};
 use crate::model::status::Condition;
 use crate::types::{Family, Instant};
-use crate::wire::bgp::{self, Message, Notification, Open, Path};
+use crate::wire::bgp::{self, Community, Message, Notification, Open, Path};
 
 /// The MED of each address.
 pub(super) type Routes = BTreeMap<IpAddr, u32>;
@@ -71,6 +72,11 @@ pub(super) struct Session {
     error: Option<String>,
     /// The last notification since then. Routers refuse connections after one, which says less.
     notified: Option<String>,
+    /// Whether that was the router's refusal of the hold time.
+    refuses_hold_time: bool,
+    /// The own address in the last attempt to connect.
+    source: Option<IpAddr>,
+    communities: Vec<Community>,
 }
 
 impl Session {
@@ -87,7 +93,27 @@ impl Session {
             losses: 0,
             error: None,
             notified: None,
+            refuses_hold_time: false,
+            source: None,
+            communities: Vec::new(),
         }
+    }
+
+    /// The session goes on, and the router gets all routes again.
+    pub(super) fn set_communities(&mut self, now: Instant, communities: &[Community]) {
+        if self.communities != communities {
+            self.communities = communities.to_vec();
+            self.refresh_at = self.established().map(|_| now);
+        }
+    }
+
+    /// Whether the router has routes that it would drop as soon as vipd ends.
+    pub(super) fn loses_routes_in_restart(&self) -> bool {
+        !self.sent.is_empty() && !self.has_graceful_restart()
+    }
+
+    fn has_graceful_restart(&self) -> bool {
+        self.established().is_some_and(|agreed| agreed.router.restart_time.is_some())
     }
 
     pub(super) fn uses(&self, connection: BgpConnection) -> bool {
@@ -120,19 +146,25 @@ impl Session {
     }
 
     pub(super) fn tick(&mut self, now: Instant, routes: &Routes, out: &mut Vec<Action>) {
-        let password = &self.settings.router.password_file;
         match &self.state {
             _ if now < self.until => {}
             State::Idle => {
                 (self.state, self.connection.began) = (State::Connect, now);
                 self.until = now + CONNECT_LIMIT;
-                out.push(Action::Bgp(self.connection, BgpOrder::Connect(password.clone())));
+                let peer = Box::new(self.settings.router.clone());
+                out.push(Action::Bgp(self.connection, BgpOrder::Connect(peer)));
             }
             State::Connect => {
                 self.close(&Notification::HOLD_TIME_OVER, out);
-                self.ended(now, "it does not answer, or has another password".to_owned(), out);
+                let why = "it does not answer, expects another address, or has another password";
+                self.ended(now, why.to_owned(), out);
             }
-            State::OpenSent { .. } | State::OpenConfirm(_) | State::Established(_) => {
+            State::Established(agreed) => {
+                let time = format_duration(agreed.hold_time);
+                let detail = format!("; the router was silent for the hold time of {time}");
+                self.refuse(now, &Notification::HOLD_TIME_OVER, &detail, out);
+            }
+            State::OpenSent { .. } | State::OpenConfirm(_) => {
                 self.refuse(now, &Notification::HOLD_TIME_OVER, "", out);
             }
         }
@@ -157,6 +189,7 @@ impl Session {
         out: &mut Vec<Action>,
     ) {
         match event {
+            BgpEvent::Connecting(source) => self.source = Some(source),
             BgpEvent::Connected(local) => {
                 (self.state, self.until) = (State::OpenSent { local }, now + OPEN_LIMIT);
                 self.send(bgp::open(&self.settings.own, !routes.is_empty()), out);
@@ -174,6 +207,7 @@ impl Session {
         match (&self.state, message) {
             (_, Message::Notification(why)) => {
                 out.push(Action::Bgp(self.connection, BgpOrder::Close));
+                self.refuses_hold_time = why.code == Notification::BAD_HOLD_TIME.code;
                 self.ended_by_notification(now, format!("the router ended it: {why}"), out);
             }
             (State::OpenSent { local }, Message::Open(open)) => match self.agree(*local, open) {
@@ -182,7 +216,7 @@ impl Session {
             },
             (State::OpenConfirm(agreed), Message::Keepalive) => {
                 (self.state, self.since) = (State::Established(agreed.clone()), now);
-                (self.error, self.notified) = (None, None);
+                (self.error, self.notified, self.refuses_hold_time) = (None, None, false);
                 out.push(Action::note(now, message::Bgp::Up(self.connection.router.ip())));
                 self.announce(routes, out);
                 self.send(self.families().flat_map(bgp::end_of_routes).collect(), out);
@@ -250,7 +284,13 @@ impl Session {
                 }
             }
             for (med, addresses) in new {
-                let path = Path { asn, has_long_as: router.has_long_as, next_hop, med };
+                let path = Path {
+                    asn,
+                    has_long_as: router.has_long_as,
+                    next_hop,
+                    med,
+                    communities: &self.communities,
+                };
                 bytes.extend(bgp::announce(&path, &addresses));
             }
         }
@@ -274,6 +314,7 @@ impl Session {
 
     fn refuse(&mut self, now: Instant, why: &Notification, detail: &str, out: &mut Vec<Action>) {
         self.close(why, out);
+        self.refuses_hold_time = false;
         self.ended_by_notification(now, format!("vipd ended it: {why}{detail}"), out);
     }
 
@@ -292,15 +333,19 @@ impl Session {
         self.sent.clear();
         if self.losses > 0 || down_for.as_secs() >= RESTART_TIME.into() {
             if self.error.is_none() {
-                out.push(Action::note(now, message::Bgp::Down(self.connection.router.ip(), &why)));
+                out.push(Action::note(now, self.down(&why)));
             }
             self.error = Some(why);
         }
     }
 
     pub(super) fn condition(&self) -> Option<Condition> {
-        let fact = message::Bgp::Down(self.connection.router.ip(), self.error.as_ref()?);
-        Some(Condition::new(self.since, fact))
+        Some(Condition::new(self.since, self.down(self.error.as_ref()?)))
+    }
+
+    fn down<'a>(&self, why: &'a str) -> message::Bgp<'a> {
+        let Self { source, refuses_hold_time, .. } = *self;
+        message::Bgp::Down { router: self.connection.router.ip(), source, why, refuses_hold_time }
     }
 
     pub(super) fn status(&self) -> BgpStatus {
@@ -311,7 +356,7 @@ impl Session {
             since: self.since,
             families: self.families().collect(),
             announced: self.sent.len(),
-            graceful_restart: self.established().is_some_and(|a| a.router.restart_time.is_some()),
+            graceful_restart: self.has_graceful_restart(),
             losses: self.losses,
             error: self.error.clone(),
         }

@@ -6,8 +6,8 @@ use crate::types::{Family, Priority, is_link_local};
 
 use super::value::show;
 use super::{
-    Check, Config, Effect, Group, Hook, HookKind, Proxy, ProxyKind, Run, Safety, Style, Tls,
-    Transport,
+    BgpPeer, Check, Config, Effect, Group, Hook, HookKind, Proxy, ProxyKind, Run, Safety, Style,
+    Tls, Transport,
 };
 
 impl Config {
@@ -155,10 +155,10 @@ impl Config {
         if let Some(bgp) = self.bgp.as_ref().filter(|_| group.bgp) {
             out.push(format!("group {}: announced by BGP from AS {}", group.name, bgp.asn));
             for (ix, node) in self.nodes.iter().enumerate() {
-                let peers = self.bgp_peers(ix).into_iter();
-                let peers: Vec<_> =
-                    peers.map(|p| format!("{} (AS {})", p.address.ip(), p.asn)).collect();
-                out.push(format!("  {:<13} to {}", node.name, peers.join(", ")));
+                let peers: Vec<_> = self.bgp_peers(ix).iter().map(bgp_peer).collect();
+                let own =
+                    node.bgp_as.map(|asn| format!("from its own AS {asn} ")).unwrap_or_default();
+                out.push(format!("  {:<13} {own}to {}", node.name, peers.join(", ")));
             }
             return;
         }
@@ -173,6 +173,45 @@ impl Config {
                 Transport::Unicast { .. } => "unicast",
             }
         ));
+    }
+
+    /// How long clients wait if a dead holder is replaced `after` some time.
+    fn failover(&self, group: &Group, after: &str, out: &mut Vec<String>) {
+        let replaced = format!("a dead holder is replaced {after}");
+        let planned = "a planned move takes milliseconds";
+        let bgp = self.bgp.as_ref().filter(|_| group.bgp);
+        let mut routers = (0..self.nodes.len()).flat_map(|node| self.bgp_peers(node));
+        let has_daemon = if group.bgp {
+            routers.any(|router| router.address.ip().is_loopback())
+        } else {
+            group.expire == Some(true)
+        };
+        if let Some(wait) = self.longest_bgp_wait().filter(|_| group.bgp) {
+            out.push(format!(
+                "  failover      clients may wait for the BGP hold time of {}; {planned}",
+                show(wait)
+            ));
+            out.push(format!(
+                "  hold time     {replaced}, but routers keep its route, because the nodes or their \
+                 routers have different AS numbers"
+            ));
+        } else {
+            out.push(format!("  failover      {replaced}; {planned}"));
+            out.extend(bgp.map(|bgp| {
+                format!(
+                    "  hold time     clients wait up to {} if a router does not compare the MEDs of \
+                     both holders, or falls silent",
+                    show(bgp.hold_time)
+                )
+            }));
+        }
+        if has_daemon {
+            out.push(
+                "  power loss    if a routing daemon on the hosts announces the addresses without \
+                 BFD, clients may wait for its hold time"
+                    .to_owned(),
+            );
+        }
     }
 
     fn group(&self, group: &Group, out: &mut Vec<String>) {
@@ -195,10 +234,7 @@ impl Config {
                 }
                 Safety::LeaseFence => "as soon as its power is off".to_owned(),
             };
-            out.push(format!(
-                "  failover      a dead holder is replaced {after}; a planned move takes \
-                 milliseconds"
-            ));
+            self.failover(group, &after, out);
         }
         if !group.routers.is_empty() {
             let names: Vec<_> =
@@ -215,6 +251,11 @@ impl Config {
             out.push(format!("  {:<13} {words}", if i == 0 { "routing" } else { "" }));
         }
     }
+}
+
+fn bgp_peer(peer: &BgpPeer) -> String {
+    let source = peer.source.map(|ip| format!(" from {ip}")).unwrap_or_default();
+    format!("{} (AS {}){source}", peer.address.ip(), peer.asn)
 }
 
 fn check(check: &Check, patience: Duration) -> String {

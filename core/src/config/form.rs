@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Net;
 use crate::types::{Family, is_link_local};
+use crate::wire::bgp::Community;
 
 /// Why a text does not have the required format.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +70,11 @@ pub(super) static CLOUD_AGENT: Form =
     form("\"aws\", \"hetzner\" or the path of an agent", cloud_agent, Some("^(/.*|aws|hetzner)$"));
 pub(super) static ROUTER_IP: Form =
     form("an IP address without prefix length", router_ip, Some("^[0-9a-fA-F.:]+$"));
+pub(super) static COMMUNITY: Form = form(
+    "a BGP community",
+    |s| community(s).map(drop),
+    Some("^(no-export|no-advertise|[0-9]+(:[0-9]+){1,2})$"),
+);
 pub(super) static CREDENTIAL: Form =
     Form { what: "the name of a credential", check: credential, pattern: None, hide: true };
 pub(super) static WORD: Form = form("a string", word, None);
@@ -262,6 +268,26 @@ fn cloud_agent(s: &str) -> Result<(), Refusal> {
 
 fn router_ip(s: &str) -> Result<(), Refusal> {
     if ip(s).is_ok_and(|ip| ip.is_loopback()) { Ok(()) } else { voter_ip(s).map(drop) }
+}
+
+/// Parses a standard or a large BGP community.
+pub(super) fn community(s: &str) -> Result<Community, Refusal> {
+    let number = |part: &str| part.parse().ok().filter(|_| !part.starts_with('+'));
+    let numbers: Option<Vec<u32>> = s.split(':').map(number).collect();
+    match (s, numbers.as_deref()) {
+        ("no-export", _) => Ok(Community::Standard([0xffff, 0xff01])),
+        ("no-advertise", _) => Ok(Community::Standard([0xffff, 0xff02])),
+        (_, Some(&[asn, first, second])) => Ok(Community::Large([asn, first, second])),
+        (_, Some(&[asn, value])) => match (asn.try_into(), value.try_into()) {
+            (Ok(asn), Ok(value)) => Ok(Community::Standard([asn, value])),
+            _ => {
+                Err(Refusal::new("a number above 65535 needs a large community, with three parts"))
+            }
+        },
+        _ => Err(Refusal::new(
+            "write two or three numbers with `:` between them, `no-export` or `no-advertise`",
+        )),
+    }
 }
 
 fn credential(s: &str) -> Result<(), Refusal> {

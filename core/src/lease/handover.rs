@@ -84,6 +84,13 @@ impl Lease {
         all.map(|(voter, rank, _)| (rank, Reverse(voter))).max().map(|(_, voter)| voter.0)
     }
 
+    /// Whether a node without a failed check would take the group if this holder released it.
+    pub(crate) fn has_fit_successor(&self, now: Instant, group: impl Into<LeaseKey>) -> bool {
+        let group = group.into();
+        let mut all = self.candidates(now, group);
+        all.any(|(node, rank, _)| !rank.is_unfit() && self.can_take(now, group, node))
+    }
+
     /// If the group's addresses are split between this node and a better one, returns that node.
     /// This node must then yield its part, or neither would ever hold the whole group.
     pub(super) fn better_partial_holder(

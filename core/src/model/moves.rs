@@ -60,6 +60,10 @@ pub struct Move {
     pub since: Instant,
     /// How long no node served the group, in milliseconds, if known.
     pub gap_ms: Option<u64>,
+    /// The hold time of BGP in milliseconds, if routers may have kept the route of the previous holder
+    /// for so long. The gap is then not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold_time_ms: Option<u64>,
     /// Why it moved.
     pub cause: Cause,
     /// Details: the check that failed, or the operator's comment.
@@ -72,6 +76,13 @@ impl Move {
     /// The move as a sentence.
     pub fn words(&self) -> String {
         let words = describe_move(&self.to, self.from.as_deref(), self.cause, &self.detail);
+        if let Some(time) = self.hold_time_ms {
+            return format!(
+                "{words}; clients may wait for the BGP hold time of {}, until the routers drop the \
+                 old route",
+                format_duration(Duration::from_millis(time))
+            );
+        }
         match self.gap_ms {
             Some(gap) => {
                 format!(

@@ -1,10 +1,10 @@
 //! Orders, events and status of the two ways to a holder besides ARP: a cloud's agent, and BGP.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::BgpPeer;
 use crate::types::{Family, Instant};
 use crate::wire::bgp::{Message, Notification};
 
@@ -77,8 +77,8 @@ pub struct BgpConnection {
 /// What to do with a [`BgpConnection`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BgpOrder {
-    /// Make it, with the password for TCP-MD5 in this file.
-    Connect(Option<PathBuf>),
+    /// Make it, with these settings.
+    Connect(Box<BgpPeer>),
     /// Send these messages.
     Send(Vec<u8>),
     /// Close it, after what was sent before.
@@ -96,6 +96,8 @@ pub enum BgpEvent {
     Malformed(Notification),
     /// It has ended or could not be made, for this reason.
     Closed(Box<str>),
+    /// It is being made, from this address.
+    Connecting(IpAddr),
 }
 
 /// A BGP session of this node.

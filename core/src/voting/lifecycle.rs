@@ -1,6 +1,7 @@
 //! How this run of the daemon ends. A stop releases everything. A restart leaves everything to the
 //! next run.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::config::ProxyKind;
@@ -127,10 +128,12 @@ impl Lifecycle {
     /// Leaves everything as it is for the next run of this daemon. There may be none, for example
     /// after a change to an invalid file. Then the gates close by themselves. Without a gate both
     /// this host and the next holder would serve the addresses, so everything is released instead.
+    /// The same happens if a BGP `router` would send no clients here meanwhile.
     pub(crate) fn prepare_restart(
         &mut self,
         host: &mut Host,
         gate: &GateState,
+        router: Option<IpAddr>,
         now: Instant,
         out: &mut Vec<Action>,
     ) {
@@ -143,6 +146,10 @@ impl Lifecycle {
         }
         if has_commands(host) {
             out.push(Action::note(now, message::Lifecycle::RestartWithCommand));
+            return self.stop(host, now, out);
+        }
+        if let Some(router) = router {
+            out.push(Action::note(now, message::Lifecycle::RestartDropsRoutes { router }));
             return self.stop(host, now, out);
         }
         // The next run needs time to start.

@@ -1,8 +1,11 @@
 //! Tests the agents of clouds, and the BGP sessions.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::join_all;
 
-use crate::config::{Config, Group};
+use crate::config::{Config, Group, Probe};
+use crate::core::model::duration::format_duration;
 use crate::core::model::reach::{AgentAnswer, AgentVerb, BgpStatus};
 use crate::core::model::status::Status;
 use crate::io::attach;
@@ -16,6 +19,10 @@ pub(super) async fn run_tests(config: &Config, status: Option<&Status>) -> Vec<D
         join_all(config.groups.iter().filter(|g| g.attach.is_some()).map(agent)).await;
     results.extend(status.iter().flat_map(|status| &status.bgp).filter_map(session));
     results.extend(status.into_iter().flat_map(refused_starts));
+    if config.groups.iter().any(|group| group.bgp) {
+        results.extend(hold_time(config));
+        results.extend(unwatched_uplink(config));
+    }
     let sessions = status.map_or(&[][..], |status| &status.bgp);
     if !sessions.is_empty() && sessions.iter().all(|session| session.error.is_some()) {
         let result = Diagnosis::bad(
@@ -27,6 +34,36 @@ pub(super) async fn run_tests(config: &Config, status: Option<&Status>) -> Vec<D
         );
     }
     results
+}
+
+fn hold_time(config: &Config) -> Option<Diagnosis> {
+    let text = format!(
+        "if the holder dies, clients may wait for the BGP hold time of {}: the nodes or their routers \
+         have different AS numbers, so the routers do not prefer the new route",
+        format_duration(config.longest_bgp_wait()?)
+    );
+    let fix = "if that is too long, let FRR with BFD announce the addresses, as bgp.md shows";
+    Some(Diagnosis::new("bgp", Verdict::Warning, text).fix(fix))
+}
+
+/// A router without an uplink keeps its sessions. A move helps only if another node has another router.
+fn unwatched_uplink(config: &Config) -> Option<Diagnosis> {
+    let routers =
+        |node| -> BTreeSet<_> { config.bgp_peers(node).iter().map(|peer| peer.address).collect() };
+    if (1..config.nodes.len()).all(|node| routers(node) == routers(0)) {
+        return None;
+    }
+    let has_ping = |group: &Group| {
+        config.checks_of(&group.name).any(|check| matches!(check.what, Probe::Ping(_)))
+    };
+    let group = config.groups.iter().find(|group| group.bgp && !has_ping(group))?;
+    let text = format!(
+        "if the holder's router loses its uplink and votes still arrive, {} stays where no client \
+         reaches it",
+        group.name
+    );
+    let fix = "add a `[[check]]` with a `ping` of an address beyond the routers";
+    Some(Diagnosis::new("bgp", Verdict::Note, text).fix(fix))
 }
 
 /// `doctor` only asks the cloud. Whether this host may move the addresses shows when vipd tries.
@@ -69,9 +106,12 @@ fn session(session: &BgpStatus) -> Option<Diagnosis> {
         Diagnosis::bad("bgp", format!("{name} has no address family in common with this host"))
             .fix("activate the family of the addresses for this neighbour on the router")
     } else if !session.graceful_restart {
-        let text = format!("{name} has no graceful restart, so clients wait while vipd restarts");
+        let text = format!(
+            "{name} has no graceful restart, so a restart of vipd moves the addresses and cuts \
+             their connections"
+        );
         Diagnosis::new("bgp", Verdict::Warning, text)
-            .fix("switch graceful restart on at the router")
+            .fix("switch graceful restart on at the router, unless that is GoBGP")
     } else {
         Diagnosis::good("bgp", format!("{name} is established for {}", families.join(" and ")))
     })

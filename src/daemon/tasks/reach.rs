@@ -53,13 +53,13 @@ impl Reach {
     pub(super) fn bgp(&mut self, shared: &Shared, connection: BgpConnection, order: BgpOrder) {
         let router = connection.router;
         match order {
-            BgpOrder::Connect(password_file) => {
+            BgpOrder::Connect(peer) => {
                 let ((sender, outgoing), inbox) = (mpsc::channel(OUTGOING), shared.inbox.clone());
                 self.routers.insert(router, sender);
                 self.spawn(async move {
                     let report = |event| inbox.report(Event::Bgp(connection, event));
                     // After its own order to close, the core ignores this.
-                    let why = match bgp::run(router, password_file, outgoing, report).await {
+                    let why = match bgp::run(*peer, outgoing, report).await {
                         Ok(()) => "the router reads too slowly".to_owned(),
                         Err(error) => error.to_string(),
                     };

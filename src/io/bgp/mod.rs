@@ -4,17 +4,17 @@
 mod md5;
 
 use std::io;
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use socket2::SockRef;
+use socket2::{Domain, SockRef, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use crate::config::BgpPeer;
 use crate::core::model::reach::BgpEvent;
 use crate::io::state::passwords;
 use crate::io::system::clock;
@@ -35,13 +35,15 @@ const TTL: u32 = 255;
 /// # Errors
 /// The connection could not be made, or has ended before.
 pub async fn run<F: Future<Output = ()>>(
-    router: SocketAddr,
-    password_file: Option<PathBuf>,
+    peer: BgpPeer,
     mut outgoing: mpsc::Receiver<Vec<u8>>,
     report: impl Fn(BgpEvent) -> F,
 ) -> io::Result<()> {
+    if let Some(source) = peer.source.or_else(|| default_source(peer.address)) {
+        report(BgpEvent::Connecting(source)).await;
+    }
     let mut stream = tokio::select! {
-        stream = connect(router, password_file) => stream?,
+        stream = connect(peer) => stream?,
         None = outgoing.recv() => return Ok(()),
     };
     report(BgpEvent::Connected(stream.local_addr()?.ip())).await;
@@ -58,12 +60,25 @@ pub async fn run<F: Future<Output = ()>>(
     }
 }
 
-async fn connect(router: SocketAddr, password_file: Option<PathBuf>) -> io::Result<TcpStream> {
+/// The address from which the kernel would connect to `router`. This sends no packet.
+fn default_source(router: SocketAddr) -> Option<IpAddr> {
+    let socket = Socket::new(Domain::for_address(router), Type::DGRAM, None).ok()?;
+    socket.connect(&router.into()).ok()?;
+    Some(socket.local_addr().ok()?.as_socket()?.ip())
+}
+
+async fn connect(peer: BgpPeer) -> io::Result<TcpStream> {
+    let BgpPeer { address: router, source, password_file, .. } = peer;
     let socket = if router.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_nodelay(true)?;
     match router {
         SocketAddr::V4(_) => SockRef::from(&socket).set_ttl_v4(TTL)?,
         SocketAddr::V6(_) => SockRef::from(&socket).set_unicast_hops_v6(TTL)?,
+    }
+    if let Some(source) = source {
+        socket.bind((source, 0).into()).map_err(|error| {
+            io::Error::other(format!("this host cannot use that `source`: {error}"))
+        })?;
     }
     if let Some(path) = password_file {
         let password = tokio::task::spawn_blocking(move || passwords::read_file(&path)).await?;

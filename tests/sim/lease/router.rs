@@ -22,6 +22,7 @@ struct Neighbour {
     route: Option<u32>,
     stale: Option<u32>,
     is_cut: bool,
+    lacks_graceful_restart: bool,
 }
 
 impl World {
@@ -73,6 +74,7 @@ impl Neighbour {
                     asn: 65_000,
                     id: 1,
                     families: vec![Family::V4],
+                    restart_time: open.restart_time.filter(|_| !self.lacks_graceful_restart),
                     ..open
                 }));
             }
@@ -125,6 +127,38 @@ fn the_route_stays_during_a_restart() {
         let away = world.random.between(50, 1200) * MS;
         world.schedule(holder, away, Arrival::Start);
         assert!(!world.run_until(2 * HOLD, |w| w.next_hops() != [holder]), "seed {seed}");
+    }
+}
+
+#[test]
+fn without_graceful_restart_a_restart_hands_over_but_only_to_a_host_with_a_session() {
+    for (seed, are_others_cut) in (0..10).zip([false, true].into_iter().cycle()) {
+        let (mut world, _) = started(seed);
+        // The router comes back with other settings.
+        for is_cut in [true, false] {
+            world.router.0.fill_with(|| Neighbour {
+                is_cut,
+                lacks_graceful_restart: true,
+                ..Neighbour::default()
+            });
+            world.run(10 * HOLD);
+        }
+        let holder = world.holder().unwrap();
+        for other in (0..3).filter(|host| *host != holder) {
+            world.router.0[other].is_cut = are_others_cut;
+        }
+        world.run(2 * HOLD);
+        world.deliver(holder, Event::Restart);
+        world.schedule(holder, 1000 * MS, Arrival::Start);
+        if are_others_cut {
+            assert!(
+                !world.run_until(HOLD, |w| w.holder().is_some_and(|is| is != holder)),
+                "seed {seed}"
+            );
+            assert_eq!(world.next_hops(), [holder], "seed {seed}");
+        } else {
+            assert!(world.run_until(100 * MS, |w| w.is_reached_without(holder)), "seed {seed}");
+        }
     }
 }
 

@@ -12,7 +12,9 @@ use crate::types::{GroupId, Instant, VoterIx};
 use crate::wire::peer::moved::{Cause, Moved, Step};
 
 use super::exchange::{moved_message, send_moved};
-use super::{Holder, Holders, PendingMove, REASON_AGE, add_to_history, holder_name};
+use super::{
+    Holder, Holders, PendingMove, REASON_AGE, add_to_history, holder_name, with_hold_time,
+};
 
 /// Whether vipd on a node was restarted after the node had lost a group at `since`.
 fn has_restarted(host: &Host, since: Instant, node: Option<&str>) -> bool {
@@ -164,7 +166,16 @@ impl Holders {
             (Cause::Unknown, String::new())
         };
         let to = holder.to_owned();
-        let last = Move { to, from, since, gap_ms: None, cause, detail, number: since.nanos() };
+        let last = Move {
+            to,
+            from,
+            since,
+            gap_ms: None,
+            hold_time_ms: None,
+            cause,
+            detail,
+            number: since.nanos(),
+        };
         self.groups.entry(id).or_default().last = Some(last.clone());
         add_to_history(host, now, id, last, out);
     }
@@ -230,7 +241,9 @@ impl Holders {
         let gap = gap.filter(|_| from.is_some()).max(outage);
         let gap_ms = gap.and_then(|gap| gap_of_clients(host, id, gap));
         let to = host.name().to_owned();
-        Move { to, from, since, gap_ms, cause, detail, number: since.nanos() }
+        let number = since.nanos();
+        let moved = Move { to, from, since, gap_ms, hold_time_ms: None, cause, detail, number };
+        with_hold_time(host, id, moved)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::wire::peer::decisions::Text;
 use crate::wire::peer::moved::{Cause, LONGEST_DETAIL, Moved, Step, Taken};
 use crate::wire::peer::{Entry, Message, Payload};
 
-use super::{Holder, Holders, MIN_OUTAGE, add_to_history};
+use super::{Holder, Holders, MIN_OUTAGE, add_to_history, with_hold_time};
 
 /// A move that is reported later than this is shown with its age.
 pub(super) const RECENT: Duration = Duration::from_secs(10);
@@ -148,10 +148,12 @@ impl Holders {
                 from: before,
                 since,
                 gap_ms: taken.gap.and_then(|gap| u64::try_from(gap.as_millis()).ok()),
+                hold_time_ms: None,
                 cause: moved.cause,
                 detail: moved.detail.as_str().to_owned(),
                 number: taken.number,
             };
+            let last = with_hold_time(host, id, last);
             self.groups.entry(id).or_default().last = Some(last.clone());
             if last.cause != Cause::Resumed {
                 add_to_history(host, now, id, last, out);

@@ -290,7 +290,16 @@ impl Holders {
             Some(_) | None => (Cause::Unknown, String::new()),
         };
         let from = before.map(|(holder, _)| holder_name(host, holder));
-        let last = Move { to: name, from, since: now, gap_ms: None, cause, detail, number: 0 };
+        let last = Move {
+            to: name,
+            from,
+            since: now,
+            gap_ms: None,
+            hold_time_ms: None,
+            cause,
+            detail,
+            number: 0,
+        };
         add_to_history(host, now, id, last, out);
     }
 
@@ -435,6 +444,22 @@ fn holder_name(host: &Host, holder: Holder) -> String {
         Holder::Router(ip) => Some(ip.to_string()),
     }
     .unwrap_or_default()
+}
+
+/// Puts the hold time of BGP in place of a shorter gap, if the last holder could not withdraw its
+/// route and routers may still prefer it.
+fn with_hold_time(host: &Host, id: GroupId, moved: Move) -> Move {
+    let is_dead = matches!(
+        moved.cause,
+        Cause::HostSilent | Cause::DaemonSilent | Cause::Fenced | Cause::RestartFailed
+    );
+    if !is_dead || !host.groups().get(&id).is_some_and(|group| group.config.bgp) {
+        return moved;
+    }
+    let nodes = host.node_ix(moved.from.as_deref()).zip(host.node_ix(Some(&moved.to)));
+    let wait = nodes.and_then(|(old, new)| host.config().bgp_wait(old.index(), new.index()));
+    let hold_time_ms = wait.and_then(|wait| u64::try_from(wait.as_millis()).ok());
+    if hold_time_ms > moved.gap_ms { Move { gap_ms: None, hold_time_ms, ..moved } } else { moved }
 }
 
 /// Adds a move to this node's events.

@@ -15,7 +15,8 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
     let Some(bgp) = &file.bgp else {
         let groups = file.groups.iter().filter(|g| g.bgp.value()).filter_map(|g| place(&g.bgp));
         let peers = file.nodes.iter().flat_map(|node| &node.bgp_peers).map(|peer| peer.at.clone());
-        found.extend(groups.chain(peers).next().map(|at| {
+        let numbers = file.nodes.iter().filter_map(|node| place(&node.bgp_as));
+        found.extend(groups.chain(peers).chain(numbers).next().map(|at| {
             Diagnostic::error(at, "there is no `[bgp]`")
                 .label("this needs the AS number of the nodes")
                 .help("write\n[bgp]\nas = 65100\npeers = [{ address = \"10.1.1.1\", as = 65000 }]")
@@ -31,7 +32,10 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
         found.push(d.help("write `bgp = true` in a group"));
     }
     repeated_peers(&bgp.peers, found);
+    let is_shared = file.nodes.iter().filter(|node| node.bgp_peers.is_empty()).count() > 1;
+    found.extend(bgp.peers.iter().filter_map(|peer| wrong_source(file, peer, is_shared)));
     for node in &file.nodes {
+        found.extend(node.bgp_peers.iter().filter_map(|peer| wrong_source(file, peer, false)));
         repeated_peers(&node.bgp_peers, found);
         found.extend(unreachable_node(file, bgp, node));
     }
@@ -80,6 +84,23 @@ fn repeated_peers(peers: &[PeerKeys], found: &mut Vec<Diagnostic>) {
             let d = Diagnostic::error(peer.at.clone(), "this router is named twice");
             found.push(d.related(first.at.clone(), "first here").help("remove one of the two"));
         }
+    }
+}
+
+/// Reports a `source` from which no session could come up. `is_shared`: several nodes use `peer`.
+fn wrong_source(file: &FileKeys, peer: &PeerKeys, is_shared: bool) -> Option<Diagnostic> {
+    let (source, router) = (peer.source.given()?, peer.address.get()?);
+    let (ip, family) = (source.value, Family::of(router));
+    let help = format!("write a fixed {family} address of the node");
+    if Family::of(ip) != family || ip.is_loopback() && !router.is_loopback() {
+        Some(source.error(format!("{router} cannot be reached from this address")).help(help))
+    } else if file.groups.iter().any(|group| group.addresses.iter().any(|a| a.ip == ip)) {
+        Some(source.error("only the holder has this virtual address").help(help))
+    } else if is_shared && !ip.is_loopback() {
+        let d = source.error("several nodes would connect from this address");
+        Some(d.help("give each `[[node]]` its own `bgp-peers`, with its own `source`"))
+    } else {
+        None
     }
 }
 

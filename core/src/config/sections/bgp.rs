@@ -2,22 +2,27 @@
 
 use super::prelude::*;
 use crate::config::Config;
-use crate::config::form::ROUTER_IP;
+use crate::config::form::{self, COMMUNITY, ROUTER_IP};
+use crate::wire::bgp::Community;
 
-const AS_NUMBER: Kind = int(1, u32::MAX - 1);
+pub(super) const AS_NUMBER: Kind = int(1, u32::MAX - 1);
 pub(super) const PEERS: Kind = tables(&PEER, 16);
 
 table! {
     /// How the groups with `bgp = true` are announced.
     static BGP = "[bgp]";
     struct BgpKeys {
-        /// The AS number of all nodes.
+        /// The AS number of each node without `bgp-as`.
         asn: Field<u32> = key("as", AS_NUMBER).required().example("65100");
         /// The routers of each node without `bgp-peers`.
         peers: Vec<PeerKeys> =
             key("peers", PEERS).default("[]").example(r#"[{ address = "10.1.1.1", as = 65000 }]"#);
         /// A session ends if it is silent for so many whole seconds. A router may ask for less.
         hold_time: Field<Duration> = key("hold-time", time(3000, HOUR)).default("3s").example("9s");
+        /// The communities of all routes: "65000:100", a large one such as "4200000000:1:2",
+        /// "no-export" or "no-advertise".
+        communities: List<String> = key("communities", list(&Text(&COMMUNITY), 0, Community::MOST))
+            .default("[]").example(r#"["65000:100"]"#);
         /// File with the password for TCP-MD5, of at most 80 bytes. It is read for each connection.
         password_file: Field<PathBuf> = key("password-file", Text(&SECRET))
             .otherwise("no password").example("/etc/vipd/bgp.password");
@@ -34,6 +39,10 @@ table! {
         asn: Field<u32> = key("as", AS_NUMBER).required().example("65000");
         /// Its TCP port.
         port: Field<u16> = key("port", int(1, 65_535)).default("179");
+        /// The address from which the node connects, and so the next hop of its routes. Each node
+        /// needs its own, in `bgp-peers`.
+        source: Field<IpAddr> = key("source", Text(&ROUTER_IP))
+            .otherwise("chosen by the kernel").example("10.1.1.2");
         /// File with the password for this router.
         password_file: Field<PathBuf> = key("password-file", Text(&SECRET))
             .otherwise("that of `[bgp]`").example("/etc/vipd/bgp.password");
@@ -42,7 +51,12 @@ table! {
 
 impl BgpKeys {
     pub(in crate::config) fn build(&self) -> Bgp {
+        let texts = self.communities.values();
+        let mut communities: Vec<_> = texts.iter().flat_map(|text| form::community(text)).collect();
+        communities.sort_unstable();
+        communities.dedup();
         Bgp {
+            communities,
             asn: self.asn.value(),
             peers: self.peers.iter().filter_map(PeerKeys::build).collect(),
             hold_time: self.hold_time.value(),
@@ -55,6 +69,7 @@ impl PeerKeys {
     pub(in crate::config) fn build(&self) -> Option<BgpPeer> {
         Some(BgpPeer {
             address: SocketAddr::new(self.address.get()?, self.port.value()),
+            source: self.source.get(),
             asn: self.asn.value(),
             password_file: self.password_file.get(),
         })
@@ -64,8 +79,10 @@ impl PeerKeys {
 /// The settings of the BGP speaker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bgp {
-    /// The AS number of all nodes.
+    /// The AS number of each node without one of its own.
     pub asn: u32,
+    /// The communities of all routes, each of them once.
+    pub communities: Vec<Community>,
     /// The hold time that the nodes offer.
     pub hold_time: Duration,
     peers: Vec<BgpPeer>,
@@ -82,6 +99,8 @@ impl Bgp {
 pub struct BgpPeer {
     /// Its address and port.
     pub address: SocketAddr,
+    /// The address to connect from, unless the kernel chooses it.
+    pub source: Option<IpAddr>,
     /// Its AS number.
     pub asn: u32,
     /// File with the password for TCP-MD5.
@@ -100,6 +119,29 @@ impl Config {
             peer.password_file.clone_from(&bgp.password_file);
         }
         peers
+    }
+
+    /// The AS number of the node with this index.
+    pub fn bgp_as(&self, node: usize) -> Option<u32> {
+        let shared = self.bgp.as_ref()?.asn;
+        Some(self.nodes.get(node)?.bgp_as.unwrap_or(shared))
+    }
+
+    /// The hold time, if routers may prefer the route of the dead node `old` to that of `new` for so
+    /// long. They compare the MEDs only of routes from one AS, and pass no MED on to another AS.
+    pub fn bgp_wait(&self, old: usize, new: usize) -> Option<Duration> {
+        let new_routers = self.bgp_peers(new);
+        let sees_both = |router: &BgpPeer| new_routers.iter().any(|new| new.asn == router.asn);
+        if self.bgp_as(old) == self.bgp_as(new) && self.bgp_peers(old).iter().all(sees_both) {
+            return None;
+        }
+        Some(self.bgp.as_ref()?.hold_time)
+    }
+
+    /// The same for the worst pair of nodes.
+    pub fn longest_bgp_wait(&self) -> Option<Duration> {
+        let nodes = || 0..self.nodes.len();
+        nodes().find_map(|old| nodes().find_map(|new| self.bgp_wait(old, new)))
     }
 
     /// The files with the passwords of all routers.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::PRIORITY;
-use super::bgp::{BgpPeer, PEERS, PeerKeys};
+use super::bgp::{AS_NUMBER, BgpPeer, PEERS, PeerKeys};
 use super::fence::{DEVICE, Device, DeviceKeys};
 use super::prelude::*;
 use crate::config::Lease;
@@ -82,6 +82,8 @@ table! {
             .otherwise(r#"none; needed by `safety = "lease+fence"`"#)
             .example("{ agent = \"fence_ipmilan\", ip = \"10.0.0.11\", username = \"vipd\", \
                 password-file = \"/etc/vipd/bmc1\" }");
+        /// Its own AS number. If those of the nodes differ, a failover may take the `hold-time` of BGP.
+        bgp_as: Field<u32> = key("bgp-as", AS_NUMBER).otherwise("the `as` of `[bgp]`").example("65101");
         /// Its own BGP routers.
         bgp_peers: Vec<PeerKeys> = key("bgp-peers", PEERS)
             .otherwise("the `peers` of `[bgp]`").example(r#"[{ address = "10.1.1.1", as = 65000 }]"#);
@@ -124,7 +126,18 @@ impl NodeKeys {
         let names = self.interfaces.entries().iter();
         let interfaces = names.map(|(name, own)| (name.value.clone(), own.value.clone())).collect();
         let bgp_peers = self.bgp_peers.iter().filter_map(PeerKeys::build).collect();
-        Some(Node { name, address, address6, paths, priority, interfaces, fence, bgp_peers })
+        let bgp_as = self.bgp_as.get();
+        Some(Node {
+            name,
+            address,
+            address6,
+            paths,
+            priority,
+            interfaces,
+            fence,
+            bgp_as,
+            bgp_peers,
+        })
     }
 }
 
@@ -153,6 +166,8 @@ pub struct Node {
     pub interfaces: BTreeMap<String, String>,
     /// The devices that can cut its power, in the order of the file.
     pub fence: Vec<Device>,
+    /// Its own AS number; see [`Config::bgp_as`](crate::config::Config::bgp_as).
+    pub bgp_as: Option<u32>,
     /// Its own routers; see [`Config::bgp_peers`](crate::config::Config::bgp_peers).
     pub bgp_peers: Vec<BgpPeer>,
 }

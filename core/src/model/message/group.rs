@@ -1,5 +1,6 @@
 //! Where a group is, what operators decide about it, and how vipd stops.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::model::decisions::About;
@@ -103,6 +104,7 @@ pub(crate) enum Lifecycle<'a> {
     Stalled(Duration),
     Restart,
     RestartWithCommand,
+    RestartDropsRoutes { router: IpAddr },
     RestartWithoutGate { why: &'a str },
     StopTimedOut,
 }
@@ -128,6 +130,13 @@ impl From<Lifecycle<'_>> for Words {
                 Name::Leaving,
                 "vipd gives up its addresses for the restart, because its proxy is a `command`, \
                  which ends with vipd. Another host takes over if it can",
+            ),
+            Lifecycle::RestartDropsRoutes { router } => info(
+                Name::Leaving,
+                format!(
+                    "vipd gives up its addresses for the restart, because the BGP router {router} \
+                     has no graceful restart and would drop their routes. Another host takes over"
+                ),
             ),
             Lifecycle::RestartWithoutGate { why } => warn(
                 Name::Leaving,

@@ -62,7 +62,7 @@ impl From<Cloud<'_>> for Words {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Bgp<'a> {
     Up(IpAddr),
-    Down(IpAddr, &'a str),
+    Down { router: IpAddr, source: Option<IpAddr>, why: &'a str, refuses_hold_time: bool },
 }
 
 impl From<Bgp<'_>> for Words {
@@ -71,12 +71,21 @@ impl From<Bgp<'_>> for Words {
             Bgp::Up(router) => {
                 info(Name::BgpUp, format!("the BGP session with {router} is established"))
             }
-            Bgp::Down(router, why) => warn(
-                Name::BgpDown,
-                format!("no BGP session with {router}: {why}"),
-                "That router sends no clients to this host",
-                "Compare its neighbour address, AS numbers and password with `vipctl check`",
-            ),
+            Bgp::Down { router, source, why, refuses_hold_time } => {
+                let source = source.map(|ip| format!(" from {ip}")).unwrap_or_default();
+                let advice = if refuses_hold_time {
+                    "Raise `hold-time` under `[bgp]` to the router's minimum, or lower that minimum"
+                } else {
+                    "Compare its neighbour address, AS numbers and password with `vipctl check`. If \
+                     it expects another address of this host, set `source`"
+                };
+                warn(
+                    Name::BgpDown,
+                    format!("no BGP session with {router}{source}: {why}"),
+                    "That router sends no clients to this host",
+                    advice,
+                )
+            }
         }
     }
 }

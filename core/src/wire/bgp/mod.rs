@@ -11,7 +11,9 @@ use crate::types::Family;
 
 pub use notification::Notification;
 pub use read::parse;
-pub use write::{Path, announce, end_of_routes, keepalive, notification, open, withdraw};
+pub use write::{
+    Community, Path, announce, end_of_routes, keepalive, notification, open, withdraw,
+};
 
 /// The longest message, in bytes.
 pub const LONGEST: usize = 4096;

@@ -67,8 +67,13 @@ fn each_mistake_has_its_notification() {
 
 #[test]
 fn an_old_router_gets_a_long_as_number_in_a_second_path() {
-    let path =
-        Path { asn: Some(0x0102_0304), has_long_as: false, next_hop: [10, 0, 0, 2].into(), med: 7 };
+    let path = Path {
+        asn: Some(0x0102_0304),
+        has_long_as: false,
+        next_hop: [10, 0, 0, 2].into(),
+        med: 7,
+        communities: &[],
+    };
     let body: [&[u8]; 7] = [
         &[0, 0, 0, 34],
         &[0x40, 1, 1, 0],
@@ -84,7 +89,9 @@ fn an_old_router_gets_a_long_as_number_in_a_second_path() {
 #[test]
 fn many_addresses_are_spread_over_valid_messages() {
     let all: Vec<IpAddr> = (1..=1000).map(|n| Ipv6Addr::from_bits(n).into()).collect();
-    let path = Path { asn: Some(1 << 20), has_long_as: false, next_hop: all[0], med: 0 };
+    let communities = &[Community::Large([1, 2, 3]); Community::MOST];
+    let path =
+        Path { asn: Some(1 << 20), has_long_as: false, next_hop: all[0], med: 0, communities };
     for bytes in [announce(&path, &all), withdraw(Family::V6, &all)] {
         let mut rest = &bytes[..];
         assert_eq!(std::iter::from_fn(|| parse(&mut rest).unwrap()).count(), 5);

@@ -22,13 +22,29 @@ const AS_PATH: [u8; 2] = [0x40, 2];
 const NEXT_HOP: [u8; 2] = [0x40, 3];
 const MED: [u8; 2] = [0x80, 4];
 const LOCAL_PREF: [u8; 2] = [0x40, 5];
+const COMMUNITIES: [u8; 2] = [0xc0, 8];
 const MP_REACH: [u8; 2] = [0x80, 14];
 const MP_UNREACH: [u8; 2] = [0x80, 15];
 const AS4_PATH: [u8; 2] = [0xc0, 17];
+const LARGE_COMMUNITIES: [u8; 2] = [0xc0, 32];
+
+/// A tag on a route, for the policies of routers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Community {
+    /// An AS number and a value (RFC 1997).
+    Standard([u16; 2]),
+    /// An AS number and two values (RFC 8092).
+    Large([u32; 3]),
+}
+
+impl Community {
+    /// How many a route may have.
+    pub const MOST: usize = 32;
+}
 
 /// The attributes of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Path {
+pub struct Path<'a> {
     /// The sender's AS number; `None` in an internal session.
     pub asn: Option<u32>,
     /// Whether the router understands 4-byte AS numbers.
@@ -37,6 +53,8 @@ pub struct Path {
     pub next_hop: IpAddr,
     /// Of the routes from one AS, the one with the lowest value wins.
     pub med: u32,
+    /// At most [`Community::MOST`], and none twice.
+    pub communities: &'a [Community],
 }
 
 fn length(bytes: usize) -> [u8; 2] {
@@ -118,7 +136,7 @@ fn prefixes(addresses: &[IpAddr]) -> Vec<u8> {
 }
 
 /// The UPDATEs that announce `addresses`, which have the family of the next hop.
-pub fn announce(path: &Path, addresses: &[IpAddr]) -> Vec<u8> {
+pub fn announce(path: &Path<'_>, addresses: &[IpAddr]) -> Vec<u8> {
     let sequence = |kind, asn: &[u8]| attribute(kind, &[&[AS_SEQUENCE, 1], asn]);
     let mut all = attribute(ORIGIN, &[&[0]]);
     all.extend(match path.asn {
@@ -130,12 +148,26 @@ pub fn announce(path: &Path, addresses: &[IpAddr]) -> Vec<u8> {
         all.extend(attribute(NEXT_HOP, &[&next_hop.octets()]));
     }
     all.extend(attribute(MED, &[&path.med.to_be_bytes()]));
-    match path.asn {
-        Some(asn @ 65_536..) if !path.has_long_as => {
-            all.extend(sequence(AS4_PATH, &asn.to_be_bytes()));
+    if path.asn.is_none() {
+        all.extend(attribute(LOCAL_PREF, &[&DEFAULT_PREFERENCE.to_be_bytes()]));
+    }
+    let (mut standard, mut large) = (Vec::new(), Vec::new());
+    for community in path.communities {
+        match community {
+            Community::Standard(parts) => standard.extend(parts.map(u16::to_be_bytes)),
+            Community::Large(parts) => large.extend(parts.map(u32::to_be_bytes)),
         }
-        Some(_) => {}
-        None => all.extend(attribute(LOCAL_PREF, &[&DEFAULT_PREFERENCE.to_be_bytes()])),
+    }
+    if !standard.is_empty() {
+        all.extend(attribute(COMMUNITIES, &[standard.as_flattened()]));
+    }
+    if let Some(asn @ 65_536..) = path.asn
+        && !path.has_long_as
+    {
+        all.extend(sequence(AS4_PATH, &asn.to_be_bytes()));
+    }
+    if !large.is_empty() {
+        all.extend(attribute(LARGE_COMMUNITIES, &[large.as_flattened()]));
     }
     let one = |routes: Vec<u8>| match path.next_hop {
         IpAddr::V4(_) => update(&[], &all, &routes),

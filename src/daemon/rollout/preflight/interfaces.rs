@@ -69,6 +69,17 @@ fn examine(tests: &Preflight) -> io::Result<Vec<Diagnosis>> {
     if tests.purpose == Purpose::Apply && !vrf::is_own(own) {
         results.push(Diagnosis::bad("address", format!("it does not have its address {own}")));
     }
+    for peer in config.bgp_peers(me) {
+        let Some(source) = peer.source.filter(|ip| !ip.is_loopback()) else { continue };
+        if !addresses.iter().any(|address| address.ip == source) {
+            let router = peer.address.ip();
+            let text = format!(
+                "this host does not have {source}, so it gets no BGP session with {router}"
+            );
+            let result = Diagnosis::new("bgp", tests.fault(Verdict::Warning), text);
+            results.push(result.fix("set `source` to an address that `ip address` shows"));
+        }
+    }
     for group in config.on_node(me).groups.iter().filter(|group| group.virtual_mac) {
         let index = match &group.interface {
             Some(name) => nix::net::if_::if_nametoindex(name.as_str()).ok().map(IfIndex),
