@@ -6,7 +6,8 @@ cd "$(dirname "$0")/.."
 
 # The units that packages would start at boot, each after its package.
 UNITS="keepalived:keepalived haproxy:haproxy frr:frr nftables:nftables openipmi:openipmi \
-ipmitool:ipmievd postgresql-15:postgresql pgbouncer:pgbouncer patroni:patroni prometheus:prometheus"
+ipmitool:ipmievd postgresql-15:postgresql pgbouncer:pgbouncer patroni:patroni prometheus:prometheus \
+gobgpd:gobgpd"
 # Debian's QEMU cannot be installed beside parts of another version, such as qemu-utils from the
 # backports. Then it is unpacked here, where the tests look, too.
 QEMU=qemu-system-x86

@@ -16,6 +16,7 @@ CARGO=${CARGO:-cargo}
 
 # Beginnings of names. ALONE: tests that measure time or load. FIRST: the longest of the others.
 ALONE="proxies::connections::many_clients stress::scale:: stress::storm:: systemd::service_lease::
+    addressing::bgp_outages::
     vrrp::partition::clients install::package:: install::stack:: fence::watchdog:: quorum::clocks::
     quorum::short_lease::two_hosts vrrp::hostile::a_flood vrrp::hostile::a_few
     vrrp::hostile::the_answers checks::blind_spots_host::a_killed_proxy

@@ -78,6 +78,13 @@ impl Frr {
     }
 }
 
+/// What the daemon `name` of FRR on `host` answers to `command`.
+pub fn ask(host: &Host, name: &str, command: &str) -> Result<String> {
+    let dir = host.dir().join("frr").display().to_string();
+    let output = host.run(&["vtysh", "--vty_socket", &dir, "-d", name, "-c", command])?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
 /// Starts zebra and the daemon `name`. Returns that daemon, zebra, and their directory.
 pub(super) fn with_zebra(host: &Host, name: &str, config: &str) -> Result<(Proc, Proc, String)> {
     let zebra_conf = host.write("frr/zebra.conf", "log stdout informational\n")?;
@@ -103,11 +110,12 @@ fn config(instance: &Instance) -> String {
     text
 }
 
-fn daemon(host: &Host, name: &str, config: &Path, dir: &str) -> Result<Proc> {
+pub(super) fn daemon(host: &Host, name: &str, config: &Path, dir: &str) -> Result<Proc> {
     let program = format!("{DAEMONS}/{name}");
     let config = config.to_string_lossy().into_owned();
     let (pid, api) = (format!("{dir}/{name}.pid"), format!("{dir}/zserv.api"));
-    let argv = [
+    let control = format!("{dir}/bfdd.sock");
+    let mut argv = vec![
         &program,
         "-f",
         &config,
@@ -122,6 +130,9 @@ fn daemon(host: &Host, name: &str, config: &Path, dir: &str) -> Result<Proc> {
         "--log",
         "stdout",
     ];
+    if name == "bfdd" {
+        argv.extend(["--bfdctl", &control]);
+    }
     host.spawn(name, &argv)
 }
 

@@ -7,8 +7,9 @@ use std::net::{TcpListener, TcpStream};
 
 use netns_tests::cluster::{conditions, printed, wait_event};
 use netns_tests::netns::run_in;
-use netns_tests::peer::bgp::{PASSWORD, Router};
-use netns_tests::routed::{Fault, LIMIT, NODE_AS, ROUTER_AS, Routed, VIP, VIPS};
+use netns_tests::peer::bgp::{PASSWORD, Router, Settings};
+use netns_tests::peer::frr;
+use netns_tests::routed::{Fault, LIMIT, NODE_AS, ROUTER_AS, Routed, VIP, VIPS, addresses};
 use netns_tests::three_nodes::PATIENT_LEASE;
 use netns_tests::{Result, Stamp, pause, wait_until};
 
@@ -134,6 +135,57 @@ fn the_address_leaves_a_host_with_a_wrong_as_number_and_a_wrong_password_is_name
         assert!(!site.cluster.process(n).log().contains(PASSWORD));
     }
     site.clients(&VIPS, 50 * MS)?.wait_served_by(|n| n != holder && n != other)
+}
+
+#[test]
+fn a_strict_router_is_explained_and_gets_its_source_hold_time_as_numbers_and_communities() -> Result
+{
+    let mut site = Routed::new("strict")?;
+    site.cluster.lease = Some(PATIENT_LEASE);
+    let below: Vec<_> = (0..3).map(|n| addresses(n, 3)[0]).zip(65_101..).collect();
+    let node = |n: usize| {
+        let ((source, asn), router) = (below[n], addresses(n, 1)[0]);
+        format!(
+            "bgp-as = {asn}\nbgp-peers = [{{ address = '{router}', as = 65000, source = '{source}' }}]"
+        )
+    };
+    let password = site.secret("password", PASSWORD)?;
+    let bgp = format!("[bgp]\nas = 65100\npassword-file = '{password}'\nhold-time = '5s'");
+    site.configure(&VIPS[..1], node, &format!("bgp = true\nrecovery-delay = '0s'\n{bgp}"));
+    let frr_lines = "bgp minimum-holdtime 20".to_owned();
+    let settings = Settings { asn: ROUTER_AS, id: 1, below, frr_lines, ..Settings::default() };
+    site.routing = Router::Frr.start(&site.router, &settings)?;
+    // hap1 lacks the key, hap2 the address, and hap3 only the right hold time.
+    let add_source = |site: &Routed, n: usize| {
+        site.cluster.hosts[n].ip(&format!("addr add {}/24 dev eth1", addresses(n, 3)[0]))
+    };
+    add_source(&site, 0)?;
+    add_source(&site, 2)?;
+    site.cluster.start_all(&site.config.replace(", source = '10.1.1.3'", ""))?;
+    for (n, words) in
+        ["with 10.1.1.1 from 10.1.1.2", "cannot use that `source`", "Raise `hold-time`"]
+            .into_iter()
+            .enumerate()
+    {
+        wait_until(words, LIMIT, || {
+            Ok(site.cluster.vipd(n).status()?["conditions"].to_string().contains(words))
+        })?;
+    }
+    let check = site.examine("check", 1)?;
+    assert!(check.contains("does not have 10.1.2.3"), "{check}");
+    add_source(&site, 1)?;
+    site.reload(site.config.replace("hold-time = '5s'", "hold-time = '20s'"))?;
+    let holder = site.wait_ready()?;
+    site.clients(&VIPS[..1], 50 * MS)?.wait_served_by(|_| true)?;
+    let before = site.cluster.vipd(holder).status()?["bgp"][0]["since"].clone();
+    let communities = "[bgp]\ncommunities = ['no-export', '4200000000:1:2', '65000:100']";
+    site.reload(site.config.replace("[bgp]", communities))?;
+    wait_until("the communities", LIMIT, || {
+        let route = frr::ask(&site.router, "bgpd", &format!("show ip bgp {VIP}"))?;
+        Ok(route.contains("65000:100 no-export") && route.contains("4200000000:1:2"))
+    })?;
+    assert_eq!(site.cluster.vipd(holder).status()?["bgp"][0]["since"], before);
+    Ok(())
 }
 
 fn message(kind: u8, body: &[u8]) -> Vec<u8> {

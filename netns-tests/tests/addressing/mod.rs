@@ -3,6 +3,7 @@
 mod addresses;
 mod arp_rate;
 mod bgp;
+mod bgp_outages;
 mod clouds;
 mod links;
 mod nat;
