@@ -7,6 +7,7 @@ use std::path::Path;
 
 use netns_tests::config::{Config, Group, Node};
 use netns_tests::nspawn::{Host, SERVICE};
+use nix::sys::signal::{Signal, kill};
 
 /// `CAP_NET_ADMIN`, `CAP_NET_RAW`, `CAP_IPC_LOCK`, `CAP_SYS_NICE` and `CAP_BPF`.
 const CAPABILITIES: &str = "0000008000807000";
@@ -396,15 +397,25 @@ fn without_polkit_vipd_manages_the_units_on_the_lists_and_no_others() {
 }
 
 #[test]
-fn check_finds_no_fault_while_polkit_hangs_or_the_bus_is_slow() {
+fn check_finds_no_fault_while_systemd_is_slow_or_polkit_hangs() {
+    const FAULT: &str = "cannot start or stop";
     let host = ready(r#"proxy = { unit = "haproxy.service" }"#);
-    for fault in [
-        "bus=$(systemctl show -P MainPID dbus); kill -STOP $bus; { sleep 3; kill -CONT $bus; } &",
-        "systemctl kill --signal=STOP polkit.service;",
-    ] {
-        let printed = host.sh(&format!("{fault} vipctl check 2>&1"));
-        assert!(!printed.contains("cannot start or stop"), "{fault} {printed}");
-    }
+    let systemd = host.leader();
+    kill(systemd, Signal::SIGSTOP).expect("a frozen systemd");
+    let thaw = std::thread::spawn(move || {
+        netns_tests::pause(3 * crate::common::SECOND);
+        kill(systemd, Signal::SIGCONT).expect("a running systemd");
+    });
+    let printed = host.sh("vipctl check 2>&1");
+    thaw.join().expect("no panic");
+    assert!(!printed.contains(FAULT), "{printed}");
+
+    let printed = host.sh("systemctl kill --signal=STOP polkit.service; vipctl check 2>&1");
+    assert!(!printed.contains(FAULT), "{printed}");
+
+    // Its patience has an end.
+    let printed = host.sh("kill -STOP $(systemctl show -P MainPID dbus); vipctl check 2>&1");
+    assert!(printed.contains("D-Bus does not answer"), "{printed}");
 }
 
 fn add_own_unit(host: &Host) {

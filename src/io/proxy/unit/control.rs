@@ -186,7 +186,9 @@ fn is_listed(list: &List, session: &Session, name: &str) -> bool {
 }
 
 async fn open(name: &str) -> Result<Session, Unmanageable> {
-    Session::open(Bus::System, name.to_owned()).await.map_err(Unmanageable::NoAnswer)
+    // Calls have their own limit, but the login to the bus has none.
+    let opened = tokio::time::timeout(PATIENCE, Session::open(Bus::System, name.to_owned())).await;
+    opened.unwrap_or_else(|_| Err(boxed("D-Bus does not answer"))).map_err(Unmanageable::NoAnswer)
 }
 
 async fn ask_helper(name: &str, verb: Verb) -> io::Result<Result<Option<String>, Unmanageable>> {
