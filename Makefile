@@ -5,6 +5,8 @@ PREFIX ?= /usr
 DESTDIR ?=
 # Directory with the programs for `make install`.
 BUILD ?= target/release
+# A program that runs them, if they were built for another processor.
+EMULATOR ?=
 # Options of `make bench`: --faults N, --runs N, --only PART, --before DIRECTORY, --all, --busy MINUTES, --json, --check.
 BENCH ?=
 # Options of `make acceptance`: --only-vipd, --short, --note TEXT.
@@ -45,14 +47,15 @@ fishdir = $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
 docdir = $(DESTDIR)$(PREFIX)/share/doc/vipd
 unitdir = $(DESTDIR)/usr/lib/systemd/system
 confdir = $(DESTDIR)/etc/vipd
+vipctl = $(EMULATOR) $(BUILD)/vipctl
 guide = $(CURDIR)/target/doc/vipd_core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release portable demo lab stack acceptance test test-unit test-system test-netns test-slow stories storm-lab sim model storm pictures bench bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar image clean
+.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-system test-netns test-slow stories storm-lab sim model storm pictures bench bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
 
 help: ## print this list
-	@sed -n 's/^\([a-z-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
+	@sed -n 's/^\([a-z0-9-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
 
 deps: ## install the Debian packages for `make test`; none of their daemons starts
 	@scripts/deps.sh $(TEST_PACKAGES)
@@ -71,9 +74,11 @@ build: cargo ## build vipd, vipctl, the demo and the benchmark, without optimisa
 release: cargo
 	@$(CARGO) build --locked --release --package vipd --bins
 
-# The programs of all packages: they start with an old glibc.
-portable: cargo
+venv:
 	@python3 -c 'import ensurepip' 2>/dev/null || ! command -v apt-get >/dev/null || scripts/deps.sh python3-venv
+
+# The programs of all packages: they start with an old glibc.
+portable: cargo venv
 	@CARGO="$(CARGO)" scripts/portable.sh release
 	@scripts/glibc.sh $(BUILD)/vipd $(BUILD)/vipctl
 
@@ -115,6 +120,7 @@ test-slow: root cargo ## run all other tests: those that take minutes, a short s
 	@CARGO="$(CARGO)" scripts/old-package.sh 8abf4a6 >/dev/null
 	@CARGO="$(CARGO)" scripts/old-package.sh c0ab011 >/dev/null
 	@CARGO="$(CARGO)" scripts/portable.sh dev
+	@CARGO="$(CARGO)" scripts/arm64.sh target >/dev/null
 	@CARGO="$(CARGO)" scripts/netns.sh --slow
 	@VIPD_STORM=5000 $(CARGO) test --locked --bins --test '*' -- --ignored --exact lease::storm::storm
 	@fuzz/run.sh 15
@@ -214,12 +220,12 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 systemd/vipd.sysusers $(DESTDIR)/usr/lib/sysusers.d/vipd.conf
 	install -Dm644 systemd/50-vipd.rules $(DESTDIR)/usr/share/polkit-1/rules.d/50-vipd.rules
 	install -d $(mandir)/man5 $(mandir)/man8 $(bashdir) $(zshdir) $(fishdir)
-	$(BUILD)/vipctl man $(mandir)/man8
+	$(vipctl) man $(mandir)/man8
 	mv $(mandir)/man8/*.5 $(mandir)/man5
-	$(BUILD)/vipctl completions bash >$(bashdir)/vipctl
-	$(BUILD)/vipctl completions bash vipd >$(bashdir)/vipd
-	$(BUILD)/vipctl completions zsh >$(zshdir)/_vipctl
-	$(BUILD)/vipctl completions fish >$(fishdir)/vipctl.fish
+	$(vipctl) completions bash >$(bashdir)/vipctl
+	$(vipctl) completions bash vipd >$(bashdir)/vipd
+	$(vipctl) completions zsh >$(zshdir)/_vipctl
+	$(vipctl) completions fish >$(fishdir)/vipctl.fish
 	install -Dm644 systemd/vipd-watchdog.conf $(docdir)/examples/vipd-watchdog.conf
 	install -Dm644 systemd/vipd-watchdog.rules $(docdir)/examples/vipd-watchdog.rules
 	install -Dm644 conf/vipd.toml $(docdir)/examples/vipd.toml
@@ -234,8 +240,8 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 -t $(docdir) packaging/THIRD-PARTY-NOTICES
 	sed -E -i -f scripts/installed-links.sed $(docdir)/*.md
 	install -Dm644 conf/vipd.schema.json $(DESTDIR)$(PREFIX)/share/vipd/vipd.schema.json
-	$(BUILD)/vipctl schema output >$(DESTDIR)$(PREFIX)/share/vipd/output.schema.json
-	$(BUILD)/vipctl schema status >$(DESTDIR)$(PREFIX)/share/vipd/status.schema.json
+	$(vipctl) schema output >$(DESTDIR)$(PREFIX)/share/vipd/output.schema.json
+	$(vipctl) schema status >$(DESTDIR)$(PREFIX)/share/vipd/status.schema.json
 	install -d $(confdir)
 
 deb: portable ## make a Debian package of the release build, in target/
@@ -250,6 +256,9 @@ rpmbuild:
 
 tar: portable ## make an archive of the release build for other distributions, in target/
 	@scripts/package.sh tar $(BUILD) target
+
+arm64: cargo venv ## make the Debian package and the archive for arm64 on an x86-64 machine, in target/
+	@CARGO="$(CARGO)" scripts/arm64.sh target
 
 image: portable ## make a container image of the release build, as an OCI archive in target/
 	@scripts/deps.sh $(IMAGE_PACKAGES)

@@ -1,9 +1,10 @@
 #!/bin/sh
 # Makes a package of everything that `make install` installs: package.sh deb|rpm|tar BUILD OUT. BUILD
-# has the programs.
+# has the programs. For a deb or an archive of programs that are not for this machine, a fourth argument
+# names their architecture, and the variable EMULATOR a program that runs them.
 set -eu
 
-kind=$1 build=$2 out=$3
+kind=$1 build=$2 out=$3 architecture=${4:-}
 cd "$(dirname "$0")/.."
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 stage=$(mktemp -d)
@@ -13,11 +14,12 @@ umask 022
 
 make --silent install BUILD="$build" DESTDIR="$root" >/dev/null
 install -Dm755 packaging/move-members "$root/usr/lib/vipd/move-members"
-strip --strip-unneeded "$root/usr/bin/vipd" "$root/usr/bin/vipctl"
+# strip knows only the programs of this machine. Others are release builds, which have no symbols.
+[ -n "$architecture" ] || strip --strip-unneeded "$root/usr/bin/vipd" "$root/usr/bin/vipctl"
 mkdir -p "$out"
 
 if [ "$kind" = tar ]; then
-    name=vipd-$version-$(uname -m)
+    name=vipd-$version-${architecture:-$(uname -m)}
     # All directories are below usr/ and etc/, so that unpacking replaces no link such as /lib.
     tar -C "$root" --sort=name --owner=0 --group=0 --numeric-owner -czf "$out/$name.tar.gz" .
     echo "$out/$name.tar.gz"
@@ -50,6 +52,7 @@ if [ "$kind" = rpm ]; then
     exit
 fi
 
+architecture=${architecture:-$(dpkg --print-architecture)}
 doc=$root/usr/share/doc/vipd
 rm "$doc/LICENSE-MIT" "$doc/LICENSE-APACHE"
 sed -n '/^Permission/,$ { s/^$/./; s/^/ /; p; }' LICENSE-MIT >"$stage/mit"
@@ -69,7 +72,7 @@ else
     : >"$stage/debian/control"
     depends=$(cd "$stage" && dpkg-shlibdeps -O "$root/usr/bin/vipd" "$root/usr/bin/vipctl" 2>/dev/null)
 fi
-sed -e "s/@VERSION@/$version/" -e "s/@ARCH@/$(dpkg --print-architecture)/" \
+sed -e "s/@VERSION@/$version/" -e "s/@ARCH@/$architecture/" \
     -e "s/@SIZE@/$(du -sk --exclude=DEBIAN "$root" | cut -f1)/" \
     -e "s/@DEPENDS@/${depends#shlibs:Depends=}/" packaging/control.in >"$root/DEBIAN/control"
 for script in postinst prerm postrm; do
@@ -79,4 +82,4 @@ done
     sed 's|  |  usr/|') >"$root/DEBIAN/md5sums"
 # Ubuntu would take zstd, which Debian 11 cannot unpack.
 DPKG_DEB_COMPRESSOR_TYPE=${DPKG_DEB_COMPRESSOR_TYPE:-xz} dpkg-deb --root-owner-group --build "$root" "$out" >/dev/null
-echo "$out/vipd_${version}_$(dpkg --print-architecture).deb"
+echo "$out/vipd_${version}_$architecture.deb"

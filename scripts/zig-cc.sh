@@ -1,11 +1,11 @@
 #!/bin/sh
-# The linker of portable.sh: zig's `cc`, without the options of rustc that only gcc knows.
+# The linker and cross compiler of portable.sh: zig's `cc`, without the options that it does not know.
 set -eu
 
 for word; do
     shift
     case $word in
-    -B* | -fuse-ld=* | -Wl,--fix-cortex-a53-843419) ;;
+    -B* | --target=* | -fuse-ld=* | -Wl,--fix-cortex-a53-843419) ;;
     *) set -- "$@" "$word" ;;
     esac
 done

@@ -329,7 +329,7 @@ fn every_make_target_mentioned_exists() {
         for start in ["`make ", "$ make ", "# make "] {
             for (i, _) in text.match_indices(start) {
                 let rest = &text[i + start.len()..];
-                let end = |c: char| !(c.is_ascii_lowercase() || c == '-');
+                let end = |c: char| !(c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
                 let word = rest.split(end).next().unwrap_or_default();
                 assert!(targets.contains(word), "{name}: make has no target {word:?}");
             }
