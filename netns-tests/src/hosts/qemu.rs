@@ -1,12 +1,15 @@
 //! An emulated machine with another kernel, and a watchdog that really resets it: `QEMU`.
 //!
-//! It boots the kernel of Debian with `busybox` and the daemon only, and has no network card. It
-//! runs the commands that arrive on its second serial line. Files below `/state` survive a reset.
+//! It boots the kernel of Debian with Debian's default sysctls, `busybox` and the daemon only, and
+//! has no network card. It runs the commands that arrive on its second serial line. Files below
+//! `/state` survive a reset.
 //!
 //! Needs `qemu-system-x86`, `busybox-static`, `cpio` and `kmod`; the first run also needs a Debian
 //! mirror.
 
+mod architecture;
 mod cluster;
+mod debian;
 mod image;
 mod qmp;
 mod unit;
@@ -14,14 +17,16 @@ mod unit;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use crate::clock::{pause, wait_until};
 use crate::{Error, Result, run};
 
 pub use cluster::{Cluster, HOSTS, Network, VIP, VIP6};
-pub use image::Release;
+use debian::Kernel;
+pub use debian::Release;
+use image::Programs;
 pub use qmp::Event;
 use qmp::Qmp;
 
@@ -52,24 +57,31 @@ impl Machine {
         watchdog: &str,
         programs: &[PathBuf],
     ) -> Result<Self> {
-        let kernel = image::kernel(release)?;
+        Self::start(name, release, watchdog, Programs::Native(programs))
+    }
+
+    fn start(name: &str, release: Release, watchdog: &str, programs: Programs<'_>) -> Result<Self> {
+        let architecture = programs.architecture();
+        let kernel = Kernel::get(release, architecture)?;
+        let mut emulator = architecture.emulator()?;
         let dir = std::env::temp_dir().join(format!("vipd-qemu-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&dir).map_err(Error::io("make a directory for a machine"))?;
         let disk = image::disk(&dir)?;
         let path = |name: &str| dir.join(name).display().to_string();
         let initrd = image::initrd(&dir, &kernel, watchdog, programs)?;
-        let memory = if programs.is_empty() { "512" } else { "1024" };
-        let process = Command::new("qemu-system-x86_64")
-            .env("PATH", image::search_path())
+        let memory = if programs.is_only_vipd() { "512" } else { "1024" };
+        let parameters =
+            format!("{} quiet panic=-1 random.trust_cpu=on", architecture.serial_lines());
+        let process = emulator
             .args(["-accel", "tcg", "-m", memory, "-nodefaults", "-no-user-config"])
             .args(["-display", "none", "-nic", "none"])
             .args(["-device", "i6300esb", "-action", "watchdog=reset"])
-            .args(["-serial", &format!("file:{}", path("console"))])
-            .args(["-serial", &format!("unix:{},server=on,wait=off", path("line"))])
+            .args(["-chardev", &format!("file,id=console,path={}", path("console"))])
+            .args(["-chardev", &format!("socket,id=line,path={},server=on,wait=off", path("line"))])
             .args(["-qmp", &format!("unix:{},server=on,wait=off", path("qmp"))])
             .args(["-drive", &format!("file={},if=none,id=state,format=raw", disk.display())])
             .args(["-device", "virtio-blk-pci,drive=state"])
-            .args(["-append", "console=ttyS0 quiet panic=-1 random.trust_cpu=on"])
+            .args(["-append", &parameters])
             .arg("-kernel")
             .arg(kernel.image())
             .arg("-initrd")
@@ -78,7 +90,7 @@ impl Machine {
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(Error::io("run qemu-system-x86_64"))?;
+            .map_err(Error::io("run QEMU"))?;
         let mut guard = Guard(Some(process), dir.clone());
         let line = connect(&dir.join("line"), &mut guard)?;
         let qmp = Qmp::open(connect(&dir.join("qmp"), &mut guard)?)?;
@@ -194,7 +206,7 @@ impl Guard {
         if let Some(mut stderr) = self.0.as_mut().and_then(|c| c.stderr.take()) {
             let _ = std::io::Read::read_to_string(&mut stderr, &mut printed);
         }
-        Error::Answer { what: "qemu-system-x86_64".to_owned(), text: printed }
+        Error::Answer { what: "QEMU".to_owned(), text: printed }
     }
 }
 

@@ -85,6 +85,14 @@ pub fn pack(kind: &str, out: &Path) -> PathBuf {
     run_script("package.sh", &[kind, &built(), &out.display().to_string()], PACKING).into()
 }
 
+/// Builds the packages of `make arm64` in `out`, and returns their paths, one in each line.
+///
+/// # Panics
+/// If they cannot be made.
+pub fn pack_for_arm64(out: &str) -> String {
+    run_script("arm64.sh", &[out], Duration::from_mins(25))
+}
+
 /// The directory of the programs that were built for the test.
 fn built() -> String {
     let vipd = peer::vipd::binary("vipd").expect("vipd is built");

@@ -49,7 +49,12 @@ pub fn stdout(argv: &[&str]) -> Result<String> {
 /// # Errors
 /// If it fails, with everything it printed.
 pub fn stdout_of(argv: &[&str], input: &str) -> Result<String> {
-    let output = output(argv, input, DEADLINE)?;
+    stdout_within(argv, input, DEADLINE)
+}
+
+/// The same for a program that may take long.
+pub(crate) fn stdout_within(argv: &[&str], input: &str, within: Duration) -> Result<String> {
+    let output = output(argv, input, within)?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if !output.status.success() {
         let output_text = format!("{}{}{input}", text(&output.stdout), text(&output.stderr));

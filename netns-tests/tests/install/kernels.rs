@@ -78,7 +78,7 @@ fn boot(name: &str, release: Release) -> Result<Cluster> {
 }
 
 /// The hosts serve, another one replaces a frozen holder, and two never answer at once.
-fn survive_a_frozen_holder(cluster: &mut Cluster) -> Result {
+pub(super) fn survive_a_frozen_holder(cluster: &mut Cluster) -> Result {
     let first = cluster.wait_served(None)?;
     cluster.signal(first, "STOP")?;
     let second = cluster.wait_served(Some(first))?;
@@ -91,13 +91,18 @@ fn survive_a_frozen_holder(cluster: &mut Cluster) -> Result {
     cluster.wait_served(None)?;
     let (single, several) = cluster.rounds()?;
     println!("{second} replaced {first}; {single} rounds with one holder, {several} with two");
-    assert_eq!(several, 0);
+    assert_eq!(several, 0, "{}", cluster.machine.run("uniq -c /run/rounds")?);
     Ok(())
 }
 
 fn platform(name: &str, release: Release) -> Result {
     let mut cluster = boot(name, release)?;
     cluster.connect(Network::Flat)?;
+    // The hosts have Debian's defaults. The kernel's own are 0.
+    assert_eq!(cluster.run("hap1", "sysctl -n fs.protected_regular")?.trim(), "2");
+    if release == Release::Trixie {
+        assert_eq!(cluster.run("hap1", "sysctl -n net.ipv4.conf.lan.rp_filter")?.trim(), "2");
+    }
     cluster.start(&Cluster::config(Safety::Lease).text())?;
     survive_a_frozen_holder(&mut cluster)
 }

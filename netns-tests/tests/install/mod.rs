@@ -1,5 +1,6 @@
 //! Packages, platforms, upgrades, and the commands of the manual.
 
+mod arm64;
 mod containers;
 mod distributions;
 mod documents;

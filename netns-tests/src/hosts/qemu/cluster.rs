@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Machine, Release, tools, unit};
+use super::{Machine, Programs, Release, tools, unit};
 use crate::clock::wait_until;
 use crate::config::{Config, Group, Node, Safety};
 use crate::three_nodes::KEY;
@@ -24,6 +24,15 @@ const TOOLS: [&str; 6] = ["ipvsadm", "ip", "tc", "nft", "prlimit", "setpriv"];
 const PATIENCE: Duration = Duration::from_secs(100);
 /// The file with a line for each round of the client: the hardware addresses that answered.
 const ROUNDS: &str = "/run/rounds";
+/// The program `arp_rounds` for a machine that cannot run ours. Its rounds take longer. It asks
+/// from an address of its own, or it would also count the answers to the client's kernel.
+const ARP_ROUNDS: &str = r#"#!/bin/sh
+own=192.168.34.99
+/usr/bin/ip addr add $own/32 dev $1
+while true; do
+    answers=$(arping -c 1 -s $own -I $1 $2 & usleep 200000; kill $! 2>/dev/null)
+    echo $(echo "$answers" | sed -n "s/://g; s/.*reply from.*\[\(.*\)\].*/\1/p")
+done"#;
 
 /// What is below the interface `lan` of the hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +78,18 @@ impl Cluster {
     /// Boots the machine. `arp_rounds` is the program of that name.
     pub fn boot(name: &str, release: Release, arp_rounds: &Path) -> Result<Self> {
         let programs = [tools(&TOOLS)?, vec![arp_rounds.to_owned()]].concat();
-        let mut machine = Machine::with(name, release, "", &programs)?;
+        Self::prepare(Machine::with(name, release, "", &programs)?)
+    }
+
+    /// Boots an arm64 machine with the kernel of Debian 12 and the files of this package of vipd.
+    pub fn boot_arm64(name: &str, package: &Path) -> Result<Self> {
+        let mut machine = Machine::start(name, Release::Bookworm, "", Programs::Arm64(package))?;
+        machine.write("/usr/bin/arp_rounds", ARP_ROUNDS)?;
+        machine.run("chmod +x /usr/bin/arp_rounds")?;
+        Self::prepare(machine)
+    }
+
+    fn prepare(mut machine: Machine) -> Result<Self> {
         machine.run("mkdir /var && ln -s /run /var/run")?;
         machine.run(&unit::add_user()?)?;
         machine.write("/etc/secret", KEY)?;

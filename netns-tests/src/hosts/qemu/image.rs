@@ -1,26 +1,16 @@
-//! The images that a machine boots: a kernel of Debian, which is kept, and a file system with the
-//! daemon, which is made each time.
+//! The file systems of a machine, which are made each time it is started.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use nix::fcntl::{Flock, FlockArg};
-
+use super::architecture::Architecture;
+use super::debian::{self, Kernel, Release};
 use crate::peer::vipd::binary;
 use crate::{Error, Result, run};
 
-/// This package depends on the current kernel of a release.
-const PACKAGE: &str = "linux-image-amd64";
-/// The mirror that `debootstrap` also uses.
-const MIRROR: &str = "http://deb.debian.org/debian";
-/// Where downloads are kept.
-const CACHE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/qemu");
-/// Time limit for a download.
-const DOWNLOAD: Duration = Duration::from_mins(5);
 /// Modules that the machine loads, in this order, each after its dependencies.
 const MODULES: [&str; 12] = [
     "i6300esb",
@@ -55,27 +45,6 @@ const NETWORK_MODULES: [&str; 13] = [
     "tcp_diag",
 ];
 
-/// A Debian release, for its kernel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Release {
-    /// Debian 11, with Linux 5.10: BPF maps count as locked memory.
-    Bullseye,
-    /// Debian 12, with Linux 6.1: BPF programs are filters of `tc`.
-    Bookworm,
-    /// Debian 13, with Linux 6.12, which has TCX.
-    Trixie,
-}
-
-impl Release {
-    fn codename(self) -> &'static str {
-        match self {
-            Self::Bullseye => "bullseye",
-            Self::Bookworm => "bookworm",
-            Self::Trixie => "trixie",
-        }
-    }
-}
-
 /// Sets the machine up, then runs the commands from the serial line.
 const INIT: &str = r#"#!/bin/busybox sh
 /bin/busybox --install -s /bin
@@ -90,115 +59,38 @@ mkdir /sys/fs/cgroup/freezer
 mount -t cgroup -o freezer cgroup /sys/fs/cgroup/freezer
 while read -r module parameters; do insmod /modules/$module $parameters; done </modules/list
 mount -t ext4 /dev/vda /state
+sysctl -q -p /etc/sysctl.conf
 hostname hap1
 ip link set lo up
 ip link add eth0 type dummy
 ip link set eth0 up
 ip addr add 192.0.2.1/24 dev eth0
-stty -F /dev/ttyS1 raw -echo
-exec </dev/ttyS1 >/dev/ttyS1 2>&1
+stty -F $commands raw -echo
+exec <$commands >$commands 2>&1
 echo READY
 while read -r line; do eval "$line"; echo "::$?"; done
 "#;
 
-/// A kernel with its modules.
-#[derive(Debug)]
-pub(super) struct Kernel {
-    root: PathBuf,
-    version: String,
+/// Where the programs of a machine come from.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Programs<'a> {
+    /// vipd as it was built for the tests, and these further programs of this machine.
+    Native(&'a [PathBuf]),
+    /// This package of vipd for arm64, and the programs of Debian that a cluster needs.
+    Arm64(&'a Path),
 }
 
-impl Kernel {
-    pub(super) fn image(&self) -> PathBuf {
-        self.root.join("boot").join(format!("vmlinuz-{}", self.version))
+impl Programs<'_> {
+    pub(super) fn architecture(self) -> Architecture {
+        match self {
+            Self::Native(_) => Architecture::NATIVE,
+            Self::Arm64(_) => Architecture::Arm64,
+        }
     }
 
-    fn modules(&self) -> PathBuf {
-        self.root.join("lib/modules").join(&self.version)
+    pub(super) fn is_only_vipd(self) -> bool {
+        matches!(self, Self::Native([]))
     }
-}
-
-/// Where to look for QEMU: `scripts/deps.sh` only unpacks it if it conflicts with another package.
-pub(super) fn search_path() -> String {
-    format!("{}:{CACHE}/emulator/usr/bin", std::env::var("PATH").unwrap_or_default())
-}
-
-/// Finds the kernel of a release below `target/qemu`, or gets it from a mirror.
-pub(super) fn kernel(release: Release) -> Result<Kernel> {
-    let base = Path::new(CACHE);
-    fs::create_dir_all(base).map_err(Error::io("make target/qemu"))?;
-    let lock = File::create(base.join("lock")).map_err(Error::io("make a lock"))?;
-    let _one_at_a_time = Flock::lock(lock, FlockArg::LockExclusive)
-        .map_err(|(_, errno)| Error::errno("lock target/qemu")(errno))?;
-    let root = base.join(release.codename());
-    if !root.exists() {
-        let partial = base.join(format!("{}.partial", release.codename()));
-        let _ = fs::remove_dir_all(&partial);
-        fs::create_dir_all(&partial).map_err(Error::io("make target/qemu"))?;
-        fetch(&partial, release)?;
-        fs::rename(&partial, &root).map_err(Error::io("put the kernel in place"))?;
-    }
-    let version = only(&root.join("lib/modules"))?;
-    Ok(Kernel { root, version })
-}
-
-/// Downloads a kernel, with separate package lists: this machine may have another release.
-fn fetch(dir: &Path, release: Release) -> Result {
-    let apt = dir.join("apt");
-    fs::create_dir_all(apt.join("lists/partial")).map_err(Error::io("make target/qemu"))?;
-    let sources = format!("deb {MIRROR} {} main\n", release.codename());
-    fs::write(apt.join("sources.list"), sources).map_err(Error::io("write a list of sources"))?;
-    let apt = apt.display();
-    let options = [
-        format!("-oDir::State::lists={apt}/lists"),
-        format!("-oDir::Etc::sourcelist={apt}/sources.list"),
-        "-oDir::Etc::sourceparts=-".to_owned(),
-        format!("-oDir::Cache={apt}"),
-        "-oAPT::Sandbox::User=root".to_owned(),
-    ];
-    let options: Vec<&str> = options.iter().map(String::as_str).collect();
-    let apt = |program, words: &[&'static str]| [&[program], &*options, words].concat();
-    run::output(&apt("apt-get", &["-q", "update"]), "", DOWNLOAD)?;
-    let depends = run::output(&apt("apt-cache", &["depends", PACKAGE]), "", DOWNLOAD)?.stdout;
-    let depends = String::from_utf8_lossy(&depends);
-    let package = depends.lines().find_map(|l| l.trim().strip_prefix("Depends: "));
-    let package = package.ok_or_else(|| Error::Answer {
-        what: format!("apt-cache depends {PACKAGE}"),
-        text: depends.to_string(),
-    })?;
-    let got = Command::new("timeout")
-        .args([&DOWNLOAD.as_secs().to_string(), "apt-get"])
-        .args(&options)
-        .args(["download", "-q", package])
-        .current_dir(dir)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(Error::io("run apt-get download"))?;
-    if !got.status.success() {
-        return Err(Error::Command {
-            command: format!("apt-get download {package}"),
-            status: got.status.to_string(),
-            output: String::from_utf8_lossy(&got.stderr).into_owned(),
-        });
-    }
-    fs::remove_dir_all(dir.join("apt")).map_err(Error::io("remove lists of packages"))?;
-    let file = dir.join(only(dir)?).display().to_string();
-    let to = dir.display().to_string();
-    run::output(&["dpkg", "-x", &file, &to], "", DOWNLOAD)?;
-    fs::remove_file(file).map_err(Error::io("remove a package"))?;
-    if !dir.join("lib").exists() {
-        symlink("usr/lib", dir.join("lib")).map_err(Error::io("link /lib"))?;
-    }
-    let kernel = only(&dir.join("lib/modules"))?;
-    run::output(&["depmod", "-b", &to, &kernel], "", DOWNLOAD).map(drop)
-}
-
-/// The name of the only entry of a directory.
-fn only(dir: &Path) -> Result<String> {
-    let what = format!("list {}", dir.display());
-    let first = fs::read_dir(dir).map_err(Error::io(what.clone()))?.flatten().next();
-    let first = first.ok_or_else(|| Error::Answer { what, text: "nothing".to_owned() })?;
-    Ok(first.file_name().to_string_lossy().into_owned())
 }
 
 /// An empty disk. Its file system has a journal, because tests reset the machine.
@@ -210,13 +102,13 @@ pub(super) fn disk(dir: &Path) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// The root file system of a machine. `watchdog` are parameters of the watchdog module; `programs`
-/// are added to those of vipd, and with them the modules for tests of the network.
+/// The root file system of a machine. `watchdog` are parameters of the watchdog module. With
+/// more programs than those of vipd, it also gets the modules for tests of the network.
 pub(super) fn initrd(
     dir: &Path,
     kernel: &Kernel,
     watchdog: &str,
-    programs: &[PathBuf],
+    programs: Programs<'_>,
 ) -> Result<PathBuf> {
     let root = dir.join("root");
     let make = |name: &str| {
@@ -227,23 +119,13 @@ pub(super) fn initrd(
     {
         make(name)?;
     }
-    copy("/bin/busybox".as_ref(), &root.join("bin/busybox"))
-        .or_else(|_| copy("/usr/bin/busybox".as_ref(), &root.join("bin/busybox")))?;
-    let network = if programs.is_empty() { [].as_slice() } else { &NETWORK_MODULES };
-    let mut libraries = BTreeSet::new();
-    let programs = programs.iter().cloned().map(Ok);
-    for program in ["vipd", "vipctl"].into_iter().map(binary).chain(programs) {
-        let from = program?;
-        let name = from.file_name().unwrap_or_default();
-        let [of, to] = [&from, &root.join("usr/bin").join(name)].map(|p| p.display().to_string());
-        run::stdout(&["strip", "-o", &to, &of])?;
-        libraries.extend(needed(&run::stdout(&["ldd", &of])?));
+    match programs {
+        Programs::Native(more) => add_native(&root, more)?,
+        Programs::Arm64(package) => add_arm64(&root, package)?,
     }
-    for library in libraries {
-        let to = root.join(library.trim_start_matches('/'));
-        fs::create_dir_all(to.parent().unwrap_or(&root)).map_err(Error::io("make a directory"))?;
-        copy(library.as_ref(), &to)?;
-    }
+    fs::write(root.join("etc/sysctl.conf"), kernel.sysctls()?)
+        .map_err(Error::io("write sysctls"))?;
+    let network = if programs.is_only_vipd() { [].as_slice() } else { &NETWORK_MODULES };
     modules(&root.join("modules"), kernel, network, watchdog)?;
     // A proxy that is a command runs as nobody.
     let nobody = "root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n";
@@ -255,6 +137,37 @@ pub(super) fn initrd(
     run::stdout(&["chmod", "755", &init.display().to_string()])?;
     symlink("/proc/self/mounts", root.join("etc/mtab")).map_err(Error::io("link"))?;
     pack(&root, &dir.join("initrd"))
+}
+
+fn add_native(root: &Path, programs: &[PathBuf]) -> Result {
+    copy("/bin/busybox".as_ref(), &root.join("bin/busybox"))
+        .or_else(|_| copy("/usr/bin/busybox".as_ref(), &root.join("bin/busybox")))?;
+    let mut libraries = BTreeSet::new();
+    let programs = programs.iter().cloned().map(Ok);
+    for program in ["vipd", "vipctl"].into_iter().map(binary).chain(programs) {
+        let from = program?;
+        let name = from.file_name().unwrap_or_default();
+        let [of, to] = [&from, &root.join("usr/bin").join(name)].map(|p| p.display().to_string());
+        run::stdout(&["strip", "-o", &to, &of])?;
+        libraries.extend(needed(&run::stdout(&["ldd", &of])?));
+    }
+    for library in libraries {
+        let to = root.join(library.trim_start_matches('/'));
+        fs::create_dir_all(to.parent().unwrap_or(root)).map_err(Error::io("make a directory"))?;
+        copy(library.as_ref(), &to)?;
+    }
+    Ok(())
+}
+
+fn add_arm64(root: &Path, package: &Path) -> Result {
+    let packages = ["busybox-static", "iproute2", "util-linux"];
+    let tools = debian::unpack("arm64-tools", Release::Bookworm, Architecture::Arm64, &packages)?;
+    copy(&tools.join("bin/ip"), &root.join("usr/bin/ip"))?;
+    let [tools, root, package] = [&tools, root, package].map(|path| path.display().to_string());
+    for path in ["bin/busybox", "usr/bin/prlimit", "usr/bin/setpriv", "lib", "usr/lib"] {
+        run::stdout(&["cp", "-a", &format!("{tools}/{path}"), &format!("{root}/{path}")])?;
+    }
+    run::stdout(&["dpkg-deb", "--extract", &package, &root]).map(drop)
 }
 
 fn copy(from: &Path, to: &Path) -> Result {
