@@ -37,7 +37,7 @@ STACK_PACKAGES = $(BENCH_PACKAGES) systemd-container debootstrap dbus procps pos
 TEST_PACKAGES = $(STACK_PACKAGES) frr tshark iputils-ping polkitd clang llvm fence-agents openipmi ipmitool \
     python3-venv openssl qemu-system-x86 busybox-static cpio kmod e2fsprogs pgbouncer patroni python3-pysyncobj \
     ipvsadm prometheus chromium fonts-dejavu-core $(IMAGE_PACKAGES) crun bird2
-SLOW_PACKAGES = $(TEST_PACKAGES) lintian rpm g++ resource-agents awscli
+SLOW_PACKAGES = $(TEST_PACKAGES) lintian rpm g++ resource-agents awscli gobgpd
 
 bindir = $(DESTDIR)$(PREFIX)/bin
 mandir = $(DESTDIR)$(PREFIX)/share/man
@@ -174,7 +174,7 @@ doc: rustdoc ## document the code, and open the guide to the core
 
 lint: cargo ## check formatting, clippy, rustdoc and shellcheck; warnings are errors
 	@command -v shellcheck >/dev/null || scripts/deps.sh shellcheck
-	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh tests/import/pacemaker/make.sh packaging/attach/* packaging/mail packaging/fifo packaging/move-members packaging/post* packaging/prerm
+	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh tests/import/pacemaker/make.sh packaging/attach/* netns-tests/src/hosts/engines/root.sh packaging/health packaging/mail packaging/fifo packaging/move-members packaging/post* packaging/prerm
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings

@@ -75,8 +75,9 @@ if [ "${1:-}" = --slow ]; then
     shift
     wanted=-x JOBS=${JOBS:-6} seconds=1800
     # Three emulated daemons need a whole processor. With less, they cannot keep their lease.
+    # Three container engines need both.
     ALONE="$ALONE install::kernels::hosts_serve install::kernels::other_qdiscs install::kernels::lvs
-        install::arm64::"
+        install::arm64:: install::engines::"
 else
     wanted=-vx JOBS=${JOBS:-10} seconds=400
 fi
