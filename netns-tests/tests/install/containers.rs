@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use netns_tests::cluster::printed;
 use netns_tests::container::{Container, unpack_image};
+use netns_tests::qemu::Machine;
 use netns_tests::three_nodes::{KEY, Kind, ThreeNodes};
 use netns_tests::{Result, Stamp, wait_until};
 use nix::sys::signal::{Signal, kill};
@@ -195,4 +196,22 @@ fn the_file_belongs_to_root_also_after_an_upgrade_from_0_2_0() -> Result {
     assert_eq!(fs::metadata(file).unwrap().uid(), 0);
     assert_eq!(fs::metadata(dir).unwrap().mode() & 0o7777, 0o755);
     Ok(())
+}
+
+/// That setting applies to a whole machine. An emulated one gets the marker and the users of the image.
+#[test]
+#[ignore = "boots an emulated machine"]
+fn root_can_append_to_the_file_with_the_sysctls_of_debian() -> Result {
+    let mut machine = Machine::boot("protected", "")?;
+    for command in [
+        "grep 2 /proc/sys/fs/protected_regular",
+        "mkdir -p /usr/lib/vipd /run/vipd /var/lib/vipd /etc/vipd && touch /usr/lib/vipd/image",
+        "echo vipd:x:8112:8112::/:/bin/false >>/etc/passwd && echo vipd:x:8112: >>/etc/group",
+        "vipctl init --address 192.0.2.85 hap1 </dev/null",
+        "vipd >/run/log 2>&1 </dev/null &",
+    ] {
+        machine.run(command)?;
+    }
+    wait_until("the daemon", LIMIT, || Ok(machine.run("cat /run/log")?.contains("is starting")))?;
+    machine.run("echo '# edited' >>/etc/vipd/vipd.toml").map(drop)
 }

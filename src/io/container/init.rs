@@ -50,6 +50,7 @@ pub(super) fn split(helpers: Vec<Helper>, runtime_dir: &Path) -> io::Result<Opti
     // SAFETY: this process has one thread, so the child finds no lock taken.
     let ForkResult::Parent { child } = (unsafe { fork() })? else {
         if messages.is_ok() {
+            #[allow(clippy::disallowed_methods, reason = "this process has one thread")]
             // SAFETY: no other thread can read the environment meanwhile.
             unsafe {
                 std::env::set_var("NOTIFY_SOCKET", path);
