@@ -302,7 +302,12 @@ fn unknown(
         let meant = table.keys.iter().find(|k| instead.contains(&format!("`{} = ", k.name)));
         return (d.help(*instead), meant.map(|k| k.name));
     }
-    if let Some(owner) = FILE.descendants().iter().find(|t| t.key(&plain).is_some()) {
+    if let Some(key) = table.key(&format!("bgp-{plain}")) {
+        return (d.help(format!("write `{}`", key.name)), Some(key.name));
+    }
+    // Several tables may have the key. One inside of this table is the most likely place.
+    let mut owners = table.descendants().into_iter().chain(FILE.descendants());
+    if let Some(owner) = owners.find(|t| t.key(&plain).is_some()) {
         return (d.help(format!("`{plain}` belongs in {}: move it there", place(owner))), None);
     }
     if let Some(key) = nearest(&plain, table.keys.iter().map(|k| k.name)) {
