@@ -51,7 +51,12 @@ pub(super) fn next_step(error: &io::Error) -> &'static str {
     use io::ErrorKind as Kind;
     match error.kind() {
         Kind::PermissionDenied => "\nCheck the permissions, or use sudo",
-        Kind::NotFound | Kind::NotADirectory | Kind::IsADirectory => "\nCheck the path",
+        Kind::NotFound | Kind::NotADirectory | Kind::IsADirectory => {
+            crate::io::system::image::choose(
+                "\nCheck the path",
+                "\nCheck the path. A container sees only the mounted directories, such as /etc/vipd",
+            )
+        }
         Kind::AlreadyExists => "\nMove the existing file away, or use another path",
         Kind::StorageFull | Kind::QuotaExceeded => "\nMake room on that file system",
         Kind::ReadOnlyFilesystem => "\nMount that file system for writing, or use another path",

@@ -1,7 +1,7 @@
 //! Errors of the gate, in words for the operator.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::requirements::Platform;
@@ -16,15 +16,26 @@ pub struct Obstacle {
     pub remedy: String,
 }
 
+fn mount_advice(dir: &Path) -> String {
+    let for_container = "a container needs its host's /sys/fs/bpf/vipd at /run/vipd-bpf";
+    if crate::io::system::image::is_inside() {
+        return for_container.to_owned();
+    }
+    let dir = dir.display();
+    format!(
+        "run `systemctl restart vipd-gate.service`, or mount one on the host with `mkdir -p {dir} && \
+         mount -t bpf bpf {dir}`; {for_container}"
+    )
+}
+
 /// Why the gate cannot be opened or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum GateError {
     /// The directory is not on a BPF file system.
     #[error(
-        "{dir} is not on a BPF file system, so the gate would disappear when vipd ends: run \
-         `systemctl restart vipd-gate.service`, or mount one on the host with `mkdir -p {dir} && \
-         mount -t bpf bpf {dir}`; a container needs its host's /sys/fs/bpf/vipd at /run/vipd-bpf",
-        dir = dir.display()
+        "{} is not on a BPF file system, so the gate would disappear when vipd ends: {}",
+        dir.display(),
+        mount_advice(dir)
     )]
     NoBpffs {
         /// The directory.

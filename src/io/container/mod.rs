@@ -69,7 +69,7 @@ fn wait_for_file(config: &Path) -> io::Result<bool> {
     }
     say(&format!(
         "there is no {} yet. vipd starts when it is there: copy it, or run `vipctl init` or `vipctl \
-         join` in this container",
+         join` in this container. If the host has the file, mount its directory",
         config.display()
     ));
     let ending = init::ending_signals();

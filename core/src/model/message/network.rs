@@ -34,7 +34,10 @@ impl NotReady {
     /// What an operator can do about it.
     pub(crate) fn remedy(&self) -> &'static str {
         match self {
-            Self::NoAddress(_) => "Give the host that address, or correct `address` in the file",
+            Self::NoAddress(_) => {
+                "Give the host that address, or correct `address` in the file. A container must use \
+                 its host's network"
+            }
             Self::NoInterface(_) => {
                 "Bring the interface back, or compare `interface` in the file with `ip link`"
             }

@@ -68,7 +68,7 @@ fn the_holder_joins_again_after_a_reset() -> Result {
     let pod = format!("vipd-hap{}", holder + 1);
     let report = format!("{KUBECTL} exec -i {pod} -- vipctl report --log-stdin");
     site.run(holder, &format!("{KUBECTL} logs {pod} | {report}"));
-    site.assert_report(holder);
+    site.assert_report(holder, "is starting");
 
     let probe = site.probe()?;
     site.run(holder, "kubeadm reset --force");

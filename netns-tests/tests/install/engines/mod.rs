@@ -101,7 +101,7 @@ impl Site {
     }
 
     /// Checks the archive of `vipctl report` on the holder.
-    fn assert_report(&self, holder: usize) {
+    fn assert_report(&self, holder: usize, logged: &str) {
         let machine = &self.machines[holder];
         let read =
             |name| machine.sh(&format!("tar -xOf /var/lib/vipd/*.gz --wildcards '*/{name}'"));
@@ -109,7 +109,7 @@ impl Site {
         assert!(read("rules.txt").contains("lookup main"));
         assert!(read("neighbours.txt").contains("lladdr"));
         assert!(read("sockets.txt").contains(":8112"));
-        assert!(read("journal.txt").contains("is starting"));
+        assert!(read("journal.txt").contains(logged));
         let doctor = read("doctor.txt");
         println!("{doctor}");
         assert!(doctor.contains("ok ") && !doctor.contains("ERROR"));

@@ -53,6 +53,14 @@ impl Installation {
         self.site.wait_for(n, &format!("{inspect} | jq -e '.[0].{field} == \"{value}\"'"));
     }
 
+    fn move_to(&self, n: usize) -> Result {
+        if self.site.holder()? != n {
+            self.run(n, &format!("docker exec vipd vipctl move lb hap{}", n + 1));
+        }
+        assert_eq!(self.site.holder()?, n);
+        Ok(())
+    }
+
     fn install_and_edit(&self) {
         self.site.run_on_each(&self.step("start"));
         self.run(0, "if docker exec vipd /usr/lib/vipd/health; then false; fi");
@@ -67,9 +75,7 @@ impl Installation {
 
     fn reboot_each(&mut self) -> Result {
         for n in 0..3 {
-            if self.site.holder()? != n {
-                self.run(n, &format!("docker exec vipd vipctl move lb hap{}", n + 1));
-            }
+            self.move_to(n)?;
             let probe = self.site.probe()?;
             self.site.machines[n].begin_reboot().expect("a shutdown");
             self.site.machines[n].power_on().expect("a boot");
@@ -96,11 +102,16 @@ impl Installation {
         Ok(())
     }
 
-    fn hang_holder(&self) -> Result {
+    fn hang_and_report(&self) -> Result {
         let (holder, probe) = (self.site.holder()?, self.site.probe()?);
         self.site.hang(holder);
         self.wait_ready(holder);
-        gap("hung holder", probe).map(drop)
+        gap("hung holder", probe)?;
+
+        self.move_to(holder)?;
+        self.run(holder, &self.step("report"));
+        self.site.assert_report(holder, "has not responded");
+        Ok(())
     }
 
     /// The client's connection ends in another container, so the host has no socket for it.
@@ -135,19 +146,14 @@ impl Installation {
 
         self.run(holder, &self.step("start"));
         self.wait_ready(holder);
-        self.run(holder, &format!("docker exec vipd vipctl move lb hap{}", holder + 1));
-        assert_eq!(self.site.holder()?, holder);
-        Ok(())
+        self.move_to(holder)
     }
 
     fn live(&mut self) -> Result {
         self.install_and_edit();
         let (monitor, began) = (self.site.nodes.monitor(20 * MS)?, Stamp::now());
-        let holder = self.site.holder()?;
-        self.run(holder, &commands("containers.md", "report"));
-        self.site.assert_report(holder);
         self.reboot_each()?;
-        self.hang_holder()?;
+        self.hang_and_report()?;
         self.kill_remove_and_install_again()?;
         self.upgrade_each()?;
         assert_eq!(monitor.report(began).overlaps(), []);
@@ -167,11 +173,23 @@ fn docker_serves_from_the_installation_to_the_removal() -> Result {
     installation.run(0, "sed -i 's/ BPF,/ SYS_ADMIN,/' compose.yaml; docker compose up -d");
     let checked = installation.run(0, "! docker exec vipd vipctl check");
     assert!(checked.contains("lacks the capability BPF"));
+
+    installation
+        .run(0, "sed -i '/network_mode/d; /sys.fs.bpf/d' compose.yaml; docker compose up -d");
+    assert!(
+        installation.run(0, "docker exec vipd vipctl check || true").contains("its host's network")
+    );
+    installation.site.wait_for(0, "docker logs vipd 2>&1 | grep 'ends: a container needs'");
+    let missing = installation.run(0, "! docker exec vipd vipctl apply compose.yaml");
+    assert!(missing.contains("mounted directories"));
     Ok(())
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn podman_serves_from_the_installation_to_the_removal() -> Result {
-    Installation { site: Site::boot("podman")?, engine: PODMAN }.live()
+    let mut installation = Installation { site: Site::boot("podman")?, engine: PODMAN };
+    installation.live()?;
+    installation.run(0, "systemctl reload vipd");
+    Ok(())
 }
