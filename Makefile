@@ -119,6 +119,7 @@ test-slow: root cargo ## run all other tests: those that take minutes, a short s
 	@scripts/deps.sh $(SLOW_PACKAGES)
 	@CARGO="$(CARGO)" scripts/old-package.sh 8abf4a6 >/dev/null
 	@CARGO="$(CARGO)" scripts/old-package.sh c0ab011 >/dev/null
+	@CARGO="$(CARGO)" scripts/old-package.sh 33145fb >/dev/null
 	@CARGO="$(CARGO)" scripts/portable.sh dev
 	@CARGO="$(CARGO)" scripts/arm64.sh target >/dev/null
 	@CARGO="$(CARGO)" scripts/netns.sh --slow

@@ -299,6 +299,12 @@ fn three_hosts_go_from_c0ab011_to_this_build_and_back_with_a_patient_lease() -> 
 
 #[test]
 #[ignore = "builds an earlier release: make test-slow"]
+fn three_hosts_go_from_33145fb_to_this_build_and_back_with_a_patient_lease() -> Result {
+    upgrade_and_roll_back(&Release::earlier("33145fb", "0.3.0")?, PATIENT_LEASE)
+}
+
+#[test]
+#[ignore = "builds an earlier release: make test-slow"]
 fn restarts_get_their_long_term_only_while_no_host_runs_8abf4a6() -> Result {
     let (earlier, lab) = (Release::earlier("8abf4a6", "0.1.0")?, Lab::new("restart-term")?);
     let (current, short) = (Release::current(&lab), Duration::from_millis(600));
