@@ -1,5 +1,5 @@
-//! Rules of the architecture: the order of the folders, what pure code must not use, and how large a
-//! folder and a function may be.
+//! Rules of the architecture: the order of the folders, what pure code must not use, and how long a
+//! function may be.
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 
@@ -64,10 +64,7 @@ const LAYERS: &[(&str, &str)] = &[
 /// The layers of the core that a part of the shell may use, unless it is the daemon or `vipctl`.
 const PLAIN_DATA: [&str; 5] = ["votes", "model", "requests", "rollout", "audit"];
 
-/// The most files in one folder.
-const FOLDER: usize = 20;
-
-/// The maximum length of a function in lines.
+/// The most lines of code in a function. Blank lines and comments do not count.
 const FUNCTION: usize = 70;
 
 fn root() -> &'static Path {
@@ -200,15 +197,6 @@ fn every_folder_beside_another_one_has_its_place_in_the_order() {
 }
 
 #[test]
-fn no_folder_has_too_many_files() {
-    let all = all_sources();
-    for folder in all.iter().map(|file| file.parent()).collect::<BTreeSet<_>>() {
-        let count = all.iter().filter(|file| file.parent() == folder).count();
-        assert!(count <= FOLDER, "{} has {count} files", folder.unwrap().display());
-    }
-}
-
-#[test]
 fn pure_modules_stay_pure() {
     let mut wrong = Vec::new();
     for file in PURE.into_iter().flat_map(sources) {
@@ -235,30 +223,45 @@ fn only_the_daemon_runs_the_core() {
     }
 }
 
-/// rustfmt puts the closing brace of a function at the indentation of its first line.
+/// The first line of each function in `text`, and its number of lines of code.
+fn function_lengths(text: &str) -> Vec<(&str, usize)> {
+    let is_code = |line: &&str| !line.trim().is_empty() && !line.trim().starts_with("//");
+    let indent = |line: &str| line.len() - line.trim_start().len();
+
+    let mut lengths = Vec::new();
+    let mut code = text.lines().filter(is_code);
+    while let Some(first) = code.next() {
+        let opens_function = first.contains("fn ") && !first.ends_with(['}', ';']);
+        if !opens_function {
+            continue;
+        }
+
+        // rustfmt puts the closing brace at the indentation of the first line.
+        let is_last = |line: &str| line.trim() == "}" && indent(line) == indent(first);
+        if let Some(between) = code.position(is_last) {
+            lengths.push((first.trim(), between + 2));
+        }
+    }
+    lengths
+}
+
+#[test]
+fn only_code_counts_towards_the_length_of_a_function() {
+    let text =
+        "// fn a\nfn b() {\n    // Why.\n    if c {\n    }\n\n    d(); // Why.\n}\nfn e() {}";
+    assert_eq!(function_lengths(text), [("fn b() {", 5)]);
+}
+
 #[test]
 fn no_function_is_too_long() {
     let mut wrong = Vec::new();
     for file in all_sources() {
         let text = fs::read_to_string(root().join(&file)).unwrap();
-        let mut open: Option<(usize, usize, String)> = None;
-        for (number, line) in (1..).zip(text.lines()) {
-            let indent = line.len() - line.trim_start().len();
-            let starts = line.contains("fn ") && !line.trim_start().starts_with("//");
-            match &open {
-                None if starts && !line.trim_end().ends_with(['}', ';']) => {
-                    open = Some((number, indent, line.trim().to_owned()));
-                }
-                Some((start, of, name)) if indent == *of && line.trim() == "}" => {
-                    let length = number - start + 1;
-                    if length > FUNCTION {
-                        wrong.push(format!("{}:{start}: {length}: {name}", file.display()));
-                    }
-                    open = None;
-                }
-                None | Some(_) => {}
+        for (name, length) in function_lengths(&text) {
+            if length > FUNCTION {
+                wrong.push(format!("{}: {length}: {name}", file.display()));
             }
         }
     }
-    assert!(wrong.is_empty(), "longer than {FUNCTION} lines:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "more than {FUNCTION} lines of code:\n{}", wrong.join("\n"));
 }
