@@ -68,7 +68,8 @@ ip addr add 192.0.2.1/24 dev eth0
 stty -F $commands raw -echo
 exec <$commands >$commands 2>&1
 echo READY
-while read -r line; do eval "$line"; echo "::$?"; done
+# `read` loses what it has read when a child of its shell ends. A subshell has no children.
+while line=$(read -r line && printf %s "$line"); do eval "$line"; echo "::$?"; done
 "#;
 
 /// Where the programs of a machine come from.
