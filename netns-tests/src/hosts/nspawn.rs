@@ -542,7 +542,11 @@ impl Host {
             }
             let Some(leader) = only_child(self.nspawn_pid()) else { return false };
             self.leader = leader;
-            let asked = self.command(&["systemctl", "is-system-running"]).output();
+            // Until systemd listens, the command would fail at once, and keep a processor busy.
+            if !self.path("/run/systemd/private").exists() {
+                return false;
+            }
+            let asked = self.command(&["systemctl", "is-system-running", "--wait"]).output();
             state = asked
                 .map(|o| String::from_utf8_lossy(&o.stdout).trim().to_owned())
                 .unwrap_or_default();
