@@ -118,13 +118,21 @@ fn carry_out(dir: &Path, host: &Host, history: &Mutex<PowerHistory>) {
     write_state(dir, host.name(), "power", if on { "on" } else { "off" });
 }
 
-const AGENT: &str = r#"#!/usr/bin/python3 -I
-import os, sys, time
-given = dict(line.split("=", 1) for line in sys.stdin.read().splitlines() if "=" in line)
-verb = given.get("action", "reboot")
-if verb == "metadata":
-    print("""<?xml version="1.0" ?>
-<resource-agent name="lab" shortdesc="The lab's switch">
+const AGENT: &str = r#"#!/bin/sh
+while IFS== read -r key value; do
+    case $key in
+    action) action=$value ;;
+    plug) plug=$value ;;
+    switch) switch=$value ;;
+    esac
+done
+place=$switch/$plug
+state() { cat "$place.$1" 2>/dev/null; }
+fail() { echo "$1" >&2; exit 1; }
+
+if [ "$action" = metadata ]; then
+    echo '<?xml version="1.0" ?>
+<resource-agent name="lab" shortdesc="The switch of the lab">
 <parameters>
 <parameter name="action" required="1"><content type="string" default="off"/></parameter>
 <parameter name="plug" required="1"><content type="string"/></parameter>
@@ -133,39 +141,29 @@ if verb == "metadata":
 </parameters>
 <actions><action name="on"/><action name="off"/><action name="status"/>
 <action name="monitor"/><action name="metadata"/></actions>
-</resource-agent>""")
-    sys.exit(0)
-place = os.path.join(given["switch"], given["plug"])
-def read(what):
-    try:
-        with open(place + "." + what) as file:
-            return file.read().strip()
-    except FileNotFoundError:
-        return ""
-fault = read("fault")
-if fault == "dead":
-    print("no route to the device", file=sys.stderr)
-    sys.exit(1)
-if fault == "hung":
-    time.sleep(1000)
-if fault == "slow":
-    time.sleep(30)
-if fault == "lying":
-    sys.exit(2 if verb == "status" else 0)
-if verb == "status":
-    sys.exit(0 if read("power") == "on" else 2)
-if verb == "monitor":
-    sys.exit(0)
-if verb not in ("on", "off"):
-    print("no such action", file=sys.stderr)
-    sys.exit(1)
-with open(place + ".want.mine", "w") as file:
-    file.write(verb)
-os.rename(place + ".want.mine", place + ".want")
-for _ in range(10000):
-    if read("power") == verb and not os.path.exists(place + ".want"):
-        sys.exit(0)
-    time.sleep(0.001)
-print("the switch does not move", file=sys.stderr)
-sys.exit(1)
+</resource-agent>'
+    exit 0
+fi
+
+case $(state fault) in
+dead) fail "no route to the device" ;;
+hung) sleep 1000 ;;
+slow) sleep 30 ;;
+lying) if [ "$action" = status ]; then exit 2; else exit 0; fi ;;
+esac
+
+case $action in
+monitor) exit 0 ;;
+status) if [ "$(state power)" = on ]; then exit 0; else exit 2; fi ;;
+on | off) ;;
+*) fail "no such action" ;;
+esac
+
+echo "$action" >"$place.want.$$"
+mv "$place.want.$$" "$place.want"
+for _ in $(seq 1000); do
+    [ "$(state power)" = "$action" ] && [ ! -e "$place.want" ] && exit 0
+    sleep 0.01
+done
+fail "the switch does not move"
 "#;

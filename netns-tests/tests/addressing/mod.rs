@@ -1,6 +1,7 @@
 //! Addresses, routes and interfaces, and how clients find the holder.
 
 mod addresses;
+mod announcements;
 mod arp_rate;
 mod bgp;
 mod bgp_outages;

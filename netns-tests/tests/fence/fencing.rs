@@ -94,6 +94,23 @@ fn a_dead_fence_device_delays_no_takeover_with_a_lease() -> Result {
 }
 
 #[test]
+fn a_holder_that_is_cut_off_loses_its_power_before_another_host_serves() -> Result {
+    let bed = TestBed::new("cutoff", 3, Safety::LeaseFence)?;
+    bed.cluster.wait_ready()?;
+    let (holder, monitor) = bed.start_monitor()?;
+
+    let from = bed.cluster.hosts[holder].cut()?;
+    bed.cluster.wait_holder_but(Some(holder), 15 * SECOND)?;
+    let successor = monitor.wait_single(SECOND / 2, 5 * SECOND)?;
+
+    let off = bed.off(holder).expect("the agent has cut its power");
+    let served = monitor.report(from).answers_of(&successor)[0].at;
+    assert!(off < served, "{successor} served {:?} too early", off.since(served));
+    assert_eq!(bed.power.history().len(), 1, "no other host was fenced");
+    Ok(())
+}
+
+#[test]
 fn the_second_of_two_nodes_takes_over_from_a_dead_holder() -> Result {
     let mut bed = TestBed::new("pairdead", 2, Safety::LeaseFence)?;
     bed.cluster.wait_devices_asked()?;
