@@ -5,10 +5,12 @@
 #![allow(clippy::print_stdout, reason = "prints what went wrong")]
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use netns_tests::nspawn::Host as Machine;
+use netns_tests::session::{Activity, Database, Session};
 use netns_tests::{Host, Lab, Result, guide, http, run, wait_until};
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 85);
@@ -19,8 +21,9 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 /// wrappers. In the tests the package is not compressed.
 const ALLOWED: &str = "maintainer-script-calls-systemctl,uses-no-compression-for-control-tarball,\
                        uses-no-compression-for-data-tarball";
-/// Number of upgrades: on a busy machine, a restart may take longer than the gate stays open.
-const TRIES: usize = 3;
+const UPGRADES: usize = 3;
+/// The port of the connections that stay open.
+const DATABASE: u16 = 5432;
 
 /// The requests without an answer while `act` runs, and all requests.
 fn lost(client: &Host, act: impl FnOnce()) -> (usize, usize) {
@@ -39,22 +42,56 @@ fn lost(client: &Host, act: impl FnOnce()) -> (usize, usize) {
     (lost.into_inner(), asked.into_inner())
 }
 
+/// Boots a host whose HAProxy answers on `PORT`, and installs the package.
+fn boot(host: &Host, package: &Path) -> Machine {
+    let name = host.name();
+    let netns = format!("/run/netns/{}", host.namespace());
+    let machine = Machine::boot(name, Some(&netns)).expect("a host");
+
+    let frontend = format!(
+        "\nfrontend front\n    bind :{PORT}\n    http-request return status 200 hdr x-proxy {name}\n"
+    );
+    machine.write("/tmp/front", frontend.as_bytes(), 0o644).expect("a file");
+    machine.sh("cat /tmp/front >>/etc/haproxy/haproxy.cfg; systemctl restart haproxy");
+
+    machine.copy_in(package, "/root/vipd.deb", 0o644).expect("a copy of the package");
+    println!("{}", machine.sh("dpkg -i /root/vipd.deb"));
+    machine
+}
+
+/// Upgrades the holder several times while `backup` is ready to take over. Clients notice nothing.
+fn upgrade_beside(backup: &Machine, holder: &Machine, client: &Host) -> Result {
+    for (file, mode) in [("/etc/vipd/vipd.toml", 0o644), ("/etc/vipd/secret", 0o600)] {
+        backup.copy_in(&holder.path(file), file, mode).expect("a copy");
+    }
+    backup.sh("systemctl enable --now vipd");
+    let open = |activity| Session::open(client, (VIP, DATABASE).into(), activity);
+    let sessions = [open(Activity::Idle)?, open(Activity::Busy)?];
+
+    backup.sh("vipctl wait");
+    for upgrade in 1..=UPGRADES {
+        let pid = holder.sh("systemctl show -P MainPID vipd");
+        let (lost, asked) = lost(client, || drop(holder.sh("dpkg -i /root/vipd.deb; vipctl wait")));
+
+        assert_ne!(holder.sh("systemctl show -P MainPID vipd"), pid, "the new program runs");
+        assert_eq!(lost, 0, "upgrade {upgrade} lost some of {asked} requests");
+        assert_eq!(http::get(client, (VIP, PORT).into(), TIMEOUT)?, holder.name());
+        assert_eq!(sessions.each_ref().map(Session::end), [None, None], "upgrade {upgrade}");
+    }
+
+    backup.sh("systemctl stop vipd");
+    Ok(())
+}
+
 #[test]
 fn the_package_serves_during_an_upgrade_and_leaves_nothing_after_a_purge() -> Result {
     let lab = Lab::new("package")?;
     let host = lab.host("hap1", &["192.168.34.132/24"])?;
+    let peer = lab.host("hap2", &["192.168.34.133/24"])?;
     let client = lab.host("client", &["192.168.34.10/24"])?;
-    let netns = format!("/run/netns/{}", host.namespace());
-    let machine = Machine::boot("hap1", Some(&netns)).unwrap_or_else(|e| panic!("{e}"));
-    let frontend = format!(
-        "\nfrontend front\n    bind :{PORT}\n    http-request return status 200 hdr x-proxy hap1\n"
-    );
-    machine.write("/tmp/front", frontend.as_bytes(), 0o644).unwrap_or_else(|e| panic!("{e}"));
-    machine.sh("cat /tmp/front >>/etc/haproxy/haproxy.cfg; systemctl restart haproxy");
-    let copied = machine.copy_in(&guide::package(lab.dir()), "/root/vipd.deb", 0o644);
-    copied.unwrap_or_else(|e| panic!("{e}"));
+    let package = guide::package(lab.dir());
+    let machine = boot(&host, &package);
 
-    println!("{}", machine.sh("dpkg -i /root/vipd.deb"));
     println!("{}", machine.sh("vipctl init --address 192.168.34.85 hap2=192.168.34.133"));
     machine.sh("runuser -u vipd -- test -w /run/haproxy/admin.sock");
     assert_eq!(machine.sh("stat -c '%U %a' /etc/vipd/secret"), "vipd 600");
@@ -69,14 +106,8 @@ fn the_package_serves_during_an_upgrade_and_leaves_nothing_after_a_purge() -> Re
         );
     })?;
 
-    let upgrades = (0..TRIES).map(|_| {
-        let pid = machine.sh("systemctl show -P MainPID vipd");
-        let result = lost(&client, || drop(machine.sh("dpkg -i /root/vipd.deb")));
-        assert_ne!(machine.sh("systemctl show -P MainPID vipd"), pid, "the new program runs");
-        println!("an upgrade: {} of {} requests lost", result.0, result.1);
-        result.0
-    });
-    assert!(upgrades.into_iter().any(|lost| lost == 0), "each upgrade lost requests");
+    let _database = Database::start(&host, DATABASE)?;
+    upgrade_beside(&boot(&peer, &package), &machine, &client)?;
 
     // The key may belong to root. But the new version would refuse one that everybody can read.
     let pid = machine.sh("systemctl show -P MainPID vipd");
