@@ -7,11 +7,12 @@ cd "$(dirname "$0")/.."
 # The units that packages would start at boot, each after its package.
 UNITS="keepalived:keepalived haproxy:haproxy frr:frr nftables:nftables openipmi:openipmi \
 ipmitool:ipmievd postgresql-15:postgresql pgbouncer:pgbouncer patroni:patroni prometheus:prometheus \
-gobgpd:gobgpd"
+gobgpd:gobgpd bird2:bird"
 # Debian's QEMU cannot be installed beside parts of another version, such as qemu-utils from the
 # backports. Then it is unpacked here, where the tests look, too.
 QEMU=qemu-system-x86
 QEMU_DIR=target/qemu/emulator
+NO_CLUSTER=/etc/postgresql-common/createcluster.d/vipd-tests.conf
 POLICY=/usr/sbin/policy-rc.d
 SAVED=$POLICY.before-vipd
 MARK="# vipd: no daemon starts while the packages for its tests are installed"
@@ -37,8 +38,9 @@ if [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 
-# Restores the earlier policy, if there was one.
+# Removes the settings for the installation, and restores the earlier policy, if there was one.
 restore() {
+    rm -f "$NO_CLUSTER"
     if [ -f "$POLICY" ] && grep -qxF "$MARK" "$POLICY"; then
         rm -f "$POLICY"
     fi
@@ -66,10 +68,8 @@ done
 
 # The tests make their own PostgreSQL clusters.
 case "$missing " in *" postgresql-15 "*)
-    if [ ! -e /etc/postgresql-common/createcluster.conf ]; then
-        mkdir -p /etc/postgresql-common
-        echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf
-    fi
+    mkdir -p "${NO_CLUSTER%/*}"
+    echo 'create_main_cluster = false' >"$NO_CLUSTER"
     ;;
 esac
 
@@ -119,7 +119,9 @@ install() {
 
 echo "Installing:$missing"
 export DEBIAN_FRONTEND=noninteractive
-if ! install; then
+# A fresh system has no package lists, and old lists name files that are gone.
+# shellcheck disable=SC2086 # a list of words
+if ! apt-cache show $missing >/dev/null 2>&1 || ! install; then
     apt-get update -q
     install
 fi
