@@ -1,6 +1,5 @@
 //! The demo: three load balancers with HAProxy, two web servers and a client, in network
-//! namespaces. The holder fails in several ways, and the demo shows what the client noticed. Then
-//! it shows what a pause does to open connections, with a long lease and with a short one.
+//! namespaces. The holder fails in several ways, and the demo shows what the client noticed.
 
 #![allow(clippy::print_stdout, reason = "the output is for a person")]
 
@@ -9,14 +8,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use netns_tests::hiccups::{
-    CONNECTIONS, Disturbance, Noticed, Paused, ProxyCluster, Setup, Timing,
-};
 use netns_tests::paint::{Paint, Tone, left, right};
 use netns_tests::service_monitor::ServiceMonitor;
 use netns_tests::three_nodes::VIP;
-use netns_tests::web_cluster::{PORT, Safety, WebCluster};
-use netns_tests::{Error, Gap, HttpProbe, Random, Result, Stamp, pause, side_by_side, stats};
+use netns_tests::web_cluster::{PORT, Safety, Times, WebCluster};
+use netns_tests::{Error, Gap, HttpProbe, Random, Result, Stamp, pause, stats};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two requests of the client.
@@ -29,12 +25,16 @@ struct Arguments {
     /// What prevents two hosts from serving at once
     #[arg(long, value_enum, default_value_t = Safety::Lease)]
     safety: Safety,
+    /// Use the times of `vipctl init --fast`
+    #[arg(long)]
+    fast: bool,
 }
 
 fn main() -> ExitCode {
-    let Arguments { safety } = Arguments::parse();
+    let Arguments { safety, fast } = Arguments::parse();
+    let times = if fast { Times::Fast } else { Times::Patient };
     let paint = Paint::of_stdout();
-    match show(paint, safety) {
+    match show(paint, safety, times) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             println!();
@@ -54,9 +54,10 @@ enum Fault {
     Proxy,
     Address,
     Kill,
+    Pause,
 }
 
-const FAULTS: [Fault; 7] = [
+const FAULTS: [Fault; 8] = [
     Fault::Stop,
     Fault::PowerLoss,
     Fault::Cable,
@@ -64,6 +65,7 @@ const FAULTS: [Fault; 7] = [
     Fault::Proxy,
     Fault::Address,
     Fault::Kill,
+    Fault::Pause,
 ];
 
 impl Fault {
@@ -76,6 +78,7 @@ impl Fault {
             Self::Proxy => "HAProxy killed",
             Self::Address => "address deleted by hand",
             Self::Kill => "vipd and its HAProxy killed (-9)",
+            Self::Pause => "vipd and HAProxy paused for 2 s",
         }
     }
 }
@@ -90,9 +93,9 @@ struct Outcome {
     overlap: Duration,
 }
 
-fn show(paint: Paint, safety: Safety) -> Result {
+fn show(paint: Paint, safety: Safety, times: Times) -> Result {
     let what = "three load balancers, two web servers, a client";
-    let mut demo = progress(paint, what, || Demo::set(safety))?;
+    let mut demo = progress(paint, what, || Demo::set(safety, times))?;
     progress(paint, "vipd on each of them; one takes the address", || demo.start_all())?;
     let holder = demo.holder()?;
     let title = format!("$ vipctl status     (on {})", demo.name(holder));
@@ -100,8 +103,9 @@ fn show(paint: Paint, safety: Safety) -> Result {
     println!("{}", demo.web.nodes.ctl(holder, &["status"])?.trim_end());
     println!(
         "\nA client asks http://{VIP}:{PORT}/ on a new connection every {} ms.\n\
-         The hosts have the short times of `vipctl init --fast`.\n",
-        EVERY.as_millis()
+         The hosts have the times that `{}` writes.\n",
+        EVERY.as_millis(),
+        if times == Times::Fast { "vipctl init --fast" } else { "vipctl init" }
     );
     let mut outcomes = Vec::new();
     for fault in FAULTS {
@@ -110,54 +114,14 @@ fn show(paint: Paint, safety: Safety) -> Result {
     }
     print_table(paint, &outcomes);
     drop(demo);
-    if safety == Safety::Lease {
-        show_pauses(paint)?;
+    if times == Times::Patient {
         println!(
-            "\nthe faults with VRRP alone: {}",
-            paint.tone(Tone::Strong, "target/debug/demo --safety vrrp")
+            "\nvipd waits about 3 s for a silent host, so that a pause moves nothing and cuts no\n\
+             connection. To see shorter times and their price, run: {}",
+            paint.tone(Tone::Strong, "make demo DEMO=--fast")
         );
     }
     println!("{}", paint.tone(Tone::Dim, "Everything is cleaned up."));
-    Ok(())
-}
-
-/// Two pauses, and the fault that a long lease makes longer.
-const DISTURBANCES: [Disturbance; 3] = [
-    Disturbance::Pause(Paused::Switch, SECOND),
-    Disturbance::Pause(Paused::Holder, Duration::from_secs(2)),
-    Disturbance::PowerLoss,
-];
-
-/// Shows the trade between the two leases that `vipctl init` can write.
-fn show_pauses(paint: Paint) -> Result {
-    println!("\nNow clients keep {CONNECTIONS} idle and {CONNECTIONS} busy connections open.\n");
-    let what = "two new clusters: one with a long lease, one with a short lease";
-    let mut clusters: Vec<ProxyCluster> = progress(paint, what, || {
-        let start = |timing| ProxyCluster::start("demo", Setup::new(timing));
-        side_by_side([Timing::PatientLease, Timing::DefaultLease], start).into_iter().collect()
-    })?;
-    let mut lines = Vec::new();
-    for disturbance in DISTURBANCES {
-        let name = disturbance.to_string();
-        let both: Vec<Noticed> = progress(paint, &name, || {
-            side_by_side(&mut clusters, |cluster| cluster.disturb(disturbance))
-                .into_iter()
-                .collect()
-        })?;
-        let mut line = left(&name, 22);
-        for noticed in both {
-            let tone = if noticed.cut() == 0 { Tone::Good } else { Tone::Note };
-            let text = format!("{:18} {:10} ms", noticed.cut(), noticed.longest_wait.as_millis());
-            line += &paint.tone(tone, &text);
-        }
-        lines.push(line);
-    }
-    let settings = right("vipctl init (3 s)", 54) + &right("vipctl init --fast (220 ms)", 32);
-    let heading = left("disturbance", 22) + &"   connections cut  longest wait".repeat(2);
-    println!("\n{}", paint.tone(Tone::Strong, &format!("{settings}\n{heading}")));
-    println!("{}\n{}\n{}", paint.rule(86), lines.join("\n"), paint.rule(86));
-    let note = "a wait can outlast the pause: TCP doubles the time between its attempts";
-    println!("{}", paint.tone(Tone::Dim, note));
     Ok(())
 }
 
@@ -227,8 +191,8 @@ struct Demo {
 }
 
 impl Demo {
-    fn set(safety: Safety) -> Result<Self> {
-        let web = WebCluster::new("demo", safety)?;
+    fn set(safety: Safety, times: Times) -> Result<Self> {
+        let web = WebCluster::new("demo", safety, times)?;
         let monitor = web.nodes.monitor(Duration::from_millis(1))?;
         Ok(Self { probe: None, monitor, random: Random::new(Stamp::now().nanos()), web })
     }
@@ -257,15 +221,15 @@ impl Demo {
         self.web.nodes.hosts[n].name()
     }
 
-    /// Applies the fault to the holder at a random moment of the advert interval, measures what the
+    /// Applies the fault to the holder at a random moment, measures what the
     /// client noticed, and repairs the holder.
     fn fail(&mut self, fault: Fault) -> Result<Outcome> {
         pause(2 * INTERVAL + self.random.time_below(INTERVAL));
         let before = self.holder()?;
         let at = Stamp::now();
         self.apply_fault(fault, before)?;
-        // Longer than the slowest takeover; the timeline has the exact times.
-        pause(8 * INTERVAL);
+        // By then the fault has taken effect. The timeline has the exact times.
+        pause(5 * INTERVAL);
         let answer = self.probe()?.wait_answer(Stamp::now(), 10 * SECOND)?;
         let outage = self.probe()?.timeline().outage_after(at);
         self.repair(fault, before)?;
@@ -293,6 +257,11 @@ impl Demo {
                 pause(INTERVAL);
                 self.web.start(n)
             }
+            Fault::Pause => {
+                self.web.nodes.process(n).freeze()?;
+                pause(2 * SECOND);
+                self.web.nodes.process(n).thaw()
+            }
         }
     }
 
@@ -309,7 +278,7 @@ impl Demo {
             }
             Fault::Cable => self.web.nodes.hosts[n].carrier_up().map(drop),
             Fault::Network => self.web.nodes.hosts[n].heal().map(drop),
-            Fault::Proxy | Fault::Address | Fault::Kill => Ok(()),
+            Fault::Proxy | Fault::Address | Fault::Kill | Fault::Pause => Ok(()),
         }
     }
 

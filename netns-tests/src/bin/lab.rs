@@ -14,7 +14,7 @@ use netns_tests::cluster::printed;
 use netns_tests::paint::{Paint, Tone};
 use netns_tests::peer::vipd::binary;
 use netns_tests::three_nodes::VIP;
-use netns_tests::web_cluster::{PORT, Safety, WebCluster};
+use netns_tests::web_cluster::{PORT, Safety, Times, WebCluster};
 use netns_tests::{Answer, Host, HttpProbe, Stamp};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -100,7 +100,7 @@ struct Lab {
 
 impl Lab {
     fn start(safety: Safety) -> Result<Self> {
-        let mut web = WebCluster::new("lab", safety)?;
+        let mut web = WebCluster::new("lab", safety, Times::Fast)?;
         // All hosts share one command, so the hardware address selects the file of `stop-proxy`.
         let script = "test ! -e \"$0/$(cat /sys/class/net/eth0/address)\" && exec \"$@\"";
         let dir = web.nodes.lab.dir().to_string_lossy().into_owned();

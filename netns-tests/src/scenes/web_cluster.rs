@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use crate::hosts::process::signal_all;
 use crate::peer::backend::Backend;
 use crate::peer::haproxy;
-use crate::three_nodes::{GROUP, Kind, ThreeNodes};
+use crate::three_nodes::{GROUP, Kind, PATIENT_LEASE, ThreeNodes};
 use crate::{Result, wait_until};
 
 /// Port of the load balancers.
@@ -24,10 +24,21 @@ pub enum Safety {
     Vrrp,
 }
 
+/// The two sets of times that `vipctl init` can write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Times {
+    /// Without an option.
+    Patient,
+    /// With `--fast`. A file that names no time has these, too.
+    Fast,
+}
+
 /// The hosts. Fields are dropped in this order.
 #[derive(Debug)]
 pub struct WebCluster {
     _backends: Vec<Backend>,
+    /// The configuration, without the proxy.
+    config: String,
     /// The command with which vipd starts HAProxy.
     pub proxy: Vec<String>,
     /// The load balancers and the client.
@@ -36,9 +47,17 @@ pub struct WebCluster {
 
 impl WebCluster {
     /// Makes the hosts, and starts the web servers.
-    pub fn new(label: &str, safety: Safety) -> Result<Self> {
+    pub fn new(label: &str, safety: Safety, times: Times) -> Result<Self> {
         let kind = if safety == Safety::Lease { Kind::Lease } else { Kind::Vrrp };
         let nodes = ThreeNodes::new(label, kind)?.with_lease(None);
+        let config = match (times, safety) {
+            (Times::Fast, _) => nodes.builder(),
+            (Times::Patient, Safety::Lease) => nodes.builder().lease(PATIENT_LEASE),
+            (Times::Patient, Safety::Vrrp) => {
+                nodes.builder().map_groups(|group| group.interval(Duration::from_secs(1)))
+            }
+        };
+
         let (mut backends, mut servers) = (Vec::new(), Vec::new());
         for (name, number) in [("web1", 10), ("web2", 11)] {
             let address = Ipv4Addr::new(192, 168, 34, number);
@@ -47,14 +66,19 @@ impl WebCluster {
             servers.push((name, SocketAddr::from((address, 8000))));
         }
         let file = haproxy::write_shared_config(nodes.lab.dir(), PORT, &servers)?;
-        Ok(Self { _backends: backends, proxy: haproxy::command(&file).into(), nodes })
+        Ok(Self {
+            _backends: backends,
+            config: config.text(),
+            proxy: haproxy::command(&file).into(),
+            nodes,
+        })
     }
 
     /// Starts vipd on host number `n`. A host that has a configuration file keeps it.
     pub fn start(&mut self, n: usize) -> Result {
         let file = self.nodes.hosts[n].dir().join("vipd/vipd.toml");
         let config = std::fs::read_to_string(file).unwrap_or_else(|_| {
-            let (group, command) = (self.nodes.config(), &self.proxy);
+            let (group, command) = (&self.config, &self.proxy);
             format!("{group}\n[group.proxy]\ncommand = {command:?}\nrun = \"always\"\n")
         });
         self.nodes.start_with(n, &config)
