@@ -120,10 +120,17 @@ impl Cluster {
     }
 }
 
-/// The seeds of a test: `VIPD_SEEDS`, or few enough for every day.
+/// The seeds of a test: as many as the number in `VIPD_SEEDS`, or its usual ones.
 fn seeds() -> std::ops::Range<u64> {
     let asked = std::env::var("VIPD_SEEDS").ok().and_then(|n| n.parse().ok());
-    0..asked.unwrap_or(50)
+    0..asked.unwrap_or(share_of(50))
+}
+
+/// How many of a test's usual seeds this run plays: all with `VIPD_SEEDS=full`, which
+/// `make test-search` sets, and otherwise a fifth.
+fn share_of(usual: u64) -> u64 {
+    let is_full = std::env::var("VIPD_SEEDS").is_ok_and(|seeds| seeds == "full");
+    if is_full { usual } else { usual.div_ceil(5) }
 }
 
 fn seconds(n: u64) -> Duration {

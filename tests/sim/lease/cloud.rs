@@ -75,7 +75,7 @@ fn started(seed: u64) -> (World, usize) {
 #[allow(clippy::print_stdout, reason = "the figures of docs/reference/cloud-agents.md")]
 fn the_address_is_with_the_holder_a_minute_after_each_of_1000_moves() {
     let mut waits = Vec::new();
-    for seed in 0..100 {
+    for seed in 0..crate::share_of(100) {
         let (mut world, _) = started(seed);
         (world.cloud.errors, world.cloud.late) = (30, 30);
         for _ in 0..10 {
@@ -99,7 +99,8 @@ fn the_address_is_with_the_holder_a_minute_after_each_of_1000_moves() {
         }
     }
     waits.sort_unstable();
-    println!("attached for good after {} ms in the median, {} ms at most", waits[500], waits[999]);
+    let (median, longest) = (waits[waits.len() / 2], waits[waits.len() - 1]);
+    println!("attached for good after {median} ms in the median, {longest} ms at most");
 }
 
 #[test]

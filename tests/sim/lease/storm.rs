@@ -64,9 +64,10 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// The seeds of a test. `SIM_SEED` selects one, and `SIM_COUNT` the number of seeds. Without them,
-/// `make sim` (which sets `VIPD_SEEDS`) runs all `count` seeds, and other runs an eighth.
+/// `make sim` (which sets `VIPD_SEEDS` to a number) runs all `count` seeds. The usual ones are an eighth.
 fn seeds(count: u64) -> std::ops::Range<u64> {
-    let everyday = if number("VIPD_SEEDS").is_some() { count } else { count.div_ceil(8) };
+    let everyday =
+        if number("VIPD_SEEDS").is_some() { count } else { crate::share_of(count.div_ceil(8)) };
     let count = number("SIM_COUNT").unwrap_or(everyday);
     match number("SIM_SEED") {
         Some(seed) => seed..seed + 1,
@@ -537,8 +538,13 @@ fn faults_injected_on_purpose_are_noticed() {
         (Mutant::UncoveredAddress, Scene::AddressAdded),
     ] {
         // Few schedules show these. To begin with one that did saves a minute.
-        let is_rare = matches!(mutant, Mutant::OutdatedVoteFile | Mutant::VotesKnownTooEarly);
-        let first = if is_rare { 216 } else { 0 };
+        // `--nocapture` prints the seeds, which change with the schedules.
+        let first = match mutant {
+            Mutant::OutdatedVoteFile => 295,
+            Mutant::NoProofAfterLoss => 392,
+            Mutant::VotesKnownTooEarly => 3161,
+            _ => 0,
+        };
         let wanted = [
             "one-holder:",
             "gate-within-votes:",
@@ -548,7 +554,7 @@ fn faults_injected_on_purpose_are_noticed() {
             "service:",
             "addresses-covered:",
         ];
-        assert_noticed(mutant, scene, &(first..5000), &wanted);
+        assert_noticed(mutant, scene, &(first..first + 5000), &wanted);
     }
 }
 
