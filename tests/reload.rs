@@ -564,6 +564,7 @@ fn a_holder_restarted_under_maintenance_takes_its_address_back() {
 /// The lease must be renewed during a reload, so the time for a reload must not grow with the
 /// square of the number of addresses.
 #[test]
+#[ignore = "measures speed: make bench-limits"]
 fn a_reload_of_many_addresses_is_quick() {
     let file = |count: u32, first: u32| {
         let address = |n: u32| format!("\"10.{}.{}.{}/8\"", n >> 16, (n >> 8) & 255, n & 255);

@@ -7,7 +7,7 @@ use std::time::Duration;
 pub enum Error {
     /// Only root can make namespaces, bridges and addresses.
     #[error(
-        "the lab needs root to make network namespaces: run it with sudo, as in `sudo -E make test`"
+        "the lab needs root to make network namespaces: run it with `sudo -E env \"PATH=$PATH\"`"
     )]
     NeedsRoot,
     /// A program failed.

@@ -65,4 +65,4 @@ pub use scenes::{
 };
 pub use support::clock::{Stamp, pause, wait_until};
 pub use support::worker::side_by_side;
-pub use support::{clock, guide, paint, run, stats};
+pub use support::{clock, guide, paint, run, speed, stats};

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use vipd::config::{Device, Secret, SecretSource};
 use vipd::io::fence::{Agents, Outcome, Verb, check, metadata};
-use vipd::io::system::clock;
 
 const SECRET: &str = "correct horse $(battery) staple";
 /// Set in the process that plays the daemon and is killed.
@@ -409,9 +408,19 @@ async fn the_dummy_agent_switches_off_and_on() {
     assert_eq!(agents.run(&device, Verb::On, "hap1").await.outcome, Outcome::Done);
     let (run, _) = agents.off_verified(&device, "hap1", async || true).await;
     assert_eq!(run.outcome, Outcome::Off, "{run:?}");
-    let start = clock::now();
-    agents.metadata(&device).await.unwrap();
-    assert!(clock::now().since(start) < Duration::from_millis(50), "the metadata was not cached");
+}
+
+#[tokio::test]
+async fn an_agent_is_asked_for_its_metadata_only_once() {
+    let dir = AgentDir::new("cached");
+    let script = "[ $verb = metadata ] && echo asked >>$dir/calls\n\
+                  echo '<resource-agent><actions><action name=\"off\"/></actions></resource-agent>'";
+    let (agents, device) = (dir.agents(), dir.agent("agent", script));
+
+    for _ in 0..2 {
+        assert!(agents.metadata(&device).await.unwrap().has("off"));
+    }
+    assert_eq!(dir.read("calls"), "asked\n");
 }
 
 /// A crashed host that saves its memory says so. It serves nothing any more, so its power stays on.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use netns_tests::config::{Group, Safety};
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
-use netns_tests::{Capture, Frame, Result, Stamp, pause};
+use netns_tests::{Capture, Frame, Result, Stamp, assert_fast, pause};
 
 const SECOND: Duration = Duration::from_secs(1);
 const WAIT: Duration = Duration::from_secs(20);
@@ -62,7 +62,8 @@ impl Scene {
             let ip = [192, 168, 34, VIP.octets()[3] + n];
             let announces = |f: &&Frame| f.bytes[28..32] == ip && f.bytes[38..42] == ip;
             let all: Vec<_> = frames.iter().filter(|f| f.at > from).filter(announces).collect();
-            assert!(all[1].at < all[0].at + 2 * SECOND, "{ip:?}");
+            assert!(all.len() >= 2, "{ip:?} was announced {} times", all.len());
+            assert_fast!(all[1].at < all[0].at + 2 * SECOND, "{ip:?}");
         }
     }
 }

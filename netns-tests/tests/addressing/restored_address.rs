@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use netns_tests::config::{Config, Group, Safety};
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::{Host, Lab, Random, Result, Stamp, Watch, pause};
+use netns_tests::{Host, Lab, Random, Result, Stamp, Watch, assert_fast, pause};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ fn a_deleted_address_is_back_within_50_ms() -> Result {
     for _ in 0..4 {
         pause(300 * MS + random.time_below(100 * MS));
         let missing = delete(&host, &vipd, &watch)?;
-        assert!(missing < 50 * MS, "{missing:?}");
+        assert_fast!(missing < 50 * MS, "{missing:?}");
     }
     assert_eq!(vipd.role(GROUP)?, "active");
     Ok(())

@@ -13,7 +13,7 @@ use netns_tests::cluster::wait_condition;
 use netns_tests::load_balancers::{DatabaseSetup, LoadBalancers, PORT, assert_contains};
 use netns_tests::peer::haproxy;
 use netns_tests::three_nodes::{GROUP, Kind};
-use netns_tests::{Error, Host, Result, Stamp, pause, wait_until};
+use netns_tests::{Error, Host, Result, Stamp, assert_fast, pause, wait_until};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Interval of every check here.
@@ -120,7 +120,7 @@ fn a_check_of_the_admin_socket_notices_a_hung_proxy() -> Result {
 fn the_address_leaves_a_hung_proxy_within_two_intervals_by_default() -> Result {
     let reasons = ["check haproxy fails", "does not answer within 300ms"];
     let took = address_leaves_hung_proxy("hung-default", admin_socket_by_default, reasons)?;
-    assert!(took < 2 * INTERVAL + SLACK, "{took:?}");
+    assert_fast!(took < 2 * INTERVAL + SLACK, "{took:?}");
     Ok(())
 }
 

@@ -19,7 +19,7 @@ use netns_tests::load_balancers::{
 use netns_tests::peer::haproxy;
 use netns_tests::peer::keepalived::{self, Instance};
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
-use netns_tests::{Error, Host, Lab, Proc, Result, Stamp, Watch, pause, wait_until};
+use netns_tests::{Error, Host, Lab, Proc, Result, Stamp, Watch, assert_fast, pause, wait_until};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -340,7 +340,7 @@ fn a_killed_proxy_is_noticed_before_the_next_check() -> Result {
     }
     noticed.sort_unstable();
     // A busy machine may be late now and then.
-    assert!(noticed[1] < 20 * MS, "{noticed:?}");
+    assert_fast!(noticed[1] < 20 * MS, "{noticed:?}");
     Ok(())
 }
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use netns_tests::three_nodes::{ECHO, GROUP, Kind, ThreeNodes, VIP};
-use netns_tests::{Probe, Result, Stamp};
+use netns_tests::{Probe, Result, Stamp, assert_fast};
 use serde_json::Value;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -31,12 +31,13 @@ fn a_drill_measures_the_outage_that_a_client_notices() -> Result {
     let client_outage = probe.timeline().outage_after(at).length();
     let gap = Duration::from_millis(report["gap-ms"].as_u64().unwrap_or_default());
     println!("the drill measured {gap:?}, a client {client_outage:?}");
-    assert!(
+    assert_fast!(
         gap.abs_diff(client_outage) < Duration::from_millis(60),
         "{gap:?} and {client_outage:?}"
     );
     // The votes for a silent host must expire.
     assert!(client_outage > Duration::from_millis(120), "{client_outage:?}");
+    assert!(gap > Duration::from_millis(60), "{gap:?}");
 
     // The host that was silent takes part again.
     cluster.ctl(other, &["move", GROUP, &names[first]])?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use netns_tests::stats::Summary;
 use netns_tests::three_nodes::{DEFAULT_LEASE, ECHO, GROUP, Kind, ThreeNodes, VIP};
-use netns_tests::{Probe, Result, Stamp, pause};
+use netns_tests::{Probe, Result, Stamp, assert_fast, pause};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MOVES: usize = 10;
@@ -58,7 +58,7 @@ fn a_move_takes_milliseconds_and_reports_how_many() -> Result {
     assert_eq!(printed.len(), MOVES, "each move reports its outage");
     // Without a released vote, it would take a whole lease.
     let median = Summary::of(&seen).unwrap().median;
-    assert!(median < DEFAULT_LEASE.as_secs_f64() * 1000.0 / 2.0, "{seen:?}");
+    assert_fast!(median < DEFAULT_LEASE.as_secs_f64() * 1000.0 / 2.0, "{seen:?}");
 
     let holder = cluster.wait_holder(SECOND)?;
     let there = cluster.vipd(0).ctl(&["move", GROUP, &names[holder]])?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub(crate) use netns_tests::cluster::{conditions, wait_condition};
 use netns_tests::config::{Config, Group, Node, Safety};
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::{Host, Lab, Result, Stamp, Watch, wait_until};
+use netns_tests::{Host, Lab, Result, Stamp, Watch, assert_fast, wait_until};
 use serde_json::Value;
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
@@ -95,7 +95,7 @@ pub(crate) fn watch(hosts: &[&Host]) -> Result<Watch> {
 /// Silence would take more than two intervals from the stop.
 #[track_caller]
 pub(crate) fn assert_followed_stop(took: Duration, interval: Duration) {
-    assert!(took < 2 * interval, "{took:?}");
+    assert_fast!(took < 2 * interval, "{took:?}");
 }
 
 /// The sum of the counter called `name` over the elections and the packets of no group.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use netns_tests::peer::{backend::Backend, frr, haproxy, keepalived};
 use netns_tests::{
     ArpProbe, Capture, ForgedAdvert, Frame, Host, HttpProbe, Injector, Lab, Probe, Random, Result,
-    Stamp, Watch, http, netns, pause, run, wait_until,
+    Stamp, Watch, assert_fast, http, netns, pause, run, wait_until,
 };
 
 const MS: Duration = Duration::from_millis(1);
@@ -226,7 +226,8 @@ fn the_probe_measures_a_cut_of_known_length() -> Result {
         let answer = probe.wait_answer(hap1.heal()?, 2 * SECOND)?;
         let seen = probe.timeline();
         let gap = seen.outage_after(from);
-        assert!(gap.from < from + 30 * MS && healing < gap.to && gap.to <= answer.at, "{gap:?}");
+        assert_fast!(gap.from < from + 30 * MS, "{gap:?}");
+        assert!(gap.from < healing && healing < gap.to && gap.to <= answer.at, "{gap:?}");
         assert_eq!(gap.after.as_deref(), Some("hap1"));
         assert!(seen.lost() > 0);
     }

@@ -16,8 +16,8 @@ use netns_tests::peer::vipd::Vipd;
 use netns_tests::service_monitor::Report;
 use netns_tests::three_nodes::{GROUP, KEY, Kind, PATIENT_LEASE, PORT, ThreeNodes, VIP};
 use netns_tests::{
-    ArpProbe, Capture, Error, Injector, Random, Result, ServiceMonitor, Stamp, guide, pause, run,
-    udp_frame, wait_until,
+    ArpProbe, Capture, Error, Injector, Random, Result, ServiceMonitor, Stamp, assert_fast, guide,
+    pause, run, udp_frame, wait_until,
 };
 
 use crate::common::{MS, SECOND, conditions, counter, wait_condition};
@@ -149,7 +149,7 @@ fn the_default_lease_replaces_a_dead_holder_in_a_quarter_of_a_second() -> Result
         holder = cluster.wait_ready()?;
     }
     outages.sort_unstable();
-    assert!(outages[2] < 270 * MS, "{outages:?}");
+    assert_fast!(outages[2] < 270 * MS, "{outages:?}");
     Ok(())
 }
 
@@ -214,7 +214,7 @@ fn a_killed_vipd_can_keep_the_address_with_the_default_lease() -> Result {
         holder = now;
     }
     assert_one_at_a_time(&monitor.report(from));
-    assert!(kept >= 15, "only {kept} of 20 starts took less than what was left of the lease");
+    assert_fast!(kept >= 15, "only {kept} of 20 starts took less than what was left of the lease");
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use netns_tests::cluster::Cluster;
 use netns_tests::config::{Config, Group};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::usage::cpu_percent;
-use netns_tests::{Capture, Frame, Result, Stamp, hex, pause, wait_until};
+use netns_tests::{Capture, Frame, Result, Stamp, assert_fast, hex, pause, wait_until};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -121,7 +121,7 @@ fn take_over(label: &str, group: Group, addresses: &[IpAddr], source: &str) -> R
     );
     let silence = longest_silence(&seen.frames, source);
     // Half an interval late, and time for a busy machine: far too little for a takeover.
-    assert!(silence < INTERVAL * 3 / 2 + 50 * MS, "{silence:?}");
+    assert_fast!(silence < INTERVAL * 3 / 2 + 50 * MS, "{silence:?}");
     Ok(seen)
 }
 
@@ -132,7 +132,7 @@ fn five_thousand_addresses_move_and_no_advert_is_late() -> Result {
     let listed: Vec<String> = addresses.iter().map(|ip| format!("{ip}/32")).collect();
     let group = Group::new("many", 85).addresses(listed);
     let seen = take_over("five-thousand", group, &addresses, "192.168.34.133")?;
-    assert!(seen.first < 50 * MS, "the first is announced at once: {:?}", seen.first);
+    assert_fast!(seen.first < 50 * MS, "the first is announced at once: {:?}", seen.first);
     assert!(seen.first < seen.added);
     // An advert can count up to 255 addresses; the others are served all the same.
     let advert = seen.frames.iter().find(|f| f.is_vrrp()).expect("an advert");
@@ -147,7 +147,7 @@ fn three_hundred_ipv6_addresses_move_and_no_advert_is_late() -> Result {
     let listed: Vec<String> = addresses.iter().map(|ip| format!("{ip}/128")).collect();
     let group = Group::new("many", 85).addresses(listed);
     let seen = take_over("three-hundred", group, &addresses, "its link-local address")?;
-    assert!(seen.first < 50 * MS, "the first is announced at once: {:?}", seen.first);
+    assert_fast!(seen.first < 50 * MS, "the first is announced at once: {:?}", seen.first);
     let advert = seen.frames.iter().find(|f| f.is_vrrp()).expect("an advert");
     // What fits into 1500 bytes, the link-local one first.
     assert_eq!(advert.bytes[14 + 40 + 3], 90);
@@ -186,7 +186,8 @@ fn two_hundred_groups_stay_on_the_holder_and_move_when_it_dies() -> Result {
     let from_backup = adverts.iter().filter(|a| a.source.to_string() == "192.168.34.133").count();
     assert_eq!(from_backup, 0, "only the holder advertises");
     let each = adverts.len() / 200;
-    assert!((45..=100).contains(&each), "{each} adverts of each group in 5 s");
+    assert!(each > 0, "the holder advertises");
+    assert_fast!((45..=100).contains(&each), "{each} adverts of each group in 5 s");
     assert_eq!((roles(&vipd1, "active")?, roles(&vipd2, "backup")?), (200, 200));
 
     let at = cluster.hap1.power_loss()?;
@@ -199,6 +200,6 @@ fn two_hundred_groups_stay_on_the_holder_and_move_when_it_dies() -> Result {
     println!("all 200 are on the other host {:?} after the power loss", last.since(at));
     all(&vipd2, "active", SECOND)?;
     // Three intervals and the skew, and time for 200 addresses.
-    assert!(last.since(at) < 1500 * MS, "{:?}", last.since(at));
+    assert_fast!(last.since(at) < 1500 * MS, "{:?}", last.since(at));
     Ok(())
 }

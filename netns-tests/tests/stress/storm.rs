@@ -16,7 +16,7 @@ use std::time::Duration;
 use netns_tests::service_monitor::{Outage, Overlap, Report};
 use netns_tests::storm::{GRACE, SHORTEST_LEASES, Storm, StormLog, USUAL_LEASES};
 use netns_tests::three_nodes::{Daemon, Kind, ThreeNodes};
-use netns_tests::{Result, ServiceMonitor, Stamp, pause};
+use netns_tests::{Result, ServiceMonitor, Stamp, assert_fast, pause};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -172,7 +172,7 @@ fn random_faults_never_make_two_hosts_serve_and_service_comes_back() -> Result {
     }
     assert_eq!(vipd.report.overlaps(), [], "VIPD_STORM_SEED={seed}");
     // The faulty host may be the holder, so one takeover is expected.
-    assert!(
+    assert_fast!(
         vipd.worst() < 2 * SECOND,
         "a majority without faults did not serve for {:?}: VIPD_STORM_SEED={seed}",
         vipd.worst()

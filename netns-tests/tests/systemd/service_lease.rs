@@ -11,7 +11,7 @@ use netns_tests::config::{Config, Group};
 use netns_tests::nspawn;
 use netns_tests::session::{Activity, Database, Session};
 use netns_tests::three_nodes::PATIENT_LEASE;
-use netns_tests::{Host, Lab, Probe, Result, ServiceMonitor, Stamp, Watch, pause};
+use netns_tests::{Host, Lab, Probe, Result, ServiceMonitor, Stamp, Watch, assert_fast, pause};
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 85);
 const PORT: u16 = 7;
@@ -208,10 +208,11 @@ fn a_stop_moves_the_address_and_resets_open_connections() -> Result {
     let from = cluster.mark();
     cluster.holder().sh("systemctl stop vipd.service");
     pause(2 * SECOND);
+    cluster.probe.wait_answer(Stamp::now(), 5 * SECOND)?;
     let (_, gap) = cluster.loss("stop", from);
     cluster.assert_never_two();
     assert_ne!(cluster.holder().name(), before);
-    assert!(gap < SECOND, "{gap:?}");
+    assert_fast!(gap < SECOND, "{gap:?}");
     // The service can do this without being root.
     let end = session.end();
     println!("an idle client knew after {:?}", end.as_ref().map(|end| end.at.since(from.0)));
@@ -226,10 +227,11 @@ fn after_a_crash_the_address_is_served_again_within_a_second() -> Result {
     let from = cluster.mark();
     cluster.holder().sh("systemctl kill -s KILL vipd.service");
     pause(2 * SECOND);
+    cluster.probe.wait_answer(Stamp::now(), 5 * SECOND)?;
     let (_, gap) = cluster.loss("kill", from);
     println!("held by {before}, then by {}", cluster.holder().name());
     print_logs(&cluster.machines);
     cluster.assert_never_two();
-    assert!(gap < SECOND, "{gap:?}");
+    assert_fast!(gap < SECOND, "{gap:?}");
     Ok(())
 }

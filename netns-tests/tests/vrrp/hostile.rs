@@ -13,8 +13,8 @@ use netns_tests::peer::keepalived::{self, Instance};
 use netns_tests::peer::vipd::{Vipd, binary};
 use netns_tests::usage::Usage;
 use netns_tests::{
-    Capture, ForgedAdvert, Frame, Host, Injector, Lab, Random, Result, Stamp, Watch, pause, tree,
-    wait_until,
+    Capture, ForgedAdvert, Frame, Host, Injector, Lab, Random, Result, Stamp, Watch, assert_fast,
+    pause, tree, wait_until,
 };
 use serde_json::Value;
 
@@ -227,7 +227,7 @@ impl Seen {
     fn assert_cheap(&self) {
         let lines = usize::try_from(self.took.as_secs()).unwrap_or(usize::MAX) + 5;
         for i in [0, 1] {
-            assert!(self.cpu[i] < 60.0, "{:?}", self.cpu);
+            assert_fast!(self.cpu[i] < 60.0, "{:?}", self.cpu);
             assert!(self.grown_kib[i] <= 1024, "{:?}", self.grown_kib);
             assert!(self.log_lines[i] <= lines, "{:?}", self.log_lines);
         }
@@ -249,7 +249,7 @@ fn a_few_broken_adverts_move_nothing() -> Result {
     let scene = Scene::new("noise", "")?;
     let mut bad_adverts = BadAdverts::new();
     let seen = scene.measure("noise", |m| m.flood(20, DURING, || bad_adverts.next()))?;
-    assert!(seen.longest_gap < INTERVAL * 3 / 2, "{:?}", seen.longest_gap);
+    assert_fast!(seen.longest_gap < INTERVAL * 3 / 2, "{:?}", seen.longest_gap);
     seen.assert_cheap();
     for (_, name) in &ERRORS {
         seen.assert_counted(name);
@@ -262,7 +262,7 @@ fn a_flood_of_broken_adverts_moves_nothing() -> Result {
     let scene = Scene::new("flood", "")?;
     let mut bad_adverts = BadAdverts::new();
     let seen = scene.measure("flood", |m| m.flood(20_000, DURING, || bad_adverts.next()))?;
-    assert!(seen.longest_gap < 2 * INTERVAL + SLACK, "{:?}", seen.longest_gap);
+    assert_fast!(seen.longest_gap < 2 * INTERVAL + SLACK, "{:?}", seen.longest_gap);
     seen.assert_cheap();
     for (_, name) in &ERRORS {
         seen.assert_counted(name);
@@ -293,12 +293,12 @@ fn the_answers_to_a_flood_of_valid_packets_are_limited() -> Result {
     // One answer in 10 ms, with one or two checksums, and the regular adverts.
     let seconds = usize::try_from(seen.took.as_secs()).unwrap_or(0) + 1;
     assert!(seen.adverts < 2 * 110 * seconds + 100, "{}", seen.adverts);
-    assert!(seen.longest_gap < 2 * INTERVAL + SLACK, "{:?}", seen.longest_gap);
+    assert_fast!(seen.longest_gap < 2 * INTERVAL + SLACK, "{:?}", seen.longest_gap);
     // A line a second for each of the five kinds of anomaly.
     for lines in seen.log_lines {
         assert!(lines <= 5 * (seconds + 1), "{:?}", seen.log_lines);
     }
-    assert!(seen.cpu.iter().all(|cpu| *cpu < 60.0), "{:?}", seen.cpu);
+    assert_fast!(seen.cpu.iter().all(|cpu| *cpu < 60.0), "{:?}", seen.cpu);
     assert!(seen.grown_kib.iter().all(|grown| *grown <= 1024), "{:?}", seen.grown_kib);
     let conditions = conditions(&scene.vipds[0])?;
     for name in ["foreign-router", "duplicate-node", "address-conflict", "rival"] {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use netns_tests::peer::keepalived::{self, Instance};
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::{Host, Lab, Proc, Result, Stamp, Watch, pause};
+use netns_tests::{Host, Lab, Proc, Result, Stamp, Watch, assert_fast, pause};
 
 use crate::common::*;
 
@@ -154,7 +154,7 @@ impl Scene {
         assert_eq!(added, names);
         // Two hosts have it for no longer than an advert and its answer take.
         for (from, to) in self.watch.two_holders(self.wire.ip()) {
-            assert!(
+            assert_fast!(
                 to.since(from) < self.wire.interval + SLACK,
                 "two holders for {:?}",
                 to.since(from)

@@ -12,7 +12,9 @@ use std::time::Duration;
 use netns_tests::peer::keepalived::{self, Instance};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::stats::Summary;
-use netns_tests::{Capture, Frame, Host, Lab, Probe, Proc, Result, Stamp, Watch, pause};
+use netns_tests::{
+    Capture, Frame, Host, Lab, Probe, Proc, Result, Stamp, Watch, assert_fast, pause,
+};
 
 use crate::common::*;
 
@@ -22,8 +24,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// crosses.
 const BOUND: Duration = Duration::from_millis(50);
 const HEALS: usize = 10;
-/// A measurement may be repeated, because the machine may stall.
-const ATTEMPTS: usize = 3;
+/// Chance decides which advert crosses first. The heals go on until both orders have occurred.
+const MOST_HEALS: usize = 3 * HEALS;
 
 /// The daemon of a side.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -152,6 +154,10 @@ impl Scene {
         self.lab.heal()?;
         self.watch.wait_holders(VIP.into(), &[winner.name()], 2 * SECOND)?;
         pause(3 * INTERVAL);
+        // The neighbour entries outlast this wait, so only an announcement redirects a client.
+        for side in [winner, loser] {
+            assert_eq!(side.probe.wait_answer(Stamp::now(), SECOND)?.host, winner.name());
+        }
 
         let heard = [winner.first_advert_of_other(healing), loser.first_advert_of_other(healing)];
         let crossed = heard.into_iter().flatten().min().expect("adverts cross");
@@ -159,7 +165,7 @@ impl Scene {
         let reached = answers.iter().find(|a| a.at >= crossed && a.host == winner.name());
         let alone = self.watch.holders(VIP.into()).pop().map(|(at, _)| at).unwrap_or_default();
         let after = crossed + 2 * INTERVAL;
-        assert!(
+        assert_fast!(
             answers.iter().filter(|a| a.at >= after).all(|a| a.host == winner.name()),
             "no client is sent back to the loser"
         );
@@ -172,32 +178,25 @@ impl Scene {
     }
 }
 
+fn has_both_orders(heals: &[Heal]) -> bool {
+    heals.iter().any(|heal| heal.winner_first) && heals.iter().any(|heal| !heal.winner_first)
+}
+
 /// Heals the network several times in both orders, and prints the results.
 fn clients_follow_the_winner(label: &str, winner: Kind, loser: Kind) -> Result {
     let scene = Scene::new(label)?;
     let running = scene.start(winner, loser)?;
     let mut heals = Vec::new();
-    for round in 0..HEALS {
-        let winner_first = round % 2 == 0;
-        let mut heal = scene.heal(winner_first)?;
-        for _ in 1..ATTEMPTS {
-            if heal.client_outage < BOUND {
-                break;
-            }
-            println!("{label}: {:.1?}, again", heal.client_outage);
-            let again = scene.heal(winner_first)?;
-            // Only a heal in the same order may replace this one.
-            if again.winner_first == heal.winner_first && again.client_outage < heal.client_outage {
-                heal = again;
-            }
-        }
-        heals.push(heal);
+    while heals.len() < HEALS || !has_both_orders(&heals) {
+        assert!(heals.len() < MOST_HEALS, "the same side's advert always crossed first");
+        heals.push(scene.heal(heals.len() % 2 == 0)?);
     }
+
     // Now and then, an announcement of the loser crosses just after that of the winner. The client
     // then waits for the winner's next one.
     let waits: Vec<_> =
         heals.iter().map(|heal| heal.winner_outage).filter(|wait| *wait >= BOUND).collect();
-    assert!(
+    assert_fast!(
         waits.len() <= 2 && waits.iter().all(|wait| *wait < SECOND),
         "the winner's own client is disturbed: {waits:?}"
     );
@@ -214,11 +213,8 @@ fn clients_follow_the_winner(label: &str, winner: Kind, loser: Kind) -> Result {
     println!("{label}: the loser's advert crossed first: {}", client_outage(false));
     println!("{label}: two holders after the first advert: {}", summary(&|h| Some(ms(h.overlap))));
     for heal in &heals {
-        assert!(heal.client_outage < BOUND, "{:?}", heal.client_outage);
-        assert!(heal.overlap < INTERVAL + SLACK, "{:?}", heal.overlap);
-    }
-    for first in [true, false] {
-        assert!(heals.iter().any(|h| h.winner_first == first), "winner first: {first}");
+        assert_fast!(heal.client_outage < BOUND, "{:?}", heal.client_outage);
+        assert_fast!(heal.overlap < INTERVAL + SLACK, "{:?}", heal.overlap);
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use netns_tests::{Capture, Frame, Host, Lab, Result, Stamp, Watch, pause};
+use netns_tests::{Capture, Frame, Host, Lab, Result, Stamp, Watch, assert_fast, pause};
 
 use crate::common::*;
 
@@ -203,7 +203,7 @@ fn every_packet_from_start_to_stop_is_valid_and_on_time() -> Result {
     let v4 = "192.168.34.85,192.168.34.86";
     let v6 = "fe80::200:5eff:fe00:255,fd00:34::85,fd00:34::86";
     let adverts: Vec<&Sent> = sent.iter().filter(|s| s.is_advert()).collect();
-    assert!(adverts.len() > 60, "{}", adverts.len());
+    assert_fast!(adverts.len() > 60, "{}", adverts.len());
     for advert in &adverts {
         assert_advert(advert, "3", v4, v6);
         assert_eq!(advert.get("vrrp.short_adver_int"), "10", "{advert:?}");
@@ -225,10 +225,11 @@ fn every_packet_from_start_to_stop_is_valid_and_on_time() -> Result {
         let lag = first.since(added.at).max(added.at.since(first));
         let gaps: Vec<Duration> = announced.iter().map(|s| s.at.since(first)).collect();
         println!("{ip}: announced within {lag:.2?} of its coming, then {gaps:.1?}");
-        assert!(lag < 50 * MS, "{lag:?}");
+        assert_fast!(lag < 50 * MS, "{lag:?}");
         assert_eq!(gaps.len(), SCHEDULE_MS.len(), "{gaps:?}");
         for (gap, due) in gaps.iter().zip(SCHEDULE_MS.map(Duration::from_millis)) {
-            assert!(*gap + 5 * MS >= due && *gap < due + 100 * MS, "{gap:?}, due {due:?}");
+            assert!(*gap + 5 * MS >= due, "{gap:?}, due {due:?}");
+            assert_fast!(*gap < due + 100 * MS, "{gap:?}, due {due:?}");
         }
         for announcement in announced {
             assert!(announcement.at < stop, "nothing is announced after the stop");

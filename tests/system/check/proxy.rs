@@ -224,6 +224,7 @@ async fn cost_of_plain_connections(used: impl Fn() -> i64) -> i64 {
 
 /// Prints the measured figures.
 #[test]
+#[ignore = "measures speed: make bench-limits"]
 fn five_hundred_checks_cost_little() {
     const RUN: Duration = Duration::from_secs(4);
     in_namespace(|| async {
