@@ -15,8 +15,8 @@ ACCEPTANCE ?=
 FUZZ_TIME ?= 60
 # Words in the names of the tests for `make test-netns`; all tests if empty.
 TESTS ?=
-# KEEP_GOING=1 runs the remaining tests after one has failed.
-export KEEP_GOING ?=
+# Options of `make demo`: --fast, --safety vrrp.
+DEMO ?=
 # Duration and seed of `make storm-lab`; without a seed, the faults are new each time.
 SECONDS ?= 600
 SEED ?=
@@ -29,15 +29,19 @@ MINUTES ?= 20
 # Number of schedules for `make storm`.
 STORM ?= 1000000
 
-# The Debian packages that the targets need.
+# Under sudo, the PATH of an ordinary user may lack the directories of nft, haproxy and keepalived.
+export PATH := $(PATH):/usr/sbin:/sbin
+
+# The packages that the targets need. Those of the demo and of `make test` have the same names on
+# Debian 12, Debian 13 and Ubuntu. The longer lists are for Debian 12.
 DEMO_PACKAGES = iproute2 nftables haproxy
-BENCH_PACKAGES = $(DEMO_PACKAGES) keepalived
+TEST_PACKAGES = $(DEMO_PACKAGES) keepalived
 IMAGE_PACKAGES = umoci busybox-static curl jq ca-certificates
-STACK_PACKAGES = $(BENCH_PACKAGES) systemd-container debootstrap dbus procps postgresql-15
-TEST_PACKAGES = $(STACK_PACKAGES) frr tshark iputils-ping polkitd clang llvm fence-agents openipmi ipmitool \
+STACK_PACKAGES = $(TEST_PACKAGES) systemd-container debootstrap dbus procps postgresql-15
+FULL_PACKAGES = $(STACK_PACKAGES) frr tshark iputils-ping polkitd clang llvm fence-agents openipmi ipmitool \
     python3-venv openssl qemu-system-x86 busybox-static cpio kmod e2fsprogs pgbouncer patroni python3-pysyncobj \
     ipvsadm prometheus chromium fonts-dejavu-core $(IMAGE_PACKAGES) crun bird2
-SLOW_PACKAGES = $(TEST_PACKAGES) lintian rpm g++ resource-agents awscli gobgpd
+SLOW_PACKAGES = $(FULL_PACKAGES) lintian rpm g++ resource-agents awscli gobgpd
 
 bindir = $(DESTDIR)$(PREFIX)/bin
 mandir = $(DESTDIR)$(PREFIX)/share/man
@@ -52,16 +56,16 @@ guide = $(CURDIR)/target/doc/vipd_core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-system test-netns test-slow stories storm-lab sim model storm pictures bench bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
+.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-more test-search test-system test-netns test-slow stories storm-lab sim model storm pictures bench bench-limits bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
 
-deps: ## install the Debian packages for `make test`; none of their daemons starts
-	@scripts/deps.sh $(TEST_PACKAGES)
+deps: ## install the Debian 12 packages for `make test-more`; none of their daemons starts
+	@scripts/deps.sh $(FULL_PACKAGES)
 
 root:
-	@scripts/root.sh $(or $(filter demo lab stack acceptance test bench bench-bgp test-slow test-system test-netns stories storm-lab pictures,$(MAKECMDGOALS)),test)
+	@scripts/root.sh "make $(MAKECMDGOALS)"
 
 cargo:
 	@command -v $(firstword $(CARGO)) >/dev/null || { \
@@ -88,7 +92,7 @@ PLAY = $(CARGO) build --locked --workspace --config profile.dev.package.vipd-cor
 demo: root cargo ## show what a client notices when a load balancer fails or pauses (root)
 	@scripts/deps.sh $(DEMO_PACKAGES)
 	@$(PLAY) --bin demo
-	@target/debug/demo
+	@target/debug/demo $(DEMO)
 
 lab: root cargo ## start three load balancers to play with: status on the screen, faults by command (root)
 	@scripts/deps.sh $(DEMO_PACKAGES)
@@ -99,21 +103,26 @@ stack: root cargo build ## start ten hosts with PostgreSQL, Patroni, etcd, HAPro
 	@scripts/deps.sh $(STACK_PACKAGES)
 	@target/debug/stack up
 
-test: root cargo deps test-unit test-system test-netns ## run all tests except those that take minutes (root)
+TEST = CARGO="$(CARGO)" scripts/test.sh
 
-TEST = $(CARGO) test --locked --workspace $(if $(KEEP_GOING),--no-fail-fast)
+test: cargo ## run the tests that need only Rust, and as root the main tests of whole clusters
+	@if scripts/root.sh "make test" 2>/dev/null; then scripts/deps.sh $(TEST_PACKAGES); fi
+	@$(TEST) unit quick
 
-test-unit: cargo ## run the tests that need only Rust
-	@$(TEST) --lib --bins --test '*' --no-run
-	@$(TEST) --lib --bins --test parts --test alloc --test sim --test model
+test-unit: cargo ## run only the tests that need only Rust
+	@$(TEST) unit
 
-# Outside of tests/system, a test that needs root is marked with #[ignore].
+test-more: root cargo deps ## run what .ci/run adds to `make test`: the next three targets (root)
+	@$(TEST) search privileged system lab_rest
+
+test-search: cargo ## run the simulator with all its usual seeds, and the model of the lease
+	@$(TEST) search
+
 test-system: root cargo deps ## test single parts against the kernel and real programs (root)
-	@$(TEST) --lib --test parts -- --ignored
-	@$(TEST) --test system
+	@$(TEST) privileged system
 
 test-netns: root cargo deps ## test whole clusters in network namespaces; TESTS=... selects some (root)
-	@CARGO="$(CARGO)" scripts/netns.sh $(TESTS)
+	@TESTS="$(TESTS)" $(TEST) lab
 
 test-slow: root cargo ## run all other tests: those that take minutes, a short storm, and the fuzzers (root)
 	@scripts/deps.sh $(SLOW_PACKAGES)
@@ -122,14 +131,12 @@ test-slow: root cargo ## run all other tests: those that take minutes, a short s
 	@CARGO="$(CARGO)" scripts/old-package.sh 33145fb >/dev/null
 	@CARGO="$(CARGO)" scripts/portable.sh dev
 	@CARGO="$(CARGO)" scripts/arm64.sh target >/dev/null
-	@CARGO="$(CARGO)" scripts/netns.sh --slow
-	@VIPD_STORM=5000 $(CARGO) test --locked --bins --test '*' -- --ignored --exact lease::storm::storm
-	@fuzz/run.sh 15
+	@$(TEST) lab_slow storm fuzz
 
-sim: cargo ## run the simulator with many more seeds than `cargo test` does
+sim: cargo ## run the simulator with many more seeds than `make test-search` does
 	@VIPD_SEEDS=5000 $(CARGO) test --locked --profile search --package vipd-core --test sim
 
-model: cargo ## search the model of the lease further than `cargo test` does, and print a table
+model: cargo ## search the model of the lease further than `make test-search` does, and print a table
 	@VIPD_MODEL=long $(CARGO) test --locked --profile search --package vipd-core --test model -- \
 	    --nocapture --test-threads=1
 
@@ -138,17 +145,23 @@ storm: cargo ## simulate STORM=1000000 random schedules of groups with a lease
 	    --ignored --exact --nocapture lease::storm::storm
 
 pictures: root cargo deps ## make the pictures of the documents again, with a browser (root)
-	@VIPD_PICTURES=$(CURDIR)/docs/pictures CARGO="$(CARGO)" scripts/netns.sh status_page::
+	@VIPD_PICTURES=$(CURDIR)/docs/pictures CARGO="$(CARGO)" scripts/netns.sh usual status_page::
 
 acceptance: root cargo ## measure what clients of PostgreSQL notice, also with keepalived (root)
 	@scripts/deps.sh $(STACK_PACKAGES)
 	@$(CARGO) build --locked --release --workspace --bin vipd --bin vipctl --bin acceptance
 	@target/release/acceptance $(ACCEPTANCE)
 
+CHECKS_EVERYTHING = $(if $(filter --only% --busy%,$(BENCH)),,$(filter --check,$(BENCH)))
+
 bench: root cargo ## compare outages, connections cut, CPU and memory of vipd and keepalived (root)
-	@scripts/deps.sh $(BENCH_PACKAGES)
+	@scripts/deps.sh $(TEST_PACKAGES)
 	@$(CARGO) build --locked --release --workspace --bin vipd --bin vipctl --bin bench
-	@target/release/bench $(BENCH)
+	@status=0; target/release/bench $(BENCH) || status=1; \
+	    $(if $(CHECKS_EVERYTHING),$(MAKE) --no-print-directory bench-limits >&2 || status=1;) exit $$status
+
+bench-limits: root deps release ## enforce the tests' limits on speed; needs an idle machine (root)
+	@VIPD_BIN=$(CURDIR)/target/release $(TEST) timed lab_timed
 
 bench-bgp: root cargo ## compare outages behind a router with vipd's BGP and with FRR on the hosts (root)
 	@scripts/deps.sh $(DEMO_PACKAGES) frr bird2
@@ -157,10 +170,10 @@ bench-bgp: root cargo ## compare outages behind a router with vipd's BGP and wit
 
 stories: root cargo deps ## compare imported files with keepalived in random stories, for MINUTES=20 (root)
 	@VIPD_STORY_MINUTES=$(MINUTES) VIPD_FIRST_STORY=$(or $(SEED),0) \
-	    $(CARGO) test --locked --workspace --test parts --test netns stories:: -- --nocapture
+	    $(CARGO) test --locked --workspace --test parts --test netns stories:: -- --include-ignored --nocapture
 
 storm-lab: root cargo deps ## random faults for real daemons, for SECONDS=600; SEED=... repeats them (root)
-	@VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_HOSTS=$(HOSTS) VIPD_STORM_SHORT=$(SHORT) \
+	@VIPD_TIMED=1 VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_HOSTS=$(HOSTS) VIPD_STORM_SHORT=$(SHORT) \
 	    $(CARGO) test --locked --workspace --test parts --test netns storm::random_faults -- --nocapture
 
 fuzz: cargo ## fuzz every parser for FUZZ_TIME=60 seconds
@@ -179,7 +192,7 @@ lint: cargo ## check formatting, clippy, rustdoc and shellcheck; warnings are er
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
-	@$(CARGO) clippy --locked --workspace --test system -- -D warnings
+	@$(CARGO) clippy --locked --workspace --test system --test model -- -D warnings
 	@$(CARGO) clippy --locked --manifest-path fuzz/Cargo.toml --target-dir target --no-default-features -- -D warnings
 	@$(MAKE) --no-print-directory rustdoc
 

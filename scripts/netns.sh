@@ -1,30 +1,23 @@
 #!/bin/sh
 # Runs the tests on real kernels, each in a process and in network namespaces of its own. Up to
-# JOBS of them run at a time, as far as the processors have room; then those that measure time or
-# need both processors run one by one.
+# JOBS of them run at a time, as far as the processors have room. Those in
+# netns-tests/suites/alone.txt then run one by one.
 #
-# No test is repeated. The first failure ends the run, unless KEEP_GOING is set. The log of a failed
-# test is printed, and stays in target/test-logs.
+# No test is repeated. Each run leaves a directory in target/test-logs, with the seconds of each test
+# and the logs of those that failed.
 #
-#     scripts/netns.sh [--slow] [WORD...]
+#     scripts/netns.sh SUITE [WORD...]
 #
-#     --slow    the tests with #[ignore], instead of the others
-#     WORD      only the tests whose "folder::file::name" contains one of the words
+#     usual    the tests without #[ignore]
+#     quick    those of them in netns-tests/suites/quick.txt
+#     rest     the others of them
+#     slow     the tests with #[ignore]
+#     timed    those in netns-tests/suites/timed.txt, one by one, with their limits on speed
+#     WORD     only the tests whose "folder::file::name" contains one of the words
 set -u
 cd "$(dirname "$0")/.." || exit 1
 CARGO=${CARGO:-cargo}
 
-# Beginnings of names. ALONE: tests that measure time or load. FIRST: the longest of the others.
-ALONE="proxies::connections::many_clients stress::scale:: stress::storm:: systemd::service_lease::
-    addressing::bgp_outages::
-    vrrp::partition::clients install::package:: install::stack:: fence::watchdog:: quorum::clocks::
-    quorum::short_lease::two_hosts vrrp::hostile::a_flood vrrp::hostile::a_few
-    vrrp::hostile::the_answers checks::blind_spots_host::a_killed_proxy
-    quorum::lease::a_killed_vipd_can_keep commands::drill:: vrrp::wire::every_packet
-    vrrp::wire::priority_0 addressing::restored_address::a_deleted_address_is_back_within
-    checks::blind_spots::the_address_leaves_a_hung quorum::lease::the_default_lease_replaces
-    install::kernels::three_hosts vrrp::stories::"
-FIRST="install::kernels:: install::quick_start:: install::migrate:: install::documents:: fence::two_nodes:: fence::fence_agents::redfish"
 # Only other tests, or this script, start a test with this in its name.
 HELPER=::helper_
 
@@ -44,12 +37,11 @@ wait_for_room() { # DIRECTORY
 
 if [ "${1:-}" = --one ]; then
     # --one DIRECTORY EXECUTABLE SECONDS NAME
-    has_ended() { [ -z "${KEEP_GOING:-}" ] && grep -q ^FAILED "$1/results"; }
     (
         flock 9
-        has_ended "$2" || wait_for_room "$2"
-        ! has_ended "$2" && : >"$2/running/$5"
-    ) 9>"$2/lock" || exit 0
+        wait_for_room "$2"
+        : >"$2/running/$5"
+    ) 9>"$2/lock"
     from=$(date +%s)
     # Linux shares the processors among sessions first, and systemd starts each service in a new one.
     # So a test gets a session, too. Otherwise a host that boots starves the proxies of other tests.
@@ -71,69 +63,81 @@ if [ "${1:-}" = --one ]; then
     exit 0
 fi
 
-if [ "${1:-}" = --slow ]; then
-    shift
-    wanted=-x JOBS=${JOBS:-6} seconds=1800
-    # Three emulated daemons need a whole processor. With less, they cannot keep their lease.
-    # Three container engines need both.
-    ALONE="$ALONE install::kernels::hosts_serve install::kernels::other_qdiscs install::kernels::lvs
-        install::arm64:: install::engines::"
-else
-    wanted=-vx JOBS=${JOBS:-10} seconds=400
-fi
+suite=${1:?usage: scripts/netns.sh usual|quick|rest|slow|timed [WORD...]}
+shift
 
 mkdir -p target/test-logs || exit 1
-dir=$(mktemp -d "$PWD/target/test-logs/$(date +%Y%m%d-%H%M%S).XXX") || exit 1
-trap 'grep -q ^FAILED "$dir/results" || rm -rf "$dir"' EXIT
-trap 'exit 130' INT TERM HUP
+logs=$(mktemp -d "target/test-logs/$(date +%Y%m%d-%H%M%S)-$suite.XXX") || exit 1
+chmod 755 "$logs"
+dir=$PWD/$logs/work
+mkdir -p "$dir/running"
 : >"$dir/results"
-mkdir "$dir/running"
+keep_results() {
+    sort -k2,2nr "$dir/results" >"$logs/seconds"
+    find "$dir" -name '*.log' -exec mv {} "$logs" ';'
+    rm -rf "$dir"
+}
+trap keep_results EXIT
+trap 'exit 130' INT TERM HUP
 
-# Builds all packages, like `make test`: with other features, every dependency is compiled again.
-"$CARGO" test --locked --workspace --test system --test netns --no-run --message-format json-render-diagnostics \
-    >"$dir/build" || exit 1
+# With a test of the package vipd, cargo builds its programs, too. Emulated machines run `system`.
+companion=system
+[ "$suite" != quick ] || companion=parts
+"$CARGO" test --locked --workspace --test $companion --test netns --no-run \
+    --message-format json-render-diagnostics >"$dir/build" || exit 1
 program=$(sed -n 's/.*"executable":"\([^"]*\/netns-[0-9a-f]*\)".*/\1/p' "$dir/build")
-"$program" --list --format terse --ignored >"$dir/ignored" &&
-    "$program" --list --format terse >"$dir/all" || exit 1
-printf '%s\n' "${@:-::}" >"$dir/words"
-grep "$wanted" -Ff "$dir/ignored" "$dir/all" | sed -n 's/: test$//p' | grep -vF "$HELPER" |
-    grep -Ff "$dir/words" >"$dir/tests" || {
-    echo "no test name contains: $*" >&2
+
+names() {
+    "$program" --list --format terse "$@" | sed -n 's/: test$//p' | grep -vF "$HELPER"
+}
+names >"$dir/all"
+names --ignored >"$dir/slow"
+grep -vxFf "$dir/slow" "$dir/all" >"$dir/usual"
+
+# A test that was renamed must not drop out of its list unnoticed.
+for list in quick timed alone first; do
+    grep '^[a-z]' "netns-tests/suites/$list.txt" | while read -r beginning; do
+        grep "^$beginning" "$dir/all" && continue
+        echo "netns-tests/suites/$list.txt: no test name begins with $beginning" >&2
+        exit 1
+    done >"$dir/$list" || exit 1
+done
+grep -vxFf "$dir/quick" "$dir/usual" >"$dir/rest"
+
+printf '%s\n' "${@:-::}" | grep -Ff - "$dir/$suite" >"$dir/tests" || {
+    echo "no test in the suite \"$suite\" has a name with: $*" >&2
     exit 1
 }
 
-# The lines of $dir/tests that begin with one of the words; with -v, the other lines.
-select_tests() {
-    invert=
-    [ "$1" != -v ] || { invert=-v && shift; }
-    # shellcheck disable=SC2086 # empty or one word
-    printf '^%s\n' "$@" | grep $invert -f - "$dir/tests"
-}
-# shellcheck disable=SC2086 # lists of words
-{
-    select_tests $ALONE >"$dir/alone"
-    select_tests $FIRST | grep -vxFf "$dir/alone" >"$dir/parallel"
-    select_tests -v $ALONE $FIRST >>"$dir/parallel"
-}
+case $suite in
+slow) JOBS=${JOBS:-6} seconds=1800 ;;
+timed) JOBS=1 seconds=400 && export VIPD_TIMED=1 ;;
+*) JOBS=${JOBS:-12} seconds=400 ;;
+esac
+
+# Hosts with systemd share a root file system. To make it takes a minute or two, once.
+if [ "$suite" != quick ]; then
+    "$program" --exact harness::lab::helper_makes_the_root_file_system_of_hosts --ignored >"$dir/root" 2>&1 || {
+        cat "$dir/root" >&2
+        exit 1
+    }
+fi
 
 run() { # JOBS <TESTS
     xargs -r -n1 -P "$1" scripts/netns.sh --one "$dir" "$program" "$seconds"
 }
-# Hosts with systemd share a root file system. To make it takes minutes, once.
-"$program" --exact harness::lab::helper_makes_the_root_file_system_of_hosts --ignored >"$dir/root" 2>&1 || {
-    cat "$dir/root"
-    exit 1
-}
-run "$JOBS" <"$dir/parallel"
-run 1 <"$dir/alone"
-
-sed -n 's/^FAILED [0-9]* //p' "$dir/results" | while read -r name; do
-    printf '\n---- %s\n' "$name"
-    cat "$dir/$name.log"
-done
 all=$(grep -c . "$dir/tests")
-passed=$(grep -c ^ok "$dir/results")
-failed=$(grep -c ^FAILED "$dir/results")
-printf '\n%d tests passed, %d failed, %d did not run\n' "$passed" "$failed" $((all - passed - failed))
-sed -n "s|^FAILED [0-9]* \(.*\)|FAILED \1: see ${dir#"$PWD"/}/\1.log|p" "$dir/results"
-[ "$passed" -eq "$all" ]
+echo "running $all tests in network namespaces; each line has the result, the seconds and the name"
+{
+    grep -xFf "$dir/first" "$dir/tests"
+    grep -vxFf "$dir/first" "$dir/tests"
+} | grep -vxFf "$dir/alone" | run "$JOBS"
+grep -xFf "$dir/alone" "$dir/tests" | run 1
+
+# Indented, so that test.sh does not count the results in a log.
+sed -n 's/^FAILED [0-9]* //p' "$dir/results" | while read -r name; do
+    printf '\nFAILED %s: see %s\n' "$name" "$logs/$name.log"
+    sed 's/^/    /' "$dir/$name.log"
+done
+echo "The seconds of each test are in $logs/seconds."
+[ "$(grep -c ^ok "$dir/results")" -eq "$all" ]

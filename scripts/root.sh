@@ -1,21 +1,14 @@
 #!/bin/sh
-# Fails early, with instructions, if the rights for a target are missing. Usage: scripts/root.sh TARGET
+# Fails, with the reason and the remedy, if the privileges for the lab are missing: root.sh COMMAND.
+# COMMAND is what the user typed.
 if [ "$(id -u)" -ne 0 ]; then
-    cat >&2 <<EOF
-make $1 needs root, because it makes network namespaces. It changes nothing
-outside of them, and deletes them at the end. Run:
+    echo "Only root can make the network namespaces of the lab. Run: sudo -E env \"PATH=\$PATH\" $1" >&2
+    exit 1
+fi
 
-    sudo -E env "PATH=\$PATH" make $1
-EOF
+# Root of a user namespace can make the namespaces, but cannot mount the file system of the gate.
+if ! refusal=$(unshare --net --mount mount -t bpf bpf /tmp 2>&1); then
+    echo "Root may not make network namespaces or use BPF here ($(echo "$refusal" | head -1))." >&2
+    echo "Run $1 in a virtual machine, or in a container that root started with --privileged." >&2
     exit 1
 fi
-if ! ip=$(command -v ip) || [ -z "$ip" ]; then
-    exit 0 # make installs it next
-fi
-name=vipd-root-check-$$
-if ! "$ip" netns add "$name" 2>/dev/null; then
-    echo "make $1: root may not make network namespaces here. If this is a container," >&2
-    echo "start it with --privileged." >&2
-    exit 1
-fi
-"$ip" netns del "$name"

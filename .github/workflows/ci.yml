@@ -37,16 +37,19 @@ jobs:
           rustup default "$version"
       - run: make ${{ matrix.target }}
 
-  # The tests install packages of Debian 12, make network namespaces and load BPF programs.
+  # The tests install packages of Debian 12, make network namespaces and load BPF programs. Some mount
+  # a freezer of cgroup version 1, which a private cgroup namespace forbids.
   root:
-    name: make test
+    name: make test test-more
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init
+      options: --privileged --init --cgroupns=host
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: make test KEEP_GOING=1
+      - run: make --keep-going test test-more
+        env:
+          VIPD_REQUIRE_LAB: "1"
