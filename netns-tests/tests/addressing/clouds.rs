@@ -298,6 +298,7 @@ fn aws(site: &Routed, policy: &str) -> Result<(Proc, Cloud, Value)> {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn moto_accepts_the_requests_of_the_agent_for_aws_and_refuses_wrong_credentials() -> Result {
     let site = Routed::new("moto")?;
     let (_moto, cloud, account) = aws(&site, POLICY)?;

@@ -115,6 +115,7 @@ fn three_containers_serve_with_few_rights_through_an_upgrade_and_a_kill() -> Res
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn one_container_grows_to_three_as_kubeadm_needs() -> Result {
     let cluster = ThreeNodes::new("grow", Kind::Lease)?;
     let image = unpack_image(cluster.lab.dir())?;
@@ -227,6 +228,7 @@ fn checks_scripts_and_agents_that_cannot_work_are_named_before_they_move_anythin
 
 /// With `fs.protected_regular=2`, root cannot write to the file of another user in a sticky directory.
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn the_file_belongs_to_root_also_after_an_upgrade_from_0_2_0() -> Result {
     let mut single = Single::start("owner")?;
     // A shutdown signals all processes, and may begin with the helpers.

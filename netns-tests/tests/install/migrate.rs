@@ -295,6 +295,7 @@ fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn keepalived_comes_back_if_vipd_fails_while_it_stops() -> Result {
     let scene = Scene::boot("failing", 2, Proxy::Haproxy)?;
     scene.type_line(1, "vipctl migrate hap1");
@@ -308,6 +309,7 @@ fn keepalived_comes_back_if_vipd_fails_while_it_stops() -> Result {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn a_host_with_the_record_of_an_earlier_migration_goes_back() -> Result {
     let scene = Scene::boot("stale", 2, Proxy::Haproxy)?;
     scene.type_line(1, "vipctl migrate hap1 && vipctl migrate --undo && rm /etc/vipd/migration");
@@ -320,6 +322,7 @@ fn a_host_with_the_record_of_an_earlier_migration_goes_back() -> Result {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn a_migration_that_is_killed_at_any_step_can_be_repeated_or_undone() -> Result {
     /// Kills `vipctl` when it runs `systemctl` with this verb, before or after the call.
     const SYSTEMCTL: &str = "#!/bin/sh\n\

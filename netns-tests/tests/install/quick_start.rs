@@ -110,6 +110,7 @@ fn two_hosts_with_nginx_serve_and_survive_a_drill() -> Result {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
 fn the_playbook_sets_up_two_hosts_and_changes_nothing_the_second_time() -> Result {
     let pair = WebPair::boot("ansible")?;
     let controller = &pair.machines[0];
