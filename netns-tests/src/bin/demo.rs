@@ -12,7 +12,7 @@ use netns_tests::paint::{Paint, Tone, left, right};
 use netns_tests::service_monitor::ServiceMonitor;
 use netns_tests::three_nodes::VIP;
 use netns_tests::web_cluster::{PORT, Safety, Times, WebCluster};
-use netns_tests::{Error, Gap, HttpProbe, Random, Result, Stamp, pause, stats};
+use netns_tests::{Error, Gap, HttpProbe, Random, Result, Stamp, pause, stats, wait_until};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two requests of the client.
@@ -205,7 +205,14 @@ impl Demo {
         let probe = HttpProbe::start(&self.web.nodes.client, (VIP, PORT).into(), EVERY, SECOND)?;
         probe.wait_answer(begin, 10 * SECOND)?;
         self.probe = Some(probe);
-        self.web.settle()
+        self.web.settle()?;
+
+        // The holder warns about the backups until their next reports arrive.
+        let holder = self.holder()?;
+        wait_until("a status without warnings", 10 * SECOND, || {
+            Ok(self.web.nodes.vipd(holder).ctl(&["status"])?.status.success())
+        })?;
+        Ok(())
     }
 
     fn holder(&self) -> Result<usize> {
