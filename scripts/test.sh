@@ -36,7 +36,7 @@ part_search() {
     VIPD_SEEDS=full cargo_test --test sim --test model -- --quiet
 }
 
-# Outside of tests/system, a test that needs root has #[ignore].
+# Outside of tests/system, a test that needs root or an installed program has #[ignore].
 part_privileged() {
     cargo_test --lib --test parts -- --ignored "${TIMED[@]/#/--skip=}"
 }

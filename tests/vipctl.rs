@@ -724,6 +724,7 @@ fn file_with_fence_devices(daemon: &Daemon, second: &str) -> std::path::PathBuf 
 }
 
 #[tokio::test]
+#[ignore = "needs fence-agents: make test-system"]
 async fn check_compares_fence_devices_with_their_agents() {
     let daemon = Daemon::start("check-fence");
     let bad = "{ agent = \"fence_ipmilan\", ip = \"10.0.0.1\", lanpuls = true, \
@@ -781,6 +782,7 @@ async fn check_names_the_missing_program_of_a_check() {
 }
 
 #[tokio::test]
+#[ignore = "needs fence-agents: make test-system"]
 async fn doctor_asks_every_fence_device() {
     let daemon = Daemon::start("doctor");
     let secret = daemon.dir.join("secret");

@@ -98,12 +98,14 @@ pub fn start_with(host: &Host, config: &str) -> Result<Proc> {
     let config = host.write("keepalived/keepalived.conf", config)?;
     let dir = host.run_dir()?;
     let file = |name: &str| dir.join(name).to_string_lossy().into_owned();
-    let (main, child) = (file("keepalived.pid"), file("vrrp.pid"));
-    for stale in [&main, &child] {
+    // keepalived 2.3 locks the pid file for BFD even if it runs only VRRP.
+    let [main, vrrp, bfd] = ["keepalived.pid", "vrrp.pid", "bfd.pid"].map(file);
+    for stale in [&main, &vrrp, &bfd] {
         // keepalived does not start if a killed one has left its pid file.
         let _ = std::fs::remove_file(stale);
     }
     let config = config.to_string_lossy().into_owned();
-    let argv = ["keepalived", "-n", "-l", "-P", "-p", &main, "-r", &child, "-f", &config];
+    let argv =
+        ["keepalived", "-n", "-l", "-P", "-p", &main, "-r", &vrrp, "-b", &bfd, "-f", &config];
     host.spawn("keepalived", &argv)
 }
