@@ -17,6 +17,8 @@
 set -u
 cd "$(dirname "$0")/.." || exit 1
 CARGO=${CARGO:-cargo}
+# Under sudo, the PATH of an ordinary user may lack these.
+PATH=$PATH:/usr/sbin:/sbin
 
 # Only other tests, or this script, start a test with this in its name.
 HELPER=::helper_
