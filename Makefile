@@ -112,7 +112,7 @@ test: cargo ## run the tests that need only Rust, and as root the main tests of 
 test-unit: cargo ## run only the tests that need only Rust
 	@$(TEST) unit
 
-test-more: root cargo deps ## run what .ci/run adds to `make test`: the next three targets (root)
+test-more: root cargo deps ## run what .ci/run adds to `make test`, from the next three targets (root)
 	@$(TEST) search privileged system lab_rest
 
 test-search: cargo ## run the simulator with all its usual seeds, and the model of the lease
@@ -124,7 +124,7 @@ test-system: root cargo deps ## test single parts against the kernel and real pr
 test-netns: root cargo deps ## test whole clusters in network namespaces; TESTS=... selects some (root)
 	@TESTS="$(TESTS)" $(TEST) lab
 
-test-slow: root cargo ## run all other tests: those that take minutes, a short storm, and the fuzzers (root)
+test-slow: root cargo ## run the lab tests that take long, a short storm, and the fuzzers (root)
 	@scripts/deps.sh $(SLOW_PACKAGES)
 	@CARGO="$(CARGO)" scripts/old-package.sh 8abf4a6 >/dev/null
 	@CARGO="$(CARGO)" scripts/old-package.sh c0ab011 >/dev/null
