@@ -4,4 +4,5 @@ pub mod check;
 pub(crate) mod damping;
 pub mod proxy_checks;
 pub mod rank;
+pub mod runs;
 pub mod takeover;

@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use crate::config::{self, Config};
-use crate::core::health::check::{CheckResult, Debounce};
+use crate::core::health::runs::{CheckRun, CheckRuns, RunOutcome};
 use crate::core::model::event::Event;
 use crate::core::model::status::{CheckStatus, Status};
 use crate::daemon::mailbox::inbox::Inbox;
@@ -67,18 +67,17 @@ struct Shared {
 
 #[derive(Clone, Debug, Default)]
 struct Results {
-    last: Option<LastRun>,
+    last: Option<CheckRun>,
     failures: u64,
     runs: u64,
 }
 
-#[derive(Clone, Debug)]
-struct LastRun {
-    at: Instant,
-    took: Duration,
-    /// `None` if the check could not be run.
-    passed: Option<bool>,
-    found: Box<str>,
+impl Results {
+    fn add(&mut self, run: CheckRun) {
+        self.runs += 1;
+        self.failures += u64::from(run.passed == Some(false));
+        self.last = Some(run);
+    }
 }
 
 /// No panic leaves the data half written, so a poisoned lock can be used.
@@ -134,7 +133,7 @@ impl Running {
         status.what = self.check.what.describe();
         (status.runs, status.failures) = (results.runs, results.failures);
         if let Some(last) = results.last {
-            status.last = Some(last.at);
+            status.last = Some(last.began);
             status.took_us = u64::try_from(last.took.as_micros()).ok();
             status.passed = last.passed;
             status.found = last.found.into();
@@ -143,47 +142,32 @@ impl Running {
 }
 
 async fn run(check: config::Check, shared: Arc<Shared>, inbox: Inbox) {
-    let mut debounce = Debounce::new(check.rise, check.fall);
+    let mut runs = CheckRuns::new(&check);
     let mut prober = Prober::for_check(&check);
-    let mut reported_reason = Box::<str>::default();
     let mut draw = random::word();
     loop {
-        debounce.begin(shared.run_now_requested.swap(false, Ordering::Relaxed));
+        runs.begin(shared.run_now_requested.swap(false, Ordering::Relaxed));
         let began = clock::now();
         let (passed, found) = match prober.probe(check.timeout).await {
             Ok(found) => (Some(true), found),
             Err(ProbeError::Failed(found)) => (Some(false), found),
             Err(ProbeError::Unknown(found)) => (None, found),
         };
-        let found = Box::<str>::from(found);
-        let took = clock::now().since(began);
-        let overrun = took.checked_sub(check.timeout).filter(|_| passed == Some(false));
-        let is_reported = match overrun {
-            Some(overrun) if debounce.discards(overrun) => continue,
-            Some(_) => debounce.end_unanswered(began, *lock(&shared.patience)),
-            None => debounce.end(passed),
-        };
-        let verdict = debounce.verdict();
-        // Report a new reason, too: operators need the current one.
-        let is_reported =
-            is_reported || (verdict != Some(true) && passed == verdict && found != reported_reason);
-        {
-            let mut results = lock(&shared.results);
-            results.runs += 1;
-            results.failures += u64::from(passed == Some(false));
-            results.last = Some(LastRun { at: began, took, passed, found: found.clone() });
+        let run = CheckRun { began, took: clock::now().since(began), passed, found: found.into() };
+
+        let outcome = runs.end(&run, *lock(&shared.patience));
+        match outcome {
+            RunOutcome::Discarded => continue,
+            RunOutcome::Counted => lock(&shared.results).add(run),
+            RunOutcome::Reported(result) => {
+                lock(&shared.results).add(run);
+                inbox.report(Event::CheckResult(result)).await;
+            }
         }
-        if is_reported {
-            reported_reason.clone_from(&found);
-            let name = check.name.as_str().into();
-            let silent_since = debounce.silent_since();
-            let checked = CheckResult { name, began, passed, verdict, found, silent_since };
-            inbox.report(Event::CheckResult(checked)).await;
-        }
-        let pause = debounce.pause(check.interval, check.fast_interval);
+
         draw = draw.wrapping_add(GOLDEN);
         tokio::select! {
-            () = sleep(until_next(clock::now(), pause, draw)) => {}
+            () = sleep(until_next(clock::now(), runs.pause(), draw)) => {}
             () = shared.wake.notified() => {}
             () = prober.changed() => {}
         }

@@ -1,0 +1,331 @@
+//! Turns the single runs of a check into verdicts. The daemon and the simulator only add the probes
+//! and the waiting.
+
+use std::time::Duration;
+
+use crate::config;
+use crate::types::Instant;
+
+use super::check::CheckResult;
+
+/// If a run ends this long after its time limit, this host has paused.
+const OVERRUN: Duration = Duration::from_millis(100);
+
+/// One finished run of a check.
+#[derive(Clone, Debug)]
+pub struct CheckRun {
+    /// When it began.
+    pub began: Instant,
+    /// How long it took.
+    pub took: Duration,
+    /// Whether it passed; `None` if the check could not be run.
+    pub passed: Option<bool>,
+    /// The details, as text.
+    pub found: Box<str>,
+}
+
+/// What follows from a run.
+#[derive(Clone, Debug)]
+pub enum RunOutcome {
+    /// This host paused during the run, so the run does not count and is repeated at once.
+    Discarded,
+    /// The run counts, and tells the core nothing new.
+    Counted,
+    /// The run counts, and the core must get this result.
+    Reported(CheckResult),
+}
+
+/// The runs of one check since it was started.
+#[derive(Clone, Debug)]
+pub struct CheckRuns {
+    check: config::Check,
+    debounce: Debounce,
+    reported_reason: Box<str>,
+}
+
+impl CheckRuns {
+    /// The state before the first run.
+    pub fn new(check: &config::Check) -> Self {
+        Self {
+            check: check.clone(),
+            debounce: Debounce::new(check.rise, check.fall),
+            reported_reason: Box::default(),
+        }
+    }
+
+    /// See [`Debounce::begin`].
+    pub fn begin(&mut self, asked: bool) {
+        self.debounce.begin(asked);
+    }
+
+    /// Counts a run. `patience` is how long the check may go without an answer.
+    pub fn end(&mut self, run: &CheckRun, patience: Duration) -> RunOutcome {
+        let has_timed_out = run.passed == Some(false) && run.took >= self.check.timeout;
+        if has_timed_out && self.debounce.discards(run.took.saturating_sub(self.check.timeout)) {
+            return RunOutcome::Discarded;
+        }
+
+        let is_news = if has_timed_out {
+            self.debounce.end_unanswered(run.began, patience)
+        } else {
+            self.debounce.end(run.passed)
+        };
+
+        // Operators need the current reason of a failure.
+        let verdict = self.debounce.verdict();
+        let has_new_reason =
+            verdict != Some(true) && run.passed == verdict && run.found != self.reported_reason;
+        if !is_news && !has_new_reason {
+            return RunOutcome::Counted;
+        }
+
+        self.reported_reason.clone_from(&run.found);
+        RunOutcome::Reported(CheckResult {
+            name: self.check.name.as_str().into(),
+            began: run.began,
+            passed: run.passed,
+            verdict,
+            found: run.found.clone(),
+            silent_since: self.debounce.silent_since(),
+        })
+    }
+
+    /// The time until the next run.
+    pub fn pause(&self) -> Duration {
+        self.debounce.pause(self.check.interval, self.check.fast_interval)
+    }
+}
+
+/// Turns single runs into a verdict: a number of equal runs in a row (rise or fall) changes it. The
+/// first run only decides the first verdict, so that a starting host is ready quickly.
+///
+/// It also selects the runs to report to the core: those that change the verdict, and after a
+/// request each one until one passes.
+///
+/// A run without a result (`None`) neither passes nor fails. The verdict becomes unknown after as
+/// many of them as make a check fail, until a run has a result again.
+#[derive(Clone, Debug)]
+pub struct Debounce {
+    rise: u32,
+    fall: u32,
+    /// The verdict from the runs with a result.
+    verdict: Option<bool>,
+    /// Runs in a row that contradict the verdict.
+    contrary_runs: u32,
+    /// Runs in a row without a result.
+    unknown_runs: u32,
+    ran: bool,
+    /// The core has asked for a run, and none that began since has passed.
+    report_until_pass: bool,
+    /// When the first of the latest runs began, if all of them have timed out.
+    silent_since: Option<Instant>,
+    /// A run was discarded, and none has ended in time since.
+    has_discarded: bool,
+}
+
+impl Debounce {
+    /// The state before the first run.
+    pub fn new(rise: u32, fall: u32) -> Self {
+        Self {
+            rise,
+            fall,
+            verdict: None,
+            contrary_runs: 0,
+            unknown_runs: 0,
+            ran: false,
+            report_until_pass: false,
+            silent_since: None,
+            has_discarded: false,
+        }
+    }
+
+    /// The verdict; `None` before the first run, and while the latest runs have no result.
+    pub fn verdict(&self) -> Option<bool> {
+        self.verdict.filter(|_| self.unknown_runs < self.fall.max(1))
+    }
+
+    /// Notes that a run begins. `asked`: the core has asked for one since the last began.
+    pub fn begin(&mut self, asked: bool) {
+        self.report_until_pass |= asked;
+    }
+
+    /// Notes the result of a run. Returns whether to report it to the core.
+    pub fn end(&mut self, passed: impl Into<Option<bool>>) -> bool {
+        (self.silent_since, self.has_discarded) = (None, false);
+        self.finish(passed.into(), true)
+    }
+
+    /// The same for a run that got no answer in time. The network may only have paused, so the
+    /// check fails only by a run that `began` when the silence had already lasted for `patience`.
+    pub fn end_unanswered(&mut self, began: Instant, patience: Duration) -> bool {
+        let since = *self.silent_since.get_or_insert(began);
+        self.finish(Some(false), began >= since + patience)
+    }
+
+    /// Whether to repeat a failed run that ended `overrun` after its time limit, instead of counting
+    /// it. That happens only once in a row, so that a check can still fail on an overloaded host.
+    pub fn discards(&mut self, overrun: Duration) -> bool {
+        overrun >= OVERRUN && !std::mem::replace(&mut self.has_discarded, true)
+    }
+
+    /// Since when no run has got an answer.
+    pub fn silent_since(&self) -> Option<Instant> {
+        self.silent_since
+    }
+
+    fn finish(&mut self, passed: Option<bool>, may_decide: bool) -> bool {
+        let (was, ran) = (self.verdict(), self.ran);
+        let requested = self.report_until_pass;
+        self.report_until_pass &= passed != Some(true);
+        self.ran = true;
+        match passed {
+            Some(passed) => {
+                self.unknown_runs = 0;
+                self.count(passed, may_decide);
+            }
+            None => self.unknown_runs = self.unknown_runs.saturating_add(1),
+        }
+        !ran || self.verdict() != was || requested
+    }
+
+    /// The time until the next run. It is short after the first failures, to reach a verdict soon.
+    /// It is not shortened for a recovering check: passing for a moment is no recovery.
+    pub fn pause(&self, interval: Duration, fast: Duration) -> Duration {
+        let falls = self.verdict == Some(true) && self.contrary_runs > 0;
+        if falls { fast } else { interval }
+    }
+
+    /// Counts a run that has a result.
+    fn count(&mut self, passed: bool, may_decide: bool) {
+        let verdict = *self.verdict.get_or_insert(passed);
+        self.contrary_runs = if passed == verdict { 0 } else { self.contrary_runs + 1 };
+        let needed = if verdict { self.fall } else { self.rise };
+        if may_decide && self.contrary_runs >= needed.max(1) {
+            (self.verdict, self.contrary_runs) = (Some(passed), 0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const S: Duration = Duration::from_secs(1);
+
+    fn at(seconds: u64) -> Instant {
+        Instant::from_nanos(seconds * 1_000_000_000)
+    }
+
+    #[test]
+    fn runs_in_a_row_change_a_verdict() {
+        let mut check = Debounce::new(2, 3);
+        let runs = [
+            (true, Some(true)),
+            (false, Some(true)),
+            (false, Some(true)),
+            (true, Some(true)),
+            (false, Some(true)),
+            (false, Some(true)),
+            (false, Some(false)),
+            (true, Some(false)),
+            (false, Some(false)),
+            (true, Some(false)),
+            (true, Some(true)),
+        ];
+        for (run, (passed, verdict)) in runs.into_iter().enumerate() {
+            let was = check.verdict();
+            check.begin(false);
+            assert_eq!(check.end(passed), was != verdict, "run {run}");
+            assert_eq!(check.verdict(), verdict, "run {run}");
+        }
+    }
+
+    #[test]
+    fn a_failing_check_is_repeated_sooner_but_a_recovering_one_is_not() {
+        let mut check = Debounce::new(2, 3);
+        let fast = S / 5;
+        assert_eq!(check.pause(S, fast), S, "before the first");
+        let runs = [
+            (true, S, "good"),
+            (false, fast, "one bad"),
+            (true, S, "good again"),
+            (false, fast, "one bad"),
+            (false, fast, "two bad"),
+            (false, S, "it has failed"),
+            (false, S, "it still fails"),
+            (true, S, "one good"),
+            (false, S, "bad again"),
+            (true, S, "one good"),
+            (true, S, "it passes"),
+        ];
+        for (passed, pause, words) in runs {
+            check.end(passed);
+            assert_eq!(check.pause(S, fast), pause, "{words}");
+        }
+        let mut check = Debounce::new(1, 1);
+        for passed in [false, true, false] {
+            check.end(passed);
+            assert_eq!(check.pause(S, fast), S, "one run decides");
+        }
+    }
+
+    #[test]
+    fn after_a_request_each_run_is_reported_until_one_passes() {
+        let mut check = Debounce::new(1, 3);
+        assert!(check.end(true), "the first");
+        for (asked, passed, reported) in [
+            (false, true, false),
+            (true, false, true),
+            (false, false, true),
+            (false, true, true),
+            (false, true, false),
+        ] {
+            check.begin(asked);
+            assert_eq!(check.end(passed), reported, "{asked} {passed}");
+        }
+    }
+
+    #[test]
+    fn runs_without_a_result_neither_pass_nor_fail_a_check() {
+        let mut check = Debounce::new(2, 2);
+        let runs = [
+            (None, None, true, "the first run is always reported"),
+            (Some(true), Some(true), true, "good"),
+            (None, Some(true), false, "one run without a result changes nothing"),
+            (Some(false), Some(true), false, "one bad"),
+            (Some(true), Some(true), false, "good again"),
+            (None, Some(true), false, "HAProxy is reloaded"),
+            (None, None, true, "two of them: unknown"),
+            (None, None, false, "still unknown"),
+            (Some(false), Some(true), true, "one bad run does not fail a good check"),
+            (Some(false), Some(false), true, "two bad runs do"),
+            (None, Some(false), false, "a failed check stays failed"),
+        ];
+        for (passed, verdict, reported, words) in runs {
+            assert_eq!((check.end(passed), check.verdict()), (reported, verdict), "{words}");
+        }
+    }
+
+    #[test]
+    fn silence_must_outlast_the_patience_but_a_refusal_need_not() {
+        let mut check = Debounce::new(1, 2);
+        for start in [10, 20] {
+            check.end(true);
+            for second in start..start + 3 {
+                assert!(!check.end_unanswered(at(second), 3 * S));
+                assert_eq!(check.pause(S, S / 5), S / 5);
+            }
+        }
+        let mut refused = check.clone();
+        assert!(refused.end(false) && check.end_unanswered(at(23), 3 * S));
+        assert_eq!([refused.verdict(), check.verdict()], [Some(false); 2]);
+    }
+
+    #[test]
+    fn a_run_that_spans_a_pause_is_repeated_once() {
+        let mut check = Debounce::new(1, 1);
+        assert_eq!([Duration::ZERO, S, S].map(|late| check.discards(late)), [false, true, false]);
+        check.end(true);
+        assert!(check.discards(S));
+    }
+}
