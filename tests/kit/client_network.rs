@@ -58,7 +58,8 @@ impl World {
         let (ifindex, ip, packet) = match *action {
             _ if !self.clients_network.asks[host] => return None,
             Action::ListNeighbours(index) => {
-                let knows = self.clients_network.knows_client == Some(host);
+                let knows =
+                    self.clients_network.knows_client == Some(host) || self.service.is_some();
                 return Some(ProbeEvent::Neighbours(
                     index,
                     Vec::from_iter(knows.then_some(CLIENT.0)),
@@ -69,14 +70,16 @@ impl World {
             Action::ProbeIp(ifindex, packet) => (ifindex, packet.target, Some(packet)),
             _ => return None,
         };
-        let is_virtual = ip != CLIENT.0 && self.config.nodes.iter().all(|node| node.address != ip);
+        let is_virtual = ip != CLIENT.0 && !(0..3).any(|host| self.has_own_address(host, ip));
         self.clients_network.packets += usize::from(packet.is_some() && is_virtual);
         if self.random.chance(self.clients_network.loss)
             || (ip == CLIENT.0 && self.clients_network.is_client_silent)
         {
             return None;
         }
-        let is_on = |n: usize| self.hosts[n].carrier && !self.clients_network.blocked[n];
+        let is_on = |n: usize| {
+            self.hosts[n].carrier && !self.is_paused(n) && !self.clients_network.blocked[n]
+        };
         let answer = if ip == CLIENT.0 {
             Answer::Neighbour(CLIENT.1)
         } else {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use vipd_core::Node;
 use vipd_core::config::Config;
+use vipd_core::model::decisions::Decision;
 use vipd_core::model::drain::{ConnectionCount, DrainEvent, DrainGate};
 use vipd_core::model::event::{
     Action, BootMemory, Event, KernelAddress, Link, NodePower, ProxyEvent, ProxyOrder, Resume,
@@ -47,6 +48,7 @@ pub(crate) struct Stored {
     pub(crate) leased: Leased,
     /// The groups with plain VRRP. Lost with the host.
     pub(crate) plain: Vec<String>,
+    pub(crate) decisions: Vec<Decision>,
 }
 
 impl Stored {
@@ -287,6 +289,7 @@ impl Host {
                 self.stored.borrowed = voters.iter().map(|v| names[v.index()].clone()).collect();
             }
             Action::SaveBootMemory(memory) => self.stored.memory = memory,
+            Action::SaveDecisions(decisions) => self.stored.decisions = decisions.all,
             Action::SavePower(all) => self.stored.power = all,
             Action::SaveSafety { leased, plain } => {
                 (self.stored.leased, self.stored.plain) = (leased, plain);

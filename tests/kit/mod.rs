@@ -17,6 +17,7 @@ pub(crate) mod client_network;
 pub(crate) mod host;
 pub(crate) mod rig;
 pub(crate) mod schedule;
+pub(crate) mod service;
 pub(crate) mod trace;
 pub(crate) mod world;
 

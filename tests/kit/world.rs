@@ -1,5 +1,5 @@
 //! The three hosts of a file on an unreliable network, with clients and faults. If the file has
-//! only two nodes, the third machine is their client.
+//! only two voters, the third machine is their client.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use vipd_core::wire::vrrp::Meta;
 use super::client_network::{CLIENT, ClientNetwork};
 use super::host::{ETH0, Host, Proxy, Sent, is_answered, proxy_crash};
 use super::schedule::{Queue, Random};
+use super::service::{Service, Timer};
 use super::{check_result, trace};
 
 /// A fault, or its repair.
@@ -50,7 +51,27 @@ pub(crate) enum Fault {
     CheckPasses(usize),
 }
 
-enum Arrival {
+/// What the clock of a paused machine does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Clock {
+    Runs,
+    Stops,
+}
+
+/// The last pause of a whole machine.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pause {
+    until: Instant,
+    /// Whether the hypervisor drops the packets that arrive meanwhile.
+    drops_packets: bool,
+    /// By how much the clock is behind after this pause and all earlier ones.
+    lag: Duration,
+    /// Until then a lease may last by that clock, although it has ended.
+    stale_lease_until: Instant,
+}
+
+pub(super) enum Arrival {
+    Service(Timer),
     Event(Event<'static>),
     /// An advert and its source.
     Advert(IpAddr, Sent),
@@ -89,6 +110,8 @@ pub(crate) struct World {
     pub(crate) config: Arc<Config>,
     pub(crate) hosts: [Host; 3],
     runs: [Run; 3],
+    pauses: [Pause; 3],
+    pub(crate) service: Option<Service>,
     pending: Queue<Instant, (usize, u32, Arrival)>,
     loss: u64,
     /// `cut[a][b]`: datagrams from a to b are lost.
@@ -114,12 +137,31 @@ pub(crate) struct World {
 impl World {
     /// Starts the three nodes of a file, after `prepare` has seen each host.
     pub(crate) fn new(seed: u64, config: Config, prepare: impl Fn(u8, &mut Host)) -> Self {
-        let mut world = Self {
+        let mut world = Self::switched_off(seed, config);
+        (0..).zip(&mut world.hosts).for_each(|(n, host)| prepare(n, host));
+        (0..3).for_each(|host| world.start(host));
+        world
+    }
+
+    /// Starts the hosts of a file with their proxies, their checks and the client probe.
+    pub(crate) fn with_service(seed: u64, config: Config) -> Self {
+        let mut world = Self::switched_off(seed, config);
+        world.service = Some(Service::default());
+        world.clients_network.asks = [true; 3];
+        (0..3).for_each(|host| world.start(host));
+        world
+    }
+
+    fn switched_off(seed: u64, config: Config) -> Self {
+        Self {
             seed,
+            pauses: Default::default(),
+            service: None,
             random: Random::new(seed),
             now: Instant::from_nanos(1_000_000_000),
-            hosts: [0, 1, 2]
-                .map(|n| Host::new(n, config.nodes.get(n).map_or(CLIENT.0, |node| node.address))),
+            hosts: [0, 1, 2].map(|n| {
+                Host::new(n, config.voters().nth(n).map_or(CLIENT.0, |voter| voter.address))
+            }),
             config: Arc::new(config),
             runs: Default::default(),
             pending: Queue::new(),
@@ -135,10 +177,7 @@ impl World {
             advert_delivered: false,
             held_twice: Duration::ZERO,
             held: Duration::ZERO,
-        };
-        (0..).zip(&mut world.hosts).for_each(|(n, host)| prepare(n, host));
-        (0..3).for_each(|host| world.start(host));
-        world
+        }
     }
 
     // ---- state ----
@@ -148,7 +187,20 @@ impl World {
     }
 
     fn is_pair(&self) -> bool {
-        self.config.nodes.len() == 2
+        self.config.nodes.len() == 2 && self.config.witnesses.is_empty()
+    }
+
+    /// What the clock of a host shows.
+    pub(crate) fn local(&self, host: usize) -> Instant {
+        self.now.before(self.pauses[host].lag)
+    }
+
+    pub(crate) fn is_paused(&self, host: usize) -> bool {
+        self.now < self.pauses[host].until
+    }
+
+    fn are_clocks_trusted(&self) -> bool {
+        self.pauses.iter().all(|pause| self.now >= pause.stale_lease_until)
     }
 
     fn has_gates(&self) -> bool {
@@ -161,10 +213,10 @@ impl World {
     }
 
     pub(super) fn has_own_address(&self, host: usize, ip: IpAddr) -> bool {
-        self.config.nodes.get(host).is_some_and(|node| node.address == ip)
+        self.config.voters().nth(host).is_some_and(|voter| voter.address == ip)
     }
 
-    fn is_leased(&self) -> bool {
+    pub(crate) fn is_leased(&self) -> bool {
         self.config.groups[0].safety.is_leased()
     }
 
@@ -181,8 +233,13 @@ impl World {
     }
 
     pub(super) fn serves(&self, host: usize, ip: IpAddr) -> bool {
+        if self.is_paused(host) {
+            return false;
+        }
+
+        let now = self.local(host);
         let host = &self.hosts[host];
-        let is_open = || host.gates.get(&host.guard[&ip]).is_some_and(|g| self.now < g.until);
+        let is_open = || host.gates.get(&host.guard[&ip]).is_some_and(|g| now < g.until);
         host.carrier && host.addresses.contains(&ip) && (!self.has_gates() || is_open())
     }
 
@@ -215,7 +272,7 @@ impl World {
     }
 
     pub(crate) fn status(&self, host: usize) -> Status {
-        self.hosts[host].running().status(self.now)
+        self.hosts[host].running().status(self.local(host))
     }
 
     pub(crate) fn group(&self, host: usize) -> GroupStatus {
@@ -261,7 +318,7 @@ impl World {
         assert!(stop(self), "seed {}: not within {longest:?}", self.seed);
     }
 
-    fn micros(&mut self, least: u64, spread: u64) -> Duration {
+    pub(super) fn micros(&mut self, least: u64, spread: u64) -> Duration {
         Duration::from_micros(least + self.random.draw(spread))
     }
 
@@ -280,7 +337,9 @@ impl World {
             match self.holders_of(0).len() {
                 0 => {}
                 1 => self.held += until.since(self.now),
-                _ if self.is_leased() => panic!("seed {seed}: two hosts serve at {last:?}"),
+                _ if self.is_leased() && self.are_clocks_trusted() => {
+                    panic!("seed {seed}: two hosts serve at {last:?}")
+                }
                 _ => self.held_twice += until.since(self.now),
             }
             self.now = until;
@@ -293,7 +352,9 @@ impl World {
     }
 
     fn wakes_at(&self, host: usize) -> Option<Instant> {
-        let (deadline, run) = (self.hosts[host].node()?.deadline(), &self.runs[host]);
+        let deadline = self.hosts[host].daemon.as_ref()?.deadline();
+        let deadline = deadline.map(|at| at + self.pauses[host].lag);
+        let run = &self.runs[host];
         if run.queue.is_empty() {
             Some(deadline?).max(run.stalled_until)
         } else {
@@ -309,23 +370,28 @@ impl World {
         // An action of a group, of the lease or of the probe may make another one due at once.
         let more = usize::from(self.is_leased()) + usize::from(self.clients_network.asks[host]);
         let mut ticks = 0..self.config.groups.len() + more;
-        while self.hosts[host].deadline().is_some_and(|at| at <= self.now) {
+        while self.hosts[host].deadline().is_some_and(|at| at <= self.local(host)) {
             assert!(ticks.next().is_some(), "seed {}: host {host} ignores its deadline", self.seed);
             self.step(host, Event::Tick);
         }
     }
 
-    fn later(&mut self, host: usize, delay: Duration, what: Arrival) {
+    pub(super) fn later(&mut self, host: usize, delay: Duration, what: Arrival) {
         self.pending.push(self.now + delay, (host, self.hosts[host].incarnation, what));
     }
 
     fn arrive(&mut self) {
         let (host, incarnation, what) = self.pending.pop();
+        if let Arrival::Service(timer @ Timer::ProxyStarted { .. }) = what {
+            // systemd does not depend on vipd.
+            return self.handle_timer(host, timer);
+        }
         if self.hosts[host].incarnation != incarnation {
             return;
         }
         // The kernel answers a probe, even if the daemon does not run.
-        if Some(self.now) < self.runs[host].stalled_until && !matches!(what, Arrival::Probe(_)) {
+        let is_for_kernel = matches!(what, Arrival::Probe(_)) && !self.is_paused(host);
+        if Some(self.now) < self.runs[host].stalled_until && !is_for_kernel {
             self.runs[host].queue.push(what);
         } else {
             self.handle(host, what);
@@ -335,12 +401,13 @@ impl World {
     fn handle(&mut self, host: usize, what: Arrival) {
         match what {
             Arrival::Event(event) => self.step(host, event),
+            Arrival::Service(timer) => self.handle_timer(host, timer),
             Arrival::Advert(src, Sent { port, dst, bytes }) => {
                 self.advert_delivered = true;
                 let meta = Meta { src, dst, hops: 255 };
                 self.step(host, Event::Datagram { ifindex: port, meta, bytes: &bytes });
             }
-            Arrival::Probe(asker) => self.claim(host, asker, self.config.nodes[host].address),
+            Arrival::Probe(asker) => self.claim(host, asker, self.hosts[host].own[0].1),
             Arrival::Check(in_turn) => {
                 let passes = !self.hosts[host].check_fails;
                 if in_turn {
@@ -365,13 +432,14 @@ impl World {
     // ---- actions of the core ----
 
     pub(crate) fn step(&mut self, host: usize, event: Event<'_>) {
-        let actions = self.hosts[host].step(self.now, event);
+        let now = self.local(host);
+        let actions = self.hosts[host].step(now, event);
         assert!(actions.len() < 5000, "seed {}: {} actions in one step", self.seed, actions.len());
         self.run_actions(host, actions);
     }
 
     fn run_actions(&mut self, host: usize, actions: Vec<Action>) {
-        let messages = self.hosts[host].messages(self.now, &actions);
+        let messages = self.hosts[host].messages(self.local(host), &actions);
         for action in actions {
             trace::action(self.now.nanos(), host, self.hosts[host].node(), &action);
             self.run_action(host, action);
@@ -382,6 +450,9 @@ impl World {
     }
 
     fn run_action(&mut self, host: usize, action: Action) {
+        if self.service.is_some() && self.run_service_action(host, &action) {
+            return;
+        }
         if let Some(answer) = self.probe_answer(host, &action) {
             self.later(
                 host,
@@ -482,6 +553,9 @@ impl World {
     fn reaches(&self, from: usize, to: usize) -> bool {
         let blocked = self.clients_network.blocked;
         if self.is_pair() && (blocked[from] || blocked[to]) {
+            return false;
+        }
+        if self.is_paused(to) && self.pauses[to].drops_packets {
             return false;
         }
         !self.cut[from][to] && self.hosts[from].carrier && self.hosts[to].carrier
@@ -617,6 +691,22 @@ impl World {
         }
     }
 
+    /// The whole machine stands still for this time, unless it does already.
+    pub(crate) fn pause(&mut self, host: usize, time: Duration, clock: Clock) {
+        if self.is_paused(host) {
+            return;
+        }
+
+        self.inject(Fault::Stall(host, time));
+        let pause = &mut self.pauses[host];
+        pause.until = self.now + time;
+        pause.drops_packets = self.random.chance(50);
+        if clock == Clock::Stops {
+            pause.lag += time;
+            pause.stale_lease_until = pause.until + self.config.lease.with_long_restart().restart;
+        }
+    }
+
     fn carrier(&mut self, host: usize, up: bool) {
         if self.hosts[host].carrier != up && self.hosts[host].daemon.is_some() {
             self.hosts[host].carrier = up;
@@ -635,7 +725,7 @@ impl World {
 
     /// Switches a host on and starts its daemon, unless that runs.
     pub(crate) fn start(&mut self, host: usize) {
-        if self.hosts[host].daemon.is_none() && host < self.config.nodes.len() {
+        if self.hosts[host].daemon.is_none() && host < self.config.voters().count() {
             self.hosts[host].carrier = true;
             self.restart(host);
         }
@@ -649,7 +739,7 @@ impl World {
     }
 
     fn restart(&mut self, host: usize) {
-        let (now, config) = (self.now, Arc::clone(&self.config));
+        let (now, config) = (self.local(host), Arc::clone(&self.config));
         self.hosts[host].kill();
         self.runs[host] = Run::default();
         let mut resume = Resume::default();
@@ -660,11 +750,17 @@ impl World {
             let past = |last: Move| PastMove { group, ago: now.since(last.since), last };
             resume.moves.extend(self.last_move(host).map(past));
         }
+        if self.service.is_some() {
+            resume.decisions.clone_from(&self.hosts[host].stored.decisions);
+        }
         let actions = self.hosts[host].start(now, config, host, &resume);
+        if self.service.is_some() {
+            self.start_checks(host);
+        }
         self.run_actions(host, actions);
         self.open_client_probe(host);
         self.hosts[host].resync().into_iter().for_each(|event| self.step(host, event));
-        if !self.config.checks.is_empty() {
+        if !self.config.checks.is_empty() && self.service.is_none() {
             let soon = self.micros(0, 100_000);
             self.later(host, soon, Arrival::Check(true));
         }
@@ -675,7 +771,10 @@ impl World {
             self.filters.lacks_session = true;
         } else if self.is_leased() || self.clients_network.asks[host] {
             for other in others(host) {
-                if self.hosts[other].daemon.is_some() {
+                if self.is_paused(other) {
+                    let up = Event::PeerUp(VoterIx::from_index(host));
+                    self.later(other, Duration::ZERO, Arrival::Event(up));
+                } else if self.hosts[other].daemon.is_some() {
                     self.step(other, Event::PeerUp(VoterIx::from_index(host)));
                     self.step(host, Event::PeerUp(VoterIx::from_index(other)));
                 }

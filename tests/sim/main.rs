@@ -33,7 +33,9 @@ mod interfaces;
 mod lease;
 mod pairs;
 mod rollout;
+mod seeds;
 mod services;
+mod serving;
 mod traces;
 
 use std::fmt::Write as _;
@@ -122,15 +124,7 @@ impl Cluster {
 
 /// The seeds of a test: as many as the number in `VIPD_SEEDS`, or its usual ones.
 fn seeds() -> std::ops::Range<u64> {
-    let asked = std::env::var("VIPD_SEEDS").ok().and_then(|n| n.parse().ok());
-    0..asked.unwrap_or(share_of(50))
-}
-
-/// How many of a test's usual seeds this run plays: all with `VIPD_SEEDS=full`, which
-/// `make test-search` sets, and otherwise a fifth.
-fn share_of(usual: u64) -> u64 {
-    let is_full = std::env::var("VIPD_SEEDS").is_ok_and(|seeds| seeds == "full");
-    if is_full { usual } else { usual.div_ceil(5) }
+    seeds::selected(50, seeds::long_search().unwrap_or_default())
 }
 
 fn seconds(n: u64) -> Duration {

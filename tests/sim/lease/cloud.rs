@@ -75,7 +75,7 @@ fn started(seed: u64) -> (World, usize) {
 #[allow(clippy::print_stdout, reason = "the figures of docs/reference/cloud-agents.md")]
 fn the_address_is_with_the_holder_a_minute_after_each_of_1000_moves() {
     let mut waits = Vec::new();
-    for seed in 0..crate::share_of(100) {
+    for seed in crate::seeds::selected(100, 100) {
         let (mut world, _) = started(seed);
         (world.cloud.errors, world.cloud.late) = (30, 30);
         for _ in 0..10 {

@@ -5,6 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use crate::seeds::{clock, long_search, number, print_line, selected};
+
 use super::any_two;
 use super::excuses::Excuses;
 use super::faults::KINDS;
@@ -59,20 +61,9 @@ impl Totals {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
-/// The seeds of a test. `SIM_SEED` selects one, and `SIM_COUNT` the number of seeds. Without them,
-/// `make sim` (which sets `VIPD_SEEDS` to a number) runs all `count` seeds. The usual ones are an eighth.
+/// The seeds of a test. A long search plays all `count`, and the usual ones are an eighth.
 fn seeds(count: u64) -> std::ops::Range<u64> {
-    let everyday =
-        if number("VIPD_SEEDS").is_some() { count } else { crate::share_of(count.div_ceil(8)) };
-    let count = number("SIM_COUNT").unwrap_or(everyday);
-    match number("SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..count,
-    }
+    selected(count.div_ceil(8), count)
 }
 
 /// Runs the schedules until one ends with a violation that begins with a text in `wanted`. Returns
@@ -119,11 +110,6 @@ fn trace(scene: Scene, seed: u64, mutant: Mutant) -> String {
     lines.join("\n")
 }
 
-#[allow(clippy::disallowed_methods, reason = "the speed of this machine is not part of the test")]
-fn clock() -> Instant {
-    Instant::now()
-}
-
 /// Runs the schedules of a scene. None may end with a violation.
 fn check_scene(scene: Scene, count: u64) {
     let range = seeds(count);
@@ -147,11 +133,6 @@ fn assert_noticed(mutant: Mutant, scene: Scene, seeds: &std::ops::Range<u64>, wa
         panic!("{mutant:?} was not noticed in {} schedules of {scene:?}", sum.schedules);
     };
     print_line(&format!("{mutant:?}: {scene:?}, seed {seed}: {what}"));
-}
-
-#[allow(clippy::print_stdout, reason = "the test harness shows it with --nocapture")]
-fn print_line(text: &str) {
-    println!("{text}");
 }
 
 fn describe(sum: &Totals, began: Instant) -> String {
@@ -257,7 +238,7 @@ fn losses_one_by_one_leave_the_last_node_serving() {
 /// `make sim` plays all orders.
 #[test]
 fn any_two_of_three_hosts_serve_in_every_order_of_stops_crashes_and_boots() {
-    let all = number("VIPD_SEEDS").is_some();
+    let all = long_search().is_some();
     check_scene(Scene::EveryOrder, if all { any_two::ORDERS * any_two::KINDS } else { 960 });
 }
 

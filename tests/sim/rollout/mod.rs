@@ -222,10 +222,7 @@ fn removal(seed: u64, is_traced: bool) -> Outcome {
 
 /// Plays its share of `count` schedules, or with `make sim` `many`, on two threads.
 fn check(play: fn(u64, bool) -> Outcome, count: u64, many: u64) {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let count = if number("VIPD_SEEDS").is_some() { many } else { crate::share_of(count) };
-    let count = number("SIM_COUNT").unwrap_or(count);
-    let seeds = number("SIM_SEED").map_or(0..count, |seed| seed..seed + 1);
+    let seeds = crate::seeds::selected(count, many);
     let half = |first| -> Vec<_> {
         seeds.clone().skip(first).step_by(2).filter(|seed| play(*seed, false).0.is_err()).collect()
     };

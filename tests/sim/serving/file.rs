@@ -1,0 +1,64 @@
+//! Draws a configuration like those that `vipctl init` and the import write.
+
+use std::fmt::Write as _;
+
+use crate::kit::schedule::Random;
+use crate::kit::service::OF_PROXY;
+
+pub(super) fn draw(random: &mut Random) -> String {
+    let (nodes, has_witness) = random.pick(&[(2, false), (3, false), (2, true)]);
+    let (lease, interval) = if random.chance(70) { ("3s", "1s") } else { ("220ms", "100ms") };
+
+    let mut text = format!("cluster = {{ name = 'c', secret = '/s', lease = '{lease}' }}\n");
+    for n in 1..=nodes {
+        let priority = 160 - 10 * n;
+        let _ = writeln!(text, "[[node]]\nname = 'lb{n}'\naddress = '192.0.2.{n}'");
+        let _ = writeln!(text, "priority = {priority}");
+    }
+    if has_witness {
+        text += "[[witness]]\nname = 'tie'\naddress = '192.0.2.3'\n";
+    }
+
+    text += "[[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n";
+    if nodes == 2 && !has_witness {
+        let _ = writeln!(text, "interval = '{interval}'");
+    }
+    let _ = writeln!(text, "preempt = {}", random.chance(25));
+
+    text + &proxy(random) + &other_checks(random)
+}
+
+fn proxy(random: &mut Random) -> String {
+    let run = random.pick(&["always", "always", "active"]);
+    let expiry = random.pick(&["10s", "10s", "1m", "1m", "10m"]);
+    let restarts = random.chance(if run == "active" { 80 } else { 15 });
+
+    let mut text = format!(
+        "proxy = {{ unit = 'nginx.service', run = '{run}', failure-expiry = '{expiry}' }}\n"
+    );
+    for port in &[80, 81][..random.pick(&[1, 1, 1, 2])] {
+        let _ = writeln!(text, "[[check]]\nname = '{OF_PROXY}{port}'");
+        let _ = writeln!(text, "web-server = '127.0.0.1:{port}'\nrestart-proxy = {restarts}");
+    }
+    text
+}
+
+/// Up to two checks of each effect. Their names begin with that effect.
+fn other_checks(random: &mut Random) -> String {
+    let mut text = String::new();
+    if random.chance(25) {
+        return text;
+    }
+
+    for effect in ["disqualify", "score", "warn", "require"] {
+        for n in 0..random.draw(3) {
+            let probe = random.pick(&["run = ['/probe']", "tcp = '198.51.100.1:5432'"]);
+            let interval = random.pick(&["500ms", "1s", "2s"]);
+            let _ = writeln!(text, "[[check]]\nname = '{effect}{n}'\neffect = '{effect}'\n{probe}");
+            let _ = writeln!(text, "interval = '{interval}'\ntimeout = '300ms'");
+            let _ =
+                writeln!(text, "rise = {}\nfall = {}", random.between(1, 2), random.between(1, 3));
+        }
+    }
+    text
+}
