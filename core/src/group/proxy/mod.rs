@@ -4,6 +4,7 @@
 mod operator;
 mod placement;
 mod restart;
+mod standing;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,15 +16,7 @@ use crate::model::faults::ProxyChange;
 use crate::types::Instant;
 use crate::wire::peer::health::ProxyState;
 
-use operator::OperatorJob;
-
-/// The longest pause between attempts to start a proxy.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// How long a proxy that has failed too often must run before its host is as good as others.
-const STABLE_AFTER: Duration = Duration::from_secs(10);
-/// The pause before the second and each later restart. The first restart is immediate. If a proxy
-/// does not start or has failed too often, this pause doubles each time.
-const RESTART_GAP: Duration = Duration::from_secs(1);
+use standing::{RESTART_GAP, Standing};
 
 /// The proxy of one group.
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
@@ -41,13 +34,7 @@ pub(crate) struct ProxySupervisor {
     failures: VecDeque<Instant>,
     /// The failures have changed, and must be saved and sent to the peers.
     failures_changed: bool,
-    /// Set from when the proxy has failed too often until it is stable: when to start it again.
-    unstable_retry_at: Option<Instant>,
-    start_at: Option<Instant>,
-    /// The pause after the last failure; zero if the proxy has been stable since.
-    retry_pause: Duration,
-    /// The last attempt to start the proxy failed.
-    start_failed: bool,
+    standing: Standing,
     /// The proxy runs but must be restarted.
     must_restart: bool,
     /// An operator works on the group or on this host: the proxy is not started, stopped or
@@ -55,8 +42,6 @@ pub(crate) struct ProxySupervisor {
     left_alone: bool,
     /// Since when the proxy does not run.
     down_since: Option<Instant>,
-    /// What somebody else has told systemd to do with it.
-    operator_job: Option<OperatorJob>,
     /// Another node that still runs a proxy that belongs only on the holder.
     runs_on: Option<String>,
     /// Until when this holder waits for that node to stop it.
@@ -103,14 +88,10 @@ impl ProxySupervisor {
             order: None,
             failures: VecDeque::new(),
             failures_changed: false,
-            unstable_retry_at: None,
-            start_at: None,
-            retry_pause: Duration::ZERO,
-            start_failed: false,
+            standing: Standing::GOOD,
             must_restart: false,
             left_alone: false,
             down_since: None,
-            operator_job: None,
             runs_on: None,
             waits_until: None,
         }
@@ -151,20 +132,7 @@ impl ProxySupervisor {
     /// The penalty of the host for this proxy. After too many failures the host cannot serve until
     /// the proxy runs again, and is chosen last until the proxy is stable.
     pub(crate) fn penalty(&self) -> u8 {
-        match self.state {
-            _ if self.is_stopped_by_operator() || self.is_restart_overdue() => Rank::UNFIT,
-            _ if self.unstable_retry_at.is_none() => 0,
-            State::Running(_) if !self.must_restart && self.order != Some(ProxyOrder::Kill) => {
-                Rank::LAST_RESORT
-            }
-            State::Unknown(_)
-            | State::Stopped
-            | State::Starting
-            | State::Running(_)
-            | State::Stopping
-            | State::Failed
-            | State::Stuck(_) => Rank::UNFIT,
-        }
+        self.standing.penalty()
     }
 
     /// Whether the host can serve.
@@ -249,8 +217,10 @@ impl ProxySupervisor {
     }
 
     pub(crate) fn set_wanted(&mut self, wanted: bool) {
-        if wanted && !self.wanted {
-            self.start_at = None;
+        if !self.wanted
+            && let Standing::Good { start_at } = &mut self.standing
+        {
+            *start_at = None;
         }
         self.must_restart &= wanted;
         self.wanted = wanted;
@@ -275,8 +245,10 @@ impl ProxySupervisor {
         if self.has_failed_too_often() {
             return;
         }
-        (self.unstable_retry_at, self.start_at, self.must_restart) = (None, None, false);
-        (self.retry_pause, self.start_failed) = (Duration::ZERO, false);
+        self.must_restart = false;
+        if !self.has_operator_job() {
+            self.standing = Standing::GOOD;
+        }
         if self.failures.is_empty() {
             self.last_failure = None;
         }
@@ -289,9 +261,7 @@ impl ProxySupervisor {
         }
         let order = match (&self.state, self.wanted) {
             (State::Stopped | State::Failed, true)
-                if self.should_run()
-                    && self.unstable_retry_at.is_none_or(|at| now >= at)
-                    && self.start_at.is_none_or(|at| now >= at) =>
+                if self.should_run() && self.standing.start_at().is_none_or(|at| now >= at) =>
             {
                 ProxyOrder::Start
             }
@@ -317,10 +287,6 @@ impl ProxySupervisor {
             return None;
         }
         self.order = Some(order);
-        if order == ProxyOrder::Start {
-            self.start_at = None;
-            self.unstable_retry_at = self.unstable_retry_at.map(|_| now + RETRY_AFTER);
-        }
         self.must_restart = false;
         Some(order)
     }
@@ -331,8 +297,11 @@ impl ProxySupervisor {
 
         let (state, change) = match event {
             ProxyEvent::Running { pid } => {
-                (self.order, self.start_failed) = (None, false);
+                self.order = None;
                 let is_new = was != State::Running(*pid);
+                if !self.must_restart && (is_new || !self.is_fit()) {
+                    self.standing = self.standing.after_start(now);
+                }
                 (State::Running(*pid), is_new.then_some(ProxyChange::Running))
             }
             ProxyEvent::Starting => (State::Starting, None),
@@ -346,7 +315,7 @@ impl ProxySupervisor {
                 self.order = None;
                 if self.wanted {
                     // The old process prevents the start of a new one.
-                    self.unstable_retry_at = Some(now + RETRY_AFTER);
+                    self.standing = self.standing.after_failure(now, false);
                 }
                 (State::Stuck(why.clone()), Some(ProxyChange::Stuck(why.clone())))
             }
@@ -404,46 +373,47 @@ impl ProxySupervisor {
     /// The proxy did not start. Other hosts are preferred until it runs. Further attempts that fail
     /// do not count, and are logged only if the reason is new.
     fn fail_to_start(&mut self, now: Instant, why: &str) -> Option<ProxyChange> {
-        let is_repeated = std::mem::replace(&mut self.start_failed, true);
+        let is_repeated = matches!(self.standing, Standing::Failed { did_not_start: true, .. });
         let is_known = is_repeated && self.last_failure.as_deref() == Some(why);
+
         if self.wanted && !self.left_alone {
             if is_repeated {
                 self.failures.pop_back();
             }
-            if self.fail(now, why) {
-                self.unstable_retry_at = Some(now + self.next_pause());
-            }
+            self.count_failure(now, why);
+            self.standing = self.standing.after_failure(now, true);
         }
         (!is_known).then(|| ProxyChange::NotStarted { why: why.into() })
     }
 
-    /// Counts a failure. Returns whether the proxy is restarted in place.
+    /// The proxy has crashed or hangs. Returns whether it is restarted in place.
     fn fail(&mut self, now: Instant, why: &str) -> bool {
         if self.left_alone {
             return false;
         }
-        self.last_failure = Some(why.into());
+        self.count_failure(now, why);
+
+        let was_stable = self.standing.gap().is_none();
+        if self.has_failed_too_often() || !was_stable {
+            self.standing = self.standing.after_failure(now, false);
+            return false;
+        }
+
+        let is_first = self.failures.len() == 1;
+        let start_at = if is_first { None } else { Some(now + RESTART_GAP) };
+        self.standing = Standing::Good { start_at };
+        true
+    }
+
+    fn count_failure(&mut self, now: Instant, why: &str) {
         self.expire(now);
         if self.failures.len() >= MAX_FAILURES {
             self.failures.pop_front();
         }
-        self.failures.push_back(now + self.config.failure_expiry);
-        self.failures_changed = true;
-        if self.has_failed_too_often() {
-            self.unstable_retry_at = Some(now + self.next_pause());
-            return false;
-        }
-        if self.failures.len() > 1 {
-            self.start_at = Some(now + RESTART_GAP);
-        }
-        true
-    }
 
-    /// The pause before the next start. It begins at the shortest, as no other host may be able to
-    /// serve.
-    fn next_pause(&mut self) -> Duration {
-        self.retry_pause = (2 * self.retry_pause).clamp(RESTART_GAP, RETRY_AFTER);
-        self.retry_pause
+        self.failures.push_back(now + self.config.failure_expiry);
+        self.last_failure = Some(why.into());
+        self.failures_changed = true;
     }
 
     fn expire(&mut self, now: Instant) {
@@ -452,49 +422,39 @@ impl ProxySupervisor {
         }
     }
 
-    /// Removes expired failures. The proxy is stable once it has run for a while, or, if it is not
-    /// wanted here, once its failures have expired.
+    /// Removes expired failures, and ends a standing whose time is over.
     pub(crate) fn tick(&mut self, now: Instant) {
         self.expire(now);
-        if self.restart_due_at().is_some_and(|at| now >= at) {
-            self.operator_job = Some(OperatorJob::OverdueRestart);
-        }
-        if self.stable_at().is_some_and(|at| now >= at) {
-            (self.unstable_retry_at, self.retry_pause) = (None, Duration::ZERO);
+
+        if self.standing_ends_at().is_some_and(|at| now >= at) {
+            let is_restarting = matches!(self.standing, Standing::Restarting { .. });
+            self.standing = if is_restarting { Standing::RestartOverdue } else { Standing::GOOD };
         }
     }
 
-    fn stable_at(&self) -> Option<Instant> {
-        self.unstable_retry_at?;
-        if matches!(self.state, State::Running(_)) && !self.must_restart {
-            Some(self.since + STABLE_AFTER)
-        } else if self.wanted {
-            None
-        } else {
-            self.failures.back().copied()
+    fn standing_ends_at(&self) -> Option<Instant> {
+        // A proxy that must not run here cannot show that it is repaired.
+        let is_idle = !self.wanted && self.stuck_reason().is_none();
+        match self.standing {
+            Standing::Failed { at, .. } if is_idle => Some(at + self.config.failure_expiry),
+            Standing::OnTrial { until, .. } => Some(until),
+            Standing::Restarting { due_at } => Some(due_at),
+            Standing::Good { .. }
+            | Standing::Failed { .. }
+            | Standing::RestartOverdue
+            | Standing::Stopped(_) => None,
         }
     }
 
     /// When [`ProxySupervisor::next_order`] or [`ProxySupervisor::tick`] has something to do.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let down = matches!(self.state, State::Stopped | State::Failed);
-        let start = if down && self.should_run() && self.order.is_none() {
-            self.start_at.max(self.unstable_retry_at)
-        } else {
-            None
-        };
+        let is_down = matches!(self.state, State::Stopped | State::Failed);
+        let awaits_start = is_down && self.should_run() && self.order.is_none();
+        let start = if awaits_start { self.standing.start_at() } else { None };
+
         let expiry = self.failures.front().copied();
-        [
-            start,
-            self.stable_at(),
-            expiry,
-            self.waits_until,
-            self.stop_review_at(),
-            self.restart_due_at(),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        let all = [start, self.standing_ends_at(), expiry, self.waits_until, self.stop_review_at()];
+        all.into_iter().flatten().min()
     }
 }
 

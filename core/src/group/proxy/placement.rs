@@ -11,7 +11,7 @@ use crate::model::message;
 use crate::model::reason::Reason;
 use crate::types::Instant;
 
-use super::{OperatorJob, ProxySupervisor, State};
+use super::{ProxySupervisor, State};
 
 /// How long the old holder may need to kill its proxy after `stop-timeout`, and to report that.
 const KILL_TIME: Duration = Duration::from_secs(2);
@@ -33,14 +33,7 @@ impl ProxySupervisor {
                     self.state == State::Stopped && !is_holder && self.failures.is_empty();
                 ProxyPhase::Absent { stopped_since: is_gone.then_some(self.since) }
             }
-            Run::Always
-                if matches!(
-                    self.operator_job,
-                    Some(OperatorJob::Restart { .. } | OperatorJob::OverdueRestart)
-                ) =>
-            {
-                ProxyPhase::Restarting
-            }
+            Run::Always if self.is_restarted_by_operator() => ProxyPhase::Restarting,
             Run::Always => ProxyPhase::Serving,
         }
     }

@@ -1,0 +1,85 @@
+//! What the proxy's past means for its host, and when vipd may start it again.
+
+use std::time::Duration;
+
+use crate::health::rank::Rank;
+use crate::types::Instant;
+
+/// The pause before the second and each later restart. The first restart is immediate.
+pub(super) const RESTART_GAP: Duration = Duration::from_secs(1);
+/// If a proxy does not start or has failed too often, that pause doubles up to this.
+const LONGEST_GAP: Duration = Duration::from_secs(10);
+/// How long a proxy that has failed must run before its host is as good as others.
+const STABLE_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// Nothing speaks against this host. A proxy that has crashed is restarted in place, at once or
+    /// at `start_at`.
+    Good { start_at: Option<Instant> },
+    /// The proxy does not start, or has failed too often. It is tried again `gap` after `at`.
+    Failed { at: Instant, gap: Duration, did_not_start: bool },
+    /// The proxy may work again. Its host is chosen last until that is certain.
+    OnTrial { until: Instant, gap: Duration },
+    /// An operator restarts the proxy.
+    Restarting { due_at: Instant },
+    /// That takes too long. For example, a pooler waits for its old clients to leave.
+    RestartOverdue,
+    /// An operator has stopped the proxy.
+    Stopped(Stop),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Stop {
+    pub(super) at: Instant,
+    /// Since when no other host serves the group.
+    pub(super) unserved_since: Option<Instant>,
+    pub(super) review_at: Instant,
+}
+
+impl Standing {
+    pub(super) const GOOD: Self = Self::Good { start_at: None };
+
+    pub(super) fn penalty(self) -> u8 {
+        match self {
+            Self::Good { .. } | Self::Restarting { .. } => 0,
+            Self::OnTrial { .. } => Rank::LAST_RESORT,
+            Self::Failed { .. } | Self::RestartOverdue | Self::Stopped(_) => Rank::UNFIT,
+        }
+    }
+
+    /// The proxy is not started before this time.
+    pub(super) fn start_at(self) -> Option<Instant> {
+        match self {
+            Self::Good { start_at } => start_at,
+            Self::Failed { at, gap, .. } => Some(at + gap),
+            Self::OnTrial { .. }
+            | Self::Restarting { .. }
+            | Self::RestartOverdue
+            | Self::Stopped(_) => None,
+        }
+    }
+
+    /// The pause after the last failure; `None` if the proxy has been stable since.
+    pub(super) fn gap(self) -> Option<Duration> {
+        match self {
+            Self::Failed { gap, .. } | Self::OnTrial { gap, .. } => Some(gap),
+            Self::Good { .. }
+            | Self::Restarting { .. }
+            | Self::RestartOverdue
+            | Self::Stopped(_) => None,
+        }
+    }
+
+    /// The standing after a failure that makes the host unfit. The first pause is short, because no
+    /// other host may be able to serve.
+    pub(super) fn after_failure(self, now: Instant, did_not_start: bool) -> Self {
+        let gap = self.gap().map_or(RESTART_GAP, |gap| (2 * gap).min(LONGEST_GAP));
+        Self::Failed { at: now, gap, did_not_start }
+    }
+
+    /// The standing when a new process runs.
+    pub(super) fn after_start(self, now: Instant) -> Self {
+        self.gap().map_or(Self::GOOD, |gap| Self::OnTrial { until: now + STABLE_AFTER, gap })
+    }
+}
