@@ -649,6 +649,7 @@ impl Node {
     fn send_report(&mut self, now: Instant, out: &mut Vec<Action>) {
         let host = &mut self.host;
         let Some(mut all) = self.peer_health.report_if_due(host, &self.gate, now) else { return };
+        host.groups_mut(&EVERY_GROUP).for_each(Group::repeat_intent);
         all.extend(self.holders.moves(host, now));
         all.extend(self.hiccups.entry(host, now));
         all.extend(self.fencing.turn_entry(host));
@@ -807,7 +808,8 @@ impl Node {
             self.use_config(now, config, &secrets, &mut Vec::new(), out);
             return EVERY_GROUP;
         }
-        let is_of_pair = |entry: &Entry| matches!(entry.payload, Payload::Pair(_));
+        let is_of_pair =
+            |entry: &Entry| matches!(entry.payload, Payload::Pair(_) | Payload::Intent(_));
         if !paired.is_empty() {
             let is_all = self.host.lease().is_none() && message.entries.iter().all(is_of_pair);
             return if is_all { paired } else { EVERY_GROUP };
@@ -844,7 +846,11 @@ impl Node {
             out.push(Action::Heartbeat { to: from });
         }
         self.client_probe.session_started(&self.host, now, from, out);
-        self.host.groups_mut(&EVERY_GROUP).for_each(Group::ask_for_states);
+        for group in self.host.groups_mut(&EVERY_GROUP) {
+            group.set_intent_of(from, None);
+            group.repeat_intent();
+            group.ask_for_states();
+        }
         self.host.interfaces.repeat_report();
         self.peer_health.mark_changed();
         self.operator.send_all(&self.host, now, from, out);

@@ -338,6 +338,7 @@ impl Scene {
             | Payload::Hiccup { .. }
             | Payload::Pair(_)
             | Payload::Drain(_)
+            | Payload::Intent(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

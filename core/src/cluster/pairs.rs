@@ -8,8 +8,10 @@ use crate::group::pair::SILENCE;
 use crate::host::Host;
 use crate::model::event::Action;
 use crate::model::range::{EVERY_GROUP, GroupRange, range_of};
-use crate::types::{Instant, VoterIx};
+use crate::types::{GroupId, Instant, VoterIx};
 use crate::voting::refused::RefusedVoters;
+use crate::wire::peer::intent::Intent;
+use crate::wire::peer::pair::PairEntry;
 use crate::wire::peer::{Message, Payload};
 
 /// How often a node sends the states of its groups.
@@ -86,14 +88,7 @@ impl Pairs {
         self.contacts.insert(from, contact);
         let mut touched = range_of([].iter());
         for entry in &message.entries {
-            let Payload::Pair(entry) = entry.payload else { continue };
-            let mut groups = host.groups().values().filter(|group| !group.is_retired());
-            let Some(id) = groups.find(|g| g.pairing.group == entry.group).map(|g| g.id) else {
-                continue;
-            };
-            host.with_group(id, out, |group, out| {
-                group.receive_pair(now, from, entry.content, out);
-            });
+            let Some(id) = receive_entry(host, now, from, entry.payload, out) else { continue };
             touched = id.min(*touched.start())..=id.max(*touched.end());
         }
         touched
@@ -130,6 +125,7 @@ impl Pairs {
     ) -> bool {
         let mut needs_probe = false;
         for group in host.groups_mut(touched) {
+            group.send_intent(out);
             group.send_state(now, out);
             needs_probe |= group.take_probe_request();
             if !group.pair_peers().is_empty() {
@@ -138,4 +134,33 @@ impl Pairs {
         }
         needs_probe
     }
+}
+
+/// Passes a state, an order or an intent to its group. Returns that group if it may have changed.
+fn receive_entry(
+    host: &mut Host,
+    now: Instant,
+    from: VoterIx,
+    payload: Payload,
+    out: &mut Vec<Action>,
+) -> Option<GroupId> {
+    let (Payload::Pair(PairEntry { group: hash, .. })
+    | Payload::Intent(Intent { group: hash, .. })) = payload
+    else {
+        return None;
+    };
+    let (groups, mut out) = host.groups_and_out(out);
+    let group =
+        groups.values_mut().find(|group| group.pairing.group == hash && !group.is_retired())?;
+
+    if let Payload::Pair(entry) = payload {
+        group.receive_pair(now, from, entry.content, &mut out);
+    } else if let Payload::Intent(intent) = payload
+        && group.set_intent_of(from, Some(intent))
+    {
+        group.settle(now, &mut out);
+    } else {
+        return None;
+    }
+    Some(group.id)
 }

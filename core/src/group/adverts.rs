@@ -12,7 +12,7 @@ use crate::wire::vrrp::Advert;
 
 use super::election::{Election, Heard, Rival};
 use super::out::Out;
-use super::{AfterRelease, Group, State, why};
+use super::{AfterRelease, Group, State, Transition, why};
 
 impl Group {
     /// Handles an advert that has passed all checks.
@@ -72,12 +72,17 @@ impl Group {
         // That may have ended the recovery delay of this host.
         let (own, _) = self.ranks_against(from, priority);
         let (policy, is_confirmed) = (self.takeover_policy(), self.health.is_confirmed());
-        let advantage = if is_release {
+        let mut advantage = if is_release {
             None
         } else {
             // Even without preemption the addresses do not stay on a host whose health is worse.
             self.takeover.decide(now, policy, (own, theirs), is_confirmed)
         };
+        if advantage == Some(Advantage::Health) && self.does_holder_decide(now) {
+            self.repeat_intent();
+            advantage = None;
+        }
+
         let releasing = matches!(self.state(), State::Releasing { .. });
         let Some(election) = self.election(family) else { return };
         if releasing {
@@ -97,7 +102,7 @@ impl Group {
 
     /// The holder that this node has replaced for its silence is still there.
     pub(super) fn note_returned_holder(&mut self, now: Instant) {
-        if let Reason::Silent { span: Some(span), .. } = *self.why() {
+        if let Transition::AfterSilence(Some(span)) = self.transition() {
             self.hiccup = Some(span + now.since(self.since()));
         }
     }

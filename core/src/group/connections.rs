@@ -14,8 +14,8 @@ use crate::model::message;
 use crate::model::reason::{Better, LossReason, Reason};
 use crate::types::Instant;
 
-use super::Group;
 use super::out::Out;
+use super::{Group, Transition};
 
 /// What becomes of the connections to addresses that this host no longer serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,10 +171,11 @@ impl Group {
 
     /// From when on this holder resets the clients of earlier ones; `None` if they are its own.
     pub(crate) fn resets_from(&self) -> Option<Instant> {
-        if *self.why() == Reason::Regained {
+        if self.is_regained() {
             return None;
         }
-        let may_return = matches!(self.why(), Reason::Silent { .. } | Reason::LeaseEnded { .. });
+        let may_return =
+            matches!(self.transition(), Transition::AfterSilence(_) | Transition::AfterLapse);
         Some(if may_return && self.is_leased() { self.since() + PROBATION } else { self.since() })
     }
 }

@@ -10,12 +10,11 @@ use crate::health::rank::Rank;
 use crate::health::takeover::{Advantage, TakeoverPolicy};
 use crate::model::event::Action;
 use crate::model::message;
-use crate::model::reason::Reason;
 use crate::types::{Instant, Priority, is_link_local};
 
 use super::out::Out;
 use super::proxy::ProxySupervisor;
-use super::{AfterRelease, Group, State, why};
+use super::{Group, State, why};
 
 /// How many addresses of other nodes are remembered.
 const MAX_RIVALS: usize = 512;
@@ -43,16 +42,6 @@ impl Group {
         let holds = self.is_active() || self.is_resuming() || self.is_suspended();
         let is_left_alone = holds && self.is_in_maintenance();
         self.health.unmet(holds).find(|check| !is_left_alone || check.effect == Effect::Role)
-    }
-
-    /// Gives the group up if a required check says so, whether or not another host can serve.
-    pub(super) fn enforce_requirements(&mut self, now: Instant, out: &mut Out<'_>) {
-        if self.is_active()
-            && let Some(check) = self.unmet_requirement()
-        {
-            let why = Reason::Unfit(why::describe_failing_check(check));
-            self.release(now, AfterRelease::Backup, why, out);
-        }
     }
 
     /// Takes which checks pass on other hosts, and returns whether that matters here. A holder repeats
@@ -239,6 +228,11 @@ impl Group {
         }
     }
 
+    /// Whether this backup has confirmed that it is healthier than the holder.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.health.is_confirmed() && self.affinity.is_confirmed()
+    }
+
     /// Takes the result of a check. If the verdict changed, returns whether this was the check's
     /// first run.
     pub(crate) fn checked(
@@ -260,6 +254,7 @@ impl Group {
             && self.health.is_confirmed()
             && !self.is_leased()
             && self.state() == State::Backup
+            && !self.does_holder_decide(now)
         {
             // `recheck_if_better` ran the checks again because the holder's health is worse. Take over
             // without waiting for its next advert.
@@ -299,38 +294,5 @@ impl Group {
             }
             (false, Some(_)) | (true, None) => {}
         }
-    }
-
-    /// Makes an unfit holder give up, to find out whether a better host is there. If none takes
-    /// over, it takes the addresses back with priority 1.
-    ///
-    /// A holder with failing checks stays Active, as better nodes take over from it. Routers of
-    /// other vendors may not, so it gives up if there are any.
-    pub(super) fn yield_if_unfit(&mut self, now: Instant, out: &mut Out<'_>) {
-        if self.is_fit() || self.is_in_maintenance() {
-            return self.history.cancel_yield();
-        }
-        if (self.must_yield_when_unfit() || self.has_hidden_rival(now))
-            && self.history.take_yield(now)
-        {
-            let why = Reason::Unfit(why::unfit_reason(self));
-            self.release(now, AfterRelease::Backup, why, out);
-        }
-    }
-
-    /// Whether an unfit holder must give up by itself. It must if its address or its proxy failed.
-    /// If a check fails, it waits for a better node instead, because the check may fail on all
-    /// hosts. It cannot wait for a router of another vendor, which may never preempt.
-    fn must_yield_when_unfit(&self) -> bool {
-        let has_failing_check =
-            self.health.failing().next().is_some() || self.client_limits.fault.is_some();
-        let has_other_candidates = !self.destinations.is_empty();
-        let has_foreign_routers = !self.config.routers.is_empty();
-        (has_other_candidates && !has_failing_check) || has_foreign_routers
-    }
-
-    /// When an unfit holder gives up next to look for a better host.
-    pub(super) fn yields_at(&self) -> Option<Instant> {
-        self.history.yield_at().filter(|_| !self.is_fit() && self.must_yield_when_unfit())
     }
 }

@@ -76,7 +76,7 @@ impl Group {
             frozen: !gate,
             rank: self.rank(),
             takeover: self.takeover_policy(),
-            is_confirmed: self.health.is_confirmed() && self.affinity.is_confirmed(),
+            is_confirmed: self.is_confirmed(),
             gap: self.gap.last(),
             stuck: self.is_stuck(),
         }

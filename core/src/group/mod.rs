@@ -30,6 +30,7 @@ pub(crate) mod election;
 mod fitness;
 pub(crate) mod gap;
 mod history;
+mod holding;
 mod lease;
 pub(crate) mod out;
 pub(crate) mod pair;
@@ -65,7 +66,7 @@ use history::FitnessHistory;
 use out::Out;
 use pair::Pairing;
 use proxy::ProxySupervisor;
-use state::{AfterRelease, Lifecycle, Removal, State};
+use state::{AfterRelease, Lifecycle, Removal, State, Transition};
 
 pub(crate) use affinity::{Availability, GroupAffinity, Partners};
 pub(crate) use clients::{ClientFault, ClientLimits, Hold};
@@ -208,7 +209,20 @@ impl Group {
         self.lifecycle.since()
     }
 
-    /// Why the group has its role.
+    fn transition(&self) -> Transition {
+        self.lifecycle.transition()
+    }
+
+    /// Whether this holder has got the group back, and no other host has served it meanwhile.
+    pub(crate) fn is_regained(&self) -> bool {
+        self.transition() == Transition::Regained
+    }
+
+    fn has_replaced_silent_holder(&self) -> bool {
+        matches!(self.transition(), Transition::AfterSilence(_))
+    }
+
+    /// Why the group has its role, for the status and the history. No decision may depend on it.
     pub(crate) fn why(&self) -> &Reason {
         self.lifecycle.why()
     }
@@ -584,7 +598,7 @@ impl Group {
         self.update_proxy_checks(now, out);
         self.restart_hung_proxy(now, out);
         self.note_fitness(now, out);
-        self.enforce_requirements(now, out);
+        self.review_holding(now, out);
         self.removal.track(now, &self.addresses);
         if let State::Releasing { until, then } = self.state()
             && (self.is_released() || now >= until)
@@ -592,9 +606,6 @@ impl Group {
             self.finish_release(now, then, out);
         }
         self.settle_connections(now, out);
-        if self.state() == State::Active && !self.is_leased() {
-            self.yield_if_unfit(now, out);
-        }
         self.order_proxy(now, out);
         self.report_failing_holder(now, out);
         if self.is_stopped() && (self.retired || self.replacement.is_some()) {
@@ -736,7 +747,7 @@ impl Group {
             State::Backup => self.down_at(own),
             State::Active => {
                 let adverts = self.elections.iter().filter_map(Election::advert_at);
-                adverts.map(|at| self.advert_due(at, renew)).chain(self.yields_at()).min()
+                adverts.map(|at| self.advert_due(at, renew)).chain(self.review_at()).min()
             }
             State::Releasing { until, .. } if self.is_leased() => Some(until),
             State::Releasing { until, .. } => {

@@ -1,6 +1,8 @@
 //! The state of a group on this host, since when it has it, and why.
 
-use crate::model::reason::Reason;
+use std::time::Duration;
+
+use crate::model::reason::{Better, LossReason, Reason};
 use crate::types::Instant;
 
 use super::RELEASE_LIMIT;
@@ -40,17 +42,56 @@ pub(super) enum AfterRelease {
     Backup,
 }
 
+/// How the group came into its state, as far as later decisions depend on that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Transition {
+    Ordinary,
+    /// This host has got the group back, and no other one has served it meanwhile.
+    Regained,
+    /// It has replaced a silent holder. Without a lease, it knows the length of the silence.
+    AfterSilence(Option<Duration>),
+    /// It has replaced a holder that runs, but whose lease has lapsed.
+    AfterLapse,
+    /// It has left for a cause that may make the other node leave, too.
+    Mutual,
+    /// It has given way to a holder that does not hear it.
+    GaveWayToDeaf,
+    /// It has left without telling anybody.
+    Drill,
+}
+
+impl Transition {
+    #[allow(clippy::wildcard_enum_match_arm, reason = "most causes have no later effect")]
+    fn caused_by(why: &Reason) -> Self {
+        match why {
+            Reason::Regained => Self::Regained,
+            Reason::Silent { span, .. } => Self::AfterSilence(*span),
+            Reason::LeaseEnded { .. } => Self::AfterLapse,
+            Reason::Outranked { how: Better::Deaf, .. } => Self::GaveWayToDeaf,
+            Reason::Reconfigured | Reason::Removed | Reason::Outranked { .. } => Self::Mutual,
+            Reason::LeaseLost { why: LossReason::Drill, .. } => Self::Drill,
+            _ => Self::Ordinary,
+        }
+    }
+}
+
 /// The current state, with its cause.
 #[derive(Debug)]
 pub(super) struct Lifecycle {
     state: State,
     since: Instant,
+    transition: Transition,
+    /// This is only shown to people.
     why: Reason,
 }
 
 impl Lifecycle {
     pub(super) fn new(now: Instant, state: State, why: Reason) -> Self {
-        Self { state, since: now, why }
+        Self { state, since: now, transition: Transition::caused_by(&why), why }
+    }
+
+    pub(super) fn transition(&self) -> Transition {
+        self.transition
     }
 
     pub(super) fn state(&self) -> State {

@@ -2,6 +2,7 @@
 
 pub mod check;
 pub(crate) mod damping;
+pub(crate) mod handover;
 pub mod proxy_checks;
 pub mod rank;
 pub mod runs;

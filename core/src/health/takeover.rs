@@ -6,8 +6,8 @@
 //! * **Preference**: this node is as healthy as the holder, and has fewer anti-affinity conflicts or
 //!   a higher priority. Only with `preempt`, and after `preempt-delay`.
 //!
-//! Both compare two ranks. Without a lease, a holder does not know the ranks of the others, so an
-//! unfit one may also give up by itself: see `Group::yield_if_unfit`.
+//! Both compare two ranks. In plain VRRP, the better node then takes over by itself. Otherwise it
+//! asks the holder, which decides in `health::handover`.
 //!
 //! `config/rules/ineffective.rs` repeats the threshold for health, to warn of weights that can
 //! never reach it. Change both together.

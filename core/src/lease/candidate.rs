@@ -1,6 +1,7 @@
 //! This node as a candidate: it requests votes, counts them, and releases them. The order makes
 //! sure that no late vote opens a gate that was closed.
 
+use crate::health::handover::Pending;
 use crate::model::event::Action;
 use crate::model::reason::LossReason;
 use crate::types::{Instant, ListId, VoterIx};
@@ -152,6 +153,7 @@ impl Lease {
                 group_lease.won = true;
                 group_lease.lapsed = group_lease.last_holder.clone();
             }
+            group_lease.urgent_since.0.take_if(|since| asked >= *since);
             group_lease.answer_time.0 = now.since(asked);
             let due = group_lease.renewal_due.0.replace(next_due);
             if let Some(due) = due.filter(|due| asked >= *due) {
@@ -242,8 +244,8 @@ impl Lease {
         group_lease.renewal_due.0 = None;
         group_lease.raised_epoch = None;
         group_lease.successor = None;
-        group_lease.move_at = None;
-        group_lease.clear_wanted();
+        group_lease.pending = Pending::default();
+        group_lease.urgent_since.0 = None;
         if let Some(next) = successor {
             group_lease.handovers.begin(next);
         }

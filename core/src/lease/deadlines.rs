@@ -13,6 +13,8 @@ const URGENT_RENEWAL: (Duration, Duration) = (Duration::from_millis(1), Duration
 /// An unanswered renewal is repeated this often before the next one is due, but not sooner than this.
 const ATTEMPTS: u32 = 4;
 const SHORTEST_RETRY: Duration = Duration::from_millis(2);
+/// The least time before a renewal out of turn, which packets of other machines can cause.
+const OUT_OF_TURN_GAP: Duration = Duration::from_millis(5);
 
 impl Lease {
     /// When a request sent at `at` is renewed. All groups renew at the same moments, to share
@@ -30,6 +32,9 @@ impl Lease {
             // Voters that are far away or overloaded get their usual time, instead of more requests.
             let retry = (self.terms.renewal_interval() / ATTEMPTS).max(SHORTEST_RETRY);
             due = due.min(at + retry.max(2 * group_lease.answer_time.0));
+        }
+        if let Some(since) = group_lease.urgent_since.0.filter(|since| at < *since) {
+            due = due.min(since.max(at + OUT_OF_TURN_GAP));
         }
         // Under a new record with a longer lease, the gate may close before the next renewal, and
         // voters that adopt the record a moment later refuse at first.
@@ -94,13 +99,8 @@ impl Lease {
         }
         if group_lease.holder.is_open() {
             let renew = self.next_request(now, group_lease);
-            let ordered = group_lease.move_at.map(|(at, _)| at);
-            let defers = group_lease.waits_until().filter(|at| *at > now);
-            return ordered
-                .into_iter()
-                .chain(defers)
-                .chain([renew, group_lease.holder.until()])
-                .min();
+            let handover = group_lease.pending.deadline();
+            return handover.into_iter().chain([renew, group_lease.holder.until()]).min();
         }
         let wants = group_lease.wants_at().filter(|at| *at > now);
         if !group_lease.is_candidate() || self.gate.is_none() {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::config;
+use crate::health::handover::{Pending, YieldReason};
 use crate::health::rank::Rank;
 use crate::health::takeover::{Takeover, TakeoverPolicy};
 use crate::model::event::Action;
@@ -34,12 +35,6 @@ const SUCCESSOR_RETRY: Duration = Duration::from_millis(2);
 const SHORTEST_PATIENCE: Duration = Duration::from_millis(5);
 /// After a refusal that names no time, a candidate waits at most so long, however long the lease is.
 pub(super) const LONGEST_RETRY: Duration = Duration::from_millis(250);
-/// How long an ordered move waits, so that the successor can see which host has the addresses.
-pub(super) const MOVE_DELAY: Duration = Duration::from_millis(5);
-/// When one node wants the group, a holder waits this long for a still better one, which is
-/// probably still checking its health. Otherwise the group would move twice. The same script can take
-/// much longer on one host than on another.
-const BETTER_CANDIDATE_WAIT: Duration = Duration::from_millis(200);
 
 /// This node's state for a group, as the lease needs it.
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent of each other")]
@@ -106,19 +101,6 @@ pub enum Verdict {
     },
 }
 
-/// Why a holder gives the group to another node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum YieldReason {
-    /// The other node has a better rank.
-    Better(Rank),
-    /// An operator ordered it.
-    Ordered,
-    /// The other node has, or gets, a group that is kept together with this one.
-    Together,
-    /// Each of the two nodes has some of the group's addresses, and one node must have all.
-    Split,
-}
-
 /// A held group that got more addresses. This node serves the granted ones until it has the votes
 /// for all.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -158,11 +140,9 @@ pub struct GroupLease {
     pub(super) won: bool,
     pub(super) successor: Option<(VoterIx, YieldReason)>,
     pub(super) handovers: Handovers,
-    /// Since when a node that may take over wants the group from this one.
-    wanted_since: Option<Instant>,
-    /// When an ordered move begins, and to which node. The successor uses the time before that to
-    /// probe the old holder.
-    pub(super) move_at: Option<(Instant, VoterIx)>,
+    pub(super) pending: Pending,
+    /// A holder renews out of turn, until a request that it has sent since then is granted.
+    pub(super) urgent_since: NotCompared<Option<Instant>>,
     /// The vote of this voter that another node had before this node took it, and did not release.
     pub(super) replaced: NotCompared<Option<Grant>>,
     /// When the next renewal is due, while this node holds the group.
@@ -212,8 +192,8 @@ impl GroupLease {
             replaced: NotCompared(None),
             successor: None,
             handovers: Handovers::default(),
-            wanted_since: None,
-            move_at: None,
+            pending: Pending::default(),
+            urgent_since: NotCompared(None),
             renewal_due: NotCompared(None),
             answer_time: NotCompared::default(),
             last_holder: NotCompared(None),
@@ -256,7 +236,7 @@ impl GroupLease {
         self.handovers = Handovers::default();
         (self.last_holder.0, self.lapsed.0) = (None, None);
         self.successor = self.successor.and_then(|(to, why)| Some((place(to)?, why)));
-        self.move_at = self.move_at.and_then(|(at, to)| Some((at, place(to)?)));
+        self.pending.renumber(place);
         let replaced = self.replaced.0;
         self.replaced.0 = replaced.and_then(|vote| Some(Grant { to: place(vote.to)?, ..vote }));
     }
@@ -453,21 +433,6 @@ impl GroupLease {
         }
     }
 
-    /// Whether a holder still waits for a better candidate, although another node wants the group.
-    pub(super) fn waits_for_better(&mut self, now: Instant) -> bool {
-        now < *self.wanted_since.get_or_insert(now) + BETTER_CANDIDATE_WAIT
-    }
-
-    /// No other node wants the group, or its gate is closed.
-    pub(super) fn clear_wanted(&mut self) {
-        self.wanted_since = None;
-    }
-
-    /// When [`GroupLease::waits_for_better`] becomes false.
-    pub(super) fn waits_until(&self) -> Option<Instant> {
-        Some(self.wanted_since? + BETTER_CANDIDATE_WAIT)
-    }
-
     /// How many live candidates have a better rank than this node; `others` are the candidates with
     /// their ranks.
     pub(super) fn candidates_before(
@@ -509,9 +474,9 @@ mod tests {
     fn a_move_goes_to_the_same_host_after_a_change_of_the_voters() {
         let mut lease = GroupLease::new(AddressList::new(false, []), Voter::default());
         lease.successor = Some((VoterIx(2), YieldReason::Ordered));
-        lease.move_at = Some((Instant::BOOT, VoterIx(1)));
+        lease.pending.order(Instant::BOOT, VoterIx(1));
         lease.renumber(&BTreeMap::from([(VoterIx(2), VoterIx(0))]));
         assert_eq!(lease.successor, Some((VoterIx(0), YieldReason::Ordered)));
-        assert_eq!(lease.move_at, None, "that host does not vote any more");
+        assert!(!lease.pending.awaits_answer(), "that host does not vote any more");
     }
 }

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::health::takeover::Advantage;
+use crate::health::handover::{self, Backup, Decision, Eligibility, Holder};
 use crate::types::{Instant, VoterIx, Voters};
 
 use super::{Lease, LeaseKey, Rank, YieldReason};
@@ -74,9 +74,11 @@ impl Lease {
 
     /// Whether the group may be given to `node` without an operator's order.
     pub(super) fn can_take(&self, now: Instant, group: LeaseKey, node: VoterIx) -> bool {
-        let must_wait =
-            self.group_leases.get(&group).is_some_and(|lease| lease.handovers.must_wait(now, node));
-        !must_wait && self.can_win(now, group, node)
+        !self.must_wait(now, group, node) && self.can_win(now, group, node)
+    }
+
+    fn must_wait(&self, now: Instant, group: LeaseKey, node: VoterIx) -> bool {
+        self.group_leases.get(&group).is_some_and(|lease| lease.handovers.must_wait(now, node))
     }
 
     pub(super) fn best_candidate(&self, now: Instant, group: LeaseKey) -> Option<VoterIx> {
@@ -106,39 +108,59 @@ impl Lease {
         must_yield.then_some((other, YieldReason::Split))
     }
 
-    /// The best node that wants the group from this one. `None` while a still better node may want
-    /// it in a moment.
-    pub(super) fn better_candidate(
+    /// The node to which this holder hands the group over now.
+    pub(super) fn choose_successor(
         &mut self,
         now: Instant,
         group: LeaseKey,
     ) -> Option<(VoterIx, YieldReason)> {
-        let candidate = self.group_leases.get(&group)?.candidate;
-        // A node may report that it wants the group from an earlier holder. Check that it would
-        // also replace this one.
-        let may_take_over = |voter: VoterIx, rank: Rank| {
-            // A node that has just started does not vote yet. A move for its priority alone can
-            // wait.
-            let votes = self.peers[voter.index()].head().is_some_and(|head| head.votes);
-            let better = match candidate.takeover.advantage(rank, candidate.rank) {
-                Some(Advantage::Health) => true,
-                Some(Advantage::Preference) => votes && self.moves_first(now, group, voter, rank),
-                None => false,
-            };
-            better && self.can_take(now, group, voter)
+        let group_lease = self.group_leases.get(&group)?;
+        let holder = Holder {
+            rank: group_lease.candidate.rank,
+            policy: group_lease.candidate.takeover,
+            // A group that is barred has already stopped keeping its lease.
+            is_barred: false,
+            may_try_unknown: false,
+            pending: group_lease.pending,
         };
-        let all =
-            self.candidates(now, group).filter(|(voter, rank, _)| may_take_over(*voter, *rank));
-        let all: Vec<_> = all.map(|(voter, rank, wants)| ((rank, Reverse(voter)), wants)).collect();
-        let best = all.iter().map(|(who, _)| *who).max();
-        let wanting = all.iter().filter(|(_, wants)| *wants).map(|(who, _)| *who).max();
-        let group_lease = self.group_leases.get_mut(&group)?;
-        let Some((rank, Reverse(voter))) = wanting else {
-            group_lease.clear_wanted();
-            return None;
-        };
-        (wanting == best || !group_lease.waits_for_better(now))
-            .then_some((voter, YieldReason::Better(rank)))
+
+        let decision = handover::decide(now, &holder, &self.backups(now, group));
+        self.group_leases.get_mut(&group)?.pending.record(now, decision);
+        match decision {
+            Decision::HandOver { to, why } => Some((to, why)),
+            Decision::Stay(_) | Decision::GiveUp(_) => None,
+        }
+    }
+
+    fn backups(&self, now: Instant, group: LeaseKey) -> Vec<Backup> {
+        let mut backups = Vec::new();
+        for (node, rank, wants) in self.candidates(now, group) {
+            if let Some(heard_at) = self.heard_at(node)
+                && self.can_win(now, group, node)
+            {
+                let eligibility = self.eligibility(now, group, node, rank);
+                backups.push(Backup { node, rank, wants, heard_at, eligibility });
+            }
+        }
+        backups
+    }
+
+    fn eligibility(&self, now: Instant, group: LeaseKey, node: VoterIx, rank: Rank) -> Eligibility {
+        if self.must_wait(now, group, node) {
+            return Eligibility::ByOrder;
+        }
+
+        // A node that has just started does not vote yet. A move for its priority alone can wait.
+        let votes = self.peers[node.index()].head().is_some_and(|head| head.votes);
+        let preempts = self
+            .group_leases
+            .get(&group)
+            .is_some_and(|lease| lease.candidate.takeover.preempt_after.is_some());
+        if preempts && votes && self.moves_first(now, group, node, rank) {
+            Eligibility::ForPreference
+        } else {
+            Eligibility::ForHealth
+        }
     }
 }
 

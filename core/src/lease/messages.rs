@@ -7,7 +7,7 @@ use crate::types::{Instant, ListId, VoterIx};
 use crate::votes::voter::VoteRequest;
 use crate::wire::peer::{Denial, Entry, Message, Payload, Report};
 
-use super::{ChangedGroups, GroupLease, Lease, LeaseKey, YieldReason, group_lease};
+use super::{ChangedGroups, GroupLease, Lease, LeaseKey, YieldReason};
 
 impl Lease {
     /// A session with a new run of `from` began.
@@ -171,6 +171,7 @@ impl Lease {
             | Payload::Hiccup { .. }
             | Payload::Pair(_)
             | Payload::Drain(_)
+            | Payload::Intent(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }
@@ -248,10 +249,12 @@ impl Lease {
     /// can do that.
     pub fn order_move(&mut self, now: Instant, group: impl Into<LeaseKey>, to: VoterIx) -> bool {
         let group = group.into();
-        let group_lease = self.movable_group(now, group, to);
-        let moves =
-            group_lease.map(|lease| lease.move_at = Some((now + group_lease::MOVE_DELAY, to)));
-        moves.is_some()
+        let Some(group_lease) = self.movable_group(now, group, to) else { return false };
+        group_lease.pending.order(now, to);
+
+        // The answer to a renewal shows that the target is awake.
+        group_lease.urgent_since.0 = Some(now);
+        true
     }
 
     /// A group that is kept together with this one is at `to`, or moves there. Returns whether this

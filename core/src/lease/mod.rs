@@ -81,7 +81,8 @@ use lists::AddressLists;
 use peers::NotCompared;
 use unresolved::Proofs;
 
-pub use group_lease::{Candidate, GroupLease, PlainRole, Verdict, YieldReason};
+pub use crate::health::handover::YieldReason;
+pub use group_lease::{Candidate, GroupLease, PlainRole, Verdict};
 pub use lapse::{LONGEST_SUSPENSION, PROBATION, Suspension};
 pub use lending::Borrower;
 pub use membership::Transition;
@@ -680,11 +681,8 @@ impl Lease {
                 self.close_gate(now, group, successor, out);
                 return None;
             }
-            if let Some((_, to)) = group_lease.move_at.take_if(|(at, _)| now >= *at) {
-                group_lease.successor = Some((to, YieldReason::Ordered));
-            }
             let next = group_lease.successor.or_else(|| self.better_partial_holder(now, group));
-            if let Some((to, why)) = next.or_else(|| self.better_candidate(now, group)) {
+            if let Some((to, why)) = next.or_else(|| self.choose_successor(now, group)) {
                 self.group_leases.get_mut(&group)?.successor = Some((to, why));
                 return Some(Verdict::Yield { to, why });
             }

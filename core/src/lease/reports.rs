@@ -49,8 +49,8 @@ fn relevant_part(report: &Report) -> Report {
 }
 
 impl Lease {
-    /// Whether an entry of another voter can change the next step for a group. Grants are not
-    /// covered here: the caller checks whether the group won.
+    /// Whether an entry of another voter can change the next step for a group. The caller checks
+    /// whether a grant has won the group.
     pub(super) fn is_news(
         &self,
         now: Instant,
@@ -59,8 +59,10 @@ impl Lease {
         payload: &Payload,
     ) -> bool {
         match payload {
+            Payload::Grant { .. } => self.group_leases.get(&group).is_some_and(|lease| {
+                lease.pending.awaits_answer() || lease.urgent_since.0.is_some()
+            }),
             Payload::Request { .. }
-            | Payload::Grant { .. }
             | Payload::ConfigHash { .. }
             | Payload::Decision(_)
             | Payload::FencingNote { .. }
@@ -78,6 +80,7 @@ impl Lease {
             | Payload::Hiccup { .. }
             | Payload::Pair(_)
             | Payload::Drain(_)
+            | Payload::Intent(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

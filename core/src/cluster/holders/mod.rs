@@ -21,7 +21,6 @@ use crate::model::event::Action;
 use crate::model::message;
 use crate::model::moves::{Move, PastMove};
 use crate::model::range::{GroupRange, within};
-use crate::model::reason::Reason;
 use crate::model::status::{Note, PeerKind};
 use crate::types::{FilePlace, GroupId, Instant, VoterIx};
 use crate::wire::peer::decisions::Text;
@@ -334,7 +333,7 @@ impl Holders {
         let last = previous.map_or(Instant::BOOT, |(_, since)| since);
         known.given = known.given.filter(|(at, ..)| *at >= last);
         let before = previous.map(|(holder, _)| holder);
-        let goes_on = cause == Cause::Resumed || *group.why() == Reason::Regained;
+        let goes_on = cause == Cause::Resumed || group.is_regained();
         if goes_on && known.last.as_ref().is_some_and(|last| last.to == *name) {
             return;
         }

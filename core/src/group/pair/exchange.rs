@@ -6,9 +6,8 @@ use std::time::Duration;
 use crate::group::addresses::Muted;
 use crate::group::election::Heard;
 use crate::group::out::Out;
-use crate::group::{GATE_INTERVALS, Group, State};
+use crate::group::{GATE_INTERVALS, Group, State, Transition};
 use crate::model::event::Action;
-use crate::model::reason::{Better, Reason};
 use crate::types::{Centis, Family, Instant, Mac, Priority, VoterIx};
 use crate::wire::client_probe::Packet;
 use crate::wire::peer::pair::{Claim, PairContent, PairEntry, PairRole, PairState};
@@ -114,15 +113,10 @@ impl Group {
 
     /// The skew time lets the best of several backups go first. A known successor need not wait.
     fn release_for(&self, peer: &PairPeer) -> PairRole {
-        let is_successor = if let Reason::Ordered { to } = self.why() {
-            *to == peer.name
-        } else {
-            // The other node is about to load the same file, or may have given way, too.
-            let is_mutual = matches!(
-                self.why(),
-                Reason::Reconfigured | Reason::Removed | Reason::Outranked { .. }
-            );
-            self.pair_peers().len() == 1 && !is_mutual
+        let is_mutual = matches!(self.transition(), Transition::Mutual | Transition::GaveWayToDeaf);
+        let is_successor = match self.pairing.successor {
+            Some(successor) => successor == peer.node,
+            None => self.pair_peers().len() == 1 && !is_mutual,
         };
         if is_successor { PairRole::HandedOver } else { PairRole::Released }
     }
@@ -283,7 +277,7 @@ impl Group {
     }
 
     fn hear_holder(&mut self, now: Instant, ix: usize, state: &PairState, out: &mut Out<'_>) {
-        let is_on_trial = matches!(self.why(), Reason::Outranked { how: Better::Deaf, .. });
+        let is_on_trial = self.transition() == Transition::GaveWayToDeaf;
         let answer = self.pairing.surroundings.holder;
         let is_poor = matches!(answer, HolderAnswer::Partial | HolderAnswer::Missing);
         let peer = &mut self.pairing.peers[ix];
@@ -301,6 +295,10 @@ impl Group {
             if !is_on_trial || answer == HolderAnswer::Full {
                 self.observe_successor(now, Some(now), out);
             }
+        } else {
+            // The health of the holder may have changed between two adverts.
+            let (_, theirs) = self.ranks_against(self.pairing.peers[ix].address, state.effective);
+            self.recheck_if_better(now, Some(theirs), out);
         }
     }
 

@@ -21,8 +21,10 @@ mod quiet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::health::handover::Pending;
 use crate::model::decisions::name_hash;
 use crate::types::{Instant, VoterIx};
+use crate::wire::peer::intent::Intent;
 use crate::wire::peer::pair::Claim;
 
 use super::Group;
@@ -66,8 +68,12 @@ pub(crate) struct Pairing {
     pub(crate) group: u64,
     /// The address of this node in the file.
     own_address: Option<IpAddr>,
-    /// The other nodes; none if the file rules a pair out.
-    peers: Vec<PairPeer>,
+    /// The other nodes; none without a key, or with `routers`. With a lease, they only send intents.
+    pub(super) peers: Vec<PairPeer>,
+    pub(super) sent_intent: Option<Intent>,
+    pub(super) pending: Pending,
+    /// The node to which this one has handed the group over.
+    pub(super) successor: Option<VoterIx>,
     claim: Claim,
     quiet: Option<Quiet>,
     surroundings: Surroundings,
@@ -97,6 +103,14 @@ impl Pairing {
     pub(super) fn configure(&mut self, settings: &super::Settings) {
         self.group = name_hash(&settings.config.name);
         self.own_address = Some(settings.own_address);
+
+        let new_number = |node| {
+            let was = self.peers.iter().find(|was| was.node == node)?;
+            Some(settings.pair_peers.iter().find(|is| is.name == was.name)?.node)
+        };
+        self.pending.renumber(new_number);
+        self.successor = self.successor.and_then(new_number);
+
         for was in std::mem::replace(&mut self.peers, settings.pair_peers.clone()) {
             if let Some(is) = self.peers.iter_mut().find(|is| is.name == was.name) {
                 *is = PairPeer { node: is.node, address: is.address, ..was };

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use crate::group::out::Out;
-use crate::group::{AfterRelease, Group};
+use crate::group::{AfterRelease, Group, Transition};
 use crate::model::decisions::name_hash;
 use crate::model::message;
 use crate::model::reason::{LossReason, Reason};
 use crate::types::{Instant, VoterIx};
-use crate::wire::peer::pair::{PairContent, PairRole};
+use crate::wire::peer::pair::PairContent;
+
+use super::PairPeer;
 
 impl Group {
     /// Takes what another node has sent about the group.
@@ -40,14 +42,11 @@ impl Group {
             PairContent::Move(to) => {
                 match self.pair_peers().iter().find(|peer| name_hash(&peer.name) == to) {
                     None => self.watch_gap(now),
-                    Some(peer) => {
-                        if may_release
-                            && peer.state(now).is_some_and(|s| s.role == PairRole::Backup)
-                        {
-                            let why = Reason::Ordered { to: peer.name.clone() };
-                            self.release(now, AfterRelease::Backup, why, out);
-                        }
+                    Some(&PairPeer { node, .. }) if may_release => {
+                        self.pairing.pending.order(now, node);
+                        self.ask_for_states();
                     }
+                    Some(_) => {}
                 }
             }
             PairContent::Drill if may_release => {
@@ -61,7 +60,7 @@ impl Group {
     }
 
     pub(in crate::group) fn is_in_drill(&self) -> bool {
-        matches!(self.why(), Reason::LeaseLost { why: LossReason::Drill, .. })
+        self.transition() == Transition::Drill
     }
 
     /// How much longer than usual this host waits after a release, because the other node has to
@@ -73,8 +72,7 @@ impl Group {
 
     /// Whether another node answers for the addresses, but cannot be told anything.
     pub(in crate::group) fn has_hidden_rival(&self, now: Instant) -> bool {
-        let hears =
-            |peer: &super::PairPeer| peer.state(now).is_some_and(|state| state.gets_messages);
+        let hears = |peer: &PairPeer| peer.state(now).is_some_and(|state| state.gets_messages);
         self.may_be_paired() && self.has_peer_conflict(now) && !self.pair_peers().iter().any(hears)
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::config;
 use crate::health::rank::Rank;
 use crate::types::{Centis, Family, Instant, VoterIx};
+use crate::wire::peer::intent::Intent;
 use crate::wire::peer::pair::{Adverts, PairState};
 
 use super::CONTACT_TIME;
@@ -57,6 +58,8 @@ pub(crate) struct PairPeer {
     pub(super) contest: Streak,
     /// It fails the client probe, and cannot be told so.
     pub(super) is_disproved: bool,
+    /// `None` until its current run has sent one.
+    pub(in crate::group) intent: Option<Intent>,
     /// The last state that it was sent.
     pub(super) sent: Option<PairState>,
 }
@@ -74,6 +77,7 @@ impl PairPeer {
             adverts: Default::default(),
             contest: Streak::default(),
             is_disproved: false,
+            intent: None,
             sent: None,
         }
     }
@@ -87,6 +91,11 @@ impl PairPeer {
     pub(crate) fn state(&self, now: Instant) -> Option<PairState> {
         let (at, state) = self.last_state?;
         (now < at + SILENCE).then_some(state)
+    }
+
+    /// When its last state arrived.
+    pub(in crate::group) fn heard_at(&self) -> Option<Instant> {
+        self.last_state.map(|(at, _)| at)
     }
 
     pub(crate) fn rank(state: &PairState) -> Rank {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::group::Group;
 use crate::group::addresses::Muted;
+use crate::health::handover::Pending;
 use crate::model::reason::Reason;
 use crate::types::{IfIndex, Instant, VoterIx};
 use crate::wire::peer::pair::{Claim, PairRole};
@@ -46,6 +47,8 @@ impl Group {
                     && self.pairing.surroundings.holder == HolderAnswer::Lost)
                 && !self.pair_peers().iter().any(|peer| peer.is_disproved);
         self.pairing.lapsed_at = None;
+        self.pairing.pending = Pending::default();
+        self.pairing.successor = None;
         if !is_blind {
             let goes_on = matches!(why, Reason::Resumed | Reason::Regained);
             self.pairing.claim = if goes_on { Claim::Established } else { Claim::Announced };
@@ -114,14 +117,13 @@ impl Group {
 
     /// When the vipd of another node was last known to run. Its gate is open only while it does.
     pub(crate) fn pair_heard_at(&self, node: VoterIx) -> Option<Instant> {
-        let state_at = self.pair_peer(node)?.last_state.map(|(at, _)| at);
+        let state_at = self.pair_peer(node)?.heard_at();
         state_at.max(self.pairing.echo_at)
     }
 
     /// Whether the host that this one has replaced may still answer for the addresses.
     pub(in crate::group) fn may_have_rival(&self, now: Instant) -> bool {
-        let is_new =
-            matches!(self.why(), Reason::Silent { .. }) && now < self.since() + 2 * CONTACT_TIME;
+        let is_new = self.has_replaced_silent_holder() && now < self.since() + 2 * CONTACT_TIME;
         self.addresses.muted == Muted::All || (is_new && self.is_paired())
     }
 

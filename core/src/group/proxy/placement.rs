@@ -8,7 +8,6 @@ use crate::group::out::Out;
 use crate::health::proxy_checks::ProxyPhase;
 use crate::model::event::Action;
 use crate::model::message;
-use crate::model::reason::Reason;
 use crate::types::Instant;
 
 use super::{ProxySupervisor, State};
@@ -92,7 +91,7 @@ impl Group {
     /// A proxy that belongs only on the holder starts after the old holder has stopped it. A host
     /// that is lost cannot say so.
     fn await_old_holder(&mut self, now: Instant, out: &mut Out<'_>) {
-        let may_wait = self.is_active() && !matches!(self.why(), Reason::Silent { .. });
+        let may_wait = self.is_active() && !self.has_replaced_silent_holder();
         let since = self.since();
         let Some(proxy) = &mut self.proxy else { return };
         let until = since + proxy.config.stop_timeout + KILL_TIME;

@@ -36,6 +36,7 @@
 //! 30 hiccup         group 8, silence 4, seconds ago 8
 //! 31 pair           see `pair`
 //! 32 drain          see `drain`
+//! 33 intent         see `intent`
 //! 14 stopped, 19 drill, 21 lend, 22 borrowed, 26 restarting, 29 long restarts   nothing
 //! ```
 //!
@@ -56,7 +57,7 @@ use std::time::Duration;
 use super::power::{PowerGoal, Wanted};
 use super::{
     Addresses, Denial, Entry, Head, Message, Payload, Report, Unresolved, client_probe, decisions,
-    drain, health, moved, pair,
+    drain, health, intent, moved, pair,
 };
 use crate::types::{Digest, GateId, Instant, ListId, Priority, VoterIx, Voters};
 
@@ -103,6 +104,7 @@ const LONG_RESTARTS: u8 = 29;
 const HICCUP: u8 = 30;
 const PAIR: u8 = 31;
 const DRAIN: u8 = 32;
+const INTENT: u8 = 33;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -292,6 +294,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
         Payload::ClientProbe(report) => put_probe_report(&report, out),
         Payload::Pair(entry) => put_pair(&entry, out),
         Payload::Drain(entry) => put_drain(&entry, out),
+        Payload::Intent(intent) => put_intent(&intent, out),
         Payload::ListQuery => out.push(LIST_QUERY),
         Payload::Addresses(some) => put_addresses(&some, out),
         Payload::Unresolved(unresolved) => {
@@ -347,6 +350,11 @@ fn put_moved(moved: &moved::Moved, out: &mut Vec<u8>) {
 fn put_drain(entry: &drain::DrainEntry, out: &mut Vec<u8>) {
     out.push(DRAIN);
     drain::put(entry, out);
+}
+
+fn put_intent(entry: &intent::Intent, out: &mut Vec<u8>) {
+    out.push(INTENT);
+    intent::put(entry, out);
 }
 
 fn put_pair(entry: &pair::PairEntry, out: &mut Vec<u8>) {
@@ -622,6 +630,7 @@ impl Input<'_> {
             MOVED => Payload::Moved(moved::take(self)?),
             PAIR => Payload::Pair(pair::take(self)?),
             DRAIN => Payload::Drain(drain::take(self)?),
+            INTENT => Payload::Intent(intent::take(self)?),
             _ => return Err(Malformed::Kind(kind)),
         };
         Ok(Entry { list, payload })

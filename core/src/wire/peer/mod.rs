@@ -11,6 +11,7 @@
 //! * [`client_probe`]: what a node sees on the networks of the clients.
 //! * [`moved`]: why a group moved.
 //! * [`pair`]: the state of a group without a lease.
+//! * [`intent`]: what the holder needs to decide on a handover.
 //! * [`drain`]: a graceful move.
 //! * [`record`]: who votes.
 //! * [`channel`]: authenticates datagrams, and drops old and repeated ones.
@@ -26,6 +27,7 @@ mod datagram;
 pub mod decisions;
 pub mod drain;
 pub mod health;
+pub mod intent;
 pub mod keys;
 mod link;
 pub mod moved;
@@ -238,6 +240,8 @@ pub enum Payload {
     Pair(pair::PairEntry),
     /// About a graceful move of a group, which is named inside.
     Drain(drain::DrainEntry),
+    /// About the next handover of a group, which is named inside.
+    Intent(intent::Intent),
 }
 
 /// Some of the addresses of a list. A voter that has received all of them knows the list, because

@@ -75,6 +75,7 @@ impl Message {
                 | Payload::Hiccup { .. }
                 | Payload::Pair(_)
                 | Payload::Drain(_)
+                | Payload::Intent(_)
                 | Payload::FencingTurn { .. } => {}
             }
         }
