@@ -19,7 +19,7 @@ use crate::config::{self, Change, Config, Proxy, Transport};
 use crate::fencing::self_fence::SelfFence;
 use crate::fencing::{self, Fencing};
 use crate::group::Group;
-use crate::health::check::CheckResult;
+use crate::health::check::{CheckResult, CheckState};
 use crate::host::{Host, interfaces, presence};
 use crate::lease::{LONGEST_SUSPENSION, Lease, PlainRole, Verdict};
 use crate::links::arp::ArpBudget;
@@ -996,18 +996,18 @@ impl Node {
 
     /// Passes the result of a check to its groups, and logs a change once.
     fn on_check_result(&mut self, now: Instant, result: &CheckResult, out: &mut Vec<Action>) {
-        let effect =
-            self.host.config().all_checks().find(|c| *c.name == *result.name).map(|c| c.effect);
-        let mut is_first = None;
-        self.host
-            .each_group(out, |group, out| is_first = group.checked(now, result, out).or(is_first));
-        let (Some(effect), Some(first)) = (effect, is_first) else { return };
+        let mut change = None;
+        self.host.each_group(out, |group, out| {
+            change = group.checked(now, result, out).or(change.take())
+        });
+        let Some((CheckState { effect, verdict, .. }, first)) = change else { return };
+
         self.peer_health.mark_changed();
         if matches!(effect, config::Effect::Require | config::Effect::Role) {
             self.lifecycle.record_decision(now);
         }
-        if !(first && result.verdict == Some(true)) {
-            let (check, found, verdict) = (&*result.name, &*result.found, result.verdict);
+        if !(first && verdict == Some(true)) {
+            let (check, found) = (&*result.name, &*result.found);
             out.push(Action::note(now, message::Check::Changed { check, found, verdict, effect }));
         }
     }

@@ -36,10 +36,15 @@ impl Group {
         self.health.penalty().max(self.proxy.as_ref().map_or(0, ProxySupervisor::penalty))
     }
 
+    /// Whether this host serves the group, or is about to go on serving it.
+    pub(super) fn has_clients(&self) -> bool {
+        self.is_active() || self.is_resuming() || self.is_suspended()
+    }
+
     /// The required check that forbids this host to serve. A holder under maintenance gives up only
     /// for the role of a database.
     pub(crate) fn unmet_requirement(&self) -> Option<&CheckState> {
-        let holds = self.is_active() || self.is_resuming() || self.is_suspended();
+        let holds = self.has_clients();
         let is_left_alone = holds && self.is_in_maintenance();
         self.health.unmet(holds).find(|check| !is_left_alone || check.effect == Effect::Role)
     }
@@ -233,14 +238,16 @@ impl Group {
         self.health.is_confirmed() && self.affinity.is_confirmed()
     }
 
-    /// Takes the result of a check. If the verdict changed, returns whether this was the check's
-    /// first run.
+    /// Takes the result of a check. If the verdict changed, returns the check, and whether this was
+    /// its first run.
     pub(crate) fn checked(
         &mut self,
         now: Instant,
         result: &CheckResult,
         out: &mut Out<'_>,
-    ) -> Option<bool> {
+    ) -> Option<(CheckState, bool)> {
+        let result = &self.health.interpret(result, self.has_clients())?;
+
         self.update_proxy_checks(now, out);
         let was_confirmed = self.health.is_confirmed();
         let change = self.health.record(now, result);
@@ -261,7 +268,7 @@ impl Group {
             self.elections.iter_mut().for_each(|e| e.shorten_down_timer(now));
         }
         self.settle(now, out);
-        change.map(|(_, first)| first)
+        change
     }
 
     /// This host has no network during `interruption`. A holder is not replaced for checks that fail

@@ -331,6 +331,26 @@ impl Health {
         sum.min(Rank::UNFIT - 1)
     }
 
+    /// How a result counts on this host; `None` if it does not count.
+    ///
+    /// A failed first run is no verdict yet. A host that does not hold the group takes it for one, so
+    /// that it is ready quickly. A holder waits for the verdict, because it has clients to lose,
+    /// unless a required check has got a clear answer.
+    pub(crate) fn interpret(&self, result: &CheckResult, holds: bool) -> Option<CheckResult> {
+        let check = self.get(&result.name)?;
+        let is_early_failure =
+            result.passed == Some(false) && result.verdict.is_none() && check.built_in().is_empty();
+        if !is_early_failure {
+            return Some(result.clone());
+        }
+
+        let forbids_serving = check.is_required() && result.silent_since.is_none();
+        if holds && !forbids_serving {
+            return None;
+        }
+        Some(CheckResult { verdict: Some(false), ..result.clone() })
+    }
+
     /// Stores a result. If the verdict changed, returns the check, and whether this was its first
     /// run.
     pub(crate) fn record(

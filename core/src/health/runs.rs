@@ -96,8 +96,8 @@ impl CheckRuns {
     }
 }
 
-/// Turns single runs into a verdict: a number of equal runs in a row (rise or fall) changes it. The
-/// first run only decides the first verdict, so that a starting host is ready quickly.
+/// Turns single runs into a verdict: a number of equal runs in a row (rise or fall) changes it. Before
+/// the first verdict, one passing run is enough, but a failure needs as many runs as later.
 ///
 /// It also selects the runs to report to the core: those that change the verdict, and after a
 /// request each one until one passes.
@@ -139,7 +139,7 @@ impl Debounce {
         }
     }
 
-    /// The verdict; `None` before the first run, and while the latest runs have no result.
+    /// The verdict; `None` before the first one, and while the latest runs have no result.
     pub fn verdict(&self) -> Option<bool> {
         self.verdict.filter(|_| self.unknown_runs < self.fall.max(1))
     }
@@ -191,13 +191,17 @@ impl Debounce {
     /// The time until the next run. It is short after the first failures, to reach a verdict soon.
     /// It is not shortened for a recovering check: passing for a moment is no recovery.
     pub fn pause(&self, interval: Duration, fast: Duration) -> Duration {
-        let falls = self.verdict == Some(true) && self.contrary_runs > 0;
+        let falls = self.verdict != Some(false) && self.contrary_runs > 0;
         if falls { fast } else { interval }
     }
 
     /// Counts a run that has a result.
     fn count(&mut self, passed: bool, may_decide: bool) {
-        let verdict = *self.verdict.get_or_insert(passed);
+        if passed {
+            self.verdict.get_or_insert(true);
+        }
+
+        let verdict = self.verdict.unwrap_or(true);
         self.contrary_runs = if passed == verdict { 0 } else { self.contrary_runs + 1 };
         let needed = if verdict { self.fall } else { self.rise };
         if may_decide && self.contrary_runs >= needed.max(1) {
