@@ -235,7 +235,7 @@ impl Group {
 
     /// Whether this backup has confirmed that it is healthier than the holder.
     pub(super) fn is_confirmed(&self) -> bool {
-        self.health.is_confirmed() && self.affinity.is_confirmed()
+        self.health.is_confirmed() && self.affinity.is_confirmed() && !self.lacks_proxy()
     }
 
     /// Takes the result of a check. If the verdict changed, returns the check, and whether this was
@@ -251,6 +251,11 @@ impl Group {
         self.update_proxy_checks(now, out);
         let was_confirmed = self.health.is_confirmed();
         let change = self.health.record(now, result);
+        if change.is_some() && self.health.is_confirmed() {
+            // This host may no longer be the healthier one.
+            self.recheck_if_better(now, self.holder_rank, out);
+        }
+
         let waiting = self.state() == State::Init { start_at: None } && !self.stopping;
         if waiting && self.ready.is_ok() && !self.is_resuming() {
             // Hooks must not hear of a backup first if its check fails from the start.

@@ -184,7 +184,7 @@ pub(crate) struct Health {
 #[derive(Clone, Debug)]
 struct Recheck {
     since: Instant,
-    /// The checks that have not yet run again without a failure.
+    /// The checks that have neither passed again nor reached a failing verdict.
     pending: Vec<Box<str>>,
 }
 
@@ -359,9 +359,13 @@ impl Health {
         result: &CheckResult,
     ) -> Option<(CheckState, bool)> {
         let check = self.checks.iter_mut().find(|k| k.name == result.name)?;
+
+        // A check that has failed meanwhile is settled, too: the rank now shows its effect.
+        let is_settled = |since| {
+            result.verdict == Some(false) || (result.passed != Some(false) && result.began >= since)
+        };
         if let Some(recheck) = &mut self.recheck
-            && result.passed != Some(false)
-            && result.began >= recheck.since
+            && is_settled(recheck.since)
         {
             recheck.pending.retain(|name| *name != result.name);
         }
@@ -459,10 +463,12 @@ impl Health {
         Some(pending).filter(|pending| !pending.is_empty())
     }
 
-    /// Whether all checks that passed before have passed again since a less healthy holder was
-    /// seen.
+    /// Whether all checks that passed before have been repeated since a less healthy holder was
+    /// seen, and the rank of this host shows every failure.
     pub(crate) fn is_confirmed(&self) -> bool {
+        let is_hidden = |k: &CheckState| !k.ran || (k.verdict == Some(false) && !k.is_counted());
         self.recheck.as_ref().is_some_and(|c| c.pending.is_empty())
+            && !self.ranking().any(is_hidden)
     }
 }
 
