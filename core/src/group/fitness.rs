@@ -99,6 +99,12 @@ impl Group {
 
     /// Clients must not wait for the recovery delay of this host while the holder fails.
     fn hasten_recovery(&mut self, now: Instant, holder: Rank) {
+        if holder.is_unfit()
+            && let Some(proxy) = &mut self.proxy
+        {
+            proxy.offer_another_try(now);
+        }
+
         let penalty = self.penalty();
         let is_healthier =
             Rank::new(self.priority, penalty).is_healthier(holder, self.config.stickiness);

@@ -18,6 +18,9 @@ use crate::wire::peer::health::ProxyState;
 
 use standing::{RESTART_GAP, Standing};
 
+/// See [`ProxySupervisor::offer_another_try`]. Each try moves the addresses.
+const TRY_AGAIN_AFTER: Duration = Duration::from_mins(1);
+
 /// The proxy of one group.
 #[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Debug)]
@@ -429,6 +432,17 @@ impl ProxySupervisor {
         if self.standing_ends_at().is_some_and(|at| now >= at) {
             let is_restarting = matches!(self.standing, Standing::Restarting { .. });
             self.standing = if is_restarting { Standing::RestartOverdue } else { Standing::GOOD };
+        }
+    }
+
+    /// The holder cannot serve. A proxy that has failed here and must not run on a backup may have
+    /// been repaired since, and only a try can show that.
+    pub(crate) fn offer_another_try(&mut self, now: Instant) {
+        if let Standing::Failed { at, gap, .. } = self.standing
+            && let Some(until) = self.standing_ends_at()
+            && now >= at + TRY_AGAIN_AFTER
+        {
+            self.standing = Standing::OnTrial { until, gap };
         }
     }
 
