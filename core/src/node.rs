@@ -21,7 +21,7 @@ use crate::fencing::{self, Fencing};
 use crate::group::Group;
 use crate::health::check::{CheckResult, CheckState};
 use crate::host::{Host, interfaces, presence};
-use crate::lease::{LONGEST_SUSPENSION, Lease, PlainRole, Verdict};
+use crate::lease::{LONGEST_ISOLATION, Lease, PlainRole, Verdict};
 use crate::links::arp::ArpBudget;
 use crate::model::drain::DrainEvent;
 use crate::model::event::{
@@ -478,6 +478,12 @@ impl Node {
         if self.drains.update(&self.lifecycle, &mut self.stale_sessions, &mut step) {
             touched = EVERY_GROUP;
         }
+        if !self.pairs.hears_anybody(now) {
+            let (groups, out) = self.host.groups_and_out(out);
+            groups
+                .range_mut(within(&touched))
+                .for_each(|(_, group)| group.prolong_suspension(now, &out));
+        }
         moves::probe_gaps(&mut self.host, now, out);
         self.holders.update(&self.host, &self.fencing, now, &touched, out);
         self.arp_moves.update(&self.host, &self.holders, now, &touched, &mut self.arp);
@@ -785,7 +791,7 @@ impl Node {
         out: &mut Vec<Action>,
     ) -> GroupRange {
         if let Some(silence) = self.host.lease().and_then(|lease| lease.lost_contact(now, from)) {
-            let since = now.before(silence.min(LONGEST_SUSPENSION));
+            let since = now.before(silence.min(LONGEST_ISOLATION));
             self.host.each_group(out, |group, out| group.excuse_checks(now, since..now, out));
         }
         self.fencing.receive(&self.host, now, from, message, out);

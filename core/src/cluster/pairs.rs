@@ -56,6 +56,11 @@ impl Pairs {
         self.contacts.get(&node).copied()
     }
 
+    /// Whether the messages of any other voter arrive.
+    pub(crate) fn hears_anybody(&self, now: Instant) -> bool {
+        self.contacts.values().any(|contact| contact.is_running(now))
+    }
+
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.round_at
     }

@@ -118,6 +118,15 @@ impl Group {
         self.settle_connections(now, out);
     }
 
+    /// No other voter is heard. If nothing else answers either, the switch may be out for all hosts.
+    pub(crate) fn prolong_suspension(&mut self, now: Instant, out: &Out<'_>) {
+        let Connections::Kept { suspension, .. } = &mut self.connections else { return };
+        let has_no_link = self.ready.as_ref().is_err_and(|why| out.links.is_link_fault(why));
+        if has_no_link || self.pairing.surroundings.is_isolated {
+            suspension.prolong(now);
+        }
+    }
+
     /// This host is in contact with the others again.
     fn finish_lapse(&mut self, now: Instant) {
         if let Some(since) = self.lapsed_since.take() {

@@ -83,7 +83,7 @@ use unresolved::Proofs;
 
 pub use crate::health::handover::YieldReason;
 pub use group_lease::{Candidate, GroupLease, PlainRole, Verdict};
-pub use lapse::{LONGEST_SUSPENSION, PROBATION, Suspension};
+pub use lapse::{LONGEST_ISOLATION, LONGEST_SUSPENSION, PROBATION, Suspension};
 pub use lending::Borrower;
 pub use membership::Transition;
 pub use peers::Peer;

@@ -76,7 +76,7 @@ pub(crate) struct Pairing {
     pub(super) successor: Option<VoterIx>,
     claim: Claim,
     quiet: Option<Quiet>,
-    surroundings: Surroundings,
+    pub(super) surroundings: Surroundings,
     /// The client probe is to ask the other machines at once.
     needs_probe: bool,
     /// Since when no machine has answered this host.

@@ -15,10 +15,12 @@ use crate::wire::peer::{Denial, Report};
 
 use super::{GroupLease, Lease, LeaseKey, peers};
 
-pub use suspension::{LONGEST_SUSPENSION, PROBATION, Suspension};
+pub use suspension::{LONGEST_ISOLATION, LONGEST_SUSPENSION, PROBATION, Suspension};
 
 /// The first chance lasts as long as contact was lost, up to this. Hosts do not all return at once.
 const LONGEST_FIRST_CHANCE: Duration = Duration::from_millis(500);
+/// After a long outage, the hosts need ARP and the channel again, and each tries once a second.
+const FIRST_CHANCE_AFTER_OUTAGE: Duration = Duration::from_secs(2);
 
 /// The node that held a group last, which may be this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +63,9 @@ impl Lease {
         if !self.has_contact(now) {
             return;
         }
-        let first_chance_until = now + silence.min(LONGEST_FIRST_CHANCE);
+        let is_long = silence > LONGEST_SUSPENSION;
+        let first_chance_until = now
+            + if is_long { FIRST_CHANCE_AFTER_OUTAGE } else { silence.min(LONGEST_FIRST_CHANCE) };
         self.reunion.0 = Reunion { at: now, first_chance_until };
         for group_lease in self.group_leases.values_mut() {
             if group_lease.last_holder.0.is_some_and(|last| last.node == self.me) {
@@ -82,7 +86,7 @@ impl Lease {
         if last.node != self.me && self.heard_at(last.node).is_none() {
             return None;
         }
-        let mut until = last.until + LONGEST_SUSPENSION;
+        let mut until = last.until + LONGEST_ISOLATION;
         if self.has_contact(now) {
             let Reunion { at, first_chance_until } = self.reunion.0;
             // It has had its chance. Earlier reports may have waited in a queue during the pause.
