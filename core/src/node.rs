@@ -905,6 +905,7 @@ impl Node {
 
     fn update_lease(&mut self, now: Instant, place: FilePlace, id: GroupId, out: &mut Vec<Action>) {
         let gate = self.gate.problem().is_none();
+        group_leases::confirm_holder(&mut self.host, now, place);
         for _ in 0..MAX_VERDICTS {
             self.show_holder(now, place, id, out);
             self.affinity.rejoin_partners(&mut self.host, now, place);

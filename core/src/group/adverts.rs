@@ -146,7 +146,10 @@ impl Group {
                 {
                     self.note_advert(now, from, message::Advert::Rival(Some(advert.priority)), out);
                 }
-                self.addresses.announce_again(now);
+                if is_late_release {
+                    self.end_rivalry(from);
+                }
+                self.announce_against_rival(now);
             }
         }
     }

@@ -92,6 +92,28 @@ impl Group {
         }
     }
 
+    /// Clients may have learned the hardware address of another machine, so this holder announces its
+    /// own. With a lease it first asks the voters: if its clock has stood still, the other machine is
+    /// the rightful holder, and an announcement would cut the connections there.
+    pub(super) fn announce_against_rival(&mut self, now: Instant) {
+        if self.is_leased() {
+            self.rival_seen_at.get_or_insert(now);
+        } else {
+            self.addresses.announce_again(now);
+        }
+    }
+
+    /// Since when an announcement waits for a renewal of the lease.
+    pub(crate) fn rival_seen_at(&self) -> Option<Instant> {
+        self.rival_seen_at
+    }
+
+    /// The voters have granted that renewal.
+    pub(crate) fn announce_as_confirmed(&mut self, now: Instant) {
+        self.rival_seen_at = None;
+        self.addresses.announce_again(now);
+    }
+
     /// When an advert that is planned for `at` is sent. With a lease it decides nothing, so it waits for
     /// the next renewal, which wakes all hosts anyway. On average, the interval stays the same.
     pub(super) fn advert_due(&self, at: Instant, renew: Option<Duration>) -> Instant {

@@ -120,6 +120,8 @@ pub(crate) struct Group {
     pub(crate) may_drain: bool,
     /// After a lapse, until this host is in contact again: when it last renewed the lease.
     lapsed_since: Option<Instant>,
+    /// See [`Group::announce_against_rival`].
+    rival_seen_at: Option<Instant>,
     /// See [`Group::take_hiccup`].
     hiccup: Option<Duration>,
     /// [`Group::deadline`] after the last step that changed the group.
@@ -185,6 +187,7 @@ impl Group {
             connections: Connections::Normal,
             may_drain: false,
             lapsed_since: None,
+            rival_seen_at: None,
             hiccup: None,
             lifecycle: Lifecycle::new(now, State::Init { start_at: None }, Reason::Starting),
             removal: Removal::None,
@@ -649,7 +652,7 @@ impl Group {
             self.reassert_family(now, self.elections[ix].family, own, out);
         }
         self.await_contact(now);
-        self.addresses.announce_again(now);
+        self.announce_against_rival(now);
     }
 
     /// Advertises out of turn, unless that was just done.
@@ -687,6 +690,7 @@ impl Group {
         if !want {
             self.end_quiet(now);
             self.gap.forget();
+            self.rival_seen_at = None;
         }
         let fault = self.ready.as_ref().err();
         self.note(now, message::Group::Entered { role: self.role(), why: self.why(), fault }, out);

@@ -9,6 +9,7 @@ use crate::types::{AddressIx, Family, Instant, Mac, Priority, Version};
 use crate::wire::vrrp::{self, Advert, Meta};
 
 use super::Group;
+use super::anomalies::Anomaly;
 use super::out::Out;
 
 impl Group {
@@ -188,7 +189,7 @@ impl Group {
         }
         self.anomalies.conflicting_mac = Some(mac);
         let peer = out.peers.iter().find(|peer| peer.has(mac));
-        self.anomalies.is_conflict_with_peer = !self.pair_peers().is_empty() && peer.is_some();
+        self.anomalies.is_conflict_with_peer = self.has_peers() && peer.is_some();
         if self.anomalies.is_conflict_with_peer {
             self.tolerate_peer(now);
         }
@@ -200,6 +201,21 @@ impl Group {
                 Some(_) | None => self.note(now, message::Neighbour::ConflictSeen { ip, mac }, out),
             }
         }
-        self.addresses.announce_again(now);
+        self.announce_against_rival(now);
+    }
+
+    /// Another node has this hardware address. A node that was paused may have been seen with the
+    /// virtual address before that was known.
+    pub(crate) fn recognize_peer(&mut self, mac: Mac) {
+        self.anomalies.is_conflict_with_peer |=
+            self.has_peers() && self.anomalies.conflicting_mac == Some(mac);
+    }
+
+    /// Another node, which advertises from this address, says that it has closed its gate.
+    pub(super) fn end_rivalry(&mut self, from: IpAddr) {
+        self.anomalies.rival.end(from);
+        if self.anomalies.is_conflict_with_peer {
+            self.anomalies.conflict = Anomaly::default();
+        }
     }
 }

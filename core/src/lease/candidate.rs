@@ -71,6 +71,17 @@ impl Lease {
         }
     }
 
+    /// Whether a majority has granted a request that this holder has sent since then. If not, such a
+    /// request is sent out of turn.
+    pub(crate) fn confirm_holding(&mut self, group: impl Into<LeaseKey>, since: Instant) -> bool {
+        let Some(group_lease) = self.group_leases.get_mut(&group.into()) else { return false };
+        let is_confirmed = group_lease.granted_request.0 >= since;
+        if !is_confirmed {
+            group_lease.urgent_since.0.get_or_insert(since);
+        }
+        is_confirmed
+    }
+
     /// A voter became reachable: repeats the requests for held groups that lack a majority. A
     /// restarted daemon sent its first requests before it had any session, and its lease may end
     /// before the next renewal.
@@ -154,6 +165,7 @@ impl Lease {
                 group_lease.lapsed = group_lease.last_holder.clone();
             }
             group_lease.urgent_since.0.take_if(|since| asked >= *since);
+            group_lease.granted_request.0 = asked;
             group_lease.answer_time.0 = now.since(asked);
             let due = group_lease.renewal_due.0.replace(next_due);
             if let Some(due) = due.filter(|due| asked >= *due) {

@@ -147,6 +147,8 @@ pub struct GroupLease {
     pub(super) replaced: NotCompared<Option<Grant>>,
     /// When the next renewal is due, while this node holds the group.
     pub(super) renewal_due: NotCompared<Option<Instant>>,
+    /// When the last request was sent that got a majority.
+    pub(super) granted_request: NotCompared<Instant>,
     /// How long the last granted request took to get its majority.
     pub(super) answer_time: NotCompared<Duration>,
     pub(super) last_holder: NotCompared<Option<LastHolder>>,
@@ -195,6 +197,7 @@ impl GroupLease {
             pending: Pending::default(),
             urgent_since: NotCompared(None),
             renewal_due: NotCompared(None),
+            granted_request: NotCompared::default(),
             answer_time: NotCompared::default(),
             last_holder: NotCompared(None),
             lapsed: NotCompared(None),

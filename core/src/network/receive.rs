@@ -136,6 +136,10 @@ pub(crate) fn other_neighbour(
         });
         return;
     }
+    if host.peers.iter().any(|peer| peer.ip == ip && !peer.has(mac)) {
+        host.groups_mut(&EVERY_GROUP).for_each(|group| group.recognize_peer(mac));
+    }
+
     let Some(peer) = host.peers.iter_mut().find(|p| p.ip == ip) else { return };
     match peer.answered(now, mac) {
         Change::None | Change::Found | Change::Lost => return,

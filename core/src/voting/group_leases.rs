@@ -159,6 +159,16 @@ fn lease_setup(host: &Host) -> Setup {
     Setup { gate, group_ids: host.order().to_vec(), ..Setup::new(host.config(), me, host.run()) }
 }
 
+/// Lets a holder that has seen a rival announce the addresses, once the voters have confirmed it.
+pub(crate) fn confirm_holder(host: &mut Host, now: Instant, place: FilePlace) {
+    if let Some(since) = host.group_at(place).and_then(Group::rival_seen_at)
+        && host.lease_mut().is_some_and(|lease| lease.confirm_holding(place, since))
+        && let Some(group) = host.group_at_mut(place)
+    {
+        group.announce_as_confirmed(now);
+    }
+}
+
 pub(crate) fn on_duplicate_peer(
     host: &mut Host,
     now: Instant,

@@ -41,6 +41,11 @@ const REST: u32 = 50;
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the kernel may take to list connections.
 const LIMIT: Duration = Duration::from_secs(2);
+/// For this long after a takeover, lists of the previous holder are expected.
+const LATE_LISTS: Duration = Duration::from_secs(5);
+/// A later list shows a second holder. Its clients are left alone for this long, because this host
+/// may have been paused and be the one that must give way.
+const RIVAL_DELAY: Duration = Duration::from_secs(1);
 /// Resets within this time are reported in one note.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
@@ -53,6 +58,8 @@ pub(crate) struct ClientConnections {
 #[derive(Debug, Default)]
 struct State {
     held: BTreeSet<IpAddr>,
+    /// When this host last took an address over.
+    taken_at: Instant,
     table: ConnectionTable,
     /// Those of the table that end in a container.
     published: Vec<Connection>,
@@ -269,7 +276,8 @@ impl State {
                             .extend(addresses.filter(|ip| self.released.contains(ip)));
                         // This host serves the address already: the list came late.
                         new.retain(|connection| self.held.contains(&connection.ip()));
-                        self.reset(now, new);
+                        let is_expected = now < self.taken_at + LATE_LISTS;
+                        self.reset(if is_expected { now } else { now + RIVAL_DELAY }, new);
                     }
                     Err(_) => self.malformed += 1,
                 }
@@ -296,6 +304,7 @@ impl State {
             match change {
                 Change::Taken(from) => {
                     resets_from = resets_from.max(from);
+                    self.taken_at = now;
                     taken.insert(ip);
                     self.held.insert(ip);
                 }
@@ -384,7 +393,11 @@ impl State {
         }
         let waiting = self.resets.waiting() > 0;
         let is_over = |report: &mut ResetReport| !waiting && now >= report.since + REPORT_AFTER;
-        self.report.take_if(is_over).map(|report| report.note(now))
+        let report = self.report.take_if(is_over)?;
+
+        // The address may have left before the first reset was due.
+        let is_empty = report.sent + report.failed + report.left_out == 0;
+        if is_empty { None } else { Some(report.note(now)) }
     }
 
     /// The node that has the connections to a group, and how many there are.

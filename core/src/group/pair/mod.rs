@@ -125,6 +125,11 @@ impl Group {
         if self.is_leased() { &[] } else { &self.pairing.peers }
     }
 
+    /// Whether the other nodes report to this one, with a lease or as a pair.
+    pub(super) fn has_peers(&self) -> bool {
+        !self.pairing.peers.is_empty()
+    }
+
     pub(crate) fn pair_peer(&self, node: VoterIx) -> Option<&PairPeer> {
         self.pair_peers().iter().find(|peer| peer.node == node)
     }
