@@ -98,6 +98,11 @@ impl Peer {
         self.mac == Some(mac)
     }
 
+    /// Whether its hardware address is known.
+    pub(crate) fn is_located(&self) -> bool {
+        self.mac.is_some()
+    }
+
     /// Sends a probe if one is due. Called with each advert of a holder on the interface.
     pub(crate) fn probe(
         &mut self,

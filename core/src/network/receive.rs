@@ -111,6 +111,7 @@ pub(crate) fn neighbour(
         if ip.is_ipv6() {
             group.gap.answered(now, ip);
         }
+        group.follow_unheard_holder(now, mac, out);
         group.note_address_conflict(now, slot, ip, mac, out);
     });
     id..=id

@@ -63,6 +63,12 @@ impl Group {
 
     /// Call this at the end of each step that may have changed the group.
     pub(crate) fn send_state(&mut self, now: Instant, out: &mut Vec<Action>) {
+        if !self.pair_peers().is_empty() && self.may_take() {
+            self.pairing.able_since.get_or_insert(now);
+        } else {
+            self.pairing.able_since = None;
+        }
+
         let why = std::mem::take(&mut self.pairing.outgoing);
         for ix in 0..self.pair_peers().len() {
             let mut state = self.state_for(now, &self.pairing.peers[ix]);
@@ -182,11 +188,14 @@ impl Group {
         if self.is_active() {
             return;
         }
-        let has_holder = self.pair_peers().iter().any(|peer| peer.holding.lasts(at));
-        if has_holder && now > at + self.learned_interval() {
+
+        // The timers also run while this host may not take the group.
+        let due = at.max(self.pairing.able_since.unwrap_or(now));
+        if now > due + self.learned_interval() {
             // This host was paused. If the holder was, too, it needs a moment to answer.
             self.restart_down_timers(now.before(2 * self.learned_interval()));
         }
+        self.look_for_unheard_holder(now, out);
         if now >= self.other_gate_closes_at() {
             self.ping_address(Mac::BROADCAST, out);
         }

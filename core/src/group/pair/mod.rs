@@ -10,6 +10,7 @@
 //! | `exchange` | when this node sends its state, and what it does with that of another one |
 //! | `contest` | which of two holders gives way |
 //! | `quiet` | when a holder does not announce the addresses, because clients may use another one |
+//! | `unheard` | a holder that a firewall has hidden since this node started |
 //! | `orders` | moves and drills |
 
 mod contest;
@@ -17,6 +18,7 @@ mod exchange;
 mod orders;
 mod peer;
 mod quiet;
+mod unheard;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -88,6 +90,10 @@ pub(crate) struct Pairing {
     lapsed_at: Option<Instant>,
     /// When this node last asked the others for their states.
     asked_at: Instant,
+    /// Since when nothing forbids this node to take the group.
+    able_since: Option<Instant>,
+    /// When it may next look for a holder that it has never heard.
+    look_at: Instant,
     outgoing: exchange::Outgoing,
 }
 
