@@ -211,6 +211,9 @@ impl Node {
             Event::Move(group, to) => moves::order_move(host, now, &group, to, out),
             Event::Drill(group) => moves::order_drill(host, now, &group, out),
             Event::Drain(event) => self.on_drain_event(now, event, out),
+            Event::ClientsServed(id, some) => {
+                host.with_group(id, out, |group, out| group.record_clients(now, some, out));
+            }
             Event::CheckResult(told) => self.on_check_result(now, &told, out),
             Event::ClientProbe(told) => {
                 if !self.on_probe_event(now, told, out) && !expired {
@@ -853,7 +856,7 @@ impl Node {
         }
         self.client_probe.session_started(&self.host, now, from, out);
         for group in self.host.groups_mut(&EVERY_GROUP) {
-            group.set_intent_of(from, None);
+            group.set_intent_of(now, from, None);
             group.repeat_intent();
             group.ask_for_states();
         }
@@ -915,6 +918,8 @@ impl Node {
                 // A lease would not keep that node from serving.
                 (candidate.able, candidate.plain) = (false, Some(PlainRole::Backup));
             }
+            let braked = group.braked_nodes();
+            self.host.with_lease(out, |lease, _| lease.set_braked(place, braked));
             let verdict = self
                 .host
                 .with_lease(out, |lease, out| lease.decide(now, place, candidate, out))

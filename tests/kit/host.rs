@@ -278,6 +278,7 @@ impl Host {
                     self.drain.connections.map(|open| ConnectionCount { open, stranded: 0 });
                 return Some(Event::Drain(DrainEvent::Counted(request, count)));
             }
+            Action::LookAtClients(group, _) => return Some(Event::ClientsServed(group, false)),
             Action::SaveVote { list, vote } => {
                 if !daemon.config().voters().map(|voter| voter.name).eq(&self.stored.numbers) {
                     self.stored.numbers = voter_names(daemon.config());

@@ -116,6 +116,10 @@ impl World {
         match action {
             Action::Proxy(_, order) => self.order_unit(host, *order),
             Action::RunChecksNow(names) => names.iter().for_each(|name| self.run_now(host, name)),
+            Action::LookAtClients(group, _) => {
+                let answer = Event::ClientsServed(*group, self.serves_clients(host));
+                self.later(host, MS, Arrival::Event(answer));
+            }
             Action::Kernel(Task::Disconnect { .. }) => {
                 self.cut_clients_of(host);
                 return false;

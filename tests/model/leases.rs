@@ -364,6 +364,7 @@ impl Scene {
                 | Action::ListPorts
                 | Action::Drain(..)
                 | Action::CountConnections(_)
+                | Action::LookAtClients(..)
                 | Action::RunAgents(_)
                 | Action::Bgp(..)
                 | Action::Routed(_)

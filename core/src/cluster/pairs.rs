@@ -161,7 +161,7 @@ fn receive_entry(
     if let Payload::Pair(entry) = payload {
         group.receive_pair(now, from, entry.content, &mut out);
     } else if let Payload::Intent(intent) = payload
-        && group.set_intent_of(from, Some(intent))
+        && group.set_intent_of(now, from, Some(intent))
     {
         group.settle(now, &mut out);
     } else {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::model::faults::NotReady;
 use crate::model::reason::Reason;
-use crate::types::{Instant, Priority};
+use crate::types::{Instant, Priority, Voters};
 
 use super::election::Heard;
 use super::out::Out;
@@ -32,6 +32,8 @@ pub(crate) struct Partners {
     pub(crate) penalty: u8,
     /// Which partner has that penalty, and why.
     pub(crate) worst: Option<Box<str>>,
+    /// The nodes to which the brake of that partner lets no failure move it.
+    pub(crate) braked: Voters,
     /// Why this host must not take the group: the first partner that is missing here.
     pub(crate) blocker: Option<String>,
     /// Whether this host cannot hold that partner at all, so that it must release the group.
@@ -89,6 +91,11 @@ impl GroupAffinity {
     /// Why this host must not take the group: a partner is missing here.
     pub(crate) fn blocker(&self) -> Option<&str> {
         self.partners.as_ref()?.blocker.as_deref()
+    }
+
+    /// See [`Partners::braked`]; `None` unless a partner's penalty is higher than `own`.
+    pub(super) fn braked_if_worse_than(&self, own: u8) -> Option<Voters> {
+        Some(self.partners.as_ref().filter(|partners| partners.penalty > own)?.braked)
     }
 
     /// The partner whose penalty is higher than `own`, and why.

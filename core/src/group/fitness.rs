@@ -300,7 +300,9 @@ impl Group {
     pub(super) fn note_fitness(&mut self, now: Instant, out: &mut Out<'_>) {
         let unfit_since = self.history.unfit_since();
         if self.is_active() && self.penalty() > self.history.flap_damping().penalty() {
-            self.history.count_round(self.health.fails_since(self.since()));
+            // The brake needs messages between the nodes, and covers only what clients can cause.
+            let is_braked = self.has_peers() && !self.health.load_failures().is_empty();
+            self.history.count_round(!is_braked && self.health.fails_since(self.since()));
         }
         self.history.update(now, self.penalty());
         match (self.is_fit(), unfit_since) {

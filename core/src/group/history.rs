@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::health::brake::Brake;
 use crate::health::damping::FlapDamping;
 use crate::health::rank::Rank;
 use crate::types::Instant;
@@ -15,6 +16,9 @@ const MAX_YIELD_PAUSE: Duration = Duration::from_mins(5);
 #[derive(Debug)]
 pub(crate) struct FitnessHistory {
     flap_damping: FlapDamping,
+    pub(super) brake: Brake,
+    /// The length of the pause of this holder, once operators have been told of it.
+    pub(super) reported_pause: Option<Duration>,
     /// How long a lower penalty must last before it counts.
     recovery_delay: Duration,
     unfit_since: Option<Instant>,
@@ -28,6 +32,8 @@ impl FitnessHistory {
     pub(super) fn new(recovery_delay: Duration) -> Self {
         Self {
             flap_damping: FlapDamping::default(),
+            brake: Brake::default(),
+            reported_pause: None,
             recovery_delay,
             unfit_since: None,
             yield_at: None,

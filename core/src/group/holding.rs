@@ -28,6 +28,7 @@ impl Group {
             policy: self.takeover_policy(),
             is_barred: self.unmet_requirement().is_some(),
             may_try_unknown,
+            braked: self.braked_nodes(),
             pending: self.pairing.pending,
         };
         let backups: Vec<_> =
@@ -124,7 +125,13 @@ impl Group {
 
     fn intent(&self) -> Intent {
         let is_pair_backup = !self.is_leased() && self.state() == State::Backup;
-        Intent { group: self.pairing.group, wants: is_pair_backup && self.is_confirmed() }
+        let pause = self.history.reported_pause.unwrap_or_default();
+        Intent {
+            group: self.pairing.group,
+            wants: is_pair_backup && self.is_confirmed(),
+            turn: self.history.brake.turn(),
+            pause_seconds: u16::try_from(pause.as_secs()).unwrap_or(u16::MAX),
+        }
     }
 
     /// Call this at the end of each step that may have changed the group, before the state is sent.
@@ -145,8 +152,16 @@ impl Group {
 
     /// Stores the intent of another node, or `None` when it starts: it may now run an older release.
     /// Returns whether that is news.
-    pub(crate) fn set_intent_of(&mut self, node: VoterIx, intent: Option<Intent>) -> bool {
-        let peer = self.pairing.peers.iter_mut().find(|peer| peer.node == node);
-        peer.is_some_and(|peer| std::mem::replace(&mut peer.intent, intent) != intent)
+    pub(crate) fn set_intent_of(
+        &mut self,
+        now: Instant,
+        node: VoterIx,
+        intent: Option<Intent>,
+    ) -> bool {
+        let Some(peer) = self.pairing.peers.iter_mut().find(|peer| peer.node == node) else {
+            return false;
+        };
+        peer.intent_at = now;
+        std::mem::replace(&mut peer.intent, intent) != intent
     }
 }

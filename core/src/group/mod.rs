@@ -22,6 +22,7 @@ pub(crate) mod addresses;
 mod adverts;
 mod affinity;
 pub(crate) mod anomalies;
+mod braking;
 mod clients;
 mod connections;
 mod decisions;
@@ -599,6 +600,7 @@ impl Group {
         self.health.end_excuses(now);
         self.review_stop(now, out);
         self.update_proxy_checks(now, out);
+        self.update_brake(now, out);
         self.restart_hung_proxy(now, out);
         self.note_fitness(now, out);
         self.review_holding(now, out);
@@ -766,7 +768,7 @@ impl Group {
             [election, proxy, self.addresses.retry_at(), cleanup_at, removal_deadline, recovers_at];
         all.into_iter()
             .chain([self.suspended_until(), self.health.excuses_end_at(), self.failure_report_at()])
-            .chain([self.pair_deadline()])
+            .chain([self.pair_deadline(), self.history.brake.look_at()])
             .flatten()
             .min()
     }

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use crate::types::{Instant, VoterIx};
+use crate::types::{Instant, VoterIx, Voters};
 
 use super::rank::Rank;
 use super::takeover::{Advantage, TakeoverPolicy};
@@ -29,6 +29,8 @@ pub(crate) struct Holder {
     pub(crate) is_barred: bool,
     /// A router that reports nothing may be better, and it is time to find that out.
     pub(crate) may_try_unknown: bool,
+    /// The nodes that have had their turn with the same failure: see [`brake`](super::brake).
+    pub(crate) braked: Voters,
     pub(crate) pending: Pending,
 }
 
@@ -61,6 +63,8 @@ pub(crate) enum Decision {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StayReason {
     NobodyBetter,
+    /// The better nodes would fail in the same way as soon as they had the clients.
+    Braked,
     /// A better node has not asked for the group yet.
     NotWanted,
     /// A node has asked, but it has been silent since, or a still better one may ask in a moment.
@@ -100,8 +104,12 @@ pub(crate) fn decide(now: Instant, holder: &Holder, backups: &[Backup]) -> Decis
     }
 
     let better = backups.iter().filter(|backup| is_better(backup, holder));
-    if better.clone().next().is_some() {
-        return choose_successor(now, holder.pending, &better);
+    let untried = better.clone().filter(|backup| !holder.braked.has(backup.node));
+    if untried.clone().next().is_some() {
+        return choose_successor(now, holder.pending, &untried);
+    }
+    if better.count() > 0 {
+        return Decision::Stay(StayReason::Braked);
     }
 
     if holder.rank.is_unfit() && holder.may_try_unknown {
@@ -218,6 +226,7 @@ mod tests {
             policy: TakeoverPolicy::default(),
             is_barred: false,
             may_try_unknown: false,
+            braked: Voters::NONE,
             pending: Pending::default(),
         }
     }

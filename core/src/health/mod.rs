@@ -1,5 +1,6 @@
 //! How good a host is for a group, and when a better one takes it over.
 
+pub(crate) mod brake;
 pub mod check;
 pub(crate) mod damping;
 pub(crate) mod handover;

@@ -141,6 +141,8 @@ pub struct GroupLease {
     pub(super) successor: Option<(VoterIx, YieldReason)>,
     pub(super) handovers: Handovers,
     pub(super) pending: Pending,
+    /// See `Lease::set_braked`.
+    pub(super) braked: Voters,
     /// A holder renews out of turn, until a request that it has sent since then is granted.
     pub(super) urgent_since: NotCompared<Option<Instant>>,
     /// The vote of this voter that another node had before this node took it, and did not release.
@@ -195,6 +197,7 @@ impl GroupLease {
             successor: None,
             handovers: Handovers::default(),
             pending: Pending::default(),
+            braked: Voters::NONE,
             urgent_since: NotCompared(None),
             renewal_due: NotCompared(None),
             granted_request: NotCompared::default(),

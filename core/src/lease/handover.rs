@@ -108,6 +108,11 @@ impl Lease {
         must_yield.then_some((other, YieldReason::Split))
     }
 
+    /// Takes the nodes to which no failure of this holder moves the group for now.
+    pub(crate) fn set_braked(&mut self, group: impl Into<LeaseKey>, nodes: Voters) {
+        self.group_leases.entry(group.into()).and_modify(|lease| lease.braked = nodes);
+    }
+
     /// The node to which this holder hands the group over now.
     pub(super) fn choose_successor(
         &mut self,
@@ -121,6 +126,7 @@ impl Lease {
             // A group that is barred has already stopped keeping its lease.
             is_barred: false,
             may_try_unknown: false,
+            braked: group_lease.braked,
             pending: group_lease.pending,
         };
 

@@ -96,6 +96,8 @@ pub enum Event<'a> {
     Drill(Box<str>),
     /// About a graceful move.
     Drain(DrainEvent),
+    /// Whether this host serves at least some clients of a group.
+    ClientsServed(GroupId, bool),
     /// The result of a check.
     CheckResult(CheckResult),
     /// What the client probe has received.
@@ -149,6 +151,7 @@ impl Event<'_> {
             Self::Watchdog(event) => Event::Watchdog(event.clone()),
             Self::Move(group, to) => Event::Move(group.clone(), *to),
             Self::Drill(group) => Event::Drill(group.clone()),
+            Self::ClientsServed(group, some) => Event::ClientsServed(*group, *some),
             Self::Drain(event) => Event::Drain(event.clone()),
             Self::CheckResult(event) => Event::CheckResult(event.clone()),
             Self::ClientProbe(event) => Event::ClientProbe(event.clone()),
@@ -525,6 +528,8 @@ pub enum Action {
     Drain(GroupId, DrainGate),
     /// Count the connections that a draining host has left. Answered by [`DrainEvent::Counted`].
     CountConnections(CountRequest),
+    /// Look at the connections to these addresses of a group. Answered by [`Event::ClientsServed`].
+    LookAtClients(GroupId, Vec<IpAddr>),
     /// Save a vote so that it survives this process, before it is sent. Done before the next
     /// action.
     SaveVote {
@@ -684,7 +689,7 @@ impl Action {
             // These are repeated on a schedule, or only save time.
             Self::ListNeighbours(_)
             | Self::ListPorts
-            | Self::CountConnections(_)
+            | Self::CountConnections(_) | Self::LookAtClients(..)
             | Self::RunChecksNow(_)
             | Self::EndSessions { .. }
             | Self::ResetHost { .. }

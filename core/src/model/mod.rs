@@ -1,5 +1,6 @@
 //! Plain data that the layers and the daemon exchange, and its wording.
 
+pub mod activity;
 pub(crate) mod candidate_status;
 pub mod decisions;
 pub mod drain;

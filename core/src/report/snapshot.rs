@@ -380,6 +380,12 @@ fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition
     if let Some(why) = &group.affinity_reason().filter(|_| !group.is_active()) {
         all.push(Condition::new(group.since(), Fitness::KeptTogether { why }));
     }
+    if let Some(pause) = group.pause_of_holder(now) {
+        all.push(Condition::new(
+            group.since(),
+            Fitness::MovesPaused { group: &group.config.name, pause },
+        ));
+    }
     all.extend(health_conditions(group));
     if let Some(proxy) = &group.proxy {
         let words = message::Proxy { config: &proxy.config, group: &group.config.name };

@@ -1,14 +1,16 @@
 //! Asks the kernel for what the core needs to know: neighbours, open ports, and connections.
 
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::core::model::activity::serves_some;
 use crate::core::model::drain::{ConnectionCount, CountRequest, DrainEvent};
 use crate::core::model::event::{Event, ProbeEvent};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
 use crate::io::net::{conntrack, netlink, sockdiag};
-use crate::types::IfIndex;
+use crate::types::{GroupId, IfIndex};
 
 /// Reads the kernel's neighbour table for the core.
 pub(crate) fn list_neighbours(index: IfIndex, inbox: &Inbox) {
@@ -18,6 +20,17 @@ pub(crate) fn list_neighbours(index: IfIndex, inbox: &Inbox) {
 /// Lists the open ports of this host for the core.
 pub(crate) fn list_ports(inbox: &Inbox) {
     tell(inbox, || sockdiag::listening_ports(Duration::from_secs(1)).map(ProbeEvent::Ports));
+}
+
+/// Tells the core whether this host serves some clients of a group. Of very many connections, those
+/// that can be listed in a moment are enough.
+pub(crate) fn look_at_clients(group: GroupId, addresses: Vec<IpAddr>, inbox: &Inbox) {
+    let inbox = inbox.clone();
+    tokio::task::spawn_blocking(move || {
+        if let Ok(sample) = sockdiag::activity(&addresses, Duration::from_millis(200)) {
+            inbox.send_blocking(Input::Event(Event::ClientsServed(group, serves_some(&sample))));
+        }
+    });
 }
 
 /// Counts the connections that a draining host has left.

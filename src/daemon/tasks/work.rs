@@ -22,7 +22,7 @@ use crate::types::GroupId;
 
 use super::checks::Checks;
 use super::fencing::Fencing;
-use super::lookups::{count_connections, list_neighbours, list_ports};
+use super::lookups::{count_connections, list_neighbours, list_ports, look_at_clients};
 use super::reach::Reach;
 use super::shared::Shared;
 use super::{stale_sessions, watchdog};
@@ -105,6 +105,7 @@ impl Work {
             Action::ListNeighbours(index) => list_neighbours(index, inbox),
             Action::ListPorts => list_ports(inbox),
             Action::CountConnections(request) => count_connections(request, inbox),
+            Action::LookAtClients(group, addresses) => look_at_clients(group, addresses, inbox),
             Action::SaveRecord { .. } | Action::SaveLoan(_) => files.membership.save(action, inbox),
             Action::SaveDecisions(all) => drop(files.decisions.save(all)),
             Action::SaveSafety { leased, .. } => files.history.save_leased(leased),

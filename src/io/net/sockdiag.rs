@@ -12,11 +12,12 @@ use std::time::Duration;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 
+use crate::core::model::activity::Activity;
 use crate::io::system::clock;
 use crate::types::Instant;
 use crate::wire::peer::connections::Connection;
 
-use super::netlink::attributes::{Bytes, u32_value};
+use super::netlink::attributes::{Bytes, attribute, u32_value};
 use super::netlink::socket::{End, Limit, NetlinkSocket, Request};
 
 /// For up to this many addresses the kernel gets one request each; for more, one request for all
@@ -31,6 +32,14 @@ const ID: usize = 48;
 const ID_AT: usize = 4;
 /// The offset of `idiag_inode` there.
 const INODE_AT: usize = 68;
+/// The offset of `idiag_rqueue`, and that of the attributes which follow the structure.
+const UNREAD_AT: usize = 56;
+const ATTRIBUTES_AT: usize = 72;
+/// The attribute `INET_DIAG_INFO`, and the offset of `tcpi_last_data_sent` in its `struct tcp_info`.
+const INFO: u16 = 2;
+const LAST_SENT_AT: usize = 44;
+/// The offset of `idiag_ext` in a request, whose bits ask for attributes.
+const EXTENSIONS_AT: usize = 2;
 /// `INET_DIAG_REQ_BYTECODE` and its `INET_DIAG_BC_S_COND`.
 const BYTECODE: u16 = 1;
 const SOURCE_IS: u8 = 7;
@@ -58,6 +67,8 @@ pub struct SocketId {
     state: u8,
     id: [u8; ID],
     inode: u32,
+    /// `None` unless it was asked for.
+    activity: Option<Activity>,
 }
 
 /// The result of closing the connections to released addresses.
@@ -86,6 +97,19 @@ pub fn unfinished(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Conne
         // The client has got everything, and no program would read what it sends.
         let is_closed = u32::from(socket.state) == FIN_WAIT2 && socket.inode == 0;
         Connection::new(socket.local(), socket.remote()).filter(|_| !is_closed)
+    })
+}
+
+/// The connections to `addresses` that a program has accepted, as many as can be listed within `limit`.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn activity(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Activity>> {
+    let mut sock_diag = SockDiag { extensions: 1 << (INFO - 1), ..SockDiag::open(limit)? };
+    let states = 1 << ESTABLISHED | 1 << CLOSE_WAIT;
+    sock_diag.sockets(addresses, states, clock::now() + limit, |socket| {
+        // A connection gets its inode when it is accepted.
+        if socket.inode == 0 { None } else { socket.activity }
     })
 }
 
@@ -172,11 +196,13 @@ struct SockDiag {
     socket: NetlinkSocket,
     /// How long to wait for each datagram.
     wait: Duration,
+    /// The attributes that a list of connections includes.
+    extensions: u8,
 }
 
 impl SockDiag {
     fn open(wait: Duration) -> io::Result<Self> {
-        Ok(Self { socket: NetlinkSocket::open(NETLINK_SOCK_DIAG)?, wait })
+        Ok(Self { socket: NetlinkSocket::open(NETLINK_SOCK_DIAG)?, wait, extensions: 0 })
     }
 
     fn sockets<T>(
@@ -201,6 +227,7 @@ impl SockDiag {
                     continue;
                 }
                 let mut request = request_head(family, states, &[0; ID]);
+                request[EXTENSIONS_AT] = self.extensions;
                 request.extend(condition.map(bytecode).unwrap_or_default());
                 self.exchange((BY_FAMILY, NLM_F_DUMP, &request), until, |_, message| {
                     found.extend(
@@ -266,12 +293,25 @@ fn bytecode(ip: IpAddr) -> Vec<u8> {
     Bytes::default().with(BYTECODE, &bytes).0
 }
 
+fn read_activity(message: &[u8]) -> Option<Activity> {
+    let unread = u32_value(message.get(UNREAD_AT..)?)?;
+    let info = attribute(message.get(ATTRIBUTES_AT..)?, INFO)?;
+    let silent_ms = u32_value(info.get(LAST_SENT_AT..)?)?;
+    Some(Activity { has_unread: unread > 0, silent_for: Duration::from_millis(silent_ms.into()) })
+}
+
 impl SocketId {
     /// The socket of a `struct inet_diag_msg`.
     pub fn read(message: &[u8]) -> Option<Self> {
         let (family, state) = (*message.first()?, *message.get(1)?);
         let id: [u8; ID] = message.get(ID_AT..ID_AT + ID)?.try_into().ok()?;
-        Some(Self { family, state, id, inode: u32_value(message.get(INODE_AT..)?)? })
+        Some(Self {
+            family,
+            state,
+            id,
+            inode: u32_value(message.get(INODE_AT..)?)?,
+            activity: read_activity(message),
+        })
     }
 
     /// The address in the 16 bytes at `at`, with the port at `port`.

@@ -60,6 +60,7 @@ pub(crate) struct PairPeer {
     pub(super) is_disproved: bool,
     /// `None` until its current run has sent one.
     pub(in crate::group) intent: Option<Intent>,
+    pub(in crate::group) intent_at: Instant,
     /// The last state that it was sent.
     pub(super) sent: Option<PairState>,
 }
@@ -78,6 +79,7 @@ impl PairPeer {
             contest: Streak::default(),
             is_disproved: false,
             intent: None,
+            intent_at: Instant::BOOT,
             sent: None,
         }
     }

@@ -77,6 +77,7 @@ pub(crate) enum Fitness<'a> {
     Barred { why: &'a str },
     ProxyStopped { why: &'a str },
     NotReplaced { why: &'a str },
+    MovesPaused { group: &'a str, pause: Duration },
     Fit { after: Duration },
     Recovering { left: Duration, relapses: u32, preempt: bool },
     KeptTogether { why: &'a str },
@@ -106,6 +107,12 @@ impl From<Fitness<'_>> for Words {
                 format!("no other host takes over, although {why}"),
                 "Clients probably get errors",
                 "Repair that here or on another host",
+            ),
+            Fitness::MovesPaused { group, pause } => warn(
+                Name::MovesPaused,
+                "a check fails on whichever host has the address, so the proxy is probably overloaded".to_owned(),
+                format!("Each move cuts all connections, so the address stays for {} after its last move", format_duration(pause)),
+                format!("Raise the limits of the proxy, or reduce the load. To allow a move now, run `vipctl cleanup {group}`"),
             ),
             Fitness::Fit { after } => info(
                 Name::Fit,

@@ -108,6 +108,7 @@ names! {
     Fit = "fit",
     PeerUnfit = "peer-unfit",
     HolderFailing = "holder-failing",
+    MovesPaused = "moves-paused",
     ProxyDied = "proxy-died",
     ProxyRenewed = "proxy-renewed",
     FailedOften = "failed-often",

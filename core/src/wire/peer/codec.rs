@@ -838,6 +838,7 @@ mod tests {
             any::<IpAddr>().prop_map(Payload::AdvertSource),
             pair::tests::pair_entry().prop_map(Payload::Pair),
             drain::tests::drain_entry().prop_map(Payload::Drain),
+            intent::tests::intent().prop_map(Payload::Intent),
             client_probe::tests::probe_report().prop_map(Payload::ClientProbe),
             failed().prop_map(Payload::ProxyHealth),
             looked().prop_map(Payload::CheckHealth),

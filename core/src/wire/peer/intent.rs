@@ -2,7 +2,7 @@
 //! skip it.
 //!
 //! ```text
-//! group 8, wants 1
+//! group 8, wants 1, checks of its turn 4, moves 1, seconds of its pause 2
 //! ```
 
 use serde::{Deserialize, Serialize};
@@ -16,13 +16,79 @@ pub struct Intent {
     pub group: u64,
     /// Whether this backup of a pair is healthier than the holder, and has confirmed that.
     pub wants: bool,
+    /// The failure that has followed the address away from the sender.
+    pub turn: Turn,
+    /// The length of the pause that this holder makes before the next move, or zero. It is shown to people.
+    pub pause_seconds: u16,
+}
+
+/// A time as the holder that ended with failing checks.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+)]
+pub struct Turn {
+    /// These checks, except those that went on failing without the address.
+    pub checks: CheckSet,
+    /// How often in a row they have moved the address.
+    pub moves: u8,
+}
+
+/// Checks by their place among those that a node runs for a group, so that nodes with their own
+/// variants of a check can compare them. Beyond 32 checks, the places repeat.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+)]
+pub struct CheckSet(u32);
+
+impl CheckSet {
+    pub(crate) fn insert(&mut self, place: usize) {
+        self.0 |= 1 << (place % 32);
+    }
+
+    pub(crate) fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
+    pub(crate) fn overlaps(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
 }
 
 pub(super) fn put(intent: &Intent, out: &mut Vec<u8>) {
     out.extend(intent.group.to_be_bytes());
     out.push(intent.wants.into());
+    out.extend(intent.turn.checks.0.to_be_bytes());
+    out.push(intent.turn.moves);
+    out.extend(intent.pause_seconds.to_be_bytes());
 }
 
 pub(super) fn take(input: &mut Input<'_>) -> Result<Intent, Malformed> {
-    Ok(Intent { group: input.u64()?, wants: input.flags(1)? != 0 })
+    Ok(Intent {
+        group: input.u64()?,
+        wants: input.flags(1)? != 0,
+        turn: Turn { checks: CheckSet(input.u32()?), moves: input.u8()? },
+        pause_seconds: input.u16()?,
+    })
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    pub(in crate::wire::peer) fn intent() -> impl Strategy<Value = Intent> {
+        any::<(u64, bool, u32, u8, u16)>().prop_map(
+            |(group, wants, checks, moves, pause_seconds)| Intent {
+                group,
+                wants,
+                turn: Turn { checks: CheckSet(checks), moves },
+                pause_seconds,
+            },
+        )
+    }
 }
