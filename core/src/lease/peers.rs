@@ -31,6 +31,7 @@ pub struct Peer {
     active_since: NotCompared<Option<Instant>>,
     /// How long its last two answers took; zero for a prompt answer.
     answer_times: [Duration; 2],
+    answered_at: NotCompared<Instant>,
     pub(super) loss: NotCompared<Loss>,
     config_hashes: NotCompared<BTreeMap<u32, u64>>,
     last_heard: NotCompared<Option<Instant>>,
@@ -208,6 +209,13 @@ impl Peer {
         let took = Some(now.since(asked)).filter(|took| *took > prompt).unwrap_or_default();
         self.loss.0.answer(asked.nanos());
         self.answer_times = [took, self.answer_times[0]];
+        self.answered_at.0 = now;
+    }
+
+    /// Whether [`Peer::round_trip`] is still being measured. A backup asks for nothing, and its last
+    /// answers may have waited for the end of its own pause.
+    pub(crate) fn has_just_answered(&self, now: Instant, limit: Duration) -> bool {
+        now <= self.answered_at.0 + limit
     }
 
     /// How many renewals of this node it leaves unanswered.

@@ -421,7 +421,9 @@ impl<'a> LeaseView<'a> {
                 differs_since = differs_since.into_iter().chain(since).min();
             }
             let took = peer.round_trip();
-            if took > lease.terms().longest_answer() && lease.is_alive(now, voter) {
+            if took > lease.terms().longest_answer()
+                && peer.has_just_answered(now, lease.silence_limit())
+            {
                 add(Voter::Far { node: &name, took, term: lease.terms().term }, None);
             }
             if let Some(at) = peer.recent_duplicate(now) {

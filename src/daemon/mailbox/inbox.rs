@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use crate::api::Unavailable;
 use crate::core::model::event::Event;
 use crate::core::model::status::Status;
+use crate::io::system::hang::HangGuard;
 use crate::io::system::notify::Watchdog;
 use crate::io::system::{clock, wake};
 use crate::types::Instant;
@@ -81,15 +82,21 @@ pub(crate) async fn ping(inboxes: &[Inbox]) -> Option<Instant> {
     answers.ok()?.into_iter().min()
 }
 
-/// Reports to systemd's watchdog, but only while all these core threads answer. `patience` gives the
-/// longest pause that the configuration in force tolerates.
+/// Reports to systemd's watchdog and to the guard against hangs, but only while all these core threads
+/// answer. `patience` gives the longest pause that the configuration in force tolerates.
 pub(crate) async fn notify_watchdog(inboxes: Vec<Inbox>, patience: impl Fn() -> Duration) {
     let Some(watchdog) = Watchdog::from_env() else { return };
+    // Without that thread, systemd still notices a hang, only later.
+    let guard = if watchdog.needs_guard() { HangGuard::start().ok() } else { None };
+
     let mut interval = tokio::time::interval(watchdog.period());
     loop {
         interval.tick().await;
         if let Some(answered) = ping(&inboxes).await {
             watchdog.ping(answered, clock::now(), patience());
+            if let Some(guard) = &guard {
+                guard.feed(Watchdog::hang_limit(patience()));
+            }
         }
     }
 }

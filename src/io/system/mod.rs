@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub mod file;
+pub mod hang;
 pub mod image;
 pub mod log;
 pub mod notify;

@@ -1,17 +1,24 @@
 //! Tells systemd about readiness, status, reloads and the watchdog. Does nothing without
 //! `NOTIFY_SOCKET`.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use sd_notify::NotifyState;
 
 use crate::types::Instant;
 
-/// A pause of this length never makes systemd kill vipd. Even with a short lease, it cuts no
+/// A pause of this length never counts as a hang. Even with a short lease, it cuts no
 /// connection if it hits a backup or all hosts.
 const HARMLESS_PAUSE: Duration = Duration::from_secs(2);
+/// `WatchdogSec=` of the packaged units.
+const PACKAGED_LIMIT: Duration = Duration::from_secs(55);
+/// The longest time between two queries of the core.
+const LONGEST_PERIOD: Duration = Duration::from_secs(1);
 /// How often [`stay_alive`] pings.
 const LAST_PINGS: Duration = Duration::from_millis(500);
+
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
 /// The daemon is ready: it has read its configuration, and its sockets and its API are open.
 pub fn ready(status: &str) {
@@ -36,10 +43,16 @@ pub fn reloading() {
 ///
 /// systemd turns the watchdog off when it stops a service, but any ping after that turns it on again.
 pub async fn stay_alive() {
+    IS_STOPPING.store(true, Ordering::Relaxed);
     loop {
         send(&[NotifyState::Watchdog]);
         tokio::time::sleep(LAST_PINGS).await;
     }
+}
+
+/// Whether the daemon does that last work.
+pub(super) fn is_stopping() -> bool {
+    IS_STOPPING.load(Ordering::Relaxed)
 }
 
 /// The daemon is stopping cleanly.
@@ -64,16 +77,27 @@ impl Watchdog {
         Self { limit }
     }
 
-    /// How often to query the core and ping: three times within the limit, so that one lost query
+    /// How often to query the core and ping: at least three times within the limit, so that one lost query
     /// does no harm.
     pub fn period(self) -> Duration {
-        self.limit / 3
+        LONGEST_PERIOD.min(self.limit / 3)
     }
 
-    /// The limit that outlasts a pause of `patience`, even one that begins just before a ping. It is
-    /// never shorter than that of the unit.
+    /// Whether the daemon is to notice a hang by itself. A limit that an administrator has set applies
+    /// alone.
+    pub fn needs_guard(self) -> bool {
+        self.limit == PACKAGED_LIMIT
+    }
+
+    /// After this time without an answer of the core, the daemon hangs. That outlasts a pause of
+    /// `patience`, even one that begins just before a query.
+    pub fn hang_limit(patience: Duration) -> Duration {
+        patience.max(HARMLESS_PAUSE) + LONGEST_PERIOD
+    }
+
+    /// The limit for systemd, which is never shorter than that of the unit.
     fn limit_for(self, patience: Duration) -> Duration {
-        self.limit.max(patience.max(HARMLESS_PAUSE) + self.limit / 2)
+        self.limit.max(Self::hang_limit(patience))
     }
 
     /// Pings if the core answered recently, at `answered`. Returns whether it did. Each ping also
@@ -129,7 +153,7 @@ mod tests {
     #[test]
     fn the_limit_follows_the_patience_and_is_never_below_that_of_the_unit() {
         for (unit, patience, limit) in
-            [(3000, 220, 3500), (3000, 10_000, 11_500), (60_000, 3000, 60_000)]
+            [(2000, 220, 3000), (3000, 10_000, 11_000), (60_000, 3000, 60_000)]
         {
             let watchdog = Watchdog::new(Duration::from_millis(unit));
             assert_eq!(watchdog.limit_for(Duration::from_millis(patience)).as_millis(), limit);

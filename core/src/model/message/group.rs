@@ -112,14 +112,14 @@ pub(crate) enum Lifecycle<'a> {
 impl From<Lifecycle<'_>> for Words {
     fn from(fact: Lifecycle<'_>) -> Self {
         match fact {
-            Lifecycle::Stalled(late) => warn(
+            Lifecycle::Stalled(late) => info(
                 Name::Stalled,
                 format!(
-                    "vipd did not run for {} ms: the host is overloaded, or was paused",
+                    "vipd did not run for {} ms: the host was overloaded or paused. Another host may \
+                     have taken over meanwhile. If this repeats, check the load of this host and of \
+                     its hypervisor",
                     late.as_millis()
                 ),
-                "Another host may have taken over meanwhile",
-                "If this repeats, check the load of this host and of its hypervisor",
             ),
             Lifecycle::Restart => info(
                 Name::Leaving,
