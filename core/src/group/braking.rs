@@ -17,8 +17,11 @@ impl Group {
     pub(super) fn update_brake(&mut self, now: Instant, out: &mut Out<'_>) {
         if !self.is_active() {
             let goes_on = self.pause_of_holder(now).is_some();
-            self.history.brake.rest(now, &self.health, goes_on);
-        } else if self.has_certain_fault() {
+            let due = self.history.brake.rest(now, &self.health, goes_on);
+            if !due.is_empty() {
+                out.push(Action::RunChecksNow(due));
+            }
+        } else if self.has_certain_fault() || !self.has_peers() {
             self.history.brake.release();
         } else {
             let turns =
@@ -26,6 +29,7 @@ impl Group {
             self.history.brake.hold(now, self.since(), &self.health, turns);
         }
 
+        self.health.pause_restarts(self.history.brake.pause().is_some());
         if self.history.brake.take_look(now) {
             let addresses = self.config.addresses.iter().map(|address| address.ip).collect();
             out.push(Action::LookAtClients(self.id, addresses));
@@ -82,7 +86,7 @@ impl Group {
         self.settle(now, out);
     }
 
-    /// An operator says that this host is repaired.
+    /// This host begins another turn, or an operator says that it is repaired.
     pub(crate) fn forget_turn(&mut self) {
         self.history.brake = Brake::default();
     }

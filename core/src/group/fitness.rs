@@ -109,6 +109,10 @@ impl Group {
         let is_healthier =
             Rank::new(self.priority, penalty).is_healthier(holder, self.config.stickiness);
         if is_healthier && (holder.is_unfit() || penalty == 0) {
+            if !self.history.brake.turn().checks.is_empty() {
+                // The holder brakes such a failure, so this host need not hold back.
+                self.history.count_round(false);
+            }
             self.history.hasten_recovery(now, penalty, self.health.recovery_spread());
         }
     }
@@ -257,6 +261,7 @@ impl Group {
         self.update_proxy_checks(now, out);
         let was_confirmed = self.health.is_confirmed();
         let change = self.health.record(now, result);
+        self.history.brake.record_run(&self.health, result);
         if change.is_some() && self.health.is_confirmed() {
             // This host may no longer be the healthier one.
             self.recheck_if_better(now, self.holder_rank, out);
@@ -300,9 +305,7 @@ impl Group {
     pub(super) fn note_fitness(&mut self, now: Instant, out: &mut Out<'_>) {
         let unfit_since = self.history.unfit_since();
         if self.is_active() && self.penalty() > self.history.flap_damping().penalty() {
-            // The brake needs messages between the nodes, and covers only what clients can cause.
-            let is_braked = self.has_peers() && !self.health.load_failures().is_empty();
-            self.history.count_round(!is_braked && self.health.fails_since(self.since()));
+            self.history.count_round(self.health.fails_since(self.since()));
         }
         self.history.update(now, self.penalty());
         match (self.is_fit(), unfit_since) {

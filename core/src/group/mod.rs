@@ -522,6 +522,7 @@ impl Group {
     pub(crate) fn become_active(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
         let own = self.effective_priority();
         self.begin_claim(now, &why);
+        self.forget_turn();
         self.extend_gate(now, out);
         for election in &mut self.elections {
             election.start_advert_timer(now);
@@ -768,7 +769,7 @@ impl Group {
             [election, proxy, self.addresses.retry_at(), cleanup_at, removal_deadline, recovers_at];
         all.into_iter()
             .chain([self.suspended_until(), self.health.excuses_end_at(), self.failure_report_at()])
-            .chain([self.pair_deadline(), self.history.brake.look_at()])
+            .chain([self.pair_deadline(), self.history.brake.deadline()])
             .flatten()
             .min()
     }

@@ -1,7 +1,7 @@
 //! Stops a failure that follows the address, such as an overload, from moving it again and again.
 //!
 //! A host has had its *turn* if a check failed while it was the holder, and passed soon after the
-//! address had left. It tells the others so. If the same check then fails on the next holder, a move
+//! address had left. It tells the others so. If such a check then fails on the next holder, a move
 //! back would only cut all connections, so that holder pauses before it makes one.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::config::{Effect, Probe, Subject};
 use crate::types::{Instant, VoterIx, Voters};
 use crate::wire::peer::intent::{CheckSet, Turn};
 
-use super::check::{CheckState, Health};
+use super::check::{CheckResult, CheckState, Health};
 
 /// The pause of a holder that still serves some clients.
 const SERVING_PAUSE: Duration = Duration::from_mins(10);
@@ -21,6 +21,8 @@ const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 const RECENT: Duration = Duration::from_mins(1);
 /// How long a proxy may need to get rid of its load.
 const UNLOADING_TIME: Duration = Duration::from_secs(10);
+/// A script may also be a switch for operators, who must not be taken for load.
+const SCRIPT_UNLOADING_TIME: Duration = Duration::from_millis(500);
 /// How often a holder looks at its connections during a pause, and how long a good result counts.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const SERVED_LIFETIME: Duration = Duration::from_secs(5);
@@ -32,8 +34,10 @@ enum Memory {
     Nothing,
     /// It still is the holder, and these checks were last seen failing `at` that time.
     Failing { turn: Turn, at: Instant },
-    /// The address left `at` that time.
-    Left { turn: Turn, at: Instant, expires_at: Instant },
+    /// The address has just left.
+    Unloading { turn: Turn, until: Instant },
+    /// The checks should have passed `since` that time.
+    Left { turn: Turn, since: Instant, expires_at: Instant },
 }
 
 /// What a holder knows about its clients while a failure has followed the address to it.
@@ -72,12 +76,16 @@ impl Brake {
         health: &Health,
         turns: impl Iterator<Item = (VoterIx, Turn)> + Clone,
     ) {
-        let deciding = health.deciding_failures();
+        let deciding = health.like_deciding_failures();
         let shared = turns.filter(move |(_, turn)| turn.checks.overlaps(deciding));
         let nodes: Voters = shared.clone().map(|(node, _)| node).collect();
         let moves = shared.map(|(_, turn)| turn.moves).max().unwrap_or(0);
 
-        self.remember(now, Turn { checks: health.load_failures(), moves: moves.saturating_add(1) });
+        let checks = health.load_failures(|_| true);
+        if !checks.is_empty() {
+            self.memory =
+                Memory::Failing { turn: Turn { checks, moves: moves.saturating_add(1) }, at: now };
+        }
         if nodes == Voters::NONE || now >= taken + SERVING_PAUSE {
             return self.release();
         }
@@ -96,14 +104,6 @@ impl Brake {
         self.pause = if now < taken + length { Some(Pause { nodes, since, length }) } else { None };
     }
 
-    fn remember(&mut self, now: Instant, turn: Turn) {
-        if !turn.checks.is_empty() {
-            self.memory = Memory::Failing { turn, at: now };
-        } else if matches!(self.memory, Memory::Left { .. }) {
-            self.memory = Memory::Nothing;
-        }
-    }
-
     /// Nothing must wait for this brake now.
     pub(crate) fn release(&mut self) {
         self.pause = None;
@@ -111,28 +111,44 @@ impl Brake {
     }
 
     /// Updates the brake of a host that does not hold the group. `goes_on`: the holder pauses.
-    pub(crate) fn rest(&mut self, now: Instant, health: &Health, goes_on: bool) {
+    /// Returns the checks to run at once, to see whether they pass without the clients.
+    pub(crate) fn rest(&mut self, now: Instant, health: &Health, goes_on: bool) -> Vec<Box<str>> {
         self.release();
 
         let renewed = now + SERVING_PAUSE + RECENT;
-        self.memory = match self.memory {
-            Memory::Failing { turn, at } if now < at + RECENT => {
-                Memory::Left { turn, at: now, expires_at: renewed }
+        match &mut self.memory {
+            &mut Memory::Failing { turn, at } if now < at + RECENT => {
+                self.memory = Memory::Unloading { turn, until: now + health.unloading_time() };
             }
-            Memory::Left { turn, at, expires_at } if now < expires_at => {
-                // What still fails without the clients is a fault of this host.
-                let checks = turn.checks.without(health.failures_outlasting(now.since(at)));
-                let expires_at = if goes_on { renewed } else { expires_at };
-                Memory::Left { turn: Turn { checks, ..turn }, at, expires_at }
+            &mut Memory::Unloading { turn, until } if now >= until => {
+                self.memory = Memory::Left { turn, since: now, expires_at: renewed };
+                return health.failing_under_load().map(|(_, check)| check.name.clone()).collect();
             }
-            Memory::Nothing | Memory::Failing { .. } | Memory::Left { .. } => Memory::Nothing,
-        };
+            Memory::Unloading { .. } => {}
+            Memory::Left { expires_at, .. } if goes_on => *expires_at = renewed,
+            Memory::Left { expires_at, .. } if now < *expires_at => {}
+            Memory::Nothing | Memory::Failing { .. } | Memory::Left { .. } => {
+                self.memory = Memory::Nothing
+            }
+        }
+        Vec::new()
+    }
+
+    /// A check that fails without the clients shows a fault of this host, and is no part of its turn.
+    pub(crate) fn record_run(&mut self, health: &Health, result: &CheckResult) {
+        if let Memory::Left { turn, since, .. } = &mut self.memory
+            && result.passed == Some(false)
+            && result.began >= *since
+        {
+            turn.checks =
+                turn.checks.without(health.load_failures(|check| check.name == result.name));
+        }
     }
 
     /// The turn that this host has had; without checks if it has had none.
     pub(crate) fn turn(&self) -> Turn {
         match self.memory {
-            Memory::Left { turn, .. } => turn,
+            Memory::Unloading { turn, .. } | Memory::Left { turn, .. } => turn,
             Memory::Nothing | Memory::Failing { .. } => Turn::default(),
         }
     }
@@ -141,12 +157,15 @@ impl Brake {
         self.pause
     }
 
-    /// When the holder next looks at its connections. That also ends a pause in time.
-    pub(crate) fn look_at(&self) -> Option<Instant> {
+    /// When the brake needs an update. The looks of a holder also end its pause in time.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        if let Memory::Unloading { until, .. } = self.memory {
+            return Some(until);
+        }
         Some(self.clients?.look_at)
     }
 
-    /// Whether that is due now. Schedules the next look.
+    /// Whether the holder is to look at its connections now. Schedules the next look.
     pub(crate) fn take_look(&mut self, now: Instant) -> bool {
         let Some(clients) = self.clients.as_mut().filter(|clients| now >= clients.look_at) else {
             return false;
@@ -167,49 +186,54 @@ impl Brake {
 }
 
 impl CheckState {
+    fn is_script(&self) -> bool {
+        matches!(self.config.what, Probe::Run { .. })
+    }
+
     /// Whether clients can make this check fail. They cannot remove a file or end a process.
     fn depends_on_load(&self) -> bool {
         let is_of_host =
             matches!(self.config.what.subject(), Subject::Host | Subject::Network(None));
         !is_of_host && matches!(self.effect, Effect::Disqualify | Effect::Score(_))
     }
-
-    /// How soon the check passes after the address has left, if the clients made it fail. A script may
-    /// also be a switch for operators, so its next runs must pass.
-    fn unloaded_after(&self) -> Duration {
-        let runs = self.config.interval * self.config.rise + self.config.interval / 2;
-        if matches!(self.config.what, Probe::Run { .. }) { runs } else { runs + UNLOADING_TIME }
-    }
 }
 
 impl Health {
-    /// The failing checks that clients can cause.
-    pub(crate) fn load_failures(&self) -> CheckSet {
-        self.load_failures_where(|_| true)
+    /// The failing checks that clients can cause, with their places.
+    fn failing_under_load(&self) -> impl Iterator<Item = (usize, &CheckState)> {
+        let all = self.checks.iter().enumerate();
+        all.filter(|(_, check)| check.verdict == Some(false) && check.depends_on_load())
     }
 
-    /// Those of them for which the group would move.
-    fn deciding_failures(&self) -> CheckSet {
+    fn load_failures(&self, counts: impl Fn(&CheckState) -> bool) -> CheckSet {
+        let counted = self.failing_under_load().filter(|(_, check)| counts(check));
+        counted.map(|(place, _)| place).fold(CheckSet::default(), CheckSet::with)
+    }
+
+    /// The checks that are like one for which the group would move. Of several checks of a proxy,
+    /// chance decides which one fails first.
+    fn like_deciding_failures(&self) -> CheckSet {
         if self.failing().any(|check| !check.depends_on_load()) {
             return CheckSet::default();
         }
 
-        let is_unfit = self.failing().next().is_some();
-        self.load_failures_where(|check| !is_unfit || check.effect == Effect::Disqualify)
-    }
+        let disqualifies = |check: &CheckState| check.effect == Effect::Disqualify;
+        let is_unfit = self.failing_under_load().any(|(_, check)| disqualifies(check));
+        let decides = |check: &CheckState| disqualifies(check) == is_unfit;
 
-    /// Those of them that should pass again this long after the address has left.
-    fn failures_outlasting(&self, time: Duration) -> CheckSet {
-        self.load_failures_where(|check| time > check.unloaded_after())
-    }
-
-    fn load_failures_where(&self, counts: impl Fn(&CheckState) -> bool) -> CheckSet {
         let mut found = CheckSet::default();
-        for (place, check) in self.checks.iter().enumerate() {
-            if check.verdict == Some(false) && check.depends_on_load() && counts(check) {
-                found.insert(place);
+        for (_, failing) in self.failing_under_load().filter(|(_, check)| decides(check)) {
+            for (place, check) in self.checks.iter().enumerate() {
+                if check.is_script() == failing.is_script() && decides(check) {
+                    found = found.with(place);
+                }
             }
         }
         found
+    }
+
+    fn unloading_time(&self) -> Duration {
+        let are_scripts = self.failing_under_load().all(|(_, check)| check.is_script());
+        if are_scripts { SCRIPT_UNLOADING_TIME } else { UNLOADING_TIME }
     }
 }

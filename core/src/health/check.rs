@@ -42,6 +42,7 @@ pub struct CheckResult {
 }
 
 /// A group's view of one check on this host.
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Clone, Debug)]
 pub(crate) struct CheckState {
     pub(crate) name: Box<str>,
@@ -57,6 +58,8 @@ pub(crate) struct CheckState {
     pub(super) ran: bool,
     /// The proxy is being restarted because of this failure, so it does not count yet.
     awaits_restart: bool,
+    /// That restart waits for the brake, and the failure counts meanwhile.
+    is_restart_paused: bool,
     /// It failed while this host had no network, and does not count before this time.
     excused_until: Option<Instant>,
     /// Another node reports that the check passes there.
@@ -78,7 +81,8 @@ impl CheckState {
 
     /// Whether the check fails and the failure counts for the host's rank.
     fn is_counted(&self) -> bool {
-        self.verdict == Some(false) && !self.awaits_restart && self.excused_until.is_none()
+        let is_being_repaired = self.awaits_restart && !self.is_restart_paused;
+        self.verdict == Some(false) && !is_being_repaired && self.excused_until.is_none()
     }
 
     /// Whether the check has run, and the latest runs had no result.
@@ -152,6 +156,7 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         tie: ProxyTie::default(),
         ran: false,
         awaits_restart: false,
+        is_restart_paused: false,
         excused_until: None,
         passes_elsewhere: false,
         config: check.clone(),
@@ -439,7 +444,12 @@ impl Health {
 
     fn failing_with_restart(&self) -> impl Iterator<Item = &CheckState> {
         let failing = self.checks.iter().filter(|k| k.verdict == Some(false));
-        failing.filter(|k| k.restarts_proxy() && k.excused_until.is_none())
+        failing.filter(|k| k.restarts_proxy() && !k.is_restart_paused && k.excused_until.is_none())
+    }
+
+    /// A restart of the proxy cuts all connections as a move does, so it also waits for the brake.
+    pub(crate) fn pause_restarts(&mut self, is_paused: bool) {
+        self.checks.iter_mut().for_each(|check| check.is_restart_paused = is_paused);
     }
 
     /// Counts all failures, as the proxy will not be restarted.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::group::Group;
 use crate::group::addresses::Muted;
 use crate::health::handover::Pending;
+use crate::lease::LONGEST_ISOLATION;
 use crate::model::reason::Reason;
 use crate::types::{IfIndex, Instant, VoterIx};
 use crate::wire::peer::pair::{Claim, PairRole};
@@ -17,8 +18,9 @@ use super::{CONTACT_TIME, HolderAnswer, PairPeer, Surroundings};
 
 /// An answer within this time after a takeover shows that the first announcement has arrived, too.
 const PROMPT: Duration = Duration::from_millis(100);
-/// For how long a new holder waits for an answer of a neighbour. The neighbour may be dead.
-const NEIGHBOUR_PATIENCE: Duration = Duration::from_secs(15);
+/// For how long a new holder waits for an answer of a neighbour. The switch may be out, or the
+/// neighbour dead.
+const NEIGHBOUR_PATIENCE: Duration = LONGEST_ISOLATION;
 /// The messages that have waited during a pause are read within this time.
 const BACKLOG_TIME: Duration = Duration::from_millis(50);
 /// A holder that is hidden by a firewall has given up when it answers no ping for this long.

@@ -18,13 +18,12 @@ impl Group {
     /// the check.
     pub(in crate::group) fn restart_hung_proxy(&mut self, now: Instant, out: &mut Out<'_>) {
         let host_role = self.host_role();
-        let restartable_since = self.restartable_since();
         let Some(proxy) = &mut self.proxy else { return self.health.count_all_failures() };
         if proxy.is_left_alone() || !proxy.is_fit() {
             self.health.count_all_failures();
         }
         self.health.count_failures_without_restart(host_role);
-        let Some(since) = restartable_since else { return };
+        let Some(since) = proxy.stable_since() else { return };
         let Some(check) = self.health.failure_to_restart_for(now, since, host_role) else { return };
         let why = why::describe_failing_check(check);
         let restarting = proxy.restart_hung(now, &why);
@@ -34,15 +33,6 @@ impl Group {
         let words = message::Proxy { config: &proxy.config, group: &self.config.name };
         let words = words.killed(&why, proxy.failure_count(), restarting);
         self.note(now, words, out);
-    }
-
-    /// Since when the proxy has run, if a check may restart it. A restart cuts all connections as a
-    /// move does, so it also waits for the brake.
-    fn restartable_since(&self) -> Option<Instant> {
-        if self.history.brake.pause().is_some() {
-            return None;
-        }
-        self.proxy.as_ref()?.stable_since()
     }
 
     fn host_role(&self) -> HostRole {
@@ -58,9 +48,8 @@ impl Group {
     /// When the supervision of the proxy has something to do.
     pub(in crate::group) fn proxy_deadline(&self) -> Option<Instant> {
         let proxy = self.proxy.as_ref()?;
-        let restart_at = self
-            .restartable_since()
-            .and_then(|since| self.health.restart_at(since, self.host_role()));
+        let restart_at =
+            proxy.stable_since().and_then(|since| self.health.restart_at(since, self.host_role()));
         proxy.deadline().into_iter().chain(restart_at).chain(self.health.withheld_until()).min()
     }
 }

@@ -41,8 +41,8 @@ pub struct Turn {
 pub struct CheckSet(u32);
 
 impl CheckSet {
-    pub(crate) fn insert(&mut self, place: usize) {
-        self.0 |= 1 << (place % 32);
+    pub(crate) fn with(self, place: usize) -> Self {
+        Self(self.0 | 1 << (place % 32))
     }
 
     pub(crate) fn without(self, other: Self) -> Self {
