@@ -228,6 +228,7 @@ impl World {
         } else {
             machine.process = Process::Running;
             machine.failed_start_at = None;
+            self.cut_clients_of(host);
             self.report_running(host);
         }
     }

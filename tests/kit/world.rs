@@ -100,8 +100,11 @@ pub(crate) struct Filters {
     /// The messages of a pair also take another network than that of the clients.
     pub(crate) has_second_path: bool,
     /// The channel of a pair needs a handshake, and so both directions.
-    lacks_session: bool,
+    pub(crate) lacks_session: bool,
 }
+
+/// Falsifies what a daemon is told, to show that a test notices the consequences.
+pub(crate) type Mutant = fn(&mut World, usize, &mut Event<'_>);
 
 pub(crate) struct World {
     pub(crate) seed: u64,
@@ -112,6 +115,7 @@ pub(crate) struct World {
     runs: [Run; 3],
     pauses: [Pause; 3],
     pub(crate) service: Option<Service>,
+    pub(crate) mutant: Option<Mutant>,
     pending: Queue<Instant, (usize, u32, Arrival)>,
     loss: u64,
     /// `cut[a][b]`: datagrams from a to b are lost.
@@ -157,6 +161,7 @@ impl World {
             seed,
             pauses: Default::default(),
             service: None,
+            mutant: None,
             random: Random::new(seed),
             now: Instant::from_nanos(1_000_000_000),
             hosts: [0, 1, 2].map(|n| {
@@ -367,8 +372,10 @@ impl World {
         for what in std::mem::take(&mut self.runs[host].queue) {
             self.handle(host, what);
         }
-        // An action of a group, of the lease or of the probe may make another one due at once.
-        let more = usize::from(self.is_leased()) + usize::from(self.clients_network.asks[host]);
+        // An action of a group, of the lease or of the probe may make another one due at once, or a
+        // report to the other nodes.
+        let more =
+            usize::from(self.config.has_channel()) + usize::from(self.clients_network.asks[host]);
         let mut ticks = 0..self.config.groups.len() + more;
         while self.hosts[host].deadline().is_some_and(|at| at <= self.local(host)) {
             assert!(ticks.next().is_some(), "seed {}: host {host} ignores its deadline", self.seed);
@@ -431,7 +438,13 @@ impl World {
 
     // ---- actions of the core ----
 
-    pub(crate) fn step(&mut self, host: usize, event: Event<'_>) {
+    pub(crate) fn step(&mut self, host: usize, mut event: Event<'_>) {
+        if let Some(mutant) = self.mutant
+            && self.hosts[host].daemon.is_some()
+        {
+            mutant(self, host, &mut event);
+        }
+
         let now = self.local(host);
         let actions = self.hosts[host].step(now, event);
         assert!(actions.len() < 5000, "seed {}: {} actions in one step", self.seed, actions.len());

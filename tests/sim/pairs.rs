@@ -242,6 +242,28 @@ fn hosts_that_cannot_talk_do_not_fight_for_the_clients() {
 }
 
 #[test]
+fn a_backup_that_boots_behind_a_firewall_waits_while_the_holder_answers() {
+    each_pair("", |world, holder| {
+        let backup = 1 - holder;
+        world.inject(Fault::Stop(backup));
+        world.run(S);
+        world.power_off(backup);
+
+        world.filters.adverts[backup] = true;
+        world.filters.messages[backup] = true;
+        world.start(backup);
+        world.run(30 * S);
+        assert_unharmed(world, holder);
+        assert_eq!(world.held_twice, Duration::ZERO);
+        assert!((0..2).all(|host| world.condition(host, "peer-silent").is_some()));
+
+        world.hosts[holder].kill();
+        world.run(7 * S);
+        assert_served_by(world, backup);
+    });
+}
+
+#[test]
 fn a_holder_gives_way_to_a_deaf_host_only_if_that_answers_clients() {
     for firewall in [Drops::Nothing, Drops::Tcp, Drops::Everything] {
         each_pair(CHECK, |world, holder| {
@@ -383,6 +405,12 @@ fn random_fault(world: &mut World) {
     }
 }
 
+/// Whether a firewall has kept every advert and every message from this run of vipd.
+fn has_heard_nothing(world: &World, host: usize) -> bool {
+    world.filters.lacks_session
+        && world.status(host).peers.iter().all(|peer| peer.last_advert.is_none())
+}
+
 /// Checks both rules while no further fault happens.
 fn assert_rules(world: &mut World) {
     world.run(AGREEMENT + 2 * interval(world));
@@ -398,10 +426,17 @@ fn assert_rules(world: &mut World) {
     world.run(RECOVERY.saturating_sub(AGREEMENT + 2 * interval(world)));
     let state = format!("{:?} {:?} {}", world.filters, world.clients_network, story(world));
     // A host that preempts in that time begins another contest.
-    let allowed = if world.moves() > moves { AGREEMENT } else { Duration::ZERO };
+    let allowed = if world.config.groups[0].preempt && world.moves() > moves {
+        AGREEMENT
+    } else {
+        Duration::ZERO
+    };
     assert!(!hear_each_other || world.held_twice <= twice + allowed, "two holders: {state}");
     let holders = world.holders_of(0);
-    assert!(healthy.is_empty() || healthy.iter().any(|n| holders.contains(n)), "unserved: {state}");
+    let serves = healthy.iter().any(|n| holders.contains(n));
+    // A documented limit: such a backup cannot learn that the holder's check fails.
+    let waits = !holders.is_empty() && healthy.iter().all(|n| has_heard_nothing(world, *n));
+    assert!(healthy.is_empty() || serves || waits, "unserved: {state}");
     assert!(!hear_each_other || world.client() == world.holder(), "the client is lost: {state}");
 }
 

@@ -1,5 +1,6 @@
 //! What happens to the hosts, and how each thing is repaired.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,22 +75,32 @@ impl Story {
     pub(super) fn draw_overload(&mut self) -> Overload {
         let longest = self.world.random.pick(&[S, 5 * S, 40 * S]);
         Overload {
-            fills_after: self.draw_time(longest),
+            fills_after: S / 2 + self.draw_time(longest),
             serves_some: self.world.random.chance(60),
             is_silent: self.world.random.chance(50),
         }
     }
 
+    /// One node, or all of them.
+    pub(super) fn draw_nodes(&mut self) -> Range<usize> {
+        let node = self.draw_node();
+        if self.world.random.chance(30) { self.nodes() } else { node..node + 1 }
+    }
+
+    /// A check that does not ask the proxy, if the file has one.
+    pub(super) fn draw_check(&mut self) -> Option<String> {
+        let names = self.world.config.checks.iter().map(|check| &check.name);
+        let names: Vec<_> = names.filter(|name| !name.starts_with(OF_PROXY)).collect();
+        names.get(self.world.random.below(names.len())).copied().cloned()
+    }
+
     /// One happening, or the same one on every node.
     pub(super) fn draw_happenings(&mut self) -> Vec<Happening> {
-        let node = self.draw_node();
-        let nodes = if self.world.random.chance(30) { self.nodes() } else { node..node + 1 };
+        let nodes = self.draw_nodes();
         let voter = self.world.random.below(self.world.config.voters().count());
-
-        let names = self.world.config.checks.iter().map(|check| check.name.clone());
-        let checks: Vec<_> = names.filter(|name| !name.starts_with(OF_PROXY)).collect();
-        if !checks.is_empty() && self.world.random.chance(40) {
-            let name = &checks[self.world.random.below(checks.len())];
+        if self.world.random.chance(40)
+            && let Some(name) = self.draw_check()
+        {
             return nodes.map(|node| Happening::CheckFails(node, name.clone())).collect();
         }
 
@@ -103,7 +114,7 @@ impl Story {
             9 => vec![Happening::Pause(voter, self.draw_clock())],
             10 => vec![Happening::PowerLoss(voter)],
             11 => vec![Happening::SwitchOut { keeps_carrier: self.world.random.chance(50) }],
-            12 | 13 => vec![Happening::Standby(node)],
+            12 | 13 => vec![Happening::Standby(nodes.start)],
             14 => vec![Happening::MoveTo(self.draw_backup())],
             _ => vec![Happening::Apply],
         }

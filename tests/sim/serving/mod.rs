@@ -7,6 +7,7 @@
 
 mod events;
 mod file;
+mod mutants;
 mod rules;
 mod scenes;
 
@@ -39,6 +40,8 @@ struct Violation {
 
 type Outcome = Result<(), Violation>;
 
+type Scene = fn(&mut Story) -> Outcome;
+
 struct Story {
     file: String,
     world: World,
@@ -65,13 +68,17 @@ impl Story {
         }
     }
 
-    fn play(&mut self) -> Outcome {
+    fn play(&mut self, scene: Scene) -> Outcome {
         self.world.run(10 * S);
         self.watch.changed_at = self.world.now;
         self.watch.hosts_changed_at = self.world.now;
 
         self.recover()?;
-        (0..SCENES).try_for_each(|_| self.play_scene())
+        for _ in 0..SCENES {
+            scene(self)?;
+            self.recover()?;
+        }
+        Ok(())
     }
 
     /// Lets time pass, with the repairs that are due and under the eyes of the watch.
@@ -82,12 +89,12 @@ impl Story {
             self.start_daemons();
             self.world.run(next.since(self.world.now).min(WATCH_INTERVAL));
             self.collect_notes();
-            self.watch()?;
 
             while self.repairs.next_time().is_some_and(|at| at <= self.world.now) {
                 let what = self.repairs.pop();
                 self.repair(&what);
             }
+            self.watch()?;
         }
         Ok(())
     }
@@ -154,7 +161,6 @@ impl Story {
 }
 
 #[test]
-#[ignore = "it finds faults that are not repaired yet"]
 fn a_working_host_serves() {
     let began = clock();
     let minutes = number("SIM_MINUTES").map(Duration::from_mins);
@@ -167,7 +173,7 @@ fn a_working_host_serves() {
     let mut excuses = BTreeMap::<Excuse, u64>::new();
     for seed in seeds.take_while(|_| minutes.is_none_or(|limit| clock() < began + limit)) {
         let mut story = Story::new(seed);
-        let outcome = story.play();
+        let outcome = story.play(Story::any_scene);
 
         if number("SIM_SEED").is_some() {
             print_line(&(story.file + &story.lines.join("\n")));

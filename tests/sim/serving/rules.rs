@@ -11,7 +11,7 @@ use crate::kit::service::Process;
 use super::{Outcome, Story};
 
 /// The times of `docs/reference/health.md`. Clients are served after the first one. The second one
-/// applies if the working hosts have failed themselves before.
+/// applies in an overload, and if the working hosts have failed themselves before.
 const SERVED_WITHIN: Duration = Duration::from_secs(15);
 pub(super) const SERVED_AGAIN_WITHIN: Duration = Duration::from_secs(80);
 /// After this time, every host has noticed a change.
@@ -80,6 +80,11 @@ impl Story {
         let has_crashed = self.world.service().machines[used].process == Process::Stopped;
         self.watch.has_failed[used] |= self.world.holder() == Some(used) && (!works || has_crashed);
 
+        for node in self.nodes() {
+            self.watch.has_failed[node] |=
+                self.world.service().machines[node].failed_start_at.is_some();
+        }
+
         let able: Vec<_> = self.nodes().filter(|n| self.may_serve(*n) && self.works(*n)).collect();
         if is_served || able.is_empty() {
             self.watch.served_at = now;
@@ -87,7 +92,8 @@ impl Story {
 
         let waited = now.since(self.watch.served_at.max(self.watch.changed_at));
         let have_all_failed = able.iter().all(|node| self.watch.has_failed[*node]);
-        let limit = if have_all_failed { SERVED_AGAIN_WITHIN } else { SERVED_WITHIN };
+        let limit =
+            if have_all_failed || is_overloaded { SERVED_AGAIN_WITHIN } else { SERVED_WITHIN };
         if waited <= limit {
             return Ok(());
         }

@@ -16,10 +16,14 @@ use super::{MS, Outcome, S, Story};
 /// Warnings about something that is over end within this time, once failures have expired.
 const RECOVERY: Duration = Duration::from_mins(5);
 
+/// The longest time until a check finds a full proxy.
+const NOTICED_AFTER: Duration = Duration::from_secs(6);
+
 impl Story {
-    pub(super) fn play_scene(&mut self) -> Outcome {
+    pub(super) fn any_scene(&mut self) -> Outcome {
         match self.world.random.draw(20) {
-            0..=9 => self.overlapping_faults(),
+            0..=8 => self.overlapping_faults(),
+            9 => self.checks_fail_together(),
             10..=12 => self.brief_disturbances(),
             13 => self.move_to_paused_host(),
             14 => self.lasting_overload(),
@@ -27,8 +31,7 @@ impl Story {
             16 => self.holder_without_voters(),
             17 => self.backup_fails_first(),
             _ => self.long_pause(),
-        }?;
-        self.recover()
+        }
     }
 
     /// Waits for all repairs, and then until every host is OK and nothing is about to move.
@@ -76,8 +79,21 @@ impl Story {
         Ok(())
     }
 
+    /// Several checks begin to fail within a moment, each on some of the hosts.
+    pub(super) fn checks_fail_together(&mut self) -> Outcome {
+        let time = 30 * S + self.draw_time(SERVED_AGAIN_WITHIN);
+        for _ in 0..self.world.random.between(2, 4) {
+            let Some(name) = self.draw_check() else { break };
+            for node in self.draw_nodes() {
+                self.begin(Happening::CheckFails(node, name.clone()), time);
+            }
+            self.run_up_to(S / 2)?;
+        }
+        Ok(())
+    }
+
     /// The holder's proxy fails when it has long been clear that no other host can take over.
-    fn backup_fails_first(&mut self) -> Outcome {
+    pub(super) fn backup_fails_first(&mut self) -> Outcome {
         let holder = self.used();
         for node in self.nodes().filter(|node| *node != holder) {
             let fault = self.world.random.pick(&[Happening::Standby, Happening::Typo]);
@@ -91,7 +107,7 @@ impl Story {
         Ok(())
     }
 
-    fn brief_disturbances(&mut self) -> Outcome {
+    pub(super) fn brief_disturbances(&mut self) -> Outcome {
         let cuts = self.world.service().cuts;
         let patience = self.world.config.patience(&self.world.config.groups[0]);
         let node = self.draw_node();
@@ -122,7 +138,7 @@ impl Story {
         self.demand_no_cut(Rule::Patience, cuts)
     }
 
-    fn move_to_paused_host(&mut self) -> Outcome {
+    pub(super) fn move_to_paused_host(&mut self) -> Outcome {
         let cuts = self.world.service().cuts;
         let target = self.draw_backup();
         let time = 100 * MS + self.draw_time(5 * S);
@@ -134,7 +150,7 @@ impl Story {
         self.demand_no_cut(Rule::TargetAnswers, cuts)
     }
 
-    fn lasting_overload(&mut self) -> Outcome {
+    pub(super) fn lasting_overload(&mut self) -> Outcome {
         let overload = self.draw_overload();
         let minutes = self.world.random.pick(&[4, 4, 4, 14]);
         let end = self.world.now + minutes * 60 * S;
@@ -144,16 +160,15 @@ impl Story {
         let mut is_explained = false;
         while self.world.now < end {
             let old = self.used();
-            let was_full =
-                self.world.now >= self.world.service().connected_since + overload.fills_after;
+            let held_for = self
+                .world
+                .now
+                .since(moves.last().copied().unwrap_or(self.world.service().connected_since));
             self.run(S / 2)?;
 
-            let is_preemption = self.preempts() && self.used() < old;
-            if is_preemption
-                && (!was_full
-                    || self.world.now
-                        < moves.last().map_or(end, |at| *at + overload.fills_after + 6 * S))
-            {
+            // `preempt` takes the address from a holder whose checks have not failed yet.
+            let seemed_healthy = held_for < overload.fills_after + NOTICED_AFTER;
+            if self.preempts() && self.used() < old && seemed_healthy {
                 moves.clear();
             } else if self.used() != old {
                 moves.push(self.world.now);
@@ -183,7 +198,7 @@ impl Story {
         Ok(())
     }
 
-    fn switch_outage(&mut self) -> Outcome {
+    pub(super) fn switch_outage(&mut self) -> Outcome {
         let cuts = self.world.service().cuts;
         let moves = self.world.service().moves;
         let keeps_carrier = self.world.random.chance(50);
@@ -201,7 +216,7 @@ impl Story {
     }
 
     /// The holder still reaches a client, and so perhaps a database.
-    fn holder_without_voters(&mut self) -> Outcome {
+    pub(super) fn holder_without_voters(&mut self) -> Outcome {
         if !self.world.is_leased() {
             return Ok(());
         }
@@ -217,7 +232,7 @@ impl Story {
         self.demand(Rule::LocksFreed, has_ended, || "the connections are still open".to_owned())
     }
 
-    fn long_pause(&mut self) -> Outcome {
+    pub(super) fn long_pause(&mut self) -> Outcome {
         let node = self.draw_node();
         if node != self.used() && self.world.random.chance(70) {
             self.begin(Happening::LinkDown(node), 20 * S);
