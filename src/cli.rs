@@ -156,6 +156,9 @@ pub struct Vipd {
     /// run as root before each start, reload and stop
     #[arg(long, conflicts_with_all = ["check", "witness", "cleanup", "commands", "store", "root_helper"])]
     pub copy_keys: bool,
+    /// Kill the parent process if it stops sending signs of life. The daemon starts this itself.
+    #[arg(long, hide = true)]
+    pub hang_guard: bool,
 }
 
 impl Vipd {

@@ -29,7 +29,7 @@ use crate::io::container;
 use crate::io::process::commands;
 use crate::io::proxy::unit::root_helper;
 use crate::io::state::{config_file, key_copies};
-use crate::io::system::{image, log, rights, systemd_job};
+use crate::io::system::{hang, image, log, rights, systemd_job};
 
 use kernel::cleanup;
 use service::start::start;
@@ -39,6 +39,19 @@ use setup::startup::{self, SignalRequest, Signals, Started};
 
 /// Runs vipd until it is stopped.
 pub fn run(args: &cli::Vipd) -> ExitCode {
+    if args.hang_guard {
+        return match hang::guard_parent() {
+            Ok(false) => ExitCode::from(exit::OK),
+            Ok(true) => fail(
+                exit::FAILED,
+                "the daemon hung, and was killed so that systemd restarts it. Another host may have taken over",
+            ),
+            Err(error) => {
+                fail(exit::FAILED, &format!("cannot watch the daemon for a hang: {error}"))
+            }
+        };
+    }
+
     image::join_groups();
     if args.cleanup {
         if image::is_inside() {

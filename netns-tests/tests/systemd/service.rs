@@ -349,10 +349,23 @@ fn systemd_leaves_vipd_alone_in_a_pause_that_the_file_tolerates() {
     host.sh(&format!("kill -STOP {pid}; sleep 2; kill -CONT {pid}"));
     configure(&host, &config("interval = '2s'").text());
     host.sh("systemctl reload vipd");
-    host.wait_until("test $(systemctl show -P WatchdogUSec vipd) = 7s");
+    // The guard learns the new limit with the next sign of life.
+    host.sh("sleep 1.5");
     host.sh(&format!("systemctl daemon-reload; kill -STOP {pid}; sleep 4; kill -CONT {pid}"));
     host.wait_until(&has_address());
     assert_eq!(main_pid(&host), pid);
+}
+
+/// systemd runs on here, as if it were the first to wake.
+#[test]
+fn a_long_pause_of_the_whole_service_is_only_a_note() {
+    let host = serving("");
+    let pid = main_pid(&host);
+    host.sh("systemctl kill -s STOP vipd; sleep 6; systemctl kill -s CONT vipd");
+
+    host.wait_until("vipctl status --all | grep -q 'did not run for'");
+    assert_eq!(main_pid(&host), pid);
+    assert!(!host.sh("journalctl -u vipd -p warning").contains("did not run for"));
 }
 
 #[test]

@@ -130,7 +130,7 @@ fn the_second_node_serves_with_the_vote_of_the_witness() -> Result {
     assert_eq!(watch.events().len(), moves, "{:?}", watch.events());
 
     // systemd also restarts a witness that hangs, but not after a mere pause.
-    wait_for(&machine, "test $(systemctl show -P WatchdogUSec vipd-witness) != 2s");
+    wait_for(&machine, "pgrep -x hang-guard");
     let pid = machine.sh("systemctl show -P MainPID vipd-witness");
     machine.sh(&format!("kill -STOP {pid}"));
     wait_for(&machine, "test $(systemctl show -P NRestarts vipd-witness) = 2");

@@ -10,7 +10,7 @@ use crate::api::Unavailable;
 use crate::core::model::event::Event;
 use crate::core::model::status::Status;
 use crate::io::system::hang::HangGuard;
-use crate::io::system::notify::Watchdog;
+use crate::io::system::notify::{self, Watchdog};
 use crate::io::system::{clock, wake};
 use crate::types::Instant;
 
@@ -86,11 +86,14 @@ pub(crate) async fn ping(inboxes: &[Inbox]) -> Option<Instant> {
 /// answer. `patience` gives the longest pause that the configuration in force tolerates.
 pub(crate) async fn notify_watchdog(inboxes: Vec<Inbox>, patience: impl Fn() -> Duration) {
     let Some(watchdog) = Watchdog::from_env() else { return };
-    // Without that thread, systemd still notices a hang, only later.
-    let guard = if watchdog.needs_guard() { HangGuard::start().ok() } else { None };
+    let mut guard = None;
+    if watchdog.needs_guard() {
+        // Without it, systemd still notices a hang, only later.
+        guard = tokio::task::spawn_blocking(HangGuard::start).await.ok().and_then(Result::ok);
+    }
 
     let mut interval = tokio::time::interval(watchdog.period());
-    loop {
+    while !notify::is_stopping() {
         interval.tick().await;
         if let Some(answered) = ping(&inboxes).await {
             watchdog.ping(answered, clock::now(), patience());

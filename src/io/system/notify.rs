@@ -51,7 +51,7 @@ pub async fn stay_alive() {
 }
 
 /// Whether the daemon does that last work.
-pub(super) fn is_stopping() -> bool {
+pub fn is_stopping() -> bool {
     IS_STOPPING.load(Ordering::Relaxed)
 }
 
