@@ -6,5 +6,6 @@ mod hiccups;
 mod proxy;
 mod proxy_supervision;
 mod service_proxy;
+mod serving;
 mod sessions;
 mod systemd_proxies;
