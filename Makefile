@@ -56,7 +56,7 @@ guide = $(CURDIR)/target/doc/vipd_core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-more test-search test-system test-netns test-slow stories storm-lab sim model storm pictures bench bench-limits bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
+.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-more test-search test-system test-netns test-slow stories storm-lab sim sim-serving model storm pictures bench bench-limits bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -135,6 +135,10 @@ test-slow: root cargo ## run the lab tests that take long, a short storm, and th
 
 sim: cargo ## run the simulator with many more seeds than `make test-search` does
 	@VIPD_SEEDS=5000 $(CARGO) test --locked --profile search --package vipd-core --test sim
+
+sim-serving: cargo ## search MINUTES=20 for clients that a working host could serve; SEED=... is the first story
+	@SIM_MINUTES=$(MINUTES) SIM_FIRST=$(SEED) $(CARGO) test --locked --workspace --test sim -- \
+	    --nocapture a_working_host_serves
 
 model: cargo ## search the model of the lease further than `make test-search` does, and print a table
 	@VIPD_MODEL=long $(CARGO) test --locked --profile search --package vipd-core --test model -- \

@@ -16,12 +16,13 @@
 //!
 //! # Example: a check fails on the holder
 //!
-//! 1. The daemon runs the check. [`health::check::Debounce`] turns its runs into a verdict, which arrives as
+//! 1. The daemon runs the check. [`health::runs::CheckRuns`] turns its runs into a verdict, which arrives as
 //!    [`Event::CheckResult`](model::event::Event::CheckResult).
 //! 2. The group lowers the [`Rank`](health::rank::Rank) of this host. The other hosts learn that from its reports,
 //!    or without a lease from the priority in its adverts.
 //! 3. They run their own checks again, because the cause may affect them, too.
-//! 4. [`health::takeover`] decides whether one of them is better by enough, and for long enough.
+//! 4. [`health::takeover`] decides whether one of them is better by enough, and for long enough. That
+//!    host asks for the group, and the holder decides in `health::handover`.
 //! 5. The holder closes its gate, and then gives back its votes. The better host asks the voters
 //!    ([`lease`]), opens its gate, adds the addresses and announces them.
 //! 6. Each host states what happened as a value, and [`model::message`] turns that into words.
