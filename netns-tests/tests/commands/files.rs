@@ -429,13 +429,18 @@ fn after_a_killed_vipd_was_applying_a_file_all_hosts_have_the_same() -> Result {
         assert!(left == before || left == new, "the file is complete: {left}");
         cluster.kill(0);
         cluster.start_with(0, &left)?;
-        wait_same(&mut cluster, 2 * FOLLOW)?;
-        let all = [0, 1, 2].map(|n| stored(&cluster, n));
+
+        // The hosts also agree while the new file is stored but not loaded yet.
+        let mut all = <[String; 3]>::default();
+        wait_until("the same file on every disk", 2 * FOLLOW, || {
+            wait_same(&mut cluster, 2 * FOLLOW)?;
+            all = [0, 1, 2].map(|n| stored(&cluster, n));
+            Ok(all.iter().all(|text| *text == all[0]))
+        })?;
         println!(
             "killed after {delay} ms: {}",
             if all[0] == new { "new file" } else { "old file" }
         );
-        assert!(all.iter().all(|text| *text == all[0]), "{all:?}");
     }
     Ok(())
 }
