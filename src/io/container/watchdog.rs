@@ -1,9 +1,10 @@
 //! Decides when process 1 takes the daemon for hung. The daemon reports to it as it does to systemd,
-//! and the limits are those of `vipd.service`.
+//! and the limits for the start and the stop are those of `vipd.service`.
 
 use std::time::Duration;
 
-/// `WatchdogSec=`. The daemon lengthens it to suit its configuration.
+/// The daemon lengthens this to suit its configuration. Unlike systemd, process 1 counts no pause,
+/// so the daemon needs no guard of its own.
 pub(super) const RUNNING: Duration = Duration::from_secs(2);
 /// `TimeoutStartSec=`.
 const STARTING: Duration = Duration::from_secs(30);
@@ -92,9 +93,7 @@ mod tests {
     #[test]
     fn the_limits_are_those_of_the_unit() {
         let unit = include_str!("../../../systemd/vipd.service");
-        for (key, limit) in
-            [("WatchdogSec", RUNNING), ("TimeoutStartSec", STARTING), ("TimeoutStopSec", STOPPING)]
-        {
+        for (key, limit) in [("TimeoutStartSec", STARTING), ("TimeoutStopSec", STOPPING)] {
             assert!(unit.contains(&format!("\n{key}={limit:?}\n")), "{key}");
         }
     }

@@ -51,7 +51,8 @@ impl HangGuard {
 /// # Errors
 /// Its input is no socket, or it may not send the signal.
 pub fn guard_parent() -> io::Result<bool> {
-    rights::drop_capabilities()?;
+    // The unit of a witness has none, and forbids this call.
+    let _ = rights::drop_capabilities();
     nix::sys::prctl::set_name(c"hang-guard")?;
 
     let daemon = getppid();

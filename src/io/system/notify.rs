@@ -146,6 +146,16 @@ mod tests {
     }
 
     #[test]
+    fn the_packaged_units_get_the_guard() {
+        for unit in [
+            include_str!("../../../systemd/vipd.service"),
+            include_str!("../../../systemd/vipd-witness.service"),
+        ] {
+            assert!(unit.contains(&format!("\nWatchdogSec={PACKAGED_LIMIT:?}\n")));
+        }
+    }
+
+    #[test]
     fn a_status_cannot_contain_another_message() {
         assert_eq!(one_line("Active\nMAINPID=1"), "Active MAINPID=1");
     }
