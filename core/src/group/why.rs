@@ -1,5 +1,6 @@
 //! Texts that explain states and events.
 
+use crate::config::Run;
 use crate::health::check::CheckState;
 use crate::health::rank::Rank;
 use crate::model::faults::Trouble;
@@ -77,6 +78,12 @@ pub(crate) fn unfit_words(group: &Group) -> Words {
     let why = &unfit_reason(group);
     if group.proxy.as_ref().is_some_and(ProxySupervisor::is_stopped_by_operator) {
         Fitness::ProxyStopped { why }.into()
+    } else if group
+        .proxy
+        .as_ref()
+        .is_some_and(|proxy| !proxy.is_fit() && proxy.config.run == Run::Active)
+    {
+        Fitness::ProxyUntried { why, group: &group.config.name }.into()
     } else if group.unmet_requirement().is_some() {
         Fitness::Barred { why }.into()
     } else {

@@ -76,6 +76,7 @@ pub(crate) enum Fitness<'a> {
     Unfit { why: &'a str },
     Barred { why: &'a str },
     ProxyStopped { why: &'a str },
+    ProxyUntried { why: &'a str, group: &'a str },
     NotReplaced { why: &'a str },
     MovesPaused { group: &'a str, pause: Duration },
     Fit { after: Duration },
@@ -101,6 +102,12 @@ impl From<Fitness<'_>> for Words {
                 why,
                 "This host holds the addresses only if no other can",
                 "Start it when your work is done",
+            ),
+            Fitness::ProxyUntried { why, group } => error(
+                Name::Unfit,
+                why,
+                "This host holds the addresses only if no other can",
+                format!("Repair that, and run `vipctl cleanup {group}` or wait for `failure-expiry`"),
             ),
             Fitness::NotReplaced { why } => error(
                 Name::HolderFailing,
