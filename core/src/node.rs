@@ -1010,7 +1010,7 @@ impl Node {
     fn on_check_result(&mut self, now: Instant, result: &CheckResult, out: &mut Vec<Action>) {
         let mut change = None;
         self.host.each_group(out, |group, out| {
-            change = group.checked(now, result, out).or(change.take())
+            change = group.checked(now, result, out).or(change.take());
         });
         let Some((CheckState { effect, verdict, .. }, first)) = change else { return };
 

@@ -97,6 +97,10 @@ impl World {
     }
 
     fn ip_answer(&self, owner: usize, packet: Packet) -> Option<Answer> {
+        if packet.port.is_some() && self.is_queue_full(owner) {
+            return None;
+        }
+
         let is_dropped = match self.clients_network.firewalls[owner] {
             Drops::Nothing | Drops::Arp => false,
             Drops::Addresses => packet.target != self.config.nodes[owner].address,
@@ -108,6 +112,7 @@ impl World {
         };
         let answer = match packet.port {
             None => Answer::Echo,
+            Some(80) if self.is_proxy_listening(owner) => Answer::Accepted(80),
             Some(port) if LISTENING.contains(&port) => Answer::Accepted(port),
             Some(port) => Answer::Refused(port),
         };

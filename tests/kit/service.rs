@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::config::Check;
+use vipd_core::config::{Check, Probe};
 use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
 use vipd_core::model::event::{Action, Event, ProxyEvent, ProxyOrder, Task, UnitJob};
 use vipd_core::types::{GroupId, Instant};
@@ -63,6 +63,8 @@ pub(crate) struct Overload {
     pub(crate) serves_some: bool,
     /// Whether further clients wait, as with HAProxy. nginx closes their connections.
     pub(crate) is_silent: bool,
+    /// If they wait, how much later the kernel's queue is full, too, and drops each SYN.
+    pub(crate) queue_lasts: Duration,
 }
 
 /// What a new client of a proxy gets.
@@ -164,6 +166,19 @@ impl World {
         let overload = service.overload?;
         let is_full = self.now >= service.connected_since + overload.fills_after;
         (service.used == Some(host) && is_full).then_some(overload)
+    }
+
+    pub(super) fn is_proxy_listening(&self, host: usize) -> bool {
+        let process = self.service.as_ref().map(|service| service.machines[host].process);
+        matches!(process, Some(Process::Running | Process::Hung))
+    }
+
+    pub(super) fn is_queue_full(&self, host: usize) -> bool {
+        let Some(service) = &self.service else { return false };
+        self.overload_of(host).is_some_and(|overload| {
+            let full_at = service.connected_since + overload.fills_after + overload.queue_lasts;
+            overload.is_silent && self.now >= full_at
+        })
     }
 
     fn proxy_reply(&self, host: usize) -> Reply {
@@ -352,9 +367,15 @@ impl World {
     }
 
     fn check_reply(&self, host: usize, name: &str) -> Reply {
+        let machine = &self.service().machines[host];
+        let is_remote = matches!(machine.tasks[name].check.what, Probe::Tcp(_));
+        let has_network = self.hosts[host].carrier && !self.clients_network.blocked[host];
+
         if name.starts_with(OF_PROXY) {
             self.proxy_reply(host)
-        } else if self.service().machines[host].broken.contains(name) {
+        } else if is_remote && !has_network {
+            Reply::Silence
+        } else if machine.broken.contains(name) {
             Reply::Refused
         } else {
             Reply::Good

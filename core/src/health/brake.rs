@@ -43,7 +43,8 @@ enum Memory {
 /// What a holder knows about its clients while a failure has followed the address to it.
 #[derive(Clone, Copy, Debug)]
 struct Clients {
-    /// When some were last seen being served. Before the first look, that is assumed.
+    /// When some were last seen being served, unless later looks have found none for a while. Before
+    /// the first look, that is assumed.
     served_at: Option<Instant>,
     has_looked: bool,
     look_at: Instant,
@@ -92,7 +93,7 @@ impl Brake {
 
         let assumed = Clients { served_at: Some(now), has_looked: false, look_at: now };
         let served_at = self.clients.get_or_insert(assumed).served_at;
-        let length = if served_at.is_some_and(|at| now < at + SERVED_LIFETIME) {
+        let length = if served_at.is_some() {
             SERVING_PAUSE
         } else {
             // The first moves gave each of these nodes its turn.
@@ -128,7 +129,7 @@ impl Brake {
             Memory::Left { expires_at, .. } if goes_on => *expires_at = renewed,
             Memory::Left { expires_at, .. } if now < *expires_at => {}
             Memory::Nothing | Memory::Failing { .. } | Memory::Left { .. } => {
-                self.memory = Memory::Nothing
+                self.memory = Memory::Nothing;
             }
         }
         Vec::new()
@@ -178,8 +179,8 @@ impl Brake {
         let Some(clients) = &mut self.clients else { return };
         if serves_some {
             clients.served_at = Some(now);
-        } else if !clients.has_looked {
-            clients.served_at = None;
+        } else {
+            clients.served_at.take_if(|at| !clients.has_looked || now >= *at + SERVED_LIFETIME);
         }
         clients.has_looked = true;
     }
@@ -199,6 +200,11 @@ impl CheckState {
 }
 
 impl Health {
+    /// Whether a check fails that clients can cause, and for which this host cannot serve.
+    pub(crate) fn may_be_overloaded(&self) -> bool {
+        self.failing_under_load().any(|(_, check)| check.effect == Effect::Disqualify)
+    }
+
     /// The failing checks that clients can cause, with their places.
     fn failing_under_load(&self) -> impl Iterator<Item = (usize, &CheckState)> {
         let all = self.checks.iter().enumerate();
@@ -217,9 +223,8 @@ impl Health {
             return CheckSet::default();
         }
 
-        let disqualifies = |check: &CheckState| check.effect == Effect::Disqualify;
-        let is_unfit = self.failing_under_load().any(|(_, check)| disqualifies(check));
-        let decides = |check: &CheckState| disqualifies(check) == is_unfit;
+        let is_unfit = self.may_be_overloaded();
+        let decides = |check: &CheckState| (check.effect == Effect::Disqualify) == is_unfit;
 
         let mut found = CheckSet::default();
         for (_, failing) in self.failing_under_load().filter(|(_, check)| decides(check)) {

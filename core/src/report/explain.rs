@@ -461,8 +461,7 @@ fn words(state: &NodeState, next: Option<VoterIx>, holder_decides: bool) -> Stri
     let unfit = state.rank.is_some_and(Rank::is_unfit);
     let mut text = match (state.holds, state.rank) {
         (true, _) if unfit => {
-            "holds it, though it cannot serve well: no other host is expected to do better"
-                .to_owned()
+            "holds it, though it cannot serve well: nobody better is known".to_owned()
         }
         (true, _) => "holds it".to_owned(),
         (false, Some(_)) if unfit => {

@@ -96,6 +96,15 @@ impl Site {
     }
 }
 
+impl Drop for Site {
+    #[allow(clippy::print_stdout, reason = "shows why a test has failed")]
+    fn drop(&mut self) {
+        for machine in self.machines.iter().filter(|_| std::thread::panicking()) {
+            println!("{}", machine.sh("journalctl -u vipd -n 40 -o short-precise"));
+        }
+    }
+}
+
 fn request(mut stream: &TcpStream, limit: Duration) -> std::io::Result<()> {
     stream.set_read_timeout(Some(limit))?;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")?;

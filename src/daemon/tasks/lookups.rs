@@ -27,9 +27,8 @@ pub(crate) fn list_ports(inbox: &Inbox) {
 pub(crate) fn look_at_clients(group: GroupId, addresses: Vec<IpAddr>, inbox: &Inbox) {
     let inbox = inbox.clone();
     tokio::task::spawn_blocking(move || {
-        if let Ok(sample) = sockdiag::activity(&addresses, Duration::from_millis(200)) {
-            inbox.send_blocking(Input::Event(Event::ClientsServed(group, serves_some(&sample))));
-        }
+        let sample = sockdiag::activity(&addresses, Duration::from_millis(200)).unwrap_or_default();
+        inbox.send_blocking(Input::Event(Event::ClientsServed(group, serves_some(&sample))));
     });
 }
 

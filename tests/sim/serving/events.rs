@@ -76,13 +76,14 @@ impl Story {
         let longest = self.world.random.pick(&[S, 5 * S, 40 * S]);
         Overload {
             fills_after: S / 2 + self.draw_time(longest),
+            queue_lasts: self.draw_time(longest),
             serves_some: self.world.random.chance(60),
             is_silent: self.world.random.chance(50),
         }
     }
 
     /// One node, or all of them.
-    pub(super) fn draw_nodes(&mut self) -> Range<usize> {
+    fn draw_nodes(&mut self) -> Range<usize> {
         let node = self.draw_node();
         if self.world.random.chance(30) { self.nodes() } else { node..node + 1 }
     }
@@ -129,7 +130,7 @@ impl Story {
         match what {
             Happening::ProxyCrashes(host) => world.crash_unit(host),
             Happening::ProxyHangs(host) => {
-                self.change_process(host, Process::Running, Process::Hung)
+                self.change_process(host, Process::Running, Process::Hung);
             }
             Happening::Typo(host) => {
                 world.machine(host).has_typo = true;
@@ -170,7 +171,7 @@ impl Story {
             | Happening::MoveTo(_)
             | Happening::Apply => return,
             Happening::ProxyHangs(host) => {
-                self.change_process(host, Process::Hung, Process::Running)
+                self.change_process(host, Process::Hung, Process::Running);
             }
             Happening::Typo(host) => world.machine(host).has_typo = false,
             Happening::ProxyStopped(host) => {
@@ -224,8 +225,9 @@ impl Story {
             return;
         }
 
-        let checks = &mut Arc::make_mut(&mut self.world.config).checks;
-        checks.iter_mut().for_each(|check| check.interval += MS);
+        for check in &mut Arc::make_mut(&mut self.world.config).checks {
+            check.interval += MS;
+        }
         for host in voters {
             self.world.step(host, reload(Arc::clone(&self.world.config)));
             self.world.configure_checks(host);

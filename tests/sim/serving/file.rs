@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use crate::kit::schedule::Random;
 use crate::kit::service::OF_PROXY;
 
+const SCRIPT: &str = "run = ['/probe']";
+
 pub(super) fn draw(random: &mut Random) -> String {
     let (nodes, has_witness) = random.pick(&[(2, false), (3, false), (2, true)]);
     let (lease, interval) = if random.chance(70) { ("3s", "1s") } else { ("220ms", "100ms") };
@@ -52,7 +54,9 @@ fn other_checks(random: &mut Random) -> String {
 
     for effect in ["disqualify", "score", "warn", "require"] {
         for n in 0..random.draw(3) {
-            let probe = random.pick(&["run = ['/probe']", "tcp = '198.51.100.1:5432'"]);
+            let probe = random.pick(&[SCRIPT, "tcp = '198.51.100.1:5432'"]);
+            // A required check of a remote server ends the service in each outage, as it is meant to.
+            let probe = if effect == "require" { SCRIPT } else { probe };
             let interval = random.pick(&["500ms", "1s", "2s"]);
             let _ = writeln!(text, "[[check]]\nname = '{effect}{n}'\neffect = '{effect}'\n{probe}");
             let _ = writeln!(text, "interval = '{interval}'\ntimeout = '300ms'");

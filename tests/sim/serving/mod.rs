@@ -170,7 +170,7 @@ fn a_working_host_serves() {
     };
 
     let (mut played, mut failed, mut excused) = (0, 0, 0);
-    let mut excuses = BTreeMap::<Excuse, u64>::new();
+    let mut counts = BTreeMap::<Excuse, u64>::new();
     for seed in seeds.take_while(|_| minutes.is_none_or(|limit| clock() < began + limit)) {
         let mut story = Story::new(seed);
         let outcome = story.play(Story::any_scene);
@@ -185,10 +185,10 @@ fn a_working_host_serves() {
 
         played += 1;
         excused += u64::from(!story.excuses.is_empty());
-        story.excuses.into_iter().for_each(|excuse| *excuses.entry(excuse).or_default() += 1);
+        story.excuses.into_iter().for_each(|excuse| *counts.entry(excuse).or_default() += 1);
     }
 
-    print_line(&format!("{played} stories, {failed} failed, {excused} excused: {excuses:?}"));
+    print_line(&format!("{played} stories, {failed} failed, {excused} excused: {counts:?}"));
     assert_eq!(failed, 0);
     assert!(excused <= 1 + played / 20, "too many stories need an excuse");
 }

@@ -49,7 +49,7 @@ fn backups_always_seem_healthy(world: &mut World, host: usize, event: &mut Event
         match payload {
             Payload::Intent(intent) => intent.wants = true,
             Payload::Pair(PairEntry { content: PairContent::State(state), .. }) => {
-                state.effective = state.priority
+                state.effective = state.priority;
             }
             _ => {}
         }

@@ -79,12 +79,14 @@ impl Story {
         Ok(())
     }
 
-    /// Several checks begin to fail within a moment, each on some of the hosts.
+    /// Several checks begin to fail within a moment, some on the holder and some on every host.
     pub(super) fn checks_fail_together(&mut self) -> Outcome {
         let time = 30 * S + self.draw_time(SERVED_AGAIN_WITHIN);
-        for _ in 0..self.world.random.between(2, 4) {
+        let holder = self.used();
+        for turn in 0..self.world.random.between(2, 4) {
             let Some(name) = self.draw_check() else { break };
-            for node in self.draw_nodes() {
+            let nodes = if turn % 2 == 0 { holder..holder + 1 } else { self.nodes() };
+            for node in nodes {
                 self.begin(Happening::CheckFails(node, name.clone()), time);
             }
             self.run_up_to(S / 2)?;
@@ -187,8 +189,8 @@ impl Story {
     }
 
     fn demand_pauses(&self, overload: Overload, moves: &[Instant]) -> Outcome {
-        // The first moves give each host its turn.
-        let later = moves.get(self.nodes().end - 1..).unwrap_or_default();
+        // The pauses begin with the move that gives the last host its turn.
+        let later = moves.get(self.nodes().end - 2..).unwrap_or_default();
         let mut least = if overload.serves_some { 600 * S } else { 10 * S };
         for pair in later.windows(2) {
             let pause = pair[1].since(pair[0]);
@@ -235,8 +237,8 @@ impl Story {
     pub(super) fn long_pause(&mut self) -> Outcome {
         let node = self.draw_node();
         if node != self.used() && self.world.random.chance(70) {
-            self.begin(Happening::LinkDown(node), 20 * S);
-            self.run(20 * S - MS)?;
+            self.begin(Happening::LinkDown(node), 20 * S + MS);
+            self.run(20 * S)?;
 
             // Packets pass a moment later than the link is up.
             self.world.inject(Fault::Isolate(node));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::group::{ClientFault, ClientLimits, Group, Hold};
+use crate::health::check::CheckState;
 use crate::model::message;
 use crate::types::Instant;
 use crate::wire::peer::client_probe::{Finding, Reach};
@@ -21,6 +22,8 @@ const FORGOTTEN: Duration = Duration::from_hours(1);
 const MIN_ISOLATION: Duration = Duration::from_secs(2);
 /// For how long a holder has been silent, at least, when a backup first reports the loss.
 const REPORTED_AFTER: Duration = RETRY.saturating_mul(6);
+/// A check with the default times finds a full proxy this much later than the probe can.
+const CHECK_TIME: Duration = Duration::from_millis(1500);
 /// With each report a backup asks again. If it gets an answer, it says so within this time.
 const RETRACTION: Duration = Duration::from_millis(200);
 
@@ -148,12 +151,19 @@ impl Standing {
             }
             return;
         };
-        if self.fault.is_some() || group.is_in_maintenance() {
+
+        // A full proxy also leaves the probe's SYN unanswered. Its check shows that, and sees it end.
+        let is_starting = group.health.checks().iter().any(CheckState::is_idle);
+        let is_explained =
+            loss.reach >= Reach::Neighbour && (is_starting || group.health.may_be_overloaded());
+        if self.fault.is_some() || group.is_in_maintenance() || is_explained {
             return;
         }
         let judges = sightings.iter().filter(|seen| seen.sighting.finding == Finding::Lost);
         let Suspicion { since, mut certain_at } =
             suspicion.unwrap_or(Suspicion { since: now, certain_at: None });
+        let lacks_only_port = loss.reach == Reach::Ip && port.is_some();
+        let patience = if lacks_only_port { patience + CHECK_TIME } else { patience };
         let rest = patience.saturating_sub(REPORTED_AFTER);
         if certain_at.is_none() && judges.clone().any(|seen| seen.at >= since + rest) {
             certain_at = Some(now + RETRACTION);

@@ -47,9 +47,7 @@ impl Message {
                 }
                 Payload::Unresolved(unresolved) => set(&mut unresolved.nodes),
                 Payload::Report(Report { vote, unresolved, .. }) => {
-                    if let Some((voter, _)) = vote {
-                        one(voter);
-                    }
+                    vote.iter_mut().map(|(voter, _)| voter).for_each(one);
                     if let Some(Unresolved { nodes, .. }) = unresolved {
                         set(nodes);
                     }
