@@ -160,6 +160,12 @@ impl Story {
     }
 }
 
+/// After an outage of the switch, a check of a remote server passes first on the backup of a pair.
+#[test]
+fn the_story_that_only_a_long_search_has_found() {
+    Story::new(663).play(Story::any_scene).unwrap();
+}
+
 #[test]
 fn a_working_host_serves() {
     let began = clock();

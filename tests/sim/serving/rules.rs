@@ -8,7 +8,7 @@ use vipd_core::types::Instant;
 
 use crate::kit::service::Process;
 
-use super::{Outcome, Story};
+use super::{Outcome, S, Story};
 
 /// The times of `docs/reference/health.md`. Clients are served after the first one. The second one
 /// applies in an overload, and if the working hosts have failed themselves before.
@@ -85,7 +85,9 @@ impl Story {
                 self.world.service().machines[node].failed_start_at.is_some();
         }
 
-        let able: Vec<_> = self.nodes().filter(|n| self.may_serve(*n) && self.works(*n)).collect();
+        let mut able: Vec<_> =
+            self.nodes().filter(|n| self.may_serve(*n) && self.works(*n)).collect();
+        able.retain(|node| *node != used || works);
         if is_served || able.is_empty() {
             self.watch.served_at = now;
         }
@@ -168,7 +170,8 @@ impl Story {
             return !self.works(node);
         }
 
-        let counts = FAILED_START_COUNTS.min(self.proxy().failure_expiry);
+        // The next try may fail before the watch looks again.
+        let counts = FAILED_START_COUNTS.min(self.proxy().failure_expiry).saturating_sub(S);
         let failed_at = self.world.service().machines[node].failed_start_at;
         failed_at.is_some_and(|at| at > self.watch.hosts_changed_at && self.world.now < at + counts)
     }

@@ -234,6 +234,7 @@ impl Group {
         if advert.priority == Priority::RELEASE {
             return self.is_active() && self.end_contest(now, ix, out);
         }
+        self.excuse_outage(now, ix);
         let peer = &mut self.pairing.peers[ix];
         peer.record_advert(now, Family::of(from), advert.interval);
         if peer.is_plain {
@@ -252,6 +253,7 @@ impl Group {
         state: PairState,
         out: &mut Out<'_>,
     ) {
+        self.excuse_outage(now, ix);
         let peer = &mut self.pairing.peers[ix];
         peer.record_state(now, state);
         for (ip, priority) in &mut self.rivals {
@@ -282,6 +284,19 @@ impl Group {
                     self.hear_vacancy(now, ix, state.role, out);
                 }
             }
+        }
+    }
+
+    /// Another node is heard. If this host has had no network since the last time, its checks get the
+    /// time to pass again. Otherwise the clients would go to the host whose checks happen to run first.
+    fn excuse_outage(&mut self, now: Instant, ix: usize) {
+        let peer = &self.pairing.peers[ix];
+        let Some(last_heard) = peer.heard_at().map(|at| at.max(peer.last_advert())) else { return };
+
+        let was_isolated = self.is_active() && self.pairing.isolated_since > last_heard;
+        let had_no_link = self.is_suspended() && self.since() > last_heard;
+        if was_isolated || had_no_link {
+            self.health.excuse_failures(last_heard..now);
         }
     }
 
