@@ -11,8 +11,9 @@ use vipd_core::types::{GroupId, Mac};
 
 use crate::cluster::file;
 use crate::kit::host::ETH0;
-use crate::kit::order;
+use crate::kit::service::Overload;
 use crate::kit::world::{Fault, World, others};
+use crate::kit::{check_result, order};
 
 const S: Duration = Duration::from_secs(1);
 const ROLE: &str = "[[check]]\nname = 'c'\npatroni = ['http://127.0.0.1:8008']\neffect = 'require'";
@@ -297,6 +298,53 @@ fn a_restart_of_the_unit_moves_nothing_unless_it_never_ends() {
                 successor(&mut world, holder, 11 * S);
             }
         }
+    }
+}
+
+#[test]
+fn a_backup_takes_over_although_a_scored_check_begins_to_fail_with_the_holder() {
+    let checks = "[[check]]\nname = 'disqualify'\nrun = ['/a']\n\
+                  [[check]]\nname = 'score'\nrun = ['/b']\neffect = 'score'";
+    for nodes in [2, 3] {
+        let mut world = World::with_service(0, file(nodes, checks));
+        world.run(20 * S);
+        let holder = world.holder().unwrap();
+
+        for host in 0..3 {
+            world.machine(host).broken.insert("score".to_owned());
+        }
+        world.step(holder, check_result("disqualify", world.now, false));
+        world.machine(holder).broken.insert("disqualify".to_owned());
+        successor(&mut world, holder, S);
+    }
+}
+
+#[test]
+fn the_time_in_which_a_full_proxy_has_served_counts_as_no_outage() {
+    let lines = "proxy.unit = 'nginx.service'\n[[check]]\nname = 'proxy'\ntcp = '127.0.0.1:80'";
+    let mut world = World::with_service(0, file(3, lines));
+    world.run(20 * S);
+    world.service_mut().overload =
+        Some(Overload { fills_after: S, serves_some: true, is_silent: false, queue_lasts: S });
+    world.run(60 * S);
+
+    let holder = world.holder().unwrap();
+    world.run_unit_job(holder, UnitJob::Stop);
+    let next = successor(&mut world, holder, S / 2);
+    world.run(S / 2);
+    assert!(world.last_move(next).unwrap().gap_ms.unwrap() < 1500);
+}
+
+#[test]
+fn a_conflict_with_another_node_ends_soon_after_its_last_answer() {
+    for mut world in clusters("", &[]) {
+        let holder = world.holder().unwrap();
+        let mac = world.hosts[(holder + 1) % 3].mac;
+        world.step(holder, Event::Neighbour { ifindex: ETH0, ip: [192, 0, 2, 9].into(), mac });
+        assert!(world.condition(holder, "address-conflict").is_some());
+
+        world.run(3 * S);
+        assert_all_well(&world);
     }
 }
 

@@ -153,11 +153,12 @@ impl Group {
     /// Since when clients get no answer through this host, as far as the proxy and the checks show.
     pub(crate) fn down_since(&self) -> Option<Instant> {
         let proxy = self.proxy.as_ref().and_then(ProxySupervisor::down_since);
+        let served_at = self.history.brake.last_served();
         let unreachable = self.client_limits.fault.as_ref().map(|fault| fault.down_since);
         proxy
             .into_iter()
             .chain(unreachable)
-            .chain(self.health.failing().map(|check| check.down_since))
+            .chain(self.health.failing().map(|check| check.down_since.max(served_at)))
             .min()
     }
 

@@ -65,6 +65,7 @@ pub(crate) struct Brake {
     memory: Memory,
     clients: Option<Clients>,
     pause: Option<Pause>,
+    last_served: Instant,
 }
 
 impl Brake {
@@ -158,6 +159,11 @@ impl Brake {
         self.pause
     }
 
+    /// When a look last found clients being served, although a check failed.
+    pub(crate) fn last_served(&self) -> Instant {
+        self.last_served
+    }
+
     /// When the brake needs an update. The looks of a holder also end its pause in time.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         if let Memory::Unloading { until, .. } = self.memory {
@@ -179,6 +185,7 @@ impl Brake {
         let Some(clients) = &mut self.clients else { return };
         if serves_some {
             clients.served_at = Some(now);
+            self.last_served = now;
         } else {
             clients.served_at.take_if(|at| !clients.has_looked || now >= *at + SERVED_LIFETIME);
         }

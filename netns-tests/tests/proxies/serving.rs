@@ -137,6 +137,7 @@ fn overload(label: &str, count: usize) -> Result {
         pause(SECOND);
     }
     assert_eq!((clients.len(), site.changes()), (LIMIT, changes));
+    assert!(!site.machines[0].sh("vipctl status || true").contains("firewall"));
 
     let old = site.holder().expect("a holder");
     site.machines[old].sh("systemctl kill -s STOP haproxy");

@@ -42,6 +42,11 @@ impl ClientProbe {
                 }
             })
             .collect();
+
+        // An overload explains the silence better than a firewall does.
+        if status.conditions.iter().any(|condition| condition.name == message::Name::MovesPaused) {
+            return;
+        }
         let virtual_mac = config.groups.iter().any(|g| g.name == status.name && g.virtual_mac);
         status.conditions.extend(unanswered(&all, holder, port, config.has_channel(), virtual_mac));
     }

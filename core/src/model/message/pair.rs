@@ -31,7 +31,7 @@ impl From<Pair<'_>> for Words {
                 Name::PeerSilent,
                 format!("vipd was stopped on {node}"),
                 format!("{node} cannot take over"),
-                "Run `systemctl start vipd` there, or start its container",
+                "Run `systemctl start vipd` there, or start its container. If it runs, check the firewalls",
             )
             .about(node),
             Pair::Silent { node, from, port } => warn(
