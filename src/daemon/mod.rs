@@ -44,7 +44,8 @@ pub fn run(args: &cli::Vipd) -> ExitCode {
             Ok(false) => ExitCode::from(exit::OK),
             Ok(true) => fail(
                 exit::FAILED,
-                "the daemon hung, and was killed so that systemd restarts it. Another host may have taken over",
+                "the daemon hung, and was killed so that systemd restarts it. Another host may have \
+                 taken over",
             ),
             Err(error) => {
                 fail(exit::FAILED, &format!("cannot watch the daemon for a hang: {error}"))

@@ -107,7 +107,9 @@ impl From<Fitness<'_>> for Words {
                 Name::Unfit,
                 why,
                 "This host holds the addresses only if no other can",
-                format!("Repair that, and run `vipctl cleanup {group}` or wait for `failure-expiry`"),
+                format!(
+                    "Repair that, and run `vipctl cleanup {group}` or wait for `failure-expiry`"
+                ),
             ),
             Fitness::NotReplaced { why } => error(
                 Name::HolderFailing,
@@ -117,9 +119,17 @@ impl From<Fitness<'_>> for Words {
             ),
             Fitness::MovesPaused { group, pause } => warn(
                 Name::MovesPaused,
-                "a check fails on whichever host has the address, so the proxy is probably overloaded".to_owned(),
-                format!("Each move cuts all connections, so the address stays for {} after its last move", format_duration(pause)),
-                format!("Raise the limits of the proxy, or reduce the load. To allow a move now, run `vipctl cleanup {group}`"),
+                "a check fails on whichever host has the address, so the proxy is probably \
+                 overloaded",
+                format!(
+                    "Each move cuts all connections, so the address stays for {} after its last \
+                     move",
+                    format_duration(pause)
+                ),
+                format!(
+                    "Raise the limits of the proxy, or reduce the load. To allow a move now, run \
+                     `vipctl cleanup {group}`"
+                ),
             ),
             Fitness::Fit { after } => info(
                 Name::Fit,
