@@ -121,7 +121,11 @@ impl Lifecycle {
         }
         let proxies = host.groups().values().filter_map(|g| g.config.proxy.as_ref());
         let longest = proxies.map(|p| p.stop_timeout).max().unwrap_or_default();
-        self.phase = Phase::Stopping { by: now + STOP_LIMIT + longest };
+
+        // With strict votes, a stop may also wait a term for a change of the voters.
+        let strict = host.lease().filter(|lease| lease.has_strict_groups());
+        let term = strict.map(|lease| lease.terms().term).unwrap_or_default();
+        self.phase = Phase::Stopping { by: now + STOP_LIMIT + longest.max(term) };
         host.each_group(out, |group, out| group.stop_for_good(now, Reason::Stopping, out));
     }
 

@@ -15,7 +15,8 @@ use crate::wire::peer::{Entry, Message, Payload};
 const MAX_WAIT: Duration = Duration::from_secs(3);
 /// For how much of that time it waits for a change of the voters, which would end the loan.
 const MAX_WAIT_FOR_VOTERS: Duration = Duration::from_secs(2);
-/// The same with strict votes, which are not lent: only that change keeps the majority.
+/// The same with strict votes, which are not lent: only that change keeps the majority. A term is
+/// added, because the change for an earlier stop may have to last that long first.
 const MAX_WAIT_FOR_STRICT_VOTERS: Duration = Duration::from_secs(5);
 /// How soon the borrower is told again if it does not answer.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(20);
@@ -71,7 +72,7 @@ impl Loan {
             | State::Announced(since, ..) => since,
         };
         if lease.has_strict_groups() {
-            let end = since + MAX_WAIT_FOR_STRICT_VOTERS;
+            let end = since + MAX_WAIT_FOR_STRICT_VOTERS + lease.terms().term;
             self.state = State::AwaitVotes(since, end);
             return now < end && lease.is_changing_voters(now);
         }
