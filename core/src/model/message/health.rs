@@ -135,25 +135,7 @@ impl From<Fitness<'_>> for Words {
                 Name::Fit,
                 format!("this host can serve again after {}", format_duration(after)),
             ),
-            Fitness::Recovering { left, relapses, preempt } => {
-                let left = format_duration(left);
-                let relapses = if relapses == 0 {
-                    String::new()
-                } else {
-                    format!(", after {relapses} relapses")
-                };
-                let then = if preempt {
-                    "then it takes the addresses back if it is preferred"
-                } else {
-                    "it takes the addresses only from a host that fails, as `preempt` is off"
-                };
-                info(
-                    Name::Recovering,
-                    format!(
-                        "this host works again, and counts as healthy in {left}{relapses}; {then}"
-                    ),
-                )
-            }
+            Fitness::Recovering { left, relapses, preempt } => recovering(left, relapses, preempt),
             Fitness::KeptTogether { why } => warn(
                 Name::KeptTogether,
                 why,
@@ -169,6 +151,21 @@ impl From<Fitness<'_>> for Words {
             .about(node),
         }
     }
+}
+
+fn recovering(left: Duration, relapses: u32, preempt: bool) -> Words {
+    let left = format_duration(left);
+    let relapses =
+        if relapses == 0 { String::new() } else { format!(", after {relapses} relapses") };
+    let then = if preempt {
+        "then it takes the addresses back if it is preferred"
+    } else {
+        "it takes the addresses only from a host that fails, as `preempt` is off"
+    };
+    info(
+        Name::Recovering,
+        format!("this host works again, and counts as healthy in {left}{relapses}; {then}"),
+    )
 }
 
 /// Why vipd does not restart a proxy.
