@@ -22,7 +22,7 @@ const FORGOTTEN: Duration = Duration::from_hours(1);
 const MIN_ISOLATION: Duration = Duration::from_secs(2);
 /// For how long a holder has been silent, at least, when a backup first reports the loss.
 const REPORTED_AFTER: Duration = RETRY.saturating_mul(6);
-/// A check with the default times finds a full proxy this much later than the probe can.
+/// With patient times, a check finds a full proxy up to this much later than the probe can.
 const CHECK_TIME: Duration = Duration::from_millis(1500);
 /// With each report a backup asks again. If it gets an answer, it says so within this time.
 const RETRACTION: Duration = Duration::from_millis(200);
@@ -163,8 +163,8 @@ impl Standing {
         let Suspicion { since, mut certain_at } =
             suspicion.unwrap_or(Suspicion { since: now, certain_at: None });
         let lacks_only_port = loss.reach == Reach::Ip && port.is_some();
-        let patience = if lacks_only_port { patience + CHECK_TIME } else { patience };
-        let rest = patience.saturating_sub(REPORTED_AFTER);
+        let for_checks = if lacks_only_port { patience.min(CHECK_TIME) } else { Duration::ZERO };
+        let rest = patience.saturating_sub(REPORTED_AFTER) + for_checks;
         if certain_at.is_none() && judges.clone().any(|seen| seen.at >= since + rest) {
             certain_at = Some(now + RETRACTION);
         }
