@@ -71,7 +71,7 @@ impl Lease {
         }
         let mut changed = if known { ChangedGroups::NOTHING } else { ChangedGroups::ALL };
         self.request_addresses(from, message, out);
-        for Entry { list, payload } in &message.entries {
+        for (place, Entry { list, payload }) in message.entries.iter().enumerate() {
             if matches!(payload, Payload::Stopped | Payload::Fenced { .. }) {
                 // This may concern every group.
                 changed = ChangedGroups::ALL;
@@ -81,7 +81,8 @@ impl Lease {
                     changed.add(group);
                 }
             }
-            self.receive_entry(now, from, (same, fresh), (*list, payload), out);
+            let is_current = fresh || corrects_release(&message.entries[..place], *list, payload);
+            self.receive_entry(now, from, (same, is_current), (*list, payload), out);
             for group in self.keys(*list) {
                 if self.group_leases.get(&group).is_some_and(|lease| lease.won) {
                     changed.add(group);
@@ -282,4 +283,13 @@ impl Lease {
         let group_lease = self.group_leases.get_mut(&group)?;
         Some(group_lease).filter(|lease| moves && lease.holder.held_until(now).is_some())
     }
+}
+
+/// Whether a report says that its sender still serves by plain VRRP, although it has just given
+/// its votes back. A release counts even if it was overtaken, so this report must count, too.
+fn corrects_release(earlier: &[Entry], list: ListId, payload: &Payload) -> bool {
+    let holds = matches!(payload, Payload::Report(report) if !report.holds.is_zero());
+    let is_release =
+        |entry: &Entry| entry.list == list && matches!(entry.payload, Payload::Release { .. });
+    holds && earlier.iter().any(is_release)
 }

@@ -561,6 +561,7 @@ fn rare_schedules_end_with_every_group_in_its_place() {
         (Scene::SafetyChanges, 312_978, "a restart waits for a lease that is not yet granted"),
         (Scene::RollOut, 937_987, "a group returns in the moment in which its votes are released"),
         (Scene::PatientLease, 6103, "a second stop waits for two changes on slow disks"),
+        (Scene::SafetyChanges, 48_712, "the release of a plain holder is overtaken"),
         (Scene::ShortLease, 153_142, "handovers to the preferred node have failed"),
     ] {
         assert_eq!(play(scene, seed, Mutant::None, false).world.oracle.violation, None, "{what}");
