@@ -14,30 +14,34 @@ use crate::types::{GroupId, IfIndex};
 
 /// Reads the kernel's neighbour table for the core.
 pub(crate) fn list_neighbours(index: IfIndex, inbox: &Inbox) {
-    tell(inbox, move || Ok(ProbeEvent::Neighbours(index, netlink::neighbours(index)?)));
+    tell(inbox, move || {
+        let found = netlink::neighbours(index)?;
+        Ok(Event::ClientProbe(ProbeEvent::Neighbours(index, found)))
+    });
 }
 
 /// Lists the open ports of this host for the core.
 pub(crate) fn list_ports(inbox: &Inbox) {
-    tell(inbox, || sockdiag::listening_ports(Duration::from_secs(1)).map(ProbeEvent::Ports));
+    tell(inbox, || {
+        let ports = sockdiag::listening_ports(Duration::from_secs(1))?;
+        Ok(Event::ClientProbe(ProbeEvent::Ports(ports)))
+    });
 }
 
 /// Tells the core whether this host serves some clients of a group. Of very many connections, those
 /// that can be listed in a moment are enough.
 pub(crate) fn look_at_clients(group: GroupId, addresses: Vec<IpAddr>, inbox: &Inbox) {
-    let inbox = inbox.clone();
-    tokio::task::spawn_blocking(move || {
+    tell(inbox, move || {
         let sample = sockdiag::activity(&addresses, Duration::from_millis(200)).unwrap_or_default();
-        inbox.send_blocking(Input::Event(Event::ClientsServed(group, serves_some(&sample))));
+        Ok(Event::ClientsServed(group, serves_some(&sample)))
     });
 }
 
 /// Counts the connections that a draining host has left.
 pub(crate) fn count_connections(request: CountRequest, inbox: &Inbox) {
-    let inbox = inbox.clone();
-    tokio::task::spawn_blocking(move || {
+    tell(inbox, move || {
         let count = count(&request);
-        inbox.send_blocking(Input::Event(Event::Drain(DrainEvent::Counted(request, count))));
+        Ok(Event::Drain(DrainEvent::Counted(request, count)))
     });
 }
 
@@ -65,11 +69,11 @@ fn count(request: &CountRequest) -> Option<ConnectionCount> {
 }
 
 /// Sends the core what `read` finds. If that fails, the core asks again.
-fn tell(inbox: &Inbox, read: impl FnOnce() -> io::Result<ProbeEvent> + Send + 'static) {
+fn tell(inbox: &Inbox, read: impl FnOnce() -> io::Result<Event<'static>> + Send + 'static) {
     let inbox = inbox.clone();
     tokio::task::spawn_blocking(move || {
         if let Ok(event) = read() {
-            inbox.send_blocking(Input::Event(Event::ClientProbe(event)));
+            inbox.send_blocking(Input::Event(event));
         }
     });
 }
