@@ -76,13 +76,12 @@ pub(crate) fn proxy_down(proxy: &ProxySupervisor) -> Option<String> {
 /// The event and the condition of an unfit host.
 pub(crate) fn unfit_words(group: &Group) -> Words {
     let why = &unfit_reason(group);
-    if group.proxy.as_ref().is_some_and(ProxySupervisor::is_stopped_by_operator) {
+    let proxy = group.proxy.as_ref();
+    let is_untried = proxy.is_some_and(|proxy| !proxy.is_fit() && proxy.config.run == Run::Active);
+
+    if proxy.is_some_and(ProxySupervisor::is_stopped_by_operator) {
         Fitness::ProxyStopped { why }.into()
-    } else if group
-        .proxy
-        .as_ref()
-        .is_some_and(|proxy| !proxy.is_fit() && proxy.config.run == Run::Active)
-    {
+    } else if is_untried {
         Fitness::ProxyUntried { why, group: &group.config.name }.into()
     } else if group.unmet_requirement().is_some() {
         Fitness::Barred { why }.into()

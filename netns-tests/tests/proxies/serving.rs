@@ -99,7 +99,10 @@ impl Site {
 impl Drop for Site {
     #[allow(clippy::print_stdout, reason = "shows why a test has failed")]
     fn drop(&mut self) {
-        for machine in self.machines.iter().filter(|_| std::thread::panicking()) {
+        if !std::thread::panicking() {
+            return;
+        }
+        for machine in &self.machines {
             println!("{}", machine.sh("journalctl -u vipd -n 40 -o short-precise"));
         }
     }

@@ -341,7 +341,7 @@ impl Group {
     /// Whether all other nodes have said that they do not serve, since this one got its role.
     pub(super) fn are_others_backups(&self, now: Instant) -> bool {
         self.pair_peers().iter().all(|peer| {
-            peer.last_state.is_some_and(|(at, _)| at >= self.since())
+            peer.heard_at().is_some_and(|at| at >= self.since())
                 && peer.state(now).is_some_and(|state| !state.role.has_addresses())
         })
     }
