@@ -101,6 +101,8 @@ fn address_leaves_hung_proxy(
         assert_contains(&printed, &[&format!("hap{} (this node) holds it", new + 1), "passes"]);
         balancers.proxy(holder).thaw()?;
         balancers.wait_verdict(holder, true)?;
+        // Otherwise these hangs look like one failure that follows the address.
+        balancers.cluster.ctl(holder, &["cleanup"])?;
         // Time for the hosts to tell each other.
         pause(SECOND);
         holder = balancers.cluster.wait_holder(SECOND)?;
