@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use netns_tests::nspawn::Host;
+use netns_tests::nspawn::{Host, Rootfs};
 use tokio::sync::mpsc;
 use vipd::config::{Proxy, ProxyKind, Run};
 use vipd::core::model::event::{ProxyEvent, ProxyNotice, ProxyOrder, UnitJob};
@@ -38,7 +38,10 @@ struct Rig {
 
 impl Rig {
     fn new(name: &str, units: &[(&str, &str)]) -> Self {
-        let host = Host::boot(name, None).unwrap_or_else(|e| panic!("{e}"));
+        Self::on(Host::boot(name, None).unwrap_or_else(|e| panic!("{e}")), units)
+    }
+
+    fn on(host: Host, units: &[(&str, &str)]) -> Self {
         for (unit, service) in units {
             let text = format!("[Service]\n{service}\n[Install]\nWantedBy=multi-user.target\n");
             host.write(&format!("/etc/systemd/system/{unit}"), text.as_bytes(), 0o644)
@@ -100,6 +103,42 @@ fn running(event: &ProxyEvent) -> u32 {
 
 fn stopped(how: &str) -> ProxyEvent {
     ProxyEvent::Stopped { how: how.into() }
+}
+
+/// Only the end of its job shows a stop that is over before vipd looks, and a start that has failed.
+async fn the_ends_of_jobs_arrive(root: &Rootfs, bus: &str) {
+    let host = Host::boot_from(root, "jobs", None).expect("a host");
+    host.sh(&format!("pgrep -x {bus}"));
+    let quick = ("quick.service", "ExecStart=/bin/sleep infinity\n[Unit]\nStartLimitIntervalSec=0");
+    let bad = ("bad.service", "ExecStartPre=/bin/false\nExecStart=/bin/sleep infinity");
+    let mut rig = Rig::on(host, &[quick, bad]);
+
+    // The jobs of other units are more than a queue of signals holds.
+    rig.up(&proxy(quick.0)).await;
+    rig.host.sh(
+        "echo '[Unit]' >/etc/systemd/system/n@.target; systemctl start $(seq -f n@%g.target 300)",
+    );
+
+    for _ in 0..50 {
+        rig.host.sh("systemctl stop quick");
+        assert_eq!(rig.outcome().await, ProxyEvent::Ordered(UnitJob::Stop));
+        assert_eq!(rig.outcome().await, stopped("inactive"));
+        rig.up(&proxy(quick.0)).await;
+    }
+
+    rig.order(&Proxy { start_timeout: 2 * TIMEOUT, ..proxy(bad.0) }, ProxyOrder::Start);
+    assert!(matches!(rig.outcome().await, ProxyEvent::Failed { .. }));
+}
+
+#[tokio::test]
+async fn stops_and_failed_starts_are_recognised_with_dbus_daemon() {
+    the_ends_of_jobs_arrive(&Rootfs::ensure().unwrap(), "dbus-daemon").await;
+}
+
+#[tokio::test]
+async fn stops_and_failed_starts_are_recognised_with_dbus_broker() {
+    let root = Rootfs::ensure_with("broker-1", "dbus-broker", "").unwrap();
+    the_ends_of_jobs_arrive(&root, "dbus-broker").await;
 }
 
 #[tokio::test]

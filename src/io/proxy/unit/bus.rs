@@ -8,6 +8,7 @@ use zbus::proxy::{CacheProperties, OwnerChangedStream};
 use zbus::{OwnedObjectPath, OwnedVariant};
 
 use super::super::{GRACE, boxed};
+use super::jobs::Jobs;
 use super::snapshot::{Snapshot, job, text};
 
 /// How to reach systemd.
@@ -27,7 +28,7 @@ pub(super) struct Session {
     pub(super) id: String,
     pub(super) manager: ManagerProxy<'static>,
     pub(super) properties: PropertiesProxy<'static>,
-    pub(super) jobs: JobRemovedStream,
+    pub(super) jobs: Jobs,
     pub(super) changes: PropertiesChangedStream,
     pub(super) owner: OwnerChangedStream<'static>,
     /// Whether an order got no answer here, but one from the root helper.
@@ -58,10 +59,9 @@ impl Session {
             .build()
             .await?;
         let changes = properties.receive_properties_changed().await?;
-        // Job signals contain the unit's own name, and `name` may be an alias. Subscribe to this
-        // unit only: a full signal queue would also block replies.
+        // Job signals contain the unit's own name, and `name` may be an alias.
         let id = text(&properties.get_all("").await?, "Id");
-        let jobs = manager.receive_job_removed_with_args(&[(2, id.as_str())]).await?;
+        let jobs = Jobs::of_unit(id.clone(), manager.receive_job_removed().await?);
         Ok(Self { id, manager, properties, jobs, changes, owner, prefers_helper: false.into() })
     }
 

@@ -8,6 +8,7 @@
 
 mod bus;
 pub(in crate::io) mod control;
+mod jobs;
 mod probe;
 pub mod root_helper;
 mod snapshot;
@@ -22,7 +23,7 @@ use crate::io::process::pidfd::{self, Pidfd};
 use crate::io::process::root::Verb;
 use crate::io::proxy::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
 
-use bus::{Session, no_systemd};
+use bus::Session;
 use control::order;
 use snapshot::{ActiveState, Snapshot, start_failure};
 
@@ -204,8 +205,7 @@ impl Unit {
                 }
                 removed = session.jobs.next() => {
                     let removed = removed.ok_or("the connection to D-Bus is gone")?;
-                    let removed = removed.args().map_err(|e| no_systemd(&e))?;
-                    self.job_removed(removed.job.as_str(), removed.result);
+                    self.job_removed(&removed.path, &removed.result);
                     self.refresh(session).await?;
                 }
                 changed = session.changes.next() => {
@@ -244,7 +244,7 @@ impl Unit {
     }
 
     async fn evaluate(&mut self, session: &mut Session, now: Snapshot) -> Result<(), Box<str>> {
-        let job = self.foreign_job(session, &now);
+        let job = self.foreign_job(session, &now).await;
         let findings = now.findings(self.settings.active_only);
         if self.reported.iter().any(|notice| !findings.contains(notice)) {
             self.reported.clear();
@@ -282,13 +282,11 @@ impl Unit {
     }
 
     /// The job of somebody else that has led to the state `now`.
-    fn foreign_job(&mut self, session: &mut Session, now: &Snapshot) -> Option<UnitJob> {
+    async fn foreign_job(&mut self, session: &mut Session, now: &Snapshot) -> Option<UnitJob> {
         if self.pending.is_none() && now.is_down() {
             // systemd has sent the end of the job before this state.
-            while let Some(removed) = session.jobs.next().now_or_never().flatten() {
-                self.has_job_ended = removed
-                    .args()
-                    .is_ok_and(|job| self.is_foreign_success(job.job.as_str(), job.result));
+            if let Some(job) = session.jobs.latest().await {
+                self.has_job_ended = self.is_foreign_success(&job.path, &job.result);
             }
         }
         let has_job_ended = std::mem::take(&mut self.has_job_ended);
