@@ -248,7 +248,7 @@ impl Command {
         let ended = std::mem::replace(&mut self.phase, Phase::Down { how: boxed(&how) });
         let stopping = matches!(ended, Phase::Stopping { .. });
         let last_line = ended.last_line().await;
-        tracing::debug!(group = %self.report.group, program = self.program(), how, "proxy ended");
+        tracing::debug!(group = %self.report.first_group, program = self.program(), how, "proxy ended");
         match self.pending.as_ref().map(|(target, _)| *target) {
             Some(Target::Start) if stopping => self.prepare().await,
             Some(Target::Start) => {
@@ -312,7 +312,7 @@ impl Command {
     }
 
     fn log_output(&self, stream: &'static str, fd: OwnedFd) -> JoinHandle<String> {
-        tokio::spawn(log_output(self.report.group, stream, fd))
+        tokio::spawn(log_output(self.report.first_group, stream, fd))
     }
 }
 

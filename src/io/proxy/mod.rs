@@ -1,6 +1,7 @@
 //! Controls the proxies: systemd units over D-Bus, and commands that vipd runs itself.
 //!
-//! Each group has one task on the service runtime. Giving an order never blocks. The latest order
+//! Each proxy has one task on the service runtime, which reports to all groups that name it.
+//! Giving an order never blocks. The latest order
 //! wins; the answer to it also answers earlier orders that are still open.
 //!
 //! | order | answer | at the latest after |
@@ -18,7 +19,7 @@
 mod command;
 pub mod unit;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use crate::config::{Proxy, ProxyKind};
+use crate::config::{Proxy, ProxyKind, Run};
 use crate::core::model::event::{ProxyEvent, ProxyOrder};
 use crate::types::GroupId;
 
@@ -42,7 +43,7 @@ const KILL_GRACE: Duration = Duration::from_millis(100);
 /// Receives [`ProxyEvent`]s with the index of their group.
 pub type Events = mpsc::Sender<(GroupId, ProxyEvent)>;
 
-/// Carries out [`ProxyOrder`]s, with one task for each group.
+/// Carries out [`ProxyOrder`]s, with one task for each proxy.
 ///
 /// [`Supervisor::shutdown`] stops all commands cleanly; dropping the supervisor kills
 /// them. Neither affects units.
@@ -51,7 +52,7 @@ pub struct Supervisor {
     bus: Bus,
     events: Events,
     runtime: Handle,
-    groups: BTreeMap<GroupId, Worker>,
+    workers: Vec<Worker>,
 }
 
 impl Supervisor {
@@ -68,7 +69,7 @@ impl Supervisor {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn with_bus(events: Events, bus: Bus) -> Self {
-        Self { bus, events, runtime: Handle::current(), groups: BTreeMap::new() }
+        Self { bus, events, runtime: Handle::current(), workers: Vec::new() }
     }
 
     /// Gives an order to the task of `group`, without blocking.
@@ -76,20 +77,42 @@ impl Supervisor {
     /// If `proxy` is not the same as before, it replaces the old one. An old unit is left as it is;
     /// an old command is stopped first, because nothing else could stop it later.
     pub fn order(&mut self, group: GroupId, proxy: &Proxy, order: ProxyOrder) {
-        if self.groups.get(&group).is_none_or(|w| w.what != proxy.what) {
-            let previous = self.groups.remove(&group).map(Worker::retire);
-            let worker = self.spawn(group, proxy, previous);
-            self.groups.insert(group, worker);
+        let previous = self.leave_other_proxy(group, proxy);
+
+        let may_share = proxy.unit().is_some() && proxy.run == Run::Always;
+        let own = self.workers.iter().position(|worker| worker.groups.contains(&group));
+        let shared = self.workers.iter().position(|worker| may_share && worker.what == proxy.what);
+        let place = own.or(shared).unwrap_or(self.workers.len());
+        if place == self.workers.len() {
+            self.workers.push(self.spawn(group, proxy, previous));
+        } else if let Some(previous) = previous {
+            self.runtime.spawn(previous.finished());
         }
-        if let Some(worker) = self.groups.get(&group) {
-            worker.latest.send_modify(|w| w.apply(proxy, order));
+
+        let worker = &mut self.workers[place];
+        worker.groups.insert(group);
+        worker.latest.send_modify(|latest| latest.apply(group, proxy, order));
+    }
+
+    /// Takes a group from the task of its former proxy. Returns that task if no group is left for it.
+    fn leave_other_proxy(&mut self, group: GroupId, proxy: &Proxy) -> Option<Task> {
+        let is_former =
+            |worker: &Worker| worker.groups.contains(&group) && worker.what != proxy.what;
+        let place = self.workers.iter().position(is_former)?;
+
+        let worker = &mut self.workers[place];
+        worker.groups.remove(&group);
+        if worker.groups.is_empty() {
+            return Some(self.workers.remove(place).retire());
         }
+        worker.latest.send_modify(|latest| latest.watchers.retain(|other| *other != group));
+        None
     }
 
     /// Stops every command within its time limit. Units keep running.
     pub async fn shutdown(mut self) {
         let ends: Vec<_> =
-            std::mem::take(&mut self.groups).into_values().map(Worker::retire).collect();
+            std::mem::take(&mut self.workers).into_iter().map(Worker::retire).collect();
         for end in ends {
             end.finished().await;
         }
@@ -97,9 +120,14 @@ impl Supervisor {
 
     fn spawn(&self, group: GroupId, proxy: &Proxy, previous: Option<Task>) -> Worker {
         let (latest, rx) = watch::channel(LatestOrders::new(proxy));
-        let orders = Orders { rx, watches: 0, targets: 0 };
-        let report =
-            Report { group, events: self.events.clone(), last_reported: None, muted: true };
+        let orders = Orders { rx: rx.clone(), watches: 0, targets: 0 };
+        let report = Report {
+            first_group: group,
+            orders: rx,
+            events: self.events.clone(),
+            last_reported: None,
+            muted: true,
+        };
         let bus = self.bus.clone();
         let what = proxy.what.clone();
         let task = self.runtime.spawn(async move {
@@ -113,13 +141,14 @@ impl Supervisor {
                 }
             }
         });
-        Worker { what: proxy.what.clone(), latest, task: Task(task) }
+        Worker { what: proxy.what.clone(), groups: BTreeSet::new(), latest, task: Task(task) }
     }
 }
 
 #[derive(Debug)]
 struct Worker {
     what: ProxyKind,
+    groups: BTreeSet<GroupId>,
     latest: watch::Sender<LatestOrders>,
     task: Task,
 }
@@ -127,7 +156,7 @@ struct Worker {
 impl Worker {
     /// Asks the task to end without further reports. The caller may wait for that.
     fn retire(self) -> Task {
-        self.latest.send_modify(|w| (w.retired, w.watched) = (true, false));
+        self.latest.send_modify(|w| (w.retired, w.watchers) = (true, BTreeSet::new()));
         self.task
     }
 }
@@ -157,7 +186,8 @@ impl Drop for Task {
 #[derive(Clone, Debug)]
 struct LatestOrders {
     settings: Settings,
-    watched: bool,
+    /// The groups that get reports.
+    watchers: BTreeSet<GroupId>,
     watches: u64,
     target: Target,
     targets: u64,
@@ -168,7 +198,7 @@ impl LatestOrders {
     fn new(proxy: &Proxy) -> Self {
         Self {
             settings: Settings::of(proxy),
-            watched: false,
+            watchers: BTreeSet::new(),
             watches: 0,
             target: Target::Stop,
             targets: 0,
@@ -176,9 +206,9 @@ impl LatestOrders {
         }
     }
 
-    fn apply(&mut self, proxy: &Proxy, order: ProxyOrder) {
+    fn apply(&mut self, group: GroupId, proxy: &Proxy, order: ProxyOrder) {
         self.settings = Settings::of(proxy);
-        self.watched = order != ProxyOrder::Unwatch;
+        self.watchers.insert(group);
         match order {
             ProxyOrder::Watch => self.watches += 1,
             ProxyOrder::Start => (self.target, self.targets) = (Target::Start, self.targets + 1),
@@ -187,7 +217,7 @@ impl LatestOrders {
                 self.settings.stop = self.settings.stop.min(KILL_GRACE);
                 (self.target, self.targets) = (Target::Stop, self.targets + 1);
             }
-            ProxyOrder::Unwatch => {}
+            ProxyOrder::Unwatch => self.watchers.retain(|other| *other != group),
         }
     }
 }
@@ -213,7 +243,7 @@ impl Settings {
         Self {
             start: proxy.start_timeout,
             stop: proxy.stop_timeout,
-            active_only: proxy.run == crate::config::Run::Active,
+            active_only: proxy.run == Run::Active,
         }
     }
 }
@@ -247,7 +277,7 @@ impl Orders {
         let latest = self.rx.borrow_and_update();
         let request = Request {
             watch: latest.watches != self.watches,
-            watched: latest.watched,
+            watched: !latest.watchers.is_empty(),
             target: (latest.targets != self.targets).then_some(latest.target),
             settings: latest.settings,
             retired: latest.retired || is_closed,
@@ -257,10 +287,12 @@ impl Orders {
     }
 }
 
-/// Reports the state of one group's proxy to the core.
+/// Reports the state of one proxy to the core.
 #[derive(Debug)]
 struct Report {
-    group: GroupId,
+    /// For the log of a command, which has no other group.
+    first_group: GroupId,
+    orders: watch::Receiver<LatestOrders>,
     events: Events,
     last_reported: Option<ProxyEvent>,
     muted: bool,
@@ -285,10 +317,15 @@ impl Report {
 
     /// Reports something other than a state.
     async fn notice(&self, event: ProxyEvent) {
-        if !self.muted {
-            tracing::debug!(group = %self.group, ?event, "proxy");
+        if self.muted {
+            return;
+        }
+
+        let watchers = self.orders.borrow().watchers.clone();
+        for group in watchers {
+            tracing::debug!(%group, ?event, "proxy");
             // Without a receiver, the daemon is ending.
-            let _ = self.events.send((self.group, event)).await;
+            let _ = self.events.send((group, event.clone())).await;
         }
     }
 }
