@@ -51,7 +51,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("core/src/wire", "peer bgp"),
     ("core/src/config", "sections walk rules"),
     ("core/src/group", "proxy pair"),
-    ("core/src/cluster", "holders client_probe drain"),
+    ("core/src/cluster", "peer_health holders client_probe drain"),
     ("import/src", "keepalived pacemaker"),
     ("src", "io gate cli api daemon ctl bin"),
     ("src/api", "view web"),
@@ -218,7 +218,9 @@ fn only_the_daemon_runs_the_core() {
         assert!(!creates_node, "{}", file.display());
         for used in imports(file).iter().filter(|_| !file.starts_with("src/ctl")) {
             let is_data = part("src/core", used).is_none_or(|layer| PLAIN_DATA.contains(&layer));
-            assert!(is_data, "{} uses {}", file.display(), used.display());
+            // A probe must know during its run what the kernel's figures mean.
+            let is_for_probes = used.starts_with("src/core/health/progress");
+            assert!(is_data || is_for_probes, "{} uses {}", file.display(), used.display());
         }
     }
 }

@@ -188,6 +188,8 @@ const ROWS: &[Row] = &[
     ("fencing.check", &[], "#fencing=>check = \"never\"", ""),
     ("check", &[], "#hook=>[[check]]\nname = \"disk\"\nfile = \"/run/full\"", "+ check disk"),
     ("check.name", &[], "name = \"db\"=>name = \"pg\"", "+ check pg"),
+    ("check.port", &[PROGRESS], "#check=>port = 80", ""),
+    ("check.test-port", &[PROGRESS], "#check=>test-port = 80", ""),
     ("check.status", &[HTTP], "#check=>status = [200]", ""),
     ("check.body", &[HTTP], "#check=>body = \"ready\"", ""),
     ("check.backend", &["tcp = \"127.0.0.1:5000\"=>haproxy = \"/run/haproxy/admin.sock\""], "#check=>backend = \"pg\"", ""),
@@ -267,6 +269,7 @@ const ROWS: &[Row] = &[
     ("http.address", &[HTTP_SERVER], "#watchdog=>address = \"127.0.0.1\"", ""),
     ("http.keepalived-names", &[HTTP_SERVER], "#watchdog=>keepalived-names = true", ""),
 ];
+const PROGRESS: &str = "tcp = \"127.0.0.1:5000\"=>progress = \"nginx.service\"";
 const HTTP: &str = "tcp = \"127.0.0.1:5000\"=>http = \"http://127.0.0.1:7000/\"";
 const HTTPS: &str = "tcp = \"127.0.0.1:5000\"=>http = \"https://127.0.0.1:7000/\"";
 

@@ -458,6 +458,9 @@ impl Node {
         if self.peer_health.inform_groups(&mut self.host, now, &touched, out) {
             touched = EVERY_GROUP;
         }
+        if self.host.share_proxies(now, out) {
+            touched = EVERY_GROUP;
+        }
         self.update_affinity(now, &mut touched, out);
         self.update_leases(now, &touched, out);
         // After the leases, which may just have asked for these checks.
@@ -1008,10 +1011,17 @@ impl Node {
 
     /// Passes the result of a check to its groups, and logs a change once.
     fn on_check_result(&mut self, now: Instant, result: &CheckResult, out: &mut Vec<Action>) {
-        let mut change = None;
+        let (mut change, mut warning) = (None, None);
         self.host.each_group(out, |group, out| {
+            let old_sign = group.health.get(&result.name).and_then(|check| check.sign);
             change = group.checked(now, result, out).or(change.take());
+
+            if let Some(check) = group.health.get(&result.name).filter(|k| k.sign != old_sign) {
+                self.peer_health.mark_changed();
+                warning = crate::group::why::sign_words(group, check);
+            }
         });
+        out.extend(warning.map(|words| Action::note(now, words)));
         let Some((CheckState { effect, verdict, .. }, first)) = change else { return };
 
         self.peer_health.mark_changed();

@@ -4,7 +4,7 @@
 use libfuzzer_sys::fuzz_target;
 use vipd::io::net::conntrack::read_redirected;
 use vipd::io::net::nftables::Reply;
-use vipd::io::net::sockdiag::SocketId;
+use vipd::io::net::sockdiag::{SocketId, proxy};
 
 const POSTROUTING: u32 = 4;
 
@@ -12,6 +12,7 @@ fuzz_target!(|bytes: &[u8]| {
     if let Some(socket) = SocketId::read(bytes) {
         socket.waiting_client();
     }
+    proxy::read_connection(bytes, proxy::read_listener(bytes).as_slice());
     read_redirected(bytes);
     let reply = Reply(bytes);
     reply.generation();

@@ -93,6 +93,7 @@ const CAUSES: &[(Name, &[Name])] = &[
     (Name::AddressUnanswered, &[Name::AdvertsFiltered, Name::PeerUnfit]),
     (Name::CutOffFromClients, &[Name::AdvertsFiltered, Name::Unfit]),
     (Name::CheckFailing, &[Name::Unfit]),
+    (Name::NoServerUp, &[Name::Unfit]),
     (Name::AddressFailed, &[Name::Unfit]),
     (Name::AddressStuck, &[Name::Unfit]),
     (Name::AddressContended, &[Name::Unfit]),

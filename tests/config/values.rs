@@ -173,19 +173,35 @@ fn the_files_of_proxies_show_where_they_answer_by_themselves() {
                    mode tcp\nfrontend b\n bind 192.0.2.1:80,:::81\n bind :443 ssl\n bind /run/x\n";
     assert_eq!(
         shown(lint::haproxy_binds(haproxy)),
-        "0.0.0.0:5000 false, 192.0.2.1:80 true, [::]:81 true, 0.0.0.0:443 false"
+        "0.0.0.0:5000 false, 192.0.2.1:80 true, [::]:81 true, 0.0.0.0:443 true"
     );
     let nginx = "stream { server { listen 25; listen 53 udp; } }\nhttp {\n# a; listen 1;\n\
                  server { listen 192.0.2.1; listen [::]:443 ssl; listen 81 proxy_protocol; } }";
     assert_eq!(
         shown(lint::nginx_binds(nginx)),
-        "0.0.0.0:25 false, 192.0.2.1:80 true, [::]:443 true, 0.0.0.0:81 false"
+        "0.0.0.0:25 false, 192.0.2.1:80 true, [::]:443 true, 0.0.0.0:81 true"
     );
     let pooler = ";listen_addr = *\nlisten_addr = localhost, 192.0.2.1\nlisten_port = 5432\n";
     assert_eq!(shown(lint::listed_binds(pooler, 6432)), "127.0.0.1:5432 true, 192.0.2.1:5432 true");
     let unbound = "server:\n interface: eth0\n interface: 2001:db8::1@54\n";
     assert_eq!(shown(lint::listed_binds(unbound, 53)), "[2001:db8::1]:54 true");
     assert_eq!(lint::included("\tinclude sites/*; # all"), Some("sites/*"));
+}
+
+#[test]
+fn the_limit_of_haproxy_is_the_one_that_its_accept_queues_do_not_show() {
+    let text = "global\n maxconn 500 # all\nlisten a\n maxconn 20\n server s x:1 maxconn 5\n";
+    assert_eq!(lint::haproxy_limit(text), Some(500));
+    assert_eq!(lint::haproxy_limit(&format!("{text} backlog 9000")), Some(20));
+    assert_eq!(lint::haproxy_limit("global\n maxconn \"${MAX}\""), Some(1));
+    assert_eq!(lint::haproxy_limit("defaults\n maxconn 20"), None);
+}
+
+#[test]
+fn the_files_of_a_unit_are_found_through_its_variables() {
+    let command = "/usr/sbin/haproxy -Ws -f $CONFIG -f ${DIR} $UNSET $OPTIONS ; pid=0";
+    let environment = "CONFIG=/a DIR=/d \"OPTIONS=-S /s\"\n#CONFIG=/no\nOPTIONS=\"-q -f /b\"";
+    assert_eq!(lint::option_values(command, environment, "-f"), ["/a", "/d", "/b"]);
 }
 
 #[test]

@@ -53,6 +53,7 @@ pub(crate) fn check_result(name: &str, began: Instant, is_ok: bool) -> Event<'st
         verdict: passed,
         found,
         silent_since: None,
+        sign: None,
     })
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipd_core::config::{Check, Probe};
+use vipd_core::health::progress::Sign;
 use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
 use vipd_core::model::event::{Action, Event, ProxyEvent, ProxyOrder, Task, UnitJob};
 use vipd_core::types::{GroupId, Instant};
@@ -38,6 +39,7 @@ pub(crate) struct Machine {
     pub(crate) has_typo: bool,
     pub(crate) failed_start_at: Option<Instant>,
     pub(crate) is_stopped_by_hand: bool,
+    pub(crate) has_no_server: bool,
     /// The names of the checks whose subject is broken.
     pub(crate) broken: BTreeSet<String>,
     tasks: BTreeMap<String, CheckTask>,
@@ -361,9 +363,29 @@ impl World {
             return self.set_timer(host, name, left);
         }
 
-        let passed = Some(reply == Reply::Good);
+        let sign = self.sign(host, name, reply);
+        let passed = Some(reply == Reply::Good || sign == Some(Sign::Full));
         let found = format!("{reply:?}").into();
-        self.end_run(host, name, &CheckRun { began, took: now.since(began), passed, found });
+        self.end_run(host, name, &CheckRun { began, took: now.since(began), passed, found, sign });
+    }
+
+    /// What a run shows about the proxy. Checks with `restart-proxy` stand for those that cannot see it.
+    fn sign(&self, host: usize, name: &str, reply: Reply) -> Option<Sign> {
+        let machine = &self.service().machines[host];
+        let check = &machine.tasks[name].check;
+        if !name.starts_with(OF_PROXY) || check.restart_proxy.is_some() {
+            return None;
+        }
+
+        match (machine.process, reply, &check.what) {
+            (Process::Hung, ..) => Some(Sign::Hung),
+            (_, Reply::Good, Probe::Haproxy { .. }) if machine.has_no_server => {
+                Some(Sign::NoServerUp)
+            }
+            (_, Reply::Good, Probe::Haproxy { .. }) => Some(Sign::ServerUp),
+            (Process::Running, ..) => self.overload_of(host)?.serves_some.then_some(Sign::Full),
+            _ => None,
+        }
     }
 
     fn check_reply(&self, host: usize, name: &str) -> Reply {

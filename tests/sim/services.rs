@@ -97,6 +97,7 @@ fn a_primary_without_an_answer_serves_until_there_is_another_one() {
             verdict: None,
             found,
             silent_since: None,
+            sign: None,
         };
         world.step(0, Event::CheckResult(silence));
         let held = world.held;
@@ -274,7 +275,7 @@ fn a_unit_of_the_holder_stays_stopped_until_a_cleanup_or_a_start() {
 }
 
 #[test]
-fn a_restart_of_the_unit_moves_nothing_unless_it_never_ends() {
+fn a_restart_of_the_unit_moves_nothing_if_it_ends_in_time() {
     for lines in [ALWAYS, &format!("{ACTIVE}{AT_ADDRESS}")] {
         for mut world in clusters(lines, &[]) {
             let (holder, moves) = (world.holder().unwrap(), world.moves());
@@ -285,7 +286,7 @@ fn a_restart_of_the_unit_moves_nothing_unless_it_never_ends() {
             };
             for pid in 2..7 {
                 begin_restart(&mut world);
-                world.run(5 * S);
+                world.run(if lines == ALWAYS { S * 9 / 10 } else { 5 * S });
                 unit_reports(&mut world, holder, ProxyEvent::Running { pid });
                 world.run(2 * S);
                 world.check(holder, true);
@@ -295,7 +296,7 @@ fn a_restart_of_the_unit_moves_nothing_unless_it_never_ends() {
             if lines == ALWAYS {
                 begin_restart(&mut world);
                 world.check(holder, true);
-                successor(&mut world, holder, 11 * S);
+                successor(&mut world, holder, 2 * S);
             }
         }
     }

@@ -126,6 +126,7 @@ impl Attachments {
             verdict: this.schedule.verdict(),
             found: found.into(),
             silent_since: None,
+            sign: None,
         })
     }
 

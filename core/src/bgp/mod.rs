@@ -157,6 +157,7 @@ impl Speaker {
                 verdict,
                 found,
                 silent_since: None,
+                sign: None,
             }
         })
     }

@@ -88,13 +88,61 @@ pub fn haproxy_sockets(text: &str) -> Vec<AdminSocket> {
     text.lines().filter_map(socket).collect()
 }
 
+/// The lowest limit of clients in HAProxy's configuration that the kernel does not show. The
+/// `maxconn` of a frontend is also the length of its accept queue, unless `backlog` sets another.
+pub fn haproxy_limit(text: &str) -> Option<usize> {
+    let lines: Vec<_> = text.lines().map(bare_words).collect();
+    let has_backlog = lines.iter().any(|line| line.contains(&"backlog"));
+
+    let (mut limits, mut is_global) = (Vec::new(), false);
+    for line in &lines {
+        match line.as_slice() {
+            ["global"] => is_global = true,
+            ["defaults" | "frontend" | "listen" | "backend", ..] => is_global = false,
+            ["maxconn" | "maxsslconn" | "bind", ..] if is_global || has_backlog => {
+                let value = line.iter().skip_while(|word| !word.starts_with("max")).nth(1);
+                // A variable could have any value.
+                limits.extend(value.map(|value| value.parse().unwrap_or(1)));
+            }
+            _ => {}
+        }
+    }
+    limits.into_iter().filter(|limit| *limit > 0).min()
+}
+
+/// The values of an option in a unit's `ExecStart=`. `environment` has one `NAME=VALUE` in each line,
+/// or several as `systemctl show` prints them. The last one of a name counts.
+pub fn option_values(command: &str, environment: &str, option: &str) -> Vec<String> {
+    let variables: Vec<_> =
+        environment.lines().flat_map(bare_words).filter_map(|word| word.split_once('=')).collect();
+
+    let mut arguments = Vec::new();
+    for word in command.split_whitespace() {
+        let Some(name) = word.strip_prefix('$') else {
+            arguments.push(word);
+            continue;
+        };
+        let variable = variables.iter().rfind(|(known, _)| *known == name.trim_matches(['{', '}']));
+        let value = variable.map_or("", |(_, value)| value.trim_matches(['"', '\'']));
+        arguments.extend(value.split_whitespace());
+    }
+
+    let pairs = arguments.windows(2).filter(|pair| pair[0] == option);
+    pairs.map(|pair| pair[1].to_owned()).collect()
+}
+
+/// Whether Unbound answers from the address that a client has asked, when it listens on all addresses.
+pub fn unbound_keeps_source(text: &str) -> bool {
+    text.lines().any(|line| bare_words(line).concat().ends_with("interface-automatic:yes"))
+}
+
 /// An address on which a service listens, by its configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bind {
     /// The address and the port.
     pub address: SocketAddr,
-    /// Whether the service itself answers a plain request there. Otherwise it only forwards the
-    /// connection, or expects something else first, such as TLS.
+    /// Whether the service itself talks to clients there. Otherwise it forwards every connection to
+    /// the application, even an empty one.
     pub answers: bool,
     /// Whether the service can bind it on a host that does not have the address.
     pub is_transparent: bool,
@@ -114,11 +162,10 @@ pub fn haproxy_binds(text: &str) -> Vec<Bind> {
                 ["defaults", ..] => default_mode = mode,
                 ["peers" | "log-forward", ..] => break,
                 ["bind", addresses, options @ ..] => {
-                    let is_plain =
-                        !options.iter().any(|o| ["ssl", "accept-proxy", "h2"].contains(o));
+                    let has_handshake = options.iter().any(|o| ["ssl", "accept-proxy"].contains(o));
                     found.extend(addresses.split(',').filter_map(endpoint).map(|address| Bind {
                         address,
-                        answers: is_plain && mode.or(default_mode) == Some(&"http"),
+                        answers: has_handshake || mode.or(default_mode) == Some(&"http"),
                         is_transparent: options.contains(&"transparent"),
                     }));
                 }
@@ -140,9 +187,8 @@ pub fn nginx_binds(text: &str) -> Vec<Bind> {
             {
                 let forms = [(*at).to_owned(), format!(":{at}"), format!("{at}:80")];
                 let Some(address) = forms.iter().find_map(|form| endpoint(form)) else { continue };
-                // nginx answers a plain request on a port for TLS, too.
-                let is_http1 = options.contains(&"ssl") || !options.contains(&"http2");
-                let answers = is_http && is_http1 && !options.contains(&"proxy_protocol");
+                let answers =
+                    is_http || options.iter().any(|o| ["ssl", "proxy_protocol"].contains(o));
                 found.push(Bind { address, answers, is_transparent: false });
             }
             _ => {}

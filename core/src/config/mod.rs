@@ -17,6 +17,7 @@ mod host;
 mod lease;
 pub mod lint;
 mod local;
+mod product;
 mod rules;
 mod schema;
 mod secrets;
@@ -39,13 +40,15 @@ pub use digest::name_id;
 pub use form::{PasswordError, is_host_name, password};
 pub use host::HostError;
 pub use lease::{Lease, Member, Voter};
+pub use product::Product;
 pub use rules::same_host;
 pub use schema::{manual, reference, schema};
 pub use secrets::{is_secret, json_without_secrets, without_secrets};
 pub use sections::attach::Attach;
 pub use sections::bgp::{Bgp, BgpPeer};
+pub(crate) use sections::check::SHORTEST_HANG;
 pub use sections::check::{
-    Check, Effect, EffectKind, Http, Postgresql, Probe, ServerRole, check_kinds,
+    Check, Effect, EffectKind, Http, Postgresql, Probe, ServerRole, UnitProgress, check_kinds,
 };
 pub use sections::cluster::{Node, Witness};
 pub use sections::fence::{

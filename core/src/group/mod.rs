@@ -395,7 +395,8 @@ impl Group {
 
     fn update_proxy_control(&mut self) {
         if let Some(proxy) = &mut self.proxy {
-            proxy.set_left_alone(self.limits.leaves_proxy_alone(proxy.config.run));
+            let for_this_group = self.limits.leaves_proxy_alone(proxy.config.run);
+            proxy.set_left_alone(for_this_group || proxy.shared_use.is_in_maintenance);
         }
     }
 
@@ -602,7 +603,8 @@ impl Group {
         self.review_stop(now, out);
         self.update_proxy_checks(now, out);
         self.update_brake(now, out);
-        self.restart_hung_proxy(now, out);
+        self.restart_in_place(now, out);
+        self.restart_after_move(now, out);
         self.note_fitness(now, out);
         self.review_holding(now, out);
         self.removal.track(now, &self.addresses);

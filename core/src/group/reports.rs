@@ -124,9 +124,16 @@ impl Group {
 
     /// The state of the proxy has changed.
     pub(crate) fn proxy_changed(&mut self, now: Instant, event: &ProxyEvent, out: &mut Out<'_>) {
-        let maintenance = self.is_in_maintenance().then_some(LeftAlone::Maintenance);
+        let (is_in_maintenance, has_clients) = (self.is_in_maintenance(), self.has_clients());
         let Some(proxy) = &mut self.proxy else { return };
-        let Some(change) = proxy.handle_event(now, event) else { return };
+        let change = proxy.handle_event(now, event);
+        if has_clients {
+            proxy.hurry_restart(now);
+        }
+
+        let Some(change) = change else { return };
+        let maintenance = (is_in_maintenance || proxy.shared_use.is_in_maintenance)
+            .then_some(LeftAlone::Maintenance);
         let left_alone = maintenance.or(proxy.is_left_alone().then_some(LeftAlone::Forbidden));
         let words = message::Proxy { config: &proxy.config, group: &self.config.name };
         let words = words.changed(&change, left_alone);

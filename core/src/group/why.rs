@@ -2,6 +2,7 @@
 
 use crate::config::Run;
 use crate::health::check::CheckState;
+use crate::health::progress::Sign;
 use crate::health::rank::Rank;
 use crate::model::faults::Trouble;
 use crate::model::message::{Fitness, Words};
@@ -90,6 +91,16 @@ pub(crate) fn unfit_words(group: &Group) -> Words {
     }
 }
 
+/// The warning for the sign that a check shows.
+pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
+    let proxy = group.config.proxy.as_ref();
+    match check.sign? {
+        Sign::Full => Some(Fitness::ProxyFull { node: None, found: &check.found, proxy }.into()),
+        Sign::NoServerUp => Some(Fitness::NoServerUp.into()),
+        Sign::Hung | Sign::ServerUp => None,
+    }
+}
+
 /// Why this host is unfit.
 pub(crate) fn unfit_reason(group: &Group) -> String {
     if let Some((spec, trouble)) = group.addresses.trouble() {
@@ -121,6 +132,9 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
                 return why;
             }
             let mut failing: Vec<_> = group.health.failing().map(describe_failing_check).collect();
+            if group.health.lacks_servers() {
+                failing.push("HAProxy has no server up, while another host has one".to_owned());
+            }
             failing.extend(group.client_limits().fault.iter().map(|fault| fault.why.clone()));
             if failing.is_empty() { "recovered".to_owned() } else { failing.join("; ") }
         }

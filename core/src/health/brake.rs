@@ -11,6 +11,7 @@ use crate::types::{Instant, VoterIx, Voters};
 use crate::wire::peer::intent::{CheckSet, Turn};
 
 use super::check::{CheckResult, CheckState, Health};
+use super::progress::Sign;
 
 /// The pause of a holder that still serves some clients.
 const SERVING_PAUSE: Duration = Duration::from_mins(10);
@@ -139,7 +140,7 @@ impl Brake {
     /// A check that fails without the clients shows a fault of this host, and is no part of its turn.
     pub(crate) fn record_run(&mut self, health: &Health, result: &CheckResult) {
         if let Memory::Left { turn, since, .. } = &mut self.memory
-            && result.passed == Some(false)
+            && (result.passed == Some(false) || result.sign == Some(Sign::NoServerUp))
             && result.began >= *since
         {
             turn.checks =
@@ -215,7 +216,8 @@ impl Health {
     /// The failing checks that clients can cause, with their places.
     fn failing_under_load(&self) -> impl Iterator<Item = (usize, &CheckState)> {
         let all = self.checks.iter().enumerate();
-        all.filter(|(_, check)| check.verdict == Some(false) && check.depends_on_load())
+        let fails = |check: &CheckState| check.verdict == Some(false) || check.lacks_servers;
+        all.filter(move |(_, check)| fails(check) && check.depends_on_load())
     }
 
     fn load_failures(&self, counts: impl Fn(&CheckState) -> bool) -> CheckSet {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::config::{self, Effect};
 use crate::types::Instant;
 
+use super::progress::Sign;
 use super::proxy_checks::ProxyTie;
 use super::rank::Rank;
 
@@ -39,6 +40,9 @@ pub struct CheckResult {
     /// When the first run began, if this one and those before it have timed out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_since: Option<Instant>,
+    /// What the check shows about the proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sign: Option<Sign>,
 }
 
 /// A group's view of one check on this host.
@@ -53,6 +57,12 @@ pub(crate) struct CheckState {
     /// When a failure probably began: before the first failed run.
     pub(crate) down_since: Instant,
     pub(crate) found: Box<str>,
+    pub(crate) sign: Option<Sign>,
+    pub(crate) sign_since: Instant,
+    /// Since when the check has found a server up on another node.
+    pub(super) server_elsewhere_since: Option<Instant>,
+    /// See [`Health::lacks_servers`].
+    pub(super) lacks_servers: bool,
     /// What the check has to do with the proxy of the group.
     pub(super) tie: ProxyTie,
     pub(super) ran: bool,
@@ -72,6 +82,18 @@ impl CheckState {
     /// Why the check fails or has no result; empty if it passes.
     pub(crate) fn failure_text(&self) -> &str {
         if self.verdict == Some(true) { "" } else { &self.found }
+    }
+
+    pub(crate) fn probe(&self) -> &config::Probe {
+        &self.config.what
+    }
+
+    pub(super) fn set_sign(&mut self, now: Instant, sign: Option<Sign>) {
+        if self.sign != sign {
+            self.sign = sign;
+            self.sign_since = now;
+            self.lacks_servers = false;
+        }
     }
 
     /// What a built-in check requires. The daemon describes those that it runs.
@@ -140,7 +162,7 @@ impl CheckState {
 
     /// How long after the proxy's start this check may fail: the time that it needs at most to
     /// change a failing verdict to a passing one.
-    pub(super) fn startup_grace(&self) -> Duration {
+    pub(crate) fn startup_grace(&self) -> Duration {
         (self.config.interval + self.config.timeout) * (self.config.rise + self.config.fall)
     }
 }
@@ -153,6 +175,10 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         since: now,
         down_since: now,
         found: Box::default(),
+        sign: None,
+        sign_since: now,
+        server_elsewhere_since: None,
+        lacks_servers: false,
         tie: ProxyTie::default(),
         ran: false,
         awaits_restart: false,
@@ -318,7 +344,7 @@ impl Health {
 
     /// The penalty for failing checks. Checks that have not run yet count as passing.
     pub(crate) fn penalty(&self) -> u8 {
-        if self.failing().next().is_some() {
+        if self.failing().next().is_some() || self.lacks_servers() {
             return Rank::UNFIT;
         }
         let weight = |k: &CheckState| match (k.effect, k.is_counted()) {
@@ -379,6 +405,7 @@ impl Health {
             return None;
         }
         check.found.clone_from(&result.found);
+        check.set_sign(now, result.sign);
         let first = !std::mem::replace(&mut check.ran, true) || was_idle;
         if check.verdict == result.verdict && !first {
             return None;
@@ -442,7 +469,7 @@ impl Health {
         });
     }
 
-    fn failing_with_restart(&self) -> impl Iterator<Item = &CheckState> {
+    pub(super) fn failing_with_restart(&self) -> impl Iterator<Item = &CheckState> {
         let failing = self.checks.iter().filter(|k| k.verdict == Some(false));
         failing.filter(|k| k.restarts_proxy() && !k.is_restart_paused && k.excused_until.is_none())
     }
@@ -479,6 +506,7 @@ impl Health {
         let is_hidden = |k: &CheckState| !k.ran || (k.verdict == Some(false) && !k.is_counted());
         self.recheck.as_ref().is_some_and(|c| c.pending.is_empty())
             && !self.ranking().any(is_hidden)
+            && !self.may_lack_servers()
     }
 }
 
@@ -503,6 +531,7 @@ mod tests {
             verdict: None,
             found: "permission denied".into(),
             silent_since: None,
+            sign: None,
         };
         health.record(at(2), &result);
         assert_eq!((health.penalty(), health.unknown_penalty()), (0, Rank::LAST_RESORT));
@@ -545,7 +574,8 @@ mod tests {
         for (second, verdict) in (1..).zip(verdicts) {
             let (name, began, found) = ("admin".into(), at(second), "no answer".into());
             let (passed, verdict) = (Some(*verdict), Some(*verdict));
-            let result = CheckResult { name, began, passed, verdict, found, silent_since: None };
+            let result =
+                CheckResult { name, began, passed, verdict, found, silent_since: None, sign: None };
             health.record(at(second), &result);
         }
         health
@@ -591,6 +621,7 @@ mod tests {
             verdict: Some(false),
             found: "no answer".into(),
             silent_since: Some(at(10)),
+            sign: None,
         };
         assert!(health.record(at(13), &result).unwrap().0.down_since < at(10));
     }

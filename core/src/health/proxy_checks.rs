@@ -8,13 +8,15 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::config::{self, Effect, Probe, ProxyKind, Run, Subject};
+use crate::config::{self, Effect, Probe, Product, ProxyKind, Run, Subject};
 use crate::types::Instant;
 
 use super::check::{CheckResult, CheckState, Health};
 
 /// For how long an operator's restart of the proxy excuses its checks.
 pub(crate) const LONGEST_RESTART: Duration = Duration::from_secs(10);
+/// For how long a restart may refuse clients while another host could serve them.
+pub(crate) const LONGEST_REFUSAL: Duration = Duration::from_secs(1);
 
 /// What the checks can expect of the proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +46,8 @@ pub(super) struct ProxyTie {
     /// The check has passed while the proxy was stopped, so it tests something else.
     is_disproved: bool,
     run: Run,
+    /// The check can see the group's proxy hang, and that proxy has no data to lose.
+    may_kill: bool,
     phase: ProxyPhase,
     /// Set while results are withheld.
     wait: Option<Wait>,
@@ -69,6 +73,11 @@ impl ProxyTie {
         self.is_of_proxy() && self.run == Run::Active
     }
 
+    /// Whether a hang that the check sees leads to a restart after the move.
+    pub(super) fn may_kill_hung(&self) -> bool {
+        self.may_kill && self.run == Run::Always
+    }
+
     pub(super) fn has_answered(&self) -> bool {
         self.has_answered
     }
@@ -86,6 +95,7 @@ fn evidence(check: &config::Check, group: &config::Group, own: IpAddr) -> Option
     let ip = check.what.target().map(|address| address.ip());
     if check.restart_proxy == Some(true)
         || matches!(&check.what, Probe::Unit(unit) if unit == name)
+        || matches!(&check.what, Probe::Progress(what) if what.unit == *name)
         || group.addresses.iter().any(|address| Some(address.ip) == ip)
     {
         return Some(Evidence::Certain);
@@ -99,6 +109,15 @@ fn evidence(check: &config::Check, group: &config::Group, own: IpAddr) -> Option
         || matches!(&check.what, Probe::Process(path) if path.to_string_lossy().contains(program))
         || matches!(&check.what, Probe::Run { argv, .. } if is_named(argv));
     is_likely.then_some(Evidence::Likely)
+}
+
+/// A unit of an unknown kind could be a database, unless a `progress` check declares it a proxy.
+fn may_kill(check: &config::Check, proxy: &config::Proxy) -> bool {
+    let product = proxy.product();
+    if let Probe::Progress(what) = &check.what {
+        return proxy.unit() == Some(&what.unit) && product != Product::Database;
+    }
+    !matches!(product, Product::Database | Product::Unknown)
 }
 
 /// Whether the file suggests that a check counts on the node `me` only while that is the holder.
@@ -121,6 +140,7 @@ impl CheckState {
     pub(super) fn restarts_proxy(&self) -> bool {
         self.config.restart_proxy.unwrap_or_else(|| {
             self.tie.is_holder_only()
+                && (self.tie.may_kill || !matches!(self.config.what, Probe::Progress(_)))
                 && matches!(self.effect, Effect::Disqualify | Effect::Require)
                 && matches!(self.config.what.subject(), Subject::Service(_))
         })
@@ -136,9 +156,8 @@ impl CheckState {
             tie.is_disproved = tie.evidence == Some(Evidence::Likely) && has_passed_since(since);
         }
         let answers = tie.phase == ProxyPhase::Serving && has_passed_since(wait.since);
-        if answers {
-            tie.has_answered = true;
-            wait.until = wait.until.min(Some(now + grace));
+        if answers && !std::mem::replace(&mut tie.has_answered, true) {
+            wait.until = Some(now + grace);
         }
         let is_over = wait.until.is_some_and(|until| now >= until);
         if is_over || tie.is_disproved || answers && result.verdict == Some(true) {
@@ -155,13 +174,18 @@ impl CheckState {
         let (limit, runs_now) = match phase {
             ProxyPhase::Absent { stopped_since } => {
                 (self.verdict, self.since, self.found) = (None, now, Box::default());
+                self.set_sign(now, None);
                 (None, stopped_since.is_some())
             }
             ProxyPhase::Restarting if self.verdict == Some(true) => (Some(LONGEST_RESTART), false),
             ProxyPhase::Serving if self.is_idle() => {
                 (Some(start_timeout.max(self.startup_grace())), true)
             }
-            ProxyPhase::Serving if self.tie.wait.is_some() => (Some(self.startup_grace()), true),
+            ProxyPhase::Serving if self.tie.wait.is_some() => {
+                // systemd may call a unit started before it listens. Other checks also wait for servers.
+                let needs_only_port = matches!(self.config.what, Probe::Progress(_));
+                (Some(if needs_only_port { LONGEST_REFUSAL } else { self.startup_grace() }), true)
+            }
             ProxyPhase::Serving | ProxyPhase::Restarting => return false,
         };
         self.tie.has_answered = false;
@@ -173,7 +197,13 @@ impl CheckState {
 impl Health {
     /// Finds the checks of the group's proxy on the node with the address `own`.
     pub(crate) fn tie_to_proxy(&mut self, group: &config::Group, own: IpAddr) {
+        let follows_database = self.checks.iter().any(|check| check.effect == Effect::Role);
+        let may_be_database =
+            |proxy: &config::Proxy| follows_database && proxy.product() == Product::Unknown;
+        let proxy = group.proxy.as_ref().filter(|proxy| !may_be_database(proxy));
+
         for check in &mut self.checks {
+            check.tie.may_kill = proxy.is_some_and(|proxy| may_kill(&check.config, proxy));
             check.tie.evidence = check.tie.evidence.or(evidence(&check.config, group, own));
             check.tie.run = group.proxy.as_ref().map(|proxy| proxy.run).unwrap_or_default();
         }

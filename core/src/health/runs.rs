@@ -7,9 +7,13 @@ use crate::config;
 use crate::types::Instant;
 
 use super::check::CheckResult;
+use super::progress::Sign;
 
 /// If a run ends this long after its time limit, this host has paused.
 const OVERRUN: Duration = Duration::from_millis(100);
+
+/// A proxy at its limit has room now and then. It counts as full until it has had room for this long.
+const FULL_FOR: Duration = Duration::from_secs(10);
 
 /// One finished run of a check.
 #[derive(Clone, Debug)]
@@ -22,6 +26,8 @@ pub struct CheckRun {
     pub passed: Option<bool>,
     /// The details, as text.
     pub found: Box<str>,
+    /// What it has shown about the proxy.
+    pub sign: Option<Sign>,
 }
 
 /// What follows from a run.
@@ -41,6 +47,9 @@ pub struct CheckRuns {
     check: config::Check,
     debounce: Debounce,
     reported_reason: Box<str>,
+    reported_sign: Option<Sign>,
+    /// The last run that has found the proxy full, while that still counts.
+    last_full: Option<CheckRun>,
 }
 
 impl CheckRuns {
@@ -50,6 +59,8 @@ impl CheckRuns {
             check: check.clone(),
             debounce: Debounce::new(check.rise, check.fall),
             reported_reason: Box::default(),
+            reported_sign: None,
+            last_full: None,
         }
     }
 
@@ -75,19 +86,36 @@ impl CheckRuns {
         let verdict = self.debounce.verdict();
         let has_new_reason =
             verdict != Some(true) && run.passed == verdict && run.found != self.reported_reason;
-        if !is_news && !has_new_reason {
+
+        self.remember_full(run);
+        let CheckRun { sign, found, .. } = self.last_full.as_ref().unwrap_or(run);
+        let has_new_sign = *sign != self.reported_sign
+            || (*sign == Some(Sign::Full) && *found != self.reported_reason);
+        if !is_news && !has_new_reason && !has_new_sign {
             return RunOutcome::Counted;
         }
 
-        self.reported_reason.clone_from(&run.found);
+        let hung_since = (*sign == Some(Sign::Hung)).then(|| run.began.before(patience));
+        self.reported_reason.clone_from(found);
+        self.reported_sign = *sign;
         RunOutcome::Reported(CheckResult {
             name: self.check.name.as_str().into(),
             began: run.began,
             passed: run.passed,
             verdict,
-            found: run.found.clone(),
-            silent_since: self.debounce.silent_since(),
+            found: found.clone(),
+            silent_since: self.debounce.silent_since().or(hung_since),
+            sign: *sign,
         })
+    }
+
+    fn remember_full(&mut self, run: &CheckRun) {
+        if run.sign == Some(Sign::Full) {
+            self.last_full = Some(run.clone());
+        }
+
+        let passes = self.debounce.verdict() == Some(true);
+        self.last_full.take_if(|full| !passes || run.began >= full.began + FULL_FOR);
     }
 
     /// The time until the next run.

@@ -4,6 +4,7 @@
 
 pub mod interfaces;
 pub(crate) mod presence;
+mod shared_proxies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -34,6 +35,8 @@ pub(crate) struct Host {
     /// With the groups that left the configuration and still have addresses or a proxy.
     groups: BTreeMap<GroupId, Group>,
     order: Vec<GroupId>,
+    /// For each unit that several groups name, those groups.
+    sharers: Vec<Vec<GroupId>>,
     next_id: GroupId,
     lease: Option<Lease>,
     pub(super) links: Links,
@@ -54,6 +57,7 @@ impl Host {
             run,
             groups: BTreeMap::new(),
             order: Vec::new(),
+            sharers: Vec::new(),
             next_id: GroupId::FIRST,
             lease: None,
             links: Links::default(),
@@ -89,6 +93,7 @@ impl Host {
             });
             self.order.push(id);
         }
+        self.find_shared_proxies(now, out);
     }
 
     /// Puts another configuration in force, and returns the old one.
@@ -137,6 +142,7 @@ impl Host {
         for id in gone {
             self.with_group(id, out, |group, out| group.retire(now, out));
         }
+        self.find_shared_proxies(now, out);
         self.request_refresh();
     }
 

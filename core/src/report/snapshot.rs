@@ -117,7 +117,12 @@ impl View<'_> {
             let is_own = self.operator.forbidden(now, name, &node).is_none() && !is_shared(voter);
             is_own.then(|| Condition::new(since, fact))
         });
-        broken.collect()
+        let full = self.host.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
+            let (found, since) = self.peer_health.full_proxy(now, voter, group)?;
+            let (node, proxy) = (self.host.voter_name(voter), group.config.proxy.as_ref());
+            Some(Condition::new(since, Fitness::ProxyFull { node: Some(&node), found, proxy }))
+        });
+        broken.chain(full).collect()
     }
 
     /// The conditions for refused nodes, if no group has a lease.
@@ -436,6 +441,10 @@ fn health_conditions(group: &Group) -> Vec<Condition> {
     for check in group.health.checks().iter().filter(|k| k.is_unknown()) {
         let fact = Check::Unknown { check: &check.name, found: &check.found, effect: check.effect };
         all.push(Condition::new(check.since, fact));
+    }
+    for check in group.health.checks() {
+        let words = why::sign_words(group, check);
+        all.extend(words.map(|words| Condition::new(check.sign_since, words)));
     }
     if let Some(proxy) = group.proxy.as_ref().filter(|c| c.has_failed_too_often() && c.is_fit()) {
         let (times, last) = (proxy.failure_count(), proxy.last_failure.as_deref());

@@ -47,10 +47,19 @@ fn init_watches_what_runs_on_the_host() -> Result {
 
     // vipd may not use the admin socket yet.
     frontend("bind :5000");
-    init(&machine, "", &["\n[cluster]\n", "\nweb-server = \"127.0.0.1:5000\"", "passes"]);
+    init(&machine, "", &["\n[cluster]\n", "\nport = 5000\ntest-port = 5000", "passes"]);
     frontend("bind :5000\nmode tcp");
-    init(&machine, "", &["\ntcp = \"127.0.0.1:5000\"", "If it hangs", "usermod"]);
-    assert!(machine.sh("vipctl check || true").contains("stats socket"));
+    let advice = "`stats socket /run/haproxy/admin.sock` have `mode 660 group haproxy`";
+    let progress = "\nprogress = \"haproxy.service\"\nport = 5000";
+    assert!(!init(&machine, "", &[progress, "on a backup", advice]).contains("test-port"));
+
+    machine.sh("mkdir /etc/lb; echo 'frontend more\nbind :81' >/etc/lb/more.cfg");
+    machine.sh("echo 'EXTRAOPTS=\"-f /etc/lb\"' >/etc/default/haproxy");
+    frontend("bind 192.168.34.85:80 transparent");
+    let everywhere = ["{ unit = \"haproxy.service\" }", "\nport = 80\ntest-port = 81"];
+    assert!(!init(&machine, "", &everywhere).contains("restart-proxy"));
+    machine.sh("rm /etc/default/haproxy");
+
     machine.sh("usermod -a -G haproxy vipd");
     let socket = "\nhaproxy = \"/run/haproxy/admin.sock\"";
     assert!(!init(&machine, "", &[socket, "passes"]).contains("warning"));
@@ -59,11 +68,15 @@ fn init_watches_what_runs_on_the_host() -> Result {
     machine.sh("systemctl stop haproxy; cp /root/stock /etc/haproxy/haproxy.cfg");
     init(&machine, "", &[socket, "{ unit = \"haproxy.service\" }"]);
 
+    machine.sh("echo 'frontend unused\nbind :80' >>/etc/haproxy/haproxy.cfg");
     serve(&machine, "nginx", "0.0.0.0", 8080);
-    init(&machine, "", &["{ unit = \"nginx.service\" }", "\nweb-server = \"127.0.0.1:8080\""]);
+    init(&machine, "", &["{ unit = \"nginx.service\" }", "\nport = 8080"]);
     serve(&machine, "varnish", "0.0.0.0", 6081);
     init(&machine, "", &["nothing is watched", "nginx.service (runs), varnish", "--proxy"]);
     assert!(machine.sh("vipctl doctor || true").contains("warning  check: nothing is watched"));
+    serve(&machine, "caddy", "0.0.0.0", 443);
+    assert!(!init(&machine, "", &["caddy.service\"\nport = 443\ntest-port"]).contains("warning"));
+    init(&machine, "--proxy unbound", &["interface-automatic: yes"]);
     serve(&machine, "own", "127.0.0.1", 81);
     init(&machine, "--proxy own", &["echo 'unit own.service'", "listens only on 127.0.0.1:81"]);
 

@@ -5,11 +5,13 @@ mod host;
 mod lease;
 mod network;
 mod pair;
+pub(super) mod proposals;
 pub(super) mod proxy_check;
 pub(super) mod proxy_files;
 mod queue_time;
 mod reach;
 mod routed;
+pub(super) mod service;
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -22,7 +24,7 @@ use futures_util::future::join_all;
 
 use crate::api::client::Client;
 use crate::api::output::Finding;
-use crate::config::{Check, Config, Device, Effect, Member, Sessions};
+use crate::config::{Check, Config, Device, Effect, Member, Probe, Sessions};
 use crate::core::fencing::steps::sole_supplies;
 use crate::core::health::proxy_checks;
 use crate::core::model::status::Status;
@@ -196,10 +198,9 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         let facts = tokio::task::spawn_blocking(move || network::gather(&file, member)).await;
         network::evaluate(config, member, &facts.unwrap_or_default(), host.status)
     };
-    let checks =
-        join_all(config.checks.iter().filter_map(|check| {
-            Some(run_check(check, is_idle(config, node?, check, host.status)))
-        }));
+    let checks = join_all(config.checks.iter().filter_map(|check| {
+        Some(run_check(config, check, is_idle(config, node?, check, host.status)))
+    }));
     let devices =
         async { if votes_only { None } else { Some(devices(config, node, host.status).await) } };
     let (network, checks, devices) = tokio::join!(network, checks, devices);
@@ -299,13 +300,16 @@ fn is_idle(config: &Config, me: usize, check: &Check, status: Option<&Status>) -
 }
 
 /// Runs a check once, as the daemon would.
-async fn run_check(check: &Check, is_idle: bool) -> Diagnosis {
+async fn run_check(config: &Config, check: &Check, is_idle: bool) -> Diagnosis {
     if is_idle {
         return Diagnosis::good("check", format!("{}: it counts only on the holder", check.name));
     }
-    let found = Prober::for_check(check).probe(check.timeout).await;
+    let found = Prober::in_file(check, config).probe(check.timeout).await;
     let verdict = match (&found, check.effect) {
         (Ok(_), _) | (Err(ProbeError::Failed(_)), Effect::Role) => Verdict::Good,
+        (Err(ProbeError::Unknown(_)), _) if matches!(check.what, Probe::Progress(_)) => {
+            Verdict::Warning
+        }
         (Err(ProbeError::Unknown(_)), _)
         | (Err(ProbeError::Failed(_)), Effect::Disqualify | Effect::Require) => Verdict::Bad,
         (Err(ProbeError::Failed(_)), Effect::Score(_) | Effect::Warn) => Verdict::Warning,

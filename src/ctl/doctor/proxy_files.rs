@@ -3,9 +3,13 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crate::config::Product;
 use crate::config::lint::{self, AdminSocket, Bind};
 use crate::io::system::{file, rights};
 
+/// The properties of a unit that lead to its files.
+pub(crate) const PROPERTIES: &str = "ExecStart,Environment,EnvironmentFiles";
+pub(crate) const HAPROXY_FILE: &str = "/etc/haproxy/haproxy.cfg";
 /// How many files of a proxy are read, and how deep they may include each other.
 const MAX_FILES: usize = 4096;
 const MAX_DEPTH: u8 = 8;
@@ -18,36 +22,80 @@ pub(crate) struct ProxyFiles {
     pub(crate) binds: Vec<Bind>,
     /// An admin socket of HAProxy that the daemon may use.
     pub(crate) socket: Option<String>,
+    /// One that it may not use.
+    pub(crate) closed_socket: Option<String>,
+    /// HAProxy's first file.
+    pub(crate) main: Option<PathBuf>,
+    /// Whether UDP answers from a wildcard address would carry the host's own address.
+    pub(crate) loses_source: bool,
 }
 
 impl ProxyFiles {
-    /// Reads the files in the places where the unit's package has them.
-    pub(crate) fn of_unit(unit: &str) -> Self {
+    /// Reads the files that the unit names, or else those of its package. `shown` has the unit's
+    /// [`PROPERTIES`], as `systemctl show` prints them.
+    pub(crate) fn of_unit(unit: &str, shown: &str) -> Self {
+        let named = |option, usual: &str| {
+            let files = named_files(shown, option);
+            if files.is_empty() { vec![PathBuf::from(usual)] } else { files }
+        };
         let read = |pattern| with_includes(Path::new(pattern));
-        let binds = match unit {
-            "haproxy.service" => return Self::of_haproxy(Path::new("/etc/haproxy/haproxy.cfg")),
-            "nginx.service" => lint::nginx_binds(&read("/etc/nginx/nginx.conf")),
-            "pgbouncer.service" => lint::listed_binds(&read("/etc/pgbouncer/pgbouncer.ini"), 6432),
-            "unbound.service" => lint::listed_binds(&read("/etc/unbound/unbound.conf"), 53),
-            "dnsmasq.service" => {
+
+        let mut files = Self::default();
+        files.binds = match (Product::named(unit), unit) {
+            (Product::Haproxy, _) => return Self::of_haproxy(&named("-f", HAPROXY_FILE)),
+            (Product::Nginx, _) => {
+                lint::nginx_binds(&with_includes(&named("-c", "/etc/nginx/nginx.conf")[0]))
+            }
+            (_, "pgbouncer.service") => {
+                lint::listed_binds(&read("/etc/pgbouncer/pgbouncer.ini"), 6432)
+            }
+            (_, "unbound.service") => {
+                let text = with_includes(&named("-c", "/etc/unbound/unbound.conf")[0]);
+                files.loses_source = !lint::unbound_keeps_source(&text);
+                lint::listed_binds(&text, 53)
+            }
+            (_, "dnsmasq.service") => {
                 lint::listed_binds(&(read("/etc/dnsmasq.conf") + &read("/etc/dnsmasq.d/*")), 53)
             }
             _ => Vec::new(),
         };
-        Self { binds, socket: None }
+        files
     }
 
-    pub(crate) fn of_haproxy(path: &Path) -> Self {
-        let text = file::read_text(path, file::STATE).unwrap_or_default();
-        let socket = lint::haproxy_sockets(&text).into_iter().find(is_usable);
-        Self { binds: lint::haproxy_binds(&text), socket: socket.map(|socket| socket.path) }
+    /// Of a directory, HAProxy reads the files that end in `.cfg`.
+    pub(crate) fn of_haproxy(paths: &[PathBuf]) -> Self {
+        let pattern =
+            |path: &PathBuf| if path.is_dir() { path.join("*.cfg") } else { path.clone() };
+        let text: String = paths.iter().map(|path| with_includes(&pattern(path))).collect();
+
+        let mut sockets = lint::haproxy_sockets(&text);
+        sockets.retain(|socket| !HIDDEN.iter().any(|dir| socket.path.starts_with(dir)));
+        let socket = sockets.iter().find(|socket| is_usable(socket));
+        Self {
+            binds: lint::haproxy_binds(&text),
+            socket: socket.map(|socket| socket.path.clone()),
+            closed_socket: sockets.first().filter(|_| socket.is_none()).map(|s| s.path.clone()),
+            main: paths.iter().find(|path| path.is_file()).cloned(),
+            loses_source: false,
+        }
     }
 }
 
-fn is_usable(socket: &AdminSocket) -> bool {
-    if HIDDEN.iter().any(|dir| socket.path.starts_with(dir)) {
-        return false;
+/// The files after an option in the command of a unit.
+fn named_files(shown: &str, option: &str) -> Vec<PathBuf> {
+    let values = |key| shown.lines().filter_map(move |line| line.strip_prefix(key));
+
+    let mut environment: Vec<_> = values("Environment=").map(str::to_owned).collect();
+    for path in values("EnvironmentFiles=").filter_map(|value| value.split(" (").next()) {
+        environment.extend(file::read_text(Path::new(path), file::STATE));
     }
+
+    let command = values("ExecStart=").next().unwrap_or_default();
+    let files = lint::option_values(command, &environment.join("\n"), option);
+    files.into_iter().map(PathBuf::from).filter(|path| path.is_absolute()).collect()
+}
+
+fn is_usable(socket: &AdminSocket) -> bool {
     match rights::daemon_may_write(Path::new(&socket.path)) {
         Ok(()) => true,
         // HAProxy has not run yet.

@@ -1,7 +1,6 @@
 //! `vipctl init`: writes the first configuration and its key.
 
 pub(super) mod own;
-mod service;
 mod watch;
 
 use std::fmt::Write as _;

@@ -42,11 +42,6 @@ pub(super) fn all() -> Result<Vec<Own>, Failure> {
     Ok(all)
 }
 
-/// Whether this host has the address now.
-pub(in crate::ctl) fn is_here(address: IpAddr) -> bool {
-    all().is_ok_and(|all| all.iter().any(|own| own.ip == address))
-}
-
 /// Finds this host's address in the network of the virtual address.
 pub(super) fn for_clients(all: &[Own], address: IpAddr) -> Result<&Own, Failure> {
     let near = all.iter().find(|own| own.ip != address && own.has(address));

@@ -6,15 +6,13 @@ use std::net::{IpAddr, SocketAddr};
 use futures_util::future::join_all;
 
 use crate::config::{Http, Probe, TlsClient, Trust};
-use crate::ctl::doctor::proxy_check::{Proposal, advice, local};
+use crate::ctl::doctor::proposals::{Proposal, is_web_port, local, propose};
+use crate::ctl::doctor::proxy_check::ADVICE;
+use crate::ctl::doctor::proxy_files::HAPROXY_FILE;
+use crate::ctl::doctor::service::{Service, listeners_of_patroni};
 use crate::io::process::root::list::{List, OWN_FILE};
 use crate::io::system::image;
 
-use super::own;
-use super::service::{Service, listeners_of_patroni};
-
-/// How many listeners of a service are tried.
-const MAX_TRIED: usize = 8;
 const AGAIN: &str = "remove vipd.toml, and run `vipctl init` again";
 
 /// What is watched.
@@ -87,56 +85,89 @@ pub(super) async fn find(
     watch
 }
 
-/// The services that clients could mean. Among equals, HAProxy stands in front of the others.
+/// The services that clients could mean.
 fn candidates(all: &[Service], address: IpAddr) -> Vec<&Service> {
-    let mut best: Vec<_> = all.iter().filter(|service| service.has_clients(address)).collect();
-    if best.is_empty() {
-        best.extend(all.iter().filter(|service| service.is_running || service.is_haproxy()));
-    }
-    if best.iter().any(|service| service.is_haproxy()) {
-        best.retain(|service| service.is_haproxy());
-    }
-    best
+    // Among equals, HAProxy stands in front of the others.
+    let merit = |service: &Service| {
+        let has_web_port = service.addresses(address).iter().any(is_web_port);
+        (service.has_clients(address), service.is_running, service.is_haproxy(), has_web_port)
+    };
+    let is_usable = |s: &&Service| s.has_clients(address) || s.is_running || s.is_haproxy();
+
+    let best = all.iter().filter(is_usable).map(merit).max();
+    all.iter().filter(|service| Some(merit(service)) == best).collect()
 }
 
 /// Lets vipd manage and check a unit.
 async fn proxy(service: &Service, address: IpAddr) -> Watch {
     let (unit, mut watch) = (&service.unit, Watch::default());
-    let check = best_check(service, address).await;
-    // On a backup, a check of the virtual address would ask the holder.
-    let is_active = service.needs(address) || check.as_ref().is_some_and(|c| c.asks_address);
-    if is_active {
-        watch.lines = format!("proxy = {{ unit = {unit:?}, run = \"active\" }}\n");
+
+    let mut keys = format!("unit = {unit:?}");
+    if let Some(file) = service.files.main.as_ref().and_then(|path| path.to_str())
+        && (unit != "haproxy.service" || file != HAPROXY_FILE)
+    {
+        let _ = write!(keys, ", config = {file:?}");
+    }
+    if service.needs(address) {
+        keys += ", run = \"active\"";
         watch.say(&format!(
-            "vipd watches {unit}. It binds to {address}, so vipd runs it only on the holder. On \
-             every host, run:\n  systemctl disable {unit}"
+            "vipd watches {unit}. It cannot start without {address}, so vipd runs it only on the \
+             holder. On every host, run:\n  systemctl disable {unit}"
         ));
     } else {
-        watch.lines = format!("proxy = {{ unit = {unit:?} }}\n");
         watch.say(&format!("vipd watches {unit}, and keeps it running on every host."));
     }
-    if let Some(Chosen { proposal, is_tried, .. }) = &check {
-        let why = "vipd notices by itself that the proxy has ended. A check tests that it works.";
-        let restart = if is_active { "restart-proxy = true\n" } else { "" };
-        let _ = write!(watch.lines, "\n# {why}\n[[check]]\n{}\n{restart}", proposal.keys);
-        let tried = if *is_tried {
+    watch.lines = format!("proxy = {{ {keys} }}\n");
+
+    let checks = propose(service, address).await;
+    for check in &checks {
+        let condition = check.probe.describe();
+        let _ = writeln!(watch.lines, "\n# Tests that {condition}.\n[[check]]\n{}", check.keys);
+        let tried = if service.is_running {
             "This host passes that check."
         } else {
             "That follows from its configuration, and cannot be tried before it runs there."
         };
-        watch.say(&format!("It checks that {}. {tried}", proposal.probe.describe()));
+        watch.say(&format!("It checks that {condition}. {tried}"));
     }
-    if check.is_none_or(|check| matches!(check.proposal.probe, Probe::Tcp(_))) {
-        watch.say(&format!(
-            "warning: no request was found that {unit} answers by itself. If it hangs, its host \
-             keeps the address, and clients get no answer. Add a check to the file:\n  {}",
-            advice(service.is_haproxy()).replace('\n', "\n  ")
-        ));
+
+    for remark in blind_spots(service, address, &checks) {
+        watch.say(&remark);
     }
     for warning in obstacles(service, address) {
         watch.say(&format!("warning: {warning}"));
     }
     watch
+}
+
+/// What the checks cannot see, and how to change that.
+fn blind_spots(service: &Service, address: IpAddr, checks: &[Proposal]) -> Vec<String> {
+    let (unit, mut found) = (&service.unit, Vec::new());
+    let needs_clients = |check: &Proposal| matches!(&check.probe, Probe::Progress(what) if what.test_port.is_none());
+
+    if checks.iter().all(|check| matches!(check.probe, Probe::Tcp(_))) {
+        found.push(format!(
+            "warning: no way was found to see whether {unit} works. If it hangs, its host keeps the \
+             address, and clients get no answer. Add a check to the file:\n  {}",
+            ADVICE.replace('\n', "\n  ")
+        ));
+    } else if checks.iter().all(needs_clients) && !service.needs(address) {
+        found.push(format!(
+            "note: if {unit} hangs on a backup, vipd notices that only when clients arrive there. \
+             \"A hang on a backup\" in proxies.md shows how to change that."
+        ));
+    }
+
+    if let Some(socket) = &service.files.closed_socket
+        && nix::unistd::Group::from_name("haproxy").is_ok_and(|group| group.is_some())
+    {
+        found.push(format!(
+            "note: with HAProxy's socket, vipd would also notice a host that reaches no server. To \
+             allow that, let the line `stats socket {socket}` have `mode 660 group haproxy`, reload \
+             HAProxy, and run `usermod -a -G haproxy vipd`, on every host. Then {AGAIN}."
+        ));
+    }
+    found
 }
 
 /// What would keep a unit from serving clients.
@@ -163,50 +194,13 @@ fn obstacles(service: &Service, address: IpAddr) -> Vec<String> {
             listed(&all)
         ));
     }
+    if service.files.loses_source && !all.iter().any(|at| at.ip() == address) {
+        found.push(format!(
+            "{unit} would not answer from {address} over UDP, so clients would get no answer. Add \
+             `interface-automatic: yes` under `server:`, on every host, and restart it."
+        ));
+    }
     found
-}
-
-/// The check of a proxy.
-struct Chosen {
-    proposal: Proposal,
-    /// Whether it is run before it is written. Otherwise it follows from the configuration.
-    is_tried: bool,
-    /// Whether it connects to the virtual address.
-    asks_address: bool,
-}
-
-/// The check that says most about a service, among those that are the same on every host.
-async fn best_check(service: &Service, address: IpAddr) -> Option<Chosen> {
-    let mut all = service.addresses(address);
-    // A port on the loopback address alone is for administration, and may change with each start.
-    let open: Vec<_> =
-        all.iter().filter(|at| !at.ip().is_loopback()).map(SocketAddr::port).collect();
-    all.retain(|at| {
-        open.is_empty() || open.contains(&at.port()) || !service.files.binds.is_empty()
-    });
-    all.sort_by_key(|at| (at.ip() == address, !open.contains(&at.port())));
-    let targets =
-        all.into_iter().map(local).filter(|at| at.ip().is_loopback() || at.ip() == address);
-    let chosen = |proposal, asks_address: bool| {
-        let is_tried = service.is_running && (!asks_address || own::is_here(address));
-        Chosen { proposal, is_tried, asks_address }
-    };
-    let socket = service.files.socket.iter();
-    let mut checks: Vec<_> = socket.map(|path| chosen(Proposal::haproxy(path), false)).collect();
-    for at in targets.clone().filter(|at| service.answers_on(at.port())).take(MAX_TRIED) {
-        checks.push(chosen(Proposal::request(&service.unit, at), at.ip() == address));
-    }
-    // Without its files, only a try shows what a service speaks.
-    checks.retain(|c| c.is_tried || !c.asks_address || !service.files.binds.is_empty());
-    for at in targets.filter(|at| at.ip() != address || service.needs(address)).take(MAX_TRIED) {
-        checks.push(chosen(Proposal::tcp(at), at.ip() == address));
-    }
-    for check in checks {
-        if !check.is_tried || check.proposal.passes().await {
-            return Some(check);
-        }
-    }
-    None
 }
 
 /// Lets the address follow Patroni's primary.

@@ -13,10 +13,10 @@ use crate::config::{self, Config, HookKind, Member, Probe};
 use crate::ctl::check::finding_text;
 use crate::ctl::failure::Failure;
 use crate::ctl::import::findings_text;
-use crate::ctl::init::own;
 use crate::ctl::terminal::{json, print_text, stdout_color};
 use crate::daemon::rollout::preflight::{self, Preflight};
 use crate::import::{HostFile, Purpose};
+use crate::io::net::local::is_here;
 use crate::io::process::root::list::OWN_FILE;
 
 use super::record;
@@ -60,7 +60,7 @@ impl Plan {
 
     /// The groups whose addresses are on this host now.
     pub(super) fn held_groups(&self) -> impl Iterator<Item = &config::Group> {
-        self.local.groups.iter().filter(|group| group.addresses.iter().any(|a| own::is_here(a.ip)))
+        self.local.groups.iter().filter(|group| group.addresses.iter().any(|a| is_here(a.ip)))
     }
 
     /// Tests this host as far as that is possible before anything is installed.

@@ -11,9 +11,9 @@ use crate::api::client::Client;
 use crate::api::summary::Summary;
 use crate::config::{Check, Config, Effect};
 use crate::core::model::status::{GroupStatus, Role, Status};
-use crate::ctl::init::own;
 use crate::io::check::neighbour::owner;
 use crate::io::check::{ProbeError, Prober};
+use crate::io::net::local::is_here;
 use crate::io::system::clock;
 
 use super::plan::Plan;
@@ -41,7 +41,7 @@ pub(super) struct Before {
 }
 
 async fn answers(ip: IpAddr) -> bool {
-    own::is_here(ip) || owner(ip, &[], ANSWER_TIME).await.is_some()
+    is_here(ip) || owner(ip, &[], ANSWER_TIME).await.is_some()
 }
 
 impl Before {

@@ -13,6 +13,7 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use crate::config::{self, Config};
+use crate::core::health::progress::Watched;
 use crate::core::health::runs::{CheckRun, CheckRuns, RunOutcome};
 use crate::core::model::event::Event;
 use crate::core::model::status::{CheckStatus, Status};
@@ -62,6 +63,8 @@ struct Shared {
     wake: Notify,
     /// See [`Config::check_patience`]. The check keeps its verdict when this changes.
     patience: Mutex<Duration>,
+    /// What the file says about the proxy, until the task has taken it.
+    watched: Mutex<Option<Watched>>,
     results: Mutex<Results>,
 }
 
@@ -96,15 +99,18 @@ impl Checks {
         let mut was = std::mem::take(&mut *running);
         for check in &config.checks {
             let same = was.remove(&check.name).filter(|r| r.check == *check);
-            let runs = same.unwrap_or_else(|| self.start(check.clone()));
+            let runs = same.unwrap_or_else(|| self.start(check.clone(), config));
+            *lock(&runs.shared.watched) = Some(Watched::by(check, config));
             *lock(&runs.shared.patience) = config.check_patience(check);
             running.insert(check.name.clone(), runs);
         }
     }
 
-    fn start(&self, check: config::Check) -> Running {
+    fn start(&self, check: config::Check, config: &Config) -> Running {
+        let prober = Prober::in_file(&check, config);
         let shared = Arc::<Shared>::default();
-        let task = tokio::spawn(run(check.clone(), Arc::clone(&shared), self.inbox.clone()));
+        let task =
+            tokio::spawn(run(check.clone(), prober, Arc::clone(&shared), self.inbox.clone()));
         Running { check, shared, task: task.abort_handle() }
     }
 
@@ -141,11 +147,14 @@ impl Running {
     }
 }
 
-async fn run(check: config::Check, shared: Arc<Shared>, inbox: Inbox) {
+async fn run(check: config::Check, mut prober: Prober, shared: Arc<Shared>, inbox: Inbox) {
     let mut runs = CheckRuns::new(&check);
-    let mut prober = Prober::for_check(&check);
     let mut draw = random::word();
     loop {
+        if let Some(watched) = lock(&shared.watched).take() {
+            prober.watch(&watched);
+        }
+
         runs.begin(shared.run_now_requested.swap(false, Ordering::Relaxed));
         let began = clock::now();
         let (passed, found) = match prober.probe(check.timeout).await {
@@ -153,7 +162,8 @@ async fn run(check: config::Check, shared: Arc<Shared>, inbox: Inbox) {
             Err(ProbeError::Failed(found)) => (Some(false), found),
             Err(ProbeError::Unknown(found)) => (None, found),
         };
-        let run = CheckRun { began, took: clock::now().since(began), passed, found: found.into() };
+        let took = clock::now().since(began);
+        let run = CheckRun { began, took, passed, found: found.into(), sign: prober.sign() };
 
         let outcome = runs.end(&run, *lock(&shared.patience));
         match outcome {

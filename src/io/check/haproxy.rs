@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
+use crate::core::health::progress::Sign;
 use crate::io::system::reason::reason;
 use crate::wire::haproxy::{Server, State, has_backend, servers};
 
@@ -23,6 +24,7 @@ const BACKENDS_AND_SERVERS: u8 = 6;
 pub(super) struct Haproxy {
     pub(super) socket: PathBuf,
     pub(super) backend: Option<(String, u32)>,
+    pub(super) sign: Option<Sign>,
 }
 
 impl Haproxy {
@@ -40,6 +42,11 @@ impl Haproxy {
         let question = format!("show stat {of} -1\n");
         let path = self.socket.display();
         let answer = limit.run(self.ask(&question), "HAProxy does not answer").await?;
+        if answer.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock) {
+            // Earlier requests fill the queue of the socket. That is the same silence, so it takes as long.
+            limit.over.as_mut().await;
+        }
+
         let answer = answer.map_err(|e| match e.raw_os_error() {
             // The socket is missing while HAProxy starts, or if the path is wrong. If HAProxy has
             // died, the socket is still there and refuses connections.
@@ -77,13 +84,24 @@ impl Haproxy {
 
 impl Kind for Haproxy {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        self.sign = None;
         let found = if let Some((name, _)) = &self.backend {
             self.servers_of(name, limit).await?
         } else {
             let table = self.table(&format!("{ALL} {SERVERS}"), limit).await?;
             servers(&table).map_err(|e| e.to_string())?
         };
-        judge(&found, self.backend.as_ref())
+        let seen = judge(&found, self.backend.as_ref())?;
+
+        if self.backend.is_none() && !found.is_empty() {
+            let is_any_up = found.iter().any(|server| server.state == State::Up);
+            self.sign = Some(if is_any_up { Sign::ServerUp } else { Sign::NoServerUp });
+        }
+        Ok(seen)
+    }
+
+    fn sign(&self) -> Option<Sign> {
+        self.sign
     }
 }
 

@@ -12,11 +12,14 @@ mod haproxy;
 mod http;
 mod interface;
 pub(crate) mod neighbour;
+mod observer;
 mod patroni;
 mod ping;
 mod postgresql;
 mod process;
+mod progress;
 mod run;
+mod second_look;
 mod tcp;
 mod unit;
 mod web_server;
@@ -30,10 +33,13 @@ use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep};
 
-use crate::config::{Check, Effect, Probe, TlsClient, without_secrets};
+use crate::config::{Check, Config, Effect, Probe, TlsClient, without_secrets};
+use crate::core::health::progress::{Sign, Watched};
 use crate::io::client::tls;
 use crate::io::proxy::Bus;
 use crate::io::proxy::unit::UnitProbe;
+
+use second_look::{SecondLook, Way};
 
 /// Why a probe did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +93,7 @@ impl std::fmt::Debug for Prober {
     }
 }
 
-/// A kind of check: its target, and the state that it keeps between probes. Both methods may be
+/// A kind of check: its target, and the state that it keeps between probes. Its futures may be
 /// cancelled and called again.
 trait Kind: Send {
     /// Probes once, within `limit`.
@@ -97,12 +103,22 @@ trait Kind: Send {
     fn changed(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
+
+    /// Takes new facts about the proxy. Most kinds need none.
+    fn watch(&mut self, _: &Watched) {}
+
+    /// What the last probe has shown about the proxy.
+    fn sign(&self) -> Option<Sign> {
+        None
+    }
 }
 
 /// [`Kind`] with boxed futures, which `dyn` needs.
 trait DynKind: Send {
     fn boxed_probe<'a>(&'a mut self, limit: &'a mut Limit) -> BoxFuture<'a, ProbeResult>;
     fn boxed_changed(&mut self) -> BoxFuture<'_, ()>;
+    fn dyn_watch(&mut self, watched: &Watched);
+    fn dyn_sign(&self) -> Option<Sign>;
 }
 
 impl<K: Kind> DynKind for K {
@@ -112,6 +128,14 @@ impl<K: Kind> DynKind for K {
 
     fn boxed_changed(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(self.changed())
+    }
+
+    fn dyn_watch(&mut self, watched: &Watched) {
+        self.watch(watched);
+    }
+
+    fn dyn_sign(&self) -> Option<Sign> {
+        self.sign()
     }
 }
 
@@ -133,14 +157,39 @@ impl Prober {
         }
     }
 
+    /// The same with what the rest of the file says about the proxy, as the daemon runs the check.
+    pub fn in_file(check: &Check, config: &Config) -> Self {
+        let (mut prober, watched) = (Self::for_check(check), Watched::by(check, config));
+        prober.watch(&watched);
+        match Way::of(&check.what) {
+            Some(way) => Self(Box::new(SecondLook::new(prober.0, way, watched))),
+            None => prober,
+        }
+    }
+
+    /// Takes what a new file says about the proxy.
+    pub fn watch(&mut self, watched: &Watched) {
+        self.0.dyn_watch(watched);
+    }
+
+    /// What the last probe has shown about the proxy.
+    pub fn sign(&self) -> Option<Sign> {
+        self.0.dyn_sign()
+    }
+
     /// Creates a prober that uses systemd on `bus`.
     pub fn with_bus(what: &Probe, bus: Bus) -> Self {
         Self(match what.clone() {
             Probe::Tcp(address) => Box::new(tcp::Tcp(address)),
+            Probe::Progress(what) => Box::new(progress::ProgressCheck::new(what)),
             Probe::Http(http) => Box::new(http::Http::new(http)),
             Probe::Patroni(http) => Box::new(http::Http::patroni(http)),
-            Probe::Haproxy { socket, backend } => Box::new(haproxy::Haproxy { socket, backend }),
-            Probe::WebServer(address) => Box::new(web_server::WebServer(address)),
+            Probe::Haproxy { socket, backend } => {
+                Box::new(haproxy::Haproxy { socket, backend, sign: None })
+            }
+            Probe::WebServer(address) => {
+                Box::new(web_server::WebServer { address, is_unanswered: false })
+            }
             Probe::Dns(address) => Box::new(dns::Dns(address)),
             Probe::Postgresql(what) => Box::new(postgresql::Server::new(what)),
             Probe::Unit(name) => Box::new(UnitProbe::new(bus, name)),

@@ -4,6 +4,7 @@ pub mod adverts;
 pub mod client_probe;
 pub mod conntrack;
 pub mod firewall;
+pub(crate) mod local;
 pub mod nat;
 pub mod netlink;
 pub mod nftables;

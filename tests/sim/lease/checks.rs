@@ -104,6 +104,7 @@ impl World {
                 verdict,
                 found,
                 silent_since: None,
+                sign: None,
             };
             self.step(host, Event::CheckResult(result));
         }

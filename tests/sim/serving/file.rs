@@ -27,7 +27,12 @@ pub(super) fn draw(random: &mut Random) -> String {
     }
     let _ = writeln!(text, "preempt = {}", random.chance(25));
 
-    text + &proxy(random) + &other_checks(random)
+    text = text + &proxy(random) + &other_checks(random);
+    // See `World::sign`.
+    if text.contains("'always'") && random.chance(50) {
+        text = text.replace("restart-proxy = false\n", "");
+    }
+    text
 }
 
 fn proxy(random: &mut Random) -> String {

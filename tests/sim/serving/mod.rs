@@ -5,6 +5,7 @@
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "most happenings concern few places")]
 
+mod care;
 mod events;
 mod file;
 mod mutants;
@@ -55,7 +56,10 @@ struct Story {
 
 impl Story {
     fn new(seed: u64) -> Self {
-        let file = file::draw(&mut Random::new(!seed));
+        Self::with_file(seed, file::draw(&mut Random::new(!seed)))
+    }
+
+    fn with_file(seed: u64, file: String) -> Self {
         Self {
             world: World::with_service(seed, parse(&file)),
             file,

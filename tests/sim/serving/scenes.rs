@@ -178,6 +178,13 @@ impl Story {
             is_explained = is_explained || self.world.condition(old, "moves-paused").is_some();
         }
 
+        if overload.serves_some && self.world.config.checks[0].restart_proxy.is_none() {
+            let warns = self.nodes().all(|n| self.world.condition(n, "proxy-full").is_some());
+            return self.demand(Rule::Brake, warns && moves.is_empty(), || {
+                format!("a proxy that is seen to be full: warns {warns}, moves at {moves:?}")
+            });
+        }
+
         self.demand_pauses(overload, &moves)?;
         let needs_words = overload.serves_some
             && !self.preempts()

@@ -307,3 +307,34 @@ fn the_dns_check_accepts_a_refusal_but_no_echo_and_no_silence() {
         assert!(probe_briefly(&dns).await.unwrap_err().contains("no answer within"));
     });
 }
+
+#[test]
+fn the_dns_check_asks_in_the_class_in_when_its_first_question_is_dropped() {
+    in_namespace(|| async {
+        let dns = check(&Dir::new("dns-limit"), "dns = \"127.0.0.1:53\"");
+        let server = UdpSocket::bind("127.0.0.1:53").await.unwrap();
+        tokio::spawn(async move {
+            let mut bytes = [0; 512];
+            while let Ok((length, client)) = server.recv_from(&mut bytes).await {
+                bytes[2] |= 0x80;
+                if bytes[..length].ends_with(&[0, 1]) {
+                    server.send_to(&bytes[..length], client).await.unwrap();
+                }
+            }
+        });
+        assert_eq!(probe(&dns).await.unwrap(), "127.0.0.1:53 answers");
+    });
+}
+
+#[test]
+fn a_progress_check_that_cannot_see_its_unit_fails_only_for_a_closed_port() {
+    in_namespace(|| async {
+        let what = check(&Dir::new("unseen"), "progress = \"absent.service\"\nport = 80");
+        assert_eq!(probe(&what).await.unwrap_err(), "absent.service does not listen on port 80");
+
+        let _server = std::net::TcpListener::bind("127.0.0.1:80").unwrap();
+        let found = Prober::new(&what).probe(Duration::from_secs(1)).await;
+        let Err(vipd::io::check::ProbeError::Unknown(why)) = found else { panic!("{found:?}") };
+        assert!(why.starts_with("vipd cannot see absent.service: "), "{why}");
+    });
+}

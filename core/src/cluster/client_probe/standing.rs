@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::group::{ClientFault, ClientLimits, Group, Hold};
 use crate::health::check::CheckState;
+use crate::health::progress::Sign;
 use crate::model::message;
 use crate::types::Instant;
 use crate::wire::peer::client_probe::{Finding, Reach};
@@ -154,8 +155,9 @@ impl Standing {
 
         // A full proxy also leaves the probe's SYN unanswered. Its check shows that, and sees it end.
         let is_starting = group.health.checks().iter().any(CheckState::is_idle);
-        let is_explained =
-            loss.reach >= Reach::Neighbour && (is_starting || group.health.may_be_overloaded());
+        let is_full =
+            group.health.showing(Sign::Full).is_some() || group.health.may_be_overloaded();
+        let is_explained = loss.reach >= Reach::Neighbour && (is_starting || is_full);
         if self.fault.is_some() || group.is_in_maintenance() || is_explained {
             return;
         }

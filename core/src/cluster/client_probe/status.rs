@@ -44,7 +44,10 @@ impl ClientProbe {
             .collect();
 
         // An overload explains the silence better than a firewall does.
-        if status.conditions.iter().any(|condition| condition.name == message::Name::MovesPaused) {
+        let is_overload = |condition: &Condition| {
+            matches!(condition.name, message::Name::MovesPaused | message::Name::ProxyFull)
+        };
+        if status.conditions.iter().any(is_overload) {
             return;
         }
         let virtual_mac = config.groups.iter().any(|g| g.name == status.name && g.virtual_mac);

@@ -1,8 +1,8 @@
 //! Checks proxies.
 
-use crate::config::Diagnostic;
 use crate::config::sections::group::GroupKeys;
 use crate::config::value::At;
+use crate::config::{Diagnostic, Run};
 
 pub(super) fn check(group: &GroupKeys, found: &mut Vec<Diagnostic>) {
     let Some(proxy) = &group.proxy else { return };
@@ -63,20 +63,21 @@ fn twice<A, B>(old: &str, says: Option<&At<A>>, new: Option<&At<B>>, found: &mut
     }
 }
 
-/// Finds a unit that two groups would start and stop independently.
+/// Finds a unit that one group would stop while another one needs it.
 pub(super) fn between(groups: &[GroupKeys], found: &mut Vec<Diagnostic>) {
-    let units: Vec<_> =
-        groups.iter().filter_map(|g| g.proxy.as_ref().and_then(|p| p.unit.given())).collect();
-    for (i, unit) in units.iter().enumerate() {
-        if let Some(first) = units[..i].iter().find(|u| u.value == unit.value) {
+    let proxies = groups.iter().filter_map(|group| group.proxy.as_ref());
+    let units: Vec<_> = proxies
+        .filter_map(|proxy| Some((proxy.unit.given()?, proxy.run.is(&Run::Active))))
+        .collect();
+
+    for (i, (unit, is_active)) in units.iter().enumerate() {
+        let mut same = units[..i].iter().filter(|(other, _)| other.value == unit.value);
+        if let Some((first, _)) = same.find(|(_, is_other_active)| *is_active || *is_other_active) {
             let d = unit
-                .error("two groups manage the same unit")
+                .error("two groups manage the same unit, and one runs it only on its holder")
                 .label(format!("`{}` again", unit.value))
                 .related(first.at.clone(), "first here")
-                .help(
-                    "put the addresses into one group, or run a separate instance of the proxy for \
-                     each",
-                );
+                .help("remove `run = \"active\"`, or put the addresses into one group");
             found.push(d);
         }
     }

@@ -15,6 +15,8 @@ const TIMEOUTS: [Duration; 2] = [Duration::from_millis(100), Duration::from_mill
 const FAST: u32 = 5;
 /// Checks do not follow a patience up to that of the default times: such a pause fails only one run.
 const BRIEF_PAUSE: Duration = Duration::from_millis(300);
+/// With any times, a proxy may stand still for this long. Some wake up only once a second when they are full.
+pub(crate) const SHORTEST_HANG: Duration = Duration::from_secs(2);
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default times of a check that requires a role. Clients wait for its next run after each
 /// switchover, while a slow answer costs them nothing.
@@ -54,6 +56,16 @@ table! {
         /// A program accepts TCP connections there. The program does not notice the check. A
         /// program that hangs is not detected, because its kernel still accepts.
         tcp: Field<SocketAddr> = key("tcp", Text(&SOCKET)).probe().example("127.0.0.1:5000");
+        /// The proxy in this systemd unit does not hang. vipd asks only the kernel, so this works with
+        /// any protocol over TCP, and the proxy notices nothing. A full proxy passes, with a warning.
+        progress: Field<String> = key("progress", Text(&UNIT)).probe().example("nginx.service");
+        /// For `progress`: a port on which the proxy must listen. The client probe asks for it.
+        port: Field<u16> = key("port", int(1, 65_535)).only_for(&["progress"]).example("443");
+        /// For `progress`: vipd opens an empty connection to this port once a minute, so that it
+        /// also finds a hang on a host without clients. Choose a port for HTTP or TLS: one that only
+        /// forwards TCP would pass the connection on.
+        test_port: Field<u16> =
+            key("test-port", int(1, 65_535)).only_for(&["progress"]).example("80");
         /// A web server answers GET over http or https, as `status` and `body` require.
         http: Field<String> =
             key("http", Text(&URL)).probe().example("http://127.0.0.1:7000/health");
@@ -64,14 +76,16 @@ table! {
         body: Field<String> =
             key("body", Text(&WORD)).only_for(&["http"]).otherwise("anything").example("ready");
         /// A web server or an HTTP proxy answers there, without TLS. The request is invalid, so the
-        /// server refuses it by itself: a slow or dead application behind it does not matter.
+        /// server refuses it by itself: a slow or dead application behind it does not matter. A full
+        /// proxy on this host passes while it serves its clients. Each run is a line in its log.
         web_server: Field<SocketAddr> =
             key("web-server", Text(&SOCKET)).probe().example("127.0.0.1:80");
         /// A DNS server answers there over UDP. It is asked for its version, for which it needs no
         /// other server. A refusal counts as an answer.
         dns: Field<SocketAddr> = key("dns", Text(&SOCKET)).probe().example("127.0.0.1:53");
         /// HAProxy answers on this admin socket, and has finished its first round of checks. Before
-        /// that, it considers every server up.
+        /// that, it considers every server up. Without `backend`, a node is also unfit if it has had no
+        /// server up for 10 s while another node has had one.
         haproxy: Field<PathBuf> =
             key("haproxy", Text(&PATH)).probe().example("/run/haproxy/admin.sock");
         /// For `haproxy`: the backend that must have enough `servers`.
@@ -159,7 +173,8 @@ table! {
         /// Whether a failure means that the proxy has failed. Then vipd kills the proxy and starts
         /// it in place, and the check counts against the node only after `migration-threshold`
         /// failures. With `run = "active"`, a check of the proxy itself does that unless the file
-        /// says false.
+        /// says false. Otherwise, if this key is absent, vipd restarts a unit that it sees hanging,
+        /// but only after the addresses have moved. Write false to prevent that.
         restart_proxy: Field<bool> = key("restart-proxy", Bool).default("false").example("true");
         /// The groups that it concerns.
         groups: List<String> =
@@ -237,6 +252,7 @@ impl CheckKeys {
         let place = match (kind, self.backend.given()) {
             ("haproxy", Some(backend)) => &backend.value,
             ("haproxy", None) => return Some(kind.to_owned()),
+            ("progress", _) => target.trim_end_matches(".service"),
             ("http" | "patroni", _) => secrets::host(target)?,
             _ => target.rsplit('/').next()?,
         };
@@ -307,6 +323,11 @@ impl CheckKeys {
     fn probe(&mut self) -> Option<Probe> {
         Some(match self.kind()? {
             "tcp" => Probe::Tcp(self.tcp.get()?),
+            "progress" => Probe::Progress(UnitProgress {
+                unit: self.progress.get()?,
+                port: self.port.get(),
+                test_port: self.test_port.get(),
+            }),
             "http" => Probe::Http(Http {
                 urls: vec![self.http.get()?],
                 status: self.status.values(),
@@ -415,6 +436,10 @@ impl Check {
         })
     }
 
+    pub(crate) fn is_about(&self, group: &str) -> bool {
+        self.groups.is_empty() || self.groups.iter().any(|name| name == group)
+    }
+
     /// The longest time, without jitter, until the check fails when the service hangs. In the worst
     /// case it hangs just after a successful run, and each further run takes its full time.
     pub fn hung_after(&self) -> Duration {
@@ -482,6 +507,8 @@ words!(EffectKind {
 pub enum Probe {
     /// Something accepts a TCP connection.
     Tcp(SocketAddr),
+    /// The kernel shows that a proxy does not hang.
+    Progress(UnitProgress),
     /// A web server gives the expected answer.
     Http(Http),
     /// A web server refuses an invalid request.
@@ -538,6 +565,7 @@ impl Probe {
     fn condition(&self) -> String {
         match self {
             Self::Tcp(address) => format!("{address} accepts connections"),
+            Self::Progress(what) => format!("{} attends to its clients", what.unit),
             Self::WebServer(address) => format!("a web server answers at {address}"),
             Self::Dns(address) => format!("a DNS server answers at {address}"),
             Self::Http(Http { urls, .. }) | Self::Patroni(Http { urls, .. }) => {
@@ -588,9 +616,10 @@ impl Probe {
             Self::Tcp(address) | Self::WebServer(address) | Self::Dns(address) => {
                 Subject::Service(Some(address.ip()))
             }
-            Self::Http(_) | Self::Haproxy { backend: None, .. } | Self::Run { .. } => {
-                Subject::Service(None)
-            }
+            Self::Progress(_)
+            | Self::Http(_)
+            | Self::Haproxy { backend: None, .. }
+            | Self::Run { .. } => Subject::Service(None),
             Self::Postgresql(_) | Self::Haproxy { .. } => Subject::Database { via_proxy: true },
             Self::Patroni(_) => Subject::Database { via_proxy: false },
             Self::Neighbour(ip) | Self::Ping(ip) => Subject::Network(Some(*ip)),
@@ -602,7 +631,7 @@ impl Probe {
     }
 
     /// Where the probe connects, unless the file has a host name for that.
-    pub(crate) fn target(&self) -> Option<SocketAddr> {
+    pub fn target(&self) -> Option<SocketAddr> {
         if let Self::Http(http) = self {
             let url = http.urls.first()?;
             let host = secrets::host(url)?.replacen("localhost", "127.0.0.1", 1);
@@ -619,8 +648,11 @@ impl Probe {
         Some(*address)
     }
 
-    /// The port of the proxy on this host, if the probe connects to it as clients do.
+    /// The port of the proxy on this host, if the probe names it or connects to it as clients do.
     pub fn client_port(&self) -> Option<u16> {
+        if let Self::Progress(what) = self {
+            return what.port;
+        }
         let over_tcp = self.target().filter(|_| !matches!(self, Self::Dns(_)));
         over_tcp.filter(|address| address.ip().is_loopback()).map(|address| address.port())
     }
@@ -637,6 +669,17 @@ pub(crate) enum Subject {
     Network(Option<IpAddr>),
     /// Only the state of this host.
     Host,
+}
+
+/// A proxy that is watched through the kernel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnitProgress {
+    /// Its systemd unit.
+    pub unit: String,
+    /// A port on which it must listen.
+    pub port: Option<u16>,
+    /// A port to which an empty connection does no harm.
+    pub test_port: Option<u16>,
 }
 
 /// A request over HTTP.
@@ -735,14 +778,16 @@ impl Config {
 
     /// The checks that concern a group.
     pub fn checks_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Check> {
-        let about = move |c: &&Check| c.groups.is_empty() || c.groups.iter().any(|g| g == group);
-        self.all_checks().filter(about)
+        self.all_checks().filter(move |check| check.is_about(group))
     }
 
     /// For how long a passing check may get no answer: the patience of its most patient group.
     pub fn check_patience(&self, check: &Check) -> Duration {
-        let is_about = |g: &&Group| check.groups.is_empty() || check.groups.contains(&g.name);
+        let is_about = |g: &&Group| check.is_about(&g.name);
         let longest = self.groups.iter().filter(is_about).map(|g| self.patience(g)).max();
+        if matches!(check.what, Probe::Progress(_)) {
+            return longest.unwrap_or_default().max(SHORTEST_HANG);
+        }
         longest.filter(|patience| *patience > BRIEF_PAUSE).unwrap_or_default()
     }
 

@@ -6,7 +6,7 @@ table! {
     /// The proxy behind the addresses: either a `unit` or a `command`.
     static PROXY = "[group.proxy]";
     struct ProxyKeys {
-        /// A systemd unit to watch, start and stop.
+        /// A systemd unit to watch, start and stop. Several groups may name it, unless `run` is "active".
         unit: Field<String> = key("unit", Text(&UNIT)).example("haproxy.service");
         /// A program and its arguments to run in the foreground; no shell.
         command: List<String> = key("command", list(&Text(&WORD), 1, 256))
@@ -19,7 +19,7 @@ table! {
         /// it has added the addresses and the old holder has stopped it. Clients wait for both,
         /// and the gap that vipd reports for a move does not include them.
         run: Field<Run> = key("run", Run::WORDS).default("always").example("active");
-        /// HAProxy's configuration, read only to warn about binds that would fail.
+        /// HAProxy's configuration, read for its `maxconn` and to warn about binds that would fail.
         config: Field<PathBuf> = key("config", Text(&PATH))
             .otherwise("/etc/haproxy/haproxy.cfg for haproxy.service, the argument of `-f` for a \
                 haproxy command")

@@ -4,6 +4,7 @@
 mod operator;
 mod placement;
 mod restart;
+mod sharing;
 mod standing;
 
 use std::collections::VecDeque;
@@ -18,6 +19,10 @@ use crate::wire::peer::health::ProxyState;
 
 use standing::{RESTART_GAP, Standing};
 
+pub(crate) use sharing::ProxyUse;
+
+/// How often a host with a stopped or hung proxy looks whether another one serves.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 /// See [`ProxySupervisor::offer_another_try`]. Each try moves the addresses.
 const TRY_AGAIN_AFTER: Duration = Duration::from_mins(1);
 
@@ -49,6 +54,10 @@ pub(crate) struct ProxySupervisor {
     runs_on: Option<String>,
     /// Until when this holder waits for that node to stop it.
     waits_until: Option<Instant>,
+    /// When to decide again whether the hung proxy is restarted.
+    hang_review_at: Option<Instant>,
+    /// What all groups with this unit need from it, if there are several.
+    pub(super) shared_use: ProxyUse,
 }
 
 /// The last known state of the proxy.
@@ -97,6 +106,8 @@ impl ProxySupervisor {
             down_since: None,
             runs_on: None,
             waits_until: None,
+            hang_review_at: None,
+            shared_use: ProxyUse::default(),
         }
     }
 
@@ -468,7 +479,7 @@ impl ProxySupervisor {
 
         let expiry = self.failures.front().copied();
         let all = [start, self.standing_ends_at(), expiry, self.waits_until, self.stop_review_at()];
-        all.into_iter().flatten().min()
+        all.into_iter().flatten().chain(self.hang_review_at).min()
     }
 }
 

@@ -8,17 +8,14 @@ use std::time::Duration;
 use crate::config::Run;
 use crate::group::Group;
 use crate::group::out::Out;
-use crate::health::proxy_checks::LONGEST_RESTART;
+use crate::health::proxy_checks::{LONGEST_REFUSAL, LONGEST_RESTART};
 use crate::model::event::UnitJob;
 use crate::model::faults::ProxyChange;
 use crate::model::message;
 use crate::types::Instant;
 
 use super::standing::{Standing, Stop};
-use super::{ProxySupervisor, State};
-
-/// How often a host with a stopped proxy looks whether another one serves.
-const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+use super::{ProxySupervisor, REVIEW_INTERVAL, State};
 
 impl ProxySupervisor {
     pub(crate) fn is_stopped_by_operator(&self) -> bool {
@@ -37,12 +34,21 @@ impl ProxySupervisor {
         self.standing == Standing::RestartOverdue
     }
 
-    /// How long a restart may keep clients waiting. A proxy that runs only on the holder gets longer,
+    /// How long a restart may take. A proxy that runs only on the holder gets longer,
     /// because a move would have to stop and start it, too.
     fn longest_restart(&self) -> Duration {
         match self.config.run {
             Run::Always => LONGEST_RESTART,
             Run::Active => self.config.stop_timeout + self.config.start_timeout,
+        }
+    }
+
+    /// This host has clients, so a restart that is under way gets less time.
+    pub(in crate::group) fn hurry_restart(&mut self, now: Instant) {
+        if let (Standing::Restarting { due_at }, Run::Always) =
+            (&mut self.standing, self.config.run)
+        {
+            *due_at = (now + LONGEST_REFUSAL).min(*due_at);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::{self, Effect, ProxyKind, Run};
+use crate::config::{self, Effect, Product, ProxyKind, Run};
 use crate::model::event::ProxyNotice;
 use crate::model::faults::ProxyChange;
 use crate::model::words::{describe_failures, format_duration, proxy_name};
@@ -79,6 +79,8 @@ pub(crate) enum Fitness<'a> {
     ProxyUntried { why: &'a str, group: &'a str },
     NotReplaced { why: &'a str },
     MovesPaused { group: &'a str, pause: Duration },
+    ProxyFull { node: Option<&'a str>, found: &'a str, proxy: Option<&'a config::Proxy> },
+    NoServerUp,
     Fit { after: Duration },
     Recovering { left: Duration, relapses: u32, preempt: bool },
     KeptTogether { why: &'a str },
@@ -117,19 +119,13 @@ impl From<Fitness<'_>> for Words {
                 "Clients probably get errors",
                 "Repair that here or on another host",
             ),
-            Fitness::MovesPaused { group, pause } => warn(
-                Name::MovesPaused,
-                "a check fails on whichever host has the address, so the proxy is probably \
-                 overloaded",
-                format!(
-                    "Each move cuts all connections, so the address stays for {} after its last \
-                     move",
-                    format_duration(pause)
-                ),
-                format!(
-                    "Raise the limits of the proxy, or reduce the load. To allow a move now, run \
-                     `vipctl cleanup {group}`"
-                ),
+            Fitness::MovesPaused { group, pause } => moves_paused(group, pause),
+            Fitness::ProxyFull { node, found, proxy } => proxy_full(node, found, proxy),
+            Fitness::NoServerUp => warn(
+                Name::NoServerUp,
+                "none of HAProxy's servers is up on this host",
+                "Its clients get errors. The address moves only to a host that has a server",
+                "Repair the servers, or the network between them and this host",
             ),
             Fitness::Fit { after } => info(
                 Name::Fit,
@@ -151,6 +147,34 @@ impl From<Fitness<'_>> for Words {
             .about(node),
         }
     }
+}
+
+fn moves_paused(group: &str, pause: Duration) -> Words {
+    warn(
+        Name::MovesPaused,
+        "a check fails on whichever host has the address, so the proxy is probably \
+         overloaded",
+        format!(
+            "Each move cuts all connections, so the address stays for {} after its last \
+             move",
+            format_duration(pause)
+        ),
+        format!(
+            "Raise the limits of the proxy, or reduce the load. To allow a move now, run \
+             `vipctl cleanup {group}`"
+        ),
+    )
+}
+
+/// `node` is the other host whose proxy is meant.
+fn proxy_full(node: Option<&str>, found: &str, proxy: Option<&config::Proxy>) -> Words {
+    let limit = proxy.map_or(Product::Unknown, config::Proxy::product).limit();
+    warn(
+        Name::ProxyFull,
+        format!("on {}, {found}", node.unwrap_or("this host")),
+        "Its established clients keep their connections, and the address stays",
+        format!("Raise {limit}, or reduce the load"),
+    )
 }
 
 fn recovering(left: Duration, relapses: u32, preempt: bool) -> Words {
@@ -260,6 +284,23 @@ impl Proxy<'_> {
             after_failure(restarting),
             format!(
                 "{}. If it was healthy, raise `timeout` or `fall` of the check",
+                self.read_log()
+            ),
+        )
+    }
+
+    /// vipd killed the proxy because it has seen it hang.
+    pub(crate) fn killed_hung(&self, why: &str, is_served_elsewhere: bool) -> Words {
+        warn(
+            Name::ProxyRenewed,
+            format!("vipd restarts {}, because {why}", proxy_name(self.config)),
+            if is_served_elsewhere {
+                "Another host serves the clients"
+            } else {
+                "No other host has taken over, so clients must reconnect"
+            },
+            format!(
+                "{}. To keep a hung proxy for debugging, give its checks `restart-proxy = false`",
                 self.read_log()
             ),
         )

@@ -109,6 +109,8 @@ names! {
     PeerUnfit = "peer-unfit",
     HolderFailing = "holder-failing",
     MovesPaused = "moves-paused",
+    ProxyFull = "proxy-full",
+    NoServerUp = "no-server-up",
     ProxyDied = "proxy-died",
     ProxyRenewed = "proxy-renewed",
     FailedOften = "failed-often",

@@ -37,6 +37,9 @@ fn blind_check(check: &Check, has_proxy_inside: bool, verdict: Verdict) -> Optio
         Probe::Unit(_) => {
             return Some(result(verdict, "a container cannot run a `unit` check").fix(by_port));
         }
+        Probe::Progress(_) => {
+            return Some(result(verdict, "a container cannot run a `progress` check").fix(by_port));
+        }
         Probe::Process(_) | Probe::Haproxy { .. } if has_proxy_inside => return None,
         Probe::Process(_) if has_own_processes() => {
             return Some(

@@ -2,6 +2,7 @@
 //! of the kernel, and skips late answers to earlier requests.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
@@ -148,6 +149,20 @@ impl NetlinkSocket {
         each: impl FnMut(u16, &[u8]),
     ) -> io::Result<()> {
         self.exchange((kind, NLM_F_DUMP, payload), Limit::default_from_now(), each)?.result()
+    }
+
+    /// Reads a dump until `each` has had enough. Only closing the socket ends a dump early.
+    pub(crate) fn sample(
+        mut self,
+        kind: u16,
+        payload: &[u8],
+        mut each: impl FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> io::Result<()> {
+        self.send([(kind, NLM_F_DUMP, payload)])?;
+        let end = self.answers(Limit::default_from_now(), |_, kind, payload| {
+            End::of(kind, payload).or_else(|| each(payload).is_break().then_some(End::Done(0)))
+        })?;
+        end.result()
     }
 
     /// Sends netfilter a transaction: all of `requests` or none take effect. Each has a type, flags

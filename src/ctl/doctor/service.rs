@@ -6,10 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::ctl::doctor::proxy_files::ProxyFiles;
+use crate::config::Product;
+use crate::io::net::local::is_here;
 use crate::io::net::sockdiag;
 
-use super::own;
+use super::proxy_files::{PROPERTIES, ProxyFiles};
 
 /// How long systemd and the kernel may take to answer.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -17,18 +18,18 @@ const UNIT_DIRS: [&str; 3] =
     ["/etc/systemd/system", "/lib/systemd/system", "/usr/lib/systemd/system"];
 
 /// A systemd unit that clients may connect to.
-pub(super) struct Service {
-    pub(super) unit: String,
-    pub(super) is_installed: bool,
-    pub(super) is_running: bool,
+pub(crate) struct Service {
+    pub(crate) unit: String,
+    pub(crate) is_installed: bool,
+    pub(crate) is_running: bool,
     /// Where it listens now.
     listeners: Vec<SocketAddr>,
-    pub(super) files: ProxyFiles,
+    pub(crate) files: ProxyFiles,
 }
 
 impl Service {
     /// Looks at the unit with this name, which may be short or an alias.
-    pub(super) async fn named(name: &str) -> Self {
+    pub(crate) async fn named(name: &str) -> Self {
         let name = format!("{}.service", name.trim_end_matches(".service"));
         let shown = show(&name).await.unwrap_or_default();
         let value = |key| shown.lines().find_map(|line| line.strip_prefix(key));
@@ -38,22 +39,22 @@ impl Service {
             is_installed: value("LoadState=").map_or_else(has_file, |state| state == "loaded"),
             is_running: matches!(value("ActiveState="), Some("active" | "reloading")),
             listeners: listeners_of_unit(&unit),
-            files: ProxyFiles::of_unit(&unit),
+            files: ProxyFiles::of_unit(&unit, &shown),
             unit,
         }
     }
 
-    pub(super) fn is_haproxy(&self) -> bool {
-        self.unit.starts_with("haproxy")
+    pub(crate) fn is_haproxy(&self) -> bool {
+        Product::named(&self.unit) == Product::Haproxy
     }
 
     /// Whether it begins to listen on an address when its host gets it, as BIND does.
-    pub(super) fn follows_addresses(&self) -> bool {
+    pub(crate) fn follows_addresses(&self) -> bool {
         self.unit == "named.service"
     }
 
     /// Where it listens, or would listen once it runs on the holder of `address`.
-    pub(super) fn addresses(&self, address: IpAddr) -> Vec<SocketAddr> {
+    pub(crate) fn addresses(&self, address: IpAddr) -> Vec<SocketAddr> {
         let written = self.files.binds.iter().map(|bind| bind.address);
         let written = written.filter(|at| self.listeners.is_empty() || at.ip() == address);
         let all: BTreeSet<_> = written.chain(self.listeners.iter().copied()).collect();
@@ -61,7 +62,7 @@ impl Service {
     }
 
     /// Whether it listens for other machines, or only waits for `address` or for its first start.
-    pub(super) fn has_clients(&self, address: IpAddr) -> bool {
+    pub(crate) fn has_clients(&self, address: IpAddr) -> bool {
         let all = self.addresses(address);
         let is_taken = |port| listeners().any(|(at, _)| at.port() == port);
         let is_ready = |port| self.is_running || (self.is_haproxy() && !is_taken(port));
@@ -69,10 +70,13 @@ impl Service {
     }
 
     /// Whether it can serve `address` only if the host has that address when it starts.
-    pub(super) fn needs(&self, address: IpAddr) -> bool {
+    pub(crate) fn needs(&self, address: IpAddr) -> bool {
         let family = if address.is_ipv4() { "ipv4" } else { "ipv6" };
         let nonlocal = fs::read_to_string(format!("/proc/sys/net/{family}/ip_nonlocal_bind"));
         if nonlocal.is_ok_and(|value| value.trim() == "1") || self.follows_addresses() {
+            return false;
+        }
+        if self.listeners.iter().any(|at| at.ip() == address) && !is_here(address) {
             return false;
         }
         let is_covered = |port| {
@@ -81,7 +85,7 @@ impl Service {
         };
         let binds: Vec<_> = self.files.binds.iter().filter(|b| b.address.ip() == address).collect();
         if binds.is_empty() {
-            return own::is_here(address) && self.listeners.iter().any(|at| at.ip() == address);
+            return is_here(address) && self.listeners.iter().any(|at| at.ip() == address);
         }
         // nginx and dnsmasq may use one socket for all addresses instead; HAProxy never does.
         binds
@@ -89,16 +93,23 @@ impl Service {
             .any(|b| !b.is_transparent && (self.is_haproxy() || !is_covered(b.address.port())))
     }
 
-    /// Whether a request to this port may be answered by the service itself.
-    pub(super) fn answers_on(&self, port: u16) -> bool {
+    /// Whether an empty connection to this port is known to end at the service itself.
+    pub(crate) fn answers_on(&self, port: u16) -> bool {
         let binds: Vec<_> = self.files.binds.iter().filter(|b| b.address.port() == port).collect();
-        if binds.is_empty() { !self.is_haproxy() } else { binds.iter().all(|bind| bind.answers) }
+        if !binds.is_empty() {
+            return binds.iter().all(|bind| bind.answers);
+        }
+        let speaks_only_http =
+            matches!(Product::named(&self.unit), Product::Apache | Product::WebServer);
+        speaks_only_http || (self.unit == "traefik.service" && port == 80)
     }
 }
 
 async fn show(unit: &str) -> Option<String> {
     let mut systemctl = tokio::process::Command::new("systemctl");
-    systemctl.args(["show", "--property=Id,LoadState,ActiveState", "--", unit]).kill_on_drop(true);
+    systemctl
+        .args(["show", "-p", "Id,LoadState,ActiveState", "-p", PROPERTIES, "--", unit])
+        .kill_on_drop(true);
     let output = tokio::time::timeout(LIMIT, systemctl.output()).await.ok()?.ok()?;
     String::from_utf8(output.stdout).ok()
 }
@@ -112,7 +123,7 @@ fn listeners_of_unit(unit: &str) -> Vec<SocketAddr> {
 }
 
 /// Where Patroni listens, however it was started.
-pub(super) fn listeners_of_patroni() -> Vec<SocketAddr> {
+pub(crate) fn listeners_of_patroni() -> Vec<SocketAddr> {
     listeners_of("cmdline", |text| {
         let mut words = text.split(['\0', ' ']).filter_map(|word| word.rsplit('/').next());
         let program = words.find(|word| !word.starts_with("python") && !word.starts_with('-'));

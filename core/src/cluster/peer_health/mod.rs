@@ -1,6 +1,8 @@
 //! The health of proxies and checks on all nodes: sends this node's health to the others, stores
 //! theirs, and saves the failures of the local proxies.
 
+mod signs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -78,6 +80,7 @@ impl PeerHealth {
         let groups = config.groups.iter().map(|g| name_hash(&g.name));
         let in_cloud = config.groups.iter().filter(|g| g.attach.is_some());
         let checks = config.all_checks().map(|c| c.name.clone());
+        let checks = checks.chain(config.checks.iter().flat_map(|c| signs::names(&c.name)));
         let checks = checks.chain(in_cloud.map(|g| attached_check(&g.name)));
         let checks = checks.chain(config.groups.iter().map(|g| group_check(&g.name)));
         let checks = checks.chain(config.groups.iter().map(|g| conflict_check(&g.name)));
@@ -237,6 +240,7 @@ impl PeerHealth {
         let mut all = proxy_entries(host, now);
         all.extend(group_entries(host, gate, now));
         all.extend(check_entries(host, now));
+        all.extend(signs::entries(host, now));
         all.extend(
             host.groups().values().filter_map(|g| conflict_entry(host, now, g)).take(MAX_ENTRIES),
         );
@@ -302,10 +306,13 @@ impl PeerHealth {
             .filter(|(_, check, _)| check.verdict == Some(true))
             .map(|(name, ..)| name)
             .collect();
+        let servers = self.servers_elsewhere(host, now);
+
         let mut has_changed = false;
         host.each_group(out, |group, out| {
             let for_checks = group.set_passing_elsewhere(|name| passing.contains(name), out);
-            if group.set_proxy_elsewhere(running.remove(&group.id)) || for_checks {
+            let for_servers = group.health.compare_servers(now, |name| servers.get(name).copied());
+            if group.set_proxy_elsewhere(running.remove(&group.id)) || for_checks || for_servers {
                 group.settle(now, out);
                 has_changed = true;
             }

@@ -4,6 +4,8 @@
 //!
 //! The messages are those of the kernel's `sock_diag` (`include/uapi/linux/inet_diag.h`).
 
+pub mod proxy;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr as Endpoint};

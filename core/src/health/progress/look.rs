@@ -1,0 +1,112 @@
+//! What the kernel knows about a proxy at one moment.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::types::Instant;
+
+/// A look ends after this many accepted connections, so that its cost has a limit.
+pub const SAMPLE_SIZE: usize = 2048;
+/// More unread bytes than this may be an upload that the proxy holds back for a slow application.
+const SMALL_REQUEST: u32 = 2048;
+
+/// One look at a proxy.
+#[derive(Clone, Debug, Default)]
+pub struct Look {
+    /// When it was taken.
+    pub at: Instant,
+    /// The processor time that the proxy has used so far, if that is known.
+    pub cpu: Option<Duration>,
+    /// Where it listens.
+    pub listeners: Vec<Listener>,
+    /// A sample of its connections. It is empty unless there was a reason to list them.
+    pub connections: Vec<Connection>,
+    /// The number of clients from which it may stop accepting, and sleep.
+    pub limit: Option<usize>,
+    /// A request that needs no free slot and passes no accept queue has just got no answer.
+    pub is_unanswered: bool,
+}
+
+/// A listening TCP socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Listener {
+    /// The kernel's cookie of the socket.
+    pub id: u64,
+    /// Its address.
+    pub address: SocketAddr,
+    /// The control group in which it was opened.
+    pub cgroup: Option<u64>,
+    /// How many clients wait to be accepted.
+    pub waiting: u32,
+    /// The kernel drops further clients when more than this many wait.
+    pub backlog: u32,
+}
+
+/// What a connection is to the proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// A client that it has not accepted yet.
+    Waiting,
+    /// A client that it has accepted.
+    Accepted,
+    /// Its own connection to a server.
+    Outgoing,
+}
+
+/// A TCP connection of the proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Connection {
+    /// The kernel's cookie of the socket.
+    pub id: u64,
+    /// What it is to the proxy.
+    pub side: Side,
+    /// How many bytes the proxy has not read.
+    pub unread: u32,
+    /// Whether the other end has yet to take something that the proxy has sent.
+    pub has_unsent: bool,
+    /// How long ago data was last sent, or else the connection began.
+    pub sent_ago: Duration,
+    /// The same for received data.
+    pub received_ago: Duration,
+    /// How long ago the other end closed the connection, if the proxy has not read that.
+    pub closed_ago: Option<Duration>,
+}
+
+impl Look {
+    pub(super) fn on(&self, side: Side) -> impl Iterator<Item = &Connection> {
+        self.connections.iter().filter(move |one| one.side == side)
+    }
+
+    /// How many clients the proxy has, up to [`SAMPLE_SIZE`].
+    pub fn accepted(&self) -> usize {
+        self.on(Side::Accepted).count()
+    }
+
+    pub(super) fn longest_wait(&self) -> Duration {
+        self.on(Side::Waiting).map(|one| one.sent_ago).max().unwrap_or_default()
+    }
+
+    /// A tenth is allowed for clients that the proxy still counts, and the kernel no longer does.
+    pub(super) fn is_at_limit(&self) -> bool {
+        self.limit.is_some_and(|limit| 10 * self.accepted() >= 9 * limit.clamp(1, SAMPLE_SIZE))
+    }
+
+    /// Whether the proxy has lately written to a client, or read from one.
+    pub(super) fn has_served_within(&self, time: Duration) -> bool {
+        let has_read = |one: &Connection| one.unread == 0 && one.received_ago < time;
+        self.on(Side::Accepted).any(|one| one.sent_ago < time || has_read(one))
+    }
+
+    /// Whether the proxy leaves requests or answers unread. Each connection on which it cannot send
+    /// excuses one.
+    pub(super) fn neglects_clients(&self, asleep_for: Duration) -> bool {
+        let is_neglected = |one: &&Connection| match (one.side, one.unread) {
+            (Side::Waiting, _) | (Side::Outgoing, 0) => false,
+            (Side::Outgoing, _) => true,
+            (Side::Accepted, 0) => one.closed_ago.is_some_and(|ago| ago < asleep_for),
+            (Side::Accepted, unread) => unread <= SMALL_REQUEST,
+        };
+        let blocked = self.connections.iter().filter(|one| one.has_unsent).count();
+        self.connections.iter().filter(is_neglected).count() > blocked
+    }
+}

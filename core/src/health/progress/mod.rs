@@ -1,0 +1,194 @@
+//! Tells a hung proxy from a full or a healthy one, by what the kernel knows about it.
+//!
+//! A proxy is suspected only while clients wait to be accepted. Whether it then hangs follows from its
+//! processor time and its connections. If those signs disagree, it counts as full, which moves nothing.
+
+mod look;
+mod watched;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::types::Instant;
+
+pub use look::{Connection, Listener, Look, SAMPLE_SIZE, Side};
+pub use watched::{Sign, Watched};
+
+/// A proxy that accepts each client within this time is merely busy.
+const BRIEF_WAIT: Duration = Duration::from_secs(1);
+/// A proxy that uses at least this fraction (one in so many) of a processor does more than housekeeping.
+const BUSY_FRACTION: u32 = 4;
+
+/// What the looks at a proxy have shown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Finding {
+    /// No client has waited for long.
+    #[default]
+    Working,
+    /// Clients wait, because it has as many as it takes.
+    Full,
+    /// Clients wait for no visible reason, but it shows signs of life.
+    Unclear,
+    /// Clients wait, and it serves nobody.
+    Hung,
+}
+
+/// What the proxy has done with the processor between the last two looks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Effort {
+    #[default]
+    Unknown,
+    None,
+    Light,
+    Heavy,
+}
+
+/// The accept queue of a listener at which every recent look has found clients.
+#[derive(Clone, Copy, Debug, Default)]
+struct Queue {
+    length: u32,
+    occupied_for: Duration,
+}
+
+/// What is remembered from one look at a proxy to the next.
+#[derive(Clone, Debug, Default)]
+pub struct Progress {
+    last_at: Option<Instant>,
+    last_cpu: Option<Duration>,
+    /// By the identifier of the listener.
+    queues: BTreeMap<u64, Queue>,
+    /// The client that had waited longest at the last look.
+    first_in_line: Option<u64>,
+    /// The time between the last two looks.
+    step: Duration,
+    effort: Effort,
+    /// For how long no client has been accepted, and for how long the proxy has not run at all.
+    stuck_for: Duration,
+    asleep_for: Duration,
+    finding: Finding,
+}
+
+/// The times by which a proxy is judged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Times {
+    /// How long it may stand still.
+    pub patience: Duration,
+    /// More time than this between two looks means that the whole host has paused, and does not count.
+    pub longest_step: Duration,
+}
+
+impl Progress {
+    /// Whether the next look needs the connections, if it finds clients waiting.
+    pub fn is_suspicious(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    /// When a further look could find a hang, if the proxy stands still now.
+    pub fn decides_in(&self, times: Times) -> Option<Duration> {
+        let left = times.patience.saturating_sub(self.stuck_for.max(self.asleep_for));
+        (self.is_suspicious() && !left.is_zero()).then_some(left)
+    }
+
+    /// Takes the next look.
+    pub fn judge(&mut self, look: &Look, times: Times) -> Finding {
+        let is_awaited = look.is_unanswered || look.listeners.iter().any(|one| one.waiting > 0);
+        if !is_awaited {
+            *self = Self::default();
+            return Finding::Working;
+        }
+
+        self.measure_effort(look, times);
+        let has_shrunk = self.follow_queues(look);
+        let has_first_left = self.follow_first_in_line(look);
+
+        // A client also leaves the line when it gives up, so that is no recovery from a hang.
+        let has_run = self.effort != Effort::None;
+        let has_accepted = has_shrunk || (has_run && has_first_left);
+        self.stuck_for = if has_accepted { Duration::ZERO } else { self.stuck_for + self.step };
+
+        let has_recovered = has_shrunk || (has_run && look.has_served_within(self.step));
+        if self.finding != Finding::Hung || has_recovered || !self.is_suspicious() {
+            self.finding = self.conclude(look, times.patience);
+        }
+        self.finding
+    }
+
+    /// Whether the last look, which is `look`, has found the established clients being served. A request
+    /// has just `waited` in vain.
+    pub fn serves_clients(&self, look: &Look, waited: Duration) -> bool {
+        let has_run = self.effort != Effort::None;
+        let is_exchanging = has_run && look.has_served_within(self.step.max(waited));
+
+        let is_alive = look.is_at_limit() || self.effort == Effort::Light;
+        let keeps_up = look.accepted() > 0 && !look.neglects_clients(self.asleep_for);
+        self.finding != Finding::Hung && (is_exchanging || (is_alive && keeps_up))
+    }
+
+    fn conclude(&self, look: &Look, patience: Duration) -> Finding {
+        // A full HAProxy with idle clients may sleep for a minute.
+        let is_full = look.is_at_limit() && !look.neglects_clients(self.asleep_for);
+        if self.asleep_for >= patience {
+            return if is_full && !look.is_unanswered { Finding::Full } else { Finding::Hung };
+        }
+
+        let have_clients_waited = self.queues.values().any(|queue| queue.occupied_for >= patience);
+        let stands_still = self.stuck_for >= patience && !look.has_served_within(patience);
+        let has_no_excuse = look.accepted() == 0 || (self.effort == Effort::Heavy && !is_full);
+        if have_clients_waited && stands_still && has_no_excuse {
+            return Finding::Hung;
+        }
+
+        let is_overflowing = look.listeners.iter().any(|one| one.waiting > one.backlog);
+        let is_slow = self.stuck_for >= patience || look.longest_wait() >= BRIEF_WAIT;
+        let is_crowded = is_overflowing || (have_clients_waited && is_slow);
+        if !is_crowded {
+            Finding::Working
+        } else if look.is_at_limit() {
+            Finding::Full
+        } else {
+            Finding::Unclear
+        }
+    }
+
+    fn measure_effort(&mut self, look: &Look, times: Times) {
+        let elapsed = look.at.since(self.last_at.unwrap_or(look.at));
+        self.step = elapsed.min(times.longest_step);
+
+        self.effort = match self.last_cpu.zip(look.cpu).map(|(then, now)| now.abs_diff(then)) {
+            None => Effort::Unknown,
+            Some(Duration::ZERO) => Effort::None,
+            Some(used) if used >= elapsed / BUSY_FRACTION => Effort::Heavy,
+            Some(_) => Effort::Light,
+        };
+        self.asleep_for =
+            if self.effort == Effort::None { self.asleep_for + self.step } else { Duration::ZERO };
+        self.last_at = Some(look.at);
+        self.last_cpu = look.cpu;
+    }
+
+    /// Returns whether a queue has become shorter. Only the proxy can cause that: the kernel keeps
+    /// a client in the queue after it has given up.
+    fn follow_queues(&mut self, look: &Look) -> bool {
+        let before = std::mem::take(&mut self.queues);
+        for listener in look.listeners.iter().filter(|one| one.waiting > 0) {
+            let occupied_for =
+                before.get(&listener.id).map_or(Duration::ZERO, |old| old.occupied_for + self.step);
+            self.queues.insert(listener.id, Queue { length: listener.waiting, occupied_for });
+        }
+
+        before.iter().any(|(id, old)| self.queues.get(id).is_none_or(|new| new.length < old.length))
+    }
+
+    /// Returns whether the client that was first in line no longer waits.
+    fn follow_first_in_line(&mut self, look: &Look) -> bool {
+        let still_waits = |id| look.on(Side::Waiting).any(|one| one.id == id);
+        let has_left = self.first_in_line.is_some_and(|id| !still_waits(id));
+
+        let first = look.on(Side::Waiting).max_by_key(|one| one.sent_ago);
+        self.first_in_line = first.map(|one| one.id);
+        has_left
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,133 @@
+use super::*;
+
+const S: Duration = Duration::from_secs(1);
+const LONG: Duration = Duration::from_mins(1);
+const TIMES: Times = Times { patience: Duration::from_secs(3), longest_step: S };
+
+const ASLEEP: Duration = Duration::ZERO;
+const LIGHT: Duration = Duration::from_micros(100);
+const HEAVY: Duration = S;
+
+const IDLE: Connection = Connection {
+    id: 0,
+    side: Side::Accepted,
+    unread: 0,
+    has_unsent: false,
+    sent_ago: LONG,
+    received_ago: LONG,
+    closed_ago: None,
+};
+const SERVED: Connection = Connection { sent_ago: Duration::ZERO, ..IDLE };
+const ASKING: Connection = Connection { unread: 80, ..IDLE };
+const GONE: Connection = Connection { closed_ago: Some(S), ..IDLE };
+const UPLOAD: Connection = Connection { unread: 100_000, ..IDLE };
+const ANSWER: Connection = Connection { side: Side::Outgoing, ..UPLOAD };
+const SLOW: Connection = Connection { has_unsent: true, ..IDLE };
+const BLOCKED: Connection = Connection { side: Side::Outgoing, has_unsent: true, ..IDLE };
+
+/// A proxy with room for two clients, after `second` seconds in which the same client has waited.
+fn look(second: u32, cpu: Duration, connections: &[Connection]) -> Look {
+    let address = "0.0.0.0:80".parse().unwrap();
+    let waiting = Connection { id: 1, side: Side::Waiting, sent_ago: second * S, ..IDLE };
+    Look {
+        at: Instant::default() + second * S,
+        cpu: Some(second * cpu),
+        listeners: vec![Listener { id: 1, address, cgroup: None, waiting: 5, backlog: 100 }],
+        connections: [&[waiting], connections].concat(),
+        limit: Some(2),
+        is_unanswered: false,
+    }
+}
+
+/// The finding when the patience is over. Until then, there must be none.
+fn after_patience(progress: &mut Progress, look: impl Fn(u32) -> Look) -> Finding {
+    for second in 0..3 {
+        assert_eq!(progress.judge(&look(second), TIMES), Finding::Working);
+    }
+    progress.judge(&look(3), TIMES)
+}
+
+#[test]
+fn a_proxy_that_lets_clients_wait_hangs_only_if_all_signs_agree() {
+    let cases: [(&str, Duration, &[Connection], Finding); 15] = [
+        ("stopped", ASLEEP, &[IDLE], Finding::Hung),
+        ("stopped, while the kernel still sends", ASLEEP, &[SERVED], Finding::Hung),
+        ("stopped when it was full", ASLEEP, &[IDLE, ASKING], Finding::Hung),
+        ("the same, and a client leaves", ASLEEP, &[IDLE, GONE], Finding::Hung),
+        ("the same, and a server answers", ASLEEP, &[IDLE, IDLE, ANSWER], Finding::Hung),
+        ("an endless loop", HEAVY, &[IDLE], Finding::Hung),
+        ("only the master process lives", LIGHT, &[], Finding::Hung),
+        ("full of idle clients", ASLEEP, &[IDLE, IDLE], Finding::Full),
+        ("full, with costly health checks", HEAVY, &[IDLE, IDLE], Finding::Full),
+        ("full and overloaded", HEAVY, &[SERVED, ASKING], Finding::Full),
+        ("full of stalled uploads", ASLEEP, &[UPLOAD, UPLOAD], Finding::Full),
+        ("full, with a slow application", ASLEEP, &[IDLE, ASKING, BLOCKED], Finding::Full),
+        ("full, with a slow client", ASLEEP, &[IDLE, SLOW, ANSWER], Finding::Full),
+        ("one worker of several spins", HEAVY, &[SERVED], Finding::Unclear),
+        ("all threads wait for the application", LIGHT, &[ASKING], Finding::Unclear),
+    ];
+    for (name, cpu, connections, expected) in cases {
+        let found = after_patience(&mut Progress::default(), |n| look(n, cpu, connections));
+        assert_eq!(found, expected, "{name}");
+    }
+}
+
+#[test]
+fn a_proxy_for_which_nobody_waits_may_sleep() {
+    let quiet = |n| Look { listeners: Vec::new(), ..look(n, ASLEEP, &[ASKING]) };
+    assert_eq!(after_patience(&mut Progress::default(), quiet), Finding::Working);
+
+    let asked = |n| Look { is_unanswered: true, ..quiet(n) };
+    assert_eq!(after_patience(&mut Progress::default(), asked), Finding::Hung);
+}
+
+#[test]
+fn a_queue_of_the_same_length_may_hold_other_clients() {
+    for (wait, expected) in [(S / 10, Finding::Working), (LONG, Finding::Unclear)] {
+        let found = after_patience(&mut Progress::default(), |n| {
+            let first = Connection { id: n.into(), side: Side::Waiting, sent_ago: wait, ..IDLE };
+            Look { connections: vec![first], ..look(n, HEAVY, &[]) }
+        });
+        assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn a_hang_ends_when_the_proxy_accepts_and_not_when_its_clients_leave() {
+    let mut progress = Progress::default();
+    after_patience(&mut progress, |n| look(n, HEAVY, &[]));
+
+    let deserted = |n| Look { connections: Vec::new(), ..look(n, HEAVY, &[]) };
+    assert_eq!(progress.judge(&deserted(4), TIMES), Finding::Hung);
+
+    let mut shorter = deserted(5);
+    shorter.listeners[0].waiting -= 1;
+    assert_eq!(progress.judge(&shorter, TIMES), Finding::Working);
+}
+
+#[test]
+fn a_pause_of_the_host_is_no_hang() {
+    let mut progress = Progress::default();
+    progress.judge(&look(0, ASLEEP, &[]), TIMES);
+    assert_eq!(progress.judge(&look(30, ASLEEP, &[]), TIMES), Finding::Working);
+}
+
+#[test]
+fn a_timeout_is_excused_only_while_established_clients_are_served() {
+    let cases: [(Duration, &[Connection], bool); 6] = [
+        (ASLEEP, &[IDLE, IDLE], true),
+        (LIGHT, &[IDLE], true),
+        (HEAVY, &[SERVED, ASKING], true),
+        (ASLEEP, &[IDLE], false),
+        (ASLEEP, &[IDLE, ASKING], false),
+        (LIGHT, &[], false),
+    ];
+    for (cpu, connections, expected) in cases {
+        let mut progress = Progress::default();
+        progress.judge(&look(0, cpu, connections), TIMES);
+
+        let second = look(1, cpu, connections);
+        progress.judge(&second, TIMES);
+        assert_eq!(progress.serves_clients(&second, S), expected, "{cpu:?} {connections:?}");
+    }
+}

@@ -1,0 +1,53 @@
+//! What a check is told about its proxy, and what it tells the core about it.
+
+use std::path::PathBuf;
+
+use crate::config::{Check, Config, Probe, SHORTEST_HANG};
+
+use super::Times;
+
+/// A state of the proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Sign {
+    /// The kernel shows that its unit does nothing for those who wait for it.
+    Hung,
+    /// It keeps its clients, and lets further ones wait or turns them away.
+    Full,
+    /// HAProxy has servers, and none of them is up.
+    NoServerUp,
+    /// At least one is up.
+    ServerUp,
+}
+
+/// What a check needs to know from the rest of the file, to look at its proxy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Watched {
+    /// The unit of the proxy. A check that does not name it has that of its groups, if they agree.
+    pub unit: Option<String>,
+    /// HAProxy's configuration, for its `maxconn`.
+    pub file: Option<PathBuf>,
+    /// The times by which the proxy is judged.
+    pub times: Times,
+}
+
+impl Watched {
+    /// The proxy of a check in `config`.
+    pub fn by(check: &Check, config: &Config) -> Self {
+        let groups = config.groups.iter().filter(|group| check.is_about(&group.name));
+        let proxies = groups.filter_map(|group| group.proxy.as_ref());
+
+        let mut units = proxies.clone().filter_map(|proxy| proxy.unit());
+        let unit = if let Probe::Progress(what) = &check.what {
+            Some(what.unit.as_str())
+        } else {
+            units.next().filter(|first| units.all(|unit| unit == *first))
+        };
+
+        let file = proxies.filter(|proxy| proxy.unit() == unit).find_map(|p| p.config.clone());
+        let times = Times {
+            patience: config.check_patience(check).max(SHORTEST_HANG),
+            longest_step: check.interval + check.timeout,
+        };
+        Self { unit: unit.map(str::to_owned), file, times }
+    }
+}

@@ -1,0 +1,89 @@
+//! What the [`Sign`] of a check means for this host.
+
+use std::time::Duration;
+
+use crate::config::{Effect, Probe};
+use crate::types::Instant;
+
+use super::check::{CheckState, Health};
+use super::progress::Sign;
+
+/// For how long a host must have had no server while another one had some. When the servers change
+/// their roles, the proxies notice that some seconds apart.
+const SERVERS_COMPARED_FOR: Duration = Duration::from_secs(10);
+
+impl CheckState {
+    /// Since when the check has shown this sign.
+    pub(crate) fn shows(&self, sign: Sign) -> Option<Instant> {
+        (self.sign == Some(sign)).then_some(self.sign_since)
+    }
+
+    fn disqualifies(&self) -> bool {
+        matches!(self.effect, Effect::Disqualify | Effect::Require)
+    }
+
+    /// Since when another host has had a server up, and this one has had none.
+    fn behind_since(&self) -> Option<Instant> {
+        let since = self.shows(Sign::NoServerUp)?.max(self.server_elsewhere_since?);
+        self.disqualifies().then_some(since)
+    }
+}
+
+impl Health {
+    /// The first check with this sign.
+    pub(crate) fn showing(&self, sign: Sign) -> Option<&CheckState> {
+        self.checks.iter().find(|check| check.sign == Some(sign))
+    }
+
+    /// The check for which a hung proxy is restarted once the addresses have left it. There is none
+    /// if the file says what to do about the failure.
+    pub(crate) fn hang(&self) -> Option<&CheckState> {
+        // Of the two checks that `init` writes, chance decides which one fails first.
+        let has_say = |check: &&CheckState| {
+            check.verdict == Some(false)
+                || matches!(
+                    check.probe(),
+                    Probe::Progress(_) | Probe::Haproxy { backend: None, .. }
+                )
+        };
+        if self.checks.iter().filter(has_say).any(|check| check.config.restart_proxy == Some(false))
+        {
+            return None;
+        }
+        if self.failing_with_restart().next().is_some() {
+            return None;
+        }
+
+        self.failing()
+            .filter(|check| check.config.restart_proxy.is_none())
+            .find(|check| check.sign == Some(Sign::Hung) && check.tie.may_kill_hung())
+    }
+
+    /// Takes since when each check has found a server up on another host, and compares the hosts.
+    /// Returns whether this host's penalty may have changed.
+    pub(crate) fn compare_servers(
+        &mut self,
+        now: Instant,
+        elsewhere: impl Fn(&str) -> Option<Instant>,
+    ) -> bool {
+        let mut has_changed = false;
+        for check in self.checks.iter_mut().filter(|check| check.sign.is_some()) {
+            check.server_elsewhere_since = elsewhere(&check.name);
+
+            let lacks = check.behind_since().is_some_and(|at| now >= at + SERVERS_COMPARED_FOR);
+            has_changed |= lacks != check.lacks_servers;
+            check.lacks_servers = lacks;
+        }
+        has_changed
+    }
+
+    /// Whether this host is unfit because only other hosts reach a server.
+    pub(crate) fn lacks_servers(&self) -> bool {
+        self.checks.iter().any(|check| check.lacks_servers)
+    }
+
+    /// Whether it will be, if nothing changes.
+    pub(super) fn may_lack_servers(&self) -> bool {
+        self.checks.iter().any(|check| check.behind_since().is_some())
+    }
+}
