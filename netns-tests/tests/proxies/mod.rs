@@ -8,4 +8,6 @@ mod proxy_supervision;
 mod service_proxy;
 mod serving;
 mod sessions;
+mod site;
 mod systemd_proxies;
+mod watching;

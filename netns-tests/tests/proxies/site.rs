@@ -1,0 +1,124 @@
+//! Hosts with systemd, the package and the file of `vipctl init`, and a client.
+
+use std::io::{Read as _, Write as _};
+use std::net::{IpAddr, TcpStream};
+use std::time::Duration;
+
+use netns_tests::netns::run_in;
+use netns_tests::nspawn::{Host as Machine, Rootfs};
+use netns_tests::three_nodes::VIP;
+use netns_tests::{Error, Host, Lab, Result, Watch, guide, wait_until};
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const TIMEOUT: Duration = Duration::from_mins(1);
+/// How many clients HAProxy accepts.
+pub(super) const LIMIT: usize = 10;
+const FINISH: &str = r#"chroot "$root" systemctl disable haproxy nginx"#;
+
+pub(super) struct Site {
+    pub(super) machines: Vec<Machine>,
+    pub(super) hosts: Vec<Host>,
+    client: Host,
+    watch: Watch,
+    _lab: Lab,
+}
+
+impl Site {
+    /// The script `setup` starts a proxy on each host, and the sed script `edit` changes the file.
+    pub(super) fn with(label: &str, count: usize, setup: &str, edit: &str) -> Result<Self> {
+        let lab = Lab::new(label)?;
+        let package = guide::package(lab.dir());
+        let root = Rootfs::ensure_with("proxies-1", "nginx", FINISH).expect("a root file system");
+
+        let watch = Watch::new();
+        let (mut hosts, mut machines, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        for n in 1..=count {
+            let address = format!("192.168.34.{}", 131 + n);
+            let host = lab.host(&format!("hap{n}"), &[&format!("{address}/24")])?;
+            watch.follow(&host)?;
+
+            let netns = format!("/run/netns/{}", host.namespace());
+            let machine = Machine::boot_from(&root, host.name(), Some(&netns)).expect("a host");
+            machine.copy_in(&package, "/root/vipd.deb", 0o644).expect("the package");
+            machine.sh("dpkg -i /root/vipd.deb");
+            machine.sh(setup);
+
+            names.push(format!("hap{n}={address}"));
+            machines.push(machine);
+            hosts.push(host);
+        }
+
+        machines[0].sh(&format!("vipctl init --address {VIP} {}", names[1..].join(" ")));
+        machines[0].sh(&format!("sed -i '{edit}' /etc/vipd/vipd.toml"));
+        for machine in &machines[1..] {
+            for (file, mode) in [("/etc/vipd/vipd.toml", 0o644), ("/etc/vipd/secret", 0o600)] {
+                machine.copy_in(&machines[0].path(file), file, mode).expect("a copy");
+            }
+        }
+        for command in ["systemctl start vipd", "vipctl wait"] {
+            for machine in &machines {
+                machine.sh(command);
+            }
+        }
+
+        let client = lab.host("client", &["192.168.34.10/24"])?;
+        Ok(Self { machines, hosts, client, watch, _lab: lab })
+    }
+
+    pub(super) fn holder(&self) -> Option<usize> {
+        let holders = self.watch.holders_now(IpAddr::V4(VIP));
+        self.hosts.iter().position(|host| holders.contains(host.name()))
+    }
+
+    /// How often a host has added or removed the address.
+    pub(super) fn changes(&self) -> usize {
+        self.watch.holders(IpAddr::V4(VIP)).len()
+    }
+
+    /// A connection that the proxy need not have accepted.
+    pub(super) fn open(&self) -> Result<TcpStream> {
+        let open = || TcpStream::connect_timeout(&(VIP, 80).into(), SECOND);
+        run_in(self.client.namespace(), || open().map_err(Error::io("connect")))
+    }
+
+    /// A connection that has been served once.
+    pub(super) fn connect(&self) -> Result<TcpStream> {
+        let stream = self.open()?;
+        request(&stream, SECOND).map_err(Error::io("ask the proxy"))?;
+        Ok(stream)
+    }
+
+    pub(super) fn wait_for_connection(&self) -> Result<TcpStream> {
+        let mut stream = None;
+        wait_until("a proxy that serves", TIMEOUT, || {
+            stream = Some(self.connect()?);
+            Ok(true)
+        })?;
+        Ok(stream.expect("a connection"))
+    }
+}
+
+impl Drop for Site {
+    #[allow(clippy::print_stdout, reason = "shows why a test has failed")]
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        for machine in &self.machines {
+            println!("{}", machine.sh("journalctl -u vipd -n 40 -o short-precise"));
+        }
+    }
+}
+
+pub(super) fn request(mut stream: &TcpStream, limit: Duration) -> std::io::Result<()> {
+    stream.set_read_timeout(Some(limit))?;
+    stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")?;
+
+    let mut answer = Vec::new();
+    while !answer.ends_with(b"\r\n\r\n") {
+        let mut byte = [0];
+        stream.read_exact(&mut byte)?;
+        answer.extend(byte);
+    }
+    Ok(())
+}
