@@ -58,7 +58,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("src/ctl", "status doctor init migrate"),
     ("src/daemon", "setup kernel mailbox state realtime tasks rollout service witness"),
     ("src/io", "system state net client process hook proxy check fence attach bgp container"),
-    ("src/io/net", "netlink port"),
+    ("src/io/net", "netlink port sockdiag"),
 ];
 
 /// The layers of the core that a part of the shell may use, unless it is the daemon or `vipctl`.
