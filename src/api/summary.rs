@@ -636,7 +636,16 @@ fn absence(status: &Status, voter: Option<&VoterStatus>, name: &str) -> Option<H
     }
 }
 
-fn is_well(node: &CandidateStatus) -> bool {
+fn is_well(group: &GroupStatus, node: &CandidateStatus) -> bool {
+    let says_unfit = |condition: &Condition| {
+        let is_own = node.me && condition.name == Name::Unfit;
+        is_own
+            || (condition.name == Name::PeerUnfit && condition.about.as_ref() == Some(&node.node))
+    };
+    if group.conditions.iter().any(says_unfit) {
+        return false;
+    }
+
     let works = node.proxy.as_ref().is_none_or(is_as_intended);
     works && node.failures == 0 && node.checks.iter().all(|check| check.verdict == Some(true))
 }
@@ -719,7 +728,7 @@ fn state(
         .any(|(_, s)| s.is_ready_backup || s.awaits_role || (s.priority.is_some() && !unfit(s)))
     {
         HostState::Ready
-    } else if all.iter().any(|(_, s)| unfit(s) && !s.checks.is_empty() && is_well(s)) {
+    } else if all.iter().any(|(g, s)| unfit(s) && !s.checks.is_empty() && is_well(g, s)) {
         HostState::Recovering
     } else if all.iter().any(|(group, s)| unfit(s) || is_barred(group, s)) {
         HostState::Unfit

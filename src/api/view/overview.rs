@@ -186,9 +186,14 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
         );
     }
     if let Some(check) = &group.failing_check {
+        let why = if group.maintenance {
+            "nothing moves under maintenance"
+        } else {
+            "no other host is better"
+        };
         return format!(
             "{name} is on {holder}, but CLIENTS PROBABLY GET ERRORS: check {check} fails there, \
-             and no other host is better"
+             and {why}"
         );
     }
     let backups = group.unanswered.join(" and ");
