@@ -51,7 +51,10 @@ fn init_watches_what_runs_on_the_host() -> Result {
     frontend("bind :5000\nmode tcp");
     let advice = "`stats socket /run/haproxy/admin.sock` have `mode 660 group haproxy`";
     let progress = "\nprogress = \"haproxy.service\"\nport = 5000";
-    assert!(!init(&machine, "", &[progress, "on a backup", advice]).contains("test-port"));
+    assert!(
+        !init(&machine, "", &[progress, "on a backup", advice, "try-restart haproxy"])
+            .contains("test-port")
+    );
 
     machine.sh("mkdir /etc/lb; echo 'frontend more\nbind :81' >/etc/lb/more.cfg");
     machine.sh("echo 'EXTRAOPTS=\"-f /etc/lb\"' >/etc/default/haproxy");

@@ -13,7 +13,7 @@ use crate::ctl::doctor::service::{Service, listeners_of_patroni};
 use crate::io::process::root::list::{List, OWN_FILE};
 use crate::io::system::image;
 
-const AGAIN: &str = "remove vipd.toml, and run `vipctl init` again";
+const AGAIN: &str = "stop vipd if it runs, remove vipd.toml, and run `vipctl init` again";
 
 /// What is watched.
 #[derive(Default)]
@@ -163,8 +163,9 @@ fn blind_spots(service: &Service, address: IpAddr, checks: &[Proposal]) -> Vec<S
     {
         found.push(format!(
             "note: with HAProxy's socket, vipd would also notice a host that reaches no server. To \
-             allow that, let the line `stats socket {socket}` have `mode 660 group haproxy`, reload \
-             HAProxy, and run `usermod -a -G haproxy vipd`, on every host. Then {AGAIN}."
+             allow that, let the line `stats socket {socket}` have `mode 660 group haproxy`, and run \
+             `usermod -a -G haproxy vipd; systemctl try-restart haproxy vipd`, on every host. Then \
+             add to vipd.toml:\n  [[check]]\n  haproxy = \"{socket}\""
         ));
     }
     found
