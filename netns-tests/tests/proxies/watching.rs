@@ -60,13 +60,13 @@ fn wait_for_restart(machine: &Machine, unit: &str, old: &str) -> Result {
     Ok(())
 }
 
-/// Stops the processes of the holder's proxy, which has an idle client.
+/// Stops the workers of the holder's proxy, which has an idle client. Its master process goes on.
 fn hang_is_repaired(site: &Site, unit: &str) -> Result {
     let _idle = site.wait_for_connection()?;
     let old = site.holder().expect("a holder");
     let before = invocation(&site.machines[old], unit);
 
-    site.machines[old].sh(&format!("systemctl kill -s STOP {unit}"));
+    site.machines[old].sh(&format!("pkill -STOP -P $(systemctl show -P MainPID {unit})"));
     site.wait_for_connection()?;
     assert_ne!(site.holder(), Some(old));
     wait_for_restart(&site.machines[old], unit, &before)
@@ -163,27 +163,35 @@ fn a_hang_on_a_backup_is_found_without_a_log_line_or_a_request_to_the_applicatio
 }
 
 #[test]
-fn a_proxy_in_an_endless_loop_loses_the_address() -> Result {
+fn a_worker_that_spins_or_blocks_beside_a_live_master_loses_the_address() -> Result {
     let setup = "cat >/root/loop.py <<'END'
-import socket
+import os, socket, time
 server = socket.create_server(('', 80))
+is_master = os.fork()
+while is_master: time.sleep(0.3)
 while True:
     client = server.accept()[0]
-    spins = client.recv(99) == b'spin'
-    while spins: pass
+    order = client.recv(99)
     client.send(b'\\r\\n\\r\\n')
+    client.close()
+    while order == b'spin': pass
+    if order == b'block': time.sleep(600)
 END
         printf '[Service]\\nExecStart=python3 /root/loop.py\\n' >/etc/systemd/system/envoy.service
         systemctl start envoy; until ss -ltn | grep -q :80; do sleep 0.1; done";
     let site = Site::with("watch-loop", 2, setup, "")?;
-    let old = site.holder().expect("a holder");
-    let before = invocation(&site.machines[old], "envoy");
 
-    let mut poison = site.open()?;
-    poison.write_all(b"spin").expect("a request");
-    site.wait_for_connection()?;
-    assert_ne!(site.holder(), Some(old));
-    wait_for_restart(&site.machines[old], "envoy", &before)
+    for order in ["spin", "block"] {
+        let old = site.holder().expect("a holder");
+        let before = invocation(&site.machines[old], "envoy");
+
+        let mut poison = site.open()?;
+        poison.write_all(order.as_bytes()).expect("a request");
+        site.wait_for_connection()?;
+        assert_ne!(site.holder(), Some(old));
+        wait_for_restart(&site.machines[old], "envoy", &before)?;
+    }
+    Ok(())
 }
 
 #[test]
@@ -215,5 +223,6 @@ fn two_groups_share_an_haproxy_and_follow_its_servers() -> Result {
     backup.sh("systemctl stop app");
     site.wait_for_connection()?;
     assert_eq!(site.holder(), Some(old));
+    backup.wait_until(&format!("vipctl status | grep -q '^{} *UNHEALTHY'", backup.name()));
     Ok(())
 }

@@ -54,23 +54,26 @@ fn look(watched: &Watched, port: Option<u16>, depth: Depth) -> io::Result<Seen> 
     let has_port = |listener: &Listener| Some(listener.address.port()) == port;
 
     let mut cgroup = watched.unit.as_deref().ok_or("it is no unit").and_then(Cgroup::of_unit);
-    let is_own = |listener: &Listener| cgroup.is_ok_and(|own| listener.cgroup == Some(own.id));
+    let is_own =
+        |listener: &Listener| cgroup.as_ref().is_ok_and(|own| listener.cgroup == Some(own.id));
     let mut listeners: Vec<_> = all.iter().copied().filter(is_own).collect();
     if port.is_some() && !listeners.iter().any(has_port) {
         cgroup = cgroup.and(Err("another unit has opened its port"));
         listeners = all.into_iter().filter(has_port).collect();
     }
 
-    let cpu = cgroup.ok().and_then(|own| own.cpu);
-    let mut look = Look { at: clock::now(), cpu, listeners, ..Look::default() };
-    let is_deep = match depth {
-        Depth::Never => false,
-        Depth::IfClientsWait => look.listeners.iter().any(|listener| listener.waiting > 0),
-        Depth::Always => !look.listeners.is_empty(),
-    };
-    if is_deep {
-        look.connections = sockdiag::proxy::connections(&look.listeners)?;
-        look.limit = limit(watched, &look.listeners);
+    let has_waiting = listeners.iter().any(|listener| listener.waiting > 0);
+    let product = watched.unit.as_deref().map(Product::named);
+    let is_event_driven = matches!(product, Some(Product::Haproxy | Product::Nginx));
+    let mut look = Look { at: clock::now(), listeners, is_event_driven, ..Look::default() };
+
+    if has_waiting || depth == Depth::Always {
+        look.cpu = cgroup.as_ref().ok().and_then(Cgroup::cpu);
+        look.worker_cpu = cgroup.as_ref().ok().and_then(Cgroup::worker_cpu);
+        if depth != Depth::Never && !look.listeners.is_empty() {
+            look.connections = sockdiag::proxy::connections(&look.listeners)?;
+            look.limit = limit(watched, &look.listeners);
+        }
     }
     Ok(Seen { look, obstacle: cgroup.err() })
 }

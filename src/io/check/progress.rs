@@ -96,7 +96,7 @@ impl Kind for ProgressCheck {
                 (Some(Sign::Full), "seems to be full: it turns new clients away")
             }
             Finding::Working => (None, "keeps no client waiting"),
-            Finding::Full => (Some(Sign::Full), "is full, and lets new clients wait"),
+            Finding::Full => (Some(Sign::Full), "seems to be full: it lets new clients wait"),
             Finding::Unclear => {
                 (Some(Sign::Full), "lets new clients wait: it is full, or a part of it hangs")
             }

@@ -85,9 +85,7 @@ impl Kind for SecondLook {
         };
         if may_be_full && serves {
             self.sign = Some(Sign::Full);
-            return Ok(
-                "the proxy seems to be full: it serves only its established clients".to_owned()
-            );
+            return Ok("the proxy seems to be full: it leaves new clients unanswered".to_owned());
         }
         result
     }

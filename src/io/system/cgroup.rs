@@ -5,15 +5,17 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::time::{clock_getcpuclockid, clock_gettime};
+use nix::unistd::Pid;
+
 /// Where systemd mounts version 2 of the hierarchy: alone, or beside version 1.
 const ROOTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Cgroup {
     /// The number by which sockets refer to it.
     pub(crate) id: u64,
-    /// The processor time of its processes so far. The kernel counts it without `CPUAccounting=`, too.
-    pub(crate) cpu: Option<Duration>,
+    dir: PathBuf,
 }
 
 impl Cgroup {
@@ -28,7 +30,27 @@ impl Cgroup {
 
         let dir = find(&root.join("system.slice"), unit).or_else(|| find(root, unit));
         let dir = dir.ok_or(ABSENT)?;
-        Ok(Self { id: fs::metadata(&dir).or(Err(ABSENT))?.ino(), cpu: cpu_time(&dir) })
+        Ok(Self { id: fs::metadata(&dir).or(Err(ABSENT))?.ino(), dir })
+    }
+
+    /// The processor time of its processes so far. The kernel counts it without `CPUAccounting=`, too.
+    pub(crate) fn cpu(&self) -> Option<Duration> {
+        let text = fs::read_to_string(self.dir.join("cpu.stat")).ok()?;
+        let micros = text.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
+        micros.parse().ok().map(Duration::from_micros)
+    }
+
+    /// The same without the process that is listed first, which is normally the oldest. `None` if
+    /// there is no other. Anybody may read the clock of a process, even if /proc hides it.
+    pub(crate) fn worker_cpu(&self) -> Option<Duration> {
+        let time_of = |pid: &str| {
+            let clock = clock_getcpuclockid(Pid::from_raw(pid.parse().ok()?)).ok()?;
+            clock_gettime(clock).ok().map(Duration::from)
+        };
+
+        let all = fs::read_to_string(self.dir.join("cgroup.procs")).ok()?;
+        let (_master, workers) = all.trim_end().split_once('\n')?;
+        workers.lines().map(time_of).sum()
     }
 }
 
@@ -42,10 +64,4 @@ fn find(slice: &Path, unit: &str) -> Option<PathBuf> {
     let entries = fs::read_dir(slice).ok()?.flatten().map(|entry| entry.path());
     let mut slices = entries.filter(|path| path.extension().is_some_and(|end| end == "slice"));
     slices.find_map(|inner| find(&inner, unit))
-}
-
-fn cpu_time(dir: &Path) -> Option<Duration> {
-    let text = fs::read_to_string(dir.join("cpu.stat")).ok()?;
-    let micros = text.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
-    micros.parse().ok().map(Duration::from_micros)
 }

@@ -17,6 +17,10 @@ pub struct Look {
     pub at: Instant,
     /// The processor time that the proxy has used so far, if that is known.
     pub cpu: Option<Duration>,
+    /// The same without its master process, which may go on waking up while all workers hang.
+    pub worker_cpu: Option<Duration>,
+    /// Whether its workers are known never to wait for the application, as those of Apache do.
+    pub is_event_driven: bool,
     /// Where it listens.
     pub listeners: Vec<Listener>,
     /// A sample of its connections. It is empty unless there was a reason to list them.
@@ -64,6 +68,8 @@ pub struct Connection {
     pub unread: u32,
     /// Whether the other end has yet to take something that the proxy has sent.
     pub has_unsent: bool,
+    /// Whether it has ever got data from the proxy.
+    pub is_answered: bool,
     /// How long ago data was last sent, or else the connection began.
     pub sent_ago: Duration,
     /// The same for received data.
@@ -91,7 +97,11 @@ impl Look {
         self.limit.is_some_and(|limit| 10 * self.accepted() >= 9 * limit.clamp(1, SAMPLE_SIZE))
     }
 
-    /// Whether the proxy has lately written to a client, or read from one.
+    pub(super) fn has_answered_within(&self, time: Duration) -> bool {
+        self.on(Side::Accepted).any(|one| one.is_answered && one.sent_ago < time)
+    }
+
+    /// Whether the proxy has lately accepted a client, written to one, or read from one.
     pub(super) fn has_served_within(&self, time: Duration) -> bool {
         let has_read = |one: &Connection| one.unread == 0 && one.received_ago < time;
         self.on(Side::Accepted).any(|one| one.sent_ago < time || has_read(one))

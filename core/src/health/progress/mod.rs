@@ -55,6 +55,7 @@ struct Queue {
 pub struct Progress {
     last_at: Option<Instant>,
     last_cpu: Option<Duration>,
+    last_worker_cpu: Option<Duration>,
     /// By the identifier of the listener.
     queues: BTreeMap<u64, Queue>,
     /// The client that had waited longest at the last look.
@@ -65,6 +66,7 @@ pub struct Progress {
     /// For how long no client has been accepted, and for how long the proxy has not run at all.
     stuck_for: Duration,
     asleep_for: Duration,
+    workers_asleep_for: Duration,
     finding: Finding,
 }
 
@@ -116,25 +118,35 @@ impl Progress {
     /// Whether the last look, which is `look`, has found the established clients being served. A request
     /// has just `waited` in vain.
     pub fn serves_clients(&self, look: &Look, waited: Duration) -> bool {
-        let has_run = self.effort != Effort::None;
-        let is_exchanging = has_run && look.has_served_within(self.step.max(waited));
+        if !self.is_suspicious() {
+            // It has accepted the request, so it is not at a limit. It may still be overloaded.
+            return look.has_answered_within(waited);
+        }
 
-        let is_alive = look.is_at_limit() || self.effort == Effort::Light;
-        let keeps_up = look.accepted() > 0 && !look.neglects_clients(self.asleep_for);
+        let has_run = self.effort != Effort::None;
+        let has_accepted = self.stuck_for < self.step;
+        let is_exchanging =
+            has_accepted || (has_run && look.has_served_within(self.step.max(waited)));
+
+        let is_only_master = look.is_event_driven && !self.workers_asleep_for.is_zero();
+        let is_alive = look.is_at_limit() || (self.effort == Effort::Light && !is_only_master);
+        let keeps_up = look.accepted() > 0 && !self.neglects_clients(look);
         self.finding != Finding::Hung && (is_exchanging || (is_alive && keeps_up))
     }
 
     fn conclude(&self, look: &Look, patience: Duration) -> Finding {
         // A full HAProxy with idle clients may sleep for a minute.
-        let is_full = look.is_at_limit() && !look.neglects_clients(self.asleep_for);
+        let is_full = look.is_at_limit() && !self.neglects_clients(look) && !look.is_unanswered;
         if self.asleep_for >= patience {
-            return if is_full && !look.is_unanswered { Finding::Full } else { Finding::Hung };
+            return if is_full { Finding::Full } else { Finding::Hung };
         }
 
         let have_clients_waited = self.queues.values().any(|queue| queue.occupied_for >= patience);
         let stands_still = self.stuck_for >= patience && !look.has_served_within(patience);
-        let has_no_excuse = look.accepted() == 0 || (self.effort == Effort::Heavy && !is_full);
-        if have_clients_waited && stands_still && has_no_excuse {
+        let spins = have_clients_waited && self.effort == Effort::Heavy;
+        let has_free_worker = look.is_event_driven || look.accepted() == 0;
+        let do_workers_hang = has_free_worker && self.workers_asleep_for >= patience;
+        if stands_still && !is_full && (spins || do_workers_hang) {
             return Finding::Hung;
         }
 
@@ -150,6 +162,10 @@ impl Progress {
         }
     }
 
+    fn neglects_clients(&self, look: &Look) -> bool {
+        look.neglects_clients(self.asleep_for.max(self.workers_asleep_for))
+    }
+
     fn measure_effort(&mut self, look: &Look, times: Times) {
         let elapsed = look.at.since(self.last_at.unwrap_or(look.at));
         self.step = elapsed.min(times.longest_step);
@@ -162,6 +178,13 @@ impl Progress {
         };
         self.asleep_for =
             if self.effort == Effort::None { self.asleep_for + self.step } else { Duration::ZERO };
+
+        let have_workers_slept =
+            look.worker_cpu.is_some() && look.worker_cpu == self.last_worker_cpu;
+        self.workers_asleep_for =
+            if have_workers_slept { self.workers_asleep_for + self.step } else { Duration::ZERO };
+
+        self.last_worker_cpu = look.worker_cpu;
         self.last_at = Some(look.at);
         self.last_cpu = look.cpu;
     }

@@ -13,6 +13,7 @@ const IDLE: Connection = Connection {
     side: Side::Accepted,
     unread: 0,
     has_unsent: false,
+    is_answered: true,
     sent_ago: LONG,
     received_ago: LONG,
     closed_ago: None,
@@ -35,7 +36,7 @@ fn look(second: u32, cpu: Duration, connections: &[Connection]) -> Look {
         listeners: vec![Listener { id: 1, address, cgroup: None, waiting: 5, backlog: 100 }],
         connections: [&[waiting], connections].concat(),
         limit: Some(2),
-        is_unanswered: false,
+        ..Look::default()
     }
 }
 
@@ -56,7 +57,7 @@ fn a_proxy_that_lets_clients_wait_hangs_only_if_all_signs_agree() {
         ("the same, and a client leaves", ASLEEP, &[IDLE, GONE], Finding::Hung),
         ("the same, and a server answers", ASLEEP, &[IDLE, IDLE, ANSWER], Finding::Hung),
         ("an endless loop", HEAVY, &[IDLE], Finding::Hung),
-        ("only the master process lives", LIGHT, &[], Finding::Hung),
+        ("limits its rate, and accepts clients that have left", LIGHT, &[], Finding::Unclear),
         ("full of idle clients", ASLEEP, &[IDLE, IDLE], Finding::Full),
         ("full, with costly health checks", HEAVY, &[IDLE, IDLE], Finding::Full),
         ("full and overloaded", HEAVY, &[SERVED, ASKING], Finding::Full),
@@ -69,6 +70,25 @@ fn a_proxy_that_lets_clients_wait_hangs_only_if_all_signs_agree() {
     for (name, cpu, connections, expected) in cases {
         let found = after_patience(&mut Progress::default(), |n| look(n, cpu, connections));
         assert_eq!(found, expected, "{name}");
+    }
+}
+
+#[test]
+fn a_master_process_that_wakes_up_does_not_hide_hung_workers() {
+    let cases: [(bool, &[Connection], Finding); 5] = [
+        (true, &[IDLE], Finding::Hung),
+        (true, &[IDLE, IDLE], Finding::Full),
+        (true, &[SERVED], Finding::Unclear),
+        (false, &[], Finding::Hung),
+        (false, &[ASKING], Finding::Unclear),
+    ];
+    for (is_event_driven, connections, expected) in cases {
+        let found = after_patience(&mut Progress::default(), |n| Look {
+            worker_cpu: Some(S),
+            is_event_driven,
+            ..look(n, LIGHT, connections)
+        });
+        assert_eq!(found, expected, "{is_event_driven} {connections:?}");
     }
 }
 
@@ -129,5 +149,28 @@ fn a_timeout_is_excused_only_while_established_clients_are_served() {
         let second = look(1, cpu, connections);
         progress.judge(&second, TIMES);
         assert_eq!(progress.serves_clients(&second, S), expected, "{cpu:?} {connections:?}");
+    }
+}
+
+#[test]
+fn a_timeout_is_excused_while_the_queue_moves() {
+    let mut progress = Progress::default();
+    progress.judge(&look(0, LIGHT, &[]), TIMES);
+
+    let mut second = look(1, LIGHT, &[]);
+    second.connections[0].id += 1;
+    progress.judge(&second, TIMES);
+    assert!(progress.serves_clients(&second, S));
+}
+
+#[test]
+fn a_proxy_that_accepts_everybody_and_answers_nobody_has_no_excuse() {
+    for is_answered in [false, true] {
+        let mut look = look(0, LIGHT, &[Connection { is_answered, ..SERVED }]);
+        look.listeners[0].waiting = 0;
+
+        let mut progress = Progress::default();
+        progress.judge(&look, TIMES);
+        assert_eq!(progress.serves_clients(&look, S), is_answered);
     }
 }

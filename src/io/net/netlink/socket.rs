@@ -157,12 +157,12 @@ impl NetlinkSocket {
         kind: u16,
         payload: &[u8],
         mut each: impl FnMut(&[u8]) -> ControlFlow<()>,
-    ) -> io::Result<()> {
+    ) -> io::Result<ControlFlow<()>> {
         self.send([(kind, NLM_F_DUMP, payload)])?;
-        let end = self.answers(Limit::default_from_now(), |_, kind, payload| {
-            End::of(kind, payload).or_else(|| each(payload).is_break().then_some(End::Done(0)))
-        })?;
-        end.result()
+        self.answers(Limit::default_from_now(), |_, kind, payload| match End::of(kind, payload) {
+            Some(end) => Some(end.result().map(ControlFlow::Continue)),
+            None => each(payload).is_break().then_some(Ok(ControlFlow::Break(()))),
+        })?
     }
 
     /// Sends netfilter a transaction: all of `requests` or none take effect. Each has a type, flags

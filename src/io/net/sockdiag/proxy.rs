@@ -18,12 +18,14 @@ use super::{
 /// The offsets of `idiag_cookie` and `idiag_wqueue` in `struct inet_diag_msg`.
 const COOKIE_AT: usize = 44;
 const UNSENT_AT: usize = 60;
-/// The offsets of `tcpi_last_data_recv` and `tcpi_last_ack_recv` in `struct tcp_info`.
+/// The offsets of `tcpi_last_data_recv`, `tcpi_last_ack_recv` and `tcpi_bytes_acked` in `struct tcp_info`.
 const LAST_RECEIVED_AT: usize = 52;
 const LAST_ACK_AT: usize = 56;
+const ACKED_AT: usize = 120;
 /// The attribute `INET_DIAG_CGROUP_ID`, and the filter `INET_DIAG_BC_CGROUP_COND`.
 const CGROUP: u16 = 21;
 const CGROUP_IS: u8 = 13;
+const FAMILIES: [i32; 2] = [libc::AF_INET, libc::AF_INET6];
 const SYN_SENT: u32 = 2;
 /// The states of connections that may take a slot of the proxy.
 const OPEN: u32 =
@@ -35,7 +37,7 @@ const OPEN: u32 =
 /// The kernel refuses.
 pub fn listeners() -> io::Result<Vec<Listener>> {
     let mut found = Vec::new();
-    dump(1 << LISTEN, None, |message| {
+    dump(FAMILIES, 1 << LISTEN, None, |message| {
         found.extend(read_listener(message));
         ControlFlow::Continue(())
     })?;
@@ -49,8 +51,14 @@ pub fn listeners() -> io::Result<Vec<Listener>> {
 pub fn connections(listeners: &[Listener]) -> io::Result<Vec<Connection>> {
     let cgroup = listeners.first().and_then(|first| first.cgroup);
 
+    // The kernel walks through all sockets to list a family, so that of the clients comes first.
+    let mut families = FAMILIES;
+    if !listeners.iter().any(|listener| listener.address.is_ipv4()) {
+        families.reverse();
+    }
+
     let (mut found, mut accepted) = (Vec::new(), 0);
-    dump(OPEN, cgroup, |message| {
+    dump(families, OPEN, cgroup, |message| {
         if let Some(connection) = read_connection(message, listeners) {
             accepted += usize::from(connection.side == Side::Accepted);
             found.push(connection);
@@ -61,15 +69,20 @@ pub fn connections(listeners: &[Listener]) -> io::Result<Vec<Connection>> {
 }
 
 fn dump(
+    families: [i32; 2],
     states: u32,
     cgroup: Option<u64>,
     mut each: impl FnMut(&[u8]) -> ControlFlow<()>,
 ) -> io::Result<()> {
-    for family in [libc::AF_INET, libc::AF_INET6] {
+    for family in families {
         let mut request = request_head(family, states, &[0; ID]);
         request[EXTENSIONS_AT] = 1 << (INFO - 1);
         request.extend(cgroup.map(cgroup_filter).unwrap_or_default());
-        NetlinkSocket::open(NETLINK_SOCK_DIAG)?.sample(BY_FAMILY, &request, &mut each)?;
+
+        let socket = NetlinkSocket::open(NETLINK_SOCK_DIAG)?;
+        if socket.sample(BY_FAMILY, &request, &mut each)?.is_break() {
+            break;
+        }
     }
     Ok(())
 }
@@ -121,6 +134,7 @@ pub fn read_connection(message: &[u8], listeners: &[Listener]) -> Option<Connect
         side,
         unread: unread - u32::from(has_unread_end),
         has_unsent: u32_value(message.get(UNSENT_AT..)?)? > 0,
+        is_answered: u64_value(info.get(ACKED_AT..)?)? > 0,
         sent_ago: ago(LAST_SENT_AT)?,
         received_ago: ago(LAST_RECEIVED_AT)?,
         closed_ago: if has_unread_end { ago(LAST_ACK_AT) } else { None },
