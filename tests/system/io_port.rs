@@ -238,14 +238,19 @@ fn raw_v4() -> socket2::Socket {
 fn receive_until(port: &mut Port, source: Source, wanted: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     let end = clock::now() + LIMIT;
-    while !frames.last().is_some_and(|frame: &Vec<u8>| wanted(frame)) {
+    loop {
+        // The same batch may have later frames, such as the kernel's own router solicitation.
+        if let Some(place) = frames.iter().position(|frame: &Vec<u8>| wanted(frame)) {
+            frames.truncate(place + 1);
+            return frames;
+        }
+
         assert!(clock::now() < end, "no such frame in time");
         frames.extend(receive(port, source, 1).into_iter().filter_map(|got| match got {
             Packet::Frame(_, frame) => Some(frame),
             Packet::Advert(..) => None,
         }));
     }
-    frames
 }
 
 #[test]
