@@ -150,22 +150,7 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
     };
     let name = format!("{}{address}", group.name);
     let Some(holder) = &group.holder else {
-        let node = &summary.node;
-        let others = summary.hosts.iter().filter(|h| h.name != *node);
-        // A host where vipd is stopped, or that is off, serves nothing.
-        let unknown = others
-            .clone()
-            .filter(|host| matches!(host.state, HostState::Silent | HostState::Refused));
-        let unknown: Vec<_> = unknown.map(|host| host.name.as_str()).collect();
-        return if !unknown.is_empty() && others.clone().all(|host| host.state.is_gone()) {
-            let unknown = unknown.join(" and ");
-            format!(
-                "{name} is not served by {node}, which does not hear {unknown}. Run `vipctl status` \
-                 there to see whether it is served"
-            )
-        } else {
-            format!("{name} is NOT SERVED, as far as {node} knows")
-        };
+        return unserved_text(&name, summary);
     };
     if let Some(second) = &group.second_holder {
         return format!(
@@ -213,6 +198,26 @@ fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
             let watched = watch_text(group);
             format!("{name} is served by {holder}{since}{watched}{}.", safety_text(group, summary))
         }
+    }
+}
+
+/// What this host knows about a group without a known holder.
+fn unserved_text(name: &str, summary: &Summary) -> String {
+    let node = &summary.node;
+    let mut others = summary.hosts.iter().filter(|h| h.name != *node);
+    // A host where vipd is stopped, or that is off, serves nothing.
+    let unknown =
+        others.clone().filter(|host| matches!(host.state, HostState::Silent | HostState::Refused));
+    let unknown: Vec<_> = unknown.map(|host| host.name.as_str()).collect();
+
+    if !unknown.is_empty() && others.all(|host| host.state.is_gone()) {
+        let unknown = unknown.join(" and ");
+        format!(
+            "{name} is not served by {node}, which does not hear {unknown}. Run `vipctl status` \
+             there to see whether it is served"
+        )
+    } else {
+        format!("{name} is NOT SERVED, as far as {node} knows")
     }
 }
 
