@@ -45,7 +45,7 @@ const PURE: [&str; 2] = ["core/src", "import/src"];
 const LAYERS: &[(&str, &str)] = &[
     (
         "core/src",
-        "types wire config health votes model lease links group host network voting fencing cluster \
+        "types wire config health votes model verdict lease links group host network voting fencing cluster \
          attach bgp report node requests rollout audit hook connections",
     ),
     ("core/src/wire", "peer bgp"),
@@ -62,7 +62,7 @@ const LAYERS: &[(&str, &str)] = &[
 ];
 
 /// The layers of the core that a part of the shell may use, unless it is the daemon or `vipctl`.
-const PLAIN_DATA: [&str; 5] = ["votes", "model", "requests", "rollout", "audit"];
+const PLAIN_DATA: [&str; 6] = ["votes", "model", "verdict", "requests", "rollout", "audit"];
 
 /// The most lines of code in a function. Blank lines and comments do not count.
 const FUNCTION: usize = 70;

@@ -57,6 +57,7 @@ pub mod report;
 pub mod requests;
 pub mod rollout;
 pub mod types;
+pub mod verdict;
 pub mod votes;
 pub mod voting;
 pub mod wire;

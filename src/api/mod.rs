@@ -2,7 +2,6 @@
 
 pub mod access;
 pub mod audit;
-mod causes;
 pub mod client;
 pub mod connections;
 pub mod draining;
@@ -10,9 +9,10 @@ pub mod manual;
 pub mod output;
 mod route;
 pub mod server;
-pub mod summary;
 pub mod view;
 pub mod web;
+
+pub use crate::core::verdict as summary;
 
 use std::future::Future;
 use std::time::Duration;

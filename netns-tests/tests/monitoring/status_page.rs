@@ -43,7 +43,7 @@ fn the_status_page_shows_what_happens_and_says_when_it_is_outdated() -> Result {
     let name = |n: usize| format!("hap{}", n + 1);
     let url = format!("http://192.168.34.{}:{PORT}/", 132 + asked);
     let mut browser = Browser::open(&cluster.client, &url)?;
-    let served_by = |n: usize| shows(&format!("{GROUP} is served by {}", name(n)));
+    let served_by = |n: usize| shows(&format!(" is served by {}", name(n)));
     browser.wait(&served_by(first), 10 * SECOND)?;
     browser.wait("document.title.startsWith('OK')", 10 * SECOND)?;
     let paint = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime";

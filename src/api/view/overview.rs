@@ -96,12 +96,12 @@ fn cluster(page: &mut Page, summary: &Summary, view: &View) {
     let mut groups: Vec<_> = summary.groups.iter().collect();
     groups.sort_by_key(|group| Reverse(group.state));
     for group in groups {
-        let (kind, mark) = match group.state {
-            State::Ok => (LineKind::Healthy, ("OK", Tone::Good)),
-            State::Warning => (LineKind::Warning, ("WARNING", Tone::Warn)),
-            State::NotServed => (LineKind::Error, ("DOWN", Tone::Bad)),
+        let (kind, tone) = match group.state {
+            State::Ok => (LineKind::Healthy, Tone::Good),
+            State::Warning => (LineKind::Warning, Tone::Warn),
+            State::NotServed => (LineKind::Error, Tone::Bad),
         };
-        page.item(kind, mark, &group_text(group, summary, view), view);
+        page.item(kind, (group.state.word(), tone), &group_text(group, view), view);
     }
     if !summary.hosts.is_empty() {
         page.line(LineKind::Frame, String::new());
@@ -142,122 +142,17 @@ fn cluster(page: &mut Page, summary: &Summary, view: &View) {
 }
 
 /// Who serves a group, and whether it is safe against another failure.
-fn group_text(group: &Group, summary: &Summary, view: &View) -> String {
-    let address = match group.addresses.as_slice() {
-        [] => String::new(),
-        [only] => format!(" {only}"),
-        [first, rest @ ..] => format!(" {first} (+{})", rest.len()),
-    };
-    let name = format!("{}{address}", group.name);
-    let Some(holder) = &group.holder else {
-        return unserved_text(&name, summary);
-    };
-    if let Some(second) = &group.second_holder {
-        return format!(
-            "{name} is SERVED BY TWO HOSTS: {holder} and {second}. Clients reach either of them"
-        );
+fn group_text(group: &Group, view: &View) -> String {
+    let mut text = group.verdict.clone();
+    if group.state == State::NotServed || !group.unanswered.is_empty() {
+        return text;
     }
-    let since =
-        group.since.map_or_else(String::new, |at| format!(" (since {})", clock(at, &view.now)));
-    if let Some(proxy) = group.proxy.as_ref().filter(|proxy| refuses_clients(proxy)) {
-        return format!(
-            "{name} is NOT SERVED: {holder} has the address, but its proxy is {proxy}, so clients \
-             are refused"
-        );
-    }
-    if group.attached == Some(false) {
-        return format!(
-            "{name} is NOT ATTACHED: {holder} holds it{since}, but the cloud has not followed"
-        );
-    }
-    if let Some(check) = &group.failing_check {
-        let why = if group.maintenance {
-            "nothing moves under maintenance"
-        } else {
-            "no other host is better"
-        };
-        return format!(
-            "{name} is on {holder}, but CLIENTS PROBABLY GET ERRORS: check {check} fails there, \
-             and {why}"
-        );
-    }
-    let backups = group.unanswered.join(" and ");
-    match (group.state, backups.is_empty()) {
-        (State::NotServed, true) => {
-            format!("{name} is NOT SERVED: {holder} holds it, but an address is missing there")
-        }
-        (State::NotServed, false) => {
-            format!("{name} is NOT SERVED: {holder} holds it, but does not answer {backups}")
-        }
-        (State::Ok | State::Warning, false) => {
-            format!(
-                "{name} is on {holder}, but CLIENTS MAY GET NO ANSWER: it does not answer {backups}"
-            )
-        }
-        (State::Ok | State::Warning, true) => {
-            let watched = watch_text(group);
-            format!("{name} is served by {holder}{since}{watched}{}.", safety_text(group, summary))
-        }
-    }
-}
 
-/// What this host knows about a group without a known holder.
-fn unserved_text(name: &str, summary: &Summary) -> String {
-    let node = &summary.node;
-    let mut others = summary.hosts.iter().filter(|h| h.name != *node);
-    // A host where vipd is stopped, or that is off, serves nothing.
-    let unknown =
-        others.clone().filter(|host| matches!(host.state, HostState::Silent | HostState::Refused));
-    let unknown: Vec<_> = unknown.map(|host| host.name.as_str()).collect();
-
-    if !unknown.is_empty() && others.all(|host| host.state.is_gone()) {
-        let unknown = unknown.join(" and ");
-        format!(
-            "{name} is not served by {node}, which does not hear {unknown}. Run `vipctl status` \
-             there to see whether it is served"
-        )
-    } else {
-        format!("{name} is NOT SERVED, as far as {node} knows")
+    text.extend(group.since.map(|at| format!(" (since {})", clock(at, &view.now))));
+    if !group.outlook.is_empty() {
+        text.extend([". ", &group.outlook]);
     }
-}
-
-fn watch_text(group: &Group) -> &'static str {
-    if group.unwatched {
-        ". Nothing is watched"
-    } else if group.follows_database {
-        ". Failover follows the database"
-    } else {
-        ""
-    }
-}
-
-/// Whether a group is safe against another failure, as the end of its line.
-fn safety_text(group: &Group, summary: &Summary) -> String {
-    let is_whole_pair = group.epoch.is_some()
-        && summary.hosts.len() == 2
-        && summary.hosts.iter().any(|host| host.state == HostState::Ready);
-    match (group.maintenance, group.may_fail) {
-        (true, _) => ". Maintenance: NO OTHER HOST TAKES OVER if it fails".to_owned(),
-        (false, _) if let Some(host) = &group.decides_alone => format!(
-            ". {host} ALONE DECIDES: if it fails, nobody serves until it and another host run, or you \
-             confirm that the silent hosts are off"
-        ),
-        (false, None) if !group.routers.is_empty() => format!(
-            ". Routers without vipd take part as well: {}. vipd does not know whether they can take \
-             over",
-            group.routers.join(", ")
-        ),
-        (false, None) => String::new(),
-        (false, Some(0)) if is_whole_pair => {
-            ". If it fails, the other host takes over once it is fenced or confirmed off".to_owned()
-        }
-        (false, Some(0)) => ". NOT SAFE IF ANOTHER HOST FAILS".to_owned(),
-        (false, Some(_)) if summary.hosts.iter().any(|host| host.state == HostState::Unknown) => {
-            ". vipd does not know whether every backup can take over".to_owned()
-        }
-        (false, Some(1)) => ". Safe if 1 more host fails".to_owned(),
-        (false, Some(n)) => format!(". Safe if {n} more hosts fail"),
-    }
+    text + "."
 }
 
 fn hosts(page: &mut Page, summary: &Summary, view: &View) {
@@ -331,6 +226,9 @@ fn state_text(host: &Host, several: bool, view: &View) -> (String, Tone) {
         ", next".to_owned()
     };
     match host.state {
+        HostState::Serves if !several && host.proxy.as_ref().is_some_and(refuses_clients) => {
+            ("has the address".to_owned(), Tone::Bad)
+        }
         HostState::Serves if several => {
             (format!("serves {}{next}", host.serves.join(", ")), Tone::Good)
         }
@@ -376,6 +274,7 @@ fn proxy_cell(host: &Host) -> super::text::Cell {
     };
     match host.proxy_failures {
         0 => cell(state.as_str(), tone),
+        n if *state == ProxyState::Failed => cell(format!("failed {n}x"), tone),
         n => cell(format!("{state}, failed {n}x"), tone.at_least_warn()),
     }
 }

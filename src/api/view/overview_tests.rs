@@ -4,6 +4,10 @@ use super::*;
 
 const NOW: &str = "2026-11-24T06:12:45+00:00[UTC]";
 
+fn overview(summary: &Summary, view: &View) -> String {
+    super::overview(&summary.clone().with_sentences(), view)
+}
+
 fn at(seconds_ago: i64) -> Timestamp {
     let now: Zoned = NOW.parse().unwrap();
     now.timestamp() - jiff::SignedDuration::from_secs(seconds_ago)
@@ -171,15 +175,19 @@ fn an_unserved_address_is_reported_with_the_host_that_says_so() {
         summary.hosts[n].state = HostState::Silent;
     }
     let text = overview(&summary, &view(23));
-    assert!(text.starts_with("DOWN ") && text.contains("not served"), "{text}");
-    assert!(squeezed(&text).contains("hear hap1 and hap3. Run `vipctl status` there"), "{text}");
+    assert!(text.starts_with("DOWN ") && text.contains("NOT SERVED"), "{text}");
+    assert!(squeezed(&text).contains("unless hap2 is only cut off from hap1 and hap3"), "{text}");
     // Nobody can ask a vipd that is stopped.
     summary.hosts[2].state = HostState::Stopped;
     let text = squeezed(&overview(&summary, &view(23)));
-    assert!(text.contains("does not hear hap1. Run"), "{text}");
+    assert!(text.contains("cut off from hap1 HOST"), "{text}");
     summary.hosts[0].state = HostState::Stopped;
     let text = squeezed(&overview(&summary, &view(23)));
-    assert!(text.contains("NOT SERVED") && !text.contains("Run `vipctl status`"), "{text}");
+    assert!(text.contains("NOT SERVED") && !text.contains("unless"), "{text}");
+
+    summary.hosts[1].state = HostState::Standby;
+    let text = squeezed(&overview(&summary, &view(23)));
+    assert!(text.contains("to let it serve, run `vipctl resume hap2`"), "{text}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Groups conditions by their cause, so that one fault raises one alarm.
 
-use crate::core::model::status::{Condition, Name, Severity};
+use crate::model::status::{Condition, Name, Severity};
 
 /// Each condition that can be a cause, with the conditions that it explains on the same host.
 /// Causes come before their consequences. A condition that is not listed is always reported on its
@@ -186,7 +186,7 @@ pub(super) fn causes<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::condition;
+    use crate::verdict::tests::condition;
 
     #[test]
     fn one_unplugged_cable_is_one_alarm() {

@@ -1,9 +1,18 @@
 //! What a status amounts to for an operator.
 
 use super::*;
-use crate::core::model::status::{BuildStatus, CheckStatus, LeaseStatus, NodeCheck, VotingStatus};
+use crate::model::status::{
+    BuildStatus, CandidateStatus, CheckStatus, LeaseStatus, NodeCheck, Role, Severity, VoterStatus,
+    VotingStatus,
+};
+use crate::types::{Instant, Priority};
 
-use crate::api::condition;
+/// A condition about the host `about`, unless that is empty.
+pub(super) fn condition(name: &str, severity: Severity, about: &str) -> Condition {
+    let (text, since) = (format!("text of {name} {about}"), Instant::BOOT);
+    let about = (!about.is_empty()).then(|| about.to_owned());
+    Condition { name: name.into(), severity, text, since, about }
+}
 
 /// Hap1 serves, and a check has these results on the two hosts.
 fn status(effect: &str, passes: [bool; 2]) -> Status {

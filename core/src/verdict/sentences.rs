@@ -1,0 +1,120 @@
+//! The verdict on a group, in words.
+
+use super::{Group, HostState, State, Summary, refuses_clients};
+
+/// Who serves a group, or what keeps its clients from being served.
+pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
+    let name = group.title();
+    let Some(holder) = &group.holder else {
+        return without_holder(&name, summary);
+    };
+
+    if let Some(second) = &group.second_holder {
+        return format!(
+            "{name} is SERVED BY TWO HOSTS: {holder} and {second}. Clients reach either of them"
+        );
+    }
+    if let Some(proxy) = group.proxy.as_ref().filter(|proxy| refuses_clients(proxy)) {
+        let verb = if proxy.as_str() == "failed" { "has" } else { "is" };
+        return format!(
+            "{name} is NOT SERVED: {holder} has the address, but its proxy {verb} {proxy}, so clients \
+             are refused"
+        );
+    }
+    if group.attached == Some(false) {
+        return format!(
+            "{name} is NOT ATTACHED: {holder} holds it, but the cloud has not followed"
+        );
+    }
+    if let Some(check) = &group.failing_check {
+        let why = if group.maintenance {
+            "nothing moves under maintenance"
+        } else {
+            "no other host is better"
+        };
+        return format!(
+            "{name} is on {holder}, but CLIENTS PROBABLY GET ERRORS: check {check} fails there, \
+             and {why}"
+        );
+    }
+
+    let backups = group.unanswered.join(" and ");
+    match (group.state, backups.is_empty()) {
+        (State::NotServed, true) => {
+            format!("{name} is NOT SERVED: {holder} holds it, but an address is missing there")
+        }
+        (State::NotServed, false) => {
+            format!("{name} is NOT SERVED: {holder} holds it, but does not answer {backups}")
+        }
+        (State::Ok | State::Warning, false) => {
+            format!(
+                "{name} is on {holder}, but CLIENTS MAY GET NO ANSWER: it does not answer {backups}"
+            )
+        }
+        (State::Ok | State::Warning, true) => format!("{name} is served by {holder}"),
+    }
+}
+
+fn without_holder(name: &str, summary: &Summary) -> String {
+    let node = &summary.node;
+    let verdict = if summary.is_cut_off() {
+        let unheard = summary.unheard().collect::<Vec<_>>().join(" and ");
+        format!("{name} is NOT SERVED, unless {node} is only cut off from {unheard}")
+    } else {
+        format!("{name} is NOT SERVED, as far as {node} knows")
+    };
+
+    match summary.hosts.iter().find(|host| host.state == HostState::Standby) {
+        Some(host) => {
+            format!(
+                "{verdict}. {0} is in standby: to let it serve, run `vipctl resume {0}`",
+                host.name
+            )
+        }
+        None => verdict,
+    }
+}
+
+/// What a further failure would mean for a group that is served.
+pub(super) fn outlook(group: &Group, summary: &Summary) -> String {
+    if group.state == State::NotServed || !group.unanswered.is_empty() {
+        return String::new();
+    }
+
+    let mut sentences = Vec::new();
+    if group.unwatched {
+        sentences.push("Nothing is watched".to_owned());
+    } else if group.follows_database {
+        sentences.push("Failover follows the database".to_owned());
+    }
+    sentences.extend(safety(group, summary));
+    sentences.join(". ")
+}
+
+fn safety(group: &Group, summary: &Summary) -> Option<String> {
+    let has_host = |state| summary.hosts.iter().any(|host| host.state == state);
+    let is_whole_pair =
+        group.epoch.is_some() && summary.hosts.len() == 2 && has_host(HostState::Ready);
+
+    Some(match group.may_fail {
+        _ if group.maintenance => "Maintenance: NO OTHER HOST TAKES OVER if it fails".to_owned(),
+        _ if let Some(host) = &group.decides_alone => {
+            format!("NOT SAFE IF {host} FAILS, because no other host has a vote now")
+        }
+        None if !group.routers.is_empty() => format!(
+            "Routers without vipd take part as well: {}. vipd does not know whether they can take \
+             over",
+            group.routers.join(", ")
+        ),
+        None => return None,
+        Some(0) if is_whole_pair => {
+            "If it fails, the other host takes over once it is fenced or confirmed off".to_owned()
+        }
+        Some(0) => "NOT SAFE IF ANOTHER HOST FAILS".to_owned(),
+        Some(_) if has_host(HostState::Unknown) => {
+            "vipd does not know whether every backup can take over".to_owned()
+        }
+        Some(1) => "Safe if 1 more host fails".to_owned(),
+        Some(n) => format!("Safe if {n} more hosts fail"),
+    })
+}
