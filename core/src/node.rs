@@ -11,6 +11,7 @@ use crate::cluster::drain::{self, Drains};
 use crate::cluster::hiccups::Hiccups;
 use crate::cluster::holders::Holders;
 use crate::cluster::move_watch::MoveWatch;
+use crate::cluster::notices::Notices;
 use crate::cluster::operator::{self, Operator};
 use crate::cluster::pairs::Pairs;
 use crate::cluster::peer_health::PeerHealth;
@@ -74,6 +75,7 @@ pub struct Node {
     refused: RefusedVoters,
     holders: Holders,
     hiccups: Hiccups,
+    notices: Notices,
     pairs: Pairs,
     drains: Drains,
     routing: Routing,
@@ -117,6 +119,7 @@ impl Node {
             refused: RefusedVoters::default(),
             holders: Holders::default(),
             hiccups: Hiccups::default(),
+            notices: Notices::default(),
             pairs: Pairs::default(),
             drains: Drains::default(),
             routing: Routing::default(),
@@ -226,6 +229,7 @@ impl Node {
             Event::Agent(run, answer) => self.on_agent_answer(now, run, &answer, out),
             Event::Bgp(connection, event) => self.bgp.on_event(now, connection, event, out),
             Event::Decide(order) => self.operator.record(host, now, &order, out),
+            Event::Publish(notices) => self.notices.publish(host, now, notices, out),
             Event::Stop => self.lifecycle.stop(host, now, out),
             Event::Restart => self.prepare_restart(now, out),
             Event::Reload(config, secrets) => self.reload(now, config, &secrets, out),
@@ -259,6 +263,7 @@ impl Node {
             self.attachments.describe(&self.host, &self.peer_health, now, group);
         }
         self.bgp.describe(&mut status);
+        status.notices = self.notices.current(now);
         status.conditions.extend(self.hiccups.condition(&self.host, now));
         status
     }
@@ -451,7 +456,8 @@ impl Node {
             self.client_probe.follow_links(&self.host, now);
             touched = EVERY_GROUP;
         }
-        if self.client_probe.update(&mut self.host, &self.kernel, now, &mut self.arp, out) {
+        let Self { host, kernel, peer_health, arp, .. } = self;
+        if self.client_probe.update(host, kernel, peer_health, now, arp, out) {
             self.peer_health.mark_changed();
             touched = EVERY_GROUP;
         }
@@ -669,6 +675,7 @@ impl Node {
         all.extend(presence::source_entries(host));
         all.extend(host.interfaces.entries());
         all.extend(self.attachments.entries());
+        self.notices.send(host, now, out);
         for to in host.others() {
             out.extend(
                 all.iter().map(|payload| Action::Send { to, entry: Entry::general(*payload) }),
@@ -809,6 +816,7 @@ impl Node {
         self.peer_health.receive(&mut self.host, now, from, message);
         self.client_probe.receive(&self.host, now, from, message);
         presence::record_message(&mut self.host, from);
+        self.notices.receive(&self.host, now, from, message);
         self.hiccups.receive(&self.host, now, message);
         let paired = self.pairs.receive(&mut self.host, now, from, message, out);
         interfaces::receive(&mut self.host, now, from, message);
@@ -1043,6 +1051,7 @@ impl Node {
             Event::Peer(from, message) => {
                 lease.receive(now, from, &message, out);
                 self.loan.receive(from, &message);
+                self.notices.receive(&self.host, now, from, &message);
                 self.client_probe.receive(&self.host, now, from, &message);
                 if self.hasten_heartbeat(now, &message) {
                     self.host.with_lease(out, |lease, out| lease.tick(now, out));

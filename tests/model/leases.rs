@@ -242,6 +242,7 @@ impl Scene {
             | Payload::Pair(_)
             | Payload::Drain(_)
             | Payload::Intent(_)
+            | Payload::Notice(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

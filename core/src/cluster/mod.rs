@@ -5,6 +5,7 @@ pub(crate) mod drain;
 pub(crate) mod hiccups;
 pub(crate) mod holders;
 pub(crate) mod move_watch;
+pub(crate) mod notices;
 pub(crate) mod operator;
 pub(crate) mod pairs;
 pub(crate) mod peer_health;

@@ -113,6 +113,8 @@ pub(crate) struct Anomalies {
     pub(crate) equal: Anomaly,
     /// An accepted advert had another address list.
     pub(crate) list: Anomaly,
+    /// An address of this node that was missing from it.
+    pub(crate) unadvertised: Option<IpAddr>,
     /// An accepted advert had another interval.
     pub(crate) interval: Anomaly,
     /// The first address of an IPv6 advert was not link-local.

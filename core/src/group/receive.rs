@@ -124,6 +124,8 @@ impl Group {
             self.anomalies.list.end(from);
         } else {
             election.counters.list_mismatches += 1;
+            let mut own = election.addresses.iter().copied();
+            self.anomalies.unadvertised = own.find(|own| advert.addresses().all(|ip| ip != *own));
             if self.anomalies.list.record(now, from) {
                 let theirs = advert.addresses().take(8).collect();
                 self.note_advert(now, from, message::Advert::OtherAddresses(theirs), out);

@@ -96,7 +96,7 @@ pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
     let proxy = group.config.proxy.as_ref();
     match check.sign? {
         Sign::Full => Some(Fitness::ProxyFull { node: None, found: &check.found, proxy }.into()),
-        Sign::NoServerUp => Some(Fitness::NoServerUp.into()),
+        Sign::NoServerUp => Some(Fitness::NoServerUp { node: None }.into()),
         Sign::Hung | Sign::ServerUp => None,
     }
 }

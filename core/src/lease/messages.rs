@@ -173,6 +173,7 @@ impl Lease {
             | Payload::Pair(_)
             | Payload::Drain(_)
             | Payload::Intent(_)
+            | Payload::Notice(_)
             | Payload::FencingTurn { .. }
             | Payload::ConfirmedOff { .. }
             | Payload::PowerGoal { .. }

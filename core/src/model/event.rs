@@ -25,6 +25,7 @@ use super::drain::{CountRequest, DrainEvent, DrainGate};
 use super::faults::Mismatch;
 use super::leased::Leased;
 use super::moves::PastMove;
+use super::notice::Notice;
 use super::reach::{AgentAnswer, AgentCall, BgpConnection, BgpEvent, BgpOrder};
 use super::routing::{Report, Wanted};
 use super::status::{Note, WatchdogStatus};
@@ -114,6 +115,8 @@ pub enum Event<'a> {
     Routing(Report),
     /// Whether the loan of this node's vote was saved, see [`Action::SaveLoan`].
     LoanSaved(bool),
+    /// All that the monitor of this host tells the others from now on.
+    Publish(Vec<Notice>),
     /// Release everything cleanly, then [`Action::Exit`].
     Stop,
     /// Leave everything as it is for the next run of this daemon, then [`Action::Exit`].
@@ -161,6 +164,7 @@ impl Event<'_> {
             Self::Routing(event) => Event::Routing(event.clone()),
             Self::Fence(event) => Event::Fence(event.clone()),
             Self::LoanSaved(kept) => Event::LoanSaved(*kept),
+            Self::Publish(notices) => Event::Publish(notices.clone()),
             Self::Stop => Event::Stop,
             Self::Restart => Event::Restart,
         })
@@ -185,6 +189,8 @@ pub enum ProbeEvent {
     Neighbours(IfIndex, Vec<IpAddr>),
     /// The result of an [`Action::ListPorts`].
     Ports(Vec<u16>),
+    /// The TCP ports on which the proxy of each group serves clients on this host, by the group's name.
+    ProxyPorts(BTreeMap<String, Vec<u16>>),
 }
 
 /// The state of the watchdog.

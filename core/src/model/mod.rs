@@ -12,6 +12,7 @@ pub mod finding;
 pub mod leased;
 pub mod message;
 pub mod moves;
+pub mod notice;
 pub(crate) mod range;
 pub mod reach;
 pub(crate) mod reason;

@@ -15,6 +15,7 @@ use super::decisions::Topic;
 use super::drain::{DrainPhase, DrainStatus};
 use super::fencing::FenceReason;
 use super::moves::Move;
+use super::notice::PeerNotices;
 use super::reach::{AttachStatus, BgpStatus};
 use super::renamed::{Candidates, Epoch};
 
@@ -83,6 +84,9 @@ pub struct Status {
     /// What the other nodes and witnesses ran when they were last heard.
     #[serde(default)]
     pub builds: Vec<BuildStatus>,
+    /// What the other nodes tell the monitor of this one.
+    #[serde(skip)]
+    pub notices: PeerNotices,
 }
 
 #[allow(clippy::unnecessary_wraps, reason = "the default of an optional field")]

@@ -19,7 +19,8 @@ use crate::health::check::CheckState;
 use crate::host::{Host, presence};
 use crate::links::Links;
 use crate::links::peer::Peer;
-use crate::model::message::{self, Check, Fitness, Neighbour, ProxyState};
+use crate::model::message::{self, Check, Fitness, Neighbour, Pair, ProxyState};
+use crate::model::notice::PeerNotices;
 use crate::model::status::{
     AddressState, AddressStatus, CheckStatus, Condition, ElectionStatus, GroupStatus, Heard,
     PeerKind, PeerStatus, ProxyStatus, Severity, Status,
@@ -91,6 +92,7 @@ impl View<'_> {
             version: None,
             commit: None,
             builds: Vec::new(),
+            notices: PeerNotices::default(),
         }
     }
 
@@ -123,6 +125,24 @@ impl View<'_> {
             Some(Condition::new(since, Fitness::ProxyFull { node: Some(&node), found, proxy }))
         });
         broken.chain(full).collect()
+    }
+
+    /// What keeps another node, which holds the group, from serving its clients.
+    fn holder_condition(&self, now: Instant, group: &Group) -> Option<Condition> {
+        let holder = self.host.active_node(now, group)?;
+        let node = self.host.node_ix(Some(&holder)).filter(|node| *node != self.host.me())?;
+
+        let peer = self.host.peers.iter().find(|peer| peer.name == holder)?;
+        if let Some(seen) = group.anomalies.list.recent(now)
+            && let Some(address) = group.anomalies.unadvertised
+            && peer.has_address(seen.from)
+            && self.has_same_file(now, node) == Some(false)
+        {
+            return Some(Condition::new(seen.since, Pair::NotHeld { holder: &holder, address }));
+        }
+
+        let since = self.peer_health.without_servers(now, node, group)?;
+        Some(Condition::new(since, Fitness::NoServerUp { node: Some(&holder) }))
     }
 
     /// The conditions for refused nodes, if no group has a lease.
@@ -231,6 +251,7 @@ impl View<'_> {
                     all.retain(|condition| condition.name != message::Name::KeptTogether);
                 }
                 all.extend(self.peer_conditions(now, group));
+                all.extend(self.holder_condition(now, group));
                 all.extend(
                     group
                         .pair_peers()

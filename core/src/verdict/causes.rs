@@ -53,6 +53,7 @@ const CAUSES: &[(Name, &[Name])] = &[
         &[Name::NobodyServes, Name::InDoubt, Name::ReloadWaits, Name::ConfigurationDiffers],
     ),
     (Name::Twin, &[Name::DuplicateNode]),
+    (Name::AddressNotHeld, &[Name::AddressListDiffers]),
     (Name::FileNotTaken, &[Name::ConfigurationDiffers, Name::FileNotLoaded]),
     (
         Name::ConfigurationDiffers,
@@ -90,7 +91,7 @@ const CAUSES: &[(Name, &[Name])] = &[
         Name::ProxyLeftStopped,
         &[Name::CheckFailing, Name::CheckUnknown, Name::Unfit, Name::KeptTogether],
     ),
-    (Name::AddressUnanswered, &[Name::AdvertsFiltered, Name::PeerUnfit]),
+    (Name::AddressUnanswered, &[Name::AdvertsFiltered, Name::PeerUnfit, Name::PortClosed]),
     (Name::CutOffFromClients, &[Name::AdvertsFiltered, Name::Unfit]),
     (Name::CheckFailing, &[Name::Unfit]),
     (Name::NoServerUp, &[Name::Unfit]),

@@ -43,37 +43,66 @@ fn unanswered(group: &GroupStatus, broken: bool) -> Vec<String> {
     silent.map(|probe| probe.node.clone()).collect()
 }
 
-pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Group {
+/// Whether a condition is about the holder. One that names no host is about this one.
+fn is_about_holder(status: &Status, group: &GroupStatus, condition: &Condition) -> bool {
+    group.active.as_ref() == Some(condition.about.as_ref().unwrap_or(&status.node))
+}
+
+/// Whether a backup would take over, and then not serve all clients.
+fn has_flawed_backup(status: &Status, group: &GroupStatus) -> bool {
+    status.conditions.iter().chain(&group.conditions).any(|condition| {
+        let is_flaw = matches!(condition.name, Name::PortClosed | Name::NoDefaultRoute);
+        condition.name == Name::AddressListDiffers
+            || (is_flaw && !is_about_holder(status, group, condition))
+    })
+}
+
+/// Whether clients cannot reach an address, although the group has a holder.
+fn has_lost_address(group: &GroupStatus) -> bool {
     let is_gone = |state| matches!(state, AddressState::Absent | AddressState::Failed);
-    let broken = group.role == Role::Active && group.addresses.iter().any(|a| is_gone(a.state));
+    let is_missing_here =
+        group.role == Role::Active && group.addresses.iter().any(|a| is_gone(a.state));
+
+    let says_so = |condition: &Condition| {
+        matches!(condition.name, Name::AddressUnanswered | Name::AddressNotHeld)
+            && condition.severity == Severity::Error
+    };
+    is_missing_here || group.conditions.iter().any(says_so)
+}
+
+pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Group {
     let mut holders = group.candidates.iter().filter(|s| s.holds);
     let proxy = holders.find_map(|s| s.proxy.clone());
-    let broken = broken || proxy.as_ref().is_some_and(refuses_clients);
+    let broken = has_lost_address(group) || proxy.as_ref().is_some_and(refuses_clients);
     let maintenance = status.maintenance(&group.name).is_some();
     let failing_check = failing_check(group);
     let unfit = group.candidates.iter().any(|s| s.holds && s.priority == Some(Priority::LEAST));
+
     let voting = group.lease.as_ref().and(status.voting.as_ref());
     let decides_alone = voting.and_then(|voting| voting.decides_alone.clone());
     let voters = voting.iter().flat_map(|voting| &voting.voters);
     let overdue = voters.filter(|v| v.alive && v.settled && is_overdue(status, v)).count();
-    let may_fail = group.may_fail.map(|count| count.saturating_sub(overdue));
+    let is_flawed = has_flawed_backup(status, group);
+    let may_fail =
+        group.may_fail.map(|count| if is_flawed { 0 } else { count.saturating_sub(overdue) });
     // Two leased hosts can never lose one. That is by design, so it is no warning.
     let exposed =
         may_fail == Some(0) && (!is_whole || overdue > 0 || maintenance || decides_alone.is_some());
-    let is_lost =
-        |c: &Condition| c.name == Name::AddressUnanswered && c.severity == Severity::Error;
-    let broken = broken || group.conditions.iter().any(is_lost);
+
+    let mut without_servers = group.conditions.iter().filter(|c| c.name == Name::NoServerUp);
+    let lacks_servers = without_servers.any(|c| is_about_holder(status, group, c));
     let second_holder = second_holder(group);
     let attached = group.attach.as_ref().and_then(|attach| attach.attached);
     let is_wrong =
         broken || attached == Some(false) || failing_check.is_some() || second_holder.is_some();
-    let state = if group.active.is_none() || is_wrong {
+    let state = if group.active.is_none() || is_wrong || lacks_servers {
         State::NotServed
     } else if unfit || exposed {
         State::Warning
     } else {
         State::Ok
     };
+
     let reason = group.moved.as_ref().filter(|m| m.cause != Cause::Resumed).map(Move::words);
     Group {
         name: group.name.clone(),
@@ -89,6 +118,7 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
         second_holder,
         proxy,
         failing_check,
+        lacks_servers,
         unanswered: unanswered(group, broken),
         since: group.served_since.map(|since| now.at(since)),
         reason,

@@ -26,6 +26,11 @@ pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
             "{name} is NOT ATTACHED: {holder} holds it, but the cloud has not followed"
         );
     }
+    if group.lacks_servers {
+        return format!(
+            "{name} is on {holder}, but CLIENTS GET ERRORS: no server behind HAProxy is up"
+        );
+    }
     if let Some(check) = &group.failing_check {
         let why = if group.maintenance {
             "nothing moves under maintenance"

@@ -116,6 +116,9 @@ pub struct Group {
     pub proxy: Option<Reported<ProxyState>>,
     /// The check that fails on that host, so that clients probably get errors; null if none does.
     pub failing_check: Option<String>,
+    /// Whether HAProxy has no server up on that host.
+    #[serde(default)]
+    pub lacks_servers: bool,
     /// The backups that ask for its addresses as a client does, if none of them gets an answer.
     #[serde(default)]
     pub unanswered: Vec<String>,

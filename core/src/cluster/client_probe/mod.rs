@@ -17,9 +17,11 @@
 //! | `layout` | which networks there are, and where this host stands on them |
 //! | `reports` | what the other nodes find, and when they agree |
 //! | `standing` | when this host is unfit, and when it may preempt |
+//! | `comparison` | whether the proxy's ports are open on all nodes alike |
 //! | `status` | what operators see |
 
 mod address;
+mod comparison;
 mod layout;
 mod lookout;
 mod network;
@@ -34,6 +36,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::cluster::holders::Holders;
+use crate::cluster::peer_health::PeerHealth;
 use crate::group::pair::Surroundings;
 use crate::host::Host;
 use crate::links::arp::ArpBudget;
@@ -46,6 +49,7 @@ use crate::types::{GroupId, IfIndex, Instant, VoterIx};
 use crate::wire::peer::client_probe::{Presence, ProbeReport};
 use crate::wire::peer::{Entry, Message, Payload};
 
+use comparison::Comparison;
 use layout::Footing;
 use lookout::Lookout;
 use network::Network;
@@ -71,6 +75,7 @@ type Networks = BTreeMap<IfIndex, Network>;
 struct GroupProbe {
     lookout: Lookout,
     standing: Standing,
+    comparison: Comparison,
     /// The interfaces of its addresses.
     interfaces: BTreeSet<IfIndex>,
     round_at: Option<Instant>,
@@ -127,6 +132,13 @@ impl ClientProbe {
                 } else if let Some(network) = self.networks.get_mut(&ifindex) {
                     self.has_news |= network.answer(now, ip, answer);
                 }
+                self.record_reply(ip, answer);
+            }
+            ProbeEvent::ProxyPorts(all) => {
+                for (id, probe) in &mut self.groups {
+                    let ports = host.groups().get(id).and_then(|group| all.get(&group.config.name));
+                    probe.comparison.set_own_ports(ports.map_or(&[], Vec::as_slice));
+                }
             }
             ProbeEvent::Ports(ports) => {
                 self.groups.values_mut().for_each(|group| group.lookout.set_listening(&ports));
@@ -161,6 +173,7 @@ impl ClientProbe {
             let mut group = before.remove(id).unwrap_or_else(|| GroupProbe {
                 lookout: Lookout::new(name_hash(&config.name), port),
                 standing: Standing::default(),
+                comparison: Comparison::default(),
                 interfaces: BTreeSet::new(),
                 round_at: None,
                 holder_since: None,
@@ -208,6 +221,8 @@ impl ClientProbe {
             if let Payload::ClientProbe(report) = entry.payload {
                 self.has_news |=
                     self.reports.add(now, &node.name, report) && self.started.is_some();
+            } else if let Payload::Notice(notice) = entry.payload {
+                self.receive_replies(host, now, &node.name, notice);
             }
         }
     }
@@ -254,6 +269,7 @@ impl ClientProbe {
         &mut self,
         host: &mut Host,
         kernel: &Kernel,
+        health: &PeerHealth,
         now: Instant,
         arp: &mut ArpBudget,
         out: &mut Vec<Action>,
@@ -268,6 +284,7 @@ impl ClientProbe {
         let is_round = now >= self.round_at;
         if is_round {
             self.begin_round(host, kernel, now);
+            self.compare_ports(host, health, now, out);
         }
         let footings = self.ask_machines((host, kernel), now, is_round, arp, out);
         let due = |group: &GroupProbe| group.round_at.into_iter().chain(group.lookout.deadline());

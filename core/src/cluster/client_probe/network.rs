@@ -125,6 +125,12 @@ impl Network {
         Some(Action::ProbeIp(self.index, Packet { source, target, mac, port }))
     }
 
+    /// Sends a TCP SYN to the own address of the host with this name.
+    pub(super) fn connect_to(&self, name: u64, port: u16) -> Option<Action> {
+        let host = self.host(name)?;
+        self.packet(host.ip, host.mac?, Some(port))
+    }
+
     // ---- who is asked ----
 
     /// Sets the other hosts of the configuration on this network: the hash of each name, with its
@@ -307,6 +313,11 @@ impl Network {
 
     fn host(&self, name: u64) -> Option<&Machine> {
         self.machines.iter().find(|machine| machine.name == Some(name))
+    }
+
+    /// The hash of the name of the host with this address.
+    pub(super) fn host_at(&self, ip: IpAddr) -> Option<u64> {
+        self.machines.iter().find(|machine| machine.ip == ip)?.name
     }
 
     /// The hardware address of the host with this name.

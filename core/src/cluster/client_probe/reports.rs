@@ -59,6 +59,11 @@ impl Reports {
         known.and_then(|known| known.heard).is_some_and(|(_, last)| now > last + PATIENCE)
     }
 
+    pub(super) fn is_heard(&self, now: Instant, node: &str) -> bool {
+        let heard = self.0.get(node).and_then(|known| known.heard);
+        heard.is_some_and(|(_, last)| now <= last + LIFETIME)
+    }
+
     /// A message of a node has arrived. Returns whether the node was silent until now.
     pub(super) fn hear(&mut self, now: Instant, node: &str) -> bool {
         match self.0.get_mut(node).and_then(|known| known.heard.as_mut()) {

@@ -4,8 +4,8 @@ use crate::group::{Group, Hold};
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::model::message::{self, Outcome, Probe};
-use crate::model::status::{Condition, GroupStatus, ProbeStatus};
-use crate::types::Instant;
+use crate::model::status::{CandidateStatus, Condition, GroupStatus, ProbeStatus};
+use crate::types::{Instant, Priority};
 use crate::wire::peer::client_probe::Finding;
 
 use super::ClientProbe;
@@ -52,6 +52,38 @@ impl ClientProbe {
         }
         let virtual_mac = config.groups.iter().any(|g| g.name == status.name && g.virtual_mac);
         status.conditions.extend(unanswered(&all, holder, port, config.has_channel(), virtual_mac));
+        let closed = self.closed_ports(now, status);
+        status.conditions.extend(closed);
+    }
+
+    /// One condition for each node on which ports of the proxy are closed, unless it is known not to serve.
+    fn closed_ports(&self, now: Instant, status: &GroupStatus) -> Vec<Condition> {
+        let group = name_hash(&status.name);
+        let Some(probe) = self.groups.values().find(|probe| probe.lookout.group() == group) else {
+            return Vec::new();
+        };
+
+        let condition = |candidate: &CandidateStatus| {
+            let node = name_hash(&candidate.node);
+            let own: Vec<_> =
+                probe.comparison.confirmed(now).filter(|((of, _), _)| *of == node).collect();
+            let (_, first) = own.first()?;
+            let better =
+                status.candidates.iter().find(|other| name_hash(&other.node) == first.better)?;
+
+            let fact = Probe::PortsClosed {
+                node: &candidate.node,
+                ports: own.iter().map(|((_, port), _)| *port).collect(),
+                reply: first.reply,
+                open_on: &better.node,
+                holds: candidate.holds,
+            };
+            Some(Condition::new(first.since, fact))
+        };
+        let seems_able = |node: &&CandidateStatus| {
+            node.priority > Some(Priority::LEAST) || node.is_ready_backup || node.awaits_role
+        };
+        status.candidates.iter().filter(seems_able).filter_map(condition).collect()
     }
 
     /// Whether this host asks, or learns what the others find.

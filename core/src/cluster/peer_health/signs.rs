@@ -59,6 +59,19 @@ impl PeerHealth {
         found
     }
 
+    /// Since when the HAProxy of a node has had no server up.
+    pub(crate) fn without_servers(
+        &self,
+        now: Instant,
+        node: VoterIx,
+        group: &Group,
+    ) -> Option<Instant> {
+        let mut checks = group.health.checks().iter();
+        let found =
+            checks.find_map(|check| self.failure(now, node, &format!("{SERVERS}{}", check.name)));
+        found.map(|(_, since)| since)
+    }
+
     /// What a node has found about its full proxy, and since when.
     pub(crate) fn full_proxy(
         &self,

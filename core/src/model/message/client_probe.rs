@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use super::{Name, Words, error, info, warn};
 use crate::wire::peer::client_probe::{Finding, Reach, Sighting};
+use crate::wire::peer::notice::Reply;
 
 /// A finding of the client probe.
 pub(crate) enum Probe<'a> {
@@ -20,6 +21,14 @@ pub(crate) enum Probe<'a> {
     Unreachable {
         why: &'a str,
         virtual_mac: bool,
+    },
+    /// Ports of the proxy that reply worse on `node` than on `open_on`.
+    PortsClosed {
+        node: &'a str,
+        ports: Vec<u16>,
+        reply: Reply,
+        open_on: &'a str,
+        holds: bool,
     },
     InDoubt,
     Unheard {
@@ -56,6 +65,9 @@ impl From<Probe<'_>> for Words {
                     mac_advice(virtual_mac)
                 ),
             ),
+            Probe::PortsClosed { node, ports, reply, open_on, holds } => {
+                ports_closed(node, &ports, reply, open_on, holds).about(node)
+            }
             Probe::InDoubt => info(
                 Name::PreemptionWaits,
                 "this host does not take the addresses back by itself, because they did not answer \
@@ -67,6 +79,24 @@ impl From<Probe<'_>> for Words {
             ),
         }
     }
+}
+
+fn ports_closed(node: &str, ports: &[u16], reply: Reply, open_on: &str, holds: bool) -> Words {
+    let noun = if ports.len() == 1 { "port" } else { "ports" };
+    let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
+    let effect = if holds {
+        "Clients probably cannot connect there, and nothing moves for that".to_owned()
+    } else {
+        format!("If {node} takes over, clients cannot connect there")
+    };
+    let suspect = if reply == Reply::Nothing { "firewall" } else { "proxy configuration" };
+
+    warn(
+        Name::PortClosed,
+        format!("TCP {noun} {ports} can be reached on {open_on}, but not on {node}"),
+        effect,
+        format!("Compare the {suspect} of {node} with that of {open_on}"),
+    )
 }
 
 fn unanswered(

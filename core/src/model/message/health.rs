@@ -80,7 +80,7 @@ pub(crate) enum Fitness<'a> {
     NotReplaced { why: &'a str },
     MovesPaused { group: &'a str, pause: Duration },
     ProxyFull { node: Option<&'a str>, found: &'a str, proxy: Option<&'a config::Proxy> },
-    NoServerUp,
+    NoServerUp { node: Option<&'a str> },
     Fit { after: Duration },
     Recovering { left: Duration, relapses: u32, preempt: bool },
     KeptTogether { why: &'a str },
@@ -121,12 +121,13 @@ impl From<Fitness<'_>> for Words {
             ),
             Fitness::MovesPaused { group, pause } => moves_paused(group, pause),
             Fitness::ProxyFull { node, found, proxy } => proxy_full(node, found, proxy),
-            Fitness::NoServerUp => warn(
+            Fitness::NoServerUp { node } => warn(
                 Name::NoServerUp,
-                "none of HAProxy's servers is up on this host",
+                format!("none of HAProxy's servers is up on {}", node.unwrap_or("this host")),
                 "Its clients get errors. The address moves only to a host that has a server",
-                "Repair the servers, or the network between them and this host",
-            ),
+                "Repair the servers, or the network between them and the proxy",
+            )
+            .about(node),
             Fitness::Fit { after } => info(
                 Name::Fit,
                 format!("this host can serve again after {}", format_duration(after)),

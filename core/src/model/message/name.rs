@@ -45,6 +45,7 @@ names! {
     PeerReturned = "peer-returned",
     PeerStopped = "peer-stopped",
     NeverHeardPeer = "never-heard-peer",
+    NoDefaultRoute = "no-default-route",
     Netlink = "netlink",
     // Pairs
     PeerSilent = "peer-silent",
@@ -68,6 +69,7 @@ names! {
     AddressListDiffers = "address-list-differs",
     IntervalDiffers = "interval-differs",
     NoLinkLocalFirst = "no-link-local-first",
+    AddressNotHeld = "address-not-held",
     AddressAdded = "address-added",
     AddressConflict = "address-conflict",
     // Dropped packets
@@ -89,6 +91,7 @@ names! {
     // The client probe
     AddressUnanswered = "address-unanswered",
     CutOffFromClients = "cut-off-from-clients",
+    PortClosed = "port-closed",
     PreemptionWaits = "preemption-waits",
     // Routes and policy rules
     RouteRefused = "route-refused",
@@ -149,6 +152,9 @@ names! {
     HttpUnavailable = "http-unavailable",
     HookFailed = "hook-failed",
     HookBehind = "hook-behind",
+    Verdict = "verdict",
+    Alert = "alert",
+    AlertUndelivered = "alert-undelivered",
     StopTimedOut = "stop-timed-out",
     // The lease
     NobodyServes = "nobody-serves",

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{APPLY_FILE, Name, Words, info, warn};
+use super::{APPLY_FILE, Name, Words, error, info, warn};
 
 const ONLY_VRRP: &str =
     "The hosts fall back to plain VRRP, and both serve if VRRP is filtered, too";
@@ -16,6 +16,7 @@ pub(crate) enum Pair<'a> {
     AdvertsFiltered { sender: &'a str, from: IpAddr, receiver: &'a str, has_ipv6: bool },
     Plain(&'a str),
     FileDiffers(&'a str),
+    NotHeld { holder: &'a str, address: IpAddr },
     BothServe(&'a str),
     GaveWay(&'a str),
 }
@@ -76,6 +77,7 @@ impl From<Pair<'_>> for Words {
                 "Each host follows its own file, so a failover may change what clients get",
                 APPLY_FILE,
             ),
+            Pair::NotHeld { holder, address } => not_held(holder, address),
             Pair::BothServe(node) => warn(Name::AddressConflict, format!("{node} and this host both answer for the addresses"),
 "New clients reach either one, until the hosts hear each other", "If this lasts, run `vipctl doctor` on both"),
 Pair::GaveWay(node) => info(
@@ -84,6 +86,11 @@ Pair::GaveWay(node) => info(
             ),
         }
     }
+}
+
+fn not_held(holder: &str, address: IpAddr) -> Words {
+    let what = format!("{holder} holds the group, but its file does not have {address}");
+    error(Name::AddressNotHeld, what, "Clients of that address get no answer", APPLY_FILE)
 }
 
 fn adverts_filtered(sender: &str, from: IpAddr, receiver: &str, has_ipv6: bool) -> Words {

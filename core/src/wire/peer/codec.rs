@@ -37,6 +37,7 @@
 //! 31 pair           see `pair`
 //! 32 drain          see `drain`
 //! 33 intent         see `intent`
+//! 34 notice         see `notice`
 //! 14 stopped, 19 drill, 21 lend, 22 borrowed, 26 restarting, 29 long restarts   nothing
 //! ```
 //!
@@ -57,7 +58,7 @@ use std::time::Duration;
 use super::power::{PowerGoal, Wanted};
 use super::{
     Addresses, Denial, Entry, Head, Message, Payload, Report, Unresolved, client_probe, decisions,
-    drain, health, intent, moved, pair,
+    drain, health, intent, moved, notice, pair,
 };
 use crate::types::{Digest, GateId, Instant, ListId, Priority, VoterIx, Voters};
 
@@ -105,6 +106,7 @@ const HICCUP: u8 = 30;
 const PAIR: u8 = 31;
 const DRAIN: u8 = 32;
 const INTENT: u8 = 33;
+const NOTICE: u8 = 34;
 
 /// This bit of the kind says that the request id is that of the entry before.
 const SAME_REQUEST: u8 = 0x80;
@@ -295,6 +297,7 @@ fn put_payload(payload: &Payload, last: &mut Option<RequestId>, out: &mut Vec<u8
         Payload::Pair(entry) => put_pair(&entry, out),
         Payload::Drain(entry) => put_drain(&entry, out),
         Payload::Intent(intent) => put_intent(&intent, out),
+        Payload::Notice(entry) => put_notice(&entry, out),
         Payload::ListQuery => out.push(LIST_QUERY),
         Payload::Addresses(some) => put_addresses(&some, out),
         Payload::Unresolved(unresolved) => {
@@ -355,6 +358,11 @@ fn put_drain(entry: &drain::DrainEntry, out: &mut Vec<u8>) {
 fn put_intent(entry: &intent::Intent, out: &mut Vec<u8>) {
     out.push(INTENT);
     intent::put(entry, out);
+}
+
+fn put_notice(entry: &notice::NoticeEntry, out: &mut Vec<u8>) {
+    out.push(NOTICE);
+    notice::put(entry, out);
 }
 
 fn put_pair(entry: &pair::PairEntry, out: &mut Vec<u8>) {
@@ -631,6 +639,7 @@ impl Input<'_> {
             PAIR => Payload::Pair(pair::take(self)?),
             DRAIN => Payload::Drain(drain::take(self)?),
             INTENT => Payload::Intent(intent::take(self)?),
+            NOTICE => Payload::Notice(notice::take(self)?),
             _ => return Err(Malformed::Kind(kind)),
         };
         Ok(Entry { list, payload })
@@ -839,6 +848,7 @@ mod tests {
             pair::tests::pair_entry().prop_map(Payload::Pair),
             drain::tests::drain_entry().prop_map(Payload::Drain),
             intent::tests::intent().prop_map(Payload::Intent),
+            notice::tests::notice().prop_map(Payload::Notice),
             client_probe::tests::probe_report().prop_map(Payload::ClientProbe),
             failed().prop_map(Payload::ProxyHealth),
             looked().prop_map(Payload::CheckHealth),

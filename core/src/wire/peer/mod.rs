@@ -12,6 +12,7 @@
 //! * [`moved`]: why a group moved.
 //! * [`pair`]: the state of a group without a lease.
 //! * [`intent`]: what the holder needs to decide on a handover.
+//! * [`notice`]: what is only shown or reported to people.
 //! * [`drain`]: a graceful move.
 //! * [`record`]: who votes.
 //! * [`channel`]: authenticates datagrams, and drops old and repeated ones.
@@ -31,6 +32,7 @@ pub mod intent;
 pub mod keys;
 mod link;
 pub mod moved;
+pub mod notice;
 mod numbers;
 pub mod pair;
 pub mod power;
@@ -242,6 +244,8 @@ pub enum Payload {
     Drain(drain::DrainEntry),
     /// About the next handover of a group, which is named inside.
     Intent(intent::Intent),
+    /// Something that the receiver only shows or reports to people.
+    Notice(notice::NoticeEntry),
 }
 
 /// Some of the addresses of a list. A voter that has received all of them knows the list, because

@@ -74,6 +74,7 @@ impl Message {
                 | Payload::Pair(_)
                 | Payload::Drain(_)
                 | Payload::Intent(_)
+                | Payload::Notice(_)
                 | Payload::FencingTurn { .. } => {}
             }
         }
