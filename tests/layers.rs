@@ -46,7 +46,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "core/src",
         "types wire config health votes model verdict lease links group host network voting fencing cluster \
-         attach bgp report node requests rollout audit hook connections",
+         attach bgp report node requests rollout audit hook monitor connections",
     ),
     ("core/src/wire", "peer bgp"),
     ("core/src/config", "sections walk rules"),

@@ -35,7 +35,7 @@
 //! the lease.
 //!
 //! A witness is a [`Node`] without groups: only its lease runs. [`requests`], [`rollout`],
-//! [`connections`], [`hook`] and [`audit`] are pure, too, but the daemon runs them beside the node.
+//! [`connections`], [`hook`], [`monitor`] and [`audit`] are pure, too, but the daemon runs them beside the node.
 
 mod attach;
 pub mod audit;
@@ -51,6 +51,7 @@ pub mod host;
 pub mod lease;
 mod links;
 pub mod model;
+pub mod monitor;
 pub mod network;
 mod node;
 pub mod report;

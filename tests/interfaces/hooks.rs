@@ -17,6 +17,7 @@ use crate::kit::{parse, rig};
 const CONTEXT: CallContext<'_> = CallContext {
     cluster: "lb",
     node: "hap1",
+    address: Some("192.0.2.85"),
     node_number: 1,
     time: "2026-01-02T03:04:05Z",
     clock: "03:04:05.000006",

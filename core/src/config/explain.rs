@@ -299,8 +299,9 @@ fn hook(hook: &Hook) -> String {
         (HookKind::Run { .. }, Style::Pacemaker) => "as a Pacemaker alert agent",
     };
     let groups = if hook.groups.is_empty() { "every group".into() } else { hook.groups.join(", ") };
+    let alerts = if hook.on == [super::On::Alert] { "alerts about " } else { "" };
     format!(
-        "hook {}: {} is called for {groups} {input}, for at most {}{}",
+        "hook {}: {} is called for {alerts}{groups} {input}, for at most {}{}",
         hook.name,
         hook.what.target(),
         show(hook.timeout),

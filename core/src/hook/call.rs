@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use crate::config::{Hook, HookKind, Style};
-use crate::model::status::Severity;
+use crate::model::status::{Name, Severity};
 
 use super::{EventKind, Fencing, HookEvent, State};
 
@@ -19,6 +19,8 @@ pub struct CallContext<'a> {
     pub node: &'a str,
     /// This node's number, from 1.
     pub node_number: usize,
+    /// The first virtual address of the event's group.
+    pub address: Option<&'a str>,
     /// The wall clock in RFC 3339 format.
     pub time: &'a str,
     /// The time of day with microseconds.
@@ -114,13 +116,14 @@ fn facts<'a>(hook: &'a Hook, event: &'a HookEvent, context: &CallContext<'a>) ->
             ("severity", Some(severity(note.severity))),
             ("reason", Some(&note.text)),
             ("time", Some(context.time)),
+            ("address", context.address),
         ],
         priority: event.priority.map(|priority| priority.0),
     }
 }
 
 struct Facts<'a> {
-    texts: [(&'static str, Option<&'a str>); 10],
+    texts: [(&'static str, Option<&'a str>); 11],
     priority: Option<u8>,
 }
 
@@ -129,7 +132,31 @@ fn object(hook: &Hook, event: &HookEvent, context: &CallContext<'_>) -> Value {
     let mut all: Map<_, _> =
         facts.texts.iter().map(|(name, text)| ((*name).to_owned(), json!(text))).collect();
     all.insert("priority".to_owned(), json!(facts.priority));
+    all.insert("text".to_owned(), json!(for_chat(&text(event, context))));
     Value::Object(all)
+}
+
+/// The event for somebody who sees nothing else of it.
+fn text(event: &HookEvent, context: &CallContext<'_>) -> String {
+    let (node, reason) = (context.node, &event.note.text);
+    let mut group = event.note.group.as_deref().unwrap_or(context.cluster).to_owned();
+    group.extend(context.address.map(|address| format!(" {address}")));
+
+    let verb = match event.what {
+        _ if event.note.kind == Name::Alert => return reason.clone(),
+        EventKind::State { now: State::Active, .. } => "now has",
+        EventKind::State { now: State::Backup, .. } => "is now a backup for",
+        EventKind::State { now: State::Fault, .. } => "cannot serve",
+        EventKind::State { now: State::Stop, .. } => "no longer takes part in",
+        EventKind::Fencing(_) | EventKind::Peer { .. } | EventKind::Other => "reports on",
+    };
+    format!("{node} {verb} {group}: {reason}")
+}
+
+/// Keeps a chat from taking a part of the text for a link or a mention.
+fn for_chat(text: &str) -> String {
+    let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    escaped.replace(" @", " @\u{200b}").replace("](", "] (")
 }
 
 fn variables(
@@ -137,7 +164,7 @@ fn variables(
     event: &HookEvent,
     context: &CallContext<'_>,
 ) -> Vec<(&'static str, String)> {
-    const NAMES: [&str; 10] = [
+    const NAMES: [&str; 11] = [
         "VIPD_HOOK",
         "VIPD_CLUSTER",
         "VIPD_NODE",
@@ -148,6 +175,7 @@ fn variables(
         "VIPD_SEVERITY",
         "VIPD_REASON",
         "VIPD_TIME",
+        "VIPD_ADDRESS",
     ];
     let facts = facts(hook, event, context);
     let texts = NAMES.into_iter().zip(facts.texts);
@@ -155,6 +183,7 @@ fn variables(
         texts.map(|(name, (_, text))| (name, text.unwrap_or_default().to_owned())).collect();
     let priority = facts.priority.map_or_else(String::new, |p| p.to_string());
     all.push(("VIPD_PRIORITY", priority));
+    all.push(("VIPD_TEXT", text(event, context)));
     all
 }
 

@@ -13,6 +13,7 @@
 pub mod call;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use crate::config::{Config, Hook, On};
 use crate::model::message::{self, Name};
@@ -126,9 +127,13 @@ impl HookEvent {
             EventKind::Other if self.note.kind == Name::HolderFailing => On::Failing,
             EventKind::Other => On::Any,
         };
-        let of = |group: &String| hook.groups.is_empty() || hook.groups.contains(group);
         (hook.on.contains(&on) || hook.on.contains(&On::Any))
-            && self.note.group.as_ref().is_none_or(of)
+            && self.note.group.as_ref().is_none_or(|group| hook.is_about(group))
+    }
+
+    /// An alert. It passes no queue of events.
+    pub fn alert(note: Note) -> Self {
+        Self { what: EventKind::Other, note, priority: None }
     }
 
     /// An event to test a hook with.
@@ -153,6 +158,8 @@ pub struct HookStates {
 struct GroupState {
     /// This node's priority; `None` once the group has left the configuration.
     priority: Option<Priority>,
+    /// Its first virtual address.
+    address: Option<IpAddr>,
     role: Option<State>,
     unfit: bool,
     reported: Option<State>,
@@ -177,6 +184,8 @@ impl HookStates {
         for group in &config.groups {
             let state = self.groups.entry(group.name.clone()).or_default();
             state.priority = group.priorities.get(me).copied();
+            state.address =
+                group.addresses.iter().find(|address| !address.derived).map(|address| address.ip);
         }
         // A removed group still gets its `stop`.
         self.groups.retain(|_, state| {
@@ -188,6 +197,11 @@ impl HookStates {
     /// This node's priority in `group`.
     pub fn priority(&self, group: &str) -> Option<Priority> {
         self.groups.get(group)?.priority
+    }
+
+    /// The first virtual address of `group`.
+    pub fn address(&self, group: &str) -> Option<IpAddr> {
+        self.groups.get(group)?.address
     }
 
     /// Any group of the configuration.
@@ -206,7 +220,7 @@ impl HookStates {
         let fencing = |progress| other(EventKind::Fencing(progress));
         match kind {
             // The failure of a hook must not call a hook, which may fail in turn.
-            Name::HookFailed | Name::HookBehind => return None,
+            Name::HookFailed | Name::HookBehind | Name::AlertUndelivered => return None,
             Name::FenceStarted => return fencing(Fencing::Started),
             Name::FenceDone | Name::FenceConfirmed => return fencing(Fencing::Done),
             Name::FenceFailed => return fencing(Fencing::Failed),

@@ -131,6 +131,7 @@ fn a_hook_gets_only_the_events_and_groups_it_asks_for() {
 const SCENE: CallContext<'_> = CallContext {
     cluster: "lb",
     node: "hap1",
+    address: Some("192.0.2.85"),
     node_number: 1,
     time: "2026-11-24T18:00:00.5Z",
     clock: "18:00:00.500000",

@@ -73,6 +73,21 @@ pub struct Move {
 }
 
 impl Move {
+    /// Whether a failure has caused it, and not an operator or the configuration.
+    pub(crate) fn is_failover(&self) -> bool {
+        let is_failure = matches!(
+            self.cause,
+            Cause::HostSilent
+                | Cause::DaemonSilent
+                | Cause::Fenced
+                | Cause::Unfit
+                | Cause::Health
+                | Cause::LeaseLost
+                | Cause::RestartFailed
+        );
+        is_failure && self.from.as_ref() != Some(&self.to)
+    }
+
     /// The move as a sentence.
     pub fn words(&self) -> String {
         let words = describe_move(&self.to, self.from.as_deref(), self.cause, &self.detail);

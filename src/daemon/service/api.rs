@@ -33,6 +33,7 @@ impl Backend for Service {
         self.fencing.complete(&mut status);
         self.clients.complete(&mut status);
         self.checks.complete(&mut status);
+        self.monitoring.complete(&mut status);
         Ok(status)
     }
 

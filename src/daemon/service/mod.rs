@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::api::server::Server;
-use crate::api::web;
+use crate::api::{Backend as _, web};
 use crate::core::rollout::Rollout;
 use crate::daemon::mailbox::client_events::ClientEvent;
 use crate::daemon::mailbox::inbox::{self, ANSWER};
@@ -22,10 +22,11 @@ use crate::daemon::state::files::NodeFiles;
 use crate::daemon::tasks::checks::Checks;
 use crate::daemon::tasks::connections::ClientConnections;
 use crate::daemon::tasks::fencing::Fencing;
+use crate::daemon::tasks::monitoring::Monitoring;
 use crate::daemon::tasks::reload::Reloader;
 use crate::daemon::tasks::shared::Shared;
 use crate::daemon::tasks::work::{End, Work};
-use crate::daemon::tasks::{clocks, ending, late_gate, watchdog};
+use crate::daemon::tasks::{clocks, ending, late_gate, lookups, watchdog};
 use crate::io::net::vrf::Vrfs;
 use crate::io::system::notify;
 
@@ -39,6 +40,7 @@ struct Service {
     rollout: Arc<NodeRollout>,
     clients: Arc<ClientConnections>,
     listen_error: Arc<web::ListenFailure>,
+    monitoring: Arc<Monitoring>,
 }
 
 impl Service {
@@ -53,7 +55,34 @@ impl Service {
         let rollout = Arc::new(Rollout::new(ThisNode::new(shared.clone(), reloader.clone(), vrfs)));
         let (clients, listen_error) =
             (ClientConnections::new(shared.inbox.clone()), Arc::default());
-        Self { shared, files, checks, fencing, reloader, rollout, clients, listen_error }
+        let monitoring = Monitoring::open(shared.options.runtime_dir.join("monitor"));
+        Self {
+            shared,
+            files,
+            checks,
+            fencing,
+            reloader,
+            rollout,
+            clients,
+            listen_error,
+            monitoring,
+        }
+    }
+
+    /// Shows the monitor the same status that the API gives.
+    async fn monitor(self: Arc<Self>) {
+        let Shared { node, events, inbox, .. } = &*self.shared;
+        // A host that is being stopped has nothing more to say.
+        while !notify::is_stopping() {
+            let config = self.shared.config();
+            self.monitoring.check_default_routes(&config);
+            if let Ok(status) = self.status().await {
+                for note in self.monitoring.look(&config, &status, &events.hooks, inbox).await {
+                    events.note(note);
+                }
+            }
+            Monitoring::wait(&config, node).await;
+        }
     }
 
     /// Starts the tasks that run as long as vipd does.
@@ -79,6 +108,8 @@ impl Service {
         tasks.spawn(files.clone().watch(shared.inbox.clone()));
         tasks.spawn(late_gate::retry(shared.clone(), files.clone(), reloader.clone()));
         tasks.spawn(listener::serve(self.rollout.clone()));
+        tasks.spawn(lookups::follow_proxy_ports(shared.clone()));
+        tasks.spawn(self.clone().monitor());
         let this = self.clone();
         tasks.spawn(async move {
             let has_lease = || this.shared.config().needs_lease();

@@ -18,7 +18,9 @@ use crate::config::{Config, Hook, HookKind};
 use crate::core::hook::call::{Call, CallContext, call};
 use crate::core::hook::{HookEvent, HookStates, State};
 use crate::core::model::message;
-use crate::core::model::status::{Condition, HookCall, HookStatus, Note};
+use crate::core::model::status::{Condition, HookCall, HookStatus, Name, Note};
+use crate::core::monitor;
+use crate::core::verdict::Now;
 use crate::daemon::setup::load::private;
 use crate::io::hook::{self, Outcome, Post, Script};
 use crate::io::process::root::list::List;
@@ -150,6 +152,29 @@ impl Hooks {
         }
     }
 
+    /// The hooks that this host calls.
+    pub(crate) fn all(&self) -> Arc<[Hook]> {
+        Arc::clone(&self.0.lock().hooks)
+    }
+
+    /// Makes one attempt to deliver an alert, beside all queues.
+    ///
+    /// # Errors
+    /// Why it failed. Reporting that is left to the monitor, which tries again.
+    pub(crate) async fn deliver(&self, hook: &Hook, alert: Note) -> Result<(), String> {
+        let raised = Now { boot: clock::now(), wall: Timestamp::now() }.at(alert.at);
+        let event = HookEvent::alert(alert);
+        let call = self.0.call(hook, &event, raised, hook.timeout).await;
+
+        match call.ok_or("the hook was removed")? {
+            HookCall { failed: None, .. } => Ok(()),
+            HookCall { failed: Some(why), output, .. } => match output.lines().next_back() {
+                Some(last_line) => Err(format!("{why} ({last_line:.200})")),
+                None => Err(why),
+            },
+        }
+    }
+
     /// Runs the last calls when vipd ends, for a limited time.
     pub(crate) async fn end(&self) {
         {
@@ -209,7 +234,12 @@ impl Hooks {
             let priority = priority.ok_or_else(|| {
                 format!("there is no group {group}; `vipctl status` lists the groups")
             })?;
-            (hook.clone(), HookEvent::sample(clock::now(), &group, priority, state))
+            let event = if hook.gets_alerts() {
+                HookEvent::alert(monitor::test_alert(clock::now(), &self.0.node, &group))
+            } else {
+                HookEvent::sample(clock::now(), &group, priority, state)
+            };
+            (hook.clone(), event)
         };
         // The API answers within this time.
         let limit = hook.timeout.min(LONGEST_WAIT);
@@ -338,16 +368,18 @@ impl Shared {
     }
 
     fn prepare(&self, hook: &Hook, event: &HookEvent, at: Timestamp) -> Option<Call> {
-        let (cluster, me, sequence) = {
+        let (cluster, me, sequence, address) = {
             let mut all = self.lock();
             all.calls += 1;
-            (all.cluster.clone(), all.me, all.calls)
+            let address = event.note.group.as_ref().and_then(|group| all.states.address(group));
+            (all.cluster.clone(), all.me, all.calls, address.map(|ip| ip.to_string()))
         };
         let local = at.to_zoned(jiff::tz::TimeZone::system());
         let context = CallContext {
             cluster: &cluster,
             node: &self.node,
             node_number: me + 1,
+            address: address.as_deref(),
             time: &at.to_string(),
             clock: &local.strftime("%H:%M:%S.%6f").to_string(),
             epoch: at.as_second(),
@@ -379,9 +411,13 @@ impl Shared {
         let hook_stats = all.stats.get_mut(&hook.name)?;
         hook_stats.status.calls += u64::from(event.is_some());
         hook_stats.status.failures += u64::from(event.is_some() && last.failed.is_some());
+        hook_stats.status.last = Some(last.clone());
+        if last.failed.is_some() && last.kind == Name::Alert.as_str() {
+            return Some(last);
+        }
+
         hook_stats.failing_since =
             last.failed.as_ref().map(|_| hook_stats.failing_since.unwrap_or(last.at));
-        hook_stats.status.last = Some(last.clone());
         let status = hook_stats.status.clone();
         drop(all);
         if last.failed.is_some() {

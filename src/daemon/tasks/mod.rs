@@ -11,6 +11,7 @@ pub(crate) mod host_network;
 pub(crate) mod host_shutdown;
 pub(crate) mod late_gate;
 pub(crate) mod lookups;
+pub(crate) mod monitoring;
 pub(crate) mod moving;
 mod reach;
 pub(crate) mod reload;

@@ -11,7 +11,7 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollTimeout};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::api::{ReloadError, Unavailable};
-use crate::config::{Config, Member};
+use crate::config::{Config, HookKind, Member};
 use crate::core::Node;
 use crate::core::model::event::{Action, Event, Resume, Secrets};
 use crate::core::model::message;
@@ -29,6 +29,8 @@ use crate::daemon::state::file_on_disk::{FileOnDisk, Version};
 use crate::daemon::state::membership_file::MembershipFile;
 use crate::daemon::state::state_dir::{self, StateDir};
 use crate::daemon::state::vote_file::VoteFile;
+use crate::daemon::tasks::hooks::Hooks;
+use crate::daemon::tasks::monitoring::Monitoring;
 use crate::io::lock;
 use crate::io::net::port::Buffers;
 use crate::io::state::events::EventLog;
@@ -57,8 +59,11 @@ pub(super) struct Cluster {
     vote_file: VoteFile,
     /// The witness's own file, and the configuration in force.
     files: Mutex<(ThisWitness, Arc<Config>)>,
-    /// The lease in force. `files` may be locked for long.
-    patience: std::sync::Mutex<Duration>,
+    /// The configuration in force again, because `files` may be locked for long.
+    in_force: std::sync::Mutex<Arc<Config>>,
+    /// The witness's own file, with only the hooks that it calls.
+    for_alerts: std::sync::Mutex<Arc<Config>>,
+    monitoring: Arc<Monitoring>,
     /// Set while the file of the nodes does not have this witness.
     removed: std::sync::Mutex<Option<Condition>>,
 }
@@ -73,9 +78,11 @@ impl Cluster {
         let file = FileOnDisk::new(&loaded.path, Version::new(&loaded.config, Some(&loaded.keys)));
         let dir = options.state_dir.join(&name);
         let state = StateDir::open(&dir, options.cache_dir.as_deref(), state_dir::WITNESS);
+        let for_alerts = std::sync::Mutex::new(with_webhooks_only(&loaded.config));
+        let monitoring = Monitoring::open(options.runtime_dir.join(format!("monitor-{name}")));
         let witness = ThisWitness::new(loaded, &dir);
         let Loaded { config, me, keys, .. } = witness.choose();
-        let patience = std::sync::Mutex::new(config.lease.term);
+        let in_force = std::sync::Mutex::new(Arc::clone(&config));
         let files = Mutex::new((witness, Arc::clone(&config)));
         let outdated = options.runtime_dir.join(format!("record-outdated-{name}"));
         let (membership, stored) =
@@ -104,7 +111,9 @@ impl Cluster {
             membership,
             vote_file,
             files,
-            patience,
+            in_force,
+            for_alerts,
+            monitoring,
             removed,
         };
         Ok((this, thread))
@@ -112,11 +121,11 @@ impl Cluster {
 
     /// The longest pause that this cluster tolerates.
     pub(super) fn patience(&self) -> Duration {
-        *lock(&self.patience)
+        lock(&self.in_force).lease.term
     }
 
     /// Carries out the orders of the core thread and watches the files, until that thread ends.
-    pub(super) async fn serve(&self, events: &EventLog) {
+    pub(super) async fn serve(&self, events: &Arc<EventLog>) {
         let orders = async {
             let mut outbox = self.outbox.lock().await;
             while let Some(output) = outbox.recv().await {
@@ -132,9 +141,32 @@ impl Cluster {
             () = orders => {}
             () = self.file.watch() => {}
             () = self.follow_nodes() => {}
+            () = self.monitor(events) => {}
             () = self.state.watch() => {}
             () = self.membership.watch_disk() => {}
             () = self.vote_file.retry(&self.inbox) => {}
+        }
+    }
+
+    /// Logs the verdicts, and sends an alert if no node is left to do that. It never ends.
+    async fn monitor(&self, events: &Arc<EventLog>) {
+        let name = self.files.lock().await.0.own.name().to_owned();
+        let hooks = Hooks::new(Arc::clone(events), &name);
+        let mut configured = None;
+        loop {
+            let config = Arc::clone(&lock(&self.in_force));
+            Monitoring::wait(&config, &name).await;
+
+            let own = Arc::clone(&lock(&self.for_alerts));
+            if !configured.as_ref().is_some_and(|known| Arc::ptr_eq(known, &own)) {
+                hooks.configure(&own);
+                configured = Some(own);
+            }
+
+            let Ok(status) = self.status().await else { continue };
+            for note in self.monitoring.look(&config, &status, &hooks, &self.inbox).await {
+                events.append(Timestamp::now(), note);
+            }
         }
     }
 
@@ -180,6 +212,7 @@ impl Cluster {
         let chosen = on_disk(move || Ok(reader.choose())).await;
         let changes = self.switch(chosen.unwrap_or_else(|| loaded.clone()), in_force).await?;
         self.file.set_loaded(Version::new(&loaded.config, Some(&loaded.keys)));
+        *lock(&self.for_alerts) = with_webhooks_only(&loaded.config);
         *witness = next;
         Ok(changes)
     }
@@ -190,7 +223,7 @@ impl Cluster {
         in_force: &mut Arc<Config>,
     ) -> Result<Vec<String>, ReloadError> {
         let (vote_store, secrets) = (self.vote_file.renew(&config), Secrets::default());
-        *lock(&self.patience) = config.lease.term;
+        *lock(&self.in_force) = Arc::clone(&config);
         *in_force = Arc::clone(&config);
         let new = NewConfig { config, secrets, keys: Some(keys), vote_store, text: String::new() };
         let changes = self.inbox.ask(|to| Input::Reload(Box::new(new), to)).await?;
@@ -208,8 +241,17 @@ impl Cluster {
         status.conditions.extend(self.membership.conditions());
         status.conditions.extend(self.state.conditions());
         status.conditions.extend(self.file.condition());
+        self.monitoring.complete(&mut status);
         Ok(status)
     }
+}
+
+/// A witness runs no script. It takes its hooks from no applied file either: with a `token-file`, one
+/// cluster could have it send out the key of another.
+fn with_webhooks_only(own: &Config) -> Arc<Config> {
+    let mut config = own.clone();
+    config.hooks.retain(|hook| matches!(hook.what, HookKind::Post { .. }) && hook.nodes.is_empty());
+    Arc::new(config)
 }
 
 /// A core thread without real time, and without the sockets that need privileges.

@@ -38,7 +38,7 @@ struct Service {
     options: Options,
     /// There is at least one.
     clusters: Vec<Cluster>,
-    events: EventLog,
+    events: Arc<EventLog>,
     /// One reload at a time: the files that were read last are those in force.
     reloading: tokio::sync::Mutex<()>,
     /// The files that cannot be used, and why.
@@ -74,7 +74,7 @@ pub(in crate::daemon) fn run(
         clusters.push(cluster);
     }
     let (reloading, bad) = (tokio::sync::Mutex::new(()), Mutex::new(bad));
-    let service = Arc::new(Service { options, clusters, events, reloading, bad });
+    let service = Arc::new(Service { options, clusters, events: events.into(), reloading, bad });
     let end = runtime.block_on(service.run(signals));
     restart_wanted.set(end == End::Again);
     Ok(end != End::Failed)

@@ -40,7 +40,15 @@ async fn exchange(what: Post) -> Result<Outcome, String> {
     let url = Url::of(&what.url)?;
     let tls = if url.is_secure() { Some(tls::Client::read(what.tls.clone()).await?) } else { None };
     let stream = url.connect(tls.as_ref()).await?;
-    http::ask(stream, request(&url, what)?, read_answer).await
+    let outcome = http::ask(stream, request(&url, what)?, read_answer).await?;
+    Ok(Outcome { output: without_path(outcome.output, url.path()), ..outcome })
+}
+
+/// The path of a webhook is often its password, and an error page may repeat it.
+fn without_path(answer: String, path: &str) -> String {
+    const SHORTEST_SECRET: usize = 6;
+    let parts = path.split(['/', '?', '&', '=']).filter(|part| part.len() >= SHORTEST_SECRET);
+    parts.fold(answer, |text, part| text.replace(part, "..."))
 }
 
 fn request(url: &Url, post: Post) -> Result<Request<Full<Bytes>>, String> {

@@ -2,7 +2,7 @@
 
 use crate::config::sections::FileKeys;
 use crate::config::sections::hook::{HookKeys, STATES};
-use crate::config::{Diagnostic, Style};
+use crate::config::{Diagnostic, On, Style};
 
 pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
     for hook in &file.hooks {
@@ -44,6 +44,16 @@ fn style(hook: &HookKeys, found: &mut Vec<Diagnostic>) {
             .error("a webhook always has style \"vipd\"")
             .label("other styles are only for scripts")
             .help("remove it");
+        found.push(d);
+    }
+    let alert = hook.on.entries().iter().find(|on| on.value == On::Alert);
+    if let Some(on) = alert
+        && hook.style.is(&Style::Pacemaker)
+    {
+        let d = on
+            .error("a Pacemaker alert agent cannot receive vipd's alerts")
+            .label("Pacemaker has no equivalent")
+            .help("write a separate hook for it, with style \"vipd\"");
         found.push(d);
     }
     if !matches!(hook.style.value(), Style::Keepalived { .. }) {

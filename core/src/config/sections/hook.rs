@@ -19,10 +19,11 @@ table! {
         /// "keepalived": the arguments of a notify script ("keepalived-group": of a sync group).
         /// "pacemaker": the variables of an alert agent.
         style: Field<Style> = key("style", Style::WORDS).default("vipd").example("keepalived");
-        /// The events that it is called for: the new state of a group on this node, fencing, a peer
+        /// What it is called for. "alert": the rare messages for people, which one host sends for all.
+        /// Or the events of each host: the new state of a group on this node, fencing, a peer
         /// that is lost or back, a cloud's confirmation for `attach`, a failing holder that nobody
         /// replaces, or any event.
-        on: List<On> = key("on", list(&On::WORDS, 1, 9))
+        on: List<On> = key("on", list(&On::WORDS, 1, 10))
             .otherwise("the new state of a group, and fencing if the style supports it")
             .example(r#"["active", "fault"]"#);
         /// The groups it is called for.
@@ -72,6 +73,7 @@ words!(On {
     "attached" => Attached,
     "failing" => Failing,
     "any" => Any,
+    "alert" => Alert,
 });
 
 /// The events that keepalived's notify scripts support.
@@ -136,6 +138,20 @@ pub struct Hook {
     pub argument: Option<String>,
     /// The recipient that an alert agent receives.
     pub recipient: Option<String>,
+}
+
+impl Hook {
+    /// The script of the package that sends a mail.
+    pub const MAIL: &str = "/usr/lib/vipd/mail";
+
+    /// Whether it delivers alerts.
+    pub fn gets_alerts(&self) -> bool {
+        self.on.contains(&On::Alert)
+    }
+
+    pub(crate) fn is_about(&self, group: &str) -> bool {
+        self.groups.is_empty() || self.groups.iter().any(|name| name == group)
+    }
 }
 
 /// What is called.
@@ -205,4 +221,6 @@ pub enum On {
     Failing,
     /// Any event.
     Any,
+    /// An alert, which is no event of one host.
+    Alert,
 }

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use crate::model::status::{HookCall, HookStatus};
 
+use super::monitoring::WITHOUT_DISK;
 use super::network::{CANNOT_SERVE, USE_THE_UNIT};
 use super::{HARMLESS, Name, Words, error, info, warn};
 
@@ -178,14 +179,16 @@ impl From<Disk<'_>> for Words {
             Disk::Hung(dir) => warn(
                 Name::DiskFailing,
                 format!("the disk of {} does not answer", dir.display()),
-                "Clients notice nothing, but the next start of vipd on this host would fail",
+                format!("{WITHOUT_DISK}, and the next start of vipd on this host would fail"),
                 "Do not restart vipd until the disk works",
             ),
             Disk::Failing(dir, why) => warn(
                 Name::DiskFailing,
                 format!("vipd cannot write to {} ({why})", dir.display()),
-                "Clients notice nothing now, but after the loss of a host the others may be \
-                 unable to go on without its vote",
+                format!(
+                    "{WITHOUT_DISK}. After the loss of a host, the others may be \
+                     unable to go on without its vote"
+                ),
                 "Repair the disk or make room on it, and check that the user vipd owns the \
                  directory. vipd tries again every 10 s",
             ),

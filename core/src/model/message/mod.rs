@@ -14,6 +14,7 @@ mod fencing;
 mod group;
 mod health;
 mod hiccup;
+mod monitoring;
 mod name;
 mod network;
 mod pair;
@@ -28,6 +29,7 @@ pub(crate) use fencing::{Fencing, ResetReason, Watchdog, fence_effect, fence_pha
 pub(crate) use group::{Group, Lifecycle, Operator};
 pub(crate) use health::{Check, Fitness, LeftAlone, Proxy, ProxyState};
 pub(crate) use hiccup::Hiccup;
+pub(crate) use monitoring::Monitoring;
 pub use name::Name;
 pub(crate) use network::{Address, Advert, Dropped, Neighbour, Route};
 pub(crate) use pair::Pair;

@@ -19,8 +19,8 @@ pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin
 const RECIPIENT: &str = "CRM_alert_recipient";
 /// The variables that describe an event in a sentence, and those with a name, a number or a time.
 /// A prefix would not be enough: `VIPD_RUNTIME_DIR`, for example, redirects `vipctl`.
-const SENTENCES: [&str; 2] = ["VIPD_REASON", "CRM_alert_desc"];
-const WORDS: [&str; 24] = [
+const SENTENCES: [&str; 3] = ["VIPD_REASON", "VIPD_TEXT", "CRM_alert_desc"];
+const WORDS: [&str; 25] = [
     "VIPD_HOOK",
     "VIPD_CLUSTER",
     "VIPD_NODE",
@@ -31,6 +31,7 @@ const WORDS: [&str; 24] = [
     "VIPD_SEVERITY",
     "VIPD_TIME",
     "VIPD_PRIORITY",
+    "VIPD_ADDRESS",
     "CRM_alert_kind",
     "CRM_alert_node",
     "CRM_alert_nodeid",

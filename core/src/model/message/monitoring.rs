@@ -1,0 +1,71 @@
+//! What the monitor finds on this host and on others.
+
+use crate::types::Family;
+
+use super::{APPLY_FILE, Name, Words, warn};
+
+pub(super) const WITHOUT_DISK: &str =
+    "Requests may fail if the proxy needs that disk, as nginx does for uploads";
+const WITHOUT_ROUTE: &str = "While it has the address, clients in other networks get no answer";
+const NOT_TOLD: &str = "Clients are not affected, but nobody may hear of an outage";
+
+pub(crate) enum Monitoring<'a> {
+    Undelivered {
+        hook: &'a str,
+        why: &'a str,
+    },
+    NoDefaultRoute {
+        family: Family,
+        other: &'a str,
+    },
+    OtherAddresses {
+        node: &'a str,
+    },
+    /// A condition of another node, in its own words.
+    OfPeer {
+        node: &'a str,
+        name: Name,
+        what: &'a str,
+    },
+}
+
+impl From<Monitoring<'_>> for Words {
+    fn from(fact: Monitoring<'_>) -> Self {
+        match fact {
+            Monitoring::Undelivered { hook, why } => warn(
+                Name::AlertUndelivered,
+                format!("hook {hook} could not deliver an alert: {why}"),
+                NOT_TOLD,
+                format!(
+                    "vipd tries for ten minutes. Repair it, and test it with `vipctl hook {hook}`"
+                ),
+            ),
+            Monitoring::NoDefaultRoute { family, other } => {
+                let version = if family == Family::V4 { 4 } else { 6 };
+                warn(
+                    Name::NoDefaultRoute,
+                    format!("this host has no default route for IPv{version}, but {other} has one"),
+                    WITHOUT_ROUTE,
+                    format!("Compare `ip -{version} route` on both"),
+                )
+            }
+            Monitoring::OtherAddresses { node } => warn(
+                Name::AddressListDiffers,
+                format!("{node} has other addresses for this group than its holder"),
+                "Clients may lose an address when the group moves",
+                APPLY_FILE,
+            )
+            .about(node),
+            Monitoring::OfPeer { node, name, what } => {
+                let (what, effect) = if name == Name::NoDefaultRoute {
+                    (what.replacen("this host", node, 1), WITHOUT_ROUTE)
+                } else if name == Name::DiskFailing {
+                    (format!("on {node}, {what}"), WITHOUT_DISK)
+                } else {
+                    (format!("on {node}, {what}"), NOT_TOLD)
+                };
+                warn(name, what, effect, format!("Run `vipctl status` on {node}")).about(node)
+            }
+        }
+    }
+}

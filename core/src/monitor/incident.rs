@@ -1,0 +1,261 @@
+//! Decides which alerts a group raises, from the first sign of trouble until all is well again.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::moves::Move;
+use crate::model::status::Role;
+use crate::types::Instant;
+use crate::verdict::State;
+
+use super::concerns::{self, Concern, MINOR, Urgency};
+use super::delivery::{Alert, Kind};
+use super::lasting::LastingVerdict;
+use super::{Look, words};
+
+/// After a boot, the network and the other hosts may need this long.
+const BOOT_TIME: Duration = Duration::from_mins(1);
+/// A host that learns of a move later than this was away, and leaves the alert to the others.
+const RECENT_MOVE: Duration = Duration::from_secs(15);
+/// For how long nothing must be wrong before an incident ends.
+const CALM: Duration = Duration::from_secs(10);
+/// A group flaps if it raises the same kind of alarm for the third time within this time.
+pub(super) const FLAP_WINDOW: Duration = Duration::from_mins(10);
+const REPEATS: usize = 2;
+
+/// What an alert is about.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum News<'a> {
+    Down,
+    Failover(&'a Move),
+    Warning,
+    /// Clients are served again, but something else is still wrong.
+    Served {
+        outage: Duration,
+    },
+    Resolved {
+        after: Duration,
+        outage: Duration,
+    },
+    Flapping {
+        alarms: usize,
+    },
+}
+
+impl News<'_> {
+    pub(super) fn kind(self) -> Kind {
+        match self {
+            Self::Down => Kind::Down,
+            Self::Failover(_) => Kind::Failover,
+            Self::Warning => Kind::Warning,
+            Self::Served { .. } => Kind::Served,
+            Self::Resolved { .. } => Kind::Resolved,
+            Self::Flapping { .. } => Kind::Flapping,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Incident {
+    /// When the monitor began, until it has seen a holder.
+    new_since: Option<Instant>,
+    /// Earlier moves are no news.
+    moves_from: Instant,
+    /// What is wrong now, and since when.
+    concerns: Vec<(Concern, Instant)>,
+    /// Since when nothing is wrong.
+    calm_since: Option<Instant>,
+    open: Option<Open>,
+    /// The alarms within [`FLAP_WINDOW`], including those that were held back.
+    alarms: Vec<(Kind, Instant)>,
+    /// When the next summary is due, while the group flaps.
+    summary_at: Option<Instant>,
+    last_sent: Option<Kind>,
+}
+
+/// An incident that people have heard of.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Open {
+    since: Instant,
+    last_alarm: Instant,
+    is_down: bool,
+    /// For how long the group was DOWN in all.
+    outage: Duration,
+    /// The subjects of the concerns that an alarm has covered.
+    told: BTreeSet<String>,
+}
+
+impl Incident {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { new_since: Some(now), moves_from: now, ..Self::default() }
+    }
+
+    pub(super) fn update(&mut self, look: &Look<'_>, verdict: &LastingVerdict) -> Option<Alert> {
+        if look.group.holder.is_some() && !look.summary.is_cut_off() {
+            self.new_since = None;
+        }
+        self.alarms.retain(|(_, at)| look.now < *at + FLAP_WINDOW);
+        self.follow_concerns(look);
+
+        let found = match verdict.down_since() {
+            Some(since) => self.while_down(look, since),
+            None if look.group.state == State::NotServed => None,
+            None => self.while_served(look, verdict),
+        };
+        let found = found.and_then(|(news, since)| Some((self.damp(look.now, news)?, since)));
+        let (news, since) = found.or_else(|| self.summary(look.now))?;
+
+        self.last_sent = Some(news.kind());
+        Some(words::alert(look, news, since))
+    }
+
+    fn follow_concerns(&mut self, look: &Look<'_>) {
+        let before = std::mem::take(&mut self.concerns);
+        // A witness knows too little about the nodes, and they report for themselves.
+        if look.details.role != Role::VotesOnly {
+            for concern in concerns::all(look) {
+                let known = before.iter().find(|(known, _)| *known == concern);
+                self.concerns.push((concern, known.map_or(look.now, |(_, since)| *since)));
+            }
+        }
+
+        let mut subjects = self.concerns.iter().map(|(concern, _)| concern.subject.as_str());
+        let has_concern = subjects.any(|subject| subject != MINOR || self.was_told(MINOR));
+        if has_concern || look.group.state == State::NotServed {
+            self.calm_since = None;
+        } else {
+            self.calm_since.get_or_insert(look.now);
+        }
+
+        // If such a concern returns, it is news again.
+        if let Some(open) = &mut self.open
+            && look.now >= open.last_alarm + CALM
+            && (has_concern || self.summary_at.is_some())
+        {
+            open.told.retain(|told| {
+                told == MINOR || self.concerns.iter().any(|(concern, _)| concern.subject == *told)
+            });
+        }
+    }
+
+    fn was_told(&self, subject: &str) -> bool {
+        self.open.as_ref().is_some_and(|open| open.told.contains(subject))
+    }
+
+    /// Returns news, and since when they are true.
+    fn while_down(&mut self, look: &Look<'_>, since: Instant) -> Option<(News<'static>, Instant)> {
+        self.moves_from = look.now;
+
+        let is_installed = look.status.voting.as_ref().is_none_or(|voting| voting.settled);
+        let grace = if is_installed { BOOT_TIME } else { Urgency::Low.delay() };
+        let is_starting = self.new_since.is_some_and(|start| look.now < start + grace);
+
+        let hears_node = crate::rollout::witness::heard_nodes(look.status).next().is_some();
+        let is_left_to_nodes = look.details.role == Role::VotesOnly && hears_node;
+
+        let is_told = self.open.as_ref().is_some_and(|open| open.is_down);
+        if is_starting || is_left_to_nodes || is_told || look.group.state != State::NotServed {
+            return None;
+        }
+        self.raise(look.now, since).is_down = true;
+        Some((News::Down, since))
+    }
+
+    fn while_served<'a>(
+        &mut self,
+        look: &Look<'a>,
+        verdict: &LastingVerdict,
+    ) -> Option<(News<'a>, Instant)> {
+        let now = look.now;
+        if let Some(open) = self.open.as_mut().filter(|open| open.is_down) {
+            let (outage, alarm) = (verdict.last_outage(), open.last_alarm);
+            open.is_down = false;
+            open.outage += outage;
+            if self.calm_since.is_some() && self.summary_at.is_none() {
+                return self.resolve();
+            }
+            self.raise(now, now);
+            return Some((News::Served { outage }, alarm));
+        }
+
+        if let Some(moved) = &look.details.moved
+            && moved.since > self.moves_from
+            && now < moved.since + RECENT_MOVE
+            && moved.is_failover()
+        {
+            self.moves_from = now;
+            let gap = Duration::from_millis(moved.gap_ms.unwrap_or(0));
+            self.raise(now, moved.since.before(gap)).told.extend(moved.from.clone());
+            return Some((News::Failover(moved), moved.since));
+        }
+
+        let is_due = |(concern, since): &&(Concern, Instant)| {
+            now >= *since + concern.urgency.delay() && !self.was_told(&concern.subject)
+        };
+        if let Some((concern, since)) = self.concerns.iter().find(is_due).cloned() {
+            self.raise(now, since).told.insert(concern.subject);
+            return Some((News::Warning, since));
+        }
+
+        if now < self.calm_since? + CALM || self.summary_at.is_some() {
+            return None;
+        }
+        self.resolve()
+    }
+
+    /// Opens an incident, or adds to the open one. The alarm describes all that is wrong now.
+    fn raise(&mut self, now: Instant, since: Instant) -> &mut Open {
+        self.calm_since = None;
+        let open = self.open.get_or_insert_with(|| Open { since, ..Open::default() });
+        open.last_alarm = now;
+
+        let subjects = self.concerns.iter().map(|(concern, _)| &concern.subject);
+        open.told.extend(subjects.filter(|subject| *subject != MINOR).cloned());
+        open
+    }
+
+    fn resolve(&mut self) -> Option<(News<'static>, Instant)> {
+        let Open { since, last_alarm, outage, .. } = self.open.take()?;
+        let after = self.calm_since?.since(since);
+        Some((News::Resolved { after, outage }, last_alarm))
+    }
+
+    /// Holds back the news of a group that flaps. An outage still passes, unless it is what repeats.
+    fn damp<'a>(&mut self, now: Instant, news: News<'a>) -> Option<News<'a>> {
+        let kind = news.kind();
+        match kind {
+            Kind::Served => return (self.last_sent == Some(Kind::Down)).then_some(news),
+            Kind::Resolved | Kind::Flapping => return Some(news),
+            Kind::Down | Kind::Failover | Kind::Warning => {}
+        }
+
+        let repeats = self.alarms.iter().filter(|(earlier, _)| *earlier == kind).count() >= REPEATS;
+        self.alarms.push((kind, now));
+
+        if self.summary_at.is_some() {
+            return (kind == Kind::Down && !repeats).then_some(news);
+        }
+        if repeats {
+            self.summary_at = Some(now + FLAP_WINDOW);
+            return Some(News::Flapping { alarms: self.alarms.len() });
+        }
+        Some(news)
+    }
+
+    /// The summary of a group that flaps, if one is due.
+    fn summary(&mut self, now: Instant) -> Option<(News<'static>, Instant)> {
+        let due = self.summary_at.take_if(|at| now >= *at)?;
+        if self.alarms.is_empty() {
+            // What is still wrong is reported as usual, and so is the end of the incident.
+            let open = self.open.as_mut()?;
+            open.told.clear();
+            open.is_down = false;
+            return None;
+        }
+
+        self.summary_at = Some(now + FLAP_WINDOW);
+        Some((News::Flapping { alarms: self.alarms.len() }, due))
+    }
+}
