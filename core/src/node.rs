@@ -392,6 +392,18 @@ impl Node {
         group.is_some_and(Group::is_quiet)
     }
 
+    /// Whether this host holds the group of `ip`.
+    pub fn holds(&self, ip: IpAddr) -> bool {
+        let group =
+            self.kernel.group_of_address(ip).and_then(|(id, _)| self.host.groups().get(&id));
+        group.is_some_and(Group::is_active)
+    }
+
+    /// Whether this host holds any group.
+    pub fn holds_any(&self) -> bool {
+        self.host.groups().values().any(Group::is_active)
+    }
+
     /// The hardware address of an interface.
     pub fn mac(&self, ifindex: IfIndex) -> Option<Mac> {
         self.host.links.get(ifindex).map(|l| l.mac)

@@ -13,7 +13,7 @@ fuzz_target!(|frame: &[u8]| {
     }
     // The cookie is taken from the frame, because a fuzzer cannot guess it either.
     for cookie in frame.as_chunks().0.iter().skip(9).take(8).map(|word| u32::from_be_bytes(*word)) {
-        client_probe::parse(frame.get(2..).unwrap_or_default(), client_probe::Cookie(cookie));
+        client_probe::reset(frame.get(2..).unwrap_or_default(), client_probe::Cookie(cookie));
     }
     check_nd(frame);
     // A fuzzer cannot guess a checksum, so the frame is tried with a correct one, too.

@@ -53,13 +53,17 @@ pub enum Answer {
 impl Packet {
     /// The frame, from the hardware address `own`.
     pub fn frame(&self, own: Mac, cookie: Cookie) -> Vec<u8> {
+        self.frame_with(own, cookie.0, SYN)
+    }
+
+    fn frame_with(&self, own: Mac, number: u32, flags: u8) -> Vec<u8> {
         let Self { source, target, mac, port } = *self;
-        let cookie = cookie.0.to_be_bytes();
+        let cookie = number.to_be_bytes();
         let (protocol, checksum_at, mut payload) = match port {
             Some(port) => {
                 let ports = [SOURCE_PORT.to_be_bytes(), port.to_be_bytes()].concat();
                 // No acknowledgement, a header of five words, and a window of 1024 bytes.
-                let rest = [0, 0, 0, 0, 5 << 4, SYN, 4, 0, 0, 0, 0, 0];
+                let rest = [0, 0, 0, 0, 5 << 4, flags, 4, 0, 0, 0, 0, 0];
                 (TCP, 16, [&ports[..], &cookie, &rest].concat())
             }
             None if target.is_ipv4() => (ICMP, 2, [[8, 0, 0, 0], cookie].concat()),
@@ -104,6 +108,22 @@ pub fn parse(frame: &[u8], cookie: Cookie) -> Option<(IpAddr, Answer)> {
         _ => return None,
     };
     Some((from, answer))
+}
+
+/// The frame that resets a connection, if this frame accepts one.
+///
+/// This host's kernel would send it, unless its firewall drops the answer. Without it, a stateful firewall
+/// on the other host would let each further SYN pass as a repetition, even after the port was closed.
+pub fn reset(frame: &[u8], cookie: Cookie) -> Option<Vec<u8>> {
+    let (target, Answer::Accepted(port)) = parse(frame, cookie)? else { return None };
+    let (own, rest) = frame.split_first_chunk()?;
+    let source = match target {
+        IpAddr::V4(_) => IpAddr::from(*frame.get(ETHERNET + 16..)?.first_chunk::<4>()?),
+        IpAddr::V6(_) => IpAddr::from(*frame.get(ETHERNET + 24..)?.first_chunk::<16>()?),
+    };
+
+    let packet = Packet { source, target, mac: Mac(*rest.first_chunk()?), port: Some(port) };
+    Some(packet.frame_with(Mac(*own), cookie.0.wrapping_add(1), RST))
 }
 
 /// A socket filter for [`parse`]. It sees every frame that this host receives, and rejects those of

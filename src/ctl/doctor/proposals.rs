@@ -102,16 +102,18 @@ async fn of_proxy(service: &Service, address: IpAddr) -> Vec<Proposal> {
     }
 
     let mut all = service.addresses(address);
-    let mut what = UnitProgress { unit: service.unit.clone(), port: None, test_port: None };
+    if all.is_empty() && !found.is_empty() {
+        return found;
+    }
+
+    all.sort_by_key(|at| (at.ip().is_loopback(), !is_web_port(at), at.port()));
+    let is_public = |at: &&SocketAddr| at.ip().is_unspecified() || at.ip() == address;
+    let port = all.iter().find(is_public).map(SocketAddr::port);
+    let mut what = UnitProgress { unit: service.unit.clone(), port, test_port: None };
     if found.is_empty() {
-        all.sort_by_key(|at| (at.ip().is_loopback(), !is_web_port(at), at.port()));
-        let is_public = |at: &&SocketAddr| at.ip().is_unspecified() || at.ip() == address;
         let is_harmless =
             |at: &&SocketAddr| local(**at).ip().is_loopback() && service.answers_on(at.port());
-        what.port = all.iter().find(is_public).map(SocketAddr::port);
         what.test_port = all.iter().find(is_harmless).map(SocketAddr::port);
-    } else if all.is_empty() {
-        return found;
     }
 
     let progress = Proposal::progress(what);

@@ -270,6 +270,7 @@ impl Shell {
         node: &Node,
     ) {
         let Some(own) = node.mac(ifindex) else { return };
+        self.expect_neighbour(ifindex, target, node);
         // A failed send counts as an unanswered probe.
         let _ = match (source, target) {
             (IpAddr::V4(source), IpAddr::V4(target)) => {

@@ -253,6 +253,7 @@ pub(crate) fn run(mut shell: Shell, start: Start) -> bool {
     shell.open_client_probe(now, &mut node, &mut scratch);
     while !shell.exit {
         shell.turn(&mut node, &mut scratch);
+        shell.rest_client_probe(&node);
         shell.keep_watchdog_alive(&mut node, &mut scratch);
     }
     shell.keepalive.end();
