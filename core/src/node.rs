@@ -554,7 +554,9 @@ impl Node {
         arp.can_ping |= matches!(event, ProbeEvent::Opened(Ok(())));
         let mut has_changed = false;
         if let ProbeEvent::Answer { ifindex, ip, answer } = event {
-            if kernel.group_of_address(ip).is_none() {
+            if let Some((id, _)) = kernel.group_of_address(ip) {
+                self.holders.record_answer(now, id);
+            } else {
                 for group in host.groups_mut(&EVERY_GROUP) {
                     has_changed |= group.record_answer(now, ifindex);
                 }

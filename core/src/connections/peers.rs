@@ -12,6 +12,10 @@ use super::{Buckets, Count, MAX_CONNECTIONS};
 /// The table of a silent node is removed after this time.
 const LIFETIME: Duration = Duration::from_mins(10);
 
+/// The connections of an earlier run are kept for so long. After a boot, the vote of the new run may be
+/// what lets this host take over.
+const EARLIER_RUN: Duration = Duration::from_mins(1);
+
 /// The tables, by node.
 #[derive(Debug, Default)]
 pub struct PeerTables(BTreeMap<VoterIx, Peer>);
@@ -25,12 +29,22 @@ struct Peer {
     total: u32,
     latest: u64,
     at: Instant,
+    /// The connections of its earlier run, and when the new one was first heard.
+    earlier: Option<(Vec<Connection>, Instant)>,
 }
 
 impl Peer {
     fn new(run: Incarnation) -> Self {
         let versions = vec![0; ALL_BUCKETS.into()];
-        Self { run, versions, buckets: Buckets::default(), total: 0, latest: 0, at: Instant::BOOT }
+        Self {
+            run,
+            versions,
+            buckets: Buckets::default(),
+            total: 0,
+            latest: 0,
+            at: Instant::BOOT,
+            earlier: None,
+        }
     }
 }
 
@@ -46,10 +60,15 @@ impl PeerTables {
         if peer.run != run {
             // The new run replaces the old entries one list at a time.
             *peer = Peer { buckets: std::mem::take(&mut peer.buckets), ..Peer::new(run) };
+            peer.earlier = Some((peer.buckets.all().map(|(old, _)| old).collect(), now));
             // It sends only the overflow buckets that it needs itself.
             for bucket in BUCKETS..ALL_BUCKETS {
                 peer.buckets.put(now, bucket, &[]);
             }
+        }
+        if list.total > 0 {
+            // The new run serves, so it has either kept those clients or reset them.
+            peer.earlier = None;
         }
         peer.at = now;
         if list.version >= peer.latest {
@@ -78,6 +97,22 @@ impl PeerTables {
     /// Removes the tables of nodes that were silent for long.
     pub fn remove_silent(&mut self, now: Instant) {
         self.0.retain(|_, peer| now < peer.at + LIFETIME);
+    }
+
+    /// Takes the connections to `addresses` that earlier runs of the nodes have left behind.
+    pub fn take_abandoned(
+        &mut self,
+        now: Instant,
+        addresses: &BTreeSet<IpAddr>,
+    ) -> Vec<Connection> {
+        let mut found = Vec::new();
+        for peer in self.0.values_mut() {
+            peer.earlier.take_if(|(_, since)| now > *since + EARLIER_RUN);
+            if let Some((earlier, _)) = &mut peer.earlier {
+                found.extend(earlier.extract_if(.., |old| addresses.contains(&old.ip())));
+            }
+        }
+        found
     }
 
     /// The known connections to `addresses`.

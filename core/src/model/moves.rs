@@ -20,6 +20,7 @@ pub(crate) fn describe_move(to: &str, from: Option<&str>, cause: Cause, words: &
             format!("{from} stopped answering: it is off, cut off or paused")
         }
         Cause::HostSilent => format!("{from} lost power or its network, {words}"),
+        Cause::DaemonSilent if !words.is_empty() => format!("{from} {words}"),
         Cause::DaemonSilent => {
             format!("vipd on {from} crashed or hangs; the host itself still answers")
         }
@@ -58,7 +59,7 @@ pub struct Move {
     pub from: Option<String>,
     /// When the move happened.
     pub since: Instant,
-    /// How long no node served the group, in milliseconds, if known.
+    /// How long no node with a working proxy served the group, in milliseconds, if known.
     pub gap_ms: Option<u64>,
     /// The hold time of BGP in milliseconds, if routers may have kept the route of the previous holder
     /// for so long. The gap is then not known.

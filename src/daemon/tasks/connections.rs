@@ -333,6 +333,7 @@ impl State {
         // Also those in this host's own table: when it gave the address up, it could not tell the
         // clients.
         let mut clients = self.peer_tables.to(&taken);
+        clients.extend(self.peer_tables.take_abandoned(now, &taken));
         clients.extend(self.table.to(&taken));
         clients.extend(self.peer_tables.to(&(&abandoned & &self.held)));
         clients.sort_unstable();

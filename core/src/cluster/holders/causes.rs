@@ -8,12 +8,14 @@ use crate::model::decisions::name_hash;
 use crate::model::event::Action;
 use crate::model::fencing::Phase;
 use crate::model::moves::Move;
-use crate::types::{GroupId, Instant, VoterIx};
+use crate::types::{GateId, GroupId, Instant, Priority, VoterIx};
+use crate::wire::peer::health::ProxyState;
 use crate::wire::peer::moved::{Cause, Moved, Step};
 
 use super::exchange::{moved_message, send_moved};
 use super::{
-    Holder, Holders, PendingMove, REASON_AGE, add_to_history, holder_name, with_hold_time,
+    Holder, Holders, LastSigns, PendingMove, REASON_AGE, add_to_history, holder_name,
+    with_hold_time,
 };
 
 /// Whether vipd on a node was restarted after the node had lost a group at `since`.
@@ -22,6 +24,21 @@ fn has_restarted(host: &Host, since: Instant, node: Option<&str>) -> bool {
     let peer = ix.zip(host.lease()).and_then(|(ix, lease)| lease.peers().get(ix.index()));
     peer.and_then(crate::lease::Peer::started).is_some_and(|at| at + REASON_AGE > since)
 }
+
+pub(super) fn gate_of(host: &Host, node: VoterIx) -> Option<GateId> {
+    host.lease()?.peers().get(node.index())?.head()?.gate
+}
+
+/// Whether a node has booted since it gave these signs.
+fn has_booted(host: &Host, node: Option<VoterIx>, signs: LastSigns) -> bool {
+    let gates = signs.gate.zip(node.and_then(|node| gate_of(host, node)));
+    gates.is_some_and(|(old, new)| old != new)
+}
+
+/// An address that works answers the client probe at least this often.
+const PROBE_PAUSE: Duration = Duration::from_millis(1300);
+/// A holder whose fault began so soon after its takeover has probably served nobody.
+const FIRST_CHECKS: Duration = Duration::from_secs(2);
 
 /// Whether vipd was being restarted on a node when it last held a group.
 fn announced_restart(host: &Host, node: VoterIx) -> bool {
@@ -190,7 +207,15 @@ impl Holders {
         given: Option<(Instant, VoterIx, Moved)>,
     ) -> Move {
         let PendingMove {
-            from, since, heard, gate_closed, unserved, mut cause, mut detail, ..
+            from,
+            since,
+            heard,
+            gate_closed,
+            unserved,
+            signs,
+            mut cause,
+            mut detail,
+            ..
         } = pending;
         let before = host.node_ix(from.as_deref());
         let ended = unserved.unwrap_or(since);
@@ -218,6 +243,9 @@ impl Holders {
         {
             (cause, detail) = (moved.cause, moved.detail.as_str().to_owned());
             Some(measured.unwrap_or(since.since(at)) + down)
+        } else if has_booted(host, before, signs) {
+            (cause, detail) = (Cause::HostSilent, "and has booted since".to_owned());
+            signs.heard.max(signs.answered).map(|at| since.since(at))
         } else {
             let is_silent = cause == Cause::HostSilent;
             if is_silent {
@@ -228,6 +256,10 @@ impl Holders {
                 ended = gate_closed;
                 if before.is_some_and(|node| announced_restart(host, node)) {
                     cause = Cause::RestartFailed;
+                } else if signs.answered.is_some_and(|at| Some(at + PROBE_PAUSE) < gate_closed) {
+                    // The address fell silent while the gate should have been open.
+                    ended = signs.heard.or(heard).max(signs.answered);
+                    "fell silent, and its network is back".clone_into(&mut detail);
                 }
             }
             measured.or(ended.map(|at| since.since(at)))
@@ -239,16 +271,51 @@ impl Holders {
         let is_first = self.groups.get(&id).is_none_or(|known| known.last.is_none());
         let outage = unserved.filter(|_| from.is_some() || !is_first).map(|at| since.since(at));
         let gap = gap.filter(|_| from.is_some()).max(outage);
-        let gap_ms = gap.and_then(|gap| gap_of_clients(host, id, gap));
+        let is_whole = !self.had_begun_earlier(host, id, given);
+        let gap_ms =
+            if is_whole { gap.and_then(|gap| gap_of_clients(host, id, since, gap)) } else { None };
         let to = host.name().to_owned();
         let number = since.nanos();
         let moved = Move { to, from, since, gap_ms, hold_time_ms: None, cause, detail, number };
         with_hold_time(host, id, moved)
     }
+
+    /// Whether the outage is older than all that this move shows of it.
+    fn had_begun_earlier(
+        &self,
+        host: &Host,
+        id: GroupId,
+        given: Option<(Instant, VoterIx, Moved)>,
+    ) -> bool {
+        let Some((at, _, Moved { step: Step::Released { down }, .. })) = given else {
+            // A holder that vanished may have been unable to serve before.
+            let mut adverts = host.groups().get(&id).into_iter().flat_map(|group| &group.elections);
+            return adverts.any(|election| {
+                election.heard.is_some_and(|last| last.priority == Priority::LEAST)
+            });
+        };
+
+        let last = self.groups.get(&id).and_then(|known| known.last.as_ref());
+        !down.is_zero()
+            && last.is_some_and(|last| {
+                last.is_failover() && at.before(down) < last.since + FIRST_CHECKS
+            })
+    }
 }
 
-/// The gap in milliseconds, unless clients also wait for a cloud: the event `attached` has that time.
-fn gap_of_clients(host: &Host, id: GroupId, gap: Duration) -> Option<u64> {
-    let is_whole = host.groups().get(&id).is_none_or(|group| group.config.attach.is_none());
-    u64::try_from(gap.as_millis()).ok().filter(|_| is_whole)
+/// The gap of the service in milliseconds, if that of the address ended at `since`. It is not known while
+/// this host cannot serve, nor if clients also wait for a cloud: the event `attached` has that time.
+fn gap_of_clients(host: &Host, id: GroupId, since: Instant, mut gap: Duration) -> Option<u64> {
+    let group = host.groups().get(&id)?;
+    if group.config.attach.is_some() || !group.is_fit() {
+        return None;
+    }
+
+    if let Some(proxy) = &group.proxy {
+        if proxy.state.kind() != ProxyState::Running {
+            return None;
+        }
+        gap += proxy.since.since(since);
+    }
+    u64::try_from(gap.as_millis()).ok()
 }

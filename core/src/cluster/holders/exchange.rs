@@ -49,14 +49,17 @@ impl Holders {
         out: &mut Vec<Action>,
     ) {
         let unserved = self.groups.iter().filter_map(|(id, known)| {
-            let (group, ago) = (host.groups().get(id)?, now.since(known.unserved?));
+            let (group, since) = (host.groups().get(id)?, known.unserved?);
+            // The lease of a dead holder outlasts its service.
+            let last_sign = known.signs.answered.map(|at| at.max(known.signs.heard.unwrap_or(at)));
+            let ago = now.since(last_sign.unwrap_or(since).min(since));
             let last = match known.holder {
                 Some((Holder::Node(ix), _)) => Some(ix),
                 Some((Holder::Router(_), _)) | None => known.held_before,
             };
             let (group, step) = (name_hash(&group.config.name), Step::Unserved { ago, last });
             let moved = Moved { group, cause: Cause::Free, detail: Text::new(""), step };
-            (ago >= MIN_OUTAGE).then(|| Entry::general(Payload::Moved(moved)))
+            (now >= since + MIN_OUTAGE).then(|| Entry::general(Payload::Moved(moved)))
         });
         out.extend(unserved.take(MAX_REPEATED_MOVES).map(|entry| Action::Send { to, entry }));
     }

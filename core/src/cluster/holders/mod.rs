@@ -22,7 +22,7 @@ use crate::model::message;
 use crate::model::moves::{Move, PastMove};
 use crate::model::range::{GroupRange, within};
 use crate::model::status::{Note, PeerKind};
-use crate::types::{FilePlace, GroupId, Instant, VoterIx};
+use crate::types::{FilePlace, GateId, GroupId, Instant, VoterIx};
 use crate::wire::peer::decisions::Text;
 use crate::wire::peer::moved::{Cause, Moved, Step};
 
@@ -70,6 +70,17 @@ struct GroupHistory {
     held_before: Option<VoterIx>,
     /// The reason that the last holder sent when it gave up the group.
     given: Option<(Instant, VoterIx, Moved)>,
+    signs: LastSigns,
+}
+
+/// The last signs that another node served a group. They outlast its return, which voids its reports.
+#[derive(Clone, Copy, Debug, Default)]
+struct LastSigns {
+    /// When it was heard as the holder of the lease, and its gate, which is new after each boot.
+    heard: Option<Instant>,
+    gate: Option<GateId>,
+    /// When an address of the group answered the client probe.
+    answered: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +102,7 @@ struct PendingMove {
     renewed: Option<Instant>,
     /// Since when no node had held the group, if that was long ago.
     unserved: Option<Instant>,
+    signs: LastSigns,
     cause: Cause,
     detail: String,
     until: Instant,
@@ -160,7 +172,13 @@ impl Holders {
     /// Adapts the holders to a new configuration, which may have other nodes and groups.
     pub(crate) fn renumber(&mut self, host: &Host, old: &Config) {
         self.groups.retain(|id, _| host.groups().contains_key(id));
-        self.groups.values_mut().for_each(|known| known.renumber(old, host.config()));
+        for (id, known) in &mut self.groups {
+            known.renumber(old, host.config());
+            // Only a lease keeps these up to date.
+            if !host.groups()[id].is_leased() {
+                (known.unserved, known.signs) = (None, LastSigns::default());
+            }
+        }
     }
 
     /// Another node reports that it holds a group by lease.
@@ -174,11 +192,20 @@ impl Holders {
         let known = self.groups.entry(id).or_default();
         if let Some(node) = host.config().nodes.get(holder.index()) {
             known.record_holder(now, Holder::Node(holder), &node.name);
+            if let Some(lease) = host.lease() {
+                known.signs.heard = lease.heard_at(holder);
+                known.signs.gate = causes::gate_of(host, holder);
+            }
             // It has got its lease back, so the lapse explains no later move.
             known.given.take_if(|(at, by, moved)| {
                 *by == holder && *at < now && moved.cause == Cause::LeaseLost
             });
         }
+    }
+
+    /// An address of a group has answered the client probe.
+    pub(crate) fn record_answer(&mut self, now: Instant, id: GroupId) {
+        self.groups.entry(id).or_default().signs.answered = Some(now);
     }
 
     /// The last holder of a group, if that is another node.
@@ -324,9 +351,9 @@ impl Holders {
         let patience = MIN_PROBE_TIME.max(4 * adverts);
         let name = host.name();
         let known = self.groups.entry(id).or_default();
-        let gate_closed = known.gate_closed.take();
+        let (gate_closed, signs) = (known.gate_closed.take(), std::mem::take(&mut known.signs));
         let is_outage = |at: &Instant| cause != Cause::Resumed && since >= *at + MIN_OUTAGE;
-        let unserved = known.unserved.take().filter(is_outage);
+        let unserved = known.unserved.take().filter(|at| group.is_leased() && is_outage(at));
         let previous = known.holder.replace((me, since));
         known.previous = previous.filter(|(holder, _)| *holder != me).or(known.previous);
         // A reason explains only one move.
@@ -368,6 +395,7 @@ impl Holders {
             gate_closed,
             renewed: lapsed.map(|(_, at)| at),
             unserved,
+            signs,
             cause,
             detail,
             until,
