@@ -11,7 +11,9 @@ use super::LeaseKey;
 
 /// Clocks are compared over intervals of this length, so that a change of the network delay by
 /// milliseconds does not look like clock drift.
-const INTERVAL: Duration = Duration::from_mins(1);
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A wrong clock drifts in so many intervals in a row. One that was paused only makes a step.
+const STEADY_INTERVALS: u8 = 24;
 /// The largest drift between two working clocks, in parts per million: twice the error that one
 /// clock may have, and as much again for the network.
 const MAX_DRIFT_PPM: i64 = 4_000;
@@ -76,7 +78,9 @@ struct Drift {
     began: Instant,
     best: Option<i64>,
     before: Option<i64>,
-    ppm: Option<i64>,
+    /// The drift in the last interval, and in how many intervals in a row it was too large.
+    ppm: i64,
+    streak: u8,
 }
 
 impl Drift {
@@ -85,7 +89,11 @@ impl Drift {
         if self.best.is_some() && now >= self.began + INTERVAL {
             let interval = i64::try_from(now.since(self.began).as_micros()).unwrap_or(i64::MAX);
             let turned = self.before.zip(self.best).map(|(was, is)| is.wrapping_sub(was) / 1000);
-            self.ppm = turned.map(|us| us.saturating_mul(1_000_000) / interval.max(1));
+            let ppm = turned.map_or(0, |us| us.saturating_mul(1_000_000) / interval.max(1));
+
+            let goes_on = ppm.saturating_abs() > MAX_DRIFT_PPM && ppm.signum() == self.ppm.signum();
+            self.streak = if goes_on { self.streak.saturating_add(1) } else { 0 };
+            self.ppm = ppm;
             self.before = self.best.take();
         }
         if self.best.is_none() {
@@ -370,7 +378,7 @@ impl Peer {
     /// How much faster its clock runs than this one, in parts per million; `None` within the normal
     /// drift.
     pub fn wrong_clock(&self) -> Option<i64> {
-        self.drift.ppm.filter(|ppm| ppm.abs() > MAX_DRIFT_PPM)
+        (self.drift.streak >= STEADY_INTERVALS).then_some(self.drift.ppm)
     }
 }
 
@@ -436,6 +444,19 @@ mod tests {
         assert!(peer.has_digest(Digest(2)));
         peer.renewed(now);
         assert!(peer.receive(now, head(1, 5)), "another run, perhaps after a reboot");
+    }
+
+    #[test]
+    fn a_clock_that_is_paused_again_and_again_does_not_drift() {
+        let (mut peer, mut theirs) = (Peer::default(), Instant::BOOT);
+        for second in 0..600 {
+            let is_paused = (100..300).contains(&second) && second % 10 < 2;
+            if !is_paused {
+                theirs += Duration::from_secs(1);
+                peer.drift.sample(Instant::BOOT + Duration::from_secs(second), theirs);
+            }
+            assert_eq!(peer.wrong_clock(), None, "after {second} s");
+        }
     }
 
     #[test]
