@@ -256,8 +256,8 @@ fn check(check: &Check, patience: Duration) -> String {
     let groups = (!check.groups.is_empty()).then(|| check.groups.join(", "));
     let effect = match (check.effect, groups) {
         (Effect::Disqualify, groups) => {
-            let held = groups.as_deref().unwrap_or("a group");
-            format!("the node must not hold {held} if another one can")
+            let held = groups.as_deref().unwrap_or("the address");
+            format!("a healthy host takes over {held}")
         }
         (Effect::Score(weight), None) => format!("the node gets a penalty of {weight}"),
         (Effect::Score(weight), Some(groups)) => {
@@ -284,7 +284,7 @@ fn check(check: &Check, patience: Duration) -> String {
     };
     let (every, hung) = (show(check.interval), show(check.hung_after_patience(patience)));
     format!(
-        "check {}: {}, every {every}; after {looks}, {hung} if it hangs, {effect}{}",
+        "check {}: {}, every {every}; after {looks} or {hung} without an answer, {effect}{}",
         check.name,
         check.what.describe(),
         super::local::only_on(&check.nodes)

@@ -70,6 +70,7 @@ impl View<'_> {
             }
             _ if is_advertising => Pair::OnlyAdverts { node, from: peer.ip, port },
             DaemonState::Stopped => Pair::Stopped(node),
+            DaemonState::Silent if contact.is_some() => Pair::Vanished(node),
             DaemonState::Silent => Pair::Silent { node, from: peer.ip, port },
         };
         Some(Condition::new(since, fact))

@@ -111,6 +111,17 @@ fn shown(lease: &Lease, renewals: RenewalStatus, floor: Duration) -> Diagnosis {
         let text = "this host has not served lately, so it has not shown which lease it can keep";
         return Diagnosis::good("lease", text.to_owned());
     }
+
+    // After a pause of this host, the delay is longer than the lease.
+    if renewals.expired > 0
+        && renewals.late == 0
+        && (lease.longest_delay()..=lease.term).contains(&delay)
+    {
+        let text = "this host has lost its lease in the last day, because too few voters answered. \
+                    `vipctl events` shows when";
+        return Diagnosis::new("lease", Verdict::Note, text.to_owned());
+    }
+
     let shortest = Lease::term_for_delay(delay).max(floor);
     let measured = format!(
         "in {} as the holder, renewals were up to {} late",

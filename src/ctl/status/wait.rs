@@ -56,7 +56,7 @@ fn success(summary: &Summary) -> String {
     let is_known = summary.groups.iter().all(|group| group.may_fail.is_some())
         && summary.hosts.iter().all(|host| host.state != HostState::Unknown);
     if is_known {
-        format!("{} is ready, and another host may fail\n", summary.node)
+        format!("{} is ready. It is now safe to stop or reboot one host\n", summary.node)
     } else {
         format!("{} is ready. vipd does not know whether the others can take over\n", summary.node)
     }

@@ -54,8 +54,10 @@ impl From<Drain<'_>> for Words {
                 warn(
                     Name::DrainBroken,
                     format!("{node} could not finish {connections}, because {why}"),
-                    "These clients are reset and must reconnect",
-                    "Check `vipctl status` before you work on another host",
+                    "These clients must reconnect, and get no answer until a host serves",
+                    format!(
+                        "Check `vipctl status`. If it says DOWN and {node} is in standby, run `vipctl resume {node}`"
+                    ),
                 )
             }
             DrainPhase::Returned => warn(

@@ -218,7 +218,7 @@ pub(crate) enum ProxyState<'a> {
 }
 
 const ON_EVERY_HOST: &str = "It then runs on hosts that do not hold the addresses";
-const UNTIL_IT_RUNS: &str = "Other hosts are preferred until it runs";
+const UNTIL_IT_RUNS: &str = "This host serves no client until it runs";
 
 impl Proxy<'_> {
     pub(crate) fn changed(&self, change: &ProxyChange, left_alone: Option<LeftAlone>) -> Words {

@@ -143,6 +143,8 @@ impl Action {
 pub(crate) const FALSE_OFF: &str = "it said \"off\" while the host was running, so its \"off\" \
                                     proves nothing until it has said \"on\"";
 
+/// The others then take its messages for replays.
+const AFTER_SNAPSHOT: &str = "If this host was reverted to a snapshot, restart vipd here";
 const HARMLESS: &str = "This does not affect clients";
 const OTHER_TAKES_OVER: &str = "Another host takes over if it can";
 const APPLY_FILE: &str =

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{APPLY_FILE, Name, Words, error, info, warn};
+use super::{AFTER_SNAPSHOT, APPLY_FILE, Name, Words, error, info, warn};
 
 const ONLY_VRRP: &str =
     "The hosts fall back to plain VRRP, and both serve if VRRP is filtered, too";
@@ -10,13 +10,35 @@ const ONLY_VRRP: &str =
 /// `from` is the source address of the packets that are missing.
 pub(crate) enum Pair<'a> {
     Stopped(&'a str),
-    Silent { node: &'a str, from: IpAddr, port: u16 },
-    OnlyAdverts { node: &'a str, from: IpAddr, port: u16 },
-    Deaf { node: &'a str, from: IpAddr, port: u16 },
-    AdvertsFiltered { sender: &'a str, from: IpAddr, receiver: &'a str, has_ipv6: bool },
+    /// It was heard before.
+    Vanished(&'a str),
+    Silent {
+        node: &'a str,
+        from: IpAddr,
+        port: u16,
+    },
+    OnlyAdverts {
+        node: &'a str,
+        from: IpAddr,
+        port: u16,
+    },
+    Deaf {
+        node: &'a str,
+        from: IpAddr,
+        port: u16,
+    },
+    AdvertsFiltered {
+        sender: &'a str,
+        from: IpAddr,
+        receiver: &'a str,
+        has_ipv6: bool,
+    },
     Plain(&'a str),
     FileDiffers(&'a str),
-    NotHeld { holder: &'a str, address: IpAddr },
+    NotHeld {
+        holder: &'a str,
+        address: IpAddr,
+    },
     BothServe(&'a str),
     GaveWay(&'a str),
 }
@@ -35,6 +57,7 @@ impl From<Pair<'_>> for Words {
                 "Run `systemctl start vipd` there, or start its container. If it runs, check the firewalls",
             )
             .about(node),
+            Pair::Vanished(node) => vanished(node),
             Pair::Silent { node, from, port } => warn(
                 Name::PeerSilent,
                 format!("no message comes from vipd on {node}"),
@@ -56,7 +79,7 @@ impl From<Pair<'_>> for Words {
                 Name::NotHeard,
                 format!("the messages of this host to UDP port {port} do not reach {node}"),
                 ONLY_VRRP,
-                format!("Open that port on {node}: {}", port_rule(from, port)),
+                format!("Open that port on {node}: {}. {AFTER_SNAPSHOT}", port_rule(from, port)),
             )
             .about(node),
             Pair::AdvertsFiltered { sender, from, receiver, has_ipv6 } => {
@@ -86,6 +109,16 @@ Pair::GaveWay(node) => info(
             ),
         }
     }
+}
+
+fn vanished(node: &str) -> Words {
+    warn(
+        Name::PeerSilent,
+        format!("no message comes from vipd on {node} any more"),
+        format!("{node} probably cannot take over"),
+        "Check its power, its network and firewall, and that vipd runs there",
+    )
+    .about(node)
 }
 
 fn not_held(holder: &str, address: IpAddr) -> Words {

@@ -7,7 +7,7 @@ use crate::model::faults::Mismatch;
 use crate::model::fencing::Phase;
 use crate::types::Instant;
 
-use super::{APPLY_FILE, Name, Words, confirm_off, error, info, warn};
+use super::{AFTER_SNAPSHOT, APPLY_FILE, Name, Words, confirm_off, error, info, warn};
 
 /// How many differing parts of a file are named.
 const MAX_SHOWN_PARTS: usize = 8;
@@ -59,9 +59,10 @@ impl From<Silent<'_>> for Words {
             warn(Name::VoterSilent, what, "It does not vote and cannot take over", step).about(node)
         };
         match fact {
-            Silent::All => {
-                all("this host hears no other host", format!("First check the {own_network}"))
-            }
+            Silent::All => all(
+                "this host hears no other host",
+                format!("Check that they run, and the {own_network}"),
+            ),
             Silent::AllNeverHeard => all(
                 "no other host has answered yet",
                 format!("Start vipd on all of them. If it runs there, check the {own_network}"),
@@ -134,8 +135,8 @@ impl From<Voter<'_>> for Words {
             Voter::Deaf { nodes, port, has_majority } => {
                 let what = format!("packets of this host do not reach {}", nodes.join(" and "));
                 let step = format!(
-                    "Something drops them on UDP port {port}: check `nft list ruleset` on both \
-                     sides"
+                    "Check that no firewall drops them on UDP port {port}, with `nft list ruleset` on \
+                     both sides. {AFTER_SNAPSHOT}"
                 );
                 if has_majority {
                     warn(Name::NotHeard, what, "This host lacks their votes, but has enough", step)
@@ -338,10 +339,9 @@ impl From<NoMajority<'_>> for Words {
             NoMajority::MustHearMajority(_)
             | NoMajority::MustHearAll(_)
             | NoMajority::SoleVoterSilent(..)
-            | NoMajority::TooFew { .. } => (
-                Name::NoMajority,
-                "This host serves nothing, and does not know what the others serve",
-            ),
+            | NoMajority::TooFew { .. } => {
+                (Name::NoMajority, "This host may not serve without a majority")
+            }
         };
         let (what, step) = fact.what_and_step();
         error(name, what, effect, step)
@@ -429,8 +429,8 @@ impl From<Majority<'_>> for Words {
                     Name::DecidesAlone,
                     format!("vipd does not answer on {missing}, so {me} decides alone"),
                     format!(
-                        "If {me} fails, nobody serves until it and another host run, or until you \
-                         confirm that the silent hosts are off"
+                        "If {me} fails, clients get no answer until it and a second host are back, or \
+                         until you run `vipctl fence confirm`"
                     ),
                     format!("Start vipd on {missing}"),
                 )

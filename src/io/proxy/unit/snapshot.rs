@@ -184,6 +184,8 @@ impl Snapshot {
             ("exit-code" | "signal" | "core-dump", libc::CLD_KILLED | libc::CLD_DUMPED) => {
                 format!("killed by signal {}", self.exit_status)
             }
+            // The main process has no status if a command before it failed.
+            ("exit-code", _) => "one of its commands has failed".to_owned(),
             ("success" | "", _) if self.running().is_some() || self.is_restarted_soon() => {
                 "main process ended".to_owned()
             }
