@@ -428,7 +428,11 @@ pub enum Command {
     /// Asks for the token, or reads it from standard input. Fetches the configuration and the keys
     /// from the host that made the token, over an encrypted connection, and starts vipd. Then all
     /// hosts load the configuration with this host. Install the package vipd first.
-    Join,
+    Join {
+        /// Add the line that alerts by mail need to /etc/vipd/allowed, without asking
+        #[arg(long)]
+        yes: bool,
+    },
     /// Call a hook with a sample event and show its output, or show all hooks
     ///
     /// vipd calls the hook as in a real transition: as the same user, in the same sandbox, with the
@@ -502,6 +506,13 @@ pub struct InitArgs {
     /// also cuts its connections
     #[arg(long)]
     pub fast: bool,
+    /// Where to send alerts: a mail address, the URL of a webhook, or `-` to read a secret URL from the
+    /// input. It may be given several times
+    #[arg(long, value_name = "WHERE")]
+    pub alert: Vec<String>,
+    /// Add the line that alerts by mail need to /etc/vipd/allowed, without asking
+    #[arg(long)]
+    pub yes: bool,
     /// Directory for the configuration and the key
     #[arg(long, value_name = "DIR", default_value = "/etc/vipd")]
     pub dir: PathBuf,

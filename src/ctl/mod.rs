@@ -16,6 +16,7 @@ mod hook;
 mod import;
 mod init;
 mod keygen;
+mod mail;
 mod migrate;
 mod moving;
 mod node;
@@ -65,7 +66,8 @@ pub fn main() -> ExitCode {
         }
     };
     image::join_groups();
-    if !matches!(args.command, Command::Join | Command::Init(_)) && is_witness(&args.common) {
+    if !matches!(args.command, Command::Join { .. } | Command::Init(_)) && is_witness(&args.common)
+    {
         args.common.socket = Some(args.common.witness_socket());
     }
     let failure = match run(&args) {
@@ -132,7 +134,7 @@ fn run(args: &Vipctl) -> Result<u8, Failure> {
         Command::Config { host } => on_runtime(files::config(common, host.as_deref())),
         Command::Apply(args) => on_runtime(files::apply(common, args)),
         Command::Node(command) => on_runtime(node::node(common, command)),
-        Command::Join => on_runtime(node::join(common)),
+        Command::Join { yes } => on_runtime(node::join(common, *yes)),
         Command::Reload { yes } => on_runtime(reload(common, *yes)),
         Command::Check(args) => check::check(common, args),
         Command::Doctor(args) => on_runtime(examine(common, args)),

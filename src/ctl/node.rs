@@ -86,7 +86,7 @@ fn ask_token() -> Result<Token, Failure> {
 }
 
 /// Fetches the configuration and the keys, starts vipd, and lets all hosts load the new file.
-pub(super) async fn join(common: &Common) -> Result<u8, Failure> {
+pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
     let other = |what: &str| Failure::Other(what.to_owned());
     if !nix::unistd::geteuid().is_root() {
         return Err(other("only root can do that: use sudo"));
@@ -119,8 +119,9 @@ pub(super) async fn join(common: &Common) -> Result<u8, Failure> {
         ))
     })?;
     let (joining, welcome, secrets) = begun;
-    check_address(&welcome.file, &token.name)?;
+    let config = check_address(&welcome.file, &token.name)?;
     store(&welcome, &secrets)?;
+    super::mail::allow(&config.on_host(&token.name), yes)?;
     let report =
         start_and_finish(joining, &welcome, &token.name, start_daemon(common, hold)).await?;
     let failed = report.has_failed();
@@ -189,7 +190,7 @@ async fn start_and_finish(
 }
 
 /// Refuses a file with another address of this host, before anything is stored.
-fn check_address(file: &str, name: &str) -> Result<(), Failure> {
+fn check_address(file: &str, name: &str) -> Result<config::Config, Failure> {
     let parsed = config::parse(file).map_err(|_| {
         Failure::Other(
             "this version of vipd cannot read the cluster's configuration. Install the version \
@@ -203,7 +204,7 @@ fn check_address(file: &str, name: &str) -> Result<(), Failure> {
             "this host does not have {ip}, the address that was given to `vipctl node`. Ask for \
              another token with the right address"
         ))),
-        None => Ok(()),
+        None => Ok(parsed.0),
     }
 }
 
@@ -244,7 +245,7 @@ fn may_be_sent(path: &Path) -> bool {
 }
 
 /// Whether the file has no password and no token, as in the URL of a webhook.
-fn is_public(text: &str) -> bool {
+pub(super) fn is_public(text: &str) -> bool {
     let Ok((config, _)) = config::parse(text) else { return false };
     let paths = config.secret_files().into_iter();
     // The name of a file with a secret is not one. Hidden text stays as it is.
@@ -254,12 +255,14 @@ fn is_public(text: &str) -> bool {
 }
 
 /// Everybody may read the configuration, unless it has a secret.
-fn store_config(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn store_config(path: &Path, text: &str) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
     durable::replace(path, 0o600, text.as_bytes())?;
     if !is_public(text) {
         let group = Group::from_name(DAEMON)?.map(|group| group.gid.as_raw());
-        chown(path, None, group)?;
+        if nix::unistd::geteuid().is_root() {
+            chown(path, None, group)?;
+        }
         return fs::set_permissions(path, fs::Permissions::from_mode(0o640));
     }
     fs::set_permissions(path, fs::Permissions::from_mode(0o644))

@@ -24,7 +24,7 @@ use futures_util::future::join_all;
 
 use crate::api::client::Client;
 use crate::api::output::Finding;
-use crate::config::{Check, Config, Device, Effect, Member, Probe, Sessions};
+use crate::config::{Check, Config, Device, Effect, Member, On, Probe, Sessions};
 use crate::core::fencing::steps::sole_supplies;
 use crate::core::health::proxy_checks;
 use crate::core::model::status::Status;
@@ -179,6 +179,18 @@ fn witness(config: &Config) -> Vec<Diagnosis> {
     [Diagnosis::good("witness", text)].into_iter().chain(key).collect()
 }
 
+/// A note if an outage would reach nobody.
+fn nobody_told(config: &Config) -> Option<Diagnosis> {
+    if config.hooks.iter().any(|hook| hook.gets_alerts() || hook.on.contains(&On::Any)) {
+        return None;
+    }
+
+    let text =
+        "vipd sends no alerts, so nobody hears of an outage unless other monitoring watches it";
+    let fix = "add a `[[hook]]` with `on = [\"alert\"]`, as \"Alerts\" in monitoring.md shows";
+    Some(Diagnosis::new("alerts", Verdict::Note, text.to_owned()).fix(fix))
+}
+
 /// Runs all tests. This takes some seconds.
 pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
     let (node, votes_only) = match host.member {
@@ -213,6 +225,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         results.extend(host::run_tests(config, host.status));
         results.extend(lease::run_tests(config, me, host.status).await);
         results.extend(proxy_check::nothing_watched(config));
+        results.extend(nobody_told(config));
         results.extend(untested_proxy(config).await);
         results.extend(blind_pair(config, host.name));
         results.extend(routed::run_tests(config, host.status).await);

@@ -1,5 +1,6 @@
 //! `vipctl init`: writes the first configuration and its key.
 
+mod alerts;
 pub(super) mod own;
 mod watch;
 
@@ -11,13 +12,16 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use crate::cli::{self, Common, InitArgs, exit};
 use crate::config;
 use crate::ctl::failure::{Failure, cannot, cannot_write};
 use crate::ctl::keygen::give_to_daemon;
-use crate::ctl::runtime;
+use crate::ctl::node::{is_public, store_config};
 use crate::ctl::terminal::{print, stdout_color};
-use crate::io::check::Prober;
+use crate::ctl::{mail, runtime};
+use crate::io::check::{ProbeError, Prober};
 use crate::io::net::adverts;
 use crate::io::state::secret;
 
@@ -61,18 +65,7 @@ const FAST: Times = Times {
 /// Writes the file and the key on this host, and prints the commands for the other hosts.
 pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     let (file, key) = (args.dir.join("vipd.toml"), args.dir.join("secret"));
-    if file.exists() {
-        return Err(Failure::Other(format!(
-            "{} already exists. Edit it, or move it away first",
-            file.display()
-        )));
-    }
-    if file == Path::new(cli::CONFIG_FILE) && UnixStream::connect(common.socket()).is_ok() {
-        return Err(Failure::Other(format!(
-            "vipd already runs on this host, but {} is missing. Copy it from another host",
-            file.display()
-        )));
-    }
+    refuse_second_file(common, &file)?;
     let address = match args.address {
         Some(address) => address,
         None => cli::virtual_address(&ask("Address that clients connect to:")?)
@@ -95,10 +88,12 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     all.sort();
     let runtime = runtime()?;
     let watch = runtime.block_on(watch::find(args.proxy.as_deref(), address, &all));
-    let text = text(args, (address, clients.prefix), own, &all) + &watch.lines;
+    let text = text(args, (address, clients.prefix), own, &all)
+        + &watch.lines
+        + &alerts::hooks(&args.alert)?;
     let name = file.display().to_string();
-    let warnings = match config::parse(&text) {
-        Ok((_, warnings)) => warnings,
+    let (parsed, warnings) = match config::parse(&text) {
+        Ok(parsed) => parsed,
         Err(mistakes) => {
             print(config::render(&mistakes, &name, &text, stdout_color(common.color)).as_bytes())?;
             return Ok(exit::FAILED);
@@ -123,9 +118,28 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
             own.interface, clients.interface
         );
     }
-    out += &next_steps(&args.dir, &all, &me);
+    out.extend(runtime.block_on(silent_hosts(&all, own)));
     print(out.as_bytes())?;
+
+    mail::allow(&parsed, args.yes)?;
+    print((next_steps(&args.dir, &all, &me) + &alert_steps(&parsed, &text)).as_bytes())?;
     Ok(exit::OK)
+}
+
+fn refuse_second_file(common: &Common, file: &Path) -> Result<(), Failure> {
+    if file.exists() {
+        return Err(Failure::Other(format!(
+            "{} already exists. Edit it, or move it away first",
+            file.display()
+        )));
+    }
+    if file == Path::new(cli::CONFIG_FILE) && UnixStream::connect(common.socket()).is_ok() {
+        return Err(Failure::Other(format!(
+            "vipd already runs on this host, but {} is missing. Copy it from another host",
+            file.display()
+        )));
+    }
+    Ok(())
 }
 
 /// Asks the user. Fails without a terminal.
@@ -245,6 +259,18 @@ async fn other_owner(address: IpAddr) -> Option<String> {
     ))
 }
 
+/// A warning for each other host of this network at whose address nobody answers.
+async fn silent_hosts(hosts: &[(String, IpAddr)], own: &Own) -> Vec<String> {
+    let ask = async |(name, ip): &(String, IpAddr)| {
+        let answer = Prober::new(&config::Probe::Neighbour(*ip)).probe(ARP_LIMIT).await;
+        matches!(answer, Err(ProbeError::Failed(_))).then(|| {
+            format!("warning: nobody answers at {ip}. If {name} is running, correct its address in the file.\n\n")
+        })
+    };
+    let near = hosts.iter().filter(|(_, ip)| *ip != own.ip && own.has(*ip));
+    join_all(near.map(ask)).await.into_iter().flatten().collect()
+}
+
 /// Finds the number of a virtual router that is not in use in this network, preferably the last
 /// byte of the address.
 fn free_vrid(address: IpAddr, own: &Own) -> u8 {
@@ -260,7 +286,7 @@ fn free_vrid(address: IpAddr, own: &Own) -> u8 {
     (last..=u8::MAX).chain(1..last).find(is_free).unwrap_or(last.max(1))
 }
 
-/// Writes the configuration, which everybody may read, and the key, which only vipd may read.
+/// Writes the configuration, and the key, which only vipd may read.
 fn write(file: &Path, key: &Path, text: &str) -> Result<(), Failure> {
     if let Some(dir) = file.parent() {
         fs::create_dir_all(dir).map_err(|e| cannot_write(dir, &e))?;
@@ -269,7 +295,31 @@ fn write(file: &Path, key: &Path, text: &str) -> Result<(), Failure> {
         secret::create(key)?;
         give_to_daemon(key)?;
     }
-    fs::write(file, text).map_err(|e| cannot_write(file, &e))
+    store_config(file, text).map_err(|e| cannot_write(file, &e))
+}
+
+/// What is left to do before alerts arrive.
+fn alert_steps(config: &config::Config, text: &str) -> String {
+    let mut out = String::new();
+    if config.nodes.len() > 1 {
+        for line in mail::lines(config) {
+            let _ = writeln!(
+                out,
+                "\nThe other hosts need a `sendmail`, too. Allow the mail there with:\n  {}",
+                mail::command(&line)
+            );
+        }
+    }
+    if !is_public(text) {
+        out += "\nThe URL in vipd.toml may be a secret, so only root and the group vipd may read that file. \
+                Keep its group and mode when you copy it.\n";
+    }
+
+    if !config.hooks.is_empty() {
+        out += "\nSend a test alert from each host:\n";
+        out.extend(config.hooks.iter().map(|hook| format!("  vipctl hook {}\n", hook.name)));
+    }
+    out
 }
 
 /// Describes the next steps.

@@ -59,8 +59,10 @@ impl Preflight {
                 self.fault(Verdict::Warning),
             ));
             found.extend(programs::unlisted(self, &local));
+            found.extend(programs::sendmail(&local));
         } else if self.purpose == Purpose::Check {
             found.extend(programs::files(&self.config, Verdict::Note, Verdict::Warning));
+            found.extend(programs::sendmail(&self.config));
         }
         found
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::config::{Config, HookKind, Probe, ProxyKind, Script};
+use crate::config::{Config, Hook, HookKind, Probe, ProxyKind, Script};
 use crate::io::attach;
 use crate::io::process::root::{self, list::List};
 use crate::io::process::spawn;
@@ -100,6 +100,22 @@ impl Program<'_> {
         };
         Some(self.result(verdict, &text))
     }
+}
+
+/// What it means if [`has_sendmail`] fails.
+pub(crate) const NO_SENDMAIL: &str = "this host has no `sendmail`, so it cannot send mail. Install one, such as postfix or msmtp-mta";
+
+/// Whether the script that sends mail would find its program.
+pub(crate) fn has_sendmail() -> bool {
+    root::scripts::PATH.split(':').any(|dir| Path::new(dir).join("sendmail").exists())
+}
+
+/// Warns of hooks that cannot send their mail.
+pub(super) fn sendmail(config: &Config) -> impl Iterator<Item = Diagnosis> {
+    let cannot_send = |hook: &Program<'_>| {
+        hook.argv.first().is_some_and(|path| path == Hook::MAIL) && !has_sendmail()
+    };
+    all(config).filter(cannot_send).map(|hook| hook.result(Verdict::Warning, NO_SENDMAIL))
 }
 
 /// Finds the scripts that vipd would not run, because root's list does not have them.

@@ -1,0 +1,61 @@
+//! The hooks that `vipctl init --alert` writes.
+
+use std::fmt::Write as _;
+use std::io::{self, IsTerminal as _};
+
+use crate::config::Hook;
+use crate::ctl::failure::{Failure, cannot};
+use crate::ctl::mail::is_address;
+use crate::ctl::terminal::print;
+use crate::io::client::http::Url;
+
+/// The end of the file, for the values of `--alert`.
+pub(super) fn hooks(targets: &[String]) -> Result<String, Failure> {
+    let (mut recipients, mut urls) = (Vec::new(), Vec::new());
+    for target in targets {
+        let target = if target == "-" { read_url()? } else { target.clone() };
+        if is_url(&target) {
+            urls.push(target);
+        } else if is_address(&target) {
+            recipients.push(target);
+        } else {
+            // It may be a secret, so it is not repeated.
+            let text = "--alert needs a mail address such as ops@example.com, a URL that begins with \
+                        https:// or http://, or `-` to read such a URL from the input. Nothing was written";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+    }
+
+    let mut keys = Vec::new();
+    if !recipients.is_empty() {
+        recipients.insert(0, Hook::MAIL.to_owned());
+        keys.push(format!("run = {}\nuser = \"root\"", toml::Value::from(recipients)));
+    }
+    keys.extend(urls.into_iter().map(|url| format!("url = {}", toml::Value::from(url))));
+
+    let mut text = String::new();
+    for (number, keys) in (1..).zip(keys) {
+        let name = if number == 1 { "alert".to_owned() } else { format!("alert{number}") };
+        let _ = writeln!(
+            text,
+            "\n# Reports outages, failovers and lasting warnings. Test it with `vipctl hook {name}`.\n\
+             [[hook]]\nname = \"{name}\"\n{keys}\non = [\"alert\"]"
+        );
+    }
+    Ok(text)
+}
+
+fn is_url(text: &str) -> bool {
+    (text.starts_with("https://") || text.starts_with("http://")) && Url::of(text).is_ok()
+}
+
+fn read_url() -> Result<String, Failure> {
+    if io::stdin().is_terminal() {
+        print(b"The URL for alerts: ")?;
+    }
+    let mut line = String::new();
+    io::stdin()
+        .read_line(&mut line)
+        .map_err(|e| cannot("read the URL, so nothing was written", &e))?;
+    Ok(line.trim_start_matches('\u{feff}').trim().to_owned())
+}
