@@ -175,8 +175,8 @@ fn the_explanation_of_a_check_names_its_effect() {
         lines,
         [
             "check w: 127.0.0.1:5000 answers as PostgreSQL does, every 1s; after 2 failures in a row or 1.8s without an answer, a healthy host takes over writes",
-            "check haproxy-pg: HAProxy has 1 server or more up in pg, every 1s; after one failure, \
-             1.3s if it hangs, the node gets a penalty of 10",
+            "check haproxy-pg: HAProxy has 1 server or more up in pg, every 1s; after one failure \
+             or 1.3s without an answer, the node gets a penalty of 10",
         ]
     );
 }

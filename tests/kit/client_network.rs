@@ -29,6 +29,7 @@ pub(crate) enum Drops {
     /// ARP for the virtual addresses.
     Arp,
     Tcp,
+    Port(u16),
     /// All but the port of the service.
     Others,
     /// Ping and TCP, also for its own address, but only from the other hosts.
@@ -107,6 +108,7 @@ impl World {
             Drops::Address(ip) => packet.target == ip,
             Drops::Ping => packet.port.is_none(),
             Drops::Tcp => packet.port.is_some(),
+            Drops::Port(port) => packet.port == Some(port),
             Drops::Others => packet.port != Some(5000),
             Drops::Everything => true,
         };

@@ -41,8 +41,8 @@ pub(super) struct Concern {
 /// The subject of all minor warnings together.
 pub(super) const MINOR: &str = "minor warnings";
 
-/// These end by themselves, or are about the alerts.
-const NEVER: [Name; 3] = [Name::FailedOften, Name::RenewalsLost, Name::AlertUndelivered];
+/// These end by themselves.
+const NEVER: [Name; 2] = [Name::FailedOften, Name::RenewalsLost];
 
 pub(super) fn all(look: &Look<'_>) -> Vec<Concern> {
     let hosts = look.summary.hosts.iter().filter_map(|host| of_host(look, host));
@@ -94,6 +94,7 @@ fn of_problem(look: &Look<'_>, problem: &Problem) -> Option<Concern> {
         Name::PeerUnfit => {
             return Some(Concern { subject: problem.host.clone()?, urgency: Urgency::Failover });
         }
+        Name::AddressUnanswered if look.may_be_pause() => return None,
         Name::AddressUnanswered if !look.group.unanswered.is_empty() => Urgency::Clients,
         Name::PortClosed | Name::NoDefaultRoute if is_about_holder => Urgency::Clients,
         Name::ProxyFull | Name::MovesPaused => Urgency::Clients,

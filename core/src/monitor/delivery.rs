@@ -75,24 +75,19 @@ pub(super) struct Alert {
     pub(super) was_cut_off: bool,
 }
 
-impl Alert {
-    fn receipt(&self, hook: &str, kind: Kind) -> String {
-        format!("sent {hook} {} {}", self.group, kind.word())
-    }
+fn receipt(hook: &str, group: &str, kind: Kind) -> String {
+    format!("sent {hook} {group} {}", kind.word())
+}
 
+impl Alert {
     fn holder<'a>(&self, status: &'a Status) -> Option<&'a String> {
         status.groups.iter().find(|group| group.name == self.group)?.active.as_ref()
     }
 
     fn was_sent_by_peer(&self, hook: &str, status: &Status) -> bool {
-        let sent_at = |kind| status.notices.latest(&self.receipt(hook, kind));
+        let sent_at = |kind| status.notices.latest(&receipt(hook, &self.group, kind));
         let is_sent = |kind: &Kind| sent_at(*kind).is_some_and(|at| at + SKEW >= self.since);
-
-        // This host may have missed the earlier alarms of a group that flaps.
-        let flaps =
-            sent_at(Kind::Flapping).is_some_and(|at| self.raised_at + RETRY < at + FLAP_WINDOW);
-        let is_summarized = flaps && !matches!(self.kind, Kind::Down | Kind::Served);
-        is_summarized || self.kind.equivalents().iter().any(is_sent)
+        self.kind.equivalents().iter().any(is_sent)
     }
 
     /// Whether this host was cut off, and the holder was there all the time and knows better.
@@ -117,6 +112,8 @@ pub(super) struct Queue {
     worked_at: Option<Instant>,
     /// When the alerts were raised that this host has lately delivered.
     receipts: BTreeMap<String, Instant>,
+    /// When another host last said that a group flaps. That host may be silent at the next alarm.
+    summaries: BTreeMap<String, Instant>,
     /// The groups whose last alarm was disproved, so that nobody waits for its end.
     disproved: Vec<String>,
 }
@@ -153,7 +150,12 @@ impl Queue {
 
         let (now, first) = (status.now, self.waiting.front()?);
         let is_holder = first.holder(status) == Some(&status.node);
-        let has_turn = is_holder || now >= first.raised_at + HOLDER_FIRST;
+        let has_turn = if first.kind == Kind::Flapping && first.was_cut_off {
+            // It may have come due while this host was paused, and the receipt is still on its way.
+            now > first.raised_at + SKEW
+        } else {
+            is_holder || now >= first.raised_at + HOLDER_FIRST
+        };
         let peer_tries =
             status.notices.latest(&format!("tries {hook}")).is_some_and(|at| now < at + COURTESY);
         let rests = self.failure.as_ref().is_some_and(|failure| now < failure.last + RETRY);
@@ -172,17 +174,31 @@ impl Queue {
 
     fn drop_needless(&mut self, hook: &str, status: &Status) {
         self.receipts.retain(|_, at| status.now < *at + GIVE_UP + RETRY);
+        self.summaries.retain(|_, at| status.now < *at + FLAP_WINDOW);
+        for group in &status.groups {
+            let sent_at = status.notices.latest(&receipt(hook, &group.name, Kind::Flapping));
+            self.summaries.extend(sent_at.map(|at| (group.name.clone(), at)));
+        }
 
         for alert in std::mem::take(&mut self.waiting) {
             if alert.is_disproved(hook, status) {
                 self.disproved.push(alert.group);
                 self.failure = None;
-            } else if alert.was_sent_by_peer(hook, status) {
+            } else if alert.was_sent_by_peer(hook, status) || self.is_summarized(&alert) {
                 self.failure = None;
             } else if status.now < alert.raised_at + GIVE_UP {
                 self.waiting.push_back(alert);
             }
         }
+    }
+
+    /// Whether the next summary of another host will cover an alert. An outage does not wait for that.
+    fn is_summarized(&self, alert: &Alert) -> bool {
+        let flaps = self
+            .summaries
+            .get(&alert.group)
+            .is_some_and(|at| alert.raised_at + RETRY < *at + FLAP_WINDOW);
+        flaps && !matches!(alert.kind, Kind::Down | Kind::Served)
     }
 
     /// A failure is over when the hook has worked on any host, be it only for a test.
@@ -207,7 +223,9 @@ impl Queue {
         let Err(why) = result else {
             self.waiting.retain(|alert| !batch.contains(alert));
             self.receipts.extend(
-                batch.iter().map(|alert| (alert.receipt(hook, alert.kind), alert.raised_at)),
+                batch
+                    .iter()
+                    .map(|alert| (receipt(hook, &alert.group, alert.kind), alert.raised_at)),
             );
             (self.failure, self.worked_at) = (None, Some(now));
             return None;

@@ -93,8 +93,9 @@ impl Incident {
     }
 
     pub(super) fn update(&mut self, look: &Look<'_>, verdict: &LastingVerdict) -> Option<Alert> {
-        if look.group.holder.is_some() && !look.summary.is_cut_off() {
-            self.new_since = None;
+        let has_joined = look.group.holder.is_some() && !look.summary.is_cut_off();
+        if has_joined && self.new_since.take().is_some() {
+            self.moves_from = look.now;
         }
         self.alarms.retain(|(_, at)| look.now < *at + FLAP_WINDOW);
         self.follow_concerns(look);
@@ -225,13 +226,17 @@ impl Incident {
     /// Holds back the news of a group that flaps. An outage still passes, unless it is what repeats.
     fn damp<'a>(&mut self, now: Instant, news: News<'a>) -> Option<News<'a>> {
         let kind = news.kind();
+        let has_repeated =
+            |kind| self.alarms.iter().filter(|(earlier, _)| *earlier == kind).count() >= REPEATS;
         match kind {
+            // "Served" must not be the last word before an outage that is held back.
+            Kind::Served if self.summary_at.is_some() && has_repeated(Kind::Down) => return None,
             Kind::Served => return (self.last_sent == Some(Kind::Down)).then_some(news),
             Kind::Resolved | Kind::Flapping => return Some(news),
             Kind::Down | Kind::Failover | Kind::Warning => {}
         }
 
-        let repeats = self.alarms.iter().filter(|(earlier, _)| *earlier == kind).count() >= REPEATS;
+        let repeats = has_repeated(kind);
         self.alarms.push((kind, now));
 
         if self.summary_at.is_some() {

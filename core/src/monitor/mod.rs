@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, Hook};
 use crate::model::notice::Notice;
-use crate::model::status::{GroupStatus, Note, Status};
+use crate::model::status::{GroupStatus, Name, Note, Status};
 use crate::types::{Family, Instant};
 use crate::verdict::{Group, Problem, Summary};
 
@@ -73,6 +73,12 @@ struct Look<'a> {
 }
 
 impl Look<'_> {
+    /// Whether the client probe has only just missed its answers, as it also does in each pause.
+    fn may_be_pause(&self) -> bool {
+        let mut lost = self.details.conditions.iter().filter(|c| c.name == Name::AddressUnanswered);
+        lost.any(|loss| self.now < loss.since + 2 * INTERVAL)
+    }
+
     /// The warnings and errors that concern the group, the most severe first.
     fn problems(&self) -> impl Iterator<Item = &Problem> {
         self.summary.problems.iter().filter(|problem| problem.troubles(&self.group.name))
@@ -101,9 +107,13 @@ impl Monitor {
             return orders;
         };
 
+        // When an alert arrives, it is no longer true that alerts do not.
+        let for_alerts = without_undelivered(status);
+        let for_alerts = for_alerts.as_ref().unwrap_or(&summary);
+
         let mut alerts = Vec::new();
         let mut before = std::mem::take(&mut self.groups);
-        for (group, details) in summary.groups.iter().zip(&status.groups) {
+        for (place, (group, details)) in summary.groups.iter().zip(&status.groups).enumerate() {
             let Some(settings) = config.groups.iter().find(|g| g.name == group.name) else {
                 continue;
             };
@@ -112,10 +122,13 @@ impl Monitor {
             let (mut verdict, mut incident) =
                 known.unwrap_or_else(|| (LastingVerdict::default(), Incident::new(status.now)));
 
-            if let Some(change) = verdict.update(status.now, group.state, config.patience(settings))
+            if !look.may_be_pause()
+                && let Some(change) =
+                    verdict.update(status.now, group.state, config.patience(settings))
             {
                 orders.events.push(words::event(&look, change));
             }
+            let look = Look { summary: for_alerts, group: &for_alerts.groups[place], ..look };
             alerts.extend(incident.update(&look, &verdict));
             self.groups.insert(group.name.clone(), (verdict, incident));
         }
@@ -150,6 +163,15 @@ impl Monitor {
     ) -> Option<Note> {
         self.queues.get_mut(hook)?.finish(now, hook, result)
     }
+}
+
+/// The summary without the warnings about undelivered alerts, if there are any.
+fn without_undelivered(status: &Status) -> Option<Summary> {
+    status.conditions.iter().find(|condition| condition.name == Name::AlertUndelivered)?;
+
+    let mut status = status.clone();
+    status.conditions.retain(|condition| condition.name != Name::AlertUndelivered);
+    Summary::new(&status, Timestamp::UNIX_EPOCH, None)
 }
 
 /// An alert with which an operator can test a hook.

@@ -66,8 +66,7 @@ pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
     };
 
     let mut paragraphs = Vec::from_iter(what_happened(look, news));
-    let problems =
-        look.problems().filter(|problem| problem.name != Name::AlertUndelivered.as_str());
+    let problems = look.problems();
     paragraphs.extend(
         problems.take(MAX_PROBLEMS).map(|problem| format!("{node} reports: {}.", problem.text)),
     );

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use netns_tests::browser::Browser;
-use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes};
+use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
 use netns_tests::{Error, Result};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ fn the_status_page_shows_what_happens_and_says_when_it_is_outdated() -> Result {
     let name = |n: usize| format!("hap{}", n + 1);
     let url = format!("http://192.168.34.{}:{PORT}/", 132 + asked);
     let mut browser = Browser::open(&cluster.client, &url)?;
-    let served_by = |n: usize| shows(&format!(" is served by {}", name(n)));
+    let served_by = |n: usize| shows(&format!("{GROUP} {VIP} is served by {}", name(n)));
     browser.wait(&served_by(first), 10 * SECOND)?;
     browser.wait("document.title.startsWith('OK')", 10 * SECOND)?;
     let paint = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime";
@@ -66,7 +66,7 @@ fn the_status_page_shows_what_happens_and_says_when_it_is_outdated() -> Result {
     cluster.power_loss(first)?;
     let next = cluster.wait_holder_but(Some(first), 10 * SECOND)?;
     browser.wait(&served_by(next), 15 * SECOND)?;
-    browser.wait(&shows("Not safe if another host fails"), 10 * SECOND)?;
+    browser.wait(&shows("NOT SAFE IF ANOTHER HOST FAILS"), 10 * SECOND)?;
     // The history waits until the cause is known.
     browser.wait(&shows(&format!("now on {}", name(next))), 15 * SECOND)?;
     picture(&mut browser, "status-page-problem", (1100, 800), false)?;

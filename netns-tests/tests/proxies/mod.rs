@@ -1,5 +1,6 @@
 //! Proxies, and the connections of their clients.
 
+mod alerts;
 mod connections;
 mod graceful;
 mod hiccups;

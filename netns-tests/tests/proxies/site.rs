@@ -26,6 +26,20 @@ pub(super) struct Site {
 impl Site {
     /// The script `setup` starts a proxy on each host, and the sed script `edit` changes the file.
     pub(super) fn with(label: &str, count: usize, setup: &str, edit: &str) -> Result<Self> {
+        Self::start(label, count, setup, "", edit)
+    }
+
+    /// The same with the file that `vipctl init` writes for these options.
+    pub(super) fn with_options(
+        label: &str,
+        count: usize,
+        setup: &str,
+        options: &str,
+    ) -> Result<Self> {
+        Self::start(label, count, setup, options, "")
+    }
+
+    fn start(label: &str, count: usize, setup: &str, options: &str, edit: &str) -> Result<Self> {
         let lab = Lab::new(label)?;
         let package = guide::package(lab.dir());
         let root = Rootfs::ensure_with("proxies-1", "nginx", FINISH).expect("a root file system");
@@ -48,7 +62,7 @@ impl Site {
             hosts.push(host);
         }
 
-        machines[0].sh(&format!("vipctl init --address {VIP} {}", names[1..].join(" ")));
+        machines[0].sh(&format!("vipctl init {options} --address {VIP} {}", names[1..].join(" ")));
         machines[0].sh(&format!("sed -i '{edit}' /etc/vipd/vipd.toml"));
         for machine in &machines[1..] {
             for (file, mode) in [("/etc/vipd/vipd.toml", 0o644), ("/etc/vipd/secret", 0o600)] {

@@ -7,9 +7,27 @@ use crate::kit::service::OF_PROXY;
 
 const SCRIPT: &str = "run = ['/probe']";
 
-pub(super) fn draw(random: &mut Random) -> String {
-    let (nodes, has_witness) = random.pick(&[(2, false), (3, false), (2, true)]);
-    let (lease, interval) = if random.chance(70) { ("3s", "1s") } else { ("220ms", "100ms") };
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    Pair,
+    Three,
+    PairAndWitness,
+}
+
+impl Shape {
+    pub(super) const ALL: [Self; 3] = [Self::Pair, Self::Three, Self::PairAndWitness];
+}
+
+/// The file of most users.
+pub(super) fn usual(shape: Shape) -> String {
+    format!(
+        "{}proxy = {{ unit = 'nginx.service' }}\n[[check]]\nname = '{OF_PROXY}80'\nweb-server = '127.0.0.1:80'\n",
+        hosts_and_group(shape, "3s", "1s")
+    )
+}
+
+fn hosts_and_group(shape: Shape, lease: &str, interval: &str) -> String {
+    let nodes = if shape == Shape::Three { 3 } else { 2 };
 
     let mut text = format!("cluster = {{ name = 'c', secret = '/s', lease = '{lease}' }}\n");
     for n in 1..=nodes {
@@ -17,14 +35,22 @@ pub(super) fn draw(random: &mut Random) -> String {
         let _ = writeln!(text, "[[node]]\nname = 'lb{n}'\naddress = '192.0.2.{n}'");
         let _ = writeln!(text, "priority = {priority}");
     }
-    if has_witness {
+    if shape == Shape::PairAndWitness {
         text += "[[witness]]\nname = 'tie'\naddress = '192.0.2.3'\n";
     }
 
     text += "[[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n";
-    if nodes == 2 && !has_witness {
+    if shape == Shape::Pair {
         let _ = writeln!(text, "interval = '{interval}'");
     }
+    text
+}
+
+pub(super) fn draw(random: &mut Random) -> String {
+    let shape = random.pick(&Shape::ALL);
+    let (lease, interval) = if random.chance(70) { ("3s", "1s") } else { ("220ms", "100ms") };
+
+    let mut text = hosts_and_group(shape, lease, interval);
     let _ = writeln!(text, "preempt = {}", random.chance(25));
 
     text = text + &proxy(random) + &other_checks(random);

@@ -5,9 +5,11 @@
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "most happenings concern few places")]
 
+mod alerts;
 mod care;
 mod events;
 mod file;
+mod monitors;
 mod mutants;
 mod rules;
 mod scenes;
@@ -25,6 +27,7 @@ use crate::kit::world::World;
 use crate::seeds::{clock, number, print_line, selected};
 
 use events::Happening;
+use monitors::Monitors;
 use rules::{Excuse, Rule, Watch};
 
 const MS: Duration = Duration::from_millis(1);
@@ -50,6 +53,7 @@ struct Story {
     is_off: [bool; 3],
     is_in_standby: [bool; 3],
     watch: Watch,
+    monitors: Monitors,
     excuses: BTreeSet<Excuse>,
     lines: Vec<String>,
 }
@@ -60,6 +64,7 @@ impl Story {
     }
 
     fn with_file(seed: u64, file: String) -> Self {
+        let file = file + "\n[[hook]]\nurl = 'http://receiver/'\non = ['alert']\n";
         Self {
             world: World::with_service(seed, parse(&file)),
             file,
@@ -67,6 +72,7 @@ impl Story {
             is_off: [false; 3],
             is_in_standby: [false; 3],
             watch: Watch::default(),
+            monitors: Monitors::default(),
             excuses: BTreeSet::new(),
             lines: Vec::new(),
         }
@@ -99,6 +105,7 @@ impl Story {
                 self.repair(&what);
             }
             self.watch()?;
+            self.run_monitors()?;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Each rule has a mutant, which falsifies what the daemons are told until they break that rule.
 
 use vipd_core::model::event::{Event, ProbeEvent};
+use vipd_core::wire::peer::health::ProxyState;
 use vipd_core::wire::peer::pair::{PairContent, PairEntry};
 use vipd_core::wire::peer::{Message, Payload};
 
@@ -90,9 +91,23 @@ fn a_woken_host_misses_the_answers(world: &mut World, host: usize, event: &mut E
     }
 }
 
+fn failed_checks_pass(_: &mut World, _: usize, event: &mut Event<'_>) {
+    if let Event::CheckResult(result) = event {
+        (result.verdict, result.passed) = (Some(true), Some(true));
+    }
+}
+
+fn the_holder_seems_to_lack_its_proxy(_: &mut World, _: usize, event: &mut Event<'_>) {
+    for payload in payloads(event) {
+        if let Payload::ProxyHealth(proxy) = payload {
+            proxy.state = ProxyState::Starting;
+        }
+    }
+}
+
 #[test]
 fn each_rule_notices_its_mutant() {
-    let all: [(Rule, Scene, Mutant); 10] = [
+    let all: [(Rule, Scene, Mutant); 12] = [
         (Rule::Served, Story::checks_fail_together, nobody_asks_for_the_group),
         (Rule::Recovers, Story::checks_fail_together, failed_checks_never_pass_again),
         (Rule::Patience, Story::brief_disturbances, the_first_run_is_the_verdict),
@@ -103,14 +118,18 @@ fn each_rule_notices_its_mutant() {
         (Rule::LocksFreed, Story::holder_without_voters, no_neighbour_is_found),
         (Rule::AsksFirst, Story::long_pause, a_woken_host_misses_the_answers),
         (Rule::OneHolder, Story::checks_fail_together, intents_are_lost),
+        (Rule::Alerted, Story::checks_fail_together, failed_checks_pass),
+        (Rule::DownEnds, Story::checks_fail_together, the_holder_seems_to_lack_its_proxy),
     ];
 
     for (rule, scene, mutant) in all {
-        let is_noticed = (0..60).any(|seed| {
+        let mut broken = Vec::new();
+        let is_noticed = (0..300).any(|seed| {
             let mut story = Story::new(seed);
             story.world.mutant = Some(mutant);
-            story.play(scene).is_err_and(|violation| violation.rule == rule)
+            broken.extend(story.play(scene).err().map(|violation| violation.rule));
+            broken.contains(&rule)
         });
-        assert!(is_noticed, "the mutant of {rule:?} survives");
+        assert!(is_noticed, "the mutant of {rule:?} survives, and breaks {broken:?}");
     }
 }

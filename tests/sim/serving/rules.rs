@@ -41,6 +41,10 @@ pub(super) enum Rule {
     AsksFirst,
     /// Two hosts of a pair that hear each other both have the address only in a preemption.
     OneHolder,
+    /// When clients have been unserved for 15 s, a host that still runs has sent an alert.
+    Alerted,
+    /// Half a minute after everything works again, no host says DOWN.
+    DownEnds,
 }
 
 /// A documented limit, which makes a broken rule no fault.
@@ -48,6 +52,10 @@ pub(super) enum Rule {
 pub(super) enum Excuse {
     /// A proxy that runs only on the holder has `start-timeout` to give its first answer.
     StartTimeout,
+    /// Without its switch, the holder of a pair sees only a silent backup, and reaches no receiver.
+    NoNetwork,
+    /// A host that has just booted waits for the others before it reports an outage.
+    JustBooted,
 }
 
 #[derive(Debug, Default)]
@@ -139,7 +147,7 @@ impl Story {
         self.world.hosts[host].daemon.is_some() && !self.world.is_paused(host)
     }
 
-    fn has_network(&self) -> bool {
+    pub(super) fn has_network(&self) -> bool {
         !self.world.clients_network.blocked[0]
     }
 

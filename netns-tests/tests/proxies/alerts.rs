@@ -1,0 +1,136 @@
+//! What an operator receives from the package after `vipctl init --alert`, behind a stateful firewall.
+
+use netns_tests::{Result, wait_until};
+use serde_json::Value;
+
+use super::site::{Site, TIMEOUT};
+
+const ALERTS: &str = "--yes --alert ops@example.com --alert http://127.0.0.1:9000/hooks/s3cr3tpath";
+
+/// nginx with two ports, a `sendmail`, and a webhook that is down while /root/down exists.
+const SETUP: &str = r#"
+echo 'events {} http { server { listen 80; listen 443; return 204; } }' >/etc/nginx/nginx.conf
+systemctl restart nginx
+printf '#!/bin/sh\ncat >>/root/mails\n' >/usr/local/sbin/sendmail; chmod 755 /usr/local/sbin/sendmail
+[ "$(uname -n)" = hap1 ] || echo 'script root /usr/lib/vipd/mail ops@example.com' >/etc/vipd/allowed
+cat >/root/receiver.py <<'END'
+import http.server, os
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        is_down = os.path.exists("/root/down")
+        if not is_down:
+            with open("/root/posts", "ab") as file: file.write(body + b"\n")
+        self.send_response(503 if is_down else 200)
+        self.end_headers()
+        self.wfile.write(self.path.encode())
+http.server.HTTPServer(("127.0.0.1", 9000), Handler).serve_forever()
+END
+touch /root/mails /root/posts; systemd-run --unit receiver python3 /root/receiver.py
+"#;
+
+/// It drops what it does not know, as ufw and firewalld do.
+const FIREWALL: &str = "table inet filter { set open { type inet_service; elements = { 80, 443, 8112 }; }; \
+    chain input { type filter hook input priority 0; policy drop; iif lo accept; \
+    ct state established,related accept; ct state invalid drop; meta l4proto { icmp, 112 } accept; \
+    udp dport 8112 accept; tcp dport @open accept; }; }";
+
+impl Site {
+    fn nft(&self, host: usize, command: &str) -> Result {
+        let output = self.hosts[host].run(&["nft", command])?;
+        assert!(output.status.success(), "{output:?}");
+        Ok(())
+    }
+
+    fn status(&self, host: usize) -> String {
+        self.machines[host].sh("vipctl status | tr -s ' \\n' ' '")
+    }
+
+    fn wait_for_status(&self, part: &str) -> Result {
+        let all_say_so =
+            || Ok((0..self.machines.len()).all(|host| self.status(host).contains(part)));
+        wait_until(part, 2 * TIMEOUT, all_say_so)
+    }
+
+    /// The texts with this beginning that the webhooks have got, once there is one.
+    fn wait_for_posts(&self, beginning: &str) -> Result<Vec<String>> {
+        let mut texts = Vec::new();
+        wait_until(beginning, 2 * TIMEOUT, || {
+            let all: String =
+                self.machines.iter().map(|host| host.sh("cat /root/posts") + "\n").collect();
+            let bodies = all.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+            texts = bodies.map(|body| body["text"].as_str().expect("a text").to_owned()).collect();
+            texts.retain(|text| text.starts_with(beginning));
+            Ok(!texts.is_empty())
+        })?;
+        Ok(texts)
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_lost_quorum_reaches_the_mailbox_and_a_webhook_that_was_down() -> Result {
+    let site = Site::with_options("alert-quorum", 3, SETUP, ALERTS)?;
+    let survivor = &site.machines[0];
+    assert_eq!(survivor.sh("stat -c '%a %G' /etc/vipd/vipd.toml").trim(), "640 vipd");
+    survivor
+        .sh("vipctl hook alert && grep -q 'Subject: .hap1. TEST' /root/mails && touch /root/down");
+    survivor.wait_until("grep -q '\"new_since\":null' /run/vipd/monitor");
+
+    for host in &site.hosts[1..] {
+        host.cut()?;
+    }
+    survivor
+        .wait_until("grep -q 'Subject: .hap1. DOWN: lb 192.168.34.85 is NOT SERVED' /root/mails");
+    survivor.wait_until("vipctl status | grep -q alert-undelivered");
+    assert!(survivor.sh("journalctl -u vipd -p err").contains("verdict: DOWN"));
+
+    survivor.sh("systemctl restart vipd; rm /root/down");
+    survivor.wait_until("grep -q 'Start vipd on hap2 and hap3' /root/posts");
+    assert_eq!(survivor.sh("grep -c 'Subject.*DOWN' /root/mails").trim(), "1");
+
+    for host in &site.hosts[1..] {
+        host.heal()?;
+    }
+    assert!(site.wait_for_posts("OK")?[0].contains("The address was DOWN for"));
+    assert!(!survivor.sh("journalctl -u vipd; vipctl events; vipctl hook").contains("s3cr3t"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_closed_port_warns_on_a_backup_and_moves_the_address_from_the_holder() -> Result {
+    let site = Site::with_options("alert-ports", 2, SETUP, ALERTS)?;
+    site.nft(0, FIREWALL)?;
+    site.nft(1, FIREWALL)?;
+    site.wait_for_connection()?;
+    let (holder, changes) = (site.holder().expect("a holder"), site.changes());
+
+    site.nft(1 - holder, "delete element inet filter open { 443 }")?;
+    site.wait_for_status("TCP port 443 can be reached on")?;
+    assert!(site.status(holder).contains("NOT SAFE"));
+    site.nft(1 - holder, "add element inet filter open { 443 }")?;
+    site.wait_for_status("Safe if 1 more")?;
+    assert_eq!(site.changes(), changes);
+
+    // No socket of the holder sees all packets for good.
+    site.machines[holder].wait_until("! grep -q ' 0003 ' /proc/net/packet");
+
+    site.nft(holder, "delete element inet filter open { 80 }")?;
+    site.wait_for_connection()?;
+    assert_eq!(site.holder(), Some(1 - holder));
+    assert!(site.wait_for_posts("FAILOVER")?[0].contains("port 80"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_broken_disk_and_a_missing_default_route_show_on_every_host() -> Result {
+    let site = Site::with_options("alert-faults", 2, SETUP, "")?;
+    assert!(site.machines[0].sh("vipctl doctor || true").contains("sends no alerts"));
+
+    site.hosts[0].ip("route add default via 192.168.34.10")?;
+    site.machines[0].sh("chmod -R a-w /var/lib/vipd");
+    site.wait_for_status("no default route for IPv4, but hap1 has one")?;
+    site.wait_for_status("disk-failing")
+}
