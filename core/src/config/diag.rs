@@ -182,9 +182,25 @@ fn first_line(span: &Span, text: &str) -> Span {
     span.start..end.unwrap_or(span.end).max(span.start)
 }
 
+/// The paths of webhooks, which are often secret. A line with a mistake may not have been understood,
+/// so this goes by the text.
+fn webhook_paths(text: &str) -> impl Iterator<Item = Span> {
+    text.match_indices("://").filter_map(|(at, mark)| {
+        let line = text[..at].rsplit('\n').next()?;
+        let header = text[..at].lines().rfind(|line| line.trim_start().starts_with('['));
+        if !line.contains("url") && !header?.contains("hook") {
+            return None;
+        }
+
+        let start = at + mark.len();
+        let url = text[start..].split(['"', '\'', '\r', '\n']).next()?;
+        Some(start + url.find(['/', '?'])? + 1..start + url.len())
+    })
+}
+
 fn starred(diagnostics: &[Diagnostic], text: &str) -> String {
     let mut out = text.to_owned();
-    for span in diagnostics.iter().filter_map(|d| d.hide.clone()) {
+    for span in diagnostics.iter().filter_map(|d| d.hide.clone()).chain(webhook_paths(text)) {
         if let Some(secret) = text.get(span.clone()) {
             let stars: String = secret
                 .chars()
@@ -194,4 +210,19 @@ fn starred(diagnostics: &[Diagnostic], text: &str) -> String {
         }
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_mistake_shows_the_path_of_a_webhook() {
+        for text in [
+            "[[hook]]\nurl = \"https://chat/hooks/SECRET\n",
+            "[[hook]]\nulr = 'https://chat?SECRET'\n",
+            "hook = [{ url = 'https://chat/SECRET', on = 1 }]",
+        ] {
+            let shown = super::render(&crate::config::parse(text).unwrap_err(), "f", text, false);
+            assert!(shown.contains("//chat") && !shown.contains("SECRET"), "{shown}");
+        }
+    }
 }
