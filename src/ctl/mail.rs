@@ -40,24 +40,27 @@ pub(super) fn command(line: &Script) -> String {
 }
 
 /// Shows each missing line, and adds it if root agrees. `yes` is that answer in advance.
-pub(super) fn allow(config: &Config, yes: bool) -> Result<(), Failure> {
+/// Returns whether none is missing any more.
+pub(super) fn allow(config: &Config, yes: bool) -> Result<bool, Failure> {
     let mut lines = lines(config);
     if !lines.is_empty() && !has_sendmail() {
         print(format!("warning: {NO_SENDMAIL}.\n\n").as_bytes())?;
     }
 
     lines.retain(|line| List::is_installed() && List::read().check_script(line).is_err());
+    let mut is_complete = true;
     for line in lines {
         print(format!("To send mail, vipd needs this line in {OWN_FILE}:\n  {line}\n").as_bytes())?;
         let outcome = if yes || (io::stdin().is_terminal() && confirmed("Add it?")?) {
             append(&line).map_err(|e| cannot_write(OWN_FILE.as_ref(), &e))?;
             "It was added.".to_owned()
         } else {
+            is_complete = false;
             format!("warning: this host sends no mail until you run:\n  {}", command(&line))
         };
         print(format!("{outcome}\n\n").as_bytes())?;
     }
-    Ok(())
+    Ok(is_complete)
 }
 
 fn append(line: &Script) -> io::Result<()> {

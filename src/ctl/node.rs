@@ -120,8 +120,13 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
     })?;
     let (joining, welcome, secrets) = begun;
     let config = check_address(&welcome.file, &token.name)?;
+    if !super::mail::allow(&config.on_host(&token.name), yes)? {
+        return Err(other(
+            "this host cannot join without that line, so nothing was stored. Ask for another token. \
+             Then add the line first, or run `vipctl join --yes`",
+        ));
+    }
     store(&welcome, &secrets)?;
-    super::mail::allow(&config.on_host(&token.name), yes)?;
     let report =
         start_and_finish(joining, &welcome, &token.name, start_daemon(common, hold)).await?;
     let failed = report.has_failed();

@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, TcpStream};
+use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use netns_tests::netns::run_in;
@@ -65,7 +66,9 @@ impl Site {
         machines[0].sh(&format!("vipctl init {options} --address {VIP} {}", names[1..].join(" ")));
         machines[0].sh(&format!("sed -i '{edit}' /etc/vipd/vipd.toml"));
         for machine in &machines[1..] {
-            for (file, mode) in [("/etc/vipd/vipd.toml", 0o644), ("/etc/vipd/secret", 0o600)] {
+            for file in ["/etc/vipd/vipd.toml", "/etc/vipd/secret"] {
+                // Like scp, this keeps the mode, but not the group.
+                let mode = machines[0].path(file).metadata().expect("the file").mode() & 0o777;
                 machine.copy_in(&machines[0].path(file), file, mode).expect("a copy");
             }
         }

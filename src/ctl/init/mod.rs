@@ -312,7 +312,7 @@ fn alert_steps(config: &config::Config, text: &str) -> String {
     }
     if !is_public(text) {
         out += "\nThe URL in vipd.toml may be a secret, so only root and the group vipd may read that file. \
-                Keep its group and mode when you copy it.\n";
+                Keep its mode when you copy it.\n";
     }
 
     if !config.hooks.is_empty() {

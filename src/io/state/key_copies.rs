@@ -42,7 +42,20 @@ pub fn refresh() -> io::Result<()> {
         return Ok(());
     }
     let Some(group) = Group::from_name(DAEMON)? else { return Ok(()) };
-    refresh_in(Path::new(ORIGINALS), copies(), group.gid.as_raw())
+    let shared = restore_group(&Path::new(ORIGINALS).join("vipd.toml"), group.gid.as_raw());
+    refresh_in(Path::new(ORIGINALS), copies(), group.gid.as_raw()).and(shared)
+}
+
+/// A configuration with a secret URL has mode 640 and the group `vipd`. `scp` keeps only the mode, and
+/// vipd could then not start.
+fn restore_group(config: &Path, group: u32) -> io::Result<()> {
+    let is_such_a_copy = |about: Metadata| {
+        about.is_file() && (about.uid(), about.gid(), about.mode() & 0o777) == (0, 0, 0o640)
+    };
+    if !image::is_inside() && fs::symlink_metadata(config).is_ok_and(is_such_a_copy) {
+        chown(config, None, Some(group))?;
+    }
+    Ok(())
 }
 
 fn copies() -> &'static Path {
