@@ -196,3 +196,22 @@ proptest! {
         prop_assert_eq!(a, b);
     }
 }
+
+#[test]
+fn the_clients_of_a_holder_that_has_booted_are_not_forgotten() {
+    let (mut table, mut peers) = (ConnectionTable::default(), PeerTables::default());
+    let (held, clients) = (BTreeSet::from([vip(85)]), vec![client(vip(85), 1)]);
+    table.update(at(0), &held, clients.clone());
+    send_all(&mut table, at(1000), &mut peers, |_| false);
+
+    let empty = ConnectionList {
+        version: 1,
+        total: 0,
+        buckets: 0..=ALL_BUCKETS - 1,
+        connections: Vec::new(),
+    };
+    peers.receive(at(20_000), (FROM.0, Incarnation(8)), &empty);
+    assert_eq!(peers.to(&held), []);
+    assert_eq!(peers.take_abandoned(at(24_000), &held), clients);
+    assert_eq!(peers.take_abandoned(at(25_000), &held), []);
+}

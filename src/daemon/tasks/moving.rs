@@ -93,7 +93,9 @@ pub(crate) async fn hand_over(
         let status = inbox.status().await?;
         let Some(found) = status.groups.iter().find(|g| g.name == group) else { continue };
         let (holder, gap_us) = if let Some(lease) = &found.lease {
-            (&lease.holder, lease.gap_us)
+            // The lease knows only the gap of the address, and not how long a proxy takes to start.
+            let starts_proxy = found.proxy.as_ref().is_some_and(|proxy| proxy.only_on_holder);
+            (&lease.holder, if starts_proxy { None } else { lease.gap_us })
         } else {
             let moved = found.moved.as_ref().filter(|moved| moved.since >= began);
             (&found.active, moved.and_then(|moved| moved.gap_ms).map(|ms| ms.saturating_mul(1000)))

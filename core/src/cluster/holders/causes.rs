@@ -110,6 +110,25 @@ fn cause_of_expiry(
     }
 }
 
+/// Why and when the service of a holder ended whose host answers, while its vipd does not.
+fn end_of_daemon(
+    host: &Host,
+    node: Option<VoterIx>,
+    pending: &PendingMove,
+) -> (Cause, String, Option<Instant>) {
+    let PendingMove { heard, gate_closed, signs, .. } = *pending;
+    if node.is_some_and(|node| announced_restart(host, node)) {
+        return (Cause::RestartFailed, String::new(), gate_closed);
+    }
+
+    // If only vipd had ended, the address would have answered until the gate closed.
+    if signs.answered.is_some_and(|at| Some(at + PROBE_PAUSE) < gate_closed) {
+        let detail = "fell silent; the host answers again, but its vipd does not".to_owned();
+        return (Cause::DaemonSilent, detail, signs.heard.or(heard).max(signs.answered));
+    }
+    (Cause::DaemonSilent, String::new(), gate_closed)
+}
+
 impl Holders {
     /// Completes the moves whose cause is known by now, and sends them to the other nodes.
     pub(super) fn finish_moves(
@@ -139,7 +158,7 @@ impl Holders {
             .collect();
         self.due = self.groups.values().filter_map(|k| Some(k.pending.as_ref()?.until)).min();
         for (id, pending, given) in done {
-            let last = self.finished_move(host, fencing, now, id, pending, given);
+            let last = self.finished_move(host, fencing, now, id, &pending, given);
             self.record_missed_move(host, fencing, now, id, last.from.as_deref(), out);
             let Some(group) = host.groups().get(&id) else { continue };
             let mark = name_hash(&group.config.name);
@@ -203,20 +222,11 @@ impl Holders {
         fencing: &Fencing,
         now: Instant,
         id: GroupId,
-        pending: PendingMove,
+        pending: &PendingMove,
         given: Option<(Instant, VoterIx, Moved)>,
     ) -> Move {
-        let PendingMove {
-            from,
-            since,
-            heard,
-            gate_closed,
-            unserved,
-            signs,
-            mut cause,
-            mut detail,
-            ..
-        } = pending;
+        let PendingMove { since, heard, unserved, signs, mut cause, .. } = *pending;
+        let (from, mut detail) = (pending.from.clone(), pending.detail.clone());
         let before = host.node_ix(from.as_deref());
         let ended = unserved.unwrap_or(since);
         // The reason must come from the previous holder, and explain why its service ended.
@@ -253,14 +263,7 @@ impl Holders {
             }
             let mut ended = heard.filter(|_| is_silent);
             if cause == Cause::DaemonSilent {
-                ended = gate_closed;
-                if before.is_some_and(|node| announced_restart(host, node)) {
-                    cause = Cause::RestartFailed;
-                } else if signs.answered.is_some_and(|at| Some(at + PROBE_PAUSE) < gate_closed) {
-                    // The address fell silent while the gate should have been open.
-                    ended = signs.heard.or(heard).max(signs.answered);
-                    "fell silent, and its network is back".clone_into(&mut detail);
-                }
+                (cause, detail, ended) = end_of_daemon(host, before, pending);
             }
             measured.or(ended.map(|at| since.since(at)))
         };
@@ -307,7 +310,8 @@ impl Holders {
 /// this host cannot serve, nor if clients also wait for a cloud: the event `attached` has that time.
 fn gap_of_clients(host: &Host, id: GroupId, since: Instant, mut gap: Duration) -> Option<u64> {
     let group = host.groups().get(&id)?;
-    if group.config.attach.is_some() || !group.is_fit() {
+    let has_other_addresses = group.anomalies.list.recent(since).is_some();
+    if group.config.attach.is_some() || !group.is_fit() || has_other_addresses {
         return None;
     }
 
