@@ -312,7 +312,7 @@ pub enum Command {
     /// monitoring check. `--all` shows everything that this host knows, `vipctl status GROUP`
     /// everything about one group.
     Status(StatusArgs),
-    /// Wait until this host votes and is ready, and the cluster would survive the loss of a host
+    /// Wait until this host is ready, and it is safe to stop one host
     ///
     /// For scripts that reboot or upgrade hosts in turn: run it on the host that has just returned,
     /// be it a node or a witness. It also waits for vipd to start. When the time is up, it says what

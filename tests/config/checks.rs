@@ -225,7 +225,7 @@ fn the_printed_time_for_a_hang_includes_a_long_lease() {
     for (lease, time) in [("220ms", "1.8s"), ("3s", "4.3s")] {
         let text = format!("cluster = {{ name = 'lb', secret = '/s', lease = '{lease}' }}\n{rest}");
         let meaning = parse(&text).unwrap().0.meaning().join("\n");
-        assert!(meaning.contains(&format!("{time} if it hangs")), "{meaning}");
+        assert!(meaning.contains(&format!("{time} without an answer")), "{meaning}");
     }
 }
 

@@ -218,6 +218,7 @@ fn the_vipd_style_passes_json_and_equal_variables() {
         "hook": "n", "cluster": "lb", "node": "hap1", "kind": "active", "was": "backup",
         "group": "pg", "about": null, "severity": "info", "priority": 150,
         "reason": "hap2 gave up\n(priority 0)", "time": "2026-11-24T18:00:00.5Z",
+        "address": "192.0.2.85", "text": "hap1 now has pg 192.0.2.85: hap2 gave up\n(priority 0)",
     });
     assert_eq!(body, expected);
     for (name, value) in &called.env {
@@ -227,6 +228,18 @@ fn the_vipd_style_passes_json_and_equal_variables() {
         let there = fact.as_str().map_or_else(number, |text| text.replace('\n', " "));
         assert_eq!(*value, there, "{name}");
     }
+}
+
+#[test]
+fn a_reason_is_no_link_or_mention_in_a_chat() {
+    let mut event = state(State::Active, None);
+    event.note.text = "\"} <!channel> @all [here](http://x)".to_owned();
+    let body = call(&hook(Style::Vipd), &event, &SCENE).unwrap().body.unwrap();
+    let body: serde_json::Value = serde_json::from_str(&body).unwrap();
+
+    assert_eq!(body["reason"], event.note.text);
+    let text = body["text"].as_str().unwrap();
+    assert!(["<!", "@all", "]("].iter().all(|mark| !text.contains(mark)), "{text}");
 }
 
 #[test]

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::decisions::name_hash;
 use crate::model::moves::Move;
-use crate::model::status::Role;
+use crate::model::status::{Name, Role};
+use crate::rollout::witness::heard_nodes;
 use crate::types::Instant;
 use crate::verdict::State;
 
@@ -21,7 +23,7 @@ const BOOT_TIME: Duration = Duration::from_mins(1);
 const RECENT_MOVE: Duration = Duration::from_secs(15);
 /// For how long nothing must be wrong before an incident ends.
 const CALM: Duration = Duration::from_secs(10);
-/// A group flaps if it raises the same kind of alarm for the third time within this time.
+/// A group flaps if it raises the same alarm for the third time within this time.
 pub(super) const FLAP_WINDOW: Duration = Duration::from_mins(10);
 const REPEATS: usize = 2;
 
@@ -30,7 +32,8 @@ const REPEATS: usize = 2;
 pub(super) enum News<'a> {
     Down,
     Failover(&'a Move),
-    Warning,
+    /// With the hash of its subject.
+    Warning(u64),
     /// Clients are served again, but something else is still wrong.
     Served {
         outage: Duration,
@@ -49,7 +52,7 @@ impl News<'_> {
         match self {
             Self::Down => Kind::Down,
             Self::Failover(_) => Kind::Failover,
-            Self::Warning => Kind::Warning,
+            Self::Warning(_) => Kind::Warning,
             Self::Served { .. } => Kind::Served,
             Self::Resolved { .. } => Kind::Resolved,
             Self::Flapping { .. } => Kind::Flapping,
@@ -68,8 +71,8 @@ pub(super) struct Incident {
     /// Since when nothing is wrong.
     calm_since: Option<Instant>,
     open: Option<Open>,
-    /// The alarms within [`FLAP_WINDOW`], including those that were held back.
-    alarms: Vec<(Kind, Instant)>,
+    /// The alarms within [`FLAP_WINDOW`], including those that were held back. Warnings have their subject.
+    alarms: Vec<((Kind, Option<u64>), Instant)>,
     /// When the next summary is due, while the group flaps.
     summary_at: Option<Instant>,
     last_sent: Option<Kind>,
@@ -153,7 +156,7 @@ impl Incident {
         let grace = if is_installed { BOOT_TIME } else { Urgency::Low.delay() };
         let is_starting = self.new_since.is_some_and(|start| look.now < start + grace);
 
-        let hears_node = crate::rollout::witness::heard_nodes(look.status).next().is_some();
+        let hears_node = heard_nodes(look.status).next().is_some();
         let is_left_to_nodes = look.details.role == Role::VotesOnly && hears_node;
 
         let is_told = self.open.as_ref().is_some_and(|open| open.is_down);
@@ -189,15 +192,21 @@ impl Incident {
             self.moves_from = now;
             let gap = Duration::from_millis(moved.gap_ms.unwrap_or(0));
             self.raise(now, moved.since.before(gap)).told.extend(moved.from.clone());
-            return Some((News::Failover(moved), moved.since));
+
+            // After a pause, the messages that have waited make a move seem newer than it is.
+            let was_paused = look.status.conditions.iter().any(|c| c.name == Name::Stalled);
+            let is_misdated = was_paused && look.details.role != Role::Active;
+            let since = if is_misdated { now.before(FLAP_WINDOW) } else { moved.since };
+            return Some((News::Failover(moved), since));
         }
 
         let is_due = |(concern, since): &&(Concern, Instant)| {
             now >= *since + concern.urgency.delay() && !self.was_told(&concern.subject)
         };
         if let Some((concern, since)) = self.concerns.iter().find(is_due).cloned() {
+            let news = News::Warning(name_hash(&concern.subject));
             self.raise(now, since).told.insert(concern.subject);
-            return Some((News::Warning, since));
+            return Some((news, since));
         }
 
         if now < self.calm_since? + CALM || self.summary_at.is_some() {
@@ -226,8 +235,10 @@ impl Incident {
     /// Holds back the news of a group that flaps. An outage still passes, unless it is what repeats.
     fn damp<'a>(&mut self, now: Instant, news: News<'a>) -> Option<News<'a>> {
         let kind = news.kind();
-        let has_repeated =
-            |kind| self.alarms.iter().filter(|(earlier, _)| *earlier == kind).count() >= REPEATS;
+        let subject = if let News::Warning(subject) = news { Some(subject) } else { None };
+        let has_repeated = |kind| {
+            self.alarms.iter().filter(|(earlier, _)| *earlier == (kind, subject)).count() >= REPEATS
+        };
         match kind {
             // "Served" must not be the last word before an outage that is held back.
             Kind::Served if self.summary_at.is_some() && has_repeated(Kind::Down) => return None,
@@ -237,7 +248,7 @@ impl Incident {
         }
 
         let repeats = has_repeated(kind);
-        self.alarms.push((kind, now));
+        self.alarms.push(((kind, subject), now));
 
         if self.summary_at.is_some() {
             return (kind == Kind::Down && !repeats).then_some(news);

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::status::Name;
 use crate::types::Instant;
 use crate::verdict::State;
+
+use super::Look;
 
 /// After how many looks a change counts, unless the group tolerates longer pauses. Looks are counted,
 /// not timed, so a pause of this host makes nothing last.
@@ -48,6 +51,8 @@ pub(super) struct LastingVerdict {
     not_ok: Debounced,
     /// The state of the last event.
     reported: State,
+    /// The host that served last.
+    holder: Option<String>,
 }
 
 /// A lasting change.
@@ -58,15 +63,15 @@ pub(super) struct Change {
 }
 
 impl LastingVerdict {
-    pub(super) fn update(
-        &mut self,
-        now: Instant,
-        seen: State,
-        patience: Duration,
-    ) -> Option<Change> {
-        let looks = LOOKS.max(patience.as_secs());
-        self.down.update(now, seen == State::NotServed, looks);
-        self.not_ok.update(now, seen != State::Ok, looks);
+    pub(super) fn update(&mut self, look: &Look<'_>, patience: Duration) -> Option<Change> {
+        let (seen, looks) = (look.group.state, LOOKS.max(patience.as_secs()));
+        if seen == State::NotServed {
+            self.down.update(self.onset(look, patience), true, looks);
+        } else {
+            self.down.update(look.now, false, looks);
+            self.holder.clone_from(&look.group.holder);
+        }
+        self.not_ok.update(look.now, seen != State::Ok, looks);
 
         let lasts = match seen {
             State::NotServed => self.down.is_on,
@@ -79,6 +84,17 @@ impl LastingVerdict {
 
         let was_down = std::mem::replace(&mut self.reported, seen) == State::NotServed;
         Some(Change { outage: was_down.then(|| self.last_outage()) })
+    }
+
+    /// When an outage began that this look is the first to show. A dead holder is missed only later.
+    fn onset(&self, look: &Look<'_>, patience: Duration) -> Instant {
+        let other_holder = self.holder.as_ref().filter(|holder| **holder != look.status.node);
+        let heard = other_holder.and_then(|holder| look.status.last_heard(holder));
+        let lost = look.details.conditions.iter().filter(|c| c.name == Name::AddressUnanswered);
+
+        let earliest = look.now.before(patience + Duration::from_secs(LOOKS));
+        let signs = heard.into_iter().chain(lost.map(|loss| loss.since));
+        signs.filter(|at| *at >= earliest).min().unwrap_or(look.now)
     }
 
     /// Since when the group is DOWN, if that has lasted.

@@ -123,8 +123,7 @@ impl Monitor {
                 known.unwrap_or_else(|| (LastingVerdict::default(), Incident::new(status.now)));
 
             if !look.may_be_pause()
-                && let Some(change) =
-                    verdict.update(status.now, group.state, config.patience(settings))
+                && let Some(change) = verdict.update(&look, config.patience(settings))
             {
                 orders.events.push(words::event(&look, change));
             }

@@ -41,7 +41,7 @@ fn headline(look: &Look<'_>, label: &str) -> String {
 pub(super) fn event(look: &Look<'_>, change: Change) -> Note {
     let state = look.group.state;
     let mut text = headline(look, state.word());
-    text.extend(change.outage.map(|time| format!(". It was DOWN for {}", seconds(time))));
+    text.extend(change.outage.map(|time| format!(". It was DOWN for about {}", seconds(time))));
     text.extend(look.problems().next().map(|problem| format!(". Cause: {}", problem.text)));
     note(look.now, Name::Verdict, severity(state), &look.group.name, text)
 }
@@ -59,7 +59,7 @@ pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
     let (label, least) = match news {
         News::Failover(_) => ("FAILOVER".to_owned(), Severity::Warn),
         News::Flapping { .. } => (format!("FLAPPING, now {}", state.word()), Severity::Warn),
-        News::Warning => (State::Warning.word().to_owned(), Severity::Warn),
+        News::Warning(_) => (State::Warning.word().to_owned(), Severity::Warn),
         News::Down | News::Served { .. } | News::Resolved { .. } => {
             (state.word().to_owned(), Severity::Info)
         }
@@ -93,12 +93,12 @@ fn what_happened(look: &Look<'_>, news: News<'_>) -> Option<String> {
             "Clients probably get no answer.".to_owned()
         }
         News::Down if look.group.holder.is_none() => "Clients get no answer.".to_owned(),
-        News::Down | News::Warning => return None,
+        News::Down | News::Warning(_) => return None,
         News::Failover(moved) => {
             format!("The address is {}. Clients had to reconnect.", moved.words())
         }
         News::Served { outage } => {
-            format!("Clients are served again. The address was DOWN for {}.", seconds(outage))
+            format!("Clients are served again. The address was DOWN for about {}.", seconds(outage))
         }
         News::Resolved { after, outage } => {
             let what = if look.group.state == State::Ok {
@@ -108,7 +108,7 @@ fn what_happened(look: &Look<'_>, news: News<'_>) -> Option<String> {
             };
             let mut text = format!("{what}, after {}.", seconds(after));
             if !outage.is_zero() {
-                text.extend([" The address was DOWN for ", &seconds(outage), "."]);
+                text.extend([" The address was DOWN for about ", &seconds(outage), "."]);
             }
             text
         }

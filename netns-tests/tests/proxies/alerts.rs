@@ -49,7 +49,7 @@ impl Site {
     fn wait_for_status(&self, part: &str) -> Result {
         let all_say_so =
             || Ok((0..self.machines.len()).all(|host| self.status(host).contains(part)));
-        wait_until(part, 2 * TIMEOUT, all_say_so)
+        wait_until(part, 2 * TIMEOUT, all_say_so).map(drop)
     }
 
     /// The texts with this beginning that the webhooks have got, once there is one.
@@ -68,7 +68,6 @@ impl Site {
 }
 
 #[test]
-#[ignore = "needs root"]
 fn a_lost_quorum_reaches_the_mailbox_and_a_webhook_that_was_down() -> Result {
     let site = Site::with_options("alert-quorum", 3, SETUP, ALERTS)?;
     let survivor = &site.machines[0];
@@ -98,7 +97,6 @@ fn a_lost_quorum_reaches_the_mailbox_and_a_webhook_that_was_down() -> Result {
 }
 
 #[test]
-#[ignore = "needs root"]
 fn a_closed_port_warns_on_a_backup_and_moves_the_address_from_the_holder() -> Result {
     let site = Site::with_options("alert-ports", 2, SETUP, ALERTS)?;
     site.nft(0, FIREWALL)?;
@@ -124,7 +122,6 @@ fn a_closed_port_warns_on_a_backup_and_moves_the_address_from_the_holder() -> Re
 }
 
 #[test]
-#[ignore = "needs root"]
 fn a_broken_disk_and_a_missing_default_route_show_on_every_host() -> Result {
     let site = Site::with_options("alert-faults", 2, SETUP, "")?;
     assert!(site.machines[0].sh("vipctl doctor || true").contains("sends no alerts"));

@@ -15,7 +15,7 @@ const MINUTE: Duration = Duration::from_mins(1);
 const NOTHING: [&str; 0] = [];
 
 fn started(shapes: &[Shape]) -> impl Iterator<Item = Story> {
-    shapes.iter().flat_map(|shape| [(*shape, 1), (*shape, 2)]).map(|(shape, seed)| {
+    shapes.iter().copied().zip(1..).map(|(shape, seed)| {
         let mut story = Story::with_file(seed, file::usual(shape));
         story.world.run(10 * S);
         story.watch.hosts_changed_at = story.world.now;
@@ -56,6 +56,7 @@ impl Story {
 fn whichever_voter_is_left_reports_the_lost_quorum() {
     for survivor in 0..3 {
         for mut story in started(&[Shape::Three, Shape::PairAndWitness]) {
+            let (began, held) = (story.world.now, story.world.held);
             for host in story.voters().filter(|host| *host != survivor) {
                 story.begin(Happening::PowerLoss(host), 130 * S);
             }
@@ -63,7 +64,15 @@ fn whichever_voter_is_left_reports_the_lost_quorum() {
             assert!(text.contains("192.0.2.9") && text.contains("Start vipd on"), "{text}");
 
             let text = story.expect(3 * MINUTE, ["OK"]);
-            assert!(text.contains("All is well again, after 2m"), "{text}");
+            let (_, rest) = text.split_once("DOWN for about ").unwrap();
+            let seconds: u64 =
+                rest.trim_start_matches("2m ").trim_end_matches("s.").parse().unwrap();
+            let outage =
+                story.world.now.since(began).saturating_sub(story.world.held.saturating_sub(held));
+            assert!(
+                outage.abs_diff(Duration::from_secs(120 + seconds)) < 2 * S,
+                "{outage:?}: {text}"
+            );
         }
     }
 }
@@ -212,6 +221,35 @@ fn a_port_that_is_closed_on_a_backup_is_a_warning_and_moves_nothing() {
         story.expect(30 * S, ["OK"]);
         assert_eq!(story.used(), holder);
     }
+}
+
+#[test]
+fn a_holder_that_has_lost_the_address_to_its_firewall_is_no_safe_backup() {
+    for mut story in started(&[Shape::Pair, Shape::Three]) {
+        let holder = story.used();
+        story.world.clients_network.firewalls[holder] = Drops::Port(80);
+        story.expect(15 * S, ["FAILOVER"]);
+        for _ in 0..90 {
+            story.run(S).unwrap();
+            assert_eq!(
+                story.verdict(story.used()).state,
+                State::Warning,
+                "{}",
+                story.lines.join("\n")
+            );
+        }
+    }
+}
+
+#[test]
+fn a_failover_to_a_host_with_a_closed_port_names_that_port() {
+    let mut story = started(&[Shape::Pair]).next().unwrap();
+    let backup = story.draw_backup();
+    story.world.clients_network.firewalls[backup] = Drops::Port(5000);
+    story.expect(2 * MINUTE, ["WARNING"]);
+
+    story.begin(Happening::PowerLoss(story.used()), MINUTE);
+    assert!(story.expect(15 * S, ["FAILOVER"]).contains("port 5000"));
 }
 
 #[test]

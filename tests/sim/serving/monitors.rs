@@ -8,6 +8,8 @@ use vipd_core::monitor::{INTERVAL, Monitor};
 use vipd_core::types::{Family, Instant};
 use vipd_core::verdict::{Group, State, Summary};
 
+use crate::kit::client_network::Drops;
+
 use super::rules::{Excuse, Rule};
 use super::{MS, Outcome, Story};
 
@@ -60,7 +62,9 @@ impl Story {
 
     pub(super) fn run_monitors(&mut self) -> Outcome {
         let now = self.world.now;
-        let is_served = self.world.serves_clients(self.used()) && self.has_network();
+        let is_served = self.world.serves_clients(self.used())
+            && self.has_network()
+            && self.world.clients_network.firewalls[self.used()] != Drops::Port(80);
         if is_served {
             self.monitors.served_at = now;
         }

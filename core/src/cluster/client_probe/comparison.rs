@@ -11,7 +11,7 @@ use crate::config::Run;
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::model::event::Action;
-use crate::types::Instant;
+use crate::types::{Instant, VoterIx, Voters};
 use crate::wire::client_probe::Answer;
 use crate::wire::peer::notice::{MAX_PORTS, NoticeEntry, Reply};
 use crate::wire::peer::{Entry, Payload};
@@ -48,6 +48,8 @@ pub(super) struct Comparison {
     own_ports: Vec<u16>,
     /// The replies of the latest pass, which may still be under way.
     pass: BTreeMap<NodePort, Reply>,
+    /// The nodes that cannot serve. When one fails or recovers, a new pass begins.
+    faulty: Voters,
     attempts: u8,
     ended_at: Option<Instant>,
     /// The replies of the last complete pass.
@@ -167,11 +169,14 @@ impl ClientProbe {
                 Some(holder) => comparison.ports_of(name_hash(&holder)),
                 None => Vec::new(),
             };
-            // A node with a known fault is left out, and asked anew when it has recovered.
-            let healthy = host
-                .others()
-                .filter(|node| health.trouble(now, *node, &group.config.name).is_none());
-            let names = healthy.map(|node| &host.config().nodes[node.index()].name);
+            let has_fault =
+                |node: &VoterIx| health.trouble(now, *node, &group.config.name).is_some();
+            let faulty = host.others().filter(has_fault).collect();
+            if std::mem::replace(&mut comparison.faulty, faulty) != faulty {
+                comparison.pass.clear();
+            }
+
+            let names = host.others().map(|node| &host.config().nodes[node.index()].name);
             let running = names.filter(|name| self.reports.is_heard(now, name));
             let mut nodes: Vec<u64> = running.map(|name| name_hash(name)).collect();
             nodes.retain(|node| network.reaches(*node) == Some(true));
@@ -184,6 +189,15 @@ impl ClientProbe {
             {
                 let entry = Entry::general(Payload::Notice(report));
                 out.extend(host.others().map(|to| Action::Send { to, entry }));
+            }
+
+            if nodes.is_empty() {
+                // Nobody can ask this host any more, just when its closed ports may begin to matter.
+                let me = name_hash(host.name());
+                comparison
+                    .differences
+                    .retain(|(node, _), found| *node == me && now >= found.since + CONFIRMED_AFTER);
+                continue;
             }
 
             // Where no proxy runs, a refusal shows that the firewall lets clients in.

@@ -7,6 +7,7 @@ use crate::model::message::{self, Outcome, Probe};
 use crate::model::status::{CandidateStatus, Condition, GroupStatus, ProbeStatus};
 use crate::types::{Instant, Priority};
 use crate::wire::peer::client_probe::Finding;
+use crate::wire::peer::notice::Reply;
 
 use super::ClientProbe;
 use super::reports::{self, LIFETIME, Seen};
@@ -56,7 +57,7 @@ impl ClientProbe {
         status.conditions.extend(closed);
     }
 
-    /// One condition for each node on which ports of the proxy are closed, unless it is known not to serve.
+    /// One condition for each node on which ports of the proxy are closed.
     fn closed_ports(&self, now: Instant, status: &GroupStatus) -> Vec<Condition> {
         let group = name_hash(&status.name);
         let Some(probe) = self.groups.values().find(|probe| probe.lookout.group() == group) else {
@@ -68,6 +69,10 @@ impl ClientProbe {
             let own: Vec<_> =
                 probe.comparison.confirmed(now).filter(|((of, _), _)| *of == node).collect();
             let (_, first) = own.first()?;
+            if first.reply == Reply::Refused && !seems_able(candidate) {
+                return None;
+            }
+
             let better =
                 status.candidates.iter().find(|other| name_hash(&other.node) == first.better)?;
 
@@ -80,10 +85,7 @@ impl ClientProbe {
             };
             Some(Condition::new(first.since, fact))
         };
-        let seems_able = |node: &&CandidateStatus| {
-            node.priority > Some(Priority::LEAST) || node.is_ready_backup || node.awaits_role
-        };
-        status.candidates.iter().filter(seems_able).filter_map(condition).collect()
+        status.candidates.iter().filter_map(condition).collect()
     }
 
     /// Whether this host asks, or learns what the others find.
@@ -111,6 +113,11 @@ impl ClientProbe {
         }
         all
     }
+}
+
+/// Whether a node may serve. Otherwise it is no news that its proxy refuses clients.
+fn seems_able(node: &CandidateStatus) -> bool {
+    node.priority > Some(Priority::LEAST) || node.is_ready_backup || node.awaits_role
 }
 
 /// The condition for a holder that does not answer some backups.

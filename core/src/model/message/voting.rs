@@ -292,6 +292,9 @@ pub(crate) enum NoMajority<'a> {
 impl NoMajority<'_> {
     fn what_and_step(&self) -> (String, String) {
         match self {
+            Self::Unsettled(unheard) if unheard.voters.is_empty() => {
+                ("the hosts have only just met for the first time".to_owned(), unheard.steps())
+            }
             Self::Unsettled(unheard) => (
                 format!(
                     "all hosts in the file must have been in contact once. Still missing: {}",
