@@ -446,11 +446,12 @@ fn the_history_says_how_long_nobody_served() {
         let next = cluster.holder().unwrap();
         let moved = cluster.last_move(next).unwrap();
         assert_eq!((moved.from.as_ref(), moved.cause), (Some(&lost), Cause::HostSilent));
-        // After a restart of all hosts, nobody knows how long it was before.
-        // A host without power loses its votes, and grants none for 2 s.
-        let outage = if restarts_all { 12_000 } else { 22_000 };
-        let is_close = |gap: u64| gap.abs_diff(outage) < 1000;
-        assert!(moved.gap_ms.is_some_and(is_close), "{moved:?}");
+        if restarts_all {
+            assert_eq!(moved.gap_ms, None, "nobody knows when the outage began");
+        } else {
+            // A host without power loses its votes, and grants none for 2 s.
+            assert!(moved.gap_ms.is_some_and(|gap| gap.abs_diff(22_000) < 1000), "{moved:?}");
+        }
         assert!(moved.words().contains(&lost), "{}", moved.words());
         assert!(!restarts_all || moved.words().contains("or was shut down"), "{}", moved.words());
     }

@@ -274,7 +274,7 @@ impl Holders {
         let is_first = self.groups.get(&id).is_none_or(|known| known.last.is_none());
         let outage = unserved.filter(|_| from.is_some() || !is_first).map(|at| since.since(at));
         let gap = gap.filter(|_| from.is_some()).max(outage);
-        let is_whole = !self.had_begun_earlier(host, id, given);
+        let is_whole = !pending.is_cold_start && !self.had_begun_earlier(host, id, given);
         let gap_ms =
             if is_whole { gap.and_then(|gap| gap_of_clients(host, id, since, gap)) } else { None };
         let to = host.name().to_owned();

@@ -103,6 +103,8 @@ struct PendingMove {
     /// Since when no node had held the group, if that was long ago.
     unserved: Option<Instant>,
     signs: LastSigns,
+    /// Whether no node that runs has seen the last holder, nor the end of its service.
+    is_cold_start: bool,
     cause: Cause,
     detail: String,
     until: Instant,
@@ -356,6 +358,7 @@ impl Holders {
         let unserved = known.unserved.take().filter(|at| group.is_leased() && is_outage(at));
         let previous = known.holder.replace((me, since));
         known.previous = previous.filter(|(holder, _)| *holder != me).or(known.previous);
+        let is_cold_start = previous.is_none() && known.held_before.is_none();
         // A reason explains only one move.
         let last = previous.map_or(Instant::BOOT, |(_, since)| since);
         known.given = known.given.filter(|(at, ..)| *at >= last);
@@ -396,6 +399,7 @@ impl Holders {
             renewed: lapsed.map(|(_, at)| at),
             unserved,
             signs,
+            is_cold_start,
             cause,
             detail,
             until,
