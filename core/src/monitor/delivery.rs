@@ -192,13 +192,13 @@ impl Queue {
         }
     }
 
-    /// Whether the next summary of another host will cover an alert. An outage does not wait for that.
+    /// Whether an alert is left to another host, which sends the summaries and then the all-clear.
     fn is_summarized(&self, alert: &Alert) -> bool {
         let flaps = self
             .summaries
             .get(&alert.group)
             .is_some_and(|at| alert.raised_at + RETRY < *at + FLAP_WINDOW);
-        flaps && !matches!(alert.kind, Kind::Down | Kind::Served)
+        flaps && matches!(alert.kind, Kind::Resolved | Kind::Flapping)
     }
 
     /// A failure is over when the hook has worked on any host, be it only for a test.

@@ -26,6 +26,8 @@ const CALM: Duration = Duration::from_secs(10);
 /// A group flaps if it raises the same alarm for the third time within this time.
 pub(super) const FLAP_WINDOW: Duration = Duration::from_mins(10);
 const REPEATS: usize = 2;
+/// An outage of this length is no flapping, and is always reported.
+const LONG_OUTAGE: Duration = Duration::from_mins(1);
 
 /// What an alert is about.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +77,8 @@ pub(super) struct Incident {
     alarms: Vec<((Kind, Option<u64>), Instant)>,
     /// When the next summary is due, while the group flaps.
     summary_at: Option<Instant>,
-    last_sent: Option<Kind>,
+    /// Whether the alert DOWN was sent for the outage that is under way.
+    is_down_sent: bool,
 }
 
 /// An incident that people have heard of.
@@ -109,9 +112,11 @@ impl Incident {
             None => self.while_served(look, verdict),
         };
         let found = found.and_then(|(news, since)| Some((self.damp(look.now, news)?, since)));
-        let (news, since) = found.or_else(|| self.summary(look.now))?;
+        let (news, since) =
+            found.or_else(|| self.long_outage(look, verdict)).or_else(|| self.summary(look.now))?;
 
-        self.last_sent = Some(news.kind());
+        self.is_down_sent |= news.kind() == Kind::Down;
+
         Some(words::alert(look, news, since))
     }
 
@@ -232,32 +237,46 @@ impl Incident {
         Some((News::Resolved { after, outage }, last_alarm))
     }
 
-    /// Holds back the news of a group that flaps. An outage still passes, unless it is what repeats.
+    /// Holds back an alarm that keeps repeating, and the news of its end.
     fn damp<'a>(&mut self, now: Instant, news: News<'a>) -> Option<News<'a>> {
-        let kind = news.kind();
-        let subject = if let News::Warning(subject) = news { Some(subject) } else { None };
-        let has_repeated = |kind| {
-            self.alarms.iter().filter(|(earlier, _)| *earlier == (kind, subject)).count() >= REPEATS
+        let has_repeated =
+            |alarm| self.alarms.iter().filter(|(earlier, _)| *earlier == alarm).count() >= REPEATS;
+        let flaps = self.summary_at.is_some();
+        let was_down_sent = std::mem::take(&mut self.is_down_sent);
+
+        let alarm = match news {
+            News::Served { outage } => {
+                // It should not be the last word before an outage that is held back.
+                let may_mislead = flaps && has_repeated((Kind::Down, None)) && outage < LONG_OUTAGE;
+                return (was_down_sent && !may_mislead).then_some(news);
+            }
+            News::Resolved { .. } | News::Flapping { .. } => return Some(news),
+            News::Down | News::Failover(_) => (news.kind(), None),
+            News::Warning(subject) => (Kind::Warning, Some(subject)),
         };
-        match kind {
-            // "Served" must not be the last word before an outage that is held back.
-            Kind::Served if self.summary_at.is_some() && has_repeated(Kind::Down) => return None,
-            Kind::Served => return (self.last_sent == Some(Kind::Down)).then_some(news),
-            Kind::Resolved | Kind::Flapping => return Some(news),
-            Kind::Down | Kind::Failover | Kind::Warning => {}
-        }
+        let repeats = has_repeated(alarm);
+        self.alarms.push((alarm, now));
 
-        let repeats = has_repeated(kind);
-        self.alarms.push(((kind, subject), now));
+        if !repeats {
+            return Some(news);
+        }
+        if flaps {
+            return None;
+        }
+        self.summary_at = Some(now + FLAP_WINDOW);
+        Some(News::Flapping { alarms: self.alarms.len() })
+    }
 
-        if self.summary_at.is_some() {
-            return (kind == Kind::Down && !repeats).then_some(news);
-        }
-        if repeats {
-            self.summary_at = Some(now + FLAP_WINDOW);
-            return Some(News::Flapping { alarms: self.alarms.len() });
-        }
-        Some(news)
+    /// An outage that was taken for flapping, and has not ended.
+    fn long_outage(
+        &self,
+        look: &Look<'_>,
+        verdict: &LastingVerdict,
+    ) -> Option<(News<'static>, Instant)> {
+        let since = verdict.down_since()?;
+        let was_held_back = self.open.as_ref()?.is_down && !self.is_down_sent;
+        let goes_on = look.now >= since + LONG_OUTAGE && look.group.state == State::NotServed;
+        (was_held_back && goes_on).then_some((News::Down, since + LONG_OUTAGE / 2))
     }
 
     /// The summary of a group that flaps, if one is due.
@@ -265,9 +284,7 @@ impl Incident {
         let due = self.summary_at.take_if(|at| now >= *at)?;
         if self.alarms.is_empty() {
             // What is still wrong is reported as usual, and so is the end of the incident.
-            let open = self.open.as_mut()?;
-            open.told.clear();
-            open.is_down = false;
+            self.open.as_mut()?.told.clear();
             return None;
         }
 

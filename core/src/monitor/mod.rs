@@ -111,6 +111,7 @@ impl Monitor {
         let for_alerts = without_undelivered(status);
         let for_alerts = for_alerts.as_ref().unwrap_or(&summary);
 
+        let is_starting = Summary::is_starting(status);
         let mut alerts = Vec::new();
         let mut before = std::mem::take(&mut self.groups);
         for (place, (group, details)) in summary.groups.iter().zip(&status.groups).enumerate() {
@@ -122,7 +123,8 @@ impl Monitor {
             let (mut verdict, mut incident) =
                 known.unwrap_or_else(|| (LastingVerdict::default(), Incident::new(status.now)));
 
-            if !look.may_be_pause()
+            if !is_starting
+                && !look.may_be_pause()
                 && let Some(change) = verdict.update(&look, config.patience(settings))
             {
                 orders.events.push(words::event(&look, change));
@@ -130,6 +132,11 @@ impl Monitor {
             let look = Look { summary: for_alerts, group: &for_alerts.groups[place], ..look };
             alerts.extend(incident.update(&look, &verdict));
             self.groups.insert(group.name.clone(), (verdict, incident));
+        }
+
+        // The silence of the others is then no outage.
+        if status.conditions.iter().any(|condition| condition.name == Name::HostRemoved) {
+            alerts.clear();
         }
 
         let mut notices = faults::notices(status);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::model::duration::format_duration;
 use crate::model::status::{Name, Note, Severity};
 use crate::types::Instant;
-use crate::verdict::State;
+use crate::verdict::{HostState, State};
 
 use super::Look;
 use super::delivery::Alert;
@@ -59,10 +59,14 @@ pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
     let (label, least) = match news {
         News::Failover(_) => ("FAILOVER".to_owned(), Severity::Warn),
         News::Flapping { .. } => (format!("FLAPPING, now {}", state.word()), Severity::Warn),
-        News::Warning(_) => (State::Warning.word().to_owned(), Severity::Warn),
-        News::Down | News::Served { .. } | News::Resolved { .. } => {
-            (state.word().to_owned(), Severity::Info)
+        News::Warning(_) => {
+            // The first sentence becomes the subject of a mail.
+            let about =
+                look.problems().next().and_then(|problem| problem.host.as_ref()).unwrap_or(node);
+            (format!("{}, look at {about}", State::Warning.word()), Severity::Warn)
         }
+        News::Served { .. } => (format!("SERVED AGAIN, now {}", state.word()), Severity::Info),
+        News::Down | News::Resolved { .. } => (state.word().to_owned(), Severity::Info),
     };
 
     let mut paragraphs = Vec::from_iter(what_happened(look, news));
@@ -70,6 +74,9 @@ pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
     paragraphs.extend(
         problems.take(MAX_PROBLEMS).map(|problem| format!("{node} reports: {}.", problem.text)),
     );
+    if state == State::Warning && look.problems().next().is_none() {
+        paragraphs.extend(unready_hosts(look));
+    }
     if severity(state).max(least) > Severity::Info {
         paragraphs.push(format!("For more, run `vipctl status` and `vipctl events` on {node}."));
     }
@@ -84,6 +91,18 @@ pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
         since,
         was_cut_off: look.summary.is_cut_off(),
     }
+}
+
+/// The reason for a warning that no problem explains.
+fn unready_hosts<'a>(look: &Look<'a>) -> impl Iterator<Item = String> + use<'a> {
+    let is_ready = |state| {
+        matches!(
+            state,
+            HostState::Serves | HostState::Ready | HostState::Votes | HostState::Unknown
+        )
+    };
+    let unready = look.summary.hosts.iter().filter(move |host| !is_ready(host.state));
+    unready.map(|host| format!("{} is not ready to take over at the moment.", host.name))
 }
 
 /// What clients notice, unless the verdict or the first problem says that.
@@ -113,8 +132,8 @@ fn what_happened(look: &Look<'_>, news: News<'_>) -> Option<String> {
             text
         }
         News::Flapping { alarms } => format!(
-            "Outages, failovers and warnings in the last ten minutes: {alarms}. Each outage and failover \
-             interrupts the clients. Until that stops, vipd sends one summary every ten minutes."
+            "The same trouble keeps coming back. Alarms in the last ten minutes: {alarms}. Until that stops, \
+             vipd reports it once in ten minutes, and an outage when it has lasted a minute."
         ),
     })
 }

@@ -73,7 +73,7 @@ fn a_lost_quorum_reaches_the_mailbox_and_a_webhook_that_was_down() -> Result {
     let survivor = &site.machines[0];
     assert_eq!(survivor.sh("stat -c '%a %G' /etc/vipd/vipd.toml").trim(), "640 vipd");
     survivor
-        .sh("vipctl hook alert && grep -q 'Subject: .hap1. TEST' /root/mails && touch /root/down");
+        .sh("vipctl hook mail && grep -q 'Subject: .hap1. TEST' /root/mails && touch /root/down");
     survivor.wait_until("grep -q '\"new_since\":null' /run/vipd/monitor");
 
     for host in &site.hosts[1..] {

@@ -26,16 +26,21 @@ pub(super) fn hooks(targets: &[String]) -> Result<String, Failure> {
         }
     }
 
-    let mut keys = Vec::new();
+    let mut hooks = Vec::new();
     if !recipients.is_empty() {
         recipients.insert(0, Hook::MAIL.to_owned());
-        keys.push(format!("run = {}\nuser = \"root\"", toml::Value::from(recipients)));
+        hooks.push((
+            "mail".to_owned(),
+            format!("run = {}\nuser = \"root\"", toml::Value::from(recipients)),
+        ));
     }
-    keys.extend(urls.into_iter().map(|url| format!("url = {}", toml::Value::from(url))));
+    for (number, url) in (1..).zip(urls) {
+        let name = if number == 1 { "webhook".to_owned() } else { format!("webhook{number}") };
+        hooks.push((name, format!("url = {}", toml::Value::from(url))));
+    }
 
     let mut text = String::new();
-    for (number, keys) in (1..).zip(keys) {
-        let name = if number == 1 { "alert".to_owned() } else { format!("alert{number}") };
+    for (name, keys) in hooks {
         let _ = writeln!(
             text,
             "\n# Reports outages, failovers and lasting warnings. Test it with `vipctl hook {name}`.\n\

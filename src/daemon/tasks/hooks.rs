@@ -168,10 +168,10 @@ impl Hooks {
 
         match call.ok_or("the hook was removed")? {
             HookCall { failed: None, .. } => Ok(()),
-            HookCall { failed: Some(why), output, .. } => match output.lines().next_back() {
-                Some(last_line) => Err(format!("{why} ({last_line:.200})")),
-                None => Err(why),
-            },
+            HookCall { failed: Some(why), output, .. } if output.is_empty() => Err(why),
+            HookCall { failed: Some(why), output, .. } => {
+                Err(format!("{why} ({:.300})", output.replace('\n', " | ")))
+            }
         }
     }
 

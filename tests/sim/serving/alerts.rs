@@ -253,6 +253,39 @@ fn a_failover_to_a_host_with_a_closed_port_names_that_port() {
 }
 
 #[test]
+fn flapping_hides_neither_a_long_outage_nor_another_fault() {
+    for mut story in started(&Shape::ALL) {
+        let outage = |story: &mut Story, time| {
+            story.nodes().for_each(|node| story.begin(Happening::Standby(node), time));
+        };
+        for _ in 0..4 {
+            outage(&mut story, 12 * S);
+            story.run(40 * S).unwrap();
+        }
+        story.expect(S, ["DOWN", "OK", "DOWN", "OK", "FLAPPING"]);
+
+        outage(&mut story, 90 * S);
+        story.expect(2 * MINUTE, ["DOWN", "SERVED AGAIN"]);
+
+        let backup = story.draw_backup();
+        story.begin(Happening::PowerLoss(backup), 2 * MINUTE);
+        story.expect(MINUTE, ["WARNING"]);
+    }
+}
+
+#[test]
+fn after_a_cold_start_the_gap_is_not_known() {
+    let mut world = Story::with_file(1, file::usual(Shape::PairAndWitness)).world;
+    world.run(20 * S);
+    (0..2).for_each(|node| world.power_off(node));
+    world.run(MINUTE);
+
+    (0..2).for_each(|node| world.start(node));
+    world.run(20 * S);
+    assert_eq!(world.group(0).moved.unwrap().gap_ms, None);
+}
+
+#[test]
 fn a_holder_that_boots_is_not_taken_for_a_crashed_daemon() {
     let mut story = started(&[Shape::Three]).next().unwrap();
     story.begin(Happening::MoveTo(1), S);

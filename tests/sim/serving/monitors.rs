@@ -13,6 +13,7 @@ use crate::kit::client_network::Drops;
 use super::rules::{Excuse, Rule};
 use super::{MS, Outcome, Story};
 
+const MINUTE: Duration = Duration::from_mins(1);
 const ALERT_WITHIN: Duration = Duration::from_secs(15);
 const UP_WITHIN: Duration = Duration::from_secs(30);
 /// For so long, a host that has booted waits for the others.
@@ -139,6 +140,15 @@ impl Story {
         let (now, Monitors { served_at, last_attempt, .. }) = (self.world.now, &self.monitors);
         let is_told = last_attempt.is_some_and(|(at, is_open)| is_open || at >= *served_at);
         if now <= *served_at + ALERT_WITHIN || is_told {
+            return Ok(());
+        }
+
+        let is_summary =
+            |alert: &Note| alert.text.starts_with("FLAPPING") && now < alert.at + 10 * MINUTE;
+        if self.monitors.received.iter().any(is_summary)
+            && now <= *served_at + MINUTE + ALERT_WITHIN
+        {
+            self.excuses.insert(Excuse::Flapping);
             return Ok(());
         }
 

@@ -56,6 +56,8 @@ pub(super) enum Excuse {
     NoNetwork,
     /// A host that has just booted waits for the others before it reports an outage.
     JustBooted,
+    /// While a group flaps, an outage is reported after a minute.
+    Flapping,
 }
 
 #[derive(Debug, Default)]

@@ -343,7 +343,7 @@ impl From<NoMajority<'_>> for Words {
             | NoMajority::MustHearAll(_)
             | NoMajority::SoleVoterSilent(..)
             | NoMajority::TooFew { .. } => {
-                (Name::NoMajority, "This host may not serve without a majority")
+                (Name::NoMajority, "Without a majority, no host may serve")
             }
         };
         let (what, step) = fact.what_and_step();
