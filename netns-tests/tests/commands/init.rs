@@ -45,6 +45,9 @@ fn init_watches_what_runs_on_the_host() -> Result {
         ));
     };
 
+    init(&machine, "", &["warning: nobody answers at 192.168.34.133"]);
+    let _peer = lab.host("hap2", &["192.168.34.133/24"])?;
+
     // vipd may not use the admin socket yet.
     frontend("bind :5000");
     init(&machine, "", &["\n[cluster]\n", "\nport = 5000\ntest-port = 5000", "passes"]);
@@ -65,7 +68,7 @@ fn init_watches_what_runs_on_the_host() -> Result {
 
     machine.sh("usermod -a -G haproxy vipd");
     let socket = "\nhaproxy = \"/run/haproxy/admin.sock\"";
-    assert!(!init(&machine, "", &[socket, "passes"]).contains("warning"));
+    assert!(!init(&machine, "", &[socket, "\nport = 80", "passes"]).contains("warning"));
     frontend("bind 192.168.34.85:5000");
     init(&machine, "", &[socket, "run = \"active\"", "systemctl disable haproxy"]);
     machine.sh("systemctl stop haproxy; cp /root/stock /etc/haproxy/haproxy.cfg");

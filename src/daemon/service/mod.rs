@@ -159,6 +159,7 @@ impl Service {
         let _ = tokio::time::timeout(ANSWER, api).await;
         if end == End::Clean {
             instance::forget_addresses(&shared.options.runtime_dir);
+            self.monitoring.forget();
         }
         if let Ok(shutdown) = shutdown.try_recv() {
             shutdown.wait_for_stop().await;

@@ -86,6 +86,12 @@ impl Monitoring {
         orders.events
     }
 
+    /// vipd was stopped. By its next start, what it knows would be out of date.
+    pub(crate) fn forget(&self) {
+        // systemd removes the whole directory anyway.
+        let _ = self.file.write(&[]);
+    }
+
     fn save(&self) {
         let (monitor, mut saved) = (lock(&self.monitor), lock(&self.saved));
         if *monitor != *saved
