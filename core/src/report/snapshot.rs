@@ -138,7 +138,20 @@ impl View<'_> {
             && peer.has_address(seen.from)
             && self.has_same_file(now, node) == Some(false)
         {
-            return Some(Condition::new(seen.since, Pair::NotHeld { holder: &holder, address }));
+            // Any other address is probably being added or removed, one host after the other.
+            let is_first =
+                group.config.addresses.iter().find(|a| !a.derived).is_some_and(|a| a.ip == address);
+            let (_, moved) = self.holders.served(self.host, group.id, Some(&holder));
+            let was_lost_in_move = moved.is_some_and(|moved| {
+                moved.from.as_deref() == Some(self.host.name())
+                    && seen.since <= moved.since + Status::SILENCE
+            });
+            if is_first || was_lost_in_move {
+                return Some(Condition::new(
+                    seen.since,
+                    Pair::NotHeld { holder: &holder, address },
+                ));
+            }
         }
 
         let since = self.peer_health.without_servers(now, node, group)?;

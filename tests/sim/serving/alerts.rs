@@ -6,6 +6,7 @@ use vipd_core::verdict::State;
 
 use crate::kit::client_network::Drops;
 use crate::kit::world::{Clock, Fault};
+use crate::kit::{parse, reload};
 
 use super::events::Happening;
 use super::file::{self, Shape};
@@ -302,13 +303,19 @@ fn a_holder_that_boots_is_not_taken_for_a_crashed_daemon() {
 }
 
 #[test]
-fn an_address_that_the_holder_does_not_have_is_down() {
+fn an_address_that_is_lost_in_a_move_is_down_but_a_new_one_is_not() {
     let mut story = started(&[Shape::Pair]).next().unwrap();
     let (holder, backup) = (story.used(), story.draw_backup());
     let other = story.file.replace("'192.0.2.9/24'", "'192.0.2.9/24', '192.0.2.10/24'");
-    story.world.step(backup, crate::kit::reload(crate::kit::parse(&other)));
-    story.repairs.push(story.world.now + MINUTE, Happening::Apply);
+    story.world.step(backup, reload(parse(&other)));
+    // The rules must know that something is still to be repaired.
+    story.repairs.push(story.world.now + 2 * MINUTE, Happening::Apply);
 
-    assert!(story.expect(15 * S, ["DOWN"]).contains("does not have 192.0.2.10"));
+    story.expect(20 * S, NOTHING);
     assert_eq!(story.verdict(holder).may_fail, Some(0));
+
+    story.begin(Happening::MoveTo(backup), S);
+    story.expect(40 * S, NOTHING);
+    story.begin(Happening::MoveTo(holder), S);
+    assert!(story.expect(15 * S, ["DOWN"]).contains("does not have 192.0.2.10"));
 }
