@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::config::{Config, Lease};
 use crate::fencing::Fencing;
-use crate::group::GATE_INTERVALS;
+use crate::group::{GATE_INTERVALS, Group};
 use crate::host::Host;
 use crate::links::peer::Peer;
 use crate::model::decisions::name_hash;
@@ -347,10 +347,6 @@ impl Holders {
     ) {
         let (me, Some(group)) = (Holder::Node(host.me()), host.groups().get(&id)) else { return };
         let (cause, detail) = group.why().cause();
-        // Without a lease, only missing adverts show that a holder is silent.
-        let adverts =
-            if group.is_leased() { Duration::ZERO } else { group.config.interval.duration() };
-        let patience = MIN_PROBE_TIME.max(4 * adverts);
         let name = host.name();
         let known = self.groups.entry(id).or_default();
         let (gate_closed, signs) = (known.gate_closed.take(), std::mem::take(&mut known.signs));
@@ -359,6 +355,7 @@ impl Holders {
         let previous = known.holder.replace((me, since));
         known.previous = previous.filter(|(holder, _)| *holder != me).or(known.previous);
         let is_cold_start = previous.is_none() && known.held_before.is_none();
+
         // A reason explains only one move.
         let last = previous.map_or(Instant::BOOT, |(_, since)| since);
         known.given = known.given.filter(|(at, ..)| *at >= last);
@@ -367,6 +364,7 @@ impl Holders {
         if goes_on && known.last.as_ref().is_some_and(|last| last.to == *name) {
             return;
         }
+
         let before = before.filter(|holder| *holder != me && cause != Cause::Free);
         let heard = match before {
             Some(Holder::Node(ix)) => {
@@ -383,13 +381,8 @@ impl Holders {
         let is_free = matches!(cause, Cause::Free | Cause::Resumed) && unserved.is_none();
         let recorded = || self.recorded_holder(host, id).filter(|last| last != name && !is_free);
         let from = before.map(|holder| holder_name(host, holder)).or_else(recorded);
-        let until = if matches!(cause, Cause::HostSilent | Cause::LeaseLost) {
-            since + patience
-        } else if matches!(cause, Cause::Free | Cause::Resumed) {
-            since
-        } else {
-            since + REASON_DELAY
-        };
+
+        let until = since + time_to_learn_cause(group, cause);
         let lapsed = host.lease().zip(host.place(id)).and_then(|(l, place)| l.lapsed_holder(place));
         let pending = PendingMove {
             from,
@@ -467,6 +460,20 @@ impl Holders {
             }
         }
     }
+}
+
+/// How long the new holder waits before it says why a group has moved.
+fn time_to_learn_cause(group: &Group, assumed: Cause) -> Duration {
+    if matches!(assumed, Cause::Free | Cause::Resumed) {
+        return Duration::ZERO;
+    }
+    if !matches!(assumed, Cause::HostSilent | Cause::LeaseLost) {
+        return REASON_DELAY;
+    }
+
+    // Without a lease, only missing adverts show that a holder is silent.
+    let adverts = if group.is_leased() { Duration::ZERO } else { group.config.interval.duration() };
+    MIN_PROBE_TIME.max(4 * adverts)
 }
 
 fn holder_name(host: &Host, holder: Holder) -> String {
