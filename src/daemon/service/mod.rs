@@ -5,6 +5,7 @@ pub(super) mod start;
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -107,7 +108,13 @@ impl Service {
         tasks.spawn(self.fencing.clone().check_devices());
         tasks.spawn(files.clone().watch(shared.inbox.clone()));
         tasks.spawn(late_gate::retry(shared.clone(), files.clone(), reloader.clone()));
-        tasks.spawn(listener::serve(self.rollout.clone()));
+
+        // Its first step opens the port. `vipctl join` needs that as soon as systemd has started vipd.
+        let mut listening = Box::pin(listener::serve(self.rollout.clone()));
+        if listening.as_mut().now_or_never().is_none() {
+            tasks.spawn(listening);
+        }
+
         tasks.spawn(lookups::follow_proxy_ports(shared.clone()));
         tasks.spawn(self.clone().monitor());
         let this = self.clone();
