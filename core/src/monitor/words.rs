@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::model::duration::format_duration;
 use crate::model::status::{Name, Note, Severity};
 use crate::types::Instant;
-use crate::verdict::{HostState, State};
+use crate::verdict::State;
 
 use super::Look;
 use super::delivery::Alert;
@@ -95,13 +95,7 @@ pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
 
 /// The reason for a warning that no problem explains.
 fn unready_hosts<'a>(look: &Look<'a>) -> impl Iterator<Item = String> + use<'a> {
-    let is_ready = |state| {
-        matches!(
-            state,
-            HostState::Serves | HostState::Ready | HostState::Votes | HostState::Unknown
-        )
-    };
-    let unready = look.summary.hosts.iter().filter(move |host| !is_ready(host.state));
+    let unready = look.summary.hosts.iter().filter(|host| !host.state.seems_well());
     unready.map(|host| format!("{} is not ready to take over at the moment.", host.name))
 }
 

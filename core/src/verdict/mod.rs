@@ -106,12 +106,7 @@ fn cluster(status: &Status, now: Now, only: Option<&str>) -> Summary {
     };
     problems.extend(status.decisions.iter().filter(is_about).map(decision));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
-    let is_whole = hosts.iter().all(|host| {
-        matches!(
-            host.state,
-            HostState::Serves | HostState::Ready | HostState::Votes | HostState::Unknown
-        )
-    });
+    let is_whole = hosts.iter().all(|host| host.state.seems_well());
     let mut groups: Vec<Group> = groups.iter().map(|g| group(status, g, now, is_whole)).collect();
     // The line of a group must not say OK above a problem that concerns it.
     for group in &mut groups {

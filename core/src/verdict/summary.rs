@@ -249,6 +249,13 @@ pub enum HostState {
 }
 
 impl HostState {
+    /// Whether nothing is known that keeps the host from playing its part.
+    pub(crate) fn seems_well(self) -> bool {
+        matches!(self, Self::Serves | Self::Ready | Self::Votes | Self::Unknown)
+    }
+}
+
+impl HostState {
     /// Whether the host is down or unreachable, so that its last report is out of date.
     pub const fn is_gone(self) -> bool {
         matches!(self, Self::Silent | Self::Refused | Self::Stopped | Self::Off | Self::Booting)

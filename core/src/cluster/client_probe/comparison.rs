@@ -80,7 +80,8 @@ impl Comparison {
         let is_due = self.ended_at.is_some_and(|at| now >= at + self.pause(now));
         if is_due || !wanted.iter().eq(self.pass.keys()) {
             self.pass = wanted.into_iter().map(|asked| (asked, Reply::Nothing)).collect();
-            (self.attempts, self.ended_at) = (0, None);
+            self.attempts = 0;
+            self.ended_at = None;
         }
         if self.ended_at.is_some() {
             return Vec::new();

@@ -178,7 +178,8 @@ impl Holders {
             known.renumber(old, host.config());
             // Only a lease keeps these up to date.
             if !host.groups()[id].is_leased() {
-                (known.unserved, known.signs) = (None, LastSigns::default());
+                known.unserved = None;
+                known.signs = LastSigns::default();
             }
         }
     }
