@@ -3,8 +3,11 @@
 // The gate during a graceful move; gate.bpf.c includes this file, and its rules for the stack apply.
 //
 // The new holder passes the TCP segments of connections that it does not know on to the old host.
-// The slot of the old host is closed, but lets TCP pass, except for the segment that opens a
-// connection. Both exceptions end at a deadline. Only Ethernet frames are considered.
+// The slot of the old host is closed, but lets TCP pass, except for the segment with which a client
+// opens a connection. Both exceptions end at a deadline. Only Ethernet frames are considered.
+//
+// With source NAT, both proxies also open connections from the virtual address. The new holder gets
+// all answers, and knows its own by the sequence number that they acknowledge.
 
 struct bpf_sock {
 	u32 unused[18], state;
@@ -60,6 +63,27 @@ INLINE void remember(struct map *map, const volatile u64 *key, u64 state)
 	update(map, key, &value, 0);
 }
 
+// The key in `recent` for the answer that acknowledges this number.
+INLINE u64 answer_key(const struct drain *drain, u32 acknowledged)
+{
+	return drain->id ^ acknowledged;
+}
+
+// The new holder: notes a segment with which it opens a connection.
+INLINE void expect_answer(struct reader frame, const struct drain *drain, u64 at)
+{
+	if ((load(frame, at + 13, 1) & (SYN | ACK)) != SYN)
+		return;
+	volatile u64 key = answer_key(drain, __builtin_bswap32(load(frame, at + 4, 4)) + 1);
+	remember(&recent, &key, OPENING);
+}
+
+INLINE int is_expected_answer(struct reader frame, const struct drain *drain, u64 at)
+{
+	volatile u64 key = answer_key(drain, __builtin_bswap32(load(frame, at + 8, 4)));
+	return lookup(&recent, &key) != 0;
+}
+
 // Whether a segment belongs to a connection of the new holder. `ends` is a struct bpf_sock_tuple.
 INLINE int is_own(struct __sk_buff *skb, const volatile u64 *ends, u32 size, u64 id, u64 flags)
 {
@@ -73,6 +97,11 @@ INLINE int is_own(struct __sk_buff *skb, const volatile u64 *ends, u32 size, u64
 	if ((flags & (SYN | ACK)) == SYN) {
 		remember(&recent, &key, OPENING);
 		return 1;
+	}
+	if (flags & SYN) {
+		// The old host may have chosen a port that this one has used before.
+		delete(&recent, &key);
+		delete(&translated, &key);
 	}
 	if (lookup(&translated, &key)) {
 		if (flags & (FIN | RST)) {
@@ -152,14 +181,14 @@ INLINE enum kind kind_of_ipv6(struct reader frame)
 	return type == TOO_BIG ? SHARED : type == SOLICITATION ? SOLICITS : OTHER;
 }
 
-// The old host: lets a packet pass its closed slot if it cannot begin anything new.
+// The old host: lets a packet pass its closed slot unless it would bring a new client.
 INLINE int finish(struct reader frame, int way, const struct drain *drain, enum kind kind, u64 at)
 {
 	if (drain->interface || kind == OTHER)
 		return UNDECIDED;
 	if (kind == SOLICITS)
 		return way == OUT ? rename_solicitation(frame, drain) : UNDECIDED;
-	if (kind == SEGMENT) {
+	if (kind == SEGMENT && way == IN) {
 		s64 flags = load(frame, at + 13, 1);
 		if (flags < 0 || (flags & (SYN | ACK)) == SYN)
 			return UNDECIDED;
@@ -184,6 +213,9 @@ INLINE int pass_on(struct reader frame, const struct drain *drain, struct addres
 	s64 flags = load(frame, at + 13, 1);
 	if (flags < 0)
 		return UNDECIDED;
+	// Such an answer opens a connection of this host, as a client's first segment does.
+	if ((flags & (SYN | ACK)) == (SYN | ACK) && is_expected_answer(frame, drain, at))
+		flags = SYN;
 	u64 ports = (u32)load(frame, at, 4);
 	volatile u64 ends[5];
 	u32 size = 12;
@@ -222,12 +254,10 @@ INLINE int has_link_header(struct reader frame)
 // Decides about a frame of a slot that has a drain. With UNDECIDED, the slot decides as usual.
 INLINE int judge_drain(struct reader frame, int way, int is_shut)
 {
-	if (way == OUT && !is_shut)
-		return UNDECIDED;
 	s64 type = load(frame, TYPE, 2);
 	if (type != frame.skb->protocol || !has_link_header(frame))
 		return UNDECIDED;
-	if (type == ARP && way == OUT)
+	if (type == ARP && way == OUT && is_shut)
 		return rename_arp_request(frame);
 	struct address address;
 	enum kind kind;
@@ -243,5 +273,11 @@ INLINE int judge_drain(struct reader frame, int way, int is_shut)
 	const struct drain *drain = drain_of(address);
 	if (!drain)
 		return UNDECIDED;
-	return is_shut ? finish(frame, way, drain, kind, at) : pass_on(frame, drain, address, kind, at);
+	if (is_shut)
+		return finish(frame, way, drain, kind, at);
+	if (way == IN)
+		return pass_on(frame, drain, address, kind, at);
+	if (kind == SEGMENT)
+		expect_answer(frame, drain, at);
+	return UNDECIDED;
 }

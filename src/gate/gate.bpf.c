@@ -430,7 +430,7 @@ INLINE int admit(struct __sk_buff *skb, int way, const volatile u64 *address)
 	if (!number)
 		return 1;
 	struct slot *slot = lookup(&slots, number);
-	if (!slot || (way == IN && slot->router & HAS_DRAIN) || !is_open(&slot->deadline))
+	if (!slot || slot->router & HAS_DRAIN || !is_open(&slot->deadline))
 		return 0;
 	if (way == IN)
 		skb->priority = PROOF;

@@ -185,20 +185,44 @@ impl Host {
 }
 
 #[test]
-fn the_old_host_passes_tcp_but_nothing_that_begins_a_connection_or_claims_the_address() {
+fn the_old_host_passes_tcp_but_nothing_that_brings_a_client_or_claims_the_address() {
     on_each(Role::OldHost, |host| {
         for way in [Way::In, Way::Out] {
             for flags in [ACK, FIN | ACK, RST, SYN | ACK] {
                 assert!(host.passes(way, &host.segment(way, 1, flags)), "{way:?} {flags}");
             }
             for flags in [SYN, SYN | FIN, SYN | 0xc0] {
-                assert!(!host.passes(way, &host.segment(way, 1, flags)), "{way:?} {flags}");
+                assert_eq!(
+                    host.passes(way, &host.segment(way, 1, flags)),
+                    way == Way::Out,
+                    "{flags}"
+                );
             }
             assert!(!host.passes(way, &host.frame(way, 17, &[ACK; 20])), "{way:?} UDP");
             for (name, frame) in gated(host.cable.mac, way) {
                 assert!(!host.passes(way, &frame), "{way:?} {name}");
             }
         }
+    });
+}
+
+#[test]
+fn the_new_holder_keeps_only_the_answers_to_its_own_openings() {
+    on_each(Role::NewHolder, |host| {
+        let answer = |acknowledged: u8| {
+            let mut frame = host.segment(Way::In, 1, SYN | ACK);
+            let last_byte_of_number = if host.address.ip.is_ipv4() { 45 } else { 65 };
+            frame[last_byte_of_number] = acknowledged;
+            host.fate(&frame)
+        };
+        assert_eq!(answer(1), Fate::Forwarded);
+
+        assert!(host.passes(Way::Out, &host.segment(Way::Out, 1, SYN)));
+        assert_eq!(answer(1), Fate::Kept);
+        host.expect(1, &[ACK, ACK], &Fate::Kept);
+
+        assert_eq!(answer(7), Fate::Forwarded, "the old host now uses the same port");
+        host.expect(1, &[ACK], &Fate::Forwarded);
     });
 }
 
