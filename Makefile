@@ -215,6 +215,7 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 systemd/vipd.service $(unitdir)/vipd.service
 	install -Dm644 systemd/vipd-gate.service $(unitdir)/vipd-gate.service
 	install -Dm644 systemd/vipd-cleanup.service $(unitdir)/vipd-cleanup.service
+	install -Dm644 systemd/vipd-shutdown.service $(unitdir)/vipd-shutdown.service
 	install -Dm644 systemd/vipd-witness.service $(unitdir)/vipd-witness.service
 	install -Dm644 systemd/vipd-retry@.timer $(unitdir)/vipd-retry@.timer
 	install -Dm644 systemd/vipd-remount@.path $(unitdir)/vipd-remount@.path
@@ -230,7 +231,8 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 systemd/vipd-root@.service $(unitdir)/vipd-root@.service
 	sed -i -e 's|=/usr/bin/|=$(PREFIX)/bin/|' -e 's|+/usr/bin/vipd|+$(PREFIX)/bin/vipd|' $(unitdir)/vipd.service \
 	    $(unitdir)/vipd-cleanup.service $(unitdir)/vipd-witness.service $(unitdir)/vipd-commands.service \
-	    $(unitdir)/vipd-store@.service $(unitdir)/vipd-root@.service $(unitdir)/vipd-scripts.service
+	    $(unitdir)/vipd-store@.service $(unitdir)/vipd-root@.service $(unitdir)/vipd-scripts.service \
+	    $(unitdir)/vipd-shutdown.service
 	install -Dm644 systemd/vipd.allowed $(DESTDIR)/usr/lib/vipd/allowed
 	install -Dm755 -t $(DESTDIR)/usr/lib/vipd packaging/mail packaging/fifo
 	install -Dm755 -t $(DESTDIR)/usr/lib/vipd/attach packaging/attach/aws packaging/attach/hetzner

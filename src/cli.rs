@@ -369,7 +369,7 @@ pub enum Command {
         ///
         /// The addresses move at once, and new connections go to the new holder. The command returns
         /// when no connection is left, or resets the rest when the time is up. Ctrl-C ends only the
-        /// waiting.
+        /// waiting. The default is `graceful` in the file, and 0 resets the connections at once.
         #[arg(long, value_name = "TIME", value_parser = decisions::seconds, conflicts_with = "drain")]
         graceful: Option<u32>,
     },
@@ -473,6 +473,9 @@ pub enum Command {
         #[arg(value_enum, default_value_t)]
         program: Program,
     },
+    /// If this host shuts down, wait until vipd has handed over; run by vipd-shutdown.service
+    #[command(hide = true)]
+    BeforeShutdown,
     /// Write all man pages to a directory, or print the one of vipctl
     Man {
         /// The directory

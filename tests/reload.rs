@@ -128,6 +128,7 @@ const ROWS: &[Row] = &[
     ("group.priorities", &[], "#group=>priorities = { hap1 = 180 }", "priority of hap1"),
     ("group.preempt", &[], "#group=>preempt = true", ""),
     ("group.preempt-delay", &["#group=>preempt = true\n#group"], "#group=>preempt-delay = \"3s\"", ""),
+    ("group.graceful", &[], "#group=>graceful = \"30s\"", ""),
     ("group.start-delay", &[], "#group=>start-delay = \"1s\"", ""),
     ("group.checksum", &[], "#group=>checksum = \"rfc9568\"", ""),
     ("group.transport", &[], "#group=>transport = \"unicast\"", ""),

@@ -21,6 +21,7 @@ use crate::fencing::self_fence::SelfFence;
 use crate::fencing::{self, Fencing};
 use crate::group::Group;
 use crate::health::check::{CheckResult, CheckState};
+use crate::health::handover::Restraints;
 use crate::host::{Host, interfaces, presence};
 use crate::lease::{LONGEST_ISOLATION, Lease, PlainRole, Verdict};
 use crate::links::arp::ArpBudget;
@@ -56,6 +57,8 @@ use crate::wire::vrrp::{MULTICAST_V4, MULTICAST_V6};
 
 /// Verdicts for one group in one step: at most it wins the lease and gives it up again at once.
 const MAX_VERDICTS: usize = 3;
+/// In one step, a drain can become ready, its group can move, and it can begin.
+const MAX_DRAIN_ROUNDS: usize = 4;
 
 /// The state of one host: a node, or a witness.
 #[derive(Debug)]
@@ -214,9 +217,7 @@ impl Node {
             Event::Move(group, to) => moves::order_move(host, now, &group, to, out),
             Event::Drill(group) => moves::order_drill(host, now, &group, out),
             Event::Drain(event) => self.on_drain_event(now, event, out),
-            Event::ClientsServed(id, some) => {
-                host.with_group(id, out, |group, out| group.record_clients(now, some, out));
-            }
+            Event::ClientsServed(id, some) => self.on_clients_served(now, id, some, out),
             Event::CheckResult(told) => self.on_check_result(now, &told, out),
             Event::ClientProbe(told) => {
                 if !self.on_probe_event(now, told, out) && !expired {
@@ -231,6 +232,7 @@ impl Node {
             Event::Decide(order) => self.operator.record(host, now, &order, out),
             Event::Publish(notices) => self.notices.publish(host, now, notices, out),
             Event::Stop => self.lifecycle.stop(host, now, out),
+            Event::Shutdown => self.drains.begin_shutdown(now),
             Event::Restart => self.prepare_restart(now, out),
             Event::Reload(config, secrets) => self.reload(now, config, &secrets, out),
         }
@@ -498,10 +500,7 @@ impl Node {
             self.reset_host(now, why, out);
             touched = EVERY_GROUP;
         }
-        let mut step = drain::Step { now, host: &mut self.host, gate: &self.gate, out };
-        if self.drains.update(&self.lifecycle, &mut self.stale_sessions, &mut step) {
-            touched = EVERY_GROUP;
-        }
+        self.update_drains(now, &mut touched, out);
         if !self.pairs.hears_anybody(now) {
             let (groups, out) = self.host.groups_and_out(out);
             groups
@@ -604,7 +603,9 @@ impl Node {
 
     /// Whether vipd is stopping or the host is about to be reset. No file is loaded then.
     fn is_ending(&self) -> bool {
-        self.lifecycle.is_ending() || self.self_fence.is_reset_decided()
+        self.lifecycle.is_ending()
+            || self.drains.is_shutting_down()
+            || self.self_fence.is_reset_decided()
     }
 
     /// Puts another configuration in force.
@@ -725,6 +726,27 @@ impl Node {
             self.peer_health.mark_urgent(now);
             self.send_report(now, out);
         }
+    }
+
+    /// Lets the drains do what is due, and carries out the moves and the stop that have waited for them.
+    fn update_drains(&mut self, now: Instant, touched: &mut GroupRange, out: &mut Vec<Action>) {
+        for _ in 0..MAX_DRAIN_ROUNDS {
+            let mut step = drain::Step { now, host: &mut self.host, gate: &self.gate, out };
+            if !self.drains.update(&self.lifecycle, &mut self.stale_sessions, touched, &mut step) {
+                break;
+            }
+            *touched = EVERY_GROUP;
+            self.update_affinity(now, touched, out);
+            self.update_leases(now, touched, out);
+        }
+
+        if self.drains.may_stop(&self.host, now) {
+            self.lifecycle.stop(&mut self.host, now, out);
+        }
+    }
+
+    fn on_clients_served(&mut self, now: Instant, id: GroupId, some: bool, out: &mut Vec<Action>) {
+        self.host.with_group(id, out, |group, out| group.record_clients(now, some, out));
     }
 
     fn on_drain_event(&mut self, now: Instant, event: DrainEvent, out: &mut Vec<Action>) {
@@ -943,8 +965,9 @@ impl Node {
                 // A lease would not keep that node from serving.
                 (candidate.able, candidate.plain) = (false, Some(PlainRole::Backup));
             }
-            let braked = group.braked_nodes();
-            self.host.with_lease(out, |lease, _| lease.set_braked(place, braked));
+            let restraints =
+                Restraints { braked: group.braked_nodes(), awaits_drain: group.awaits_drain() };
+            self.host.with_lease(out, |lease, _| lease.set_restraints(place, restraints));
             let verdict = self
                 .host
                 .with_lease(out, |lease, out| lease.decide(now, place, candidate, out))

@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use std::net::IpAddr;
-use vipd::wire::{announce, client_probe};
+use vipd::wire::{announce, client_probe, test_frame};
 
 fuzz_target!(|frame: &[u8]| {
     if let Some(claim) = announce::parse_arp(frame) {
@@ -15,6 +15,7 @@ fuzz_target!(|frame: &[u8]| {
     for cookie in frame.as_chunks().0.iter().skip(9).take(8).map(|word| u32::from_be_bytes(*word)) {
         client_probe::reset(frame.get(2..).unwrap_or_default(), client_probe::Cookie(cookie));
     }
+    test_frame::token(frame);
     check_nd(frame);
     // A fuzzer cannot guess a checksum, so the frame is tried with a correct one, too.
     if let Some(fixed) = with_checksum(frame) {

@@ -134,6 +134,7 @@ impl Fuzz<'_> {
             0 => self.step(Event::Stop),
             1 => self.step(Event::Restart),
             2 => self.step(Event::DuplicatePeer(VoterIx(1))),
+            4 => self.step(Event::Shutdown),
             3 => drop(self.host.running().status(self.now)),
             _ => {
                 let config = Arc::clone(&files()[usize::from(detail / 8) % files().len()]);

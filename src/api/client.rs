@@ -26,6 +26,8 @@ use super::{
 
 /// How long an answer may take, in addition to a requested wait.
 pub const LIMIT: Duration = Duration::from_secs(5);
+/// The same for a request that may have to prepare a drain first.
+const MOVE_LIMIT: Duration = Duration::from_secs(10);
 /// How long the fence devices of a node may take to report its power state.
 pub const STATUS_LIMIT: Duration = Duration::from_secs(10);
 /// How long all hosts may take to answer, and to store and load a file.
@@ -166,7 +168,7 @@ impl Client {
     /// See [`ClientError`]; an impossible move is an `Answer`.
     pub async fn hand_over(&self, group: &str, node: &str) -> Result<MoveReport, ClientError> {
         let path = format!("/v1/move?group={}&node={}", percent(group), percent(node));
-        self.ask(Method::POST, &path, LIMIT).await
+        self.ask(Method::POST, &path, MOVE_LIMIT).await
     }
 
     /// The same, but the connections have so many seconds to finish on the old host.
@@ -192,7 +194,7 @@ impl Client {
         seconds: u32,
     ) -> Result<T, ClientError> {
         let mut answer =
-            self.ask(Method::POST, &format!("{path}&graceful={seconds}"), 2 * LIMIT).await;
+            self.ask(Method::POST, &format!("{path}&graceful={seconds}"), MOVE_LIMIT).await;
         if let Err(ClientError::Answer {
             status: StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND,
             body,
@@ -204,6 +206,14 @@ impl Client {
                     .into();
         }
         answer
+    }
+
+    /// Tells vipd that its host shuts down.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn begin_shutdown(&self) -> Result<super::ShutdownReport, ClientError> {
+        self.ask(Method::POST, "/v1/shutdown", LIMIT).await
     }
 
     /// Silences the holder of a group as if it had lost its power. Returns the holder's name.
@@ -256,7 +266,7 @@ impl Client {
         if let Some(seconds) = graceful {
             return self.ask_gracefully(&format!("/v1/decisions?{query}"), *seconds).await;
         }
-        match self.ask(Method::POST, &format!("/v1/decisions?{query}"), LIMIT).await {
+        match self.ask(Method::POST, &format!("/v1/decisions?{query}"), MOVE_LIMIT).await {
             // The first release has only the earlier name of the route.
             Err(ClientError::Answer { status: StatusCode::NOT_FOUND, .. }) => {
                 self.ask(Method::POST, &format!("/v1/will?{query}"), LIMIT).await

@@ -46,12 +46,17 @@ pub trait Backend: Send + Sync + 'static {
         std::future::ready(only_nodes())
     }
 
-    /// Makes the move or the standby that follows a graceful one, or refuses that.
+    /// Prepares the drains of the command that follows: for so many seconds, or as the file says.
     fn prepare_drains(
         &self,
         _departure: Departure,
-        _seconds: u32,
+        seconds: Option<u32>,
     ) -> impl Future<Output = Result<(), ReloadError>> + Send {
+        std::future::ready(if seconds.is_some() { only_nodes() } else { Ok(()) })
+    }
+
+    /// The host shuts down, so vipd drains and stops.
+    fn begin_shutdown(&self) -> impl Future<Output = Result<ShutdownReport, ReloadError>> + Send {
         std::future::ready(only_nodes())
     }
 
@@ -142,6 +147,13 @@ pub use crate::core::requests::fencing::FenceOrder;
 pub use crate::core::requests::moving::MoveReport;
 pub use crate::core::rollout::report::{ApplyReport, ApplyRequest, FileOfHost, Invitation};
 pub use connections::Connections;
+
+/// The answer to the news that the host shuts down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShutdownReport {
+    /// For how long it drains at most.
+    pub seconds: u64,
+}
 
 /// The result of a hook that an operator called.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -224,7 +224,7 @@ pub struct Handover {
     /// With `attach`: whether the cloud has confirmed the move within a minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<bool>,
-    /// With `--graceful`: how the drain of each group has ended.
+    /// How the drain of each group has ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drains: Vec<DrainStatus>,
 }
@@ -288,7 +288,7 @@ pub struct Decision {
     /// Why the decision could not be written to disk, so that a restart may lose it; null if it
     /// was.
     pub not_kept: Option<String>,
-    /// With `--graceful`: how the drain of each group has ended.
+    /// How the drain of each group has ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drains: Vec<DrainStatus>,
 }

@@ -73,6 +73,7 @@ pub(super) fn router<B: Backend>(shared: Shared<B>) -> Router {
         .route("/v1/fence/history", get(fence_history::<B>))
         .route("/v1/hook", post(hook::<B>))
         .route("/v1/files", post(files::<B>))
+        .route("/v1/shutdown", post(begin_shutdown::<B>).layer(from_fn(require_owner)))
         .route("/v1/invite", post(invite::<B>).layer(from_fn(require_owner)))
         .route(
             "/v1/apply",
@@ -204,10 +205,8 @@ async fn hand_over<B: Backend>(
 ) -> Result<Json<MoveReport>, Problem> {
     let Query(MoveQuery { group, node, graceful }) = query?;
     log_request(&caller, &format!("move group {group} to {node}"));
-    if let Some(seconds) = graceful {
-        let departure = Departure::Move { group: group.clone(), to: node.clone() };
-        shared.backend.prepare_drains(departure, seconds).await?;
-    }
+    let departure = Departure::Move { group: group.clone(), to: node.clone() };
+    shared.backend.prepare_drains(departure, graceful).await?;
     Ok(Json(shared.backend.hand_over(group, node).await?))
 }
 
@@ -227,6 +226,14 @@ async fn drill<B: Backend>(
     Ok(Json(shared.backend.drill(group).await?))
 }
 
+async fn begin_shutdown<B: Backend>(
+    State(shared): State<Shared<B>>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Json<super::ShutdownReport>, Problem> {
+    log_request(&caller, "hand over before this host shuts down");
+    Ok(Json(shared.backend.begin_shutdown().await?))
+}
+
 async fn decide<B: Backend>(
     State(shared): State<Shared<B>>,
     Extension(caller): Extension<Caller>,
@@ -244,15 +251,19 @@ async fn decide<B: Backend>(
     };
     log_request(&caller, what);
     wanted.by = Some(caller.name(wanted.by.take()).await);
-    if let Some(seconds) = wanted.graceful {
-        if wanted.topic != Topic::Standby || !wanted.on {
-            return Err(Problem::new(StatusCode::BAD_REQUEST, "only a standby can be graceful"));
+
+    if let Some(departure) = wanted.departure() {
+        // A request with a mistake is refused below, and must not change a drain.
+        let trial =
+            DecisionRequest { force: wanted.force || wanted.graceful > Some(0), ..wanted.clone() };
+        if decision_order(&shared.backend.status().await?, true, &trial, 0).is_ok() {
+            shared.backend.prepare_drains(departure, wanted.graceful).await?;
         }
-        // A request with a mistake must not change the time of a running drain.
-        let trial = DecisionRequest { force: true, ..wanted.clone() };
-        let status = shared.backend.status().await?;
-        decision_order(&status, true, &trial, 0).map_err(ReloadError::Refused)?;
-        shared.backend.prepare_drains(Departure::Standby(wanted.node.clone()), seconds).await?;
+    } else if wanted.graceful.is_some() {
+        return Err(Problem::new(
+            StatusCode::BAD_REQUEST,
+            "only a standby or a ban can be graceful",
+        ));
     }
     Ok(Json(shared.backend.decide(wanted).await?))
 }

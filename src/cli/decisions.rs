@@ -83,7 +83,7 @@ pub struct StandbyArgs {
     ///
     /// The addresses move at once, and new connections go to the new holder. The command returns
     /// when no connection is left, or resets the rest when the time is up. Ctrl-C ends only the
-    /// waiting.
+    /// waiting. The default is `graceful` in the file, and 0 resets the connections at once.
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub graceful: Option<u32>,
     /// Do not ask for confirmation, even if no other node can serve a group
@@ -122,6 +122,9 @@ pub struct BanArgs {
     /// Duration: 30m, 2h, 7d
     #[arg(long = "for", value_name = "TIME", value_parser = time)]
     pub lasts: Duration,
+    /// Let the open TCP connections finish on the old host, for this time at most, as in a standby
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    pub graceful: Option<u32>,
     /// Do not ask for confirmation, even if no other node can serve the group
     #[arg(short, long, visible_alias = "force")]
     pub yes: bool,
@@ -157,8 +160,11 @@ pub(super) fn time(text: &str) -> Result<Duration, String> {
     if time.is_zero() || time > longest { Err(expected()) } else { Ok(time) }
 }
 
-/// The same, as a number of seconds.
+/// The same, as a number of seconds, which may be 0.
 pub(super) fn seconds(text: &str) -> Result<u32, String> {
+    if matches!(text, "0" | "0s") {
+        return Ok(0);
+    }
     Ok(u32::try_from(time(text)?.as_secs()).unwrap_or(u32::MAX))
 }
 

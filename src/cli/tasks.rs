@@ -36,7 +36,11 @@ mod tests {
     #[test]
     fn the_help_lists_each_command_once_and_fits_the_screen() {
         let mut vipctl = Vipctl::with_grouped_help();
-        let names: Vec<_> = vipctl.get_subcommands().map(|c| c.get_name().to_owned()).collect();
+        let names: Vec<_> = vipctl
+            .get_subcommands()
+            .filter(|c| !c.is_hide_set())
+            .map(|c| c.get_name().to_owned())
+            .collect();
         let help = vipctl.render_help().to_string();
         for name in names {
             assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name} in {help}");

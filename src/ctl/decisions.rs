@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use crate::api::client::Client;
 use crate::api::output::Decision;
-use crate::api::view;
+use crate::api::{DecisionReport, view};
 use crate::cli::decisions::{DecisionCommand, Saying, Switch};
 use crate::cli::{Common, exit};
 use crate::core::model::decisions::{About, Topic};
+use crate::core::model::status::Status;
 use crate::core::requests::decisions::{DecisionRequest, groups_left_unserved};
 use jiff::Timestamp;
 
 use super::failure::Failure;
-use super::graceful::warn_of_drains;
+use super::graceful::{DrainWatch, say};
 use super::terminal::{confirmed, json_line, print};
 
 const MAINTENANCE_WARNING: &str = "\
@@ -23,27 +24,10 @@ pub(super) async fn decide(common: &Common, command: &DecisionCommand) -> Result
     let client = Client::new(common.socket());
     let (mut asked, yes) = asked(command);
     asked.force = yes;
-    if asked.on && !yes && matches!(asked.topic, Topic::Standby | Topic::Ban) {
-        let status = client.status().await?;
-        let node = asked.node.as_deref().unwrap_or(&status.node);
-        let group = asked.group.as_deref();
-        let about = group.map_or_else(|| About::standby(node), |group| About::ban(group, node));
-        warn_of_drains(&status, |found, _| {
-            found.active.as_deref() == Some(node) && group.is_none_or(|name| name == found.name)
-        });
-        let left = groups_left_unserved(&status, &about);
-        if !left.is_empty() {
-            let question = format!(
-                "No other node can serve {}, as far as this node knows: clients would get no \
-                 answer. Continue?",
-                left.join(", ")
-            );
-            if !confirmed(&question)? {
-                return Err(Failure::Other("cancelled: nothing was changed".to_owned()));
-            }
-            asked.force = true;
-        }
+    if asked.departure().is_some() {
+        return leave(common, &client, asked).await;
     }
+
     let report = client.decide(&asked).await?;
     let text = if common.json {
         json_line(&Decision::new(&report, Timestamp::now()))
@@ -54,11 +38,70 @@ pub(super) async fn decide(common: &Common, command: &DecisionCommand) -> Result
     if asked.on && asked.topic == Topic::Maintenance && !common.json {
         print(MAINTENANCE_WARNING.as_bytes())?;
     }
-    // A decision that a restart may lose counts as a failure.
-    Ok(if report.not_kept.is_some() { exit::FAILED } else { exit::OK })
+    Ok(exit_status(&report))
 }
 
-pub(super) fn asked(command: &DecisionCommand) -> (DecisionRequest, bool) {
+/// A standby or a ban, which returns when the node has drained.
+async fn leave(
+    common: &Common,
+    client: &Client,
+    mut asked: DecisionRequest,
+) -> Result<u8, Failure> {
+    let status = client.status().await?;
+    let node = asked.node.as_ref().unwrap_or(&status.node).clone();
+    let group = asked.group.clone();
+    let is_meant = |name: &str| group.as_ref().is_none_or(|group| group == name);
+
+    let watch = DrainWatch::begin(client, asked.graceful, |found, _| {
+        found.active.as_ref() == Some(&node) && is_meant(&found.name)
+    })
+    .await?;
+    if !asked.force && !watch.is_demanded() {
+        let about =
+            group.as_ref().map_or_else(|| About::standby(&node), |group| About::ban(group, &node));
+        asked.force = confirm_outage(&status, &about)?;
+    }
+
+    let report = client.decide(&asked).await?;
+    let decision = Decision::new(&report, Timestamp::now());
+    say(common, &view::decided(&report));
+
+    let drains = watch
+        .wait(|drain| drain.node == node && (is_meant(&drain.group) || watch.is_new(drain)))
+        .await?;
+    if drains.is_empty() && watch.is_demanded() {
+        say(common, &format!("nothing had to move, so {node} has no connections to finish\n"));
+    }
+    let drained = watch.report(common, &drains);
+    let json = json_line(&Decision { drains, ..decision });
+    drained.and(if common.json { print(json.as_bytes()) } else { Ok(()) })?;
+    Ok(exit_status(&report))
+}
+
+/// Asks the operator if a group would be left unserved. Returns whether that was needed.
+fn confirm_outage(status: &Status, about: &About) -> Result<bool, Failure> {
+    let left = groups_left_unserved(status, about);
+    if left.is_empty() {
+        return Ok(false);
+    }
+
+    let question = format!(
+        "No other node can serve {}, as far as this node knows: clients would get no answer. Continue?",
+        left.join(", ")
+    );
+    if confirmed(&question)? {
+        Ok(true)
+    } else {
+        Err(Failure::Other("cancelled: nothing was changed".to_owned()))
+    }
+}
+
+/// A decision that a restart may lose counts as a failure.
+fn exit_status(report: &DecisionReport) -> u8 {
+    if report.not_kept.is_some() { exit::FAILED } else { exit::OK }
+}
+
+fn asked(command: &DecisionCommand) -> (DecisionRequest, bool) {
     let of = |topic, on, node: Option<&String>, group: Option<&String>, saying: &Saying| {
         DecisionRequest {
             topic,
@@ -91,7 +134,10 @@ pub(super) fn asked(command: &DecisionCommand) -> (DecisionRequest, bool) {
         }
         DecisionCommand::Ban(args) => {
             let asked = of(Topic::Ban, true, Some(&args.node), Some(&args.group), &args.saying);
-            (DecisionRequest { for_ms: Some(ms(args.lasts)), ..asked }, args.yes)
+            (
+                DecisionRequest { for_ms: Some(ms(args.lasts)), graceful: args.graceful, ..asked },
+                args.yes,
+            )
         }
         DecisionCommand::Unban { group, node, saying } => {
             (of(Topic::Ban, false, node.as_ref(), Some(group), saying), false)

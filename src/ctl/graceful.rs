@@ -1,21 +1,16 @@
-//! `vipctl move --graceful` and `vipctl standby --graceful`. The daemons carry a drain out by
-//! themselves, so vipctl only watches it. It succeeds only if the old host may now be rebooted.
+//! The drains of `vipctl move`, `standby` and `ban`. The daemons carry them out, so vipctl only watches.
 
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use jiff::Timestamp;
-
 use crate::api::client::Client;
-use crate::api::output::{Decision, Handover};
-use crate::api::{DecisionRequest, view};
-use crate::cli::{Common, exit};
+use crate::cli::Common;
 use crate::core::model::drain::{DrainPhase, DrainStatus};
 use crate::core::model::status::{GroupStatus, Status};
 use crate::io::system::clock;
 
 use super::failure::Failure;
-use super::terminal::{json_line, print};
+use super::terminal::print;
 
 /// How often the status is read, and how often a new number of connections is printed.
 const LOOK: Duration = Duration::from_millis(200);
@@ -23,54 +18,110 @@ const PROGRESS: Duration = Duration::from_secs(2);
 /// How long vipd may say nothing about a drain. That is enough for a restart.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-pub(super) async fn hand_over(
-    common: &Common,
-    group: &str,
-    node: &str,
-    seconds: u32,
-) -> Result<u8, Failure> {
-    let client = Client::new(common.socket());
-    let before = drains(client.status().await?);
-    let report = client.hand_over_gracefully(group, node, seconds).await?;
-    let handover = Handover::new(&report, Timestamp::now());
-    say(common, &view::moved(&report));
-    // Groups that are kept together with this one have moved, too.
-    let is_new = |drain: &DrainStatus| before.iter().all(|old| old.id != drain.id);
-    let is_ours =
-        |drain: &DrainStatus| drain.group == group || drain.node == report.from && is_new(drain);
-    let drains = watch(&client, &before, is_ours).await?;
-    finish(common, &drains, &json_line(&Handover { drains: drains.clone(), ..handover }))
+/// Follows the drains of one command.
+pub(super) struct DrainWatch<'a> {
+    client: &'a Client,
+    /// The seconds of `--graceful`.
+    asked: Option<u32>,
+    /// The status before the command, if it could be read.
+    before: Option<Status>,
 }
 
-pub(super) async fn standby(common: &Common, asked: &DecisionRequest) -> Result<u8, Failure> {
-    let client = Client::new(common.socket());
-    let status = client.status().await?;
-    let node = asked.node.as_ref().unwrap_or(&status.node).clone();
-    let report = client.decide(asked).await?;
-    let decision = Decision::new(&report, Timestamp::now());
-    say(common, &view::decided(&report));
-    let drains = watch(&client, &drains(status), |drain| drain.node == node).await?;
-    if drains.is_empty() {
-        say(common, &format!("{node} serves no group, so it has no connections to finish\n"));
-    }
-    finish(common, &drains, &json_line(&Decision { drains: drains.clone(), ..decision }))?;
-    Ok(if report.not_kept.is_some() { exit::FAILED } else { exit::OK })
-}
+impl<'a> DrainWatch<'a> {
+    /// Call this before the command. `would_break` says which running drains its move would break. Those
+    /// that end within the time of the file are waited for, and the others get a warning.
+    pub(super) async fn begin(
+        client: &'a Client,
+        asked: Option<u32>,
+        would_break: impl Fn(&GroupStatus, &DrainStatus) -> bool,
+    ) -> Result<Self, Failure> {
+        let before = client.status().await.ok();
 
-/// Says which drains an ordinary move or standby is about to break.
-pub(super) fn warn_of_drains(
-    status: &Status,
-    moves_on: impl Fn(&GroupStatus, &DrainStatus) -> bool,
-) {
-    for group in &status.groups {
-        if let Some(drain) = group.draining().filter(|drain| moves_on(group, drain)) {
-            let _ = writeln!(io::stderr(), "warning: {}. Another move cuts them", drain.text);
+        let mut earlier = Vec::new();
+        for group in before.iter().flat_map(|status| &status.groups) {
+            let Some(drain) = group.draining().filter(|drain| would_break(group, drain)) else {
+                continue;
+            };
+            if asked.is_none() && Some(drain.seconds_left) <= group.graceful_seconds {
+                earlier.push(drain.clone());
+            } else if asked <= Some(0) {
+                let _ = writeln!(io::stderr(), "warning: {}. Another move cuts them", drain.text);
+            }
         }
+        if earlier.is_empty() {
+            return Ok(Self { client, asked, before });
+        }
+
+        let _ = writeln!(
+            io::stderr(),
+            "waiting for an earlier drain; `--graceful 0` would cut it short"
+        );
+        interruptible(wait(client, earlier), "cancelled: nothing was changed").await??;
+        // The command of that drain must read its result before the next one replaces it.
+        tokio::time::sleep(3 * LOOK).await;
+        Ok(Self { client, asked, before: client.status().await.ok() })
+    }
+
+    /// Whether the command succeeds only if its drains end as planned.
+    pub(super) fn is_demanded(&self) -> bool {
+        self.asked > Some(0)
+    }
+
+    /// Whether a drain has begun since the command did.
+    pub(super) fn is_new(&self, drain: &DrainStatus) -> bool {
+        self.earlier_state(drain).is_none()
+    }
+
+    fn earlier_state(&self, drain: &DrainStatus) -> Option<&DrainStatus> {
+        let mut all = self.before.as_ref()?.groups.iter().filter_map(|group| group.drain.as_ref());
+        all.find(|old| old.id == drain.id)
+    }
+
+    /// Waits for the end of the drains that are ours, unless they had ended before the command.
+    pub(super) async fn wait(
+        &self,
+        is_ours: impl Fn(&DrainStatus) -> bool,
+    ) -> Result<Vec<DrainStatus>, Failure> {
+        let watching = async {
+            let mut status = self.client.status().await?;
+            status.groups.retain(|group| self.asked.or(group.graceful_seconds).is_some());
+
+            let mut watched = drains(status);
+            watched.retain(|drain| {
+                is_ours(drain) && !self.earlier_state(drain).is_some_and(DrainStatus::is_over)
+            });
+            wait(self.client, watched).await
+        };
+
+        let interrupted = "the waiting was interrupted, but the old host goes on finishing its \
+                           connections. Repeat the command to wait again";
+        match interruptible(watching, interrupted).await? {
+            Err(failure) if !self.is_demanded() => {
+                let _ = writeln!(io::stderr(), "warning: {failure}");
+                Ok(Vec::new())
+            }
+            ended => ended,
+        }
+    }
+
+    /// Prints how the drains have ended. With `--graceful`, fails unless the old host may now be rebooted.
+    pub(super) fn report(&self, common: &Common, drains: &[DrainStatus]) -> Result<(), Failure> {
+        let mut failures = Vec::new();
+        for drain in drains {
+            if drain.phase == DrainPhase::Finished || drain.phase == DrainPhase::TimeUp {
+                say(common, &format!("{}\n", drain.text));
+            } else if self.is_demanded() {
+                failures.push(drain.text.as_str());
+            } else {
+                let _ = writeln!(io::stderr(), "warning: {}", drain.text);
+            }
+        }
+        if failures.is_empty() { Ok(()) } else { Err(Failure::Other(failures.join("\n"))) }
     }
 }
 
 /// A closed output must not end the waiting, nor hide a failure.
-fn say(common: &Common, text: &str) {
+pub(super) fn say(common: &Common, text: &str) {
     if !common.json {
         let _ = print(text.as_bytes());
     }
@@ -80,21 +131,13 @@ fn drains(status: Status) -> Vec<DrainStatus> {
     status.groups.into_iter().filter_map(|group| group.drain).collect()
 }
 
-/// Waits for the end of the drains that are ours, unless they had ended `before` the command.
-async fn watch(
-    client: &Client,
-    before: &[DrainStatus],
-    is_ours: impl Fn(&DrainStatus) -> bool,
-) -> Result<Vec<DrainStatus>, Failure> {
-    let mut watched = drains(client.status().await?);
-    let was_over =
-        |drain: &DrainStatus| before.iter().any(|old| old.id == drain.id && old.is_over());
-    watched.retain(|drain| is_ours(drain) && !was_over(drain));
-    let interrupted = "the waiting was interrupted, but the old host goes on finishing its \
-                       connections. Repeat the command to wait again";
+async fn interruptible<T>(
+    work: impl Future<Output = T>,
+    if_interrupted: &str,
+) -> Result<T, Failure> {
     tokio::select! {
-        ended = wait(client, watched) => ended,
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::Other(interrupted.to_owned())),
+        done = work => Ok(done),
+        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::Other(if_interrupted.to_owned())),
     }
 }
 
@@ -124,22 +167,4 @@ async fn wait(client: &Client, mut watched: Vec<DrainStatus>) -> Result<Vec<Drai
         }
     }
     Ok(watched)
-}
-
-/// Prints the result, and fails if a drain did not end as planned.
-fn finish(common: &Common, drains: &[DrainStatus], json: &str) -> Result<u8, Failure> {
-    let printed = if common.json { print(json.as_bytes()) } else { Ok(()) };
-    let mut failures = Vec::new();
-    for drain in drains {
-        if drain.phase == DrainPhase::Finished || drain.phase == DrainPhase::TimeUp {
-            say(common, &format!("{}\n", drain.text));
-        } else {
-            failures.push(drain.text.as_str());
-        }
-    }
-    if failures.is_empty() {
-        printed.map(|()| exit::OK)
-    } else {
-        Err(Failure::Other(failures.join("\n")))
-    }
 }

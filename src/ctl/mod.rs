@@ -22,6 +22,7 @@ mod moving;
 mod node;
 mod replay;
 mod report;
+mod shutdown;
 mod status;
 mod terminal;
 
@@ -34,7 +35,6 @@ use clap::CommandFactory as _;
 use clap_complete::env::CompleteEnv;
 
 use crate::api::client::ClientError;
-use crate::cli::decisions::{DecisionCommand, StandbyArgs};
 use crate::cli::{self, CONFIG_FILE, Command, Common, Shape, Vipctl, exit};
 use crate::config::{self, Member};
 use crate::io::state::secret::SecretError;
@@ -116,18 +116,13 @@ fn run(args: &Vipctl) -> Result<u8, Failure> {
         Command::Events(args) => on_runtime(events::events(common, args)),
         Command::Audit(args) => on_runtime(audit::audit(common, args)),
         Command::Replay { file } => replay::replay(file),
-        Command::Move { group, node, graceful: Some(seconds), .. } => {
-            runtime()?.block_on(graceful::hand_over(common, group, node, *seconds))
+        Command::Move { group, node, drain, graceful } => {
+            on_runtime(hand_over(common, group, node, *drain, *graceful))
         }
-        Command::Move { group, node, drain, .. } => {
-            on_runtime(hand_over(common, group, node, *drain))
-        }
+        Command::BeforeShutdown => on_runtime(shutdown::before_shutdown(common)),
         Command::Drill(args) => on_runtime(drill::drill(common, args)),
         Command::Report(args) => on_runtime(report::report(common, args)),
         Command::Explain { name } => on_runtime(explain::explain(common, &name.join(" "))),
-        Command::Decide(
-            command @ DecisionCommand::Standby(StandbyArgs { graceful: Some(_), .. }),
-        ) => runtime()?.block_on(graceful::standby(common, &decisions::asked(command).0)),
         Command::Decide(command) => on_runtime(decisions::decide(common, command)),
         Command::Fence(args) => on_runtime(fence::fence(common, args)),
         Command::Hook(args) => on_runtime(hook::hook(common, args)),
@@ -158,6 +153,8 @@ fn run(args: &Vipctl) -> Result<u8, Failure> {
 fn on_runtime(work: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
     runtime()?.block_on(async {
         tokio::select! {
+            // The work may have its own answer to Ctrl-C.
+            biased;
             done = work => done,
             Ok(()) = tokio::signal::ctrl_c() => Ok(exit::OK),
         }

@@ -13,7 +13,7 @@ use crate::core::model::duration::format_duration;
 use crate::io::system::clock;
 
 use super::failure::Failure;
-use super::graceful::warn_of_drains;
+use super::graceful::{DrainWatch, say};
 use super::terminal::{json_line, print};
 
 /// How long a cloud may take to follow, and how often the status is read meanwhile.
@@ -26,6 +26,7 @@ pub(super) async fn hand_over(
     group: &str,
     node: &str,
     drain: Option<Duration>,
+    graceful: Option<u32>,
 ) -> Result<u8, Failure> {
     let client = Client::new(common.socket());
     if let Some(limit) = drain {
@@ -34,35 +35,45 @@ pub(super) async fn hand_over(
         let waited = draining::drain(&client, (group, node), limit, report).await?;
         waited.map_err(Failure::Other)?;
     }
-    if let Ok(status) = client.status().await {
-        warn_of_drains(&status, |found, drain| {
-            found.name == group && found.active.as_deref() != Some(node) && drain.node != node
-        });
-    }
+
+    let watch = DrainWatch::begin(&client, graceful, |found, drain| {
+        // Without a drain of its own, the way back only cuts the clients that it is meant to.
+        let is_plain_return = drain.node == node && graceful.or(found.graceful_seconds) <= Some(0);
+        found.name == group && found.active.as_deref() != Some(node) && !is_plain_return
+    })
+    .await?;
     let began = clock::now();
-    let report = client.hand_over(group, node).await?;
+    let report = match graceful {
+        Some(seconds) => client.hand_over_gracefully(group, node, seconds).await?,
+        None => client.hand_over(group, node).await?,
+    };
+    let handover = Handover::new(&report, Timestamp::now());
+
     // The group has moved, whether or not the status can be read.
     let status = client.status().await.ok();
-    if !common.json {
-        let more = status.as_ref().and_then(|status| view::proxy_start(&report, status));
-        print((view::moved(&report) + &more.unwrap_or_default()).as_bytes())?;
-    }
+    let more = status.as_ref().and_then(|status| view::proxy_start(&report, status));
+    say(common, &(view::moved(&report) + &more.unwrap_or_default()));
+
     let is_in_cloud =
         status.iter().flat_map(|s| &s.groups).any(|g| g.name == group && g.attach.is_some());
     let attached =
         if is_in_cloud { Some(wait_for_cloud(&client, group, node).await) } else { None };
-    if common.json {
-        print(
-            json_line(&Handover { attached, ..Handover::new(&report, Timestamp::now()) })
-                .as_bytes(),
-        )?;
-    } else if attached == Some(true) {
+    if attached == Some(true) {
         let took = format_duration(clock::now().since(began));
-        print(
-            format!("{group} is attached to {node}: the cloud confirmed that after {took}\n")
-                .as_bytes(),
-        )?;
+        say(
+            common,
+            &format!("{group} is attached to {node}: the cloud confirmed that after {took}\n"),
+        );
     }
+
+    // Groups that are kept together with this one have moved, too.
+    let drains = watch
+        .wait(|drain| drain.group == group || drain.node == report.from && watch.is_new(drain))
+        .await?;
+    let drained = watch.report(common, &drains);
+    let json = json_line(&Handover { attached, drains, ..handover });
+    drained.and(if common.json { print(json.as_bytes()) } else { Ok(()) })?;
+
     if attached == Some(false) {
         return Err(Failure::Other(format!(
             "the cloud has not attached {group} to {node}, so clients may get no answer. vipd keeps \

@@ -45,7 +45,15 @@ impl Backend for Fake {
         }
     }
 
-    async fn prepare_drains(&self, _: vipd::api::Departure, _: u32) -> Result<(), ReloadError> {
+    async fn begin_shutdown(&self) -> Result<vipd::api::ShutdownReport, ReloadError> {
+        Ok(vipd::api::ShutdownReport { seconds: 30 })
+    }
+
+    async fn prepare_drains(
+        &self,
+        _: vipd::api::Departure,
+        _: Option<u32>,
+    ) -> Result<(), ReloadError> {
         Ok(())
     }
 

@@ -33,6 +33,7 @@ const API: &[(&str, &str)] = &[
     ("POST /v1/move?group=postgres&node=hap2&graceful=60", "api.move"),
     ("POST /v1/decisions?topic=standby&on=true&graceful=60", "api.decision"),
     ("POST /v1/will?topic=standby&on=true&graceful=60", "api.decision"),
+    ("POST /v1/shutdown", "api.shutdown"),
     ("POST /v1/drill?group=postgres", "api.drill"),
     ("POST /v1/decisions?topic=standby&on=true", "api.decision"),
     ("POST /v1/decisions?topic=maintenance&on=false", "api.decision"),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use vipd_core::Node;
 use vipd_core::config::Config;
 use vipd_core::model::decisions::Decision;
-use vipd_core::model::drain::{ConnectionCount, DrainEvent, DrainGate};
+use vipd_core::model::drain::{ConnectionCount, DrainEvent, DrainGate, LocalUse};
 use vipd_core::model::event::{
     Action, BootMemory, Event, KernelAddress, Link, NodePower, ProxyEvent, ProxyOrder, Resume,
     Secrets, Task,
@@ -80,6 +80,7 @@ pub(crate) struct Draining {
     pub(crate) has_cut: bool,
     /// Whether the last drain ended with resets of another host's clients.
     pub(crate) resets: bool,
+    pub(crate) local_use: LocalUse,
 }
 
 /// What the proxy does when it is started.
@@ -274,9 +275,14 @@ impl Host {
                 self.drain.resets = resets;
             }
             Action::CountConnections(request) => {
-                let count =
-                    self.drain.connections.map(|open| ConnectionCount { open, stranded: 0 });
+                let count = self
+                    .drain
+                    .connections
+                    .map(|open| ConnectionCount { open, ..ConnectionCount::default() });
                 return Some(Event::Drain(DrainEvent::Counted(request, count)));
+            }
+            Action::FindLocalClients(group, _) => {
+                return Some(Event::Drain(DrainEvent::LocalUse(group, self.drain.local_use)));
             }
             Action::LookAtClients(group, _) => return Some(Event::ClientsServed(group, false)),
             Action::SaveVote { list, vote } => {

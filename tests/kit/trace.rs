@@ -85,7 +85,12 @@ fn describe(node: Option<&Node>, action: &Action) -> Option<String> {
         Action::Probe { target, mac, .. } => format!("probe {target} {}", mac.is_some()),
         Action::ProbeIp(_, packet) => format!("probe-ip {} {:?}", packet.target, packet.port),
         Action::ListNeighbours(index) => format!("list-neighbours {index}"),
-        Action::Drain(..) | Action::CountConnections(_) | Action::LookAtClients(..) => {
+        Action::Drain(..)
+        | Action::SendTestFrame(..)
+        | Action::ListenForTestFrames
+        | Action::FindLocalClients(..)
+        | Action::CountConnections(_)
+        | Action::LookAtClients(..) => {
             format!("{action:?}")
         }
         Action::ListPorts => "list-ports".to_owned(),

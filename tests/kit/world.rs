@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipd_core::config::Config;
+use vipd_core::model::drain::DrainEvent;
 use vipd_core::model::event::{Action, Event, ProbeEvent, ProxyOrder, Resume, Task};
 use vipd_core::model::faults::Mismatch;
 use vipd_core::model::moves::{Move, PastMove};
 use vipd_core::model::status::{GroupStatus, Role, Status};
 use vipd_core::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
+use vipd_core::wire::test_frame;
 use vipd_core::wire::vrrp::Meta;
 
 use super::client_network::{CLIENT, ClientNetwork};
@@ -101,6 +103,8 @@ pub(crate) struct Filters {
     pub(crate) has_second_path: bool,
     /// The channel of a pair needs a handshake, and so both directions.
     pub(crate) lacks_session: bool,
+    /// The switch drops packets from an address that their sender does not have.
+    pub(crate) foreign_sources: bool,
 }
 
 /// Falsifies what a daemon is told, to show that a test notices the consequences.
@@ -494,6 +498,11 @@ impl World {
             }
             Action::SendRecord { to, message } => {
                 self.send_sealed(host, to, Event::Record(VoterIx::from_index(host), message));
+            }
+            Action::SendTestFrame(_, frame) if !self.filters.foreign_sources => {
+                let to = others(host).find(|to| self.hosts[*to].mac == frame.to).unwrap();
+                let arrived = DrainEvent::FrameArrived(test_frame::token(&frame.bytes()).unwrap());
+                self.send(host, to, Arrival::Event(Event::Drain(arrived)));
             }
             Action::Kernel(task) => self.kernel(host, task),
             Action::RunChecksNow(_) => self.later(host, Duration::ZERO, Arrival::Check(false)),

@@ -215,6 +215,9 @@ impl Config {
         let ranked: Vec<_> = order.iter().map(|(n, p)| format!("{} ({p})", n.name)).collect();
         out.push(format!("  preferred     {}", ranked.join(", then ")));
         out.push(format!("  preemption    {}", preemption(group)));
+        if let super::Graceful::On(time) = self.graceful(group) {
+            out.push(format!("  planned moves open connections have {} to finish", show(time)));
+        }
         addresses(group, out);
         out.push(format!("  safety        {}", safety(group.safety)));
         if let Some((_, best_backup)) = order.get(1) {

@@ -13,6 +13,7 @@ mod digest;
 pub mod edit;
 mod explain;
 mod form;
+mod graceful;
 mod host;
 mod lease;
 pub mod lint;
@@ -38,6 +39,7 @@ pub use changes::{Change, changes};
 pub use diag::{Diagnostic, Severity, Span, position, render};
 pub use digest::name_id;
 pub use form::{PasswordError, is_host_name, password};
+pub use graceful::Graceful;
 pub use host::HostError;
 pub use lease::{Lease, Member, Voter};
 pub use product::Product;
@@ -90,8 +92,10 @@ pub fn parse(text: &str) -> Result<(Config, Vec<Diagnostic>), Vec<Diagnostic>> {
     let mut found: Vec<_> = found.into_iter().map(|d| d.fit(text)).collect();
     found.sort_by_key(|d| (d.span.start, d.severity));
     let is_valid = found.iter().all(|d| d.severity == Severity::Warning);
+    let graceful_keys = file.groups.iter().map(|g| Some(g.graceful.given()?.at.clone())).collect();
     let Some(mut config) = is_valid.then(|| file.build()).flatten() else { return Err(found) };
     config.hashes = digest::FileHashes::new(doc.get_ref(), &config);
+    found.extend(graceful::warnings(&config, graceful_keys));
     Ok((config, found))
 }
 

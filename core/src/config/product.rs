@@ -47,6 +47,24 @@ impl Product {
         found.map_or(Self::Unknown, |(product, _)| *product)
     }
 
+    /// The settings that end its long connections before a drain has to.
+    pub(crate) const fn connection_age(self) -> &'static str {
+        match self {
+            Self::Haproxy => {
+                "give HAProxy a short `timeout http-keep-alive`, or `option httpclose` for busy \
+                 clients. In TCP mode, limit their age in the client's pool"
+            }
+            Self::Nginx => {
+                "give nginx a `keepalive_time` and a `keepalive_timeout` below the time of the drain"
+            }
+            Self::Apache => "lower Apache's `MaxKeepAliveRequests` and `KeepAliveTimeout`",
+            Self::Pooler => "set `client_idle_timeout`, or limit their age in the client's pool",
+            Self::WebServer | Self::OtherProxy | Self::Dns | Self::Database | Self::Unknown => {
+                "limit their age in the proxy or in the client's pool"
+            }
+        }
+    }
+
     /// The setting that limits its clients.
     pub(crate) const fn limit(self) -> &'static str {
         match self {

@@ -140,6 +140,11 @@ impl ConnectionTable {
         self.buckets.count
     }
 
+    /// Whether the other nodes have been sent every connection.
+    pub fn is_sent(&self) -> bool {
+        !self.due.contains(&Due::Changed)
+    }
+
     /// A node without any table has joined: sends everything again.
     pub fn resend_all(&mut self) {
         (0..self.in_use).for_each(|bucket| self.set_due(bucket, Due::Changed));

@@ -78,7 +78,10 @@ impl Group {
             // Even without preemption the addresses do not stay on a host whose health is worse.
             self.takeover.decide(now, policy, (own, theirs), is_confirmed)
         };
-        if advantage == Some(Advantage::Health) && self.does_holder_decide(now) {
+        self.pairing.asks_to_preempt =
+            advantage == Some(Advantage::Preference) && self.departure.is_automatic();
+        let asks = advantage == Some(Advantage::Health) || self.pairing.asks_to_preempt;
+        if asks && self.does_holder_decide(now) {
             self.repeat_intent();
             advantage = None;
         }
@@ -175,7 +178,7 @@ impl Group {
         let why = Reason::Outranked { by: out.name(from), how, problems: why::problems(self) };
         if let [election] = self.elections.as_mut_slice() {
             election.start_down_timer(now, advert.interval);
-            self.leave_connections(now, &why);
+            self.leave_connections(now, &why, out);
             self.enter(now, State::Backup, why, out);
             return;
         }

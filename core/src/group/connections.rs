@@ -43,36 +43,10 @@ impl Group {
         self.is_leased() || self.is_paired()
     }
 
-    /// Whether this host has given the group away, and is finishing its connections.
-    pub(crate) fn is_draining(&self) -> bool {
-        self.addresses.is_draining()
-    }
-
-    /// Whether nothing demands that this host falls silent altogether.
-    pub(crate) fn may_keep_draining(&self) -> bool {
-        !self.stopping && self.unmet_requirement().is_none()
-    }
-
-    pub(super) fn begin_drain_if_planned(&mut self, why: &Reason, out: &mut Out<'_>) {
-        let is_planned =
-            matches!(why, Reason::Ordered { .. } | Reason::Forbidden(_) | Reason::Together(_));
-        if std::mem::take(&mut self.may_drain) && is_planned {
-            self.addresses.begin_drain();
-            // The addresses stay, so only the gate keeps this host from answering beside the next one.
-            out.push(Action::Gate { group: self.id, until: None });
-        }
-    }
-
-    /// Removes the addresses of a drain. Its connections end at once, as the other hosts are told,
-    /// even if this host gets the group back before the addresses are gone.
-    pub(crate) fn end_drain(&mut self, now: Instant, out: &mut Out<'_>) {
-        self.addresses.set_wanted(now, false);
-        self.end_connections(out);
-        self.settle(now, out);
-    }
-
     /// This host stops serving for this reason.
-    pub(super) fn leave_connections(&mut self, now: Instant, why: &Reason) {
+    pub(super) fn leave_connections(&mut self, now: Instant, why: &Reason, out: &mut Out<'_>) {
+        self.begin_drain_if_planned(now, why, out);
+
         let may_return = matches!(
             why,
             Reason::NotReady(_)

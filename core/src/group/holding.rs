@@ -6,7 +6,7 @@ use crate::health::handover::{
 };
 use crate::model::event::Action;
 use crate::model::reason::Reason;
-use crate::types::{Instant, VoterIx};
+use crate::types::{Instant, VoterIx, Voters};
 use crate::wire::peer::intent::Intent;
 use crate::wire::peer::pair::PairRole;
 use crate::wire::peer::{Entry, Payload};
@@ -29,6 +29,7 @@ impl Group {
             is_barred: self.unmet_requirement().is_some(),
             may_try_unknown,
             braked: self.braked_nodes(),
+            awaits_drain: self.awaits_drain(),
             pending: self.pairing.pending,
         };
         let backups: Vec<_> =
@@ -60,14 +61,31 @@ impl Group {
             return None;
         }
 
+        // Without a drain, a preferred backup preempts by the rules of VRRP.
+        let eligibility = if self.departure.is_automatic() {
+            Eligibility::ForPreference
+        } else {
+            Eligibility::ForHealth
+        };
         Some(Backup {
             node: peer.node,
             rank: self.ranks_against(peer.address, state.effective).1,
             wants: peer.intent.is_some_and(|intent| intent.wants),
             heard_at: peer.heard_at()?,
-            // A preferred backup preempts by the rules of VRRP.
-            eligibility: Eligibility::ForHealth,
+            eligibility,
         })
+    }
+
+    /// The backups of a pair that could serve.
+    pub(crate) fn fit_successors(&self, now: Instant) -> Voters {
+        let backups = self.pair_peers().iter().filter_map(|peer| self.backup(now, peer));
+        let fit = backups.filter(|backup| !backup.rank.is_unfit());
+        fit.map(|backup| backup.node).fold(Voters::NONE, Voters::with)
+    }
+
+    /// The backup of a pair that gets the group once a drain is prepared.
+    pub(crate) fn drain_for(&self) -> Option<VoterIx> {
+        self.pairing.pending.drain_for()
     }
 
     fn handover_reason(&self, to: VoterIx, why: YieldReason) -> Reason {
@@ -128,7 +146,7 @@ impl Group {
         let pause = self.history.reported_pause.unwrap_or_default();
         Intent {
             group: self.pairing.group,
-            wants: is_pair_backup && self.is_confirmed(),
+            wants: is_pair_backup && (self.is_confirmed() || self.pairing.asks_to_preempt),
             turn: self.history.brake.turn(),
             pause_seconds: u16::try_from(pause.as_secs()).unwrap_or(u16::MAX),
         }
@@ -143,6 +161,11 @@ impl Group {
 
         let entry = Entry::general(Payload::Intent(intent));
         out.extend(self.pairing.peers.iter().map(|peer| Action::Send { to: peer.node, entry }));
+    }
+
+    /// Whether a node runs a release before 0.4.0, which sends no intents.
+    pub(crate) fn runs_older_release(&self, node: VoterIx) -> bool {
+        self.pairing.peers.iter().any(|peer| peer.node == node && peer.intent.is_none())
     }
 
     /// The last intent may have been lost.

@@ -15,6 +15,7 @@
 //! | `OperatorLimits`, `GroupAffinity` | what operators and other groups forbid |
 //! | `ClientLimits` | what the client probe has found out about this host |
 //! | `Connections` | whether client connections are ended or kept |
+//! | `Departure` | whether they may finish after a move |
 //! | `Disputes` | other nodes that do not give way |
 //! | `Pairing` | what the nodes of a group without a lease know of each other |
 
@@ -26,6 +27,7 @@ mod braking;
 mod clients;
 mod connections;
 mod decisions;
+mod departure;
 mod dispute;
 pub(crate) mod election;
 mod fitness;
@@ -60,6 +62,7 @@ use crate::wire::vrrp::Expect;
 use addresses::Addresses;
 use anomalies::Anomalies;
 use connections::Connections;
+use departure::Departure;
 use dispute::Disputes;
 use election::{Election, Heard};
 use gap::GapMeter;
@@ -71,6 +74,7 @@ use state::{AfterRelease, Lifecycle, Removal, State, Transition};
 
 pub(crate) use affinity::{Availability, GroupAffinity, Partners};
 pub(crate) use clients::{ClientFault, ClientLimits, Hold};
+pub(crate) use departure::Clearance;
 pub(crate) use lease::GATE_INTERVALS;
 pub(crate) use settings::{Settings, spec};
 
@@ -117,8 +121,7 @@ pub(crate) struct Group {
     /// The index of this node in the configuration.
     node_index: u32,
     connections: Connections,
-    /// Whether a planned release begins a drain. The successors have agreed to that.
-    pub(crate) may_drain: bool,
+    pub(crate) departure: Departure,
     /// After a lapse, until this host is in contact again: when it last renewed the lease.
     lapsed_since: Option<Instant>,
     /// See [`Group::announce_against_rival`].
@@ -186,7 +189,7 @@ impl Group {
             node_index,
             due: None,
             connections: Connections::Normal,
-            may_drain: false,
+            departure: Departure::new(settings.graceful),
             lapsed_since: None,
             rival_seen_at: None,
             hiccup: None,
@@ -547,8 +550,7 @@ impl Group {
     /// [`Group::send_priority0_advert`].
     fn release(&mut self, now: Instant, then: AfterRelease, why: Reason, out: &mut Out<'_>) {
         self.must_send_priority0 = self.is_leased();
-        self.begin_drain_if_planned(&why, out);
-        self.leave_connections(now, &why);
+        self.leave_connections(now, &why, out);
         self.enter(now, State::Releasing { until: now + RELEASE_LIMIT, then }, why, out);
     }
 
@@ -681,6 +683,7 @@ impl Group {
 
     fn enter(&mut self, now: Instant, state: State, why: Reason, out: &mut Out<'_>) {
         self.lifecycle = Lifecycle::new(now, state, why);
+        self.pairing.asks_to_preempt = false;
         if !self.is_leased() && matches!(self.state(), State::Init { .. } | State::Backup) {
             out.push(Action::Gate { group: self.id, until: None });
         }

@@ -24,6 +24,7 @@ const MTU: u32 = 1500;
 pub(crate) struct Settings {
     pub(crate) config: config::Group,
     pub(crate) checks: Vec<config::Check>,
+    pub(crate) graceful: config::Graceful,
     pub(crate) priority: Priority,
     /// The other nodes by the source address of their adverts, with their configured priorities if
     /// checks cost points. In that case an advert's priority is the configured one minus the
@@ -70,6 +71,7 @@ impl Group {
         self.health.configure(now, &checks);
         self.health.tie_to_proxy(&self.config, settings.own_address);
         self.history.set_recovery_delay(recovery_delay(&self.config, &checks));
+        self.departure.graceful = settings.graceful;
         self.node_index = node_index;
         self.priority = priority;
         self.rivals = rivals;

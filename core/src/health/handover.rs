@@ -31,7 +31,16 @@ pub(crate) struct Holder {
     pub(crate) may_try_unknown: bool,
     /// The nodes that have had their turn with the same failure: see [`brake`](super::brake).
     pub(crate) braked: Voters,
+    /// A drain must be prepared before a better node gets the group.
+    pub(crate) awaits_drain: bool,
     pub(crate) pending: Pending,
+}
+
+/// What keeps a holder from handing over to a better node. The fields are those of [`Holder`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Restraints {
+    pub(crate) braked: Voters,
+    pub(crate) awaits_drain: bool,
 }
 
 /// Another node that could get the group now.
@@ -69,6 +78,8 @@ pub(crate) enum StayReason {
     NotWanted,
     /// A node has asked, but it has been silent since, or a still better one may ask in a moment.
     AwaitsAnswer,
+    /// This node gets the group once a drain is prepared.
+    AwaitsDrain(VoterIx),
 }
 
 /// Why a holder gives the group to another node.
@@ -106,7 +117,7 @@ pub(crate) fn decide(now: Instant, holder: &Holder, backups: &[Backup]) -> Decis
     let better = backups.iter().filter(|backup| is_better(backup, holder));
     let untried = better.clone().filter(|backup| !holder.braked.has(backup.node));
     if untried.clone().next().is_some() {
-        return choose_successor(now, holder.pending, &untried);
+        return choose_successor(now, holder, &untried);
     }
     if better.count() > 0 {
         return Decision::Stay(StayReason::Braked);
@@ -129,7 +140,7 @@ fn is_better(backup: &Backup, holder: &Holder) -> bool {
 /// Chooses among backups that are all better than the holder.
 fn choose_successor<'a>(
     now: Instant,
-    pending: Pending,
+    holder: &Holder,
     better: &(impl Iterator<Item = &'a Backup> + Clone),
 ) -> Decision {
     if !better.clone().any(|backup| backup.wants) {
@@ -137,7 +148,8 @@ fn choose_successor<'a>(
     }
 
     // A handover cuts all connections, so a node that may be paused does not get one.
-    let since = pending.wanted_since.unwrap_or(now);
+    let has_waited_for_drain = holder.pending.drain_for.is_some() && !holder.awaits_drain;
+    let since = if has_waited_for_drain { now } else { holder.pending.wanted_since.unwrap_or(now) };
     let merit = |backup: &Backup| (backup.rank, Reverse(backup.node));
     let awake = better.clone().filter(|backup| backup.wants && backup.heard_at >= since);
     let Some(chosen) = awake.max_by_key(|backup| merit(backup)) else {
@@ -148,6 +160,9 @@ fn choose_successor<'a>(
     if !is_best && now < since + BETTER_BACKUP_WAIT {
         return Decision::Stay(StayReason::AwaitsAnswer);
     }
+    if holder.awaits_drain {
+        return Decision::Stay(StayReason::AwaitsDrain(chosen.node));
+    }
     Decision::HandOver { to: chosen.node, why: YieldReason::Better(chosen.rank) }
 }
 
@@ -157,6 +172,7 @@ pub(crate) struct Pending {
     order: Option<Order>,
     /// Since when a better node wants the group.
     wanted_since: Option<Instant>,
+    drain_for: Option<VoterIx>,
     deadline: Option<Instant>,
 }
 
@@ -184,7 +200,13 @@ impl Pending {
     /// Call this after each decision.
     pub(crate) fn record(&mut self, now: Instant, decision: Decision) {
         self.order.take_if(|order| now >= order.at + ORDER_LIFETIME);
-        if decision == Decision::Stay(StayReason::AwaitsAnswer) {
+        if let Decision::Stay(StayReason::AwaitsDrain(successor)) = decision {
+            self.drain_for = Some(successor);
+        } else if self.drain_for.take().is_some() {
+            // The successor must show again that it is awake.
+            self.wanted_since = None;
+        }
+        if decision == Decision::Stay(StayReason::AwaitsAnswer) || self.drain_for.is_some() {
             self.wanted_since.get_or_insert(now);
         } else {
             self.wanted_since = None;
@@ -200,6 +222,11 @@ impl Pending {
         self.order.is_some() || self.wanted_since.is_some()
     }
 
+    /// The node that gets the group once a drain is prepared.
+    pub(crate) fn drain_for(&self) -> Option<VoterIx> {
+        self.drain_for
+    }
+
     /// When the decision may change without a message.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.deadline
@@ -208,6 +235,7 @@ impl Pending {
     /// The nodes have new numbers. An order for a removed node ends.
     pub(crate) fn renumber(&mut self, place: impl Fn(VoterIx) -> Option<VoterIx>) {
         self.order = self.order.and_then(|order| Some(Order { to: place(order.to)?, ..order }));
+        self.drain_for = self.drain_for.and_then(place);
     }
 }
 
@@ -227,6 +255,7 @@ mod tests {
             is_barred: false,
             may_try_unknown: false,
             braked: Voters::NONE,
+            awaits_drain: false,
             pending: Pending::default(),
         }
     }

@@ -306,6 +306,7 @@ impl Host {
         };
         Settings {
             checks: self.config.checks_of(&config.name).filter(runs_here).cloned().collect(),
+            graceful: self.config.graceful(&config),
             own_address: self.config.nodes[self.me.index()].address,
             rivals: nodes.clone().flat_map(rival).collect(),
             priority: config.priorities.get(self.me.index()).copied().unwrap_or(Priority::DEFAULT),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::config;
-use crate::health::handover::{Pending, YieldReason};
+use crate::health::handover::{Pending, Restraints, YieldReason};
 use crate::health::rank::Rank;
 use crate::health::takeover::{Takeover, TakeoverPolicy};
 use crate::model::event::Action;
@@ -141,8 +141,7 @@ pub struct GroupLease {
     pub(super) successor: Option<(VoterIx, YieldReason)>,
     pub(super) handovers: Handovers,
     pub(super) pending: Pending,
-    /// See `Lease::set_braked`.
-    pub(super) braked: Voters,
+    pub(super) restraints: Restraints,
     /// A holder renews out of turn, until a request that it has sent since then is granted.
     pub(super) urgent_since: NotCompared<Option<Instant>>,
     /// The vote of this voter that another node had before this node took it, and did not release.
@@ -197,7 +196,7 @@ impl GroupLease {
             successor: None,
             handovers: Handovers::default(),
             pending: Pending::default(),
-            braked: Voters::NONE,
+            restraints: Restraints::default(),
             urgent_since: NotCompared(None),
             renewal_due: NotCompared(None),
             granted_request: NotCompared::default(),

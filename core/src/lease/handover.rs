@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::health::handover::{self, Backup, Decision, Eligibility, Holder};
+use crate::health::handover::{self, Backup, Decision, Eligibility, Holder, Restraints};
 use crate::types::{Instant, VoterIx, Voters};
 
 use super::{Lease, LeaseKey, Rank, YieldReason};
@@ -88,9 +88,16 @@ impl Lease {
 
     /// Whether a node without a failed check would take the group if this holder released it.
     pub(crate) fn has_fit_successor(&self, now: Instant, group: impl Into<LeaseKey>) -> bool {
+        self.fit_successors(now, group) != Voters::NONE
+    }
+
+    /// All such nodes.
+    pub(crate) fn fit_successors(&self, now: Instant, group: impl Into<LeaseKey>) -> Voters {
         let group = group.into();
-        let mut all = self.candidates(now, group);
-        all.any(|(node, rank, _)| !rank.is_unfit() && self.can_take(now, group, node))
+        let all = self.candidates(now, group);
+        let fit =
+            all.filter(|(node, rank, _)| !rank.is_unfit() && self.can_take(now, group, *node));
+        fit.map(|(node, ..)| node).fold(Voters::NONE, Voters::with)
     }
 
     /// If the group's addresses are split between this node and a better one, returns that node.
@@ -108,9 +115,13 @@ impl Lease {
         must_yield.then_some((other, YieldReason::Split))
     }
 
-    /// Takes the nodes to which no failure of this holder moves the group for now.
-    pub(crate) fn set_braked(&mut self, group: impl Into<LeaseKey>, nodes: Voters) {
-        self.group_leases.entry(group.into()).and_modify(|lease| lease.braked = nodes);
+    pub(crate) fn set_restraints(&mut self, group: impl Into<LeaseKey>, restraints: Restraints) {
+        self.group_leases.entry(group.into()).and_modify(|lease| lease.restraints = restraints);
+    }
+
+    /// The node that gets the group once a drain is prepared.
+    pub(crate) fn drain_for(&self, group: impl Into<LeaseKey>) -> Option<VoterIx> {
+        self.group_leases.get(&group.into())?.pending.drain_for()
     }
 
     /// The node to which this holder hands the group over now.
@@ -126,7 +137,8 @@ impl Lease {
             // A group that is barred has already stopped keeping its lease.
             is_barred: false,
             may_try_unknown: false,
-            braked: group_lease.braked,
+            braked: group_lease.restraints.braked,
+            awaits_drain: group_lease.restraints.awaits_drain,
             pending: group_lease.pending,
         };
 

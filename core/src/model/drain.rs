@@ -1,40 +1,24 @@
 //! A graceful move: the old host of a group drains, that is, it finishes its TCP connections while
 //! the new holder passes their packets on.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Config, Group, Run, Safety};
 use crate::types::{GroupId, IfIndex, Instant, Mac};
+use crate::wire::peer::connections::Connection;
 pub use crate::wire::peer::drain::{DrainOrder, DrainPhase};
 
 use super::reported::Reported;
 
-/// The most addresses of a file. Each one is renewed in the gate several times a second.
-const MAX_ADDRESSES: usize = 1024;
-
-/// Why the file allows no drain of a group.
-pub(crate) fn forbidden_by_file(config: &Config, group: &Group) -> Option<&'static str> {
-    let has_devices = config.nodes.iter().any(|node| !node.fence.is_empty());
-    if group.proxy.as_ref().is_some_and(|proxy| proxy.run == Run::Active) {
-        Some("its service must run on one host only (`run = \"active\"`)")
-    } else if config.role_checks(group).next().is_some() {
-        Some("it follows the role of a database, which must take writes on one host only")
-    } else if group.safety == Safety::LeaseFence || has_devices {
-        Some("with fencing, the old holder must be silent before the next one serves")
-    } else if group.attach.is_some() {
-        Some("a cloud lets only one host at a time use an address")
-    } else if group.bgp || group.expire == Some(true) {
-        Some("clients reach it by BGP or other routes, which would still lead to the old host")
-    } else if !config.has_channel() || !group.routers.is_empty() {
-        Some("the hosts must agree on it, so the file needs a `secret`, and no `routers`")
-    } else if config.groups.iter().map(|g| g.addresses.len()).sum::<usize>() > MAX_ADDRESSES {
-        Some("the file has more than 1,024 addresses")
-    } else {
-        None
-    }
-}
+/// For how long a host listens for test frames when the core asks for that.
+pub const LISTEN_TIME: Duration = Duration::from_secs(3);
+/// Fewer ended connections of programs on the holder are probably an operator's test.
+const REGULAR_USE: usize = 4;
 
 /// An input of the core about a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +34,10 @@ pub enum DrainEvent {
     },
     /// The answer to a [`CountRequest`]; `None` if the kernel cannot tell.
     Counted(CountRequest, Option<ConnectionCount>),
+    /// The answer to [`Action::FindLocalClients`](super::event::Action::FindLocalClients).
+    LocalUse(GroupId, LocalUse),
+    /// A test frame with this token has arrived.
+    FrameArrived(u64),
 }
 
 /// Asks for the number of connections that the old host still has.
@@ -66,12 +54,69 @@ pub struct CountRequest {
 }
 
 /// The connections of the old host.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ConnectionCount {
     /// Those that can finish.
     pub open: u32,
     /// Those of clients on the new holder, whose packets for the address no longer leave that host.
     pub stranded: u32,
+    /// The most frequent ports and clients of the open ones.
+    pub remaining: String,
+}
+
+impl ConnectionCount {
+    /// Counts these connections. `holder` are the own addresses of the new holder.
+    pub fn of(connections: &[Connection], holder: &[IpAddr]) -> Self {
+        let mut count = Self::default();
+        let (mut ports, mut clients) = (BTreeMap::new(), BTreeMap::new());
+        for connection in connections {
+            let client = connection.remote().ip();
+            if holder.contains(&client) {
+                count.stranded += 1;
+            } else {
+                count.open += 1;
+                *ports.entry(connection.local().port()).or_default() += 1;
+                *clients.entry(client).or_default() += 1;
+            }
+        }
+
+        if count.open > 0 {
+            count.remaining =
+                format!("port {}; from {}", most_frequent(ports), most_frequent(clients));
+        }
+        count
+    }
+}
+
+fn most_frequent<T: Display>(counts: BTreeMap<T, u32>) -> String {
+    const NAMED: usize = 3;
+    let mut all = Vec::from_iter(counts);
+    all.sort_by_key(|(_, count)| Reverse(*count));
+
+    let named: Vec<_> = all.iter().take(NAMED).map(|(name, _)| name.to_string()).collect();
+    match all.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
+/// How the programs of a holder use its virtual addresses. During a drain, they could not connect.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocalUse {
+    /// Their open TCP connections.
+    pub open: usize,
+    /// Those that have ended in the last minute.
+    pub recent: usize,
+    /// Whether one of the addresses is a name server of this host.
+    pub is_name_server: bool,
+}
+
+impl LocalUse {
+    /// Whether they are likely to need the addresses during a drain.
+    pub fn is_regular(self) -> bool {
+        self.open > 0 || self.recent >= REGULAR_USE || self.is_name_server
+    }
 }
 
 /// Changes what the gate allows for a drain.

@@ -18,6 +18,7 @@ use crate::wire::client_probe::{Answer, Packet};
 use crate::wire::peer::power::PowerGoal;
 use crate::wire::peer::record::RecordMessage;
 use crate::wire::peer::{Entry, Message};
+use crate::wire::test_frame::TestFrame;
 use crate::wire::vrrp::Meta;
 
 use super::decisions::{Decision, Order};
@@ -97,6 +98,8 @@ pub enum Event<'a> {
     Drill(Box<str>),
     /// About a graceful move.
     Drain(DrainEvent),
+    /// The host shuts down: drain the groups that have `graceful`, and then stop.
+    Shutdown,
     /// Whether this host serves at least some clients of a group.
     ClientsServed(GroupId, bool),
     /// The result of a check.
@@ -167,6 +170,7 @@ impl Event<'_> {
             Self::Publish(notices) => Event::Publish(notices.clone()),
             Self::Stop => Event::Stop,
             Self::Restart => Event::Restart,
+            Self::Shutdown => Event::Shutdown,
         })
     }
 }
@@ -532,6 +536,12 @@ pub enum Action {
     },
     /// Change what the gate allows for the drain of a group. Done before the next action.
     Drain(GroupId, DrainGate),
+    /// Send this frame out of an interface.
+    SendTestFrame(IfIndex, TestFrame),
+    /// Report each test frame that arrives within [`LISTEN_TIME`](super::drain::LISTEN_TIME).
+    ListenForTestFrames,
+    /// Look whether programs on this host use these addresses. Answered by [`DrainEvent::LocalUse`].
+    FindLocalClients(GroupId, Vec<IpAddr>),
     /// Count the connections that a draining host has left. Answered by [`DrainEvent::Counted`].
     CountConnections(CountRequest),
     /// Look at the connections to these addresses of a group. Answered by [`Event::ClientsServed`].
@@ -695,7 +705,10 @@ impl Action {
             // These are repeated on a schedule, or only save time.
             Self::ListNeighbours(_)
             | Self::ListPorts
-            | Self::CountConnections(_) | Self::LookAtClients(..)
+            | Self::ListenForTestFrames
+            | Self::FindLocalClients(..)
+            | Self::CountConnections(_)
+            | Self::LookAtClients(..)
             | Self::RunChecksNow(_)
             | Self::EndSessions { .. }
             | Self::ResetHost { .. }
@@ -711,6 +724,7 @@ impl Action {
             | Self::SendRecord { .. }
             | Self::Gate { .. }
             | Self::Drain(..)
+            | Self::SendTestFrame(..)
             | Self::SaveVote { .. }
             | Self::SaveBorrowedVotes(_)
             | Self::SaveBootMemory(_)

@@ -412,6 +412,9 @@ pub struct GroupStatus {
     /// A graceful move that is under way, or has just ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<DrainStatus>,
+    /// For how long its planned moves drain; missing if the file does not ask for that, or forbids it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub graceful_seconds: Option<u32>,
     /// Whether the group goes where a database server has a certain role.
     #[serde(default)]
     pub follows_database: bool,

@@ -9,6 +9,8 @@ use crate::model::decisions::{About, LONGEST_REASON, Order, Text, Topic};
 use crate::model::status::{GroupStatus, PeerKind, Role, Status};
 use crate::types::Priority;
 
+use super::drain::Departure;
+
 /// The longest duration of a decision that ends by itself.
 const LONGEST: Duration = Duration::from_hours(366 * 24);
 
@@ -33,8 +35,21 @@ pub struct DecisionRequest {
     /// Whether to do it even if no node could serve a group then.
     #[serde(default)]
     pub force: bool,
-    /// For a standby: how many seconds the connections of the node have to finish.
+    /// For a standby or a ban: how many seconds the connections of the node have to finish, if
+    /// not as many as the file says.
     pub graceful: Option<u32>,
+}
+
+impl DecisionRequest {
+    /// What leaves its node because of it.
+    pub fn departure(&self) -> Option<Departure> {
+        let node = self.node.clone();
+        match self.topic {
+            Topic::Standby if self.on => Some(Departure::Standby(node)),
+            Topic::Ban if self.on => Some(Departure::Ban { group: self.group.clone()?, node }),
+            Topic::Standby | Topic::Ban | Topic::Maintenance | Topic::Cleanup => None,
+        }
+    }
 }
 
 /// The result of a decision.

@@ -1,11 +1,10 @@
-//! `--graceful`: decides from the status which drains must be prepared before anything moves.
+//! Decides from the status which drains a command must prepare before anything moves.
 
 use crate::config::{Config, Group};
-use crate::model::drain::forbidden_by_file;
 use crate::model::message::{drain_obstacle, drain_refusal};
 use crate::model::status::{GroupStatus, Status};
 use crate::types::{Priority, VoterIx, Voters};
-use crate::wire::peer::drain::Obstacle;
+use crate::wire::peer::drain::{DrainOrder, Obstacle};
 
 use super::moving::{check_contact, check_move, priority};
 
@@ -21,6 +20,13 @@ pub enum Departure {
     },
     /// `vipctl standby`, of this node if none is named.
     Standby(Option<String>),
+    /// `vipctl ban`.
+    Ban {
+        /// The group.
+        group: String,
+        /// The node; this one if none is named.
+        node: Option<String>,
+    },
 }
 
 /// A drain to prepare.
@@ -32,71 +38,108 @@ pub struct DrainPlan {
     pub holder: String,
     /// The id of its drain, if that is under way and only gets a new time.
     pub running: Option<u64>,
-    /// The nodes that may get it.
-    pub successors: Voters,
+    /// What the holder is told.
+    pub order: DrainOrder,
 }
 
 impl DrainPlan {
     /// The refusal if the holder does not answer the order.
-    pub fn unanswered(&self) -> String {
-        drain_refusal(&self.group, &drain_obstacle(&self.holder, Obstacle::Silent))
+    pub fn unanswered(&self) -> DrainRefusal {
+        DrainRefusal {
+            group: self.group.clone(),
+            why: drain_obstacle(&self.holder, Obstacle::Silent),
+        }
     }
 }
 
-/// Returns a plan for each group that the command would move, or whose drain it would wait for.
+/// A group that cannot drain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DrainRefusal {
+    /// The group.
+    pub group: String,
+    /// The reason.
+    pub why: String,
+}
+
+impl DrainRefusal {
+    /// The answer to an operator who has asked for a drain.
+    pub fn text(&self) -> String {
+        drain_refusal(&self.group, &self.why)
+    }
+}
+
+/// What must happen before a command moves anything.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DrainPlans {
+    /// The drains to prepare, or to give a new time.
+    pub drains: Vec<DrainPlan>,
+    /// The groups that move without the drain that the file asks for.
+    pub skipped: Vec<DrainRefusal>,
+}
+
+/// Plans a command. `asked` are the seconds of `--graceful`; without them, the file decides.
 ///
 /// # Errors
-/// Why one of them cannot move gracefully.
+/// Why the move is impossible, or a drain that was asked for.
 pub fn plan_drains(
     config: &Config,
     status: &Status,
     departure: &Departure,
-) -> Result<Vec<DrainPlan>, String> {
+    asked: Option<u32>,
+) -> Result<DrainPlans, String> {
+    let named = |name: &str| config.groups.iter().find(|group| group.name == name);
+    let together = |name| named(name).into_iter().flat_map(|named| config.kept_together(named));
+    let or_this = |node: &Option<String>| node.as_ref().unwrap_or(&status.node).clone();
     let (holder, to, groups): (String, _, Vec<&Group>) = match departure {
         Departure::Move { group, to } => {
-            let named = config.groups.iter().find(|one| one.name == *group);
-            if let Some(why) = named.and_then(|named| forbidden_by_file(config, named)) {
+            if asked > Some(0)
+                && let Some(why) = named(group).and_then(|named| config.why_no_drain(named))
+            {
                 return Err(drain_refusal(group, why));
             }
-            let together = named.into_iter().flat_map(|named| config.kept_together(named));
-            (check_move(status, group, to)?, Some(to.as_str()), together.collect())
+            (check_move(status, group, to)?, Some(to.as_str()), together(group).collect())
         }
-        Departure::Standby(node) => {
-            (node.as_ref().unwrap_or(&status.node).clone(), None, config.groups.iter().collect())
-        }
+        Departure::Standby(node) => (or_this(node), None, config.groups.iter().collect()),
+        Departure::Ban { group, node } => (or_this(node), None, together(group).collect()),
     };
-    let mut plans = Vec::new();
+
+    let mut plans = DrainPlans::default();
     for group in groups {
+        let Some(seconds) = asked.or(config.graceful(group).seconds()) else { continue };
         let Some(found) = status.groups.iter().find(|found| found.name == group.name) else {
             continue;
         };
+        let plan = |holder: &str, running, successors| DrainPlan {
+            group: group.name.clone(),
+            holder: holder.to_owned(),
+            running,
+            order: DrainOrder { successors, seconds, is_automatic: asked.is_none() },
+        };
+
         let has_arrived = to == Some(&holder);
         if let Some(drain) = found.draining().filter(|drain| has_arrived || drain.node == holder) {
-            plans.push(DrainPlan {
-                group: group.name.clone(),
-                holder: drain.node.clone(),
-                running: drain.number(),
-                successors: Voters::NONE,
-            });
+            if asked.is_some() {
+                plans.drains.push(plan(&drain.node, drain.number(), Voters::NONE));
+            }
             continue;
         }
+
         // Without a known holder, this node can only be sure about itself.
         let is_elsewhere =
             found.active.as_ref().map_or(holder == status.node, |active| *active != holder);
-        if has_arrived || is_elsewhere {
+        if has_arrived || is_elsewhere || seconds == 0 {
             continue;
         }
-        let successors = match forbidden_by_file(config, group) {
+
+        let successors = match config.why_no_drain(group) {
             Some(why) => Err(why.to_owned()),
             None => successors(config, status, found, to),
         };
-        let successors = successors.map_err(|why| drain_refusal(&group.name, &why))?;
-        plans.push(DrainPlan {
-            group: group.name.clone(),
-            holder: holder.clone(),
-            running: None,
-            successors,
-        });
+        match successors {
+            Ok(successors) => plans.drains.push(plan(&holder, None, successors)),
+            Err(why) if asked.is_some() => return Err(drain_refusal(&group.name, &why)),
+            Err(why) => plans.skipped.push(DrainRefusal { group: group.name.clone(), why }),
+        }
     }
     Ok(plans)
 }

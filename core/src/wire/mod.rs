@@ -23,6 +23,7 @@ pub mod icmp;
 mod ip;
 pub mod peer;
 pub mod postgresql;
+pub mod test_frame;
 pub mod text;
 pub mod tickle;
 pub mod vrrp;

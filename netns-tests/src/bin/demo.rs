@@ -3,23 +3,27 @@
 
 #![allow(clippy::print_stdout, reason = "the output is for a person")]
 
-use std::io::Write as _;
+use std::io::{self, Read as _, Write as _};
+use std::net::TcpStream;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use netns_tests::netns::run_in;
 use netns_tests::paint::{Paint, Tone, left, right};
 use netns_tests::service_monitor::ServiceMonitor;
-use netns_tests::three_nodes::VIP;
+use netns_tests::three_nodes::{GROUP, VIP};
 use netns_tests::web_cluster::{PORT, Safety, Times, WebCluster};
-use netns_tests::{Error, Gap, HttpProbe, Random, Result, Stamp, pause, stats, wait_until};
+use netns_tests::{
+    Error, Gap, HttpProbe, Random, Result, Stamp, pause, side_by_side, stats, wait_until,
+};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two requests of the client.
 const EVERY: Duration = Duration::from_millis(2);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Shows what a client notices when a load balancer fails in seven ways, and when it only pauses
+/// Shows what a client notices when a load balancer fails in seven ways, when it only pauses, and in a planned move
 #[derive(Parser)]
 struct Arguments {
     /// What prevents two hosts from serving at once
@@ -113,6 +117,9 @@ fn show(paint: Paint, safety: Safety, times: Times) -> Result {
         outcomes.push(progress(paint, &what, || demo.fail(fault))?);
     }
     print_table(paint, &outcomes);
+    if safety == Safety::Lease {
+        show_planned_move(paint, &mut demo)?;
+    }
     drop(demo);
     if times == Times::Patient {
         println!(
@@ -125,12 +132,55 @@ fn show(paint: Paint, safety: Safety, times: Times) -> Result {
     Ok(())
 }
 
+/// Moves the address while slow requests are under way.
+fn show_planned_move(paint: Paint, demo: &mut Demo) -> Result {
+    const REQUESTS: usize = 20;
+    let old = demo.holder()?;
+    let new = demo.name((old + 1) % 3).to_owned();
+    println!(
+        "\nA planned move, while {REQUESTS} slow requests are under way. A reboot does the same."
+    );
+    println!("{}", paint.tone(Tone::Strong, &format!("$ vipctl move {GROUP} {new}")));
+
+    let streams: Vec<_> = run_in(demo.web.nodes.client.namespace(), || {
+        (0..REQUESTS)
+            .map(|_| TcpStream::connect((VIP, PORT)).map_err(Error::io("connect")))
+            .collect()
+    })?;
+    let (output, answers) = std::thread::scope(|scope| {
+        let clients = scope.spawn(|| side_by_side(streams, ask_slowly));
+        (demo.web.nodes.ctl(old, &["move", GROUP, &new]), clients.join().unwrap_or_default())
+    });
+    println!("{}", output?.trim_end());
+
+    let answered = answers.iter().flatten().filter(|answer| answer.contains(" 200 ")).count();
+    let tone = if answered == REQUESTS { Tone::Good } else { Tone::Bad };
+    println!(
+        "requests cut: {}",
+        paint.tone(tone, &format!("{} of {REQUESTS}", REQUESTS - answered))
+    );
+    Ok(())
+}
+
+/// Takes about three seconds to send a request.
+fn ask_slowly(mut stream: TcpStream) -> io::Result<String> {
+    for byte in b"GET / HTTP/1.0\r\nHost: demo\r\n\r\n" {
+        stream.write_all(&[*byte])?;
+        pause(INTERVAL);
+    }
+
+    let mut answer = String::new();
+    stream.set_read_timeout(Some(5 * SECOND))?;
+    stream.read_to_string(&mut answer)?;
+    Ok(answer)
+}
+
 /// Shows `what` while `work` runs, and a check mark when it is done.
 fn progress<T>(paint: Paint, what: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     if paint.terminal {
         print!("  {what} ...");
         // An error of the terminal does not stop the demo.
-        let _ = std::io::stdout().flush();
+        let _ = io::stdout().flush();
     }
     let done = work()?;
     let mark = paint.tone(Tone::Good, if paint.unicode { "✓" } else { "+" });

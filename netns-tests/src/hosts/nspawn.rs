@@ -60,10 +60,11 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 const COMMAND_SECONDS: &str = "180";
 
 /// The files under `systemd/` that a service needs to manage a proxy unit.
-pub const SERVICE: [&str; 17] = [
+pub const SERVICE: [&str; 18] = [
     "vipd.service",
     "vipd-gate.service",
     "vipd-cleanup.service",
+    "vipd-shutdown.service",
     "vipd-retry@.timer",
     "vipd-remount@.path",
     "vipd-remount.service",

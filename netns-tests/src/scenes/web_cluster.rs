@@ -57,6 +57,10 @@ impl WebCluster {
                 nodes.builder().map_groups(|group| group.interval(Duration::from_secs(1)))
             }
         };
+        let config = match safety {
+            Safety::Lease => config.map_groups(|group| group.keys("graceful = \"30s\"")),
+            Safety::Vrrp => config,
+        };
 
         let (mut backends, mut servers) = (Vec::new(), Vec::new());
         for (name, number) in [("web1", 10), ("web2", 11)] {

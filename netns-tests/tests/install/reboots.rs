@@ -1,5 +1,5 @@
 //! Every load balancer is rebooted in turn while clients keep connections open: with the package and
-//! `vipctl standby --graceful`, and with keepalived.
+//! the file of `vipctl init`, and with keepalived.
 
 #![allow(clippy::print_stdout, reason = "prints the figures")]
 
@@ -36,15 +36,16 @@ listen postgres
     server db 192.168.34.140:5432
 ";
 /// How long a web client and a database client keep a connection.
-const SESSION: Duration = Duration::from_secs(20);
-/// A download has ten blocks a second, for 40 seconds.
+const SESSION: Duration = Duration::from_secs(10);
+/// A download has ten blocks a second, for 20 seconds.
 const BLOCK: usize = 100_000;
-const BLOCKS: usize = 400;
+const BLOCKS: usize = 200;
 /// A client that gets nothing for this long gives up.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Client {
+    Short,
     KeepAlive,
     Download,
     Database,
@@ -52,11 +53,13 @@ enum Client {
 
 impl Client {
     /// Each kind, and how many of them run at once.
-    const ALL: [(Self, u32); 3] = [(Self::KeepAlive, 20), (Self::Download, 1), (Self::Database, 5)];
+    const ALL: [(Self, u32); 4] =
+        [(Self::Short, 5), (Self::KeepAlive, 20), (Self::Download, 1), (Self::Database, 5)];
 
     /// Uses one connection to its end. A failed request is never repeated.
     fn run(self, host: &Host) -> Result {
         let talk = match self {
+            Self::Short => send_one_request,
             Self::KeepAlive => send_requests,
             Self::Download => download,
             Self::Database => return send_queries(host),
@@ -85,6 +88,11 @@ fn request(stream: &mut BufReader<TcpStream>) -> io::Result<()> {
     stream.get_mut().write_all(b"GET / HTTP/1.1\r\nHost: vip\r\n\r\n")?;
     let head = read_head(stream)?;
     if head.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(io::Error::other(head)) }
+}
+
+fn send_one_request() -> io::Result<()> {
+    pause(50 * MS);
+    request(&mut connect(80)?)
 }
 
 fn send_requests() -> io::Result<()> {
@@ -197,7 +205,7 @@ impl Site {
         Ok(Self { machines, _database: postgresql::start(&db)?, nodes })
     }
 
-    fn install_vipd(&self) {
+    fn install_vipd(&self, preempts: bool) {
         let package = guide::package(self.nodes.lab.dir());
         for machine in &self.machines {
             machine.copy_in(&package, "/root/vipd.deb", 0o644).expect("a copy of the package");
@@ -206,6 +214,7 @@ impl Site {
         let (first, others) = self.machines.split_first().expect("a host");
         let names = ["hap2=192.168.34.133", "hap3=192.168.34.134"][..others.len()].join(" ");
         first.sh(&format!("vipctl init --address {VIP} {names}"));
+        first.sh(&format!("sed -i '/^vrid/a preempt = {preempts}' /etc/vipd/vipd.toml"));
         for machine in others {
             for (file, mode) in [("/etc/vipd/vipd.toml", 0o644), ("/etc/vipd/secret", 0o600)] {
                 machine.copy_in(&first.path(file), file, mode).expect("a copy of the file");
@@ -244,22 +253,18 @@ impl Site {
     }
 }
 
-fn reboot_with_vipd(count: usize) -> Result {
+fn reboot_with_vipd(count: usize, preempts: bool) -> Result {
     let mut site = Site::boot(count)?;
-    site.install_vipd();
+    site.install_vipd(preempts);
     let load = site.start_load()?;
     let (monitor, began) = (site.nodes.monitor(10 * MS)?, Stamp::now());
     for n in site.turns()? {
-        let is_holder = site.nodes.wait_holder(TIMEOUT)? == n;
-        let output = site.machines[n].sh("vipctl standby --graceful 60s 2>&1");
-        println!("{output}");
-        assert_eq!(output.contains("none was cut"), is_holder);
         site.reboot(n);
         let machine = &site.machines[n];
         machine.wait_until("systemctl is-active -q vipd");
-        machine.sh(&format!("vipctl resume {}; vipctl wait", machine.name()));
+        machine.sh("vipctl wait");
     }
-    let errors = load.finish(&format!("vipd on {count} hosts"));
+    let errors = load.finish(&format!("vipd on {count} hosts, preempt = {preempts}"));
     assert!(errors.is_empty(), "{errors:?}");
     assert_eq!(monitor.report(began).overlaps(), []);
     Ok(())
@@ -287,7 +292,13 @@ fn reboot_with_keepalived(count: usize) -> Result {
 #[test]
 #[ignore = "takes minutes"]
 fn three_hosts_reboot_in_turn_without_a_cut() -> Result {
-    reboot_with_vipd(3)
+    reboot_with_vipd(3, false)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn three_hosts_with_preemption_reboot_in_turn_without_a_cut() -> Result {
+    reboot_with_vipd(3, true)
 }
 
 #[test]
@@ -299,7 +310,29 @@ fn three_hosts_with_keepalived_cut_connections() -> Result {
 #[test]
 #[ignore = "takes minutes"]
 fn two_hosts_reboot_in_turn_without_a_cut() -> Result {
-    reboot_with_vipd(2)
+    reboot_with_vipd(2, false)
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn two_hosts_with_preemption_reboot_in_turn_without_a_cut() -> Result {
+    reboot_with_vipd(2, true)
+}
+
+#[test]
+fn a_shutdown_without_logind_drains_and_a_stop_of_its_unit_does_not() -> Result {
+    let mut site = Site::boot(2)?;
+    site.install_vipd(false);
+    let holder = site.nodes.wait_holder(TIMEOUT)?;
+    site.machines[holder]
+        .sh("systemctl mask --now systemd-logind; systemctl restart vipd-shutdown");
+    let load = site.start_load()?;
+    assert_eq!(site.nodes.holders()?, [holder]);
+
+    site.reboot(holder);
+    let errors = load.finish("without logind");
+    assert!(errors.is_empty(), "{errors:?}");
+    Ok(())
 }
 
 #[test]

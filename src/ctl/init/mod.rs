@@ -62,6 +62,10 @@ const FAST: Times = Times {
 # An interval of \"1s\" rides out a pause of 2 s, and replaces a dead holder after about 3 s.",
 };
 
+const GRACEFUL: &str = "\
+# After a reboot or another planned move, open connections have this long to finish on the old host.
+graceful = \"30s\"\n";
+
 /// Writes the file and the key on this host, and prints the commands for the other hosts.
 pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     let (file, key) = (args.dir.join("vipd.toml"), args.dir.join("secret"));
@@ -88,9 +92,8 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     all.sort();
     let runtime = runtime()?;
     let watch = runtime.block_on(watch::find(args.proxy.as_deref(), address, &all));
-    let text = text(args, (address, clients.prefix), own, &all)
-        + &watch.lines
-        + &alerts::hooks(&args.alert)?;
+    let start = text(args, (address, clients.prefix), own, &all);
+    let text = with_graceful_if_safe(&start, &(watch.lines + &alerts::hooks(&args.alert)?));
     let name = file.display().to_string();
     let (parsed, warnings) = match config::parse(&text) {
         Ok(parsed) => parsed,
@@ -248,6 +251,14 @@ fn text(
         let _ = writeln!(text, "{interval_comment}\ninterval = \"{interval}\"");
     }
     text
+}
+
+/// Joins two parts of a file, the first of which ends inside the group.
+fn with_graceful_if_safe(start: &str, rest: &str) -> String {
+    let plain = format!("{start}{rest}");
+    let is_safe = config::parse(&plain)
+        .is_ok_and(|(config, _)| config.groups.iter().all(|group| config.should_drain(group)));
+    if is_safe { format!("{start}{GRACEFUL}{rest}") } else { plain }
 }
 
 /// A warning if another machine answers for the address.

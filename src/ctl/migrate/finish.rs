@@ -51,6 +51,7 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
         "The migration is complete: a host now serves only with the votes of a majority.\n",
     );
     report_routers(common, &config);
+    recommend_graceful(common, &config);
     Ok(exit::OK)
 }
 
@@ -97,7 +98,27 @@ async fn finish_without_lease(
         );
     }
     report_routers(common, config);
+    recommend_graceful(common, config);
     Ok(exit::OK)
+}
+
+fn recommend_graceful(common: &Common, config: &Config) {
+    let lacking = config.groups.iter().filter(|group| group.graceful.is_zero());
+    let (suited, others): (Vec<_>, Vec<_>) = lacking.partition(|group| config.should_drain(group));
+    let names: Vec<_> = suited.iter().map(|group| group.name.as_str()).collect();
+
+    let advice = if !suited.is_empty() {
+        format!(
+            "To let them finish, add `graceful = \"30s\"` to the group {} with `vipctl apply`",
+            names.join(", ")
+        )
+    } else if !others.is_empty() {
+        "The key `graceful` would let them finish, but does not suit this file: see graceful.md"
+            .to_owned()
+    } else {
+        return;
+    };
+    say(common, &format!("A reboot still cuts the open connections. {advice}.\n"));
 }
 
 fn report_routers(common: &Common, config: &Config) {

@@ -23,6 +23,8 @@ pub(crate) enum ClientEvent {
     PeerConnections { from: VoterIx, run: Incarnation, bytes: Vec<u8> },
     /// A peer has started, and has no lists yet.
     PeerUp,
+    /// This daemon has closed its last connections, and ends when their list is sent.
+    Stopped,
 }
 
 /// What has become of an address on this host.

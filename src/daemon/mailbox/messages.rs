@@ -40,6 +40,8 @@ pub(crate) enum Input {
     Vrfs(Vrfs),
     /// Send this list of client connections to the other nodes.
     Connections(Vec<u8>),
+    /// No such list follows, so a daemon that has stopped may end.
+    LastListSent,
     /// The watchdog was armed, or not; answered when the core thread has it.
     Watchdog(Box<WatchdogUpdate>, oneshot::Sender<()>),
 }

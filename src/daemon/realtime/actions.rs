@@ -9,6 +9,7 @@ use crate::core::model::drain::DrainGate;
 use crate::core::model::event::{Action, BootMemory, Overload, ProxyOrder, Task};
 use crate::core::model::message;
 use crate::core::model::status::Note;
+use crate::daemon::mailbox::client_events::ClientEvent;
 use crate::daemon::mailbox::messages::Output;
 use crate::types::{self, GroupId, IfIndex, Instant, Mac};
 use crate::wire::announce;
@@ -115,6 +116,10 @@ impl Shell {
             }
 
             Action::Drain(group, drain) => self.set_drain(group, &drain),
+            // A failed send counts as a lost frame.
+            Action::SendTestFrame(ifindex, frame) => {
+                drop(self.announcer.send(ifindex, &frame.bytes()));
+            }
             Action::SaveBorrowedVotes(voters) => self.store_loans(voters, node),
             Action::SaveBootMemory(memory) => self.store_memory(memory),
             Action::SaveSafety { ref plain, .. } => {
@@ -122,17 +127,27 @@ impl Shell {
                 self.pass_on(now, action, node, scratch);
             }
             Action::ResetHost { why } => self.stop_keepalives(why),
-            Action::Exit { left } => {
-                self.exit = true;
-                if !left {
-                    // A list that stays is void, because the next run has another gate.
-                    let _ = self.plain_groups.write(&[]);
-                }
-                self.keepalive.left = left;
-                self.pass_on(now, action, node, scratch);
-            }
+            Action::Exit { left: true } => self.exit(true, node),
+            Action::Exit { left: false } => self.last_lists.begin(now),
             other => self.pass_on(now, other, node, scratch),
         }
+    }
+
+    /// Ends a daemon that has stopped, once the other hosts know its last clients.
+    pub(super) fn finish_stop(&mut self, node: &Node) {
+        if self.last_lists.take_request() {
+            self.client_events.send(ClientEvent::Stopped);
+        }
+        if self.last_lists.may_exit(self.now) {
+            // A list that stays is void, because the next run has another gate.
+            let _ = self.plain_groups.write(&[]);
+            self.exit(false, node);
+        }
+    }
+
+    fn exit(&mut self, left: bool, node: &Node) {
+        (self.exit, self.keepalive.left) = (true, left);
+        self.voter.execute(Action::Exit { left }, node);
     }
 
     fn set_drain(&mut self, group: GroupId, drain: &DrainGate) {
@@ -178,6 +193,8 @@ impl Shell {
         }
         if self.worker.run(task.clone()).is_err() {
             fail(now, &Action::Kernel(task), node, scratch);
+        } else if matches!(task, Task::Disconnect { .. }) {
+            self.last_lists.closing += 1;
         }
     }
 

@@ -37,6 +37,7 @@ use crate::wire::peer::Keyring;
 
 use super::actions::Adverts;
 use super::keepalive::Keepalive;
+use super::last_lists::LastLists;
 use super::recorder::{Node, Recorder};
 use super::routing::RoutingHandle;
 use super::token::Token;
@@ -91,6 +92,7 @@ pub(crate) struct Shell {
     /// When the current window began, and how many packets were read since.
     pub(super) window: (Instant, usize),
     pub(super) exit: bool,
+    pub(super) last_lists: LastLists,
     /// Whether it was reported that this kernel cannot close connections.
     pub(super) close_error_reported: bool,
     /// Until when the gate of each group is open.
@@ -182,6 +184,7 @@ impl Shell {
             port_error: None,
             window: (Instant::BOOT, 0),
             exit: false,
+            last_lists: LastLists::default(),
             close_error_reported: false,
             deadlines: start.deadlines.take(),
             gate: None,
@@ -255,6 +258,7 @@ pub(crate) fn run(mut shell: Shell, start: Start) -> bool {
         shell.turn(&mut node, &mut scratch);
         shell.rest_client_probe(&node);
         shell.keep_watchdog_alive(&mut node, &mut scratch);
+        shell.finish_stop(&node);
     }
     shell.keepalive.end();
     shell.voter.outbox.finish();
@@ -275,7 +279,13 @@ impl Shell {
         let keepalive = self.keepalive.deadline();
         // A deadline that a tick has not ended is a defect. It must not keep this thread busy.
         let due = node.deadline().map(|at| if at < self.now { self.now + PROMPT / 2 } else { at });
-        self.arm(due.into_iter().chain(peer_tick).chain(keepalive).min());
+        self.arm(
+            due.into_iter()
+                .chain(peer_tick)
+                .chain(keepalive)
+                .chain(self.last_lists.deadline())
+                .min(),
+        );
         self.pause_in_flood();
         let mut patience = EpollTimeout::NONE;
         for _ in 0..ROUNDS {
@@ -423,6 +433,7 @@ impl Shell {
                     Ok(Ended { count, clients }) => (Ok(count), clients),
                     Err(why) => (Err(why), Vec::new()),
                 };
+                self.last_lists.closing = self.last_lists.closing.saturating_sub(1);
                 self.client_events.connections_reset(addresses, clients);
                 return self.report_closed(now, node.group_name(group), &ended);
             }
@@ -484,6 +495,7 @@ impl Shell {
                     channel.send_connections(&list);
                 }
             }
+            Input::LastListSent => self.last_lists.record_sent(),
             Input::Devices(to) => drop(to.send(Devices::of(node.config(), node.me()))),
             Input::Gate(gate, taken) => self.use_gate(now, *gate, taken, node, scratch),
             Input::Vrfs(vrfs) => self.voter.set_vrfs(vrfs),

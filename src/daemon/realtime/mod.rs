@@ -5,6 +5,7 @@ pub(crate) mod builds;
 pub(crate) mod client_probe;
 pub(crate) mod event_loop;
 pub(crate) mod keepalive;
+mod last_lists;
 pub(crate) mod peer_channel;
 pub(crate) mod recorder;
 pub mod replay;

@@ -2,7 +2,7 @@
 
 use crate::api::{
     ApplyReport, ApplyRequest, Backend, Connections, Departure, FenceOrder, FileOfHost, HookReport,
-    Invitation, MoveReport, ReloadError, ReloadReport, Unavailable,
+    Invitation, MoveReport, ReloadError, ReloadReport, ShutdownReport, Unavailable,
 };
 use crate::config::edit::Edit;
 use crate::core::hook::State;
@@ -11,7 +11,7 @@ use crate::core::model::status::{Condition, Status};
 use crate::core::requests::decisions::{DecisionReport, DecisionRequest};
 use crate::daemon::rollout::joining;
 use crate::daemon::rollout::node::files_of_hosts;
-use crate::daemon::tasks::moving;
+use crate::daemon::tasks::{drains, moving};
 use crate::io::state::events::{self, EventLog};
 use crate::types::Instant;
 
@@ -45,8 +45,18 @@ impl Backend for Service {
         moving::hand_over(&self.shared.inbox, &group, &node).await
     }
 
-    async fn prepare_drains(&self, departure: Departure, seconds: u32) -> Result<(), ReloadError> {
-        moving::prepare_drains(&self.shared.inbox, &self.shared.config(), &departure, seconds).await
+    async fn prepare_drains(
+        &self,
+        departure: Departure,
+        seconds: Option<u32>,
+    ) -> Result<(), ReloadError> {
+        drains::prepare(&self.shared, &departure, seconds).await
+    }
+
+    async fn begin_shutdown(&self) -> Result<ShutdownReport, ReloadError> {
+        self.shutdown_ordered.notify_one();
+        let longest = self.shared.config().groups.iter().map(|group| group.graceful).max();
+        Ok(ShutdownReport { seconds: longest.unwrap_or_default().as_secs() })
     }
 
     async fn drill(&self, group: String) -> Result<String, ReloadError> {

@@ -6,7 +6,7 @@ pub(super) mod start;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::api::server::Server;
@@ -42,6 +42,8 @@ struct Service {
     clients: Arc<ClientConnections>,
     listen_error: Arc<web::ListenFailure>,
     monitoring: Arc<Monitoring>,
+    /// vipd-shutdown.service says that this host shuts down.
+    shutdown_ordered: Arc<Notify>,
 }
 
 impl Service {
@@ -67,6 +69,7 @@ impl Service {
             clients,
             listen_error,
             monitoring,
+            shutdown_ordered: Arc::default(),
         }
     }
 
@@ -150,7 +153,11 @@ impl Service {
         }));
         let mut tasks = self.spawn_tasks(signals, client_events);
         let (announce, mut shutdown) = oneshot::channel();
-        tasks.spawn(ending::stop_before_host(shared.inbox.clone(), announce));
+        tasks.spawn(ending::stop_before_host(
+            shared.clone(),
+            self.shutdown_ordered.clone(),
+            announce,
+        ));
         if shared.inbox.ask(Input::Ping).await.is_ok() {
             notify::ready("running");
         }

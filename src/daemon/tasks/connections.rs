@@ -77,6 +77,8 @@ struct State {
     listed: Option<(TcpCounters, Instant)>,
     /// Lists from peers that could not be decoded.
     malformed: u64,
+    /// The core thread waits for the last list.
+    is_stopped: bool,
 }
 
 /// The outcome of resets that are not reported yet.
@@ -120,6 +122,8 @@ impl ClientConnections {
         let mut listing: Option<Listing> = None;
         let (mut next_tick, mut next_listing) = (clock::now(), clock::now());
         loop {
+            self.confirm_last_list(is_shared());
+
             let now = clock::now();
             let may_list = is_shared() && listing.is_none();
             let list_at = (may_list && self.state().needs_listing()).then_some(next_listing);
@@ -155,6 +159,15 @@ impl ClientConnections {
                     self.state().send_resets(now, &mut tickles).into_iter().for_each(&note);
                 }
             }
+        }
+    }
+
+    fn confirm_last_list(&self, is_shared: bool) {
+        let mut state = self.state();
+        if state.is_stopped && (!is_shared || state.table.is_sent()) {
+            // If the mailbox is full, the core thread waits until its limit.
+            let _ = self.inbox.try_send(Input::LastListSent);
+            state.is_stopped = false;
         }
     }
 
@@ -283,6 +296,7 @@ impl State {
                 }
             }
             ClientEvent::PeerUp => self.table.resend_all(),
+            ClientEvent::Stopped => self.is_stopped = true,
         }
     }
 

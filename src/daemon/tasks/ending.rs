@@ -1,20 +1,27 @@
 //! Signals, and the ways in which a run ends: a stop, a restart, and a shutdown of the host.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
+use crate::core::model::decisions::About;
 use crate::core::model::event::Event;
+use crate::core::requests::decisions::groups_left_unserved;
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
 use crate::daemon::setup::load::load;
 use crate::daemon::setup::startup::{SignalRequest, Signals};
 use crate::daemon::state::files::NodeFiles;
+use crate::io::net::sockdiag;
 use crate::io::system::{notify, systemd_job};
 
 use super::host_shutdown::HostShutdown;
 use super::reload::Reloader;
 use super::shared::Shared;
+
+/// How long a stop may be put off to reset clients.
+const RESET_LIMIT: Duration = Duration::from_millis(250);
 
 /// It never ends.
 pub(crate) async fn handle_signals(
@@ -29,7 +36,10 @@ pub(crate) async fn handle_signals(
             SignalRequest::Stop("SIGTERM") if systemd_job::is_restart().await => {
                 leave(&shared, &files, "a restart");
             }
-            SignalRequest::Stop(signal) => stop(&shared.inbox, signal),
+            SignalRequest::Stop(signal) => {
+                reset_clients_without_successor(&shared).await;
+                stop(&shared.inbox, signal);
+            }
             SignalRequest::Leave(signal) => leave(&shared, &files, signal),
             SignalRequest::Reload => {
                 // Do not wait here: the disk may not answer. The log shows the outcome.
@@ -52,15 +62,39 @@ pub(crate) fn stop(inbox: &Inbox, signal: &str) {
 
 /// Gives up every address when a shutdown of this host is announced, before systemd stops the
 /// proxies.
-pub(crate) async fn stop_before_host(inbox: Inbox, announced: oneshot::Sender<HostShutdown>) {
-    let Some(shutdown) = HostShutdown::announced().await else { return };
+pub(crate) async fn stop_before_host(
+    shared: Arc<Shared>,
+    by_unit: Arc<Notify>,
+    announced: oneshot::Sender<HostShutdown>,
+) {
+    let Some(shutdown) = HostShutdown::announced(&by_unit).await else { return };
     // The service waits for it until this task is aborted.
     let _ = announced.send(shutdown);
     tracing::info!(
         "this host is shutting down, so vipd gives up its addresses before the proxy stops. \
          Another host takes over if it can"
     );
-    tell_core(&inbox, Event::Stop);
+    reset_clients_without_successor(&shared).await;
+    tell_core(&shared.inbox, Event::Shutdown);
+}
+
+/// The next holder resets the clients of this one. If there is none, this host must do it while its
+/// gate is still open.
+async fn reset_clients_without_successor(shared: &Shared) {
+    let Ok(Ok(status)) = tokio::time::timeout(RESET_LIMIT, shared.inbox.status()).await else {
+        return;
+    };
+    let unserved = groups_left_unserved(&status, &About::standby(&status.node));
+    let config = shared.config();
+    let groups = config.groups.iter().filter(|group| unserved.contains(&group.name));
+    let addresses: Vec<_> = groups.flat_map(|group| &group.addresses).map(|a| a.ip).collect();
+
+    if !addresses.is_empty() {
+        // The stop closes the connections once more, and reports a failure.
+        let _ =
+            tokio::task::spawn_blocking(move || sockdiag::end_connections(&addresses, RESET_LIMIT))
+                .await;
+    }
 }
 
 /// Ends so that the next run can continue. It must start before the lease runs out.

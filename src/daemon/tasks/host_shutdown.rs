@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Notify;
 
 use crate::io::system::shutdown_delay::{self, ShutdownDelay};
 
@@ -14,7 +15,8 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// A shutdown of this host that has been announced.
 #[derive(Debug)]
 pub(crate) struct HostShutdown {
-    delay: ShutdownDelay,
+    /// `None` unless logind has announced it.
+    delay: Option<ShutdownDelay>,
     /// Counts from the announcement, so that no order to stop is missed.
     stop: Signal,
     restart: Signal,
@@ -22,8 +24,11 @@ pub(crate) struct HostShutdown {
 
 impl HostShutdown {
     /// Waits until somebody shuts this host down or reboots it.
-    pub(crate) async fn announced() -> Option<Self> {
-        let delay = shutdown_delay::announced().await;
+    pub(crate) async fn announced(by_unit: &Notify) -> Option<Self> {
+        let delay = tokio::select! {
+            delay = shutdown_delay::announced() => Some(delay),
+            () = by_unit.notified() => None,
+        };
         let stop = signal(SignalKind::terminate()).ok()?;
         Some(Self { delay, stop, restart: signal(SignalKind::quit()).ok()? })
     }

@@ -3,14 +3,10 @@
 use std::time::Duration;
 
 use crate::api::{MoveReport, ReloadError};
-use crate::config::Config;
-use crate::core::model::drain::{DrainEvent, DrainOrder, DrainPhase};
 use crate::core::model::event::Event;
-use crate::core::requests::drain::{Departure, plan_drains};
 use crate::core::requests::moving::{check_drill, check_move, describe_failure};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::io::system::{clock, random};
 use crate::types::VoterIx;
 
 /// How long a move may take, and how often its progress is checked.
@@ -18,49 +14,6 @@ const MOVE_LIMIT: Duration = Duration::from_secs(3);
 const MOVE_LOOK: Duration = Duration::from_millis(10);
 /// After the move, how many more times to check for the length of the interruption.
 const MOVE_LOOKS_FOR_GAP: u128 = 60;
-
-/// How long the hosts may take to prepare a drain, and how often the order is repeated meanwhile.
-const PREPARE_LIMIT: Duration = Duration::from_secs(3);
-const PREPARE_LOOK: Duration = Duration::from_millis(50);
-
-/// Prepares a drain for each group that is about to move, and waits until all are ready. A drain
-/// whose move does not follow ends by itself.
-pub(crate) async fn prepare_drains(
-    inbox: &Inbox,
-    config: &Config,
-    departure: &Departure,
-    seconds: u32,
-) -> Result<(), ReloadError> {
-    let plans =
-        plan_drains(config, &inbox.status().await?, departure).map_err(ReloadError::Refused)?;
-    let new_id = || u64::from(random::word()) << 32 | u64::from(random::word());
-    let mut waiting: Vec<_> =
-        plans.into_iter().map(|plan| (plan.running.unwrap_or_else(new_id), plan)).collect();
-    let end = clock::now() + PREPARE_LIMIT;
-    while !waiting.is_empty() {
-        for (id, plan) in &waiting {
-            let order = DrainOrder { successors: plan.successors, seconds };
-            let event = DrainEvent::Order { group: plan.group.as_str().into(), id: *id, order };
-            inbox.try_send(Input::Event(Event::Drain(event)))?;
-        }
-        tokio::time::sleep(PREPARE_LOOK).await;
-        let status = inbox.status().await?;
-        for (id, plan) in std::mem::take(&mut waiting) {
-            let mut drains = status.groups.iter().filter_map(|group| group.drain.as_ref());
-            match drains.find(|drain| drain.number() == Some(id)) {
-                Some(drain) if drain.is_over() && plan.running.is_some() => {}
-                Some(drain) if drain.is_over() => {
-                    return Err(ReloadError::Refused(drain.text.clone()));
-                }
-                Some(drain)
-                    if drain.phase != DrainPhase::Preparing && drain.seconds_left == seconds => {}
-                _ if status.now >= end => return Err(ReloadError::Refused(plan.unanswered())),
-                _ => waiting.push((id, plan)),
-            }
-        }
-    }
-    Ok(())
-}
 
 /// Moves a group to a node and waits until it has arrived.
 pub(crate) async fn hand_over(

@@ -22,10 +22,10 @@ use crate::types::GroupId;
 
 use super::checks::Checks;
 use super::fencing::Fencing;
-use super::lookups::{count_connections, list_neighbours, list_ports, look_at_clients};
+use super::lookups::{list_neighbours, list_ports, look_at_clients};
 use super::reach::Reach;
 use super::shared::Shared;
-use super::{stale_sessions, watchdog};
+use super::{drains, stale_sessions, watchdog};
 
 /// Reports of proxies that may wait.
 const PROXY_EVENTS: usize = 256;
@@ -104,7 +104,11 @@ impl Work {
             Action::EndSessions { of } => stale_sessions::begin(&self.shared, config, of),
             Action::ListNeighbours(index) => list_neighbours(index, inbox),
             Action::ListPorts => list_ports(inbox),
-            Action::CountConnections(request) => count_connections(request, inbox),
+            Action::CountConnections(request) => drains::count_connections(request, inbox),
+            Action::ListenForTestFrames => drains::listen_for_test_frames(inbox),
+            Action::FindLocalClients(group, addresses) => {
+                drains::find_local_clients(group, addresses, inbox);
+            }
             Action::LookAtClients(group, addresses) => look_at_clients(group, addresses, inbox),
             Action::SaveRecord { .. } | Action::SaveLoan(_) => files.membership.save(action, inbox),
             Action::SaveDecisions(all) => drop(files.decisions.save(all)),
@@ -126,6 +130,7 @@ impl Work {
             | Action::SetRoutes(_)
             | Action::Gate { .. }
             | Action::Drain(..)
+            | Action::SendTestFrame(..)
             | Action::SaveVote { .. }
             | Action::SaveBorrowedVotes(_)
             | Action::SaveBootMemory(_)

@@ -21,8 +21,8 @@ use crate::wire::client_probe::{self, Answer, Cookie};
 use super::packet::Announcer;
 use super::port::{Buffers, bind_packet, raw, set_buffer_and_priority};
 
-const ETH_P_ALL: u16 = 3;
-const EVERY_INTERFACE: u32 = 0;
+pub(super) const ETH_P_ALL: u16 = 3;
+pub(super) const EVERY_INTERFACE: u32 = 0;
 /// For how long an answer is awaited.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// With more open questions than this, the socket simply stays.

@@ -7,15 +7,17 @@ use crate::types::Family;
 
 /// Whether this host has the address now.
 pub(crate) fn is_here(ip: IpAddr) -> bool {
-    if ip.is_loopback() {
-        return true;
-    }
+    ip.is_loopback() || addresses().contains(&ip)
+}
 
-    let mut own = nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|one| one.address);
-    own.any(|address| {
-        address.as_sockaddr_in().is_some_and(|v4| v4.ip() == ip)
-            || address.as_sockaddr_in6().is_some_and(|v6| v6.ip() == ip)
-    })
+/// The addresses of all interfaces.
+pub(crate) fn addresses() -> Vec<IpAddr> {
+    let mut all = Vec::new();
+    for address in nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|one| one.address) {
+        all.extend(address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip())));
+        all.extend(address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())));
+    }
+    all
 }
 
 /// The families in which this host has a route to the rest of the world. Nothing is sent: a UDP socket

@@ -16,6 +16,7 @@ pub mod queues;
 pub(crate) mod raw_udp;
 pub mod sockdiag;
 pub mod tcp_counters;
+pub mod test_frames;
 pub mod tickle;
 pub mod transfer;
 pub mod vrf;

@@ -1,7 +1,7 @@
 //! Delays a shutdown of this host until vipd has handed its addresses over.
 //!
-//! At a shutdown systemd stops vipd and the proxy at the same time. Clients that still come to this
-//! host would be refused. So vipd asks logind to announce a shutdown and to wait for vipd.
+//! vipd-shutdown.service holds back only the units that are enabled or that it names. Any other proxy
+//! would stop at once and refuse clients. So vipd also asks logind to announce a shutdown and to wait.
 
 use std::time::Duration;
 

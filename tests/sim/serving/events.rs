@@ -26,6 +26,7 @@ pub(super) enum Happening {
     VipdRestarts(usize),
     Pause(usize, Clock),
     PowerLoss(usize),
+    Reboot(usize),
     LinkDown(usize),
     SwitchOut {
         keeps_carrier: bool,
@@ -147,6 +148,10 @@ impl Story {
                 world.power_off(host);
                 world.crash_unit(host);
             }
+            Happening::Reboot(host) => {
+                self.is_off[host] = true;
+                world.step(host, Event::Shutdown);
+            }
             Happening::LinkDown(host) => world.inject(Fault::CarrierDown(host)),
             Happening::SwitchOut { keeps_carrier } => {
                 world.clients_network.blocked = [true; 3];
@@ -183,6 +188,10 @@ impl Story {
             Happening::CheckFails(host, ref name) => drop(world.machine(host).broken.remove(name)),
             Happening::Pause(..) => {}
             Happening::PowerLoss(host) => self.is_off[host] = false,
+            Happening::Reboot(host) => {
+                world.power_off(host);
+                self.is_off[host] = false;
+            }
             Happening::LinkDown(host) => world.inject(Fault::CarrierUp(host)),
             Happening::SwitchOut { .. } => {
                 world.clients_network.blocked = [false; 3];

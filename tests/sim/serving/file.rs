@@ -58,7 +58,12 @@ pub(super) fn draw(random: &mut Random) -> String {
     if text.contains("'always'") && random.chance(50) {
         text = text.replace("restart-proxy = false\n", "");
     }
-    text
+    if random.chance(50) { with_keys(&text, "graceful = '30s'") } else { text }
+}
+
+/// Adds keys to the group of a file.
+pub(super) fn with_keys(file: &str, keys: &str) -> String {
+    file.replace("[[group]]\n", &format!("[[group]]\n{keys}\n"))
 }
 
 fn proxy(random: &mut Random) -> String {

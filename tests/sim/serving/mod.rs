@@ -11,6 +11,7 @@ mod events;
 mod file;
 mod monitors;
 mod mutants;
+mod planned;
 mod rules;
 mod scenes;
 

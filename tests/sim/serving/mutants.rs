@@ -1,5 +1,6 @@
 //! Each rule has a mutant, which falsifies what the daemons are told until they break that rule.
 
+use vipd_core::model::drain::DrainEvent;
 use vipd_core::model::event::{Event, ProbeEvent};
 use vipd_core::wire::peer::health::ProxyState;
 use vipd_core::wire::peer::pair::{PairContent, PairEntry};
@@ -105,9 +106,15 @@ fn the_holder_seems_to_lack_its_proxy(_: &mut World, _: usize, event: &mut Event
     }
 }
 
+fn connections_are_overlooked(_: &mut World, _: usize, event: &mut Event<'_>) {
+    if let Event::Drain(DrainEvent::Counted(_, Some(count))) = event {
+        count.open = 0;
+    }
+}
+
 #[test]
 fn each_rule_notices_its_mutant() {
-    let all: [(Rule, Scene, Mutant); 12] = [
+    let all: [(Rule, Scene, Mutant); 13] = [
         (Rule::Served, Story::checks_fail_together, nobody_asks_for_the_group),
         (Rule::Recovers, Story::checks_fail_together, failed_checks_never_pass_again),
         (Rule::Patience, Story::brief_disturbances, the_first_run_is_the_verdict),
@@ -120,6 +127,7 @@ fn each_rule_notices_its_mutant() {
         (Rule::OneHolder, Story::checks_fail_together, intents_are_lost),
         (Rule::Alerted, Story::checks_fail_together, failed_checks_pass),
         (Rule::DownEnds, Story::checks_fail_together, the_holder_seems_to_lack_its_proxy),
+        (Rule::Drained, Story::planned_move, connections_are_overlooked),
     ];
 
     for (rule, scene, mutant) in all {

@@ -45,6 +45,8 @@ pub(super) enum Rule {
     Alerted,
     /// Half a minute after everything works again, no host says DOWN.
     DownEnds,
+    /// With `graceful`, vipd ends no connection in a planned move that would have finished within the time.
+    Drained,
 }
 
 /// A documented limit, which makes a broken rule no fault.

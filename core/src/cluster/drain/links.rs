@@ -1,12 +1,14 @@
 //! The interfaces on which the frames of a drain get from the new holder to the old host.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use crate::config::Net;
 use crate::host::Host;
+use crate::model::decisions::name_hash;
 use crate::model::drain::{DrainAddress, Forward};
 use crate::model::event::KernelAddress;
-use crate::types::{GroupId, IfIndex, Mac};
+use crate::types::{GroupId, IfIndex, Mac, is_link_local};
 use crate::wire::peer::drain::{MAX_INTERFACES, Obstacle};
 
 use super::Step;
@@ -54,6 +56,17 @@ impl GroupLinks {
         self.0.iter().flat_map(|link| &link.addresses).copied().collect()
     }
 
+    /// The addresses that get a test frame: one of each family on each interface.
+    pub(super) fn to_test(&self) -> Vec<IpAddr> {
+        let mut chosen = Vec::new();
+        for link in &self.0 {
+            let mut all = link.addresses.iter().map(|address| address.ip);
+            chosen.extend(all.clone().find(IpAddr::is_ipv4));
+            chosen.extend(all.find(|ip| ip.is_ipv6() && !is_link_local(*ip)));
+        }
+        chosen
+    }
+
     /// The addresses for the gate of a successor of `node`, whose interfaces have these `macs`.
     pub(super) fn to_forward(
         &self,
@@ -82,11 +95,15 @@ impl GroupLinks {
     }
 }
 
+/// The token of a test frame. Only the nodes know the id of a drain.
+pub(super) fn token(drain: u64, sender: &str, target: IpAddr) -> u64 {
+    name_hash(&format!("{drain} {sender} {target}"))
+}
+
 impl GroupLink {
-    /// `None` unless it is a working Ethernet interface.
+    /// `None` unless it is an Ethernet interface. A drain outlasts the loss of its carrier.
     fn new(host: &Host, index: IfIndex) -> Option<Self> {
-        let link =
-            host.links.get(index).filter(|link| link.up && link.has_arp && link.is_ethernet())?;
+        let link = host.links.get(index).filter(|link| link.has_arp && link.is_ethernet())?;
         // On old kernels, an address that vipd has added cannot be told by its mark.
         let configured = host.config().groups.iter().flat_map(|group| &group.addresses);
         let configured: BTreeSet<_> = configured.map(|address| address.ip).collect();

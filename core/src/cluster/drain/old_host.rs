@@ -3,20 +3,22 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::model::decisions::name_hash;
-use crate::model::drain::{ConnectionCount, CountRequest, forbidden_by_file};
+use crate::group::Group;
+use crate::lease::{LONGEST_SUSPENSION, Suspension};
+use crate::model::decisions::{Text, name_hash};
+use crate::model::drain::{ConnectionCount, CountRequest};
 use crate::model::event::Action;
 use crate::types::{Instant, VoterIx};
 use crate::voting::lifecycle::Lifecycle;
-use crate::wire::peer::drain::{DrainContent, DrainOrder, DrainPhase, Obstacle};
+use crate::wire::peer::drain::{DrainContent, DrainPhase, Obstacle};
 
 use super::links::GroupLinks;
-use super::{Drain, Step};
+use super::preparation::Preparation;
+use super::{Drain, INTERVAL, Step};
 
-/// How often the state is sent. Everything else that is regular happens at the same moments.
-const INTERVAL: Duration = Duration::from_millis(250);
-/// How long the successors have to agree, and how long the move may then take to come.
-const PREPARE_LIMIT: Duration = Duration::from_secs(2);
+/// How soon the first state is repeated. The first test frames may arrive before this host listens.
+const PREPARE_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the move may take to come after that.
 const READY_LIMIT: Duration = Duration::from_secs(8);
 /// A handshake that was half done at the move is complete by then, even if it lost a packet.
 const HANDSHAKES: Duration = Duration::from_millis(1500);
@@ -27,32 +29,43 @@ const COUNT_RETRY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Progress {
-    /// Its successors are those that have not agreed yet.
-    order: DrainOrder,
+    pub(super) preparation: Preparation,
+    limit: Duration,
     ordered_at: Instant,
-    pub(super) send_at: Option<Instant>,
+    /// A shutdown does not wait beyond this.
+    pub(super) ends_by: Option<Instant>,
     count_at: Instant,
     /// See [`ConnectionCount::stranded`].
     stranded: u32,
     is_finished: bool,
+    /// The connections that were open when the proxy ended.
+    lost_with_proxy: Option<u32>,
+    pub(super) has_holder_stopped: bool,
+    /// When this host sent the last state that the new holder answered as a backup.
+    holder_left_at: Option<Instant>,
 }
 
 impl Progress {
-    pub(super) fn new(now: Instant, order: DrainOrder) -> Self {
+    pub(super) fn new(now: Instant, seconds: u32, preparation: Preparation) -> Self {
         Self {
-            order,
+            preparation,
+            limit: Duration::from_secs(seconds.into()),
             ordered_at: now,
-            send_at: Some(now),
+            ends_by: None,
             count_at: now,
             stranded: 0,
             is_finished: false,
+            lost_with_proxy: None,
+            has_holder_stopped: false,
+            holder_left_at: None,
         }
     }
 
     /// The time of a drain that began at `since` counts from then, or from a later order.
     fn seconds_left(&self, now: Instant, since: Instant) -> u32 {
-        let passed = now.since(since.max(self.ordered_at)).as_secs();
-        self.order.seconds.saturating_sub(u32::try_from(passed).unwrap_or(u32::MAX))
+        let end = since.max(self.ordered_at) + self.limit;
+        let left = self.ends_by.map_or(end, |latest| latest.min(end)).since(now);
+        u32::try_from(left.as_millis().div_ceil(1000)).unwrap_or(u32::MAX)
     }
 }
 
@@ -64,40 +77,47 @@ impl Drain {
         is_holder: bool,
         step: &mut Step<'_>,
     ) {
-        if self.state.phase.is_over() || step.now >= self.until || sent_at > step.now {
+        let sender = name_hash(&step.host.voter_name(from));
+        let is_new_holder = self.state.peer == Some(sender);
+        let has_lapsed = step.now >= self.until;
+        let Some(progress) = &mut self.progress else { return };
+        if self.state.phase.is_over() || sent_at > step.now || (has_lapsed && !is_new_holder) {
             return;
         }
+
         if self.state.phase == DrainPhase::Draining {
-            let sender = name_hash(&step.host.voter_name(from));
-            if !is_holder || *self.state.peer.get_or_insert(sender) != sender {
+            if is_new_holder && !is_holder {
+                progress.holder_left_at = Some(sent_at);
+            }
+            let serves_again = step.host.groups().get(&self.group).is_some_and(Group::is_active);
+            if !is_holder || serves_again || *self.state.peer.get_or_insert(sender) != sender {
                 return;
             }
         }
+
         let Ok(links) = GroupLinks::of(self.group, step) else { return };
+        progress.preparation.record_grant(from);
         self.until = self.until.max(sent_at + self.term);
+        self.patience = Suspension::new(step.now);
         self.open_gate(self.until, links.to_finish(), step);
-        let Some(Progress { order, .. }) = &mut self.progress else { return };
-        order.successors = order.successors.without(from);
-        if self.state.phase == DrainPhase::Preparing && order.successors.count() == 0 {
-            self.enter(DrainPhase::Ready, step);
-        }
     }
 
     /// An operator has repeated the command, whose time counts from now.
     pub(super) fn set_limit(&mut self, now: Instant, seconds: u32) {
-        if let Some(progress) =
-            self.progress.as_mut().filter(|_| self.state.phase == DrainPhase::Draining)
+        if let Some(progress) = &mut self.progress
+            && self.state.phase == DrainPhase::Draining
         {
-            (progress.order.seconds, progress.ordered_at, progress.send_at) =
-                (seconds, now, Some(now));
+            (progress.limit, progress.ordered_at) = (Duration::from_secs(seconds.into()), now);
+            self.due = Some(now);
         }
     }
 
-    pub(super) fn on_refusal(&mut self, from: VoterIx, why: Obstacle, step: &mut Step<'_>) {
-        let is_needed = self.progress.as_ref().is_some_and(|own| own.order.successors.has(from));
-        if self.state.phase == DrainPhase::Preparing && is_needed {
-            self.refuse(from, why, step);
-        } else if self.state.phase == DrainPhase::Draining && why == Obstacle::MovedOn {
+    pub(super) fn on_refusal(&mut self, from: VoterIx, why: Obstacle) {
+        let Some(progress) = &mut self.progress else { return };
+        let has_reset_clients = matches!(why, Obstacle::MovedOn | Obstacle::Silent);
+        if self.state.phase == DrainPhase::Preparing {
+            progress.preparation.record_refusal(from, why);
+        } else if self.state.phase == DrainPhase::Draining && has_reset_clients {
             self.state.obstacle = Some(why);
         }
     }
@@ -118,8 +138,9 @@ impl Drain {
         if self.state.phase != DrainPhase::Draining || asked_at < self.since {
             return;
         }
-        self.state.connections = count.map(|count| count.open);
-        if let Some(ConnectionCount { open, stranded }) = count {
+        self.state.connections = count.as_ref().map(|count| count.open);
+        if let Some(ConnectionCount { open, stranded, remaining }) = count {
+            self.details.remaining = Text::new(&remaining);
             progress.count_at = now + INTERVAL + PAUSE_PER_CONNECTION * open;
             progress.stranded = progress.stranded.max(stranded);
             progress.is_finished = open == 0 && asked_at >= self.since + HANDSHAKES;
@@ -133,14 +154,16 @@ impl Drain {
             self.check_preparation(step);
         }
         if !self.state.phase.is_over() {
+            self.watch_proxy(step);
             self.state.obstacle = self.state.obstacle.or_else(|| self.obstacle(lifecycle, step));
         }
         while let Some(phase) = self.next_phase(step) {
             if phase.is_over() { self.end(phase, step) } else { self.enter(phase, step) }
         }
-        let (phase, mut has_changed) = (self.state.phase, false);
+
+        let (phase, mut has_changed, mut serves_again) = (self.state.phase, false, false);
         step.host.with_group(self.group, step.out, |group, out| {
-            group.may_drain = phase == DrainPhase::Ready;
+            serves_again = phase == DrainPhase::Draining && group.is_active();
             // A run that ends for a restart has no time to close the sockets. The next one does that
             // when it finds the addresses.
             has_changed = phase.is_over() && group.is_draining() && !lifecycle.is_restarting();
@@ -148,34 +171,51 @@ impl Drain {
                 group.end_drain(step.now, out);
             }
         });
+        if serves_again || (phase.is_over() && step.now >= self.until) {
+            self.close_gate(serves_again, step);
+        }
+
         self.send_if_due(step);
         self.count_if_due(step);
         has_changed
     }
 
-    fn check_preparation(&mut self, step: &mut Step<'_>) {
-        let missing = self.progress.as_ref().and_then(|own| own.order.successors.iter().next());
-        if let Err(why) = GroupLinks::of(self.group, step) {
-            self.refuse(step.host.me(), why, step);
-        } else if let Some(node) = missing.filter(|_| step.now >= self.since + PREPARE_LIMIT) {
-            self.refuse(node, Obstacle::Silent, step);
+    /// A proxy that is stopping may still finish some connections, so the drain goes on.
+    fn watch_proxy(&mut self, step: &Step<'_>) {
+        let proxy = step.host.groups().get(&self.group).and_then(|group| group.proxy.as_ref());
+        if let Some(progress) = &mut self.progress
+            && let Some(open @ 1..) = self.state.connections
+            && proxy.is_some_and(|proxy| proxy.down_since().is_some())
+        {
+            progress.lost_with_proxy.get_or_insert(open);
         }
     }
 
     /// Why the drain cannot go on.
-    fn obstacle(&self, lifecycle: &Lifecycle, step: &Step<'_>) -> Option<Obstacle> {
-        let is_allowed = step.host.groups().get(&self.group).is_some_and(|group| {
-            group.may_keep_draining()
-                && forbidden_by_file(step.host.config(), &group.config).is_none()
-        });
+    fn obstacle(&mut self, lifecycle: &Lifecycle, step: &Step<'_>) -> Option<Obstacle> {
+        let Some(group) = step.host.groups().get(&self.group) else {
+            return Some(Obstacle::Forbidden);
+        };
+        let progress = self.progress.as_ref()?;
+        let is_allowed =
+            group.may_keep_draining() && step.host.config().why_no_drain(&group.config).is_none();
+        let is_time_up = group.is_draining() && progress.seconds_left(step.now, self.since) == 0;
+        let may_resume = self.state.peer.is_some() && !is_time_up;
+
         if lifecycle.is_restarting() || lifecycle.is_ending() {
             Some(Obstacle::Stopped)
         } else if step.gate.problem().is_some() {
             Some(Obstacle::NoGate)
         } else if !is_allowed {
             Some(Obstacle::Forbidden)
+        } else if progress.has_holder_stopped && !group.may_take_back() {
+            Some(Obstacle::HolderStopped)
+        } else if progress.is_finished && progress.lost_with_proxy.is_some() {
+            Some(Obstacle::ProxyEnded)
+        } else if step.now >= self.until && (!may_resume || self.is_silence_too_long(step)) {
+            Some(Obstacle::Silent)
         } else {
-            (step.now >= self.until).then_some(Obstacle::Silent)
+            None
         }
     }
 
@@ -193,8 +233,12 @@ impl Drain {
             let waits = may_go_on && group.is_active() && age < READY_LIMIT;
             return (!waits).then_some(DrainPhase::Cancelled);
         }
+
         if group.is_active() {
-            Some(DrainPhase::Returned)
+            // Without a lease, the silent holder may still serve, and this host may give way to it.
+            let has_holder_left =
+                progress.has_holder_stopped || progress.holder_left_at >= Some(group.since());
+            (group.is_leased() || has_holder_left || !may_go_on).then_some(DrainPhase::Returned)
         } else if !may_go_on || !group.is_draining() {
             Some(DrainPhase::Broken)
         } else if progress.is_finished {
@@ -207,35 +251,52 @@ impl Drain {
     }
 
     fn end(&mut self, phase: DrainPhase, step: &mut Step<'_>) {
+        let Some(progress) = &self.progress else { return };
         let has_returned = phase == DrainPhase::Returned;
-        let stranded = self.progress.as_ref().map_or(0, |progress| progress.stranded);
-        let cut = self.state.connections.filter(|_| !has_returned);
-        self.state.connections = cut.map(|open| open.saturating_add(stranded));
+        let cut = if has_returned {
+            None
+        } else if self.state.obstacle == Some(Obstacle::ProxyEnded) {
+            progress.lost_with_proxy
+        } else {
+            self.state.connections
+        };
+        self.state.connections = cut.map(|open| open.saturating_add(progress.stranded));
         self.state.seconds_left = 0;
-        self.close_gate(has_returned, step);
+
+        // Without a holder, only this host can reset its clients. The rest of its term allows that.
+        if self.state.obstacle != Some(Obstacle::HolderStopped) {
+            self.close_gate(has_returned, step);
+        }
         self.enter(phase, step);
     }
 
     fn send_if_due(&mut self, step: &mut Step<'_>) {
-        let Some(progress) = &mut self.progress else { return };
-        if progress.send_at.take_if(|at| step.now >= *at).is_none() {
+        let Some(progress) = &self.progress else { return };
+        if self.due.take_if(|at| step.now >= *at).is_none() {
             return;
         }
-        let age = step.now.since(self.since);
+
         // The end is repeated for as long as another node may wait for a state.
-        if !self.state.phase.is_over() || age < self.term {
-            progress.send_at = Some(step.now + INTERVAL);
+        let phase = self.state.phase;
+        let has_moved = phase <= DrainPhase::Returned;
+        let repeated_for = if has_moved { self.term.max(LONGEST_SUSPENSION) } else { self.term };
+        if phase == DrainPhase::Preparing {
+            self.due =
+                Some(step.now + step.now.since(self.since).clamp(PREPARE_INTERVAL, INTERVAL));
+        } else if !phase.is_over() || step.now < self.since + repeated_for {
+            self.due = Some(step.now + INTERVAL);
         }
-        if self.state.phase == DrainPhase::Draining {
-            self.state.seconds_left = progress.seconds_left(step.now, self.since);
-        } else if !self.state.phase.is_over() {
-            self.state.seconds_left = progress.order.seconds;
+
+        if !phase.is_over() {
+            let began = if phase == DrainPhase::Draining { self.since } else { step.now };
+            self.state.seconds_left = progress.seconds_left(step.now, began);
         }
         if let Ok(links) = GroupLinks::of(self.group, step) {
             self.state.macs = links.macs();
         }
         self.state.sent_at = step.now;
         for to in step.host.others() {
+            self.send(to, DrainContent::Details(self.details), step);
             self.send(to, DrainContent::State(self.state), step);
         }
     }
@@ -244,7 +305,9 @@ impl Drain {
         let (Some(holder), Some(progress)) = (self.peer(step.host), &mut self.progress) else {
             return;
         };
-        if self.state.phase != DrainPhase::Draining || step.now < progress.count_at {
+        // The gate has no drain while this host serves again.
+        let is_draining = self.state.phase == DrainPhase::Draining && !self.gated.is_empty();
+        if !is_draining || step.now < progress.count_at {
             return;
         }
         progress.count_at = step.now + COUNT_RETRY;

@@ -67,6 +67,9 @@ table! {
         /// How long a node waits before it takes the addresses from a holder with lower priority.
         preempt_delay: Field<Duration> =
             key("preempt-delay", time(0, HOUR)).default("0s").example("30s");
+        /// How long open TCP connections may take to finish on the old host after a planned move,
+        /// such as a reboot or a standby. With "0s" they are reset at once.
+        graceful: Field<Duration> = key("graceful", time(0, HOUR)).default("0s").example("30s");
         /// How long a node only listens after its start, and after its link came up.
         start_delay: Field<Duration> =
             key("start-delay", time(0, HOUR)).default("0s").example("10s");
@@ -249,6 +252,7 @@ impl GroupKeys {
             priorities,
             preempt: self.preempt.value(),
             preempt_delay: self.preempt_delay.value(),
+            graceful: self.graceful.value(),
             start_delay: self.start_delay.value(),
             checksum: self.checksum.value(),
             transport: if self.transport.is(&TransportKind::Unicast) {
@@ -380,6 +384,8 @@ pub struct Group {
     pub preempt: bool,
     /// How long a node waits before it does that.
     pub preempt_delay: Duration,
+    /// How long the old host may drain after a planned move. [`Graceful`](crate::config::Graceful) says whether it does.
+    pub graceful: Duration,
     /// How long a node only listens after its start, and after its link came up.
     pub start_delay: Duration,
     /// The checksum of IPv4 adverts in version 3.

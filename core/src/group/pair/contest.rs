@@ -142,7 +142,7 @@ impl Group {
     ) {
         let by = out.name(self.pairing.peers[ix].address);
         let why = Reason::Outranked { by, how, problems: why::problems(self) };
-        self.leave_connections(now, &why);
+        self.leave_connections(now, &why, out);
         self.restart_down_timers(now);
         self.enter(now, State::Backup, why, out);
         self.follow(now, ix, priority, self.config.interval, out);

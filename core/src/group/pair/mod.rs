@@ -74,6 +74,8 @@ pub(crate) struct Pairing {
     pub(super) peers: Vec<PairPeer>,
     pub(super) sent_intent: Option<Intent>,
     pub(super) pending: Pending,
+    /// This backup is preferred, and leaves the move to the holder so that it can drain.
+    pub(super) asks_to_preempt: bool,
     /// The node to which this one has handed the group over.
     pub(super) successor: Option<VoterIx>,
     claim: Claim,

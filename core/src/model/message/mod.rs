@@ -24,6 +24,7 @@ mod voting;
 
 pub(crate) use client_probe::{Outcome, Probe, client_fault, cut_off, no_sighting, sighting};
 pub use daemon::{Applied, Clients, Disk, File, Hook, Host, Port, Power, hook_call};
+pub use drain::DrainSkipped;
 pub(crate) use drain::{Drain, drain_obstacle, drain_refusal};
 pub(crate) use fencing::{Fencing, ResetReason, Watchdog, fence_effect, fence_phase};
 pub(crate) use group::{Group, Lifecycle, Operator};

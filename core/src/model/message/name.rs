@@ -196,6 +196,7 @@ names! {
     Draining = "draining",
     Drained = "drained",
     DrainBroken = "drain-broken",
+    DrainSkipped = "drain-skipped",
     // Fencing
     FenceStarted = "fence-started",
     FenceRunning = "fence-running",

@@ -7,14 +7,17 @@
 //!             seconds left 4, eight MAC addresses
 //! 2 grant     sent at 8, flags 1 (bit 0: is the holder)
 //! 3 refusal   obstacle 1
+//! 4 automatic order, like 0
+//! 5 details   flags 1 (bit 0: is automatic, 1: has local clients), length 1, the remaining clients
 //! ```
 //!
-//! Groups and nodes are sent as hashes of their names, see `decisions`.
+//! Groups and nodes are sent as hashes of their names, see `decisions`. 0.3.0 skips the last two kinds.
 
 use serde::{Deserialize, Serialize};
 
 use super::client_probe::one_of;
 use super::codec::{Input, Malformed};
+use super::decisions::{self, Text};
 use crate::types::{Instant, Mac, Voters, named};
 
 /// The most interfaces of a group that drains.
@@ -47,6 +50,19 @@ pub enum DrainContent {
     },
     /// The sender does not pass packets on.
     Refusal(Obstacle),
+    /// Comes with each state.
+    Details(DrainDetails),
+}
+
+/// What only the reports about a drain need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DrainDetails {
+    /// See [`DrainOrder::is_automatic`].
+    pub is_automatic: bool,
+    /// Whether programs on the old host use the addresses.
+    pub has_local_clients: bool,
+    /// The ports and clients of the connections that are left.
+    pub remaining: Text<112>,
 }
 
 /// What an operator has asked for.
@@ -56,6 +72,9 @@ pub struct DrainOrder {
     pub successors: Voters,
     /// How long the connections have to finish.
     pub seconds: u32,
+    /// Whether only the file asks for the drain. If it is refused, the group moves without it.
+    #[serde(default)]
+    pub is_automatic: bool,
 }
 
 /// A drain, as the old host reports it.
@@ -150,10 +169,20 @@ pub enum Obstacle {
     Stopped,
     /// A new file or a required check forbids it to go on.
     Forbidden,
+    /// Its test frames do not reach the holder.
+    FramesLost,
+    /// Its own programs use the addresses.
+    LocalClients,
+    /// Its proxy or a check has failed.
+    Unfit,
+    /// Its proxy has ended during the drain.
+    ProxyEnded,
+    /// The new holder has stopped, and no host is left to serve.
+    HolderStopped,
 }
 
 impl Obstacle {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 13] = [
         Self::Silent,
         Self::NoGate,
         Self::OtherFile,
@@ -162,6 +191,11 @@ impl Obstacle {
         Self::MovedOn,
         Self::Stopped,
         Self::Forbidden,
+        Self::FramesLost,
+        Self::LocalClients,
+        Self::Unfit,
+        Self::ProxyEnded,
+        Self::HolderStopped,
     ];
 }
 
@@ -170,7 +204,7 @@ pub(super) fn put(entry: &DrainEntry, out: &mut Vec<u8>) {
     out.extend(entry.id.to_be_bytes());
     match entry.content {
         DrainContent::Order(order) => {
-            out.push(0);
+            out.push(if order.is_automatic { 4 } else { 0 });
             out.extend(order.successors.0.to_be_bytes());
             out.extend(order.seconds.to_be_bytes());
         }
@@ -189,15 +223,23 @@ pub(super) fn put(entry: &DrainEntry, out: &mut Vec<u8>) {
             out.push(is_holder.into());
         }
         DrainContent::Refusal(why) => out.extend([3, why as u8]),
+        DrainContent::Details(details) => {
+            out.extend([
+                5,
+                u8::from(details.is_automatic) | u8::from(details.has_local_clients) << 1,
+            ]);
+            decisions::put_text(&details.remaining, out);
+        }
     }
 }
 
 pub(super) fn take(input: &mut Input<'_>) -> Result<DrainEntry, Malformed> {
     let (group, id) = (input.u64()?, input.u64()?);
     let content = match input.u8()? {
-        0 => DrainContent::Order(DrainOrder {
+        kind @ (0 | 4) => DrainContent::Order(DrainOrder {
             successors: Voters(input.u32()?),
             seconds: input.u32()?,
+            is_automatic: kind == 4,
         }),
         1 => DrainContent::State(take_state(input)?),
         2 => DrainContent::Grant {
@@ -205,6 +247,14 @@ pub(super) fn take(input: &mut Input<'_>) -> Result<DrainEntry, Malformed> {
             is_holder: input.flags(1)? == 1,
         },
         3 => DrainContent::Refusal(one_of(&Obstacle::ALL, input.u8()?)?),
+        5 => {
+            let (flags, length) = (input.flags(3)?, input.u8()?);
+            DrainContent::Details(DrainDetails {
+                is_automatic: flags & 1 != 0,
+                has_local_clients: flags & 2 != 0,
+                remaining: decisions::text(input, length)?,
+            })
+        }
         other => return Err(Malformed::Kind(other)),
     };
     Ok(DrainEntry { group, id, content })
@@ -246,8 +296,18 @@ pub(super) mod tests {
                 DrainState { sent_at, phase, obstacle, peer, connections, seconds_left, macs }
             },
         );
-        let order = any::<(u32, u32)>()
-            .prop_map(|(all, seconds)| DrainOrder { successors: Voters(all), seconds });
+        let order = any::<(u32, u32, bool)>().prop_map(|(all, seconds, is_automatic)| DrainOrder {
+            successors: Voters(all),
+            seconds,
+            is_automatic,
+        });
+        let details = (any::<[bool; 2]>(), "\\PC{0,200}").prop_map(
+            |([is_automatic, has_local_clients], text)| DrainDetails {
+                is_automatic,
+                has_local_clients,
+                remaining: Text::new(&text),
+            },
+        );
         let grant = any::<(u64, bool)>().prop_map(|(nanos, is_holder)| DrainContent::Grant {
             sent_at: Instant::from_nanos(nanos),
             is_holder,
@@ -256,6 +316,7 @@ pub(super) mod tests {
             order.prop_map(DrainContent::Order),
             state.prop_map(DrainContent::State),
             grant,
+            details.prop_map(DrainContent::Details),
             select(&Obstacle::ALL).prop_map(DrainContent::Refusal),
         ];
         (any::<[u64; 2]>(), content).prop_map(|([group, id], content)| DrainEntry {

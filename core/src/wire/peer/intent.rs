@@ -14,7 +14,8 @@ use super::codec::{Input, Malformed};
 pub struct Intent {
     /// The hash of the group's name.
     pub group: u64,
-    /// Whether this backup of a pair is healthier than the holder, and has confirmed that.
+    /// Whether this backup of a pair asks for the group: it has confirmed that it is healthier than
+    /// the holder, or it is preferred and the holder is to drain.
     pub wants: bool,
     /// The failure that has followed the address away from the sender.
     pub turn: Turn,

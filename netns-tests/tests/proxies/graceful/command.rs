@@ -83,7 +83,15 @@ fn a_repeated_standby_waits_for_the_same_connections() -> Result {
 fn run_out_of_time(mut site: Site) -> Result {
     let (sessions, began) = (site.sessions()?, Stamp::now());
     let output = site.nodes.ctl(site.old, &["standby", "--graceful", "3s"])?;
-    assert_contains(&output, &["the time is up", "has reset 6 connection(s)"]);
+    assert_contains(
+        &output,
+        &[
+            "the time is up",
+            "has reset 6 connection(s)",
+            "port 5000; from 192.168.34.",
+            "limit their age",
+        ],
+    );
     println!("all clients were reset after {:.1?}", wait_reset(&sessions)?.since(began));
     assert!(sessions.iter().filter_map(Session::end).all(|end| end.at >= began + 3 * SECOND));
     let holder = site.nodes.wait_holder_but(Some(site.old), TIMEOUT)?;

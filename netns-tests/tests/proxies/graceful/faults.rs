@@ -3,7 +3,9 @@
 use netns_tests::cluster::wait_event;
 use netns_tests::{Answer, HttpProbe, Result, Stamp, wait_until};
 
-use super::{Layout, Site, TIMEOUT, WEB, assert_exit, assert_open, assert_work, wait_reset};
+use super::{
+    Layout, SILENCE, Site, TIMEOUT, WEB, assert_exit, assert_open, assert_work, wait_reset,
+};
 use crate::common::{MS, SECOND, VIP};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +83,7 @@ fn old_host_fails(layout: Layout, fault: Fault) -> Result {
     assert_open(&sessions);
 
     fault.cause(&mut site, old)?;
+    netns_tests::pause(SILENCE / 2);
     let reset = wait_reset(&sessions)?.since(began);
     println!("{layout:?}, old host {fault:?}: its clients were reset after {reset:.1?}");
     assert_exit(command, 1, "could not finish")?;
@@ -108,10 +111,9 @@ fn new_holder_fails(layout: Layout, fault: Fault) -> Result {
     wait_until("another host that accepts", TIMEOUT, || Ok(pinned.accepting() != [new]))?;
     let next = pinned.accepting().into_iter().find(|n| *n != new).expect("a successor");
     let first = pinned.answers(next)[0].at;
-    assert_eq!(command.wait(TIMEOUT)?.code(), Some(1), "{}", command.log());
-    // The drain and the holder's right end at about the same time, so either may be first.
-    let outcome = if command.log().contains("keeps its connections") {
-        assert_eq!(next, old);
+    assert_eq!(command.wait(SILENCE + TIMEOUT)?.code(), Some(1), "{}", command.log());
+    assert_eq!(command.log().contains("keeps its connections"), next == old);
+    let outcome = if next == old {
         assert_work(&before);
         assert_open(&sessions);
         "went on".to_owned()
@@ -140,10 +142,6 @@ fn connections_go_on_if_the_new_holder_stops_and_the_group_returns() -> Result {
     let command = site.begin_move(site.old)?;
     site.wait_served_by(site.new)?;
     let after = site.sessions()?;
-    // A daemon that stops does not list its connections once more.
-    wait_until("the list of the new holder", TIMEOUT, || {
-        Ok(site.nodes.vipd(site.old).status()?["connections"][0]["known"] == after.len())
-    })?;
     site.nodes.process(site.new).term()?;
     assert_exit(command, 1, "keeps its connections")?;
     site.wait_served_by(site.old)?;

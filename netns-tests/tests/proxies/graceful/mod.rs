@@ -2,6 +2,7 @@
 
 #![allow(clippy::print_stdout, reason = "prints the figures")]
 
+mod automatic;
 mod command;
 mod faults;
 mod traffic;
@@ -28,6 +29,8 @@ const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(VIP), IpAddr::V6(VIP6)];
 const DATABASE: u16 = 5000;
 const WEB: u16 = 80;
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the hosts of a drain wait for each other.
+const SILENCE: Duration = Duration::from_secs(10);
 /// A time for a drain that no test reaches.
 const LONG: &str = "10m";
 
@@ -153,7 +156,7 @@ impl Site {
 
     /// Asserts that the command succeeds without a cut, and that the old host drops the address.
     fn assert_finishes(&self, command: Proc) -> Result {
-        assert_exit(command, 0, "none was cut")?;
+        assert_exit(command, 0, "vipd reset none")?;
         self.wait_only_holder(self.new)
     }
 
@@ -211,6 +214,12 @@ fn wait_reset(sessions: &[Session]) -> Result<Stamp> {
     let ends = sessions.iter().filter_map(Session::end);
     assert!(ends.clone().all(|end| end.reset), "{sessions:?}");
     Ok(ends.map(|end| end.at).max().unwrap_or_default())
+}
+
+fn nft(host: &Host, commands: &str) -> Result {
+    let output = host.run(&["nft", commands])?;
+    assert!(output.status.success(), "{commands}: {output:?}");
+    Ok(())
 }
 
 fn assert_exit(mut command: Proc, status: i32, text: &str) -> Result {

@@ -6,9 +6,9 @@ use netns_tests::cluster::printed;
 use netns_tests::load_balancers::assert_contains;
 use netns_tests::session::Database;
 use netns_tests::three_nodes::PATIENT_LEASE;
-use netns_tests::{Capture, Frame, Host, Result, Stamp, pause, side_by_side};
+use netns_tests::{Capture, Frame, Result, Stamp, pause, side_by_side};
 
-use super::{ADDRESSES, Connection, DATABASE, LONG, Layout, Site, assert_open, assert_work};
+use super::{ADDRESSES, Connection, DATABASE, LONG, Layout, Site, assert_open, assert_work, nft};
 use crate::common::{GROUP, MS, SECOND, VIP};
 
 /// Accepts only segments of connections whose beginning this host has seen.
@@ -16,12 +16,6 @@ const FIREWALL: &str = "add table inet wall; \
     add chain inet wall in { type filter hook input priority 0; }; \
     add rule inet wall in ct state established accept; \
     add rule inet wall in tcp flags & (syn | ack) != syn drop";
-
-fn nft(host: &Host, commands: &str) -> Result {
-    let output = host.run(&["nft", commands])?;
-    assert!(output.status.success(), "{commands}: {output:?}");
-    Ok(())
-}
 
 fn assert_no_warning(site: &mut Site) -> Result {
     for n in 0..site.nodes.hosts.len() {
@@ -173,7 +167,7 @@ fn fifty_clients_that_reconnect_every_three_seconds_lose_nothing() -> Result {
     let (output, finished) = (output?, results.into_iter().sum::<Result<usize>>()?);
     println!("{}{finished} connections finished", printed(&output));
     assert!(output.status.success());
-    assert_contains(&printed(&output), &["is finishing", "none was cut"]);
+    assert_contains(&printed(&output), &["is finishing", "vipd reset none"]);
     site.wait_only_holder(site.new)
 }
 

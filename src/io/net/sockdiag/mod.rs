@@ -15,6 +15,7 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 
 use crate::core::model::activity::Activity;
+use crate::core::model::drain::LocalUse;
 use crate::io::system::clock;
 use crate::types::Instant;
 use crate::wire::peer::connections::Connection;
@@ -42,9 +43,8 @@ const INFO: u16 = 2;
 const LAST_SENT_AT: usize = 44;
 /// The offset of `idiag_ext` in a request, whose bits ask for attributes.
 const EXTENSIONS_AT: usize = 2;
-/// `INET_DIAG_REQ_BYTECODE` and its `INET_DIAG_BC_S_COND`.
+/// `INET_DIAG_REQ_BYTECODE`.
 const BYTECODE: u16 = 1;
-const SOURCE_IS: u8 = 7;
 /// All states except listening (such sockets serve the next epoch too) and those without a live
 /// connection. The bits are the numbers in `include/net/tcp_states.h`.
 const STATES: u32 = 0x1fff & !(1 << LISTEN | 1 << TIME_WAIT | 1 << CLOSE | 1);
@@ -61,6 +61,13 @@ const FIN_WAIT2: u32 = 5;
 const CLOSE_WAIT: u32 = 8;
 const LAST_ACK: u32 = 9;
 const CLOSING: u32 = 11;
+
+/// An end of a connection. The numbers are `INET_DIAG_BC_S_COND` and `INET_DIAG_BC_D_COND`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Side {
+    Local = 7,
+    Remote = 8,
+}
 
 /// A socket as the kernel identifies it.
 #[derive(Clone, Copy, Debug)]
@@ -113,6 +120,24 @@ pub fn activity(addresses: &[IpAddr], limit: Duration) -> io::Result<Vec<Activit
         // A connection gets its inode when it is accepted.
         if socket.inode == 0 { None } else { socket.activity }
     })
+}
+
+/// Counts the connections from programs on this host to `addresses`.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn local_use(addresses: &[IpAddr], limit: Duration) -> io::Result<LocalUse> {
+    let until = clock::now() + limit;
+    let mut sock_diag = SockDiag { side: Side::Remote, ..SockDiag::open(limit)? };
+    let open = sock_diag.sockets(addresses, 1 << ESTABLISHED, until, |_| Some(()))?.len();
+    let by_client = sock_diag.sockets(addresses, 1 << TIME_WAIT, until, |_| Some(()))?.len();
+
+    // Only the side that has closed first remembers a connection.
+    let own: Vec<_> =
+        super::local::addresses().into_iter().filter(|ip| !addresses.contains(ip)).collect();
+    let is_server = |socket: SocketId| addresses.contains(&socket.local().ip()).then_some(());
+    let by_server = sock_diag.sockets(&own, 1 << TIME_WAIT, until, is_server)?.len();
+    Ok(LocalUse { open, recent: by_client + by_server, ..LocalUse::default() })
 }
 
 fn list(
@@ -200,11 +225,18 @@ struct SockDiag {
     wait: Duration,
     /// The attributes that a list of connections includes.
     extensions: u8,
+    /// At which end its connections have the wanted addresses.
+    side: Side,
 }
 
 impl SockDiag {
     fn open(wait: Duration) -> io::Result<Self> {
-        Ok(Self { socket: NetlinkSocket::open(NETLINK_SOCK_DIAG)?, wait, extensions: 0 })
+        Ok(Self {
+            socket: NetlinkSocket::open(NETLINK_SOCK_DIAG)?,
+            wait,
+            extensions: 0,
+            side: Side::Local,
+        })
     }
 
     fn sockets<T>(
@@ -216,6 +248,8 @@ impl SockDiag {
     ) -> io::Result<Vec<T>> {
         let mut found = Vec::new();
         let wanted: BTreeSet<IpAddr> = addresses.iter().copied().collect();
+        let side = self.side;
+        let end = if side == Side::Local { SocketId::local } else { SocketId::remote };
         let conditions: Vec<Option<IpAddr>> = if addresses.len() <= MAX_FILTERED {
             addresses.iter().copied().map(Some).collect()
         } else {
@@ -230,11 +264,11 @@ impl SockDiag {
                 }
                 let mut request = request_head(family, states, &[0; ID]);
                 request[EXTENSIONS_AT] = self.extensions;
-                request.extend(condition.map(bytecode).unwrap_or_default());
+                request.extend(condition.map(|ip| bytecode(side, ip)).unwrap_or_default());
                 self.exchange((BY_FAMILY, NLM_F_DUMP, &request), until, |_, message| {
                     found.extend(
                         SocketId::read(message)
-                            .filter(|socket| wanted.contains(&socket.local().ip()))
+                            .filter(|socket| wanted.contains(&end(socket).ip()))
                             .and_then(&select),
                     );
                 })?;
@@ -275,9 +309,9 @@ fn request_head(family: i32, states: u32, id: &[u8; ID]) -> Vec<u8> {
     bytes
 }
 
-/// The filter for sockets with this local address. For an IPv4 address the kernel also finds mapped
+/// The filter for sockets with this address at one end. For an IPv4 address the kernel also finds mapped
 /// ones.
-fn bytecode(ip: IpAddr) -> Vec<u8> {
+fn bytecode(side: Side, ip: IpAddr) -> Vec<u8> {
     let (family, address) = match ip {
         IpAddr::V4(ip) => (libc::AF_INET, ip.octets().to_vec()),
         IpAddr::V6(ip) => (libc::AF_INET6, ip.octets().to_vec()),
@@ -285,7 +319,7 @@ fn bytecode(ip: IpAddr) -> Vec<u8> {
     let length = u16::try_from(4 + 8 + address.len()).unwrap_or(u16::MAX);
     let mut bytes = Vec::new();
     // A jump to the end of the program accepts a socket; a jump beyond it rejects it.
-    bytes.extend([SOURCE_IS, u8::try_from(length).unwrap_or(u8::MAX)]);
+    bytes.extend([side as u8, u8::try_from(length).unwrap_or(u8::MAX)]);
     bytes.extend((length + 4).to_ne_bytes());
     let bits = u8::try_from(8 * address.len()).unwrap_or(u8::MAX);
     bytes.extend([u8::try_from(family).unwrap_or_default(), bits, 0, 0]);

@@ -1,5 +1,7 @@
 //! Graceful moves, with a lease and in a pair. The world itself fails if two hosts serve with a lease.
 
+mod automatic;
+
 use std::time::Duration;
 
 use vipd_core::model::decisions::About;
@@ -28,12 +30,13 @@ fn file(nodes: usize, keys: &str) -> String {
 
 /// [`OLD`] serves five connections.
 fn start(seed: u64, text: &str) -> World {
-    let mut world = World::new(seed, parse(text), |_, _| {});
+    let mut world = World::new(seed, parse(text), |_, host| host.drain.connections = Some(0));
     world.run(15 * S);
     world.step(OLD, Event::Move("lb".into(), VoterIx::from_index(OLD)));
     world.run(3 * S);
     world.run_random(S);
     assert_eq!(world.holder(), Some(OLD), "seed {seed}");
+    world.hosts.iter_mut().for_each(|host| host.drain.connections = None);
     (world.hosts[OLD].drain.connections, world.hosts[OLD].drain.has_cut) = (Some(5), false);
     world.held_twice = Duration::ZERO;
     world
@@ -51,9 +54,10 @@ fn to(node: &str) -> Departure {
 
 fn prepare(world: &mut World, departure: &Departure, seconds: u32) {
     let host = world.random.below(world.config.nodes.len());
-    for plan in plan_drains(&world.config, &world.status(host), departure).unwrap() {
-        let (id, order) =
-            (world.random.draw(u64::MAX), DrainOrder { successors: plan.successors, seconds });
+    for plan in
+        plan_drains(&world.config, &world.status(host), departure, Some(seconds)).unwrap().drains
+    {
+        let (id, order) = (world.random.draw(u64::MAX), plan.order);
         world.step(host, Event::Drain(DrainEvent::Order { group: plan.group.into(), id, order }));
     }
     world.run(S / 20);
@@ -181,7 +185,7 @@ fn pauses_lost_messages_a_reload_and_a_restart_of_the_new_holder_cut_nothing() {
 }
 
 #[test]
-fn a_drain_ends_within_a_term_when_either_host_fails() {
+fn the_old_host_is_silent_within_a_term_when_either_host_fails_and_the_drain_then_ends() {
     for host in [OLD, NEW] {
         for fault in [
             Fault::PowerLoss(host),
@@ -195,6 +199,7 @@ fn a_drain_ends_within_a_term_when_either_host_fails() {
                 world.inject(fault);
                 world.run(TERM + S / 100);
                 assert!(!may_finish(world, OLD), "seed {}: {fault:?}", world.seed);
+                world.run(8 * S);
                 assert!(drain(world, OLD + NEW - host).is_over());
                 assert!(host == NEW || world.hosts[NEW].drain.resets);
                 world.repair();
@@ -209,7 +214,7 @@ fn a_drain_ends_within_a_term_when_either_host_fails() {
 fn a_group_that_returns_finds_its_old_connections() {
     each_cluster("", |world| {
         begin(world, 600);
-        let second = plan_drains(&world.config, &world.status(NEW), &to("lb1"));
+        let second = plan_drains(&world.config, &world.status(NEW), &to("lb1"), Some(60));
         assert!(second.unwrap_err().contains("one draining host at a time"));
         world.step(NEW, Event::Move("lb".into(), VoterIx::from_index(OLD)));
         world.run(2 * S);
@@ -217,6 +222,18 @@ fn a_group_that_returns_finds_its_old_connections() {
         assert!(!world.hosts[OLD].drain.has_cut && world.hosts[OLD].drain.resets);
         world.assert_clients_follow();
         assert_nothing_is_left(world);
+    });
+}
+
+#[test]
+fn connections_that_end_with_their_proxy_do_not_count_as_finished() {
+    each_cluster("proxy = { unit = 'nginx.service' }\n", |world| {
+        begin(world, 600);
+        world.inject(Fault::BreakProxy(OLD));
+        world.hosts[OLD].drain.connections = Some(0);
+        world.run(2 * S);
+        assert_phase(world, NEW, DrainPhase::Broken);
+        assert!(drain(world, NEW).text.contains("5 connection(s) to lb, because the proxy on lb1"));
     });
 }
 
@@ -238,8 +255,11 @@ fn a_successor_that_cannot_pass_packets_on_is_named_before_anything_moves() {
     let refusal = |spoil: &dyn Fn(&mut World)| {
         let mut world = start(1, &file(3, ""));
         spoil(&mut world);
-        let order =
-            DrainOrder { successors: Voters::NONE.with(VoterIx::from_index(NEW)), seconds: 60 };
+        let order = DrainOrder {
+            successors: Voters::NONE.with(VoterIx::from_index(NEW)),
+            seconds: 60,
+            is_automatic: false,
+        };
         world.step(2, Event::Drain(DrainEvent::Order { group: "lb".into(), id: 7, order }));
         world.run(TERM);
         assert_phase(&world, 2, DrainPhase::Refused);
@@ -254,6 +274,10 @@ fn a_successor_that_cannot_pass_packets_on_is_named_before_anything_moves() {
     assert!(
         refusal(&|world| world.step(NEW, reload(parse(&file(3, "stickiness = 7\n")))))
             .contains("lb2 has another file")
+    );
+    assert!(
+        refusal(&|world| world.filters.foreign_sources = true)
+            .contains("packets that lb2 would pass on")
     );
     let without_arp = |world: &mut World| {
         let Event::Link(mut link) = world.hosts[NEW].link(crate::kit::host::ETH0) else {
@@ -279,7 +303,7 @@ fn a_file_that_needs_a_silent_old_host_is_refused() {
         (fenced, "fencing"),
     ] {
         for departure in [to("lb2"), Departure::Standby(None)] {
-            let refusal = plan_drains(&parse(&text), &status, &departure).unwrap_err();
+            let refusal = plan_drains(&parse(&text), &status, &departure, Some(60)).unwrap_err();
             assert!(refusal.contains(why), "{refusal}");
         }
     }
@@ -291,11 +315,13 @@ fn random_faults_leave_one_holder_and_no_drain() {
     let mut drains = 0;
     for seed in crate::seeds() {
         let nodes = 2 + usize::from(seed % 2 == 0);
-        let mut world = start(seed, &file(nodes, "").replace("9/24'", "9/24', '192.0.2.10/24'"));
+        let keys = if seed % 4 < 2 { "" } else { "graceful = '5s'\npreempt = true\n" };
+        let mut world = start(seed, &file(nodes, keys).replace("9/24'", "9/24', '192.0.2.10/24'"));
         for id in 0..12 {
             let (host, next) =
                 (world.random.below(nodes), VoterIx::from_index(world.random.below(nodes)));
-            let order = DrainOrder { successors: Voters::NONE.with(next), seconds: 5 };
+            let order =
+                DrainOrder { successors: Voters::NONE.with(next), seconds: 5, is_automatic: false };
             world.step(host, Event::Drain(DrainEvent::Order { group: "lb".into(), id, order }));
             world.run_random(S / 100);
             world.step(host, Event::Move("lb".into(), next));

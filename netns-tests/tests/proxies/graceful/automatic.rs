@@ -1,0 +1,155 @@
+//! The key `graceful`, and networks and hosts on which a drain could do harm.
+
+use netns_tests::cluster::{printed, wait_event};
+
+use super::*;
+
+const KEY: &str = "graceful = '10m'";
+
+#[test]
+fn a_standby_and_the_way_back_drain_without_an_option() -> Result {
+    for layout in [Layout::Pair, Layout::Lease] {
+        let mut site = Site::start("key", layout, &format!("{KEY}\npreempt = true"))?;
+        (site.old, site.new) = (0, 1);
+        site.wait_only_holder(site.old)?;
+
+        let before = site.connect()?;
+        let command = site.begin(site.old, &["standby"])?;
+        site.wait_served_by(site.new)?;
+        assert_work(&before);
+        drop(before);
+        site.assert_finishes(command)?;
+
+        let interim = site.connect()?;
+        site.nodes.ctl(site.old, &["resume"])?;
+        site.wait_served_by(site.old)?;
+        assert_work(&interim);
+        drop(interim);
+        site.wait_only_holder(site.old)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_ban_drains_and_the_next_move_waits_for_that_unless_its_time_is_zero() -> Result {
+    let mut site = Site::start("ban", Layout::Pair, KEY)?;
+    let (before, old, new) = (site.connect()?, site.name(site.old), site.name(site.new));
+    let ban = site.begin(site.new, &["ban", GROUP, &old, "--for", "1h"])?;
+    site.nodes.ctl(site.old, &["unban", GROUP])?;
+    let back = site.begin(site.new, &["move", GROUP, &old])?;
+    assert!(site.is_served_by(site.new)?);
+    assert_work(&before);
+    drop(before);
+    assert_exit(ban, 0, "vipd reset none")?;
+    assert_exit(back, 0, "vipd reset none")?;
+
+    let sessions = site.sessions()?;
+    site.nodes.ctl(site.old, &["move", GROUP, &new, "--graceful", "0"])?;
+    wait_reset(&sessions).map(drop)
+}
+
+#[test]
+fn behind_a_filter_of_source_addresses_no_client_hangs() -> Result {
+    for allowed in [
+        "ip saddr != { 192.168.34.85, 192.168.34.132/30 }",
+        "ip6 saddr != { fd00:34::85, fd00:34::130/124, fe80::/10 }",
+    ] {
+        let mut site = Site::start("filter", Layout::Pair, KEY)?;
+        let filter = format!(
+            "add table netdev port; add chain netdev port out {{ type filter hook egress device eth0 priority 0; }}; \
+             add rule netdev port out {allowed} drop"
+        );
+        nft(&site.nodes.hosts[site.new], &filter)?;
+        let sessions = site.sessions()?;
+
+        let refused = site.nodes.vipd(site.old).ctl(&["standby", "--graceful", LONG])?;
+        assert_contains(&printed(&refused), &["filters source addresses", "Nothing has moved"]);
+        assert!(!refused.status.success() && site.is_served_by(site.old)?);
+        assert_open(&sessions);
+
+        let moved = site.nodes.vipd(site.old).ctl(&["standby"])?;
+        assert!(moved.status.success());
+        assert_contains(&printed(&moved), &["is not drained", "filters source addresses"]);
+        wait_reset(&sessions)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn with_source_nat_both_hosts_reach_their_backend() -> Result {
+    const BACKEND: u16 = 6000;
+    let mut site = Site::start("snat", Layout::Lease, "")?;
+    let server = site.nodes.lab.host("server", &["192.168.34.10/24"])?;
+    let _backend = Database::start(&server, BACKEND)?;
+    let nat = format!(
+        "add table ip nat; add chain ip nat out {{ type nat hook postrouting priority 100; }}; \
+         add rule ip nat out tcp dport {BACKEND} snat to {VIP}"
+    );
+    let hosts = [site.old, site.new].map(|n| site.nodes.hosts[n].clone());
+    hosts.iter().try_for_each(|host| nft(host, &nat))?;
+    let open = |host| Connection::open(host, [192, 168, 34, 10].into(), BACKEND);
+
+    let (clients, mut outgoing) = (site.connect()?, vec![open(&hosts[0])?]);
+    let command = site.begin_move(site.old)?;
+    site.wait_served_by(site.new)?;
+    for host in &hosts {
+        outgoing.push(open(host)?);
+    }
+    assert_work(&outgoing);
+    drop(clients);
+    site.assert_finishes(command)
+}
+
+#[test]
+fn a_client_on_the_old_host_makes_the_move_a_plain_one() -> Result {
+    for keeps_its_connection in [true, false] {
+        let mut site = Site::start("own-client", Layout::Pair, KEY)?;
+        let old = site.nodes.hosts[site.old].clone();
+        let ask = || http::get(&old, (VIP, WEB).into(), TIMEOUT);
+        let _connection =
+            keeps_its_connection.then(|| Connection::open(&old, VIP.into(), DATABASE));
+        if !keeps_its_connection {
+            (0..5).try_for_each(|_| ask().map(drop))?;
+        }
+
+        site.nodes.ctl(site.old, &["standby"])?;
+        wait_event(site.nodes.vipd(site.old), "drain-skipped", "itself use the address", TIMEOUT)?;
+        site.wait_only_holder(site.new)?;
+        assert_eq!(ask()?, site.name(site.new));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_drain_outlasts_a_silent_switch() -> Result {
+    for layout in [Layout::Pair, Layout::Lease] {
+        let mut site = Site::start("silence", layout, "")?;
+        let before = site.connect()?;
+        let command = site.begin_move(site.old)?;
+        site.wait_served_by(site.new)?;
+        let after = site.connect()?;
+
+        site.nodes.hosts.iter().try_for_each(|host| host.cut().map(drop))?;
+        netns_tests::pause(5 * SECOND);
+        site.nodes.lab.heal()?;
+        site.wait_served_by(site.new)?;
+        assert_work(&before);
+        assert_work(&after);
+        drop(before);
+        site.assert_finishes(command)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_stop_resets_the_newest_clients_even_on_the_last_host() -> Result {
+    let mut site = Site::start("stop", Layout::Pair, KEY)?;
+    for n in [site.old, site.new] {
+        site.wait_served_by(n)?;
+        let sessions = site.sessions()?;
+        site.nodes.process(n).term()?;
+        wait_reset(&sessions)?;
+        site.nodes.vipd(n).process.wait(TIMEOUT)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! `vipctl before-shutdown`, with which vipd-shutdown.service keeps the proxies running until vipd
+//! has handed over and drained.
+
+use std::time::Duration;
+
+use tokio::process::Command;
+use tokio::time::{sleep, timeout};
+
+use crate::api::client::{Client, ClientError};
+use crate::cli::{Common, exit};
+
+use super::failure::Failure;
+
+const LOOK: Duration = Duration::from_millis(100);
+const SYSTEMD_LIMIT: Duration = Duration::from_secs(5);
+/// How long the stop of vipd may take after the drain. Its hooks have 10 s.
+const STOP_LIMIT: Duration = Duration::from_secs(15);
+
+pub(super) async fn before_shutdown(common: &Common) -> Result<u8, Failure> {
+    // An operator or a package may stop the unit at any time.
+    if !is_host_stopping().await {
+        return Ok(exit::OK);
+    }
+
+    let client = Client::new(common.socket());
+    let drain_time = match client.begin_shutdown().await {
+        Ok(report) => Duration::from_secs(report.seconds),
+        Err(error) if has_ended(&error) => return Ok(exit::OK),
+        Err(error) => return Err(error.into()),
+    };
+
+    let ended = async {
+        while !client.status().await.is_err_and(|error| has_ended(&error)) {
+            sleep(LOOK).await;
+        }
+    };
+    timeout(drain_time + STOP_LIMIT, ended).await.map(|()| exit::OK).map_err(|_| {
+        Failure::Other(
+            "vipd has not handed over in time. The shutdown goes on, and may cut connections. See \
+             `journalctl -u vipd`"
+                .to_owned(),
+        )
+    })
+}
+
+fn has_ended(error: &ClientError) -> bool {
+    matches!(error, ClientError::NoSocket(_) | ClientError::NotListening(_))
+}
+
+async fn is_host_stopping() -> bool {
+    let state = Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
+    matches!(timeout(SYSTEMD_LIMIT, state).await, Ok(Ok(state)) if state.stdout.starts_with(b"stopping"))
+}
