@@ -19,6 +19,9 @@
     - name: Install the package
       ansible.builtin.apt:
         deb: /var/cache/vipd.deb
+        # An older vipd.deb rolls back.
+        allow_downgrade: true
+        install_recommends: true
       # An upgrade restarts vipd, so the hosts take turns.
       throttle: 1
 
