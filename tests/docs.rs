@@ -288,7 +288,10 @@ fn every_command_mentioned_exists() {
             for start in ["`vipctl ", "$ vipctl ", "# vipctl "] {
                 for (i, _) in line.match_indices(start) {
                     let rest = &line[i + start.len()..];
-                    let word = rest.split(|c: char| !c.is_ascii_lowercase()).next().unwrap_or("");
+                    let word = rest
+                        .split(|c: char| !c.is_ascii_lowercase() && c != '-')
+                        .next()
+                        .unwrap_or("");
                     let exists = commands.contains(word);
                     assert!(exists, "{name}:{}: vipctl has no command {word:?}", at + 1);
                     mentioned.insert(word.to_owned());

@@ -230,7 +230,11 @@ async fn begin_shutdown<B: Backend>(
     State(shared): State<Shared<B>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<super::ShutdownReport>, Problem> {
-    log_request(&caller, "hand over before this host shuts down");
+    tracing::info!(
+        caller.uid,
+        caller.pid,
+        "this host shuts down, so vipd hands its addresses over"
+    );
     Ok(Json(shared.backend.begin_shutdown().await?))
 }
 
