@@ -102,8 +102,9 @@ impl Notes {
         if self.is_mixed {
             self.left_out(at, format!("{text}. First {remedy} on all hosts, and import again"));
         } else {
-            let remedy =
-                format!("Stop keepalived everywhere before vipd starts, or first {remedy}");
+            let remedy = format!(
+                "To avoid that, first {remedy}; or, if you switch by hand, stop keepalived everywhere before vipd starts"
+            );
             self.changed(at, format!("{text}. {remedy}"));
         }
     }

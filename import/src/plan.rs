@@ -64,6 +64,8 @@ pub struct HostFile {
     pub host: String,
     /// What it is for.
     pub purpose: Purpose,
+    /// The script on that host of which it is a copy. It deserves no more trust than that one.
+    pub original: Option<String>,
     /// Its content.
     pub text: Vec<u8>,
 }

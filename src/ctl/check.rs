@@ -38,7 +38,8 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
         findings.extend(more.iter().map(|d| pointed(d, &name, &text)));
         found.extend(more);
     }
-    let others = runtime()?.block_on(test_host(&config, args))?;
+    let mut others = runtime()?.block_on(test_host(&config, args))?;
+    others.extend(default_times(&config, &text).map(Finding::from));
     out.extend(others.iter().map(|finding| finding_text(finding, color)));
     let worst = others.iter().map(|finding| finding.verdict).max();
     let errors = worst == Some(output::Verdict::Error);
@@ -150,6 +151,15 @@ fn arp_rate(config: &config::Config) -> Option<Diagnosis> {
     (count > most).then(|| Diagnosis::new("network", Verdict::Note, text).fix(fix))
 }
 
+/// A note if the file names no times, and so gets the short ones.
+fn default_times(config: &config::Config, file: &str) -> Option<Diagnosis> {
+    let line = config::times::missing_line(config, file)?;
+    let text = "the file names no failover time. With the default, a pause of the holder of 0.4 s moves \
+                the address and cuts all connections";
+    let fix = format!("to ride out a pause of 2 s, add {line}");
+    Some(Diagnosis::new("times", Verdict::Note, text.to_owned()).fix(fix))
+}
+
 /// Formats a finding.
 pub(super) fn finding_text(finding: &Finding, color: bool) -> String {
     let (word, on) = match finding.verdict {
@@ -194,6 +204,7 @@ pub(super) async fn examine(common: &Common, args: &DoctorArgs) -> Result<u8, Fa
         return Err(Failure::Other(text));
     }
     let mut earlier = doctor::network_settings(&config);
+    earlier.extend(default_times(&whole, &text));
     let member = config.find(&host).ok();
     let is_witness = matches!(member, Some(Member::Witness(_)));
     let socket = if is_witness { common.witness_socket() } else { common.socket() };

@@ -13,8 +13,11 @@ use crate::cli::tools::ImportArgs;
 use crate::cli::{self, Common, exit};
 use crate::config;
 use crate::daemon::rollout::preflight::{self, programs};
-use crate::import::{self, Content, Import, ImportError, Machine, Report, Request, Source};
+use crate::import::{
+    self, Content, HostFile, Import, ImportError, Machine, Report, Request, Source,
+};
 use crate::io::state::secret;
+use crate::io::system::trust::Distrust;
 use crate::io::system::{file, trust};
 
 use super::failure::{Failure, cannot_write};
@@ -171,8 +174,19 @@ fn write(dir: &Path, file: &Path, made: &Import, replace: bool) -> Result<(), Fa
     fs::write(file, &made.toml).map_err(|e| cannot_write(file, &e))
 }
 
+/// An error if root would run the copy of a script that another user of this host can change.
+pub(super) fn unsafe_original(file: &HostFile) -> Option<Finding> {
+    match trust::check_file(Path::new(file.original.as_ref()?), &[0]) {
+        Ok(_) | Err(Distrust::Missing(_)) => None,
+        Err(why) => {
+            let text = format!("vipd would run a copy of this script as root: {why}");
+            Some(preflight::Diagnosis::bad("check", text).into())
+        }
+    }
+}
+
 fn report(common: &Common, file: &Path, made: Import) -> Result<u8, Failure> {
-    let Import { toml, files, steps, report, .. } = made;
+    let Import { toml, files, steps, report, host_files, .. } = made;
     let Report { mut findings, unchanged, not_needed } = report;
     let name = file.display().to_string();
     let (config, warnings) =
@@ -182,6 +196,8 @@ fn report(common: &Common, file: &Path, made: Import) -> Result<u8, Failure> {
     let (note, bad) = (preflight::Verdict::Note, preflight::Verdict::Bad);
     let checked = programs::files(&config.on_host(&host), note, bad).into_iter();
     findings.extend(checked.filter(|found| found.verdict == bad).map(Finding::from));
+    let own_files = host_files.iter().filter(|file| config::same_host(&file.host, &host));
+    findings.extend(own_files.filter_map(unsafe_original));
     let unknown = preflight::unknown_host(&config, &host, false);
     findings.extend(unknown.map(|found| Finding { verdict: Verdict::Note, ..found.into() }));
     let status = if findings.iter().any(|found| found.verdict == Verdict::Error) {

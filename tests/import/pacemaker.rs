@@ -37,6 +37,16 @@ fn a_group_with_two_services_becomes_a_group_with_one_proxy() {
 }
 
 #[test]
+fn every_cluster_rides_out_a_pause_of_two_seconds() {
+    for (cib, hosts) in
+        [(include_str!("pacemaker/fenced.xml"), 3), (include_str!("pacemaker/clones.xml"), 2)]
+    {
+        let config = import(cib, hosts).config();
+        assert!(config.groups.iter().all(|group| config.patience(group).as_secs() == 3));
+    }
+}
+
+#[test]
 fn a_service_that_started_before_its_address_is_named() {
     let cib = include_str!("pacemaker/fenced.xml");
     assert!(!import(cib, 3).said("note").contains("adds the addresses first"));
@@ -95,7 +105,7 @@ fn addresses_beside_a_clone_share_its_service() {
         |group| config.checks_of(group).map(|c| (c.what.clone(), c.effect)).collect::<Vec<_>>();
     assert_eq!(checks("one"), [(Probe::Ping([192, 0, 2, 254].into()), Effect::Disqualify)]);
     assert_eq!(checks("two"), [(Probe::Unit("nginx.service".into()), Effect::Disqualify)]);
-    made.assert_said("note", "no-quorum-policy");
+    assert!(!made.said("note").contains("lease"), "a pair gets none");
 }
 
 #[test]

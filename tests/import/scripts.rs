@@ -28,7 +28,7 @@ fn a_check_runs_as_root_only_if_it_may_need_to() {
     for (command, expected) in [
         ("killall -0 haproxy", ": pidof haproxy"),
         ("/usr/bin/pgrep -f 'worker.py [a]'", ": pgrep -f,worker.py [a]"),
-        ("systemctl is-active --quiet pgbouncer", "pgbouncer.service is active"),
+        ("systemctl is-active --quiet pgbouncer", "root: systemctl is-active,--quiet,pgbouncer"),
         (
             "curl -sf http://localhost:8008/primary",
             "http://127.0.0.1:8008/primary gives the expected answer",
@@ -62,10 +62,11 @@ fn a_weight_means_what_it_did() {
         "script /bin/true\nweight 3",
         "@lb1 priority 255\n@lb2 priority 200",
     ));
-    assert_eq!(owner.working().on_node(0).checks[0].effect, Effect::Warn);
+    assert_eq!(owner.working().on_node(0).checks, []);
     let late =
         Imported::pair(instance("track_script {\nc\n}") + "vrrp_script c {\nscript /bin/true\n}\n");
     late.assert_said("warning", "defined only after it is used");
+    assert_eq!(late.working().checks, []);
 }
 
 #[test]
@@ -115,7 +116,7 @@ fn with_probe(lines: &str, script: &[u8]) -> Imported {
 fn a_check_that_stops_keepalived_works_without_an_edit() {
     let script =
         "#!/bin/bash\npidof a ||\n  systemctl stop keepalived\npidof b || killall keepalived\n";
-    let made = with_probe("weight -5", script.as_bytes());
+    let made = with_probe("", script.as_bytes());
     // If an ordinary user runs this test, the copy belongs to that user, and root must not run it.
     let errors = made.said("error");
     assert!(errors.lines().all(|line| line.contains("`chown root`")), "{errors}");
@@ -134,6 +135,33 @@ fn a_check_that_stops_keepalived_works_without_an_edit() {
 
     let inline = check_of("script \"/bin/sh -c 'pidof a || service keepalived stop'\"");
     assert!(matches!(inline, Probe::Run { argv, .. } if argv[2] == "pidof a || exit 1"));
+}
+
+#[test]
+fn the_copy_of_a_script_with_a_weight_fails_only_where_it_stopped_keepalived() {
+    for end in ["", "exit 1"] {
+        let script = format!("#!/bin/sh\n[ $1 = broken ] && systemctl stop keepalived\n{end}");
+        let made = with_probe("weight 2", script.as_bytes());
+        let copy = made.dir.path("new/script.probe.lb1");
+        let passes = |state| Command::new("sh").arg(&copy).arg(state).status().unwrap().success();
+        assert!(passes("well") && !passes("broken"), "{script}");
+        assert_eq!(made.said("warning"), "", "the address did move");
+    }
+    with_probe("weight 2", b"#!/bin/sh\ntrap 'rm a' EXIT\npidof a || killall keepalived\n")
+        .assert_said("error", "in line 3");
+}
+
+#[test]
+fn a_director_gives_up_the_address_when_its_keepalived_stops() {
+    let lvs = "global_defs {\nlvs_sync_daemon eth0 A\n}\nvirtual_server 192.0.2.100 3306 {\n\
+               real_server 127.0.0.1 3306 {\nnotify_down /opt/give-up\n}\n}\n";
+    let made = Imported::pair(instance("") + lvs);
+    let config = made.working();
+    assert_eq!(config.checks[0].what.describe(), "keepalived.service is active");
+    made.assert_said("note", "still runs /opt/give-up");
+
+    let sync = format!("lvs_sync_daemon eth0 id {}\n", config.groups[0].vrid);
+    assert!(made.file("keepalived-lvs.lb1.conf").contains(&sync));
 }
 
 fn check_of(lines: &str) -> Probe {
@@ -175,7 +203,7 @@ fn a_script_that_keepalived_cannot_start_moves_nothing() {
     ] {
         let made = with_probe("", script.as_bytes());
         made.assert_said("warning", flaw);
-        assert_eq!(made.working().checks[0].effect, Effect::Warn);
+        assert_eq!(made.working().checks, []);
     }
 }
 
@@ -185,7 +213,6 @@ fn a_check_without_a_weight_forbids_serving_and_a_recovery_counts_at_once() {
     let config = made.working();
     assert_eq!(config.checks[0].effect, Effect::Require);
     assert_eq!(config.groups[0].recovery_delay, Some(std::time::Duration::ZERO));
-    made.assert_said("note", "gentler effect");
 }
 
 #[test]

@@ -25,6 +25,7 @@ mod secrets;
 mod sections;
 mod syntax;
 mod table;
+pub mod times;
 mod value;
 mod virtual_mac;
 mod walk;

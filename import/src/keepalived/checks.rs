@@ -64,10 +64,20 @@ pub(super) fn add(
         for (host, member) in group.on_nodes(hosts) {
             for track in &member.watched.tracks {
                 let Some(tracker) = &track.tracker else { continue };
+                if let Some(why) = track.ignored {
+                    let name = &track.id.1;
+                    let text = format!(
+                        "{name}: keepalived ignores this check, because {why}. It is left out"
+                    );
+                    notes.mistake(&track.at, text);
+                    continue;
+                }
+
                 let mut probe = tracker.probe.clone();
+                let usage = if tracker.weight == 0 { Use::Check } else { Use::WeightedCheck };
                 let found = match &probe.what {
                     Tracked::Script(command) => {
-                        scripts.inspect(command, Use::Check, &tracker.at, host, notes)
+                        scripts.inspect(command, usage, &tracker.at, host, notes)
                     }
                     Tracked::Interface(_) => Found::Nothing,
                 };
@@ -91,12 +101,6 @@ pub(super) fn add(
         let tables = uses.tables(&table, (hosts, groups.len()), &mut names);
         plan.tables.extend(tables.into_iter().map(|table| ("[[check]]", table)));
     }
-    if let Some((_, uses)) = all.iter().find(|((.., effect), _)| *effect == Effect::Require) {
-        let text = "`effect = \"require\"` keeps the meaning of a check without a weight: a host on which \
-                    it fails or times out does not serve, even if no other host can. vipd has a gentler \
-                    effect: without that line, the address stays if the check fails on every host";
-        notes.changed(&uses.at, text);
-    }
 }
 
 fn table(
@@ -112,10 +116,6 @@ fn table(
         Tracked::Script(command) => command.put_into_check(&mut table, machine),
     }
     let seconds = |seconds: u32| time(u64::from(seconds.min(3600)) * 1000);
-    if table.get("unit").is_some() {
-        let text = format!("{name}: vipd watches this unit itself, and notices its end at once");
-        notes.changed(at, text);
-    }
     if table.get("interface").is_none() {
         table.set("interval", seconds(probe.interval));
         table.set_some("fast-interval", (probe.fall > 1).then(|| seconds(probe.interval)));
@@ -132,7 +132,6 @@ fn table(
     match effect {
         Effect::Require => table.set("effect", "require"),
         Effect::Disqualify => {}
-        Effect::Warn => table.set("effect", "warn"),
         Effect::Score(weight) => {
             table.set("effect", "score");
             table.set("weight", weight);

@@ -95,11 +95,6 @@ impl Command {
         let names_a_file =
             arguments.iter().any(|a| a.contains('/') && !a.contains("://") && *a != "/dev/null");
         let built_in = match (self.program(), &plain[..]) {
-            ("systemctl", ["is-active" | "status", unit]) if !unit.contains('*') => {
-                let has_suffix =
-                    [".service", ".socket", ".target", ".mount"].iter().any(|s| unit.ends_with(s));
-                Some(("unit", format!("{unit}{}", if has_suffix { "" } else { ".service" })))
-            }
             ("curl", _) => http(&arguments).map(|url| ("http", url)),
             ("nc" | "ncat" | "netcat", _) => tcp(&arguments).map(|at| ("tcp", at)),
             ("bash", [text]) => redirection(text).map(|at| ("tcp", at)),

@@ -209,11 +209,6 @@ impl Instance {
                 }
                 ("auth_pass", password) => {
                     let mut password = text::encode(password);
-                    if password.len() > PASSWORD {
-                        let text =
-                            "keepalived uses only the first 8 bytes of auth_pass. So does vipd";
-                        context.notes.mistake(&setting.at, text);
-                    }
                     password.truncate(PASSWORD);
                     self.password =
                         context.valid(setting, Some(password).filter(|p| !p.is_empty()));

@@ -24,7 +24,6 @@ pub(super) enum Effect {
     Require,
     Disqualify,
     Score(u32),
-    Warn,
 }
 
 /// What a failure does with vipd; `None` if the check is left out.
@@ -36,20 +35,13 @@ pub(super) fn effect(
     notes: &mut Notes,
 ) -> Option<Effect> {
     let name = &track.id.1;
-    if let Some(why) = track.ignored {
-        let text = format!(
-            "{name}: keepalived ignores this check, because {why}. vipd only warns when it fails"
-        );
-        notes.mistake(&track.at, text);
-        return Some(Effect::Warn);
-    }
     let Some(weight) = track.weight().map(i32::abs) else {
         let text = "vipd has no `reverse`. Write a script that fails when this host must not serve";
         notes.left_out(&track.at, format!("{name}: {text}"));
         return None;
     };
     match found {
-        Found::NotStarted => return Some(Effect::Warn),
+        Found::NotStarted => return None,
         // A host whose keepalived had stopped did not serve, whatever the weight was.
         Found::Stops(_) | Found::Controls => return Some(Effect::Require),
         Found::Nothing if weight == 0 => return Some(Effect::Require),

@@ -18,6 +18,8 @@ use roxmltree::{Document, Node};
 
 use vipd_core::wire::text::BYTE_ORDER_MARK;
 
+use vipd_core::config::times::PATIENT_LEASE;
+
 use super::notes::{Notes, Place};
 use super::plan::{Content, Names, Plan, Table, quoted};
 use super::{ImportError, Request, Source, text};
@@ -97,6 +99,7 @@ fn convert(
     let is_symmetric =
         properties.take("symmetric-cluster", notes).is_none_or(|(_, v)| xml::is_true(v));
     let cluster = groups::Cluster { nodes: &names, is_symmetric, fences: devices.is_complete };
+    let has_lease = cluster.has_lease();
     let tables = groups::convert(&resources, &constraints, &cluster, &mut plan, notes);
     let Some((_, first)) = tables.first() else {
         return Err(
@@ -117,7 +120,7 @@ fn convert(
     plan.tables.extend(devices.settings.map(|settings| ("[fencing]", settings)));
     plan.tables.extend(tables);
     alerts::add(cib, section("alerts"), &mut plan, notes);
-    report_properties(&properties, notes);
+    report_properties(&properties, has_lease, notes);
     report_sections(cib, top, notes);
     rest::report(cib, top, notes);
     if names.len() == 2 && !devices.is_complete {
@@ -131,6 +134,7 @@ fn add_cluster(cib: &Cib<'_>, properties: &mut Values<'_>, plan: &mut Plan, note
     let name = properties.take("cluster-name", notes).map_or("lb", |(_, name)| name);
     cluster.set("name", Names::default().like(name));
     cluster.set("secret", plan.add_file("secret", Content::Key));
+    cluster.set("lease", PATIENT_LEASE);
     plan.tables.push(("[cluster]", cluster));
 }
 
@@ -171,13 +175,14 @@ fn add_addresses(nodes: &mut [Table], group: &Table, request: &Request) -> Resul
     }
 }
 
-fn report_properties(properties: &Values<'_>, notes: &mut Notes) {
+fn report_properties(properties: &Values<'_>, has_lease: bool, notes: &mut Notes) {
     for (name, at, value) in properties.iter() {
         let instead = match (name, value) {
             _ if NOT_NEEDED.split_whitespace().any(|known| known == name) => None,
             ("no-quorum-policy", "stop") | ("maintenance-mode" | "stop-all-resources", "false") => {
                 None
             }
+            ("no-quorum-policy", _) if !has_lease => None,
             ("no-quorum-policy", _) => Some(
                 "with a lease, a host without a majority serves nothing. The last host serves on after \
                  the others were shut down, or were lost long ago",

@@ -41,11 +41,11 @@ struct Times {
 }
 
 const PATIENT: Times = Times {
-    lease: "3s",
+    lease: config::times::PATIENT_LEASE,
     lease_comment: "\
 # The lease rides out a pause of 2 s, but clients wait about 3 s when the holder dies.
 # With \"220ms\" they wait 0.2 s, and a pause of the holder of that length cuts their connections.",
-    interval: "1s",
+    interval: config::times::PATIENT_INTERVAL,
     interval_comment: "\
 # This rides out a pause of 2 s, but clients wait about 3 s when the holder dies.
 # With \"100ms\" they wait 0.3 s, and a pause of the holder of that length cuts their connections.",

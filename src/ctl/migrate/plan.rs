@@ -12,7 +12,7 @@ use crate::cli::{CONFIG_FILE, Common};
 use crate::config::{self, Config, HookKind, Member, Probe};
 use crate::ctl::check::finding_text;
 use crate::ctl::failure::Failure;
-use crate::ctl::import::findings_text;
+use crate::ctl::import::{findings_text, unsafe_original};
 use crate::ctl::terminal::{json, print_text, stdout_color};
 use crate::daemon::rollout::preflight::{self, Preflight};
 use crate::import::{HostFile, Purpose};
@@ -79,7 +79,10 @@ impl Plan {
         let mut found = Preflight { config: Arc::new(config), member, purpose }.host();
         // The plan adds the scripts to root's list.
         found.retain(|one| one.name != preflight::programs::UNLISTED);
-        let found = found.into_iter().map(Finding::from);
+        let found = found
+            .into_iter()
+            .map(Finding::from)
+            .chain(self.own_files().filter_map(unsafe_original));
         found.filter(|finding| finding.verdict >= Verdict::Warning).collect()
     }
 

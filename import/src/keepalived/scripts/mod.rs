@@ -12,7 +12,7 @@ use crate::{Machine, text};
 use super::command::Command;
 use super::host::Host;
 use super::lines::{host_of, locate};
-use shell::{Control, find_control};
+use shell::{Control, find_control, find_control_ignoring_status};
 
 const SHELLS: [&str; 5] = ["sh", "bash", "dash", "ksh", "zsh"];
 /// Further programs that run a file which one of their arguments names.
@@ -25,7 +25,18 @@ const WELL_KNOWN: &str = "cat curl docker echo false grep killall logger nc ncat
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Use {
     Check,
+    /// A check whose failure only lowered the priority, so that it must not forbid serving now.
+    WeightedCheck,
     Hook,
+}
+
+impl Use {
+    fn find_control(self, script: &str) -> Control {
+        match self {
+            Self::Check | Self::Hook => find_control(script),
+            Self::WeightedCheck => find_control_ignoring_status(script),
+        }
+    }
 }
 
 /// What reading the scripts of a command has shown.
@@ -45,10 +56,10 @@ pub(super) struct Scripts<'a> {
     dir: &'a str,
     found: BTreeMap<(String, Command, Use), Found>,
     /// The file names of the edited copies, by the path of the original.
-    names: BTreeMap<String, String>,
+    names: BTreeMap<(String, Use), String>,
     free_names: Names,
-    /// The text of each copy, by its host and its file name.
-    copies: BTreeMap<(String, String), String>,
+    /// Each copy, by its host and its file name.
+    copies: BTreeMap<(String, String), HostFile>,
 }
 
 impl<'a> Scripts<'a> {
@@ -88,22 +99,25 @@ impl<'a> Scripts<'a> {
             if is_program && let Some(flaw) = first_line_flaw(&script) {
                 notes.mistake(at, not_started(&path, flaw, usage));
                 found = Found::NotStarted;
+                if usage != Use::Hook {
+                    break;
+                }
             }
-            let Control { lines, edited } = find_control(&script);
+            let Control { lines, edited } = usage.find_control(&script);
             if lines.is_empty() {
                 continue;
             }
             let may_copy =
-                usage == Use::Check && found == Found::Nothing && can_copy(command, &script);
+                usage != Use::Hook && found == Found::Nothing && can_copy(command, &script);
             let Some(edited) = edited.filter(|_| may_copy) else {
                 notes.left_out(at, controls_keepalived(&path, &lines, usage));
                 found = Found::Controls;
                 continue;
             };
-            let copy = self.add_copy(&path, host, edited);
+            let copy = self.add_copy(&path, usage, host, &edited);
             let argv = command.absolute(self.machine).into_iter();
             let argv = argv.map(|word| word.replace(&path, &copy)).collect();
-            notes.changed(at, stops_keepalived(&path, &lines, &format!("its copy {copy}")));
+            notes.changed(at, stops_keepalived(&path, &lines, &format!("its copy {copy}"), usage));
             found = Found::Stops(Command { argv, ..command.clone() });
         }
         self.found.insert(key, found.clone());
@@ -124,21 +138,28 @@ impl<'a> Scripts<'a> {
     }
 
     /// Returns the path of the copy, which is the same on all hosts.
-    fn add_copy(&mut self, original: &str, host: &Host, script: String) -> String {
-        let name = self.names.entry(original.to_owned()).or_insert_with(|| {
+    fn add_copy(&mut self, original: &str, usage: Use, host: &Host, script: &str) -> String {
+        let name = self.names.entry((original.to_owned(), usage)).or_insert_with(|| {
             self.free_names.like(original.rsplit('/').next().unwrap_or_default())
         });
-        self.copies.insert((host.name.clone(), name.clone()), script);
-        format!("{}/scripts/{name}", self.dir)
+        let target = format!("{}/scripts/{name}", self.dir);
+        let file = HostFile {
+            host: host.name.clone(),
+            purpose: Purpose::Script(target.clone()),
+            original: Some(original.to_owned()),
+            text: text::encode(script),
+        };
+        self.copies.insert((host.name.clone(), name.clone()), file);
+        target
     }
 
     pub(super) fn add_copies(self, plan: &mut Plan) {
-        for ((host, name), script) in self.copies {
+        for ((host, name), file) in self.copies {
             let target = format!("{}/scripts/{name}", self.dir);
-            let step = format!("On {host}, install the edited copy of {name}");
+            let step = format!(
+                "On {host}, make sure that only root can change {name}, and install its edited copy"
+            );
             let file_name = format!("script.{name}.{host}");
-            let purpose = Purpose::Script(target.clone());
-            let file = HostFile { host, purpose, text: text::encode(&script) };
             let path = plan.add_host_file(&file_name, file);
             let command = format!("install -D -m 700 {} {}", quoted(&path), quoted(&target));
             plan.add_step(step, &[&command]);
@@ -151,15 +172,15 @@ fn inspect_words(command: &Command, usage: Use, at: &Place, notes: &mut Notes) -
     let place = command.argv.iter().position(|word| word == "-c").map(|ix| ix + 1);
     let place = place.filter(|ix| SHELLS.contains(&command.program()) && *ix < command.argv.len());
     let script = place.map_or_else(|| command.argv.join(" "), |ix| command.argv[ix].clone());
-    let Control { lines, edited } = find_control(&script);
+    let Control { lines, edited } = usage.find_control(&script);
     if lines.is_empty() {
         return Found::Nothing;
     }
-    let (Some(ix), Some(edited), Use::Check) = (place, edited, usage) else {
+    let (Some(ix), Some(edited), Use::Check | Use::WeightedCheck) = (place, edited, usage) else {
         notes.left_out(at, controls_keepalived("the command", &lines, usage));
         return Found::Controls;
     };
-    notes.changed(at, stops_keepalived("the command", &lines, "a command"));
+    notes.changed(at, stops_keepalived("the command", &lines, "a command", usage));
     let mut command = command.clone();
     command.argv[ix] = edited;
     Found::Stops(command)
@@ -223,7 +244,9 @@ fn name_lines(lines: &[usize]) -> String {
 
 fn unread(path: &str, host: &str, why: &str, usage: Use) -> String {
     let missing = match usage {
-        Use::Check => "If it is missing there, keepalived ignored the check, but vipd does not. ",
+        Use::Check | Use::WeightedCheck => {
+            "If it is missing there, keepalived ignored the check, but vipd does not. "
+        }
         Use::Hook => "",
     };
     format!(
@@ -235,27 +258,31 @@ fn unread(path: &str, host: &str, why: &str, usage: Use) -> String {
 
 fn not_started(path: &str, flaw: &str, usage: Use) -> String {
     let effect = match usage {
-        Use::Check => {
-            "so keepalived 2.2.7 cannot run it, and its failure moved nothing. vipd only warns when \
-             it fails"
+        Use::Check | Use::WeightedCheck => {
+            "so keepalived 2.2.7 cannot run it, and its failure moved nothing. The check is left out"
         }
         Use::Hook => "so keepalived 2.2.7 cannot run it. vipd tries to, with /bin/sh",
     };
     format!("{path} {flaw}, {effect}. Correct the script, and import again")
 }
 
-fn stops_keepalived(name: &str, lines: &[usize], instead: &str) -> String {
+fn stops_keepalived(name: &str, lines: &[usize], instead: &str, usage: Use) -> String {
+    let other_failures = if usage == Use::WeightedCheck {
+        ". If the script fails in another line, its weight no longer moves the address"
+    } else {
+        ""
+    };
     format!(
-        "{name} stops keepalived in {}. vipd runs {instead}, which has `exit 1` there, and the \
-         original stays as it is. The host now gives up the address when the check has failed `fall` \
-         times for any reason, and takes part again as soon as it passes",
+        "{name} stops keepalived in {}. vipd runs {instead}, which fails there instead, and the \
+         original stays as it is. The host now gives up the address when the check has failed or \
+         timed out `fall` times, and takes part again as soon as it passes{other_failures}",
         name_lines(lines)
     )
 }
 
 fn controls_keepalived(name: &str, lines: &[usize], usage: Use) -> String {
     let instead = match usage {
-        Use::Check => "To give up the address, write `exit 1`",
+        Use::Check | Use::WeightedCheck => "To give up the address, write `exit 1`",
         Use::Hook => "To give up the address, write `vipctl standby --yes`",
     };
     format!(

@@ -19,11 +19,33 @@ const MAX_VARIABLES: usize = 16;
 pub(super) struct Control {
     /// The numbers of the lines that stop, start or test it.
     pub(super) lines: Vec<usize>,
-    /// The script with `exit 1` in place of those commands, if all of them only stop keepalived.
+    /// The script with an `exit` in place of those commands, if all of them only stop keepalived.
     pub(super) edited: Option<String>,
 }
 
 pub(super) fn find_control(script: &str) -> Control {
+    replace_stops(script, "exit 1")
+}
+
+/// The same, but the edited script fails only where it stopped keepalived, however else it ends.
+pub(super) fn find_control_ignoring_status(script: &str) -> Control {
+    const TRAP: &str = "trap '[ $? = 99 ] || exit 0' EXIT";
+    let Control { lines, edited } = replace_stops(script, "exit 99");
+
+    let mut code = script.lines().map(without_comment).flat_map(commands);
+    let defeats_trap = code.any(|command| {
+        let mut words = words(command).skip_while(|word| !["trap", "exec"].contains(word));
+        // `exec >FILE` only redirects.
+        words.nth(1).is_some_and(|next| !next.contains(['<', '>']))
+    });
+    let edited = edited.filter(|_| !defeats_trap).map(|text| match text.split_once('\n') {
+        Some((first, rest)) if first.starts_with("#!") => format!("{first}\n{TRAP}\n{rest}"),
+        _ => format!("{TRAP}; {text}"),
+    });
+    Control { lines, edited }
+}
+
+fn replace_stops(script: &str, replacement: &str) -> Control {
     let mut variables = BTreeMap::new();
     let mut control = Control { lines: Vec::new(), edited: Some(String::new()) };
     for (number, line) in (1..).zip(script.split_inclusive('\n')) {
@@ -37,7 +59,7 @@ pub(super) fn find_control(script: &str) -> Control {
                     control.edited = None;
                 }
                 edited += &line[copied..start + opening_length(command)];
-                edited += "exit 1";
+                edited += replacement;
                 copied = start + command.trim_end().len();
             }
             if variables.len() < MAX_VARIABLES {

@@ -5,6 +5,8 @@ mod parts;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use vipd_core::config::times::PATIENT_INTERVAL;
+
 use crate::notes::Notes;
 use crate::plan::{Names, Plan, Table, quoted};
 
@@ -22,6 +24,12 @@ pub(super) struct Cluster<'a> {
     /// Whether a resource may run on a node for which it has no score.
     pub(super) is_symmetric: bool,
     pub(super) fences: bool,
+}
+
+impl Cluster<'_> {
+    pub(super) fn has_lease(&self) -> bool {
+        self.fences || self.nodes.len() > 2
+    }
 }
 
 /// Resources that must be on one host.
@@ -73,6 +81,7 @@ pub(super) fn convert(
         let primitives = in_order(&members, &constraints.orders);
         builder.fill(&mut group, (&primitives, &needed), notes);
         group.set_some("safety", cluster.fences.then_some("lease+fence"));
+        group.set_some("interval", (!cluster.has_lease()).then_some(PATIENT_INTERVAL));
         let locations = constraints
             .locations
             .iter()
