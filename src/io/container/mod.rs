@@ -39,6 +39,10 @@ const LOOK: u8 = 200;
 /// With the step that has failed.
 pub fn enter(config: &Path, runtime_dir: &Path, dirs: &[&Path]) -> io::Result<Option<u8>> {
     let mut helpers = Vec::new();
+    if image::is_inside() {
+        // The engine cannot always set it: see conf/container/vipd.container.
+        nix::sys::prctl::set_no_new_privs()?;
+    }
     if image::is_inside() && geteuid().is_root() {
         if !wait_for_file(config)? {
             return Ok(Some(0));
