@@ -12,14 +12,14 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use crate::config::{self, Config};
+use crate::config::{self, Config, Effect};
 use crate::core::health::progress::Watched;
 use crate::core::health::runs::{CheckRun, CheckRuns, RunOutcome};
 use crate::core::model::event::Event;
 use crate::core::model::status::{CheckStatus, Status};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::io::check::{ProbeError, Prober};
-use crate::io::system::{clock, random};
+use crate::io::system::{clock, random, systemd_job};
 use crate::types::Instant;
 
 /// By how many percent of its interval a run may be early or late, so that the checks of all hosts
@@ -36,6 +36,9 @@ const GOLDEN: u32 = 0x9e37_79b9;
 /// by one.
 const SLOTS: u32 = 10;
 const LONGEST_SLOT: Duration = Duration::from_millis(100);
+
+/// How long a check waits for the boot to start its service. systemd waits two minutes for a network.
+const BOOT_LIMIT: Duration = Duration::from_secs(150);
 
 pub(crate) struct Checks {
     inbox: Inbox,
@@ -107,10 +110,17 @@ impl Checks {
     }
 
     fn start(&self, check: config::Check, config: &Config) -> Running {
-        let prober = Prober::in_file(&check, config);
+        let mut prober = Prober::in_file(&check, config);
         let shared = Arc::<Shared>::default();
-        let task =
-            tokio::spawn(run(check.clone(), prober, Arc::clone(&shared), self.inbox.clone()));
+        let awaits_boot = awaits_boot(&check, config);
+
+        let (same, results, inbox) = (check.clone(), Arc::clone(&shared), self.inbox.clone());
+        let task = tokio::spawn(async move {
+            if awaits_boot {
+                wait_for_boot(&same, &mut prober).await;
+            }
+            run(same, prober, results, inbox).await;
+        });
         Running { check, shared, task: task.abort_handle() }
     }
 
@@ -144,6 +154,25 @@ impl Running {
             status.passed = last.passed;
             status.found = last.found.into();
         }
+    }
+}
+
+/// Whether an early failure would call a hook with FAULT, which may stop the service for good. A proxy
+/// needs no wait, because vipd starts it itself.
+fn awaits_boot(check: &config::Check, config: &Config) -> bool {
+    let causes_fault = matches!(check.effect, Effect::Require | Effect::Disqualify);
+    let has_proxy = config.groups.iter().any(|group| group.proxy.is_some());
+    causes_fault && !has_proxy && !config.hooks.is_empty()
+}
+
+/// Waits until the check passes or the boot has ended. Until then, its groups do not start.
+async fn wait_for_boot(check: &config::Check, prober: &mut Prober) {
+    let end = clock::now() + BOOT_LIMIT;
+    while clock::now() < end
+        && systemd_job::is_booting().await
+        && prober.probe(check.timeout).await.is_err()
+    {
+        sleep(Duration::from_secs(1)).await;
     }
 }
 

@@ -1,5 +1,4 @@
-//! Asks systemd why it stops this process. Only a unit without `RestartKillSignal=` needs that: a
-//! copy of an old one, or that of the earlier release during a roll-back.
+//! Asks systemd what it is doing: whether it restarts this process, and whether it still boots.
 
 use std::time::Duration;
 
@@ -15,7 +14,8 @@ const SERVICE_VARIABLE: &str = "INVOCATION_ID";
 const RESTART: &str = "restart";
 
 /// Whether systemd will start this process again right after stopping it. False without systemd and
-/// if it does not answer in time.
+/// if it does not answer in time. Only a unit without `RestartKillSignal=` needs that: a copy of an old
+/// one, or that of the earlier release during a roll-back.
 pub async fn is_restart() -> bool {
     if std::env::var_os(SERVICE_VARIABLE).is_none() {
         return false;
@@ -36,6 +36,22 @@ pub async fn is_restart() -> bool {
             false
         }
     }
+}
+
+/// Whether the boot has not yet started all services. False without systemd, and if it does not answer.
+pub async fn is_booting() -> bool {
+    /// systemd is busy during a boot.
+    const BOOT_LIMIT: Duration = Duration::from_secs(3);
+    if std::env::var_os(SERVICE_VARIABLE).is_none() {
+        return false;
+    }
+
+    let ask = async {
+        let connection = zbus::Connection::system().await?;
+        let manager = ManagerProxy::builder(&connection).cache_properties(CacheProperties::No);
+        manager.build().await?.system_state().await
+    };
+    matches!(tokio::time::timeout(BOOT_LIMIT, ask).await, Ok(Ok(state)) if state == "starting")
 }
 
 /// The pending job of this process's unit, if any.
@@ -70,6 +86,9 @@ async fn pending_job() -> zbus::Result<Option<String>> {
 trait Manager {
     #[zbus(name = "GetUnitByPID")]
     fn get_unit_by_pid(&self, pid: u32) -> zbus::Result<OwnedObjectPath>;
+
+    #[zbus(property)]
+    fn system_state(&self) -> zbus::Result<String>;
 }
 
 #[zbus::proxy(
