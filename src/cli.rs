@@ -423,7 +423,7 @@ pub enum Command {
     /// Add, remove or replace a host
     #[command(subcommand)]
     Node(tools::NodeCommand),
-    /// Add this host to a cluster, with a token of `vipctl node add`
+    /// Add this host to a cluster, with a token of `init --start` or `node add`
     ///
     /// Asks for the token, or reads it from standard input. Fetches the configuration and the keys
     /// from the host that made the token, over an encrypted connection, and starts vipd. Then all
@@ -493,6 +493,12 @@ pub struct InitArgs {
     /// The address that clients connect to
     #[arg(long, value_name = "ADDRESS", value_parser = virtual_address)]
     pub address: Option<IpAddr>,
+    /// Start vipd, and print a token with which each other host runs `vipctl join`
+    #[arg(long, conflicts_with = "dir")]
+    pub start: bool,
+    /// A host that only votes, written like the other hosts
+    #[arg(long, value_name = "HOST")]
+    pub witness: Option<String>,
     /// Name for the group of this address
     #[arg(long, value_name = "NAME", default_value = "lb")]
     pub group: String,

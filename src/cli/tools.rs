@@ -32,7 +32,8 @@ pub enum NodeCommand {
     /// Make a token with which a new host joins the cluster
     ///
     /// Prints what to do on the new host. The token works once, and for 10 minutes. The other hosts
-    /// load the configuration with the new host when vipd runs there.
+    /// load the configuration with the new host when vipd runs there. For a node or a witness that
+    /// the file already names, it only makes a new token.
     Add {
         /// The host name of the new host
         name: String,
@@ -97,8 +98,8 @@ pub struct ImportArgs {
 #[derive(Clone, Debug, Args)]
 #[command(group = clap::ArgGroup::new("task").args(["hosts", "finish", "undo", "send", "receive"]))]
 pub struct MigrateArgs {
-    /// On the first host: all other hosts. HOST is asked by ssh, as root. HOST=FILE names a copy of its
-    /// keepalived.conf, or of its /etc/keepalived
+    /// On the first host: all other hosts. HOST is asked by ssh as root, and USER@HOST with sudo. HOST=FILE
+    /// names a copy of its keepalived.conf, or of its /etc/keepalived
     #[arg(value_name = "HOST")]
     pub hosts: Vec<String>,
     /// Address of a host, if its file does not contain it and its name does not resolve
@@ -116,7 +117,7 @@ pub struct MigrateArgs {
     /// Only show what would happen
     #[arg(long, conflicts_with = "yes")]
     pub dry_run: bool,
-    /// Go on although settings are not converted, a peer is not named, or a check fails on the holder
+    /// Go on although settings are not converted, a peer is not named, a check fails, or a port is lost
     #[arg(long)]
     pub force: bool,
     /// Print keepalived's files for the first host, which runs this by ssh

@@ -1,5 +1,6 @@
 //! `vipctl check`: finds mistakes in a configuration, and in the files that it names.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -9,7 +10,7 @@ use crate::cli::{self, CheckArgs, Common, DoctorArgs, STATE_DIR, exit};
 use crate::config::{self, Diagnostic, Member, Severity};
 use crate::daemon::rollout::address_in_use::strangers;
 use crate::daemon::rollout::preflight::{Preflight, Purpose, unknown_host};
-use crate::daemon::setup::instance;
+use crate::daemon::setup::{instance, renamed};
 use crate::io::fence::times::Times;
 use crate::io::net::vrf;
 use crate::io::system::file::{STATE, read_text};
@@ -109,7 +110,16 @@ fn pointed(found: &Diagnostic, name: &str, text: &str) -> Finding {
 fn this_host(config: &config::Config, node: Option<&str>) -> String {
     let named = config.voters().find(|voter| Some(voter.name) == node);
     let here = named.filter(|voter| voter.addresses().any(vrf::is_own));
-    here.map_or_else(|| cli::host_name().unwrap_or_default(), |voter| voter.name.to_owned())
+    here.map_or_else(
+        || own_name(config, STATE_DIR.as_ref()).unwrap_or_default(),
+        |voter| voter.name.to_owned(),
+    )
+}
+
+/// The name of this host, or its former one if vipd would go on with that.
+fn own_name(config: &config::Config, state_dir: &Path) -> Result<String, Failure> {
+    let host = cli::host_name().map_err(|e| Failure::Other(e.to_string()))?;
+    Ok(renamed::former_node(config, &host, state_dir).map_or(host, |node| node.name.clone()))
 }
 
 /// Compares the file with this host, which need not be in it. This gives up root's rights.
@@ -194,7 +204,7 @@ pub(super) async fn examine(common: &Common, args: &DoctorArgs) -> Result<u8, Fa
     };
     let host = match &args.node {
         Some(node) => node.clone(),
-        None => cli::host_name().map_err(|e| Failure::Other(e.to_string()))?,
+        None => own_name(&config, &args.state_dir)?,
     };
     let whole = Arc::new(config);
     let config = Arc::new(whole.on_host(&host));
@@ -213,12 +223,13 @@ pub(super) async fn examine(common: &Common, args: &DoctorArgs) -> Result<u8, Fa
     let is_running = status.is_some();
     let tests = Preflight { config: whole, member, purpose: Purpose::Doctor { is_running } };
     earlier.extend(tests.host());
+    let denial = doctor::confinement::last_denial().await;
     let rights = take_rights()?;
     earlier.extend(tests.files(rights));
     earlier.extend(tests.services().await);
     earlier.extend(strangers(&config, is_running).await);
     let mut attempts = 1..DOCTOR_ATTEMPTS;
-    let report = loop {
+    let mut report = loop {
         let here = HostInfo {
             member,
             name: &host,
@@ -239,6 +250,11 @@ pub(super) async fn examine(common: &Common, args: &DoctorArgs) -> Result<u8, Fa
             None => break report,
         }
     };
+    // Policies also deny harmless things, so a denial matters only beside a fault.
+    let has_fault =
+        report.host.iter().any(|result| matches!(result.verdict, Verdict::Warning | Verdict::Bad));
+    report.host.extend(denial.filter(|_| has_fault));
+
     let text = if common.json {
         json(&Findings::new(report.findings(), Timestamp::now()))
     } else {

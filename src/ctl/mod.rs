@@ -11,6 +11,7 @@ mod explain;
 mod failure;
 mod fence;
 mod files;
+mod firewall;
 mod graceful;
 mod hook;
 mod import;
@@ -20,6 +21,8 @@ mod mail;
 mod migrate;
 mod moving;
 mod node;
+mod peers;
+mod program;
 mod replay;
 mod report;
 mod shutdown;
@@ -48,6 +51,13 @@ use terminal::{print, print_error};
 
 /// With this drop-in, `vipctl migrate` makes keepalived do only LVS.
 const LVS_DROP_IN: &str = "/etc/systemd/system/keepalived.service.d/vipd-lvs.conf";
+/// Without LVS, this one keeps keepalived from starting beside vipd.
+const BLOCK_DROP_IN: &str = "/etc/systemd/system/keepalived.service.d/vipd-block.conf";
+
+/// Whether a migration has made sure that keepalived does no VRRP on this host.
+fn is_keepalived_restrained() -> bool {
+    Path::new(LVS_DROP_IN).exists() || Path::new(BLOCK_DROP_IN).exists()
+}
 
 /// The interval of attempts while vipd does not answer.
 const RETRY: Duration = Duration::from_secs(1);

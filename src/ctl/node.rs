@@ -4,7 +4,6 @@ use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Component, Path, PathBuf};
-use std::process::Command as Program;
 use std::time::Duration;
 
 use crate::api::client::Client;
@@ -17,6 +16,7 @@ use crate::config::edit::Edit;
 use crate::core::rollout::file;
 use crate::core::rollout::report::{ApplyReport, FileState};
 use crate::daemon::rollout::joining::{Joining, Token, Welcome};
+use crate::daemon::rollout::preflight::{Preflight, Purpose, Verdict};
 use crate::io::container;
 use crate::io::net::vrf;
 use crate::io::process::root::list::OWN_FILE;
@@ -25,12 +25,13 @@ use crate::io::state::secret::{self, SecretError};
 use crate::io::system::rights::DAEMON;
 use crate::io::system::{clock, image};
 
+use super::check::finding_text;
 use super::decisions::operator;
 use super::failure::{Failure, cannot, cannot_write};
-use super::file;
 use super::files::apply_text;
 use super::keygen::give_to_daemon;
 use super::terminal::{json, print, print_text};
+use super::{file, firewall, program};
 use jiff::Timestamp;
 use nix::unistd::Group;
 
@@ -63,8 +64,9 @@ pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, F
         let costs = costs.collect::<Vec<_>>().concat();
         let prepare =
             if image::is_inside() { "start the container" } else { "install the package vipd" };
+        let rules = rules_after(&edit).await.unwrap_or_default();
         format!(
-            "On {}, {prepare}. Then run `vipctl join` there as root, within 10 \
+            "{rules}On {}, {prepare}. Then run `vipctl join` there as root, within 10 \
              minutes. It asks for this token:\n\n  {}\n\nIt fetches the configuration and the \
              keys, starts vipd, and adds the host to the cluster. The token works once.\n{costs}",
             invitation.name, invitation.token
@@ -73,10 +75,17 @@ pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, F
     print(text.as_bytes()).map(|()| exit::OK)
 }
 
+/// What the firewall of this host needs once the new host has joined.
+async fn rules_after(edit: &Edit) -> Option<String> {
+    let text = file(CONFIG_FILE.as_ref()).ok()?.1;
+    let (config, _) = config::parse(&edit.apply(&text).unwrap_or(text)).ok()?;
+    Some(firewall::advice(&config, &host_name().ok()?).await)
+}
+
 /// Asks for the token. It is no argument, because every user can see those.
 fn ask_token() -> Result<Token, Failure> {
     if io::stdin().is_terminal() {
-        print(b"The token that `vipctl node add` printed: ")?;
+        print(b"The token for this host: ")?;
         io::stdout().flush().map_err(Failure::Output)?;
     }
     let mut answer = String::new();
@@ -110,43 +119,85 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
     }
     let hold = image::is_inside().then(|| container::hold_start(CONFIG_FILE.as_ref())).transpose();
     let hold = hold.map_err(|e| cannot("lock /etc/vipd", &e))?;
-    let begun = Joining::begin(&token).await.map_err(|e| {
-        Failure::Other(format!(
-            "{} does not let this host join: {e}\nA token works once, and for 10 minutes. Ask for \
-             another one with `vipctl node add`, and see that TCP port {} is open there",
-            token.host,
-            token.host.port()
-        ))
-    })?;
-    let (joining, welcome, secrets) = begun;
+    let (joining, welcome, secrets) =
+        Joining::begin(&token).await.map_err(|error| not_admitted(&token, &error))?;
     let config = check_address(&welcome.file, &token.name)?;
-    if !super::mail::allow(&config.on_host(&token.name), yes)? {
+    let is_witness = config.validate_witness(&token.name).is_ok();
+    if !is_witness && !super::mail::allow(&config.on_host(&token.name), yes)? {
         return Err(other(
             "this host cannot join without that line, so nothing was stored. Ask for another token. \
              Then add the line first, or run `vipctl join --yes`",
         ));
     }
+    check_host(&config, &token.name)?;
     store(&welcome, &secrets)?;
-    let report =
-        start_and_finish(joining, &welcome, &token.name, start_daemon(common, hold)).await?;
+    if !common.json {
+        print(firewall::advice(&config, &token.name).await.as_bytes())?;
+    }
+
+    let daemon = async {
+        drop(hold);
+        start_daemon(common, if is_witness { "vipd-witness" } else { "vipd" }).await
+    };
+    let report = start_and_finish(joining, &welcome, &token.name, daemon).await?;
     let failed = report.has_failed();
     if common.json {
         print(json(&Apply::new(report, Timestamp::now())).as_bytes())?;
     } else {
         print_text(common, &view::taken(&report, &super::terminal::view(common, true)))?;
+        print_text(common, &super::init::last_steps(&config, &token.name))?;
     }
     Ok(if failed { exit::FAILED } else { exit::OK })
 }
 
-/// Has systemd start vipd, or the container that waits for `hold`. Returns whether it runs.
-async fn start_daemon(common: &Common, hold: Option<fs::File>) -> bool {
-    const LIMIT: Duration = Duration::from_secs(30);
-    const LOOK: Duration = Duration::from_millis(100);
-    let Some(hold) = hold else {
-        let started = Program::new("systemctl").args(["enable", "--now", "vipd"]).status();
-        return started.is_ok_and(|status| status.success());
+/// Says why the host that made the token has sent nothing.
+fn not_admitted(token: &Token, error: &io::Error) -> Failure {
+    use io::ErrorKind::{
+        ConnectionRefused, HostUnreachable, NetworkUnreachable, PermissionDenied, TimedOut,
     };
-    drop(hold);
+    let (host, port) = (token.host.ip(), token.host.port());
+    let renew = format!("For a new token, run `vipctl node add {} ADDRESS` there", token.name);
+
+    let text = if [TimedOut, HostUnreachable, NetworkUnreachable, ConnectionRefused]
+        .contains(&error.kind())
+    {
+        format!(
+            "cannot connect to TCP port {port} of {host}: {error}. Check that vipd runs there, and that \
+             its firewall has the rules that were printed with the token. Then try the same token again"
+        )
+    } else if error.kind() == PermissionDenied {
+        format!(
+            "{host} does not know this token: it is mistyped, or vipd has restarted there. {renew}"
+        )
+    } else {
+        format!("{host} does not let this host join: {error}. {renew}")
+    };
+    Failure::Other(format!("{text}\nNothing was changed on this host"))
+}
+
+/// Refuses a file with which vipd could not work here, before anything is stored.
+fn check_host(config: &config::Config, name: &str) -> Result<(), Failure> {
+    let (member, purpose) = (config.find(name).ok(), Purpose::Doctor { is_running: false });
+    let found = Preflight { config: config.clone().into(), member, purpose }.host();
+    let errors = found.into_iter().filter(|one| one.verdict == Verdict::Bad);
+    let errors: String = errors.map(|one| finding_text(&one.into(), false)).collect();
+    if errors.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Other(format!(
+        "the cluster's file would not work on this host:\n{errors}Nothing was stored. Repair that, and \
+         ask for another token with `vipctl node add`"
+    )))
+}
+
+/// Has systemd enable and start a unit of vipd; a container does that itself. Returns whether it runs.
+pub(super) async fn start_daemon(common: &Common, unit: &str) -> bool {
+    const LIMIT: Duration = Duration::from_mins(1);
+    const LOOK: Duration = Duration::from_millis(100);
+    if !image::is_inside() {
+        return program::run(&["systemctl", "enable", "--now", unit], LIMIT).await.is_ok();
+    }
+
     let end = clock::now() + LIMIT;
     while clock::now() < end {
         if Client::new(common.socket()).status().await.is_ok() {
@@ -173,7 +224,7 @@ async fn start_and_finish(
     };
     if !welcome.starts_last {
         start(
-            "The other hosts do not know this one yet. Repair it, remove /etc/vipd/vipd.toml, \
+            "Repair it, remove /etc/vipd/vipd.toml, \
                and join with another token",
         )
         .await?;
@@ -203,11 +254,13 @@ fn check_address(file: &str, name: &str) -> Result<config::Config, Failure> {
                 .to_owned(),
         )
     })?;
-    let own = parsed.0.nodes.iter().find(|node| node.name == name).map(|node| node.address);
+    let own =
+        parsed.0.voters().find(|host| host.name == name).and_then(|host| host.addresses().next());
     match own.filter(|ip| !vrf::is_own(*ip)) {
         Some(ip) => Err(Failure::Other(format!(
-            "this host does not have {ip}, the address that was given to `vipctl node`. Ask for \
-             another token with the right address"
+            "this host does not have {ip}, the address that was given for it. Nothing was stored. \
+             Ask for another token with the right address; if the file already names this host, use \
+             `vipctl node replace {name} {name} ADDRESS`"
         ))),
         None => Ok(parsed.0),
     }
@@ -259,9 +312,18 @@ pub(super) fn is_public(text: &str) -> bool {
     config::without_secrets(&text) == text
 }
 
+/// Makes the directories above a file. Everybody may enter them, whatever the umask is.
+pub(super) fn make_directory(file: &Path) -> io::Result<()> {
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
+    let Some(dir) = file.parent().filter(is_missing) else { return Ok(()) };
+    make_directory(dir)?;
+    fs::create_dir_all(dir)?;
+    fs::set_permissions(dir, fs::Permissions::from_mode(0o755))
+}
+
 /// Everybody may read the configuration, unless it has a secret.
 pub(super) fn store_config(path: &Path, text: &str) -> io::Result<()> {
-    fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
+    make_directory(path)?;
     durable::replace(path, 0o600, text.as_bytes())?;
     if !is_public(text) {
         let group = Group::from_name(DAEMON)?.map(|group| group.gid.as_raw());
@@ -275,9 +337,7 @@ pub(super) fn store_config(path: &Path, text: &str) -> io::Result<()> {
 
 /// Writes a file that only vipd can read. An existing file with the same content stays.
 fn store_secret(path: &Path, content: &[u8]) -> Result<(), Failure> {
-    if let Some(dir) = path.parent() {
-        fs::create_dir_all(dir).map_err(|e| cannot_write(dir, &e))?;
-    }
+    make_directory(path).map_err(|e| cannot_write(path, &e))?;
     match secret::create_private(path, content) {
         Err(SecretError::Exists { .. }) if fs::read(path).is_ok_and(|old| old == content) => {}
         Err(SecretError::Exists { .. }) => {

@@ -128,9 +128,10 @@ fn run_with_threads(args: &cli::Vipd) -> ExitCode {
         return run_witness(args, started);
     }
     let load = || {
-        let options = Options {
+        let mut options = Options {
             config: args.config.first().cloned().unwrap_or_default(),
             node: node_name(args)?,
+            new_host_name: None,
             runtime_dir: args.runtime_dir.clone(),
             socket: args.socket(),
             state_dir: args.state_dir.clone(),
@@ -138,7 +139,12 @@ fn run_with_threads(args: &cli::Vipd) -> ExitCode {
             gate_dir: args.gate_dir.clone(),
             record: args.record.clone(),
         };
-        load(&options).map(|loaded| (options, loaded))
+        let mut loaded = load(&options);
+        if matches!(loaded, Err(LoadError::NotANode { .. })) && args.node.is_none() {
+            setup::renamed::resume(&mut options)?;
+            loaded = load(&options);
+        }
+        loaded.map(|loaded| (options, loaded))
     };
     match read(args, started, load, |error| error.is_temporary(args.node.is_some())) {
         Ok(((options, loaded), started)) => {

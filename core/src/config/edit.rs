@@ -45,6 +45,13 @@ impl Edit {
         }
     }
 
+    /// Whether it adds a node or a witness that the file already has in just this way.
+    pub fn is_listed_in(&self, config: &super::Config) -> bool {
+        let Self::Add { name, address, keys } = self else { return false };
+        let host = config.voters().find(|host| host.name == name);
+        keys.is_empty() && host.is_some_and(|host| host.addresses().any(|ip| ip == *address))
+    }
+
     /// Changes a valid file. The result may have mistakes, such as two nodes with one address.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use super::{Group, HostState, State, Summary, refuses_clients};
 pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
     let name = group.title();
     let Some(holder) = &group.holder else {
-        return without_holder(&name, summary);
+        return without_holder(&name, group, summary);
     };
 
     if let Some(second) = &group.second_holder {
@@ -60,7 +60,7 @@ pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
     }
 }
 
-fn without_holder(name: &str, summary: &Summary) -> String {
+fn without_holder(name: &str, group: &Group, summary: &Summary) -> String {
     let node = &summary.node;
     let verdict = if summary.is_cut_off() {
         let unheard = summary.unheard().collect::<Vec<_>>().join(" and ");
@@ -74,6 +74,11 @@ fn without_holder(name: &str, summary: &Summary) -> String {
             format!(
                 "{verdict}. {0} is in standby: to let it serve, run `vipctl resume {0}`",
                 host.name
+            )
+        }
+        None if group.follows_database && !summary.is_cut_off() => {
+            format!(
+                "{verdict}. It follows the database: check that a host has the role that its check asks for"
             )
         }
         None => verdict,

@@ -1,4 +1,4 @@
-//! `vipctl migrate` with the package, on hosts with systemd, ssh and keepalived, while a client watches.
+//! `vipctl migrate` with the package, on unfriendly hosts with keepalived, while a client watches.
 
 #![allow(clippy::print_stdout, reason = "prints what an operator would see")]
 
@@ -12,7 +12,7 @@ use netns_tests::{
     Host, Lab, Result, ServiceMonitor, Stamp, Watch, http, side_by_side, wait_until,
 };
 
-use super::quick_start::web_root;
+use super::unfriendly;
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 34, 85);
 const ECHO: u16 = 7;
@@ -41,7 +41,7 @@ struct Scene {
 
 impl Scene {
     fn boot(label: &str, count: usize, proxy: Proxy) -> Result<Self> {
-        let (rootfs, lab, watch) = (web_root(), Lab::new(label)?, Watch::new());
+        let (rootfs, lab, watch) = (unfriendly::root(), Lab::new(label)?, Watch::new());
         let package = guide::package(lab.dir());
         let mut hosts = Vec::new();
         for n in 1..=count {
@@ -51,10 +51,8 @@ impl Scene {
             hosts.push(host);
         }
         let machines = side_by_side(hosts.iter().zip([150, 140, 130]), |(host, priority)| {
-            let netns = format!("/run/netns/{}", host.namespace());
-            let machine = Machine::boot_from(&rootfs, host.name(), Some(&netns)).expect("a host");
-            let copy = format!("/root/{}", package.file_name().unwrap_or_default().display());
-            machine.copy_in(&package, &copy, 0o644).expect("a copy of the package");
+            let machine = unfriendly::boot(&rootfs, host, &package);
+            machine.sh("ufw allow to 224.0.0.18; ufw allow 8112");
             add_proxy(&machine, proxy);
             add_keepalived(&machine, priority, proxy);
             machine
@@ -78,9 +76,9 @@ impl Scene {
         let (machine, from) = (&self.machines[n], Stamp::now());
         // The test has no terminal for the answer.
         let line = line.replace("vipctl migrate", "vipctl migrate --yes");
-        let printed = machine.sh(&format!("export HOME=/root; cd; {line} 2>&1"));
+        let printed = unfriendly::type_line(machine, &format!("sudo sh -ec '{line}'"));
         let gap = self.monitor.report(from).longest_outage();
-        println!("{}# {line}\n{printed}\n(longest gap: {gap:.2?})", machine.name());
+        println!("(longest gap: {gap:.2?})");
         printed
     }
 
@@ -89,7 +87,7 @@ impl Scene {
         let guide = blocks(&document("docs/guides/migrate.md"), "## Moving from keepalived");
         let mut line = block(&guide, info).trim_start_matches("# ").trim_end().to_owned();
         if self.machines.len() == 2 {
-            line = line.replace("hap1 hap2", "hap1");
+            line = line.replace(" admin@hap2", "");
         }
         self.type_line(n, &line)
     }
@@ -134,13 +132,12 @@ fn add_proxy(machine: &Machine, proxy: Proxy) {
     machine.sh(
         "printf '192.168.34.132 hap1\n192.168.34.133 hap2\n192.168.34.134 hap3\n' >>/etc/hosts",
     );
-    machine.sh(&match proxy {
-        Proxy::Nginx => format!("printf {name} >/var/www/html/index.html"),
-        Proxy::Haproxy => format!(
+    if proxy == Proxy::Haproxy {
+        machine.sh(&format!(
             "printf 'frontend front\\n bind :80\\n http-request return status 200 hdr x-proxy {name}\\n' \
              >>/etc/haproxy/haproxy.cfg; systemctl disable --now nginx; systemctl enable --now haproxy"
-        ),
-    });
+        ));
+    }
 }
 
 /// Installs the keepalived package of this machine, with a usual configuration.
@@ -156,7 +153,7 @@ fn add_keepalived(machine: &Machine, priority: u8, proxy: Proxy) {
         Proxy::Nginx => ("script /usr/local/bin/watch-nginx\nweight 2", "nopreempt"),
         Proxy::Haproxy => ("script \"/usr/bin/pgrep -x haproxy\"", ""),
     };
-    let main = "global_defs {\nnotify_fifo /run/states\nnotify_fifo_script /etc/keepalived/reader\n}\n\
+    let main = "global_defs {\nnotify_fifo /tmp/states nobody\nnotify_fifo_script /etc/keepalived/reader\n}\n\
                 include /etc/keepalived/*.part\n";
     let part = format!(
         "vrrp_script proxy {{\n{check}\ninterval 2\n}}\n\
@@ -204,6 +201,9 @@ fn a_pair_with_nginx_and_a_script_that_stops_keepalived() -> Result {
         assert_eq!(scene.programs(n), ["vipd", "vipd"]);
         machine.wait_until("vipctl status");
     }
+    // As the next run of a configuration manager does.
+    scene.machines[0].sh("systemctl enable --now keepalived");
+    assert_eq!(scene.programs(0)[1], "vipd");
     scene.machines[1].wait_until("tail -1 /root/lines | grep -qx 'INSTANCE \"web\" MASTER 142'");
 
     scene.machines[1].sh("systemctl stop nginx");
@@ -212,7 +212,7 @@ fn a_pair_with_nginx_and_a_script_that_stops_keepalived() -> Result {
     for n in [1, 0] {
         scene.type_block(n, "console undo");
         assert_eq!(scene.programs(n), ["keepalived", "keepalived"]);
-        scene.machines[n].wait_until("[ $(pgrep -cf '^cat /run/states') = 1 ]");
+        scene.machines[n].wait_until("[ $(pgrep -cf '^cat /tmp/states') = 1 ]");
     }
     scene.wait_served_by("hap2")?;
     assert_eq!(scene.keepalived_files(), files);
@@ -251,8 +251,66 @@ fn three_hosts_with_haproxy_get_the_lease_and_go_back() -> Result {
 }
 
 #[test]
+fn what_would_harm_clients_or_root_is_refused_and_a_boot_is_no_fault() -> Result {
+    let mut scene = Scene::boot("refused", 2, Proxy::Nginx)?;
+    let [holder, backup] = &*scene.machines else { panic!("two hosts") };
+    let refused = |cause: &str| {
+        assert!(scene.type_line(1, "! vipctl migrate admin@hap1").contains(cause), "{cause}");
+        assert_eq!(scene.programs(1), ["keepalived", "keepalived"]);
+    };
+
+    for (unit, lines, cause) in [
+        ("nginx", "[Unit]\nRequires=keepalived.service", "the migration would stop it"),
+        ("keepalived", "[Unit]\nBindsTo=nginx.service", "when nginx.service stops"),
+    ] {
+        let path = format!("/etc/systemd/system/{unit}.service.d/tie.conf");
+        backup.write(&path, lines.as_bytes(), 0o644).expect("a file");
+        backup.sh("systemctl daemon-reload");
+        refused(cause);
+        backup.sh(&format!("rm {path}; systemctl daemon-reload"));
+    }
+    backup.sh("chown admin /usr/local/bin/watch-nginx");
+    refused("a copy of this script as root");
+    backup.sh("chown root /usr/local/bin/watch-nginx");
+    holder.sh("hostname hap2");
+    refused("calls itself hap2");
+    holder.sh("hostname hap1; ufw delete allow 8112");
+    assert_eq!(backup.sh("stat -c %a /run/vipd-migrate.lock"), "600");
+    assert!(scene.type_block(1, "console first").contains("8112 of hap1 cannot be reached"));
+
+    scene.machines[1].begin_reboot().and_then(|()| scene.machines[1].power_on()).expect("a reboot");
+    scene.machines[1].wait_until("tail -1 /root/calls | grep -q BACKUP");
+    assert!(!scene.calls()[1].contains("FAULT"), "{:?}", scene.calls());
+
+    scene.machines[1].sh("dpkg --remove vipd; systemctl start keepalived");
+    assert_eq!(scene.programs(1)[1], "keepalived");
+    scene.assert_one_holder();
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes long with the others: make test-slow"]
+fn keepalived_comes_back_if_a_port_is_lost() -> Result {
+    let scene = Scene::boot("port", 2, Proxy::Haproxy)?;
+    for machine in &scene.machines {
+        machine.sh("ufw allow 81; systemd-run --unit=extra python3 -m http.server -d /var/www 81");
+        machine.wait_until("ss -ltn | grep -q ':81 '");
+    }
+    let hidden_tie = b"[Service]\nExecStopPost=systemctl --no-block stop extra\n";
+    scene.machines[1]
+        .write("/etc/systemd/system/keepalived.service.d/tie.conf", hidden_tie, 0o644)
+        .expect("a file");
+
+    let printed = scene.type_line(1, "systemctl daemon-reload; ! vipctl migrate admin@hap1");
+    assert!(printed.contains("no longer listens on port 81"));
+    assert_eq!(scene.programs(1), ["keepalived", "keepalived"]);
+    Ok(())
+}
+
+#[test]
 fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
     let scene = Scene::boot("broken", 2, Proxy::Haproxy)?;
+    scene.machines.iter().for_each(unfriendly::allow_root_ssh);
     let holder = &scene.machines[0];
     holder.sh("scp -rq hap2:/etc/keepalived /root/hap2");
     let migrate = "vipctl migrate hap2=/root/hap2";
@@ -298,6 +356,7 @@ fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
 #[ignore = "takes long with the others: make test-slow"]
 fn keepalived_comes_back_if_vipd_fails_while_it_stops() -> Result {
     let scene = Scene::boot("failing", 2, Proxy::Haproxy)?;
+    scene.machines.iter().for_each(unfriendly::allow_root_ssh);
     scene.type_line(1, "vipctl migrate hap1");
     let drop_in = "/etc/systemd/system/vipd.service.d/failing.conf";
     let failing = b"[Service]\nExecStopPost=/bin/sh -c 'sleep 1; exit 1'\n";
@@ -312,6 +371,7 @@ fn keepalived_comes_back_if_vipd_fails_while_it_stops() -> Result {
 #[ignore = "takes long with the others: make test-slow"]
 fn a_host_with_the_record_of_an_earlier_migration_goes_back() -> Result {
     let scene = Scene::boot("stale", 2, Proxy::Haproxy)?;
+    scene.machines.iter().for_each(unfriendly::allow_root_ssh);
     scene.type_line(1, "vipctl migrate hap1 && vipctl migrate --undo && rm /etc/vipd/migration");
     scene.type_line(1, "scp -rq hap1:/etc/keepalived hap1 && vipctl migrate hap1=hap1");
     assert!(scene.type_line(0, "! vipctl migrate").contains("part of another migration"));
@@ -331,6 +391,7 @@ fn a_migration_that_is_killed_at_any_step_can_be_repeated_or_undone() -> Result 
         [ after-$2 != \"$KILL\" ] || kill -9 $PPID\n\
         exit $status\n";
     let scene = Scene::boot("killed", 2, Proxy::Haproxy)?;
+    scene.machines.iter().for_each(unfriendly::allow_root_ssh);
     scene.machines[1].write("/root/bin/systemctl", SYSTEMCTL.as_bytes(), 0o755).expect("a file");
     let kill = |when: &str, command: &str| {
         scene.type_line(1, &format!("! KILL={when} PATH=/root/bin:$PATH vipctl migrate {command}"));

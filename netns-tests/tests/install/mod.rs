@@ -12,4 +12,5 @@ mod quick_start;
 mod reboots;
 mod stack;
 mod stored;
+mod unfriendly;
 mod upgrade;

@@ -1,5 +1,4 @@
-//! The README's quick start and the Ansible playbook, run as written on two new hosts with systemd,
-//! nginx and ssh.
+//! The README's quick start and the Ansible playbook, run as written on new, unfriendly hosts.
 
 #![allow(clippy::print_stdout, reason = "prints what a reader of the page would see")]
 
@@ -7,44 +6,32 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use netns_tests::guide::{self, block, blocks, document};
-use netns_tests::nspawn::{Host as Machine, Rootfs, TRUST_SSH};
-use netns_tests::{Host, Lab, Result, Watch, http, wait_until};
+use netns_tests::nspawn::Host as Machine;
+use netns_tests::{Host, Lab, Result, Watch, http, side_by_side, wait_until};
+
+use super::unfriendly::{self, open_firewall, type_line};
 
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 34, 85));
-const PACKAGES: &str = "nginx openssh-server openssl python3-apt ansible-core";
-/// Leaves nginx as the only proxy.
-const FINISH: &str = r#"chroot "$root" systemctl disable haproxy"#;
 
-pub(super) fn web_root() -> Rootfs {
-    Rootfs::ensure_with("web-1", PACKAGES, &[FINISH, TRUST_SSH].concat())
-        .expect("a root file system")
-}
-
-/// Two web servers that have the package in root's home directory, and a client.
-struct WebPair {
+/// Web servers that have a copy of the package, and a client.
+struct WebServers {
     machines: Vec<Machine>,
     client: Host,
     watch: Watch,
     _lab: Lab,
 }
 
-impl WebPair {
-    fn boot(label: &str) -> Result<Self> {
-        let rootfs = web_root();
-        let lab = Lab::new(label)?;
+impl WebServers {
+    fn boot(label: &str, count: u8) -> Result<Self> {
+        let (rootfs, lab, watch) = (unfriendly::root(), Lab::new(label)?, Watch::new());
         let package = guide::package(lab.dir());
-        let copy = format!("/root/{}", package.file_name().unwrap_or_default().display());
-        let watch = Watch::new();
-        let mut machines = Vec::new();
-        for (name, address) in [("web1", "192.168.34.132/24"), ("web2", "192.168.34.133/24")] {
-            let host = lab.host(name, &[address])?;
+        let mut hosts = Vec::new();
+        for n in 1..=count {
+            let host = lab.host(&format!("web{n}"), &[&format!("192.168.34.{}/24", 131 + n)])?;
             watch.follow(&host)?;
-            let netns = format!("/run/netns/{}", host.namespace());
-            let machine = Machine::boot_from(&rootfs, name, Some(&netns)).expect("a host");
-            machine.copy_in(&package, &copy, 0o644).expect("a copy of the package");
-            machine.sh(&format!("printf {name} >/var/www/html/index.html"));
-            machines.push(machine);
+            hosts.push(host);
         }
+        let machines = side_by_side(hosts.iter(), |host| unfriendly::boot(&rootfs, host, &package));
         let client = lab.host("client", &["192.168.34.10/24"])?;
         Ok(Self { machines, client, watch, _lab: lab })
     }
@@ -74,19 +61,26 @@ fn run(machine: &Machine, block: &str) -> String {
 
 #[test]
 fn two_hosts_with_nginx_serve_and_survive_a_drill() -> Result {
-    let pair = WebPair::boot("quick")?;
+    let pair = WebServers::boot("quick", 2)?;
     let readme = document("README.md");
+    let mut first = String::new();
     for (info, text) in blocks(&readme, "## Quick start") {
+        let text = text.replace("$ ", "");
         match &*info {
-            "console each" => pair.machines.iter().for_each(|machine| drop(run(machine, &text))),
+            "console each" => {
+                side_by_side(pair.machines.iter(), |machine| type_line(machine, &text));
+            }
             "console web1" => {
-                run(&pair.machines[0], &text);
-                let before_start = run(&pair.machines[0], "vipctl doctor || true");
-                assert!(!before_start.contains("not on a BPF file system"), "{before_start}");
+                first = type_line(&pair.machines[0], &text);
+                open_firewall(&pair.machines[0], &first);
+            }
+            "console web2" => {
+                let line = format!("echo {} | {text}", token(&first, "web2"));
+                open_firewall(&pair.machines[1], &type_line(&pair.machines[1], &line));
             }
             "console backup" => {
                 let backup = 1 - pair.holder()?;
-                run(&pair.machines[backup], &text.replace("drill", "drill --yes"));
+                type_line(&pair.machines[backup], &text.replace("drill", "drill --yes"));
                 assert_eq!(pair.holder()?, backup);
             }
             _ => panic!("on which host? {info}"),
@@ -109,10 +103,83 @@ fn two_hosts_with_nginx_serve_and_survive_a_drill() -> Result {
     Ok(())
 }
 
+const INIT: &str = "sudo vipctl init --address 192.168.34.85";
+
+fn token<'a>(printed: &'a str, host: &str) -> &'a str {
+    printed.split_whitespace().find(|word| word.starts_with(&format!("{host}@"))).expect("a token")
+}
+
+fn join(machine: &Machine, printed: &str) {
+    let line = format!("echo {} | sudo vipctl join", token(printed, machine.name()));
+    open_firewall(machine, &type_line(machine, &line));
+}
+
+fn assert_refused(machine: &Machine, line: &str, cause: &str) {
+    assert!(type_line(machine, &format!("! {line}")).contains(cause), "{cause}");
+    assert_eq!(machine.sh("ls /etc/vipd; ! systemctl -q is-enabled vipd"), "");
+}
+
+#[test]
+fn a_pair_and_a_witness_join_after_each_usual_mistake() -> Result {
+    let servers = WebServers::boot("tokens", 3)?;
+    side_by_side(servers.machines.iter(), |machine| type_line(machine, "sudo dpkg -i *.deb"));
+    let [one, two, witness] = &*servers.machines else { panic!("three hosts") };
+
+    let first = type_line(
+        one,
+        &format!("{INIT} --start web2=192.168.34.133 --witness web3=192.168.34.134"),
+    );
+    let with = |token: &str| format!("echo {token} | sudo vipctl join");
+    assert_refused(two, &with(token(&first, "web2")), "cannot connect to TCP port 8112");
+    open_firewall(one, &first);
+    let wrong = "web2@192.168.34.132:8112/00112233445566778899aabbccddeeff";
+    assert_refused(two, &with(wrong), "does not know this token");
+    assert_refused(
+        two,
+        &format!("{INIT} --start web1=192.168.34.132"),
+        "vipd already runs on web1",
+    );
+
+    join(two, &first);
+    assert_refused(witness, &with(&token(&first, "web2").replace("web2", "web3")), "already used");
+    join(witness, &type_line(one, "sudo vipctl node add web3 192.168.34.134"));
+    servers.holder()?;
+    one.wait_until("vipctl status");
+    assert!(one.sh("! vipctl node add web2 192.168.34.133 2>&1").contains("vipd runs there"));
+    Ok(())
+}
+
+#[test]
+fn a_second_init_is_refused_and_a_renamed_host_serves_unless_it_is_a_clone() -> Result {
+    let servers = WebServers::boot("renamed", 2)?;
+    side_by_side(servers.machines.iter(), |machine| type_line(machine, "sudo dpkg -i *.deb"));
+    let [one, two] = &*servers.machines else { panic!("two hosts") };
+
+    type_line(one, &format!("{INIT} web2=192.168.34.133"));
+    let before_start = one.sh("vipctl doctor || true");
+    assert!(!before_start.contains("not on a BPF file system"), "{before_start}");
+    one.sh("systemctl start vipd");
+    assert_eq!(servers.holder()?, 0);
+    assert_refused(two, &format!("{INIT} web1=192.168.34.132"), "web1 already serves");
+
+    one.sh("systemctl stop vipd; hostname shop1");
+    two.sh("ip address add 192.168.34.132/24 dev eth0");
+    one.sh("systemctl start --no-block vipd");
+    one.wait_until("journalctl -u vipd | grep -q 'does not run as web1'");
+    two.sh("ip address del 192.168.34.132/24 dev eth0");
+    assert_eq!(servers.holder()?, 0);
+    one.sh("vipctl status | grep host-renamed; vipctl check");
+    Ok(())
+}
+
 #[test]
 #[ignore = "takes long with the others: make test-slow"]
 fn the_playbook_sets_up_two_hosts_and_changes_nothing_the_second_time() -> Result {
-    let pair = WebPair::boot("ansible")?;
+    let pair = WebServers::boot("ansible", 2)?;
+    for machine in &pair.machines {
+        unfriendly::allow_root_ssh(machine);
+        machine.sh("cp /home/admin/*.deb /root/; ufw disable");
+    }
     let controller = &pair.machines[0];
     controller.sh("echo 'password of the test' >/root/.vault-password");
     let page = blocks(&document("docs/guides/ansible.md"), "## Run the playbook");

@@ -59,8 +59,7 @@ pub fn network(config: &Config) -> Vec<Diagnosis> {
 
 /// Whether keepalived starts at boot with one of the addresses.
 fn keepalived(config: &Config) -> Option<Diagnosis> {
-    // After `vipctl migrate`, it does only LVS, with another file.
-    if Path::new(crate::ctl::LVS_DROP_IN).exists() {
+    if crate::ctl::is_keepalived_restrained() {
         return None;
     }
     let path = Path::new("/etc/keepalived/keepalived.conf");

@@ -1,6 +1,7 @@
 //! `vipctl doctor`: tests whether everything that vipd needs works, and says how to fix each fault.
 //! It runs with the rights of the daemon, and sends real packets.
 
+pub(super) mod confinement;
 mod host;
 mod lease;
 mod network;

@@ -217,14 +217,16 @@ fn firewall_results(config: &Config, facts: &Facts, status: Option<&Status>) -> 
         let text = format!("the firewall of this host drops VRRP (IP protocol 112) from {vrrp}");
         results.push(Diagnosis::bad("firewall", text).fix(
             "let it in: `ip protocol 112 accept` in the input chain of nftables, or `firewall-cmd \
-             --add-protocol=vrrp`; with ufw, `ufw allow proto vrrp from ADDRESS` for each host",
+             --add-protocol=vrrp`; with ufw, `ufw allow from ADDRESS to 224.0.0.18` for each host, and for \
+             unicast the same without `to 224.0.0.18`",
         ));
     }
     if !voters.is_empty() {
         let text = format!("the firewall of this host drops UDP port {port} from {voters}{unless}");
         results.push(Diagnosis::new("firewall", verdict, text).fix(format!(
             "let it in from the other hosts: `ip saddr {{ ... }} udp dport {port} accept` in the \
-             input chain of nftables; with ufw, `ufw allow proto udp from ADDRESS to any port \
+             input chain of nftables, or `firewall-cmd --add-port={port}/udp`; \
+             with ufw, `ufw allow proto udp from ADDRESS to any port \
              {port}` for each host"
         )));
     }

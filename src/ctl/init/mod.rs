@@ -1,36 +1,29 @@
 //! `vipctl init`: writes the first configuration and its key.
 
 mod alerts;
+mod network;
 pub(super) mod own;
+mod steps;
 mod watch;
 
 use std::fmt::Write as _;
-use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::time::Duration;
-
-use futures_util::future::join_all;
 
 use crate::cli::{self, Common, InitArgs, exit};
 use crate::config;
 use crate::ctl::failure::{Failure, cannot, cannot_write};
 use crate::ctl::keygen::give_to_daemon;
-use crate::ctl::node::{is_public, store_config};
+use crate::ctl::node::{make_directory, store_config};
 use crate::ctl::terminal::{print, stdout_color};
-use crate::ctl::{mail, runtime};
-use crate::io::check::{ProbeError, Prober};
-use crate::io::net::adverts;
+use crate::ctl::{firewall, mail, runtime};
 use crate::io::state::secret;
 
+use network::Network;
 use own::Own;
-
-/// How long to listen for existing virtual routers.
-const LISTEN: Duration = Duration::from_millis(1200);
-/// How long another machine may take to say that it has the address.
-const ARP_LIMIT: Duration = Duration::from_millis(500);
+pub(super) use steps::last_steps;
 
 /// The times of a new file, each with a comment that states the trade.
 struct Times {
@@ -66,7 +59,41 @@ const GRACEFUL: &str = "\
 # After a reboot or another planned move, open connections have this long to finish on the old host.
 graceful = \"30s\"\n";
 
-/// Writes the file and the key on this host, and prints the commands for the other hosts.
+/// The hosts of a new file, as seen from this one.
+struct Hosts<'a> {
+    me: String,
+    /// This host's addresses towards the other hosts, and towards the clients.
+    own: &'a Own,
+    clients: &'a Own,
+    nodes: Vec<(String, IpAddr)>,
+    witness: Option<(String, IpAddr)>,
+}
+
+impl<'a> Hosts<'a> {
+    fn new(args: &InitArgs, address: IpAddr, mine: &'a [Own]) -> Result<Self, Failure> {
+        let clients = own::for_clients(mine, address)?;
+        let me = cli::host_name().map_err(|e| Failure::Other(e.to_string()))?;
+        let mut named = args.hosts.clone();
+        if named.is_empty() {
+            let question = "The other hosts, as NAME or NAME=ADDRESS, separated by spaces:";
+            named = ask(question)?.split_whitespace().map(str::to_owned).collect();
+        }
+
+        let others = named.iter().filter(|host| **host != me).map(|h| other_host(h, clients, mine));
+        let mut nodes = others.collect::<Result<Vec<_>, _>>()?;
+        let own = node_address(&nodes, &me, clients, mine)?;
+        nodes.retain(|(name, _)| *name != me);
+        nodes.push((me.clone(), own.ip));
+        // The order decides which node is preferred, so it must not depend on the host that runs this.
+        nodes.sort();
+
+        let witness =
+            args.witness.as_ref().map(|host| other_host(host, clients, mine)).transpose()?;
+        Ok(Self { me, own, clients, nodes, witness })
+    }
+}
+
+/// Writes the file and the key on this host, and says what to do on the other hosts.
 pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     let (file, key) = (args.dir.join("vipd.toml"), args.dir.join("secret"));
     refuse_second_file(common, &file)?;
@@ -76,23 +103,12 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
             .map_err(Failure::Usage)?,
     };
     let mine = own::all()?;
-    let clients = own::for_clients(&mine, address)?;
-    let me = cli::host_name().map_err(|e| Failure::Other(e.to_string()))?;
-    let mut hosts = args.hosts.clone();
-    if hosts.is_empty() {
-        let question = "The other hosts, as NAME or NAME=ADDRESS, separated by spaces:";
-        hosts = ask(question)?.split_whitespace().map(str::to_owned).collect();
-    }
-    let hosts = hosts.iter().filter(|host| **host != me).map(|h| other_host(h, clients, &mine));
-    let mut all = hosts.collect::<Result<Vec<_>, _>>()?;
-    let own = node_address(&all, &me, clients, &mine)?;
-    all.retain(|(name, _)| *name != me);
-    all.push((me.clone(), own.ip));
-    // The order decides which node is preferred, so it must not depend on the host that runs this.
-    all.sort();
+    let hosts = Hosts::new(args, address, &mine)?;
+
     let runtime = runtime()?;
-    let watch = runtime.block_on(watch::find(args.proxy.as_deref(), address, &all));
-    let start = text(args, (address, clients.prefix), own, &all);
+    let network = Network::listen(&hosts, address);
+    let watch = runtime.block_on(watch::find(args.proxy.as_deref(), address, &hosts.nodes));
+    let start = text(args, address, args.vrid.unwrap_or_else(|| network.free_vrid()), &hosts);
     let text = with_graceful_if_safe(&start, &(watch.lines + &alerts::hooks(&args.alert)?));
     let name = file.display().to_string();
     let (parsed, warnings) = match config::parse(&text) {
@@ -102,6 +118,8 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
             return Ok(exit::FAILED);
         }
     };
+    let remarks = runtime.block_on(network.examine(&parsed, args.start))?;
+
     let has_key = key.exists();
     write(&file, &key, &text)?;
     let mut out = config::render(&warnings, &name, &text, stdout_color(common.color));
@@ -111,21 +129,16 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     } else {
         writeln!(out, "wrote {name} and {key}\n")
     };
-    let _ = writeln!(out, "{}", watch.report);
-    out.extend(runtime.block_on(other_owner(address)));
-    if own.interface != clients.interface {
-        let _ = writeln!(
-            out,
-            "The hosts talk to each other on {}, and clients come on {}. Each host puts {address} \
-             on the card that has an address in its network.\n",
-            own.interface, clients.interface
-        );
-    }
-    out.extend(runtime.block_on(silent_hosts(&all, own)));
-    print(out.as_bytes())?;
-
+    print(format!("{out}{}\n{remarks}", watch.report).as_bytes())?;
     mail::allow(&parsed, args.yes)?;
-    print((next_steps(&args.dir, &all, &me) + &alert_steps(&parsed, &text)).as_bytes())?;
+    print(runtime.block_on(firewall::advice(&parsed, &hosts.me)).as_bytes())?;
+
+    let steps = if args.start {
+        runtime.block_on(steps::start(common, &parsed, &hosts))?
+    } else {
+        steps::by_hand(&args.dir, &parsed, &text, &hosts)
+    };
+    print((steps + &last_steps(&parsed, &hosts.me)).as_bytes())?;
     Ok(exit::OK)
 }
 
@@ -219,16 +232,11 @@ fn other_host(host: &str, clients: &Own, mine: &[Own]) -> Result<(String, IpAddr
     Ok((host.to_owned(), near))
 }
 
-fn text(
-    args: &InitArgs,
-    (address, prefix): (IpAddr, u8),
-    own: &Own,
-    hosts: &[(String, IpAddr)],
-) -> String {
+fn text(args: &InitArgs, address: IpAddr, vrid: u8, hosts: &Hosts<'_>) -> String {
     let InitArgs { cluster, group, dir, .. } = args;
     let Times { lease, lease_comment, interval, interval_comment } =
         if args.fast { FAST } else { PATIENT };
-    let has_lease = hosts.len() > 2;
+    let has_lease = hosts.nodes.len() + usize::from(hosts.witness.is_some()) > 2;
     let comment = if has_lease {
         lease_comment
     } else {
@@ -239,10 +247,13 @@ fn text(
          [cluster]\nname = \"{cluster}\"\nsecret = \"{}\"\n{comment}\nlease = \"{lease}\"\n",
         dir.join("secret").display()
     );
-    for (name, ip) in hosts {
+    for (name, ip) in &hosts.nodes {
         let _ = writeln!(text, "\n[[node]]\nname = \"{name}\"\naddress = \"{ip}\"");
     }
-    let vrid = args.vrid.unwrap_or_else(|| free_vrid(address, own));
+    if let Some((name, ip)) = &hosts.witness {
+        let _ = writeln!(text, "\n[[witness]]\nname = \"{name}\"\naddress = \"{ip}\"");
+    }
+    let prefix = hosts.clients.prefix;
     let _ = writeln!(
         text,
         "\n[[group]]\nname = \"{group}\"\nvrid = {vrid}\naddresses = [\"{address}/{prefix}\"]"
@@ -261,104 +272,12 @@ fn with_graceful_if_safe(start: &str, rest: &str) -> String {
     if is_safe { format!("{start}{GRACEFUL}{rest}") } else { plain }
 }
 
-/// A warning if another machine answers for the address.
-async fn other_owner(address: IpAddr) -> Option<String> {
-    let found = Prober::new(&config::Probe::Neighbour(address)).probe(ARP_LIMIT).await.ok()?;
-    Some(format!(
-        "warning: another machine has this address: {found}. Once vipd starts, the clients of that \
-         machine come here. Correct the address in the file, or take it from that machine first.\n\n"
-    ))
-}
-
-/// A warning for each other host of this network at whose address nobody answers.
-async fn silent_hosts(hosts: &[(String, IpAddr)], own: &Own) -> Vec<String> {
-    let ask = async |(name, ip): &(String, IpAddr)| {
-        let answer = Prober::new(&config::Probe::Neighbour(*ip)).probe(ARP_LIMIT).await;
-        matches!(answer, Err(ProbeError::Failed(_))).then(|| {
-            format!("warning: nobody answers at {ip}. If {name} is running, correct its address in the file.\n\n")
-        })
-    };
-    let near = hosts.iter().filter(|(_, ip)| *ip != own.ip && own.has(*ip));
-    join_all(near.map(ask)).await.into_iter().flatten().collect()
-}
-
-/// Finds the number of a virtual router that is not in use in this network, preferably the last
-/// byte of the address.
-fn free_vrid(address: IpAddr, own: &Own) -> u8 {
-    let last = match address {
-        IpAddr::V4(ip) => ip.octets()[3],
-        IpAddr::V6(ip) => ip.octets()[15],
-    };
-    let index = nix::net::if_::if_nametoindex(own.interface.as_str());
-    // Without the right to listen, no number is known to be in use. `vipctl doctor` finds a
-    // conflict.
-    let used = index.ok().and_then(|index| adverts::listen(index, LISTEN).ok()).unwrap_or_default();
-    let is_free = |vrid: &u8| *vrid > 0 && !used.iter().any(|router| router.vrid.get() == *vrid);
-    (last..=u8::MAX).chain(1..last).find(is_free).unwrap_or(last.max(1))
-}
-
 /// Writes the configuration, and the key, which only vipd may read.
 fn write(file: &Path, key: &Path, text: &str) -> Result<(), Failure> {
-    if let Some(dir) = file.parent() {
-        fs::create_dir_all(dir).map_err(|e| cannot_write(dir, &e))?;
-    }
+    make_directory(file).map_err(|e| cannot_write(file.parent().unwrap_or(file), &e))?;
     if !key.exists() {
         secret::create(key)?;
         give_to_daemon(key)?;
     }
     store_config(file, text).map_err(|e| cannot_write(file, &e))
-}
-
-/// What is left to do before alerts arrive.
-fn alert_steps(config: &config::Config, text: &str) -> String {
-    let mut out = String::new();
-    if config.nodes.len() > 1 {
-        for line in mail::lines(config) {
-            let _ = writeln!(
-                out,
-                "\nThe other hosts need a `sendmail`, too. Allow the mail there with:\n  {}",
-                mail::command(&line)
-            );
-        }
-    }
-    if !is_public(text) {
-        out += "\nThe URL in vipd.toml may be a secret, so only root and the group vipd may read that file. \
-                Keep its mode when you copy it.\n";
-    }
-
-    if !config.hooks.is_empty() {
-        out += "\nSend a test alert from each host:\n";
-        out.extend(config.hooks.iter().map(|hook| format!("  vipctl hook {}\n", hook.name)));
-    }
-    out
-}
-
-/// Describes the next steps.
-fn next_steps(dir: &Path, hosts: &[(String, IpAddr)], me: &str) -> String {
-    let others: Vec<_> = hosts.iter().filter(|(name, _)| name != me).collect();
-    if crate::io::system::image::is_inside() {
-        let step = if others.is_empty() {
-            "Add further hosts with `vipctl node add`"
-        } else {
-            "Copy both files to the other hosts, the key first"
-        };
-        return format!("A running container now starts vipd. {step}.\n");
-    }
-    let mut out = "Start vipd on this host:\n  systemctl enable --now vipd\n".to_owned();
-    if others.is_empty() {
-        return out + "\nThere is no other host yet: if this one fails, no other takes over.\n";
-    }
-    let (dir, names) = (dir.display(), others.iter().map(|(name, _)| name.as_str()));
-    let names = names.collect::<Vec<_>>().join(" ");
-    let _ = writeln!(
-        out,
-        "\nCopy the file and the key to the other hosts, and start vipd there. If root can use \
-         ssh:\n  for host in {names}; do tar -C {dir} -c vipd.toml secret | ssh root@$host 'tar -C \
-         {dir} -xp && systemctl enable --now vipd'; done"
-    );
-    if others.len() == 1 {
-        out += "\nIf the two hosts cannot talk to each other at all, both serve. A \
-                third host that only votes prevents that: see \"Add a witness\" in hosts.md.\n";
-    }
-    out + "\nThen run `vipctl doctor` on each host.\n"
 }

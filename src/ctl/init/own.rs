@@ -9,9 +9,9 @@ use nix::ifaddrs::getifaddrs;
 use crate::ctl::failure::{Failure, cannot};
 
 /// An address of this host, with its interface and network.
-pub(super) struct Own {
-    pub(super) interface: String,
-    pub(super) ip: IpAddr,
+pub(in crate::ctl) struct Own {
+    pub(in crate::ctl) interface: String,
+    pub(in crate::ctl) ip: IpAddr,
     pub(super) prefix: u8,
 }
 
@@ -23,7 +23,7 @@ impl Own {
 }
 
 /// The addresses with which other machines can reach this host, those of small networks first.
-pub(super) fn all() -> Result<Vec<Own>, Failure> {
+pub(in crate::ctl) fn all() -> Result<Vec<Own>, Failure> {
     let all = getifaddrs().map_err(|e| cannot("list the addresses of this host", &e.into()))?;
     let all = all.filter_map(|a| {
         let ip_of = |address: nix::sys::socket::SockaddrStorage| {

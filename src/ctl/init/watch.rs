@@ -225,12 +225,20 @@ async fn patroni(hosts: &[(String, IpAddr)]) -> Watch {
         }
     };
     let tls = if scheme == "https" { "tls = \"unverified\"\n" } else { "" };
+    let is_standby = gets(format!("{scheme}://{at}/cluster"), &[200], Some("standby_leader")).await;
+    let (leader, role) = if is_standby {
+        ("standby leader", "role = \"standby-leader\"\n")
+    } else {
+        ("primary", "")
+    };
     let check = |name: &str, ip| {
         let url = format!("{scheme}://{}", SocketAddr::new(ip, at.port()));
-        format!("[[check]]\nname = \"{name}\"\npatroni = [\"{url}\"]\n{tls}effect = \"require\"\n")
+        format!(
+            "[[check]]\nname = \"{name}\"\npatroni = [\"{url}\"]\n{tls}{role}effect = \"require\"\n"
+        )
     };
     let mut lines =
-        "\n# A host serves only while its Patroni says that it is the primary.\n".to_owned();
+        format!("\n# A host serves only while its Patroni says that it is the {leader}.\n");
     if at.ip().is_loopback() {
         lines += &check("primary", at.ip());
     } else if hosts.iter().any(|(_, ip)| *ip == at.ip()) {
@@ -247,21 +255,30 @@ async fn patroni(hosts: &[(String, IpAddr)]) -> Watch {
     }
     let report = format!(
         "vipd watches Patroni, which answers at {scheme}://{at} on this host. Only the host of the \
-         primary serves the address.\n"
+         {leader} serves the address.\n"
     );
-    Watch { lines, report }
+    let mut watch = Watch { lines, report };
+    if is_standby {
+        watch.say("warning: this is a standby cluster. When you promote it, remove `role` from the check, or no host serves.");
+    }
+    watch
+}
+
+/// Whether a page has one of these status codes, and contains `body`.
+async fn gets(url: String, status: &[u16], body: Option<&str>) -> bool {
+    let probe = Probe::Http(Http {
+        urls: vec![url],
+        status: status.to_vec(),
+        body: body.map(str::to_owned),
+        tls: TlsClient { trust: Trust::Any, identity: None },
+    });
+    Proposal { probe, keys: String::new() }.passes().await
 }
 
 /// `at` and its scheme, if Patroni's REST API answers there.
 async fn rest_api(at: SocketAddr) -> Option<(SocketAddr, &'static str)> {
     for scheme in ["http", "https"] {
-        let probe = Probe::Http(Http {
-            urls: vec![format!("{scheme}://{at}/primary")],
-            status: vec![200, 503],
-            body: None,
-            tls: TlsClient { trust: Trust::Any, identity: None },
-        });
-        if (Proposal { probe, keys: String::new() }).passes().await {
+        if gets(format!("{scheme}://{at}/primary"), &[200, 503], None).await {
             return Some((at, scheme));
         }
     }

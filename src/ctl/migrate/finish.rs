@@ -11,6 +11,7 @@ use crate::core::model::status::Status;
 use crate::core::rollout::report::FileState;
 use crate::ctl::failure::Failure;
 use crate::ctl::files::apply_text;
+use crate::ctl::peers::{Peers, Port};
 use crate::import::LeaseAdvice;
 use crate::io::system::clock;
 
@@ -170,6 +171,7 @@ pub(super) async fn undo(common: &Common, args: &MigrateArgs) -> Result<u8, Fail
     let config = installed.as_ref().map_or(&converted, |(config, _)| config);
     if !args.force {
         check_undo(&converted, config, &units)?;
+        check_ipv6(&converted).await?;
     }
     let leased =
         installed.as_ref().filter(|(c, _)| c.needs_lease() && units.vipd.state == State::Running);
@@ -236,6 +238,28 @@ fn check_undo(converted: &Config, config: &Config, units: &Units) -> Result<(), 
         ));
     }
     Ok(())
+}
+
+/// keepalived drops adverts with a link-local address that its own file lacks.
+async fn check_ipv6(converted: &Config) -> Result<(), Failure> {
+    let differs = |group: &&config::Group| {
+        let mut ipv6 = group.addresses.iter().filter(|a| a.advertise && a.ip.is_ipv6());
+        ipv6.clone().any(|a| a.derived) && ipv6.any(|a| !a.derived)
+    };
+    let Some(group) = converted.groups.iter().find(differs) else { return Ok(()) };
+
+    let peers = Peers::ask(converted, &crate::cli::host_name().unwrap_or_default()).await;
+    let others = [peers.with(Port::Open), peers.with(Port::Unreachable)].concat();
+    if others.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Other(format!(
+        "keepalived would ignore the IPv6 adverts that vipd on {} sends for {}, so two hosts would serve. \
+         Nothing was changed. Stop vipd on all other hosts, and then repeat this command with --force, \
+         first here and then there",
+        others.join(" and "),
+        group.name
+    )))
 }
 
 async fn end_lease(common: &Common, args: &MigrateArgs, text: &str) -> Result<(), Failure> {

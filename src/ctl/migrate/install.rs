@@ -8,19 +8,13 @@ use std::path::Path;
 use crate::cli::CONFIG_FILE;
 use crate::ctl::failure::{Failure, cannot, cannot_write};
 use crate::ctl::keygen::give_to_daemon;
+use crate::ctl::node::make_directory;
 use crate::import::{Content, Purpose};
 use crate::io::process::root::list::OWN_FILE;
 use crate::io::state::durable;
 
 use super::plan::Plan;
 use super::units::LVS_FILE;
-
-/// Makes the directory of a file. Everybody may enter it, whatever the umask is.
-pub(super) fn make_directory(file: &Path) -> io::Result<()> {
-    let Some(dir) = file.parent().filter(|dir| !dir.exists()) else { return Ok(()) };
-    fs::create_dir_all(dir)?;
-    fs::set_permissions(dir, fs::Permissions::from_mode(0o755))
-}
 
 /// Replaces a file in one step.
 pub(super) fn write_file(path: &Path, mode: u32, bytes: &[u8]) -> Result<(), Failure> {

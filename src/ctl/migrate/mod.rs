@@ -8,19 +8,18 @@
 mod finish;
 mod install;
 mod plan;
-mod program;
+mod ports;
 mod ready;
 mod record;
 mod sources;
+mod ties;
 mod units;
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::net::SocketAddr;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use tokio::net::TcpStream;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::api::client::Client;
@@ -28,12 +27,14 @@ use crate::api::output::Verdict;
 use crate::api::summary::{Level, Summary};
 use crate::cli::tools::MigrateArgs;
 use crate::cli::{self, CONFIG_FILE, Common, exit};
-use crate::config::Config;
+use crate::config::{Config, Effect};
 use crate::core::rollout::report::FileState;
 use crate::io::state::secret;
 
 use super::failure::{Failure, cannot};
+use super::peers::{Peers, Port};
 use super::terminal::{confirmed, json_line, print, print_text};
+use super::{firewall, program};
 use plan::Plan;
 use ready::Before;
 use record::Record;
@@ -43,8 +44,6 @@ use units::{KEEPALIVED, State, Unit, Units};
 const LOCK: &str = "/run/vipd-migrate.lock";
 /// How long `vipctl check` may take.
 const CHECK_LIMIT: Duration = Duration::from_mins(2);
-/// How long another host may take to accept a connection.
-const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 
 pub(super) async fn migrate(common: &Common, args: &MigrateArgs) -> Result<u8, Failure> {
     if !nix::unistd::geteuid().is_root() {
@@ -67,7 +66,11 @@ pub(super) async fn migrate(common: &Common, args: &MigrateArgs) -> Result<u8, F
 }
 
 fn lock() -> Result<File, Failure> {
-    let file = File::create(LOCK).map_err(|e| cannot(&format!("create {LOCK}"), &e))?;
+    // Whoever can open the file can lock it. An earlier release may have left it readable.
+    let file = File::options().append(true).create(true).mode(0o600).open(LOCK);
+    let file =
+        file.and_then(|file| file.set_permissions(Permissions::from_mode(0o600)).map(|()| file));
+    let file = file.map_err(|e| cannot(&format!("create {LOCK}"), &e))?;
     let busy =
         |_| Failure::Other("another `vipctl migrate` runs on this host. Wait for it".to_owned());
     file.try_lock().map_err(busy)?;
@@ -97,7 +100,11 @@ async fn replace_keepalived(common: &Common, args: &MigrateArgs) -> Result<u8, F
     check_start(&units, record.as_ref())?;
     let here = here(&units, record.as_ref())?;
     let plan = make_plan(common, args, &here, record).await?;
-    let tests = plan.test_host();
+    let mut tests = plan.test_host();
+    // With LVS, keepalived goes on running, and vipd watches it.
+    if !plan.has_lvs() {
+        tests.extend(ties::find(args.force).await.map_err(Failure::Other)?);
+    }
     plan.show(common, &tests, args.dry_run)?;
     if tests.iter().any(|finding| finding.verdict == Verdict::Error) {
         let text =
@@ -117,10 +124,12 @@ async fn replace_keepalived(common: &Common, args: &MigrateArgs) -> Result<u8, F
              then stay with plain VRRP"
         )));
     }
+
+    say(common, &format!("\n{}", firewall::advice(&plan.config, plan.name()).await));
+    say(common, &unreachable(&Peers::ask(&plan.config, plan.name()).await, &plan.config));
     if args.dry_run {
         return Ok(exit::OK);
     }
-    say(common, "\n");
     let has_scripts = !plan.local.scripts_with_user().is_empty();
     confirm(
         args,
@@ -134,7 +143,7 @@ async fn replace_keepalived(common: &Common, args: &MigrateArgs) -> Result<u8, F
     let before = test_installed(common, args, &plan).await?;
     let without_record = send_record(common, &plan).await;
     let summary = switch(common, &units, &plan, &before).await?;
-    say(common, &success(&summary));
+    say(common, &success(&summary, &before));
     say(common, &next_step(&plan.config, &summary.node, &without_record).await);
     Ok(exit::OK)
 }
@@ -184,10 +193,10 @@ async fn make_plan(
     if earlier.is_some_and(|earlier| earlier.toml == plan.conversion.record.toml) {
         return Ok(plan);
     }
-    let others = other_hosts(&plan.config, plan.name()).await;
-    match others.iter().find(|other| other.runs_vipd) {
+    let peers = Peers::ask(&plan.config, plan.name()).await;
+    match peers.with(Port::Open).first() {
         None => Ok(plan),
-        Some(Other { name, .. }) => Err(Failure::Other(format!(
+        Some(name) => Err(Failure::Other(format!(
             "{name} already runs vipd, and all hosts need the same file and key. Nothing was changed. Copy \
              {} from there, and run `vipctl migrate` without hosts. To convert changed files, first run \
              `vipctl migrate --undo` there",
@@ -210,8 +219,10 @@ async fn test_installed(
     let own = std::env::current_exe().map_err(|e| cannot("find vipctl", &e))?;
     let checked = program::run(&[&own.to_string_lossy(), "check", CONFIG_FILE], CHECK_LIMIT).await;
     checked.map_err(|printed| stop(format!("`vipctl check` has found errors:\n{printed}")))?;
-    let before = Before::of(&plan.local).await;
-    if let Some(why) = before.obstacle(plan).filter(|_| !args.force) {
+    let mut before = Before::of(&plan.local).await;
+    if args.force {
+        before.ports.clear();
+    } else if let Some(why) = before.obstacle(plan) {
         return Err(stop(why));
     }
     for (check, why) in &before.failing {
@@ -255,6 +266,7 @@ async fn switch(
     let switched = async {
         units.switch_to_vipd(plan.has_lvs()).await?;
         let summary = ready::wait_for_vipd(&client, &plan.local, before).await?;
+        ports::wait_for(&before.ports).await?;
         check_surroundings(&client, plan).await.map(|()| summary)
     };
     let why = match switched.await {
@@ -285,9 +297,9 @@ async fn check_surroundings(client: &Client, plan: &Plan) -> Result<(), String> 
             "keepalived does not run with LVS alone. See `journalctl -u keepalived`".to_owned()
         );
     }
-    let others = other_hosts(&plan.config, plan.name()).await;
-    let runs_vipd = |name: &str| others.iter().any(|other| other.runs_vipd && other.name == name);
-    if !others.iter().any(|other| other.runs_vipd) {
+    let peers = Peers::ask(&plan.config, plan.name()).await;
+    let runs_vipd = |name: &str| peers.with(Port::Open).contains(&name);
+    if peers.with(Port::Open).is_empty() {
         return Ok(());
     }
     let hosts = client.files().await.map_err(|error| error.to_string())?;
@@ -316,13 +328,21 @@ async fn confirm_earlier_run(common: &Common) -> Result<u8, Failure> {
              `vipctl migrate --undo`"
         ))
     })?;
-    say(common, &success(&summary));
+    say(common, &success(&summary, &Before::of(&config.on_host(&summary.node)).await));
     say(common, &next_step(&config, &summary.node, &[]).await);
     Ok(exit::OK)
 }
 
-fn success(summary: &Summary) -> String {
-    let mut lines = vec![format!("{} runs vipd and is ready.\n", summary.node)];
+fn success(summary: &Summary, before: &Before) -> String {
+    let node = &summary.node;
+    let mut lines =
+        vec![match before.failing.iter().find(|(check, _)| check.effect == Effect::Require) {
+            Some((check, _)) => format!(
+                "{node} runs vipd, but cannot take over while the check {} fails.\n",
+                check.name
+            ),
+            None => format!("{node} runs vipd and is ready.\n"),
+        }];
     for group in &summary.groups {
         let holder = group.holder.as_deref().unwrap_or("no host");
         lines.push(format!(
@@ -337,45 +357,49 @@ fn success(summary: &Summary) -> String {
     lines.concat()
 }
 
-/// Another node.
-struct Other {
-    name: String,
-    runs_vipd: bool,
-}
-
-async fn other_hosts(config: &Config, me: &str) -> Vec<Other> {
-    let ask = async |node: &crate::config::Node| {
-        let connect = TcpStream::connect(SocketAddr::new(node.address, config.port));
-        let answer = tokio::time::timeout(CONNECT_LIMIT, connect).await;
-        Other { name: node.name.clone(), runs_vipd: matches!(answer, Ok(Ok(_))) }
-    };
-    join_all(config.nodes.iter().filter(|node| node.name != me).map(ask)).await
+/// A warning if vipd's port cannot be reached on other hosts.
+fn unreachable(peers: &Peers, config: &Config) -> String {
+    let names = peers.with(Port::Unreachable).join(" and ");
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(
+        "warning: TCP port {0} of {names} cannot be reached, so it is unknown whether vipd runs there. \
+         Clients are not affected, but the migration cannot be finished until the firewalls let UDP and \
+         TCP port {0} pass.\n",
+        config.port
+    )
 }
 
 async fn next_step(config: &Config, me: &str, without_record: &[String]) -> String {
-    let others = other_hosts(config, me).await;
-    let left: Vec<_> = others.iter().filter(|o| !o.runs_vipd).map(|o| o.name.as_str()).collect();
     if config.needs_lease() {
         return "The migration is complete.\n".to_owned();
-    } else if left.is_empty() {
-        return "\nAll hosts run vipd. Next, run `vipctl migrate --finish` on one of them.\n"
-            .to_owned();
     }
-    let copies =
-        without_record.iter().map(|host| format!("  scp -p {} {host}:/etc/vipd/\n", record::PATH));
-    let copies: String = copies.collect();
-    let copy = if copies.is_empty() {
-        ""
+
+    let peers = Peers::ask(config, me).await;
+    let mut lines = vec!["\n".to_owned(), unreachable(&peers, config)];
+    if !without_record.is_empty() {
+        lines.push(format!(
+            "Copy {} to {}, with mode 600, because it contains the key. migrate.md shows how.\n",
+            record::PATH,
+            without_record.join(" and ")
+        ));
+    }
+
+    let left = peers.with(Port::Closed);
+    lines.push(if !peers.with(Port::Unreachable).is_empty() {
+        "Next, open that port. Migrate any host that still runs keepalived, the holder last, and then run \
+         `vipctl migrate --finish`.\n".to_owned()
+    } else if left.is_empty() {
+        "All hosts run vipd. Next, run `vipctl migrate --finish` on one of them.\n".to_owned()
     } else {
-        "\nThe other hosts need this file, which only root may read:\n"
-    };
-    format!(
-        "{copy}{copies}\nNext, run `vipctl migrate` on {}; the holder should come last. Until then, `vipctl \
-         status` warns that vipd does not run there. If the warning stays afterwards, let UDP and TCP \
-         port {} pass between the hosts.\n",
-        left.join(" and "),
-        config.port
-    )
+        format!(
+            "Next, run `vipctl migrate` on {}; the holder should come last. Until then, `vipctl status` \
+             warns that vipd does not run there.\n",
+            left.join(" and ")
+        )
+    });
+    lines.concat()
 }
 
 fn confirm(args: &MigrateArgs, question: &str) -> Result<(), Failure> {

@@ -118,7 +118,7 @@ impl Plan {
         let old = if self.has_lvs() {
             format!("Restart keepalived with {LVS_FILE}, so that it does only LVS")
         } else {
-            "Stop and disable keepalived".to_owned()
+            "Stop and disable keepalived, and keep it from starting beside vipd".to_owned()
         };
         steps.push(step(format!("{old}. Enable and start vipd. {}", self.cost()), Vec::new()));
         let text = "Wait until vipd is ready and the addresses answer. If that fails, go back to keepalived";

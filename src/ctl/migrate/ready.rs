@@ -17,6 +17,7 @@ use crate::io::net::local::is_here;
 use crate::io::system::clock;
 
 use super::plan::Plan;
+use super::ports::{self, Answering};
 use super::units::{State, Unit, VIPD};
 
 /// The pause between two looks. A switch may limit ARP.
@@ -35,7 +36,11 @@ const LONGEST_OVERLAP: Duration = Duration::from_secs(3);
 pub(super) struct Before {
     /// The groups that were served, each with an address that answered.
     served: Vec<(String, IpAddr)>,
+    pub(super) ports: Vec<Answering>,
     passing: BTreeSet<String>,
+    /// The passing checks that may fail once this host is a backup, because a notify script may stop
+    /// the service then. They do not keep the host from taking over.
+    for_holder: BTreeSet<String>,
     /// The checks that failed, each with the reason.
     pub(super) failing: Vec<(Check, ProbeError)>,
 }
@@ -70,6 +75,14 @@ impl Before {
                 Err(why) => before.failing.push((check.clone(), why)),
             }
         }
+
+        for (group, ip) in &before.served {
+            before.ports.extend(ports::answering(*ip).await);
+            if is_here(*ip) && !local.hooks.is_empty() {
+                let checks = local.checks_of(group).filter(|check| check.effect != Effect::Require);
+                before.for_holder.extend(checks.map(|check| check.name.clone()));
+            }
+        }
         before
     }
 
@@ -82,7 +95,14 @@ impl Before {
             if let (ProbeError::Unknown(_), true) = (why, check.effect != Effect::Warn) {
                 return Some(format!("the check {name} cannot run: {why}"));
             }
-            let held = plan.held_groups().find(|group| forbids && has_check(&group.name))?;
+            let Some(held) = plan.held_groups().find(|group| forbids && has_check(&group.name)) else {
+                return (check.effect == Effect::Require).then(|| {
+                    format!(
+                        "this host could not take over, because the check {name} fails: {why}\nIf that is \
+                         intended, as on the replica of a database, add --force"
+                    )
+                });
+            };
             Some(format!(
                 "keepalived serves {} on this host, but with vipd it would not, because the check \
                  {name} fails: {why}",
@@ -104,7 +124,12 @@ impl Before {
     /// What does not work yet in a group.
     fn missing_in(&self, group: &GroupStatus) -> Option<String> {
         let name = &group.name;
-        let mut expected = group.checks.iter().filter(|check| self.passing.contains(&check.name));
+        let is_excused =
+            |check: &str| group.role == Role::Backup && self.for_holder.contains(check);
+        let mut expected = group
+            .checks
+            .iter()
+            .filter(|check| self.passing.contains(&check.name) && !is_excused(&check.name));
         if let Some(check) = expected.find(|check| check.verdict != Some(true)) {
             return Some(format!(
                 "the check {} does not pass under vipd: {}",

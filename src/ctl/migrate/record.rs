@@ -98,7 +98,7 @@ impl Record {
     pub(super) fn store(&self) -> Result<(), Failure> {
         let path = Path::new(PATH);
         let write = || -> io::Result<()> {
-            super::install::make_directory(path)?;
+            crate::ctl::node::make_directory(path)?;
             durable::replace(path, 0o600, &self.bytes())
         };
         write().map_err(|e| cannot_write(path, &e))

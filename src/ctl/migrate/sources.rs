@@ -13,9 +13,10 @@ use crate::config;
 use crate::ctl::failure::Failure;
 use crate::ctl::import::{ThisHost, find_addresses, refuse};
 use crate::ctl::init::own;
+use crate::ctl::program;
 use crate::import::{self, Import, ImportError, Machine, Request, Source};
+use crate::io::net::local::is_here;
 
-use super::program;
 use super::record::{Answers, Record};
 
 const HOME: &str = "/etc/keepalived";
@@ -143,11 +144,31 @@ pub(super) fn describe(here: &Here) -> Result<Sent, Failure> {
     Ok(Sent { name, file, address, answers: files.answers.into_inner() })
 }
 
-/// Runs `vipctl migrate` with an option as root on another host.
+/// Runs `vipctl migrate` with an option as root on another host. `target` is `HOST` or `USER@HOST`.
 pub(super) async fn ssh(target: &str, option: &str, input: &[u8]) -> Result<Vec<u8>, String> {
-    let ssh = ["ssh", "-l", "root", "-o", "ConnectTimeout=10", "--", target];
-    let argv = [&ssh[..], &["vipctl", "migrate", option]].concat();
-    program::run_in_foreground(&argv, input, SSH_LIMIT).await
+    let (user, host) = target.rsplit_once('@').unwrap_or(("root", target));
+    let mut argv = vec!["ssh", "-l", user, "-o", "ConnectTimeout=10", "--", host];
+    if user != "root" {
+        argv.extend(["sudo", "-n"]);
+    }
+    argv.extend(["vipctl", "migrate", option]);
+
+    let as_root = program::run_in_foreground(&argv, input, SSH_LIMIT);
+    let Some(caller) = std::env::var("SUDO_USER").ok().filter(|_| user != "root") else {
+        return as_root.await;
+    };
+    // The keys for such a login usually belong to the user who has called sudo.
+    let as_caller = [&["runuser", "-u", &caller, "--"], &argv[..]].concat();
+    match program::run_in_foreground(&as_caller, input, SSH_LIMIT).await {
+        Err(why) if why.contains("Permission denied") => as_root.await.map_err(|_| why),
+        result => result,
+    }
+}
+
+/// Whether an argument names this host. The same command may be typed on every host.
+fn is_this_host(argument: &str, here: &Here) -> bool {
+    let host = argument.split('=').next().and_then(|login| login.rsplit('@').next());
+    host.is_some_and(|host| config::same_host(host, &here.name) || host.parse().is_ok_and(is_here))
 }
 
 async fn ask(target: &str) -> Result<Sent, Failure> {
@@ -161,7 +182,8 @@ async fn ask(target: &str) -> Result<Sent, Failure> {
     answer.map_err(|why| {
         Failure::Other(format!(
             "cannot get keepalived's files from {target}: {why}\nNothing was changed. Check the \
-             name, that root can log in there by ssh, and that this version of vipd is installed there. \
+             name, and that this version of vipd is installed there. If root cannot log in by ssh, write \
+             USER@HOST with a user who may use sudo there without a password. \
              Or copy its {HOME} here, and write HOST=DIRECTORY"
         ))
     })
@@ -176,7 +198,7 @@ pub(super) async fn begin(
 ) -> Result<Conversion, Failure> {
     let (mut copies, mut others, mut offered) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     let mut answers = Answers::default();
-    for argument in arguments.iter().filter(|argument| **argument != here.name) {
+    for argument in arguments.iter().filter(|argument| !is_this_host(argument, here)) {
         if let Some((host, path)) = argument.split_once('=') {
             let path = std::path::absolute(path).unwrap_or_default();
             let file = if path.is_dir() { path.join("keepalived.conf") } else { path };
@@ -185,15 +207,20 @@ pub(super) async fn begin(
             record.hosts.insert(host.to_owned(), USUAL_FILE.to_owned());
         } else {
             let sent = ask(argument).await?;
+            // Its files would pass for those of that host, and root would run copies of its scripts.
+            if others.keys().chain([&here.name]).any(|name| config::same_host(name, &sent.name)) {
+                return Err(Failure::Other(format!(
+                    "{argument} calls itself {}, like this host or another one that you have named. Nothing \
+                     was changed. Name each other host once, and check their host names",
+                    sent.name
+                )));
+            }
             answers.add_host(&sent.name, sent.answers);
             offered.extend(sent.address.map(|address| (sent.name.clone(), address)));
             others.insert(sent.name.clone(), Some(argument.clone()));
             record.hosts.insert(sent.name, sent.file);
         }
     }
-    // The same command may be typed on every host.
-    others.retain(|host, _| !config::same_host(host, &here.name));
-    record.hosts.retain(|host, _| others.contains_key(host));
     if others.is_empty() {
         return Err(Failure::Usage("name the other hosts that run keepalived".to_owned()));
     }

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::ctl::LVS_DROP_IN;
 use crate::ctl::failure::Failure;
+use crate::ctl::program;
+use crate::ctl::{BLOCK_DROP_IN, LVS_DROP_IN, is_keepalived_restrained};
 use crate::io::system::file;
 
 use super::install::write_file;
-use super::program;
 use super::sources::USUAL_FILE;
 
 pub(super) const VIPD: &str = "vipd.service";
@@ -20,6 +20,14 @@ pub(super) const LVS_FILE: &str = "/etc/vipd/keepalived-lvs.conf";
 const PRESET: &str = "/run/systemd/system-preset/00-0-vipd-migrate.preset";
 /// Longer than systemd waits for a service to stop.
 const LIMIT: Duration = Duration::from_mins(2);
+
+/// The conditions follow vipd's unit, so an interrupted migration or a removed vipd blocks nothing.
+const BLOCK: &str = "\
+# keepalived must not start while vipd is enabled or runs. `vipctl migrate --undo` removes this file.
+[Unit]
+ConditionPathExists=!/etc/systemd/system/multi-user.target.wants/vipd.service
+ConditionPathExists=!/run/vipd/vipd.sock
+";
 
 /// The state of a service.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +52,7 @@ pub(super) enum State {
     Changing,
 }
 
-async fn systemctl(arguments: &[&str]) -> Result<String, String> {
+pub(super) async fn systemctl(arguments: &[&str]) -> Result<String, String> {
     program::run(&[&["systemctl", "--no-ask-password"], arguments].concat(), LIMIT).await
 }
 
@@ -110,7 +118,7 @@ impl Units {
     pub(super) fn is_unmigrated(&self) -> bool {
         let is_vipd_off = !self.vipd.is_enabled && self.vipd.state == State::Stopped;
         let is_keepalived_on = self.keepalived.is_enabled && self.keepalived_serves();
-        is_vipd_off && is_keepalived_on && !Path::new(LVS_DROP_IN).exists()
+        is_vipd_off && is_keepalived_on && !is_keepalived_restrained()
     }
 
     /// The file of the keepalived that serves.
@@ -143,6 +151,9 @@ impl Units {
             // This comes first, so that no boot starts two programs for VRRP.
             write_file(Path::new(LVS_DROP_IN), 0o644, text.as_bytes())
                 .map_err(|e| e.to_string())?;
+        } else {
+            write_file(Path::new(BLOCK_DROP_IN), 0o644, BLOCK.as_bytes())
+                .map_err(|e| e.to_string())?;
         }
         enable(true, has_lvs).await?;
         systemctl(&[if has_lvs { "restart" } else { "stop" }, KEEPALIVED]).await?;
@@ -164,11 +175,10 @@ pub(super) async fn switch_to_keepalived() -> Result<(), String> {
         let _ = systemctl(&["start", "vipd-cleanup.service"]).await;
     }
     stop_vipd().await?;
-    if Path::new(LVS_DROP_IN).exists() {
-        file::remove(Path::new(LVS_DROP_IN))
-            .map_err(|e| format!("cannot remove {LVS_DROP_IN}: {e}"))?;
-        systemctl(&["daemon-reload"]).await?;
+    for drop_in in [LVS_DROP_IN, BLOCK_DROP_IN] {
+        file::remove(Path::new(drop_in)).map_err(|e| format!("cannot remove {drop_in}: {e}"))?;
     }
+    systemctl(&["daemon-reload"]).await?;
     let _ = systemctl(&["reset-failed", KEEPALIVED, VIPD, "vipd-cleanup.service"]).await;
     systemctl(&[if is_serving { "start" } else { "restart" }, KEEPALIVED]).await.map(drop)
 }

@@ -1,8 +1,9 @@
 //! New hosts. A token lets one host fetch the configuration and the keys, and join the cluster.
 //!
-//! The token is a key for an encrypted connection. vipd forgets it as soon as a host has used it,
-//! after ten minutes, and when vipd ends. A recorded connection cannot be decrypted with it.
+//! The token is a key for an encrypted connection. It is valid until a host has used it, for ten
+//! minutes at most, and only while vipd runs. A recorded connection cannot be decrypted with it.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -22,8 +23,9 @@ use crate::core::requests::reloading::check_leaving_voters;
 use crate::core::rollout::file;
 use crate::core::rollout::host::{Host as _, NodeHost as _};
 use crate::core::rollout::plan::costs;
+use crate::core::rollout::report::{FileOfHost, FileState};
 use crate::daemon::setup::load::private;
-use crate::io::net::transfer::Connection;
+use crate::io::net::transfer::{Connection, HANDSHAKE};
 use crate::io::net::vrf;
 use crate::io::system::{clock, random};
 use crate::types::Instant;
@@ -38,6 +40,8 @@ use super::node::{NodeRollout, ThisNode};
 const VALID: Duration = Duration::from_mins(10);
 /// How many tokens are valid at once.
 const TOKENS: usize = 16;
+/// How many used or expired tokens are remembered, so that their hosts can be told.
+const SPENT_TOKENS: usize = 32;
 /// The time for the new host to store the files and to start vipd.
 const START: Duration = Duration::from_secs(90);
 /// The time for other changes to end, and for the cluster to load the file with the new host.
@@ -83,8 +87,7 @@ impl FromStr for Token {
                 Self { name: name.to_owned(), host: host.parse().ok()?, secret: secret.to_owned() };
             (token.keys().len() == 1).then_some(token)
         };
-        parts()
-            .ok_or_else(|| "this is not a token: copy all of what `vipctl node add` printed".into())
+        parts().ok_or_else(|| "this is not a token: copy the whole line with the @".into())
     }
 }
 
@@ -96,15 +99,36 @@ pub(crate) struct Valid {
     until: Instant,
 }
 
-/// The tokens that are valid.
+/// Why a token is not valid any more. Its host gets this in place of a [`Welcome`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "kebab-case")]
+enum Spent {
+    #[error("the token was already used, and works once")]
+    Used,
+    #[error("the token has expired, because it is more than 10 minutes old")]
+    Expired,
+}
+
+/// The tokens that this host has made.
 #[derive(Default)]
-pub(crate) struct Tokens(Mutex<Vec<Valid>>);
+pub(crate) struct Tokens(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    valid: Vec<Valid>,
+    /// The newest comes first.
+    spent: VecDeque<(Vec<TransferKey>, Spent)>,
+}
 
 impl Tokens {
-    fn valid(&self, now: Instant) -> std::sync::MutexGuard<'_, Vec<Valid>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|token| now < token.until);
-        all
+    fn known(&self, now: Instant) -> std::sync::MutexGuard<'_, Known> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Known { valid, spent } = &mut *known;
+        for token in valid.extract_if(.., |token| now >= token.until) {
+            spent.push_front((token.keys, Spent::Expired));
+        }
+        spent.truncate(SPENT_TOKENS);
+        known
     }
 
     fn add(
@@ -114,7 +138,7 @@ impl Tokens {
         edit: Edit,
         by: Option<String>,
     ) -> Result<(), String> {
-        let mut all = self.valid(now);
+        let all = &mut self.known(now).valid;
         if all.len() >= TOKENS {
             return Err(format!("{TOKENS} tokens are valid already: wait until one has expired"));
         }
@@ -122,17 +146,25 @@ impl Tokens {
         Ok(())
     }
 
-    /// The keys of all valid tokens.
+    /// The keys of all tokens, valid or not.
     fn keys(&self, now: Instant) -> Vec<TransferKey> {
-        self.valid(now).iter().flat_map(|token| token.keys.clone()).collect()
+        let known = self.known(now);
+        let spent = known.spent.iter().flat_map(|(keys, _)| keys);
+        known.valid.iter().flat_map(|token| &token.keys).chain(spent).cloned().collect()
     }
 
     /// Takes the token with this key, so that it is used only once.
-    fn take(&self, now: Instant, key: &TransferKey) -> Option<Valid> {
-        let mut all = self.valid(now);
-        let is_meant = |token: &Valid| token.keys.iter().any(|known| known.secret == key.secret);
-        let place = all.iter().position(is_meant)?;
-        Some(all.remove(place))
+    fn take(&self, now: Instant, key: &TransferKey) -> Result<Valid, Spent> {
+        let mut known = self.known(now);
+        let is_meant = |keys: &[TransferKey]| keys.iter().any(|known| known.secret == key.secret);
+        let Some(place) = known.valid.iter().position(|token| is_meant(&token.keys)) else {
+            let spent = known.spent.iter().find(|(keys, _)| is_meant(keys));
+            return Err(spent.map_or(Spent::Expired, |(_, why)| *why));
+        };
+
+        let token = known.valid.remove(place);
+        known.spent.push_front((token.keys.clone(), Spent::Used));
+        Ok(token)
     }
 }
 
@@ -140,7 +172,7 @@ impl Tokens {
 /// a new host. The new host has used up its token then.
 ///
 /// # Errors
-/// The other end knows no key, or another host has just used the same token.
+/// The other end knows no key, or its token is used or expired.
 pub(crate) async fn accept(
     stream: TcpStream,
     members: &[TransferKey],
@@ -148,13 +180,18 @@ pub(crate) async fn accept(
     now: Instant,
 ) -> io::Result<(Connection, Option<Valid>)> {
     let new = tokens.keys(now);
-    let connection = Connection::accept(stream, &[members, &new].concat()).await?;
+    let mut connection = Connection::accept(stream, &[members, &new].concat()).await?;
     let Some(place) = connection.key.checked_sub(members.len()) else {
         return Ok((connection, None));
     };
     // It must not count as a member if the token is gone by now.
-    let token = new.get(place).and_then(|key| tokens.take(now, key));
-    Ok((connection, Some(token.ok_or(io::ErrorKind::PermissionDenied)?)))
+    match tokens.take(now, new.get(place).ok_or(io::ErrorKind::PermissionDenied)?) {
+        Ok(token) => Ok((connection, Some(token))),
+        Err(why) => {
+            timeout(HANDSHAKE, connection.send(&serde_json::to_vec(&why)?)).await??;
+            Err(io::ErrorKind::PermissionDenied.into())
+        }
+    }
 }
 
 /// What a new host gets first. The secret files follow, each in a message of its own.
@@ -180,13 +217,25 @@ pub(crate) async fn invite(
     by: Option<String>,
 ) -> Result<Invitation, ReloadError> {
     let (name, in_force) = (edit.name().to_owned(), host.in_force());
-    let file = edit.apply(&in_force.text).map_err(ReloadError::Refused)?;
+    let is_listed = edit.is_listed_in(&in_force.config);
+    let file = if is_listed {
+        in_force.text.clone()
+    } else {
+        edit.apply(&in_force.text).map_err(ReloadError::Refused)?
+    };
     let (new, _) = config::parse(&file).map_err(|mistakes| {
         let shown = config::render(&mistakes, "the file with the new host", &file, false);
         let step = "To give the new host further keys, add --set 'KEY = VALUE' to the command";
         ReloadError::Refused(format!("{}\n{step}", shown.trim_end()))
     })?;
     if let Some(voting) = host.status().await?.voting {
+        let runs = voting.voters.iter().any(|voter| voter.name == name && voter.alive);
+        if is_listed && runs {
+            return Err(ReloadError::Refused(format!(
+                "the file already has {name}, and vipd runs there. For another machine with this name, \
+                 switch that one off, and use `vipctl node replace`"
+            )));
+        }
         check_leaving_voters(&voting, &new).map_err(ReloadError::Refused)?;
     }
     let address = addresses(&in_force, host.name()).into_iter().next().ok_or_else(|| {
@@ -213,9 +262,14 @@ pub(super) async fn admit(
     tracing::warn!(
         host = token.edit.name(),
         "a new host fetches the configuration and keys with a valid token. If an operator ran \
-         `vipctl node add`, nothing needs to be done. Otherwise run `vipctl node remove` for \
+         `vipctl init` or `vipctl node add`, nothing needs to be done. Otherwise run `vipctl node remove` for \
          it, and change the key with `vipctl keygen`"
     );
+    let in_force = rollout.host.in_force();
+    if token.edit.is_listed_in(&in_force.config) {
+        return admit_listed(connection, token.edit.name(), in_force.text.clone()).await;
+    }
+
     let _permit = timeout(APPLY, change_lock::lock(&rollout.host)).await?;
     rollout.catch_up().await;
     let edited = || token.edit.apply(&rollout.host.in_force().text);
@@ -224,14 +278,7 @@ pub(super) async fn admit(
     let had_lease = rollout.host.in_force().config.needs_lease();
     let (welcome, secrets) =
         on_disk(move || welcome(file, had_lease)).await.ok_or(io::ErrorKind::InvalidData)?;
-    let start = async {
-        connection.send(&serde_json::to_vec(&welcome)?).await?;
-        for content in &secrets {
-            connection.send(content).await?;
-        }
-        connection.receive(0).await
-    };
-    timeout(START, start).await??;
+    timeout(START, hand_out(&mut connection, &welcome, &secrets)).await??;
     let asked = ApplyRequest { by: token.by.clone(), ..ApplyRequest::default() };
     // Somebody may have reloaded another file meanwhile.
     let answer = match edited() {
@@ -239,6 +286,37 @@ pub(super) async fn admit(
         Err(why) => Err(why),
     };
     timeout(START, connection.send(&serde_json::to_vec(&answer)?)).await?
+}
+
+/// The file already names this host, so the others have nothing to load, and need not even run.
+async fn admit_listed(mut connection: Connection, name: &str, file: String) -> io::Result<()> {
+    let base = file::hash(&file).unwrap_or_default();
+    let (mut welcome, secrets) =
+        on_disk(move || welcome(file, false)).await.ok_or(io::ErrorKind::InvalidData)?;
+    welcome.starts_last = false;
+    timeout(START, hand_out(&mut connection, &welcome, &secrets)).await??;
+
+    let host = FileOfHost {
+        name: name.to_owned(),
+        state: FileState::Takes,
+        details: Vec::new(),
+        text: None,
+    };
+    let report = ApplyReport { base, changes: Vec::new(), costs: Vec::new(), hosts: vec![host] };
+    timeout(START, connection.send(&serde_json::to_vec(&Ok::<_, String>(report))?)).await?
+}
+
+/// Sends the files, and waits until the new host is ready.
+async fn hand_out(
+    connection: &mut Connection,
+    welcome: &Welcome,
+    secrets: &[Zeroizing<Vec<u8>>],
+) -> io::Result<()> {
+    connection.send(&serde_json::to_vec(welcome)?).await?;
+    for content in secrets {
+        connection.send(content).await?;
+    }
+    connection.receive(0).await.map(drop)
 }
 
 /// Reads what a new host needs for the configuration `file`.
@@ -273,7 +351,11 @@ impl Joining {
         let fetch = async {
             let vrf = vrf::towards(token.host.ip());
             let mut connection = Connection::open_in(vrf, token.host, &token.keys()).await?;
-            let welcome: Welcome = serde_json::from_slice(&connection.receive(MESSAGE).await?)?;
+            let first = connection.receive(MESSAGE).await?;
+            if let Ok(why) = serde_json::from_slice::<Spent>(&first) {
+                return Err(io::Error::other(why));
+            }
+            let welcome: Welcome = serde_json::from_slice(&first)?;
             let mut secrets = Vec::new();
             for _ in &welcome.secrets {
                 secrets.push(connection.receive(MESSAGE).await?);
@@ -351,6 +433,15 @@ mod tests {
         assert!(opens(&tokens, now, None).await);
         assert!(!opens(&tokens, now, None).await, "used");
         assert!(!opens(&valid(now), now + VALID, None).await, "expired");
+    }
+
+    #[test]
+    fn a_used_token_is_told_from_an_expired_one() {
+        let (now, key) = (clock::now(), key().remove(0));
+        let tokens = valid(now);
+        assert!(tokens.take(now, &key).is_ok());
+        assert_eq!(tokens.take(now + VALID, &key).err(), Some(Spent::Used));
+        assert_eq!(valid(now).take(now + VALID, &key).err(), Some(Spent::Expired));
     }
 
     /// The second connection was open before the token was used. It must not count as a member.

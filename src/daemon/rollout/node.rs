@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::api::Unavailable;
 use crate::config::Config;
-use crate::core::model::message::{Name, Words};
+use crate::core::model::message::{File, Name, Words};
 use crate::core::model::status::{Condition, Note, Status};
 use crate::core::rollout::Rollout;
 use crate::core::rollout::file::{Applied, Contact};
@@ -55,7 +55,20 @@ impl ThisNode {
     ) -> Self {
         let (lock, tokens) = (ChangeLock::default(), Tokens::default());
         let (problems, connections) = Default::default();
-        Self { shared, reloader, vrfs, lock, tokens, problems, connections }
+        let node = Self { shared, reloader, vrfs, lock, tokens, problems, connections };
+
+        if let Some(host) = &node.shared.options.new_host_name {
+            tracing::warn!(
+                host,
+                node = node.name(),
+                "this host was renamed, and runs as its former node. Clients notice nothing. See `vipctl status`"
+            );
+            node.report(
+                Name::HostRenamed,
+                Some(File::HostRenamed { host, node: node.name() }.into()),
+            );
+        }
+        node
     }
 
     /// A host with the cluster's key has connected from this address.

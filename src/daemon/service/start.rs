@@ -21,6 +21,7 @@ use crate::daemon::realtime::recorder::Recorder;
 use crate::daemon::setup::instance;
 use crate::daemon::setup::load::Loaded;
 use crate::daemon::setup::options::{Options, StartError, io_error};
+use crate::daemon::setup::renamed;
 use crate::daemon::setup::startup::Signals;
 use crate::daemon::state::decisions::DecisionStore;
 use crate::daemon::state::files::NodeFiles;
@@ -55,6 +56,7 @@ pub(crate) fn start(
     let (dir, cache_dir) = (&options.state_dir, options.cache_dir.as_deref());
     let state = StateDir::open(dir, cache_dir, state_dir::NODE);
     let (membership_file, membership) = MembershipFile::open(dir, cache_dir, outdated)?;
+    renamed::remember(dir, &node);
     let written = instance.store_addresses(&loaded.config);
     let orphans =
         cleanup::leftover_addresses((&loaded.config.cluster, &node), &options.gate_dir, &written);

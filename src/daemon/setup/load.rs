@@ -36,6 +36,12 @@ pub(crate) enum LoadError {
          add` on another one"
     )]
     Removed(String),
+    #[error(
+        "this host is called {host}, but has the state and the address of {node}. Another machine answers \
+         for that address, or the network cannot be asked, so vipd does not run as {node}. If this host is \
+         a clone, give it its own address, and add it with `vipctl node add`"
+    )]
+    MayBeClone { host: String, node: String },
     #[error("secret {}: {why}; `vipctl doctor` says how to repair it", path.display())]
     Secret { path: PathBuf, why: String },
     #[error(
@@ -50,7 +56,7 @@ impl LoadError {
     /// its name, unless the command line names it.
     pub(crate) fn is_temporary(&self, is_named: bool) -> bool {
         match self {
-            Self::Unreadable { .. } => true,
+            Self::Unreadable { .. } | Self::MayBeClone { .. } => true,
             Self::NotANode { .. } => !is_named,
             Self::Invalid(_) | Self::Removed(_) | Self::Secret { .. } | Self::Password { .. } => {
                 false

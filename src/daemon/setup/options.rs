@@ -16,6 +16,8 @@ pub(crate) struct Options {
     pub(crate) config: PathBuf,
     /// The name of this node in the configuration.
     pub(crate) node: String,
+    /// The name of this host, if it was renamed and the configuration was not changed.
+    pub(crate) new_host_name: Option<String>,
     /// Directory of the lock, and of state that a reboot may delete.
     pub(crate) runtime_dir: PathBuf,
     /// Unix socket of the API.

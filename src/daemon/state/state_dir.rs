@@ -50,6 +50,9 @@ pub(crate) const REMOVED: StoredFile = StoredFile {
     },
 };
 
+/// The name of the node that ran last.
+pub(crate) const NODE_NAME: StoredFile = StoredFile { name: "node", ..REMOVED };
+
 /// The files of a node.
 pub const NODE: &[(StoredFile, Purpose)] = &[
     (directory::MARKER, Purpose::Format),
@@ -67,6 +70,7 @@ pub const NODE: &[(StoredFile, Purpose)] = &[
     (APPLIED, Purpose::Applied),
     (APPLYING, Purpose::Applying),
     (REMOVED, Purpose::Nothing),
+    (NODE_NAME, Purpose::Nothing),
     (reset_reason::FILE, Purpose::Reset),
     (lease_trace::FILE, Purpose::Trace),
     (lease_trace::OLDER_FILE, Purpose::Trace),

@@ -60,7 +60,7 @@ impl Neighbour {
 
     async fn find(&mut self, limit: &mut Limit) -> Result<Link, ProbeError> {
         let ip = self.ip;
-        let search = self.search.run(move || find(ip));
+        let search = self.search.run(move || find(|own, mask| same_network(own, ip, mask)));
         let found = limit.run(search, "the interfaces cannot be read").await??;
         let found = found.map_err(|e| ProbeError::of(&e, reason(&e)))?;
         let interface = found.ok_or_else(|| format!("{ip} is in no network of this host"))?;
@@ -85,6 +85,21 @@ pub(crate) async fn owner(ip: IpAddr, ignored: &[Mac], time: Duration) -> Option
     socket2::SockRef::from(link.socket.as_ref()?).set_recv_buffer_size(1 << 16).ok()?;
     let mac = limit.run(link.answer(ip, ignored), "no answer").await.ok()?.ok()?;
     Some(Owner { mac, interface: link.interface.name.clone() })
+}
+
+/// Asks once whether another machine also has `ip`, an address of this host. It may block.
+pub(crate) async fn is_duplicate(ip: IpAddr, time: Duration) -> io::Result<bool> {
+    let mut interface = find(|own, _| own == ip)?.ok_or(io::ErrorKind::AddrNotAvailable)?;
+    if ip.is_ipv4() {
+        // As in RFC 5227: Linux ignores a question that comes from one of its own addresses.
+        interface.own = Ipv4Addr::UNSPECIFIED.into();
+    }
+
+    let link = Link { socket: Some(open(&interface, ip)?), interface };
+    match tokio::time::timeout(time, link.answer(ip, &[])).await {
+        Ok(answer) => answer.map(|_| true),
+        Err(_) => Ok(false),
+    }
 }
 
 impl Kind for Neighbour {
@@ -152,9 +167,9 @@ impl Link {
     }
 }
 
-/// Finds the interface whose network contains `ip`. The kernel lists the oldest address of a
+/// Finds an interface by an address and its mask. The kernel lists the oldest address of a
 /// network first, and that is the host's own, not a virtual one.
-fn find(ip: IpAddr) -> io::Result<Option<Interface>> {
+fn find(is_wanted: impl Fn(IpAddr, IpAddr) -> bool) -> io::Result<Option<Interface>> {
     let all: Vec<_> = getifaddrs()?.filter(|a| a.flags.contains(InterfaceFlags::IFF_UP)).collect();
     let ip_of = |address: Option<nix::sys::socket::SockaddrStorage>| {
         let address = address?;
@@ -163,7 +178,7 @@ fn find(ip: IpAddr) -> io::Result<Option<Interface>> {
     };
     let near = all.iter().find_map(|a| {
         let (own, mask) = (ip_of(a.address)?, ip_of(a.netmask)?);
-        same_network(own, ip, mask).then_some((a.interface_name.as_str(), own))
+        is_wanted(own, mask).then_some((a.interface_name.as_str(), own))
     });
     let Some((name, own)) = near else { return Ok(None) };
     let on = || all.iter().filter(|a| a.interface_name == name);

@@ -243,6 +243,7 @@ pub enum File<'a> {
     KeysEdited(&'a Path),
     OtherKeys(&'a Path),
     Unusable(Why<'a>),
+    HostRenamed { host: &'a str, node: &'a str },
     ReloadRefused(&'a str),
     RefusedByWitness(Why<'a>),
 }
@@ -284,6 +285,12 @@ impl From<File<'_>> for Words {
                 format!("vipd runs, but its next start would fail: {why}"),
                 "After the next restart or upgrade this host would not serve",
                 "Repair that now: `vipctl check` says how",
+            ),
+            File::HostRenamed { host, node } => warn(
+                Name::HostRenamed,
+                format!("this host is now called {host}, but the file still calls it {node}"),
+                "Clients notice nothing, but vipd would not start here without its stored state",
+                "Follow \"Rename a host\" in hosts.md, or restore the old name and restart vipd",
             ),
             File::ReloadRefused(why) => {
                 let why = why.lines().map(str::trim).find(|line| !line.is_empty());

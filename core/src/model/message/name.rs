@@ -146,6 +146,7 @@ names! {
     CannotRestart = "cannot-restart",
     FileNotTaken = "file-not-taken",
     FileTaken = "file-taken",
+    HostRenamed = "host-renamed",
     HostRemoved = "host-removed",
     WitnessRemoved = "witness-removed",
     FilesPortClosed = "files-port-closed",

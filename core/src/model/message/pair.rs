@@ -54,7 +54,8 @@ impl From<Pair<'_>> for Words {
                 Name::PeerSilent,
                 format!("vipd was stopped on {node}"),
                 format!("{node} cannot take over"),
-                "Run `systemctl start vipd` there, or start its container. If it runs, check the firewalls",
+                "If keepalived has replaced it, run `vipctl migrate` there. Otherwise run `systemctl start \
+                 vipd` there, or start its container. If it runs, check the firewalls",
             )
             .about(node),
             Pair::Vanished(node) => vanished(node),
@@ -127,13 +128,13 @@ fn not_held(holder: &str, address: IpAddr) -> Words {
 }
 
 fn adverts_filtered(sender: &str, from: IpAddr, receiver: &str, has_ipv6: bool) -> Words {
-    let ipv6 = if has_ipv6 { " and `ufw allow proto vrrp from fe80::/10`" } else { "" };
+    let ipv6 = if has_ipv6 { " and `ufw allow from fe80::/10 to ff02::12`" } else { "" };
     warn(
         Name::AdvertsFiltered,
         format!("the VRRP adverts of {sender} (IP protocol 112) do not reach {receiver}"),
         "Only one host serves, because the two still hear each other over UDP",
         format!(
-            "Let VRRP pass in both directions. On {receiver}: `ufw allow proto vrrp from {from}`{ipv6}, \
+            "Let VRRP pass in both directions. On {receiver}: `ufw allow from {from}`{ipv6}, \
              or `meta l4proto 112 accept` in nftables"
         ),
     )

@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
-use super::record::LONGEST;
+/// The most output that is read. It may be all of keepalived's files on another host.
+const LONGEST: u64 = 256 << 20;
 
 /// Runs a program that the terminal's signals do not reach. Returns its output; an error has what it
 /// printed.
