@@ -141,7 +141,7 @@ fn run_with_threads(args: &cli::Vipd) -> ExitCode {
         };
         let mut loaded = load(&options);
         if matches!(loaded, Err(LoadError::NotANode { .. })) && args.node.is_none() {
-            setup::renamed::resume(&mut options)?;
+            state::renamed::resume(&mut options)?;
             loaded = load(&options);
         }
         loaded.map(|loaded| (options, loaded))

@@ -21,6 +21,7 @@ fn complete(test: &str, kind: &str) -> Dir {
         dir.write("applying", dir.read("applied"));
         dir.write("leases.1", dir.read("leases"));
         dir.write("removed", "hap1");
+        dir.write("node", "hap1");
         let goal = r#""goal":{"number":1,"wanted":"off"},"broken":[0]"#;
         dir.write(
             "power",

@@ -166,6 +166,8 @@ fn a_start_finds_no_flaw_in_the_files_of_a_release_and_changes_none() {
     }
     // These need 4 MB of leases, and a host that vipd may reset.
     seen.extend(["leases.1", "reset"].map(str::to_owned));
+    // No recorded release writes this one.
+    seen.insert("node".to_owned());
     assert_eq!(seen, NODE.iter().map(|(file, _)| file.name.to_owned()).collect());
 }
 

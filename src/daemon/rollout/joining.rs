@@ -42,6 +42,8 @@ const VALID: Duration = Duration::from_mins(10);
 const TOKENS: usize = 16;
 /// How many used or expired tokens are remembered, so that their hosts can be told.
 const SPENT_TOKENS: usize = 32;
+/// How often a new host tries again, because a busy host may answer too late.
+const RETRIES: u32 = 2;
 /// The time for the new host to store the files and to start vipd.
 const START: Duration = Duration::from_secs(90);
 /// The time for other changes to end, and for the cluster to load the file with the new host.
@@ -350,7 +352,14 @@ impl Joining {
     pub async fn begin(token: &Token) -> io::Result<(Self, Welcome, Vec<Zeroizing<Vec<u8>>>)> {
         let fetch = async {
             let vrf = vrf::towards(token.host.ip());
-            let mut connection = Connection::open_in(vrf, token.host, &token.keys()).await?;
+            let mut retries = 0..RETRIES;
+            let mut connection = loop {
+                match Connection::open_in(vrf, token.host, &token.keys()).await {
+                    Err(e) if e.kind() == io::ErrorKind::TimedOut && retries.next().is_some() => {}
+                    opened => break opened?,
+                }
+            };
+
             let first = connection.receive(MESSAGE).await?;
             if let Ok(why) = serde_json::from_slice::<Spent>(&first) {
                 return Err(io::Error::other(why));

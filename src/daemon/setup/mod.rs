@@ -3,6 +3,5 @@
 pub(crate) mod instance;
 pub(crate) mod load;
 pub(crate) mod options;
-pub(crate) mod renamed;
 pub(crate) mod startup;
 pub(crate) mod waiting;

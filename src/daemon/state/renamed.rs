@@ -5,14 +5,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::config::{Config, HostError, Node};
-use crate::daemon::state::state_dir::NODE_NAME;
+use crate::daemon::setup::load::{self, LoadError};
+use crate::daemon::setup::options::Options;
 use crate::io::check::neighbour;
 use crate::io::net::vrf;
 use crate::io::state::durable;
 use crate::io::system::file;
 
-use super::load::{self, LoadError};
-use super::options::Options;
+use super::state_dir::NODE_NAME;
 
 /// How long another machine may take to say that it has this host's address.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
