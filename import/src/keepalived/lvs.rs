@@ -39,7 +39,7 @@ pub(super) fn add(plan: &mut Plan, hosts: &[Host], notes: &mut Notes) {
         };
         let path = plan.add_host_file(&format!("keepalived-lvs.{name}.conf"), file);
         let text = "virtual_server: LVS stays with keepalived, which runs beside vipd without VRRP. If \
-                    keepalived.service stops, the address moves to a host where it runs";
+                    keepalived.service stops, the address moves to another host";
         notes.changed(&first.at, text);
         plan.add_step(
             format!(
@@ -62,6 +62,9 @@ fn watch_keepalived(plan: &mut Plan, directors: &[&Host], nodes: usize) {
     let mut check = Table::new(&first.file, "the check of LVS");
     check.set("name", "keepalived-lvs");
     check.set("unit", "keepalived.service");
+    // systemd reports a stop at once. These times only leave a busy host room to answer.
+    check.set("interval", "3s");
+    check.set("timeout", "3s");
     check.limit("nodes", directors.iter().map(|host| host.name.as_str()).collect(), nodes);
     plan.tables.push(("[[check]]", check));
 }
