@@ -168,7 +168,11 @@ impl Probe {
 async fn connect(at: SocketAddr, must_accept: bool) -> Option<Instant> {
     let begun = clock::now();
     match tokio::time::timeout(PROMPT, TcpStream::connect(at)).await.ok()? {
-        Ok(_) => Some(begun),
+        Ok(stream) => {
+            // Sockets in TIME-WAIT would look like clients on this host, which prevent a drain.
+            let _ = stream.set_zero_linger();
+            Some(begun)
+        }
         Err(error) => {
             (!must_accept && error.kind() == io::ErrorKind::ConnectionRefused).then_some(begun)
         }
