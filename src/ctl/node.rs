@@ -78,7 +78,10 @@ pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, F
 /// What the firewall of this host needs once the new host has joined.
 async fn rules_after(edit: &Edit) -> Option<String> {
     let text = file(CONFIG_FILE.as_ref()).ok()?.1;
-    let (config, _) = config::parse(&edit.apply(&text).unwrap_or(text)).ok()?;
+    let (mut config, _) = config::parse(&text).ok()?;
+    if !edit.is_listed_in(&config) {
+        (config, _) = config::parse(&edit.apply(&text).ok()?).ok()?;
+    }
     Some(firewall::advice(&config, &host_name().ok()?).await)
 }
 

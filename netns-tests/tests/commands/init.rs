@@ -5,9 +5,11 @@ use netns_tests::{Lab, Result};
 
 /// Stands for Patroni or a web server, on the address and the port of its arguments.
 const SERVER: &str = "#!/usr/bin/python3
-import http.server as h, sys
+import http.server as h, os, sys
 class Replica(h.BaseHTTPRequestHandler):
-    def do_GET(self): self.send_error(503)
+    def do_GET(self):
+        is_standby = self.path == '/cluster' and os.path.exists('/run/standby')
+        self.send_error(200, explain='standby_leader') if is_standby else self.send_error(503)
 h.HTTPServer((sys.argv[1], int(sys.argv[2])), Replica).serve_forever()
 ";
 
@@ -89,6 +91,8 @@ fn init_watches_what_runs_on_the_host() -> Result {
     serve(&machine, "patroni", "192.168.34.132", 8009);
     let check = "[\"http://192.168.34.133:8009\"]\neffect = \"require\"\nnodes = [\"hap2\"]";
     assert!(!init(&machine, "", &[check]).contains("proxy ="));
+    machine.sh("touch /run/standby");
+    init(&machine, "", &["role = \"standby-leader\"", "When you promote it"]);
 
     let _printer = lab.host("printer", &["192.168.34.85/24"])?;
     init(&machine, "--proxy absent.service", &["has no absent.service", "another machine has"]);

@@ -308,6 +308,36 @@ fn keepalived_comes_back_if_a_port_is_lost() -> Result {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
+fn a_service_only_on_the_holder_migrates_and_ipv6_prevents_a_half_undo() -> Result {
+    const FOLLOW: &str =
+        "#!/bin/sh\n[ $3 = MASTER ] && exec systemctl start haproxy\nsystemctl stop haproxy\n";
+    let scene = Scene::boot("holder", 2, Proxy::Haproxy)?;
+    for (machine, priority) in scene.machines.iter().zip([150, 140]) {
+        let ipv6 = format!(
+            "vrrp_instance six {{\ninterface eth0\nvirtual_router_id 86\npriority {priority}\n\
+             virtual_ipaddress {{\nfd00::85/64\n}}\n}}\n"
+        );
+        machine.write("/etc/keepalived/x.part", ipv6.as_bytes(), 0o644).expect("a file");
+        machine.write("/etc/keepalived/notify", FOLLOW.as_bytes(), 0o755).expect("a file");
+        machine
+            .sh("ufw allow to ff02::12; sed -i '/^interval/a weight 20' /etc/keepalived/web.part");
+        machine.sh("systemctl stop keepalived haproxy");
+    }
+    for machine in &scene.machines {
+        machine.sh("systemctl start keepalived");
+        scene.wait_served_by("hap1")?;
+    }
+
+    scene.type_block(1, "console first");
+    scene.type_block(0, "console next");
+    assert_eq!(scene.programs(0), ["vipd", "vipd"]);
+    scene.wait_served_by("hap2")?;
+    assert!(scene.type_line(0, "! vipctl migrate --undo").contains("IPv6 adverts"));
+    Ok(())
+}
+
+#[test]
 fn keepalived_comes_back_if_vipd_cannot_start() -> Result {
     let scene = Scene::boot("broken", 2, Proxy::Haproxy)?;
     scene.machines.iter().for_each(unfriendly::allow_root_ssh);

@@ -82,6 +82,10 @@ fn two_hosts_with_nginx_serve_and_survive_a_drill() -> Result {
                 let backup = 1 - pair.holder()?;
                 type_line(&pair.machines[backup], &text.replace("drill", "drill --yes"));
                 assert_eq!(pair.holder()?, backup);
+                // The drill's own connections must not prevent a drain.
+                let moved = pair.machines[backup]
+                    .sh(&format!("vipctl wait; vipctl move lb web{}", 2 - backup));
+                assert!(moved.contains("vipd reset none"), "{moved}");
             }
             _ => panic!("on which host? {info}"),
         }
@@ -142,7 +146,9 @@ fn a_pair_and_a_witness_join_after_each_usual_mistake() -> Result {
 
     join(two, &first);
     assert_refused(witness, &with(&token(&first, "web2").replace("web2", "web3")), "already used");
-    join(witness, &type_line(one, "sudo vipctl node add web3 192.168.34.134"));
+    let renewed = type_line(one, "sudo vipctl node add web3 192.168.34.134");
+    assert!(renewed.contains("ufw allow from 192.168.34.134 to any port 8112"));
+    join(witness, &renewed);
     servers.holder()?;
     one.wait_until("vipctl status");
     assert!(one.sh("! vipctl node add web2 192.168.34.133 2>&1").contains("vipd runs there"));
