@@ -161,7 +161,7 @@ fn graceful_move(name: &str, release: Release) -> Result {
         assert_eq!(cluster.run("client", &format!("sh -c 'echo | nc {address} 7'"))?.trim(), new);
     }
     cluster.machine.run("touch /run/moved")?;
-    wait_printed(&mut cluster, "none was cut")?;
+    wait_printed(&mut cluster, "vipd reset none")?;
     println!("{}", cluster.machine.run("wait $vipctl && cat /run/log")?);
     assert_eq!(answers(&mut cluster)?, 4);
     assert_eq!(cluster.rounds()?.1, 0);
