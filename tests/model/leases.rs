@@ -379,6 +379,9 @@ impl Scene {
                 | Action::ResetHost { .. }
                 | Action::RunChecksNow(_)
                 | Action::EndSessions { .. }
+                | Action::SendTestFrame(..)
+                | Action::ListenForTestFrames
+                | Action::FindLocalClients(..)
                 | Action::Exit { .. } => {}
             }
         }
