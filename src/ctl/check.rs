@@ -215,9 +215,9 @@ pub(super) async fn examine(common: &Common, args: &DoctorArgs) -> Result<u8, Fa
         return Err(Failure::Other(text));
     }
     let mut earlier = doctor::network_settings(&config);
-    earlier.extend(default_times(&whole, &text));
     let member = config.find(&host).ok();
     let is_witness = matches!(member, Some(Member::Witness(_)));
+    earlier.extend(default_times(&whole, &text).filter(|_| !is_witness));
     let socket = if is_witness { common.witness_socket() } else { common.socket() };
     // Only root can ask a witness, so this comes first.
     let mut status = doctor::status(&socket).await;
