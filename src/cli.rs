@@ -713,6 +713,7 @@ pub fn man_pages() -> io::Result<Vec<(String, Vec<u8>)>> {
     vipctl.build();
     let subcommands: Vec<_> = vipctl
         .get_subcommands()
+        .filter(|sub| !sub.is_hide_set())
         .map(|sub| {
             let name = format!("vipctl-{}", sub.get_name());
             sub.clone().name(name).after_long_help(VIPCTL_EXIT)

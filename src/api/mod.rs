@@ -150,6 +150,7 @@ pub use connections::Connections;
 
 /// The answer to the news that the host shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ShutdownReport {
     /// For how long it drains at most.
     pub seconds: u64,

@@ -153,7 +153,7 @@ mod tests {
             used.sort_unstable();
             used.dedup();
             let unused: &[&str] =
-                if name == "in" { &["identity"] } else { &["identity", "recent", "translated"] };
+                if name == "in" { &["identity"] } else { &["identity", "translated"] };
             assert!(
                 used.iter().eq(names.iter().filter(|map| !unused.contains(map))),
                 "{name}: {used:?}"

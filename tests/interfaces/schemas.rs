@@ -39,6 +39,7 @@ pub(super) fn documents() -> Vec<(&'static str, Value)> {
         ("api.invite", written::<Invitation>()),
         ("api.move", written::<MoveReport>()),
         ("api.reload", written::<ReloadReport>()),
+        ("api.shutdown", written::<vipd::api::ShutdownReport>()),
         ("api.status", written::<Status>()),
         ("web.status", written::<StatusPage>()),
     ]
