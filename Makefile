@@ -134,18 +134,18 @@ test-slow: root cargo ## run the lab tests that take long, a short storm, and th
 	@$(TEST) lab_slow storm fuzz
 
 sim: cargo ## run the simulator with many more seeds than `make test-search` does
-	@VIPD_SEEDS=5000 $(CARGO) test --locked --profile search --package vipd-core --test sim
+	@VIPD_SEEDS=5000 $(CARGO) test --locked --profile search --package vipd-sim --test sim
 
 sim-serving: cargo ## search MINUTES=20 for clients that a working host could serve; SEED=... is the first story
 	@SIM_MINUTES=$(MINUTES) SIM_FIRST=$(SEED) $(CARGO) test --locked --workspace --test sim -- \
 	    --nocapture a_working_host_serves
 
 model: cargo ## search the model of the lease further than `make test-search` does, and print a table
-	@VIPD_MODEL=long $(CARGO) test --locked --profile search --package vipd-core --test model -- \
+	@VIPD_MODEL=long $(CARGO) test --locked --profile search --package vipd-sim --test model -- \
 	    --nocapture --test-threads=1
 
 storm: cargo ## simulate STORM=1000000 random schedules of groups with a lease
-	@VIPD_STORM=$(STORM) $(CARGO) test --locked --profile search --package vipd-core --test sim -- \
+	@VIPD_STORM=$(STORM) $(CARGO) test --locked --profile search --package vipd-sim --test sim -- \
 	    --ignored --exact --nocapture lease::storm::storm
 
 pictures: root cargo deps ## make the pictures of the documents again, with a browser (root)

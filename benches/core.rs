@@ -1,14 +1,11 @@
 //! Benchmarks of single steps of the core. Each should stay below 200 ns.
 
-#[path = "../tests/kit/mod.rs"]
-mod kit;
-
 use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use kit::rig::{ETH0, HIGHER, INTERVAL, Packet, Rig};
 use vipd::core::model::event::Event;
+use vipd_sim::rig::{ETH0, HIGHER, INTERVAL, Packet, Rig};
 
 fn core(c: &mut Criterion) {
     let advert = Packet::v3(HIGHER, 200);

@@ -4,18 +4,16 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 #![allow(unsafe_code, reason = "an allocator that counts")]
 
-mod kit;
-
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::hint::black_box;
 use std::time::Duration;
 
-use kit::rig::{ETH0, HIGHER, INTERVAL, Packet, Rig, VIP, ip};
 use vipd::core::model::event::{Action, Event};
 use vipd::core::model::status::Role;
 use vipd::types::{Centis, Priority, Version, VrId};
 use vipd::wire::vrrp::{self, Expect, Flavour, Meta, Template};
+use vipd_sim::rig::{ETH0, HIGHER, INTERVAL, Packet, Rig, VIP, ip};
 
 struct Counting;
 

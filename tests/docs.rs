@@ -142,7 +142,7 @@ fn every_condition_and_note_has_a_heading() {
 #[test]
 fn every_counter_is_explained() {
     let reference = read(REFERENCE);
-    let election = code(&read("core/src/group/election.rs"));
+    let election = code(&read("crates/core/src/group/election.rs"));
     let at = election.find("fn named(").expect("the counters' names");
     let open = at + election[at..].find('{').expect("a body");
     let parse = vipd::wire::vrrp::ParseError::ALL_NAMES;
@@ -245,7 +245,7 @@ fn every_link_of_an_installed_document_has_a_target() {
 fn every_path_mentioned_exists() {
     let dirs = [
         "src/",
-        "core/src/",
+        "crates/core/src/",
         "docs/",
         "tests/",
         "conf/",

@@ -38,21 +38,21 @@ const IMPURE: &[&str] = &[
     "rand::",
 ];
 
-const PURE: [&str; 2] = ["core/src", "import/src"];
+const PURE: [&str; 2] = ["crates/core/src", "crates/import/src"];
 
 /// The parts of a folder, inner to outer. Each may use only those before it, so that no imports go
 /// in a circle. The files of one part may use each other.
 const LAYERS: &[(&str, &str)] = &[
     (
-        "core/src",
+        "crates/core/src",
         "types wire config health votes model verdict lease links group host network voting fencing cluster \
          attach bgp report node requests rollout audit hook monitor connections",
     ),
-    ("core/src/wire", "peer bgp"),
-    ("core/src/config", "sections walk rules"),
-    ("core/src/group", "proxy pair"),
-    ("core/src/cluster", "peer_health holders client_probe drain"),
-    ("import/src", "keepalived pacemaker"),
+    ("crates/core/src/wire", "peer bgp"),
+    ("crates/core/src/config", "sections walk rules"),
+    ("crates/core/src/group", "proxy pair"),
+    ("crates/core/src/cluster", "peer_health holders client_probe drain"),
+    ("crates/import/src", "keepalived pacemaker"),
     ("src", "io gate cli api daemon ctl bin"),
     ("src/api", "view web"),
     ("src/ctl", "status doctor init migrate"),
@@ -87,7 +87,7 @@ fn sources(dir: &str) -> Vec<PathBuf> {
 }
 
 fn all_sources() -> Vec<PathBuf> {
-    [sources("core/src"), sources("import/src"), sources("src")].concat()
+    [sources("crates/core/src"), sources("crates/import/src"), sources("src")].concat()
 }
 
 /// The lines of a file without comments and unit tests, with their numbers.

@@ -7,7 +7,6 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 
 mod fake;
-mod kit;
 mod namespace;
 mod scratch;
 

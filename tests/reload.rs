@@ -8,8 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::kit::rig::{ETH0, Effect, OWN, Rig, ms, parse};
-use crate::kit::{order, reload};
 use vipd::config::Config;
 use vipd::core::audit::{Entry, Tracer};
 use vipd::core::model::decisions::{About, Decisions};
@@ -20,6 +18,8 @@ use vipd::core::requests::reloading::check_reload;
 use vipd::core::votes::stored::OpenGate;
 use vipd::io::system::clock;
 use vipd::types::{GateId, Instant, VoterIx};
+use vipd_sim::rig::{ETH0, Effect, OWN, Rig, ms, parse};
+use vipd_sim::{order, reload};
 
 const FILE: &str = r#"
 [cluster]

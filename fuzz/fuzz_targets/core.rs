@@ -2,21 +2,17 @@
 //! answers of the kernel and the proxy, operator commands and reloads.
 #![no_main]
 
-#[allow(dead_code, reason = "the fuzzer uses a part of the kit")]
-#[path = "../../tests/kit/host.rs"]
-mod host;
-
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use host::{ETH0, Host};
 use libfuzzer_sys::fuzz_target;
 use vipd::config::{self, Config};
 use vipd::core::lease::Setup;
 use vipd::core::model::event::{Action, Event, Failure, ProxyEvent, Secrets, Task};
 use vipd::types::{GroupId, Incarnation, Instant, VoterIx};
 use vipd::wire::peer::codec;
+use vipd_sim::host::{ETH0, Host};
 
 /// A deadline that has passed must be gone after this many ticks.
 const TICKS: usize = 50;

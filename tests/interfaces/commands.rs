@@ -106,7 +106,7 @@ fn daemon(name: &str, status: Status) -> Daemon {
     *daemon.fake.status.lock().unwrap() = Ok(status);
     daemon.note("postgres", "active", "nobody else was heard");
     let files = [
-        ("good.toml", &*crate::kit::rig::file("")),
+        ("good.toml", &*vipd_sim::rig::file("")),
         ("bad.toml", "[cluster]\nname = 3\n"),
         ("warning.toml", include_str!("../config/warn-one-node.toml")),
         ("hap1.conf", include_str!("../import/hap1.conf")),

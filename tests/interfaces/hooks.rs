@@ -9,10 +9,10 @@ use vipd::core::hook::{EventKind, Fencing, HookEvent, State};
 use vipd::io::hook::{Script, run};
 use vipd::io::process::root::scripts;
 use vipd::types::{Instant, Priority};
+use vipd_sim::{parse, rig};
 
 use super::json::type_of;
 use super::record::{self, list};
-use crate::kit::{parse, rig};
 
 const CONTEXT: CallContext<'_> = CallContext {
     cluster: "lb",

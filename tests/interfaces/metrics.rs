@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use vipd::api::web::metrics::{self, Takeovers};
+use vipd_sim::rig::Rig;
 
 use super::record::{self, list};
 use super::schemas::full_status;
-use crate::kit::rig::Rig;
 
 #[test]
 fn released_metrics_remain_with_their_types_and_labels() {

@@ -118,9 +118,8 @@ async fn web(daemon: &Daemon, fields: &Fields) -> Vec<String> {
     (own.name, own.role, own.lease) = ("here".into(), Role::Active, None);
     status.groups.push(other);
     *daemon.fake.status.lock().unwrap() = Ok(status);
-    let file = crate::kit::rig::file("[http]\nport = 8113\naddress = \"127.0.0.1\"");
-    let (_keep, listen) =
-        tokio::sync::watch::channel(Listen::new(&crate::kit::parse(&file), "hap1"));
+    let file = vipd_sim::rig::file("[http]\nport = 8113\naddress = \"127.0.0.1\"");
+    let (_keep, listen) = tokio::sync::watch::channel(Listen::new(&vipd_sim::parse(&file), "hap1"));
     tokio::spawn(serve(Arc::clone(&daemon.fake), Arc::default(), Arc::default(), listen));
     let connect = async || loop {
         match TcpStream::connect("127.0.0.1:8113").await {

@@ -6,8 +6,7 @@ use std::time::Duration;
 use vipd::core::model::event::{Event, Failure, KernelAddress, Task};
 use vipd::core::model::status::Role;
 use vipd::types::Mac;
-
-use crate::kit::rig::*;
+use vipd_sim::rig::*;
 
 const STRANGER: Mac = Mac([2, 0, 0, 0, 9, 9]);
 

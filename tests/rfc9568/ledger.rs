@@ -60,7 +60,8 @@ fn code(dir: &str) -> String {
 fn exists(place: &str) -> bool {
     let (file, name) = place.split_once("::").unwrap_or((place, ""));
     let read = |dir| fs::read_to_string(root().join(dir).join(file));
-    let Some(text) = ["core/src", "src", "."].into_iter().find_map(|dir| read(dir).ok()) else {
+    let Some(text) = ["crates/core/src", "src", "."].into_iter().find_map(|dir| read(dir).ok())
+    else {
         return false;
     };
     let words = ["fn", "const", "struct", "enum"];
@@ -116,7 +117,7 @@ fn every_cited_place_exists() {
 
 #[test]
 fn every_cited_test_exists() {
-    let all = code("tests") + &code("core/src") + &code("src") + &code("netns-tests");
+    let all = code("tests") + &code("crates/core/src") + &code("src") + &code("netns-tests");
     let is_test = |name: &str| is_defined(&all, "fn", name);
     for (number, cells) in rows() {
         for name in cells[5..].iter().flat_map(|cell| quoted(cell)) {

@@ -3,8 +3,7 @@
 use vipd::config::Config;
 use vipd::core::model::event::Event;
 use vipd::core::model::status::Role;
-
-use crate::kit::rig::*;
+use vipd_sim::rig::*;
 
 /// A change that makes an advert invalid.
 type Break = fn(&mut Packet);

@@ -5,8 +5,7 @@ use std::time::Duration;
 use vipd::core::model::event::{Event, Failure, ProxyEvent, Task, Watchdog};
 use vipd::core::model::status::{Role, WatchdogStatus};
 use vipd::types::GroupId;
-
-use crate::kit::rig::{Effect, HIGHER, OWN, Packet, Rig, VIP, file, group, ms, parse};
+use vipd_sim::rig::{Effect, HIGHER, OWN, Packet, Rig, VIP, file, group, ms, parse};
 
 const SECOND: Duration = Duration::from_secs(1);
 const PROXY: &str = "proxy = { command = [\"/bin/proxy\"], run = \"active\" }\n";

@@ -5,8 +5,7 @@ use std::time::Duration;
 use vipd::core::model::event::{Action, Event};
 use vipd::core::model::status::{PeerKind, Role};
 use vipd::types::{GateId, Priority};
-
-use crate::kit::rig::*;
+use vipd_sim::rig::*;
 
 const PREEMPT: &str = "preempt = true";
 

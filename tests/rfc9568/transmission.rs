@@ -5,8 +5,7 @@ use std::net::IpAddr;
 use vipd::config;
 use vipd::core::model::event::{Action, Event};
 use vipd::types::Priority;
-
-use crate::kit::rig::*;
+use vipd_sim::rig::*;
 
 const V2: &str = "version = 2";
 

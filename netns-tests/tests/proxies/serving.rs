@@ -1,5 +1,5 @@
 //! The address stays where the service works: with the package, the file of `vipctl init`, and
-//! clients that keep their connections. `tests/sim/serving` searches for the same faults.
+//! clients that keep their connections. `crates/sim/tests/sim/serving` searches for the same faults.
 
 use netns_tests::nspawn::Host as Machine;
 use netns_tests::{Host, Result, Stamp, pause, wait_until};

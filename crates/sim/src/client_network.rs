@@ -1,0 +1,124 @@
+//! The clients' network, as the client probe sees it. Except in a pair, votes and adverts take
+//! another one.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use vipd_core::model::event::{Action, ProbeEvent};
+use vipd_core::types::Mac;
+use vipd_core::wire::client_probe::{Answer, Packet};
+
+use super::world::World;
+
+/// A machine without vipd.
+pub(crate) const CLIENT: (IpAddr, Mac) =
+    (IpAddr::V4(Ipv4Addr::new(192, 0, 2, 200)), Mac([2, 0, 0, 0, 0, 200]));
+
+/// The open ports of every host; the last one is that of the service.
+const LISTENING: [u16; 8] = [22, 25, 53, 111, 179, 1936, 2049, 5000];
+
+/// What the firewall of a host drops.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Drops {
+    #[default]
+    Nothing,
+    /// All IP packets for the virtual addresses.
+    Addresses,
+    /// All IP packets for this one.
+    Address(IpAddr),
+    Ping,
+    /// ARP for the virtual addresses.
+    Arp,
+    Tcp,
+    Port(u16),
+    /// All but the port of the service.
+    Others,
+    /// Ping and TCP, also for its own address, but only from the other hosts.
+    Everything,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ClientNetwork {
+    /// The hosts whose vipd has the client probe.
+    pub asks: [bool; 3],
+    /// The switch forwards nothing to and from these hosts.
+    pub blocked: [bool; 3],
+    pub firewalls: [Drops; 3],
+    /// The host whose neighbour table has a client.
+    pub knows_client: Option<usize>,
+    /// That client answers no question.
+    pub is_client_silent: bool,
+    /// The percentage of questions without an answer.
+    pub loss: u64,
+    /// How many IP packets were sent to virtual addresses.
+    pub packets: usize,
+}
+
+impl World {
+    /// What a host receives after an action of its client probe.
+    pub(crate) fn probe_answer(&mut self, host: usize, action: &Action) -> Option<ProbeEvent> {
+        let (ifindex, ip, packet) = match *action {
+            _ if !self.clients_network.asks[host] => return None,
+            Action::ListNeighbours(index) => {
+                let knows =
+                    self.clients_network.knows_client == Some(host) || self.service.is_some();
+                return Some(ProbeEvent::Neighbours(
+                    index,
+                    Vec::from_iter(knows.then_some(CLIENT.0)),
+                ));
+            }
+            Action::ListPorts => return Some(ProbeEvent::Ports(LISTENING.to_vec())),
+            Action::Probe { ifindex, target, .. } => (ifindex, target, None),
+            Action::ProbeIp(ifindex, packet) => (ifindex, packet.target, Some(packet)),
+            _ => return None,
+        };
+        let is_virtual = ip != CLIENT.0 && !(0..3).any(|host| self.has_own_address(host, ip));
+        self.clients_network.packets += usize::from(packet.is_some() && is_virtual);
+        if self.random.chance(self.clients_network.loss)
+            || (ip == CLIENT.0 && self.clients_network.is_client_silent)
+        {
+            return None;
+        }
+        let is_on = |n: usize| {
+            self.hosts[n].carrier && !self.is_paused(n) && !self.clients_network.blocked[n]
+        };
+        let answer = if ip == CLIENT.0 {
+            Answer::Neighbour(CLIENT.1)
+        } else {
+            let has = |n: &usize| self.has_own_address(*n, ip) || self.serves(*n, ip);
+            let owner = (0..3).filter(|n| *n != host && is_on(*n)).find(has)?;
+            if is_virtual && packet.is_none() && self.clients_network.firewalls[owner] == Drops::Arp
+            {
+                return None;
+            }
+            packet.map_or(Some(Answer::Neighbour(self.hosts[owner].mac)), |p| {
+                self.ip_answer(owner, p)
+            })?
+        };
+        is_on(host).then_some(ProbeEvent::Answer { ifindex, ip, answer })
+    }
+
+    fn ip_answer(&self, owner: usize, packet: Packet) -> Option<Answer> {
+        if packet.port.is_some() && self.is_queue_full(owner) {
+            return None;
+        }
+
+        let is_dropped = match self.clients_network.firewalls[owner] {
+            Drops::Nothing | Drops::Arp => false,
+            Drops::Addresses => packet.target != self.config.nodes[owner].address,
+            Drops::Address(ip) => packet.target == ip,
+            Drops::Ping => packet.port.is_none(),
+            Drops::Tcp => packet.port.is_some(),
+            Drops::Port(port) => packet.port == Some(port),
+            Drops::Others => packet.port != Some(5000),
+            Drops::Everything => true,
+        };
+        let answer = match packet.port {
+            None => Answer::Echo,
+            Some(80) if self.is_proxy_listening(owner) => Answer::Accepted(80),
+            Some(port) if LISTENING.contains(&port) => Answer::Accepted(port),
+            Some(port) => Answer::Refused(port),
+        };
+        (!is_dropped && [Mac::BROADCAST, self.hosts[owner].mac].contains(&packet.mac))
+            .then_some(answer)
+    }
+}

@@ -1,0 +1,320 @@
+//! The messages that an operator receives, with the times of `vipctl init`.
+
+use std::time::Duration;
+
+use vipd_core::verdict::State;
+use vipd_sim::client_network::Drops;
+use vipd_sim::world::{Clock, Fault};
+use vipd_sim::{parse, reload};
+
+use super::events::Happening;
+use super::file::{self, Shape};
+use super::{S, Story};
+
+const MINUTE: Duration = Duration::from_mins(1);
+const NOTHING: [&str; 0] = [];
+
+fn started(shapes: &[Shape]) -> impl Iterator<Item = Story> {
+    shapes.iter().copied().zip(1..).map(|(shape, seed)| {
+        let mut story = Story::with_file(seed, file::usual(shape));
+        story.world.run(10 * S);
+        story.watch.hosts_changed_at = story.world.now;
+        story.expect(20 * S, NOTHING);
+        story.run_up_to(S).unwrap();
+        story
+    })
+}
+
+impl Story {
+    /// Exactly the messages with these labels arrive within this time. Returns their texts.
+    #[track_caller]
+    fn expect<const N: usize>(&mut self, time: Duration, labels: [&str; N]) -> String {
+        self.run(time).unwrap();
+        let texts: Vec<_> = self.monitors.received.drain(..).map(|note| note.text).collect();
+        let found: Vec<_> =
+            texts.iter().map(|text| text.split([':', ',']).next().unwrap()).collect();
+        assert_eq!(found, labels, "{texts:#?}\n{}\n{}", self.file, self.lines.join("\n"));
+        texts.join("\n")
+    }
+
+    fn voters(&self) -> std::ops::Range<usize> {
+        0..self.world.config.voters().count()
+    }
+
+    fn shut_down(&mut self, host: usize, time: Duration) {
+        self.world.inject(Fault::Stop(host));
+        self.world.run(S);
+        self.begin(Happening::PowerLoss(host), time);
+    }
+
+    fn warns(&self, host: usize, name: &str) -> bool {
+        self.summary(host).problems.iter().any(|problem| problem.name == name)
+    }
+}
+
+#[test]
+fn whichever_voter_is_left_reports_the_lost_quorum() {
+    for survivor in 0..3 {
+        for mut story in started(&[Shape::Three, Shape::PairAndWitness]) {
+            let (began, held) = (story.world.now, story.world.held);
+            for host in story.voters().filter(|host| *host != survivor) {
+                story.begin(Happening::PowerLoss(host), 130 * S);
+            }
+            let text = story.expect(15 * S, ["DOWN"]);
+            assert!(text.contains("192.0.2.9") && text.contains("Start vipd on"), "{text}");
+
+            let text = story.expect(3 * MINUTE, ["OK"]);
+            let (_, rest) = text.split_once("DOWN for about ").unwrap();
+            let seconds: u64 =
+                rest.trim_start_matches("2m ").trim_end_matches("s.").parse().unwrap();
+            let outage =
+                story.world.now.since(began).saturating_sub(story.world.held.saturating_sub(held));
+            assert!(
+                outage.abs_diff(Duration::from_secs(120 + seconds)) < 2 * S,
+                "{outage:?}: {text}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_host_that_vanishes_is_reported_once() {
+    for mut story in started(&Shape::ALL) {
+        let last = story.voters().rfind(|host| *host != story.used()).unwrap();
+        story.begin(Happening::PowerLoss(last), 15 * MINUTE);
+        story.expect(MINUTE, ["WARNING"]);
+
+        story.begin(Happening::VipdRestarts(story.used()), S);
+        story.expect(13 * MINUTE, NOTHING);
+        story.expect(2 * MINUTE, ["OK"]);
+    }
+}
+
+#[test]
+fn a_host_that_was_stopped_is_reported_after_ten_minutes() {
+    for mut story in started(&Shape::ALL) {
+        story.shut_down(story.used(), 12 * MINUTE);
+        story.expect(9 * MINUTE, NOTHING);
+        story.expect(2 * MINUTE, ["WARNING"]);
+        story.expect(2 * MINUTE, ["OK"]);
+    }
+}
+
+#[test]
+fn a_power_loss_is_one_failover_and_one_end() {
+    for mut story in started(&Shape::ALL) {
+        story.begin(Happening::PowerLoss(story.used()), 2 * MINUTE);
+        let text = story.expect(15 * S, ["FAILOVER"]);
+        assert!(text.contains("no service for about 3"), "{text}");
+        story.expect(3 * MINUTE, ["OK"]);
+    }
+}
+
+#[test]
+fn a_proxy_that_is_broken_everywhere_is_an_outage() {
+    for mut story in started(&Shape::ALL) {
+        for node in story.nodes() {
+            story.begin(Happening::Typo(node), 40 * S);
+        }
+        let text = story.expect(15 * S, ["DOWN"]);
+        assert!(text.contains("systemctl status nginx"), "{text}");
+
+        story.run(15 * MINUTE).unwrap();
+        let all = &story.monitors.received;
+        assert!(all.len() <= 2 && all.last().unwrap().text.contains("was DOWN for"), "{all:#?}");
+        assert!(!story.lines.iter().any(|line| line.contains("[moved]") && line.ends_with(" ms")));
+    }
+}
+
+#[test]
+fn planned_work_and_tolerated_pauses_send_nothing() {
+    for mut story in started(&Shape::ALL) {
+        for host in story.voters() {
+            story.shut_down(host, 90 * S);
+            story.expect(110 * S, NOTHING);
+            story.begin(Happening::VipdRestarts(host), S);
+            story.expect(5 * S, NOTHING);
+        }
+
+        for turn in 0..40 {
+            let host = if turn < 20 { story.used() } else { story.draw_backup() };
+            story.begin(Happening::Pause(host, Clock::Stops), 2 * S);
+            story.expect(4 * S, NOTHING);
+        }
+
+        story.begin(Happening::Standby(story.used()), 12 * MINUTE);
+        story.expect(13 * MINUTE, NOTHING);
+    }
+}
+
+#[test]
+fn an_alert_waits_for_its_receiver_and_every_node_warns() {
+    for mut story in started(&Shape::ALL) {
+        story.monitors.refused = [true; 3];
+        story.begin(Happening::PowerLoss(story.used()), 20 * S);
+        story.expect(MINUTE, NOTHING);
+        assert!(story.voters().all(|host| story.warns(host, "alert-undelivered")));
+
+        story.monitors.refused = [false; 3];
+        story.expect(30 * S, ["FAILOVER", "OK"]);
+        assert!(story.voters().all(|host| story.verdict(host).state == State::Ok));
+    }
+}
+
+#[test]
+fn a_backup_reports_a_holder_without_a_default_route() {
+    for mut story in started(&Shape::ALL) {
+        let holder = story.used();
+        story.monitors.lacks_route[holder] = true;
+        story.monitors.refused[holder] = true;
+        assert!(story.expect(15 * S, ["WARNING"]).contains("no default route"));
+        assert!(story.voters().all(|host| story.warns(host, "no-default-route")));
+
+        story.monitors.lacks_route[holder] = false;
+        story.monitors.refused[holder] = false;
+        story.expect(MINUTE, ["OK"]);
+    }
+}
+
+#[test]
+fn a_backup_that_was_cut_off_reports_no_outage_afterwards() {
+    for mut story in started(&Shape::ALL) {
+        let backup = story.draw_backup();
+        story.begin(Happening::LinkDown(backup), 25 * S);
+        story.expect(2 * MINUTE, NOTHING);
+    }
+}
+
+#[test]
+fn a_group_that_flaps_sends_one_summary_in_ten_minutes() {
+    for mut story in started(&Shape::ALL) {
+        let flap = |story: &mut Story, minutes| {
+            for _ in 0..minutes {
+                story.begin(Happening::Pause(story.used(), Clock::Runs), 12 * S);
+                story.run(MINUTE).unwrap();
+            }
+        };
+        flap(&mut story, 12);
+        story.expect(S, ["FAILOVER", "OK", "FAILOVER", "OK", "FLAPPING"]);
+        flap(&mut story, 5);
+        story.expect(S, ["FLAPPING"]);
+        story.expect(20 * MINUTE, ["FLAPPING", "OK"]);
+    }
+}
+
+#[test]
+fn a_port_that_is_closed_on_a_backup_is_a_warning_and_moves_nothing() {
+    for mut story in started(&Shape::ALL) {
+        let (holder, backup) = (story.used(), story.draw_backup());
+        story.world.clients_network.firewalls = [Drops::Port(5000); 3];
+        story.expect(3 * MINUTE, NOTHING);
+
+        story.world.clients_network.firewalls = [Drops::Nothing; 3];
+        story.world.clients_network.firewalls[backup] = Drops::Port(5000);
+        story.run(75 * S).unwrap();
+        for node in story.nodes() {
+            assert!(story.warns(node, "port-closed") && story.verdict(node).may_fail == Some(0));
+        }
+        assert!(story.expect(MINUTE, ["WARNING"]).contains("port 5000"));
+
+        story.world.clients_network.firewalls[backup] = Drops::Nothing;
+        story.expect(30 * S, ["OK"]);
+        assert_eq!(story.used(), holder);
+    }
+}
+
+#[test]
+fn a_holder_that_has_lost_the_address_to_its_firewall_is_no_safe_backup() {
+    for mut story in started(&[Shape::Pair, Shape::Three]) {
+        let holder = story.used();
+        story.world.clients_network.firewalls[holder] = Drops::Port(80);
+        story.expect(15 * S, ["FAILOVER"]);
+        for _ in 0..90 {
+            story.run(S).unwrap();
+            assert_eq!(
+                story.verdict(story.used()).state,
+                State::Warning,
+                "{}",
+                story.lines.join("\n")
+            );
+        }
+    }
+}
+
+#[test]
+fn a_failover_to_a_host_with_a_closed_port_names_that_port() {
+    let mut story = started(&[Shape::Pair]).next().unwrap();
+    let backup = story.draw_backup();
+    story.world.clients_network.firewalls[backup] = Drops::Port(5000);
+    story.expect(2 * MINUTE, ["WARNING"]);
+
+    story.begin(Happening::PowerLoss(story.used()), MINUTE);
+    assert!(story.expect(15 * S, ["FAILOVER"]).contains("port 5000"));
+}
+
+#[test]
+fn flapping_hides_neither_a_long_outage_nor_another_fault() {
+    for mut story in started(&Shape::ALL) {
+        let outage = |story: &mut Story, time| {
+            story.nodes().for_each(|node| story.begin(Happening::Standby(node), time));
+        };
+        for _ in 0..4 {
+            outage(&mut story, 12 * S);
+            story.run(40 * S).unwrap();
+        }
+        story.expect(S, ["DOWN", "OK", "DOWN", "OK", "FLAPPING"]);
+
+        outage(&mut story, 90 * S);
+        story.expect(2 * MINUTE, ["DOWN", "SERVED AGAIN"]);
+
+        let backup = story.draw_backup();
+        story.begin(Happening::PowerLoss(backup), 2 * MINUTE);
+        story.expect(MINUTE, ["WARNING"]);
+    }
+}
+
+#[test]
+fn after_a_cold_start_the_gap_is_not_known() {
+    let mut world = Story::with_file(1, file::usual(Shape::PairAndWitness)).world;
+    world.run(20 * S);
+    (0..2).for_each(|node| world.power_off(node));
+    world.run(MINUTE);
+
+    (0..2).for_each(|node| world.start(node));
+    world.run(20 * S);
+    assert_eq!(world.group(0).moved.unwrap().gap_ms, None);
+}
+
+#[test]
+fn a_holder_that_boots_is_not_taken_for_a_crashed_daemon() {
+    let mut story = started(&[Shape::Three]).next().unwrap();
+    story.begin(Happening::MoveTo(1), S);
+    story.run(10 * S).unwrap();
+    story.begin(Happening::PowerLoss(2), 5 * MINUTE);
+    story.begin(Happening::PowerLoss(1), 12 * S);
+    let began = story.world.now;
+    story.run(30 * S).unwrap();
+
+    let moved = story.world.group(0).moved.unwrap();
+    let gap = Duration::from_millis(moved.gap_ms.unwrap());
+    assert!(moved.words().contains("has booted since"), "{moved:?}");
+    assert!(gap.abs_diff(moved.since.since(began)) < S / 2, "{moved:?}");
+}
+
+#[test]
+fn an_address_that_is_lost_in_a_move_is_down_but_a_new_one_is_not() {
+    let mut story = started(&[Shape::Pair]).next().unwrap();
+    let (holder, backup) = (story.used(), story.draw_backup());
+    let other = story.file.replace("'192.0.2.9/24'", "'192.0.2.9/24', '192.0.2.10/24'");
+    story.world.step(backup, reload(parse(&other)));
+    // The rules must know that something is still to be repaired.
+    story.repairs.push(story.world.now + 2 * MINUTE, Happening::Apply);
+
+    story.expect(20 * S, NOTHING);
+    assert_eq!(story.verdict(holder).may_fail, Some(0));
+
+    story.begin(Happening::MoveTo(backup), S);
+    story.expect(40 * S, NOTHING);
+    story.begin(Happening::MoveTo(holder), S);
+    assert!(story.expect(15 * S, ["DOWN"]).contains("does not have 192.0.2.10"));
+}

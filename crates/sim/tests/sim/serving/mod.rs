@@ -1,0 +1,212 @@
+//! The search for "a working host serves". Each seed draws a file and a story of a few scenes, in
+//! which faults overlap. [`Rule`] lists what is demanded.
+//!
+//! `SIM_SEED=N` plays one story and prints it. `make sim-serving` searches for a given time.
+
+#![allow(clippy::wildcard_enum_match_arm, reason = "most happenings concern few places")]
+
+mod alerts;
+mod care;
+mod events;
+mod file;
+mod monitors;
+mod mutants;
+mod planned;
+mod rules;
+mod scenes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use vipd_core::config::Proxy;
+use vipd_core::types::Instant;
+use vipd_sim::parse;
+use vipd_sim::schedule::{Queue, Random};
+use vipd_sim::world::World;
+
+use crate::seeds::{clock, number, print_line, selected};
+
+use events::Happening;
+use monitors::Monitors;
+use rules::{Excuse, Rule, Watch};
+
+const MS: Duration = Duration::from_millis(1);
+const S: Duration = Duration::from_secs(1);
+/// How often the watch looks at the world.
+const WATCH_INTERVAL: Duration = Duration::from_millis(50);
+const SCENES: usize = 3;
+
+#[derive(Debug)]
+struct Violation {
+    rule: Rule,
+    what: String,
+}
+
+type Outcome = Result<(), Violation>;
+
+type Scene = fn(&mut Story) -> Outcome;
+
+struct Story {
+    file: String,
+    world: World,
+    repairs: Queue<Instant, Happening>,
+    is_off: [bool; 3],
+    is_in_standby: [bool; 3],
+    watch: Watch,
+    monitors: Monitors,
+    excuses: BTreeSet<Excuse>,
+    lines: Vec<String>,
+}
+
+impl Story {
+    fn new(seed: u64) -> Self {
+        Self::with_file(seed, file::draw(&mut Random::new(!seed)))
+    }
+
+    fn with_file(seed: u64, file: String) -> Self {
+        let file = file + "\n[[hook]]\nurl = 'http://receiver/'\non = ['alert']\n";
+        Self {
+            world: World::with_service(seed, parse(&file)),
+            file,
+            repairs: Queue::new(),
+            is_off: [false; 3],
+            is_in_standby: [false; 3],
+            watch: Watch::default(),
+            monitors: Monitors::default(),
+            excuses: BTreeSet::new(),
+            lines: Vec::new(),
+        }
+    }
+
+    fn play(&mut self, scene: Scene) -> Outcome {
+        self.world.run(10 * S);
+        self.watch.changed_at = self.world.now;
+        self.watch.hosts_changed_at = self.world.now;
+
+        self.recover()?;
+        for _ in 0..SCENES {
+            scene(self)?;
+            self.recover()?;
+        }
+        Ok(())
+    }
+
+    /// Lets time pass, with the repairs that are due and under the eyes of the watch.
+    fn run(&mut self, time: Duration) -> Outcome {
+        let end = self.world.now + time;
+        while self.world.now < end {
+            let next = end.min(self.repairs.next_time().unwrap_or(end));
+            self.start_daemons();
+            self.world.run(next.since(self.world.now).min(WATCH_INTERVAL));
+            self.collect_notes();
+
+            while self.repairs.next_time().is_some_and(|at| at <= self.world.now) {
+                let what = self.repairs.pop();
+                self.repair(&what);
+            }
+            self.watch()?;
+            self.run_monitors()?;
+        }
+        Ok(())
+    }
+
+    fn run_up_to(&mut self, longest: Duration) -> Outcome {
+        let time = self.draw_time(longest);
+        self.run(time)
+    }
+
+    /// Does the work of systemd.
+    fn start_daemons(&mut self) {
+        for host in 0..3 {
+            if !self.is_off[host] && !self.world.is_paused(host) {
+                self.world.start(host);
+            }
+        }
+    }
+
+    fn demand(&self, rule: Rule, holds: bool, what: impl FnOnce() -> String) -> Outcome {
+        if holds {
+            return Ok(());
+        }
+        Err(Violation { rule, what: format!("at {:?}: {}", self.world.now, what()) })
+    }
+
+    fn tell(&mut self, what: &Happening, how: &str) {
+        self.watch.changed_at = self.world.now;
+        if what.concerns_hosts() {
+            self.watch.hosts_changed_at = self.world.now;
+        }
+        self.lines.push(format!("{:?} ** {what:?} {how}", self.world.now));
+    }
+
+    fn collect_notes(&mut self) {
+        for (number, host) in self.world.hosts.iter_mut().enumerate() {
+            for note in host.notes.drain(..) {
+                let now = self.world.now;
+                self.lines
+                    .push(format!("{now:?} host {number} [{}] {:.110}", note.kind, note.text));
+            }
+        }
+    }
+
+    fn nodes(&self) -> Range<usize> {
+        0..self.world.config.nodes.len()
+    }
+
+    /// The host that the clients use.
+    fn used(&self) -> usize {
+        self.world.service().used.unwrap_or_default()
+    }
+
+    fn proxy(&self) -> &Proxy {
+        self.world.config.groups[0].proxy.as_ref().unwrap()
+    }
+
+    fn preempts(&self) -> bool {
+        self.world.config.groups[0].preempt
+    }
+
+    fn restarts_proxy(&self) -> bool {
+        self.world.config.checks[0].restart_proxy == Some(true)
+    }
+}
+
+/// After an outage of the switch, a check of a remote server passes first on the backup of a pair.
+#[test]
+fn the_story_that_only_a_long_search_has_found() {
+    Story::new(663).play(Story::any_scene).unwrap();
+}
+
+#[test]
+fn a_working_host_serves() {
+    let began = clock();
+    let minutes = number("SIM_MINUTES").map(Duration::from_mins);
+    let seeds = match minutes {
+        Some(_) => number("SIM_FIRST").unwrap_or(0)..u64::MAX,
+        None => selected(150, 5000),
+    };
+
+    let (mut played, mut failed, mut excused) = (0, 0, 0);
+    let mut counts = BTreeMap::<Excuse, u64>::new();
+    for seed in seeds.take_while(|_| minutes.is_none_or(|limit| clock() < began + limit)) {
+        let mut story = Story::new(seed);
+        let outcome = story.play(Story::any_scene);
+
+        if number("SIM_SEED").is_some() {
+            print_line(&(story.file + &story.lines.join("\n")));
+        }
+        if let Err(Violation { rule, what }) = outcome {
+            print_line(&format!("SIM_SEED={seed} breaks {rule:?} {what}"));
+            failed += 1;
+        }
+
+        played += 1;
+        excused += u64::from(!story.excuses.is_empty());
+        story.excuses.into_iter().for_each(|excuse| *counts.entry(excuse).or_default() += 1);
+    }
+
+    print_line(&format!("{played} stories, {failed} failed, {excused} excused: {counts:?}"));
+    assert_eq!(failed, 0);
+    assert!(excused <= 1 + played / 20, "too many stories need an excuse");
+}

@@ -1,0 +1,169 @@
+//! The monitors of the hosts, the receiver of their alerts, and the rules for both.
+
+use std::time::Duration;
+
+use vipd_core::model::event::{Event, ProbeEvent};
+use vipd_core::model::status::{BuildStatus, DaemonState, Note, Severity, Status};
+use vipd_core::monitor::{INTERVAL, Monitor};
+use vipd_core::types::{Family, Instant};
+use vipd_core::verdict::{Group, State, Summary};
+use vipd_sim::client_network::Drops;
+
+use super::rules::{Excuse, Rule};
+use super::{MS, Outcome, Story};
+
+const MINUTE: Duration = Duration::from_mins(1);
+const ALERT_WITHIN: Duration = Duration::from_secs(15);
+const UP_WITHIN: Duration = Duration::from_secs(30);
+/// For so long, a host that has booted waits for the others.
+const BOOT_TIME: Duration = Duration::from_secs(62);
+
+#[derive(Debug, Default)]
+struct Running {
+    monitor: Monitor,
+    look_at: Instant,
+    booted_at: Instant,
+    incarnation: u32,
+    /// When the other host of a pair was last heard. The daemon knows that from its channel.
+    heard: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Monitors {
+    hosts: [Running; 3],
+    /// The hosts that the receiver refuses.
+    pub(super) refused: [bool; 3],
+    pub(super) lacks_route: [bool; 3],
+    pub(super) received: Vec<Note>,
+    /// When a host last tried to send a message, and whether that announced an outage.
+    last_attempt: Option<(Instant, bool)>,
+    served_at: Instant,
+    broken_at: Instant,
+}
+
+impl Story {
+    fn complete_status(&self, host: usize) -> Status {
+        let (mut status, running) = (self.world.status(host), &self.monitors.hosts[host]);
+        running.monitor.complete(&mut status);
+        for voter in self.world.config.voters() {
+            let (host, version) = (voter.name.to_owned(), "0.4.0".to_owned());
+            status.builds.push(BuildStatus { host, version, commit: None, heard: running.heard });
+        }
+        status
+    }
+
+    pub(super) fn summary(&self, host: usize) -> Summary {
+        Summary::new(&self.complete_status(host), jiff::Timestamp::UNIX_EPOCH, None).unwrap()
+    }
+
+    pub(super) fn verdict(&self, host: usize) -> Group {
+        self.summary(host).groups.remove(0)
+    }
+
+    pub(super) fn run_monitors(&mut self) -> Outcome {
+        let now = self.world.now;
+        let is_served = self.world.serves_clients(self.used())
+            && self.has_network()
+            && self.world.clients_network.firewalls[self.used()] != Drops::Port(80);
+        if is_served {
+            self.monitors.served_at = now;
+        }
+        if !is_served || self.repairs.next_time().is_some() {
+            self.monitors.broken_at = now;
+        }
+
+        for (host, turn) in (0..3).zip(0..) {
+            if self.is_off[host] {
+                self.monitors.hosts[host] = Running { booted_at: now, ..Running::default() };
+            } else if self.runs(host) && now >= self.monitors.hosts[host].look_at {
+                self.monitors.hosts[host].look_at = now.next_multiple(INTERVAL) + turn * 300 * MS;
+                self.look(host)?;
+            }
+        }
+        self.demand_alert()
+    }
+
+    fn look(&mut self, host: usize) -> Outcome {
+        let (config, status) = (self.world.config.clone(), self.complete_status(host));
+        let running = &mut self.monitors.hosts[host];
+        if status.peers.iter().any(|peer| peer.daemon == Some(DaemonState::Running)) {
+            running.heard = Some(status.now);
+        }
+
+        // A new run of vipd reads the monitor from its file.
+        let incarnation = self.world.hosts[host].incarnation;
+        let is_new_run = std::mem::replace(&mut running.incarnation, incarnation) != incarnation;
+        if is_new_run {
+            let file = serde_json::to_string(&running.monitor).unwrap();
+            running.monitor = serde_json::from_str(&file).unwrap();
+            let ports = [("lb".to_owned(), vec![80, 5000])].into();
+            self.world.step(host, Event::ClientProbe(ProbeEvent::ProxyPorts(ports)));
+        }
+
+        let routes = if self.monitors.lacks_route[host] { vec![] } else { vec![Family::V4] };
+        running.monitor.set_default_routes(&config, status.now, &routes);
+        let orders = running.monitor.look(&config, &config.hooks, &status);
+        self.world.hosts[host].notes.extend(orders.events);
+        if let Some(notices) = orders.publish {
+            self.world.step(host, Event::Publish(notices));
+        }
+
+        for (hook, alert) in orders.deliveries {
+            let result = self.deliver(host, alert);
+            self.monitors.hosts[host].monitor.finish_delivery(status.now, &hook.name, result);
+        }
+
+        let must_be_up = self.world.now >= self.monitors.broken_at + UP_WITHIN;
+        let is_wrong = must_be_up && self.verdict(host).state == State::NotServed;
+        self.demand(Rule::DownEnds, !is_wrong, || {
+            format!("host {host}: {}", self.verdict(host).verdict)
+        })
+    }
+
+    fn deliver(&mut self, host: usize, alert: Note) -> Result<(), String> {
+        let now = self.world.now;
+        let is_open_outage =
+            alert.severity == Severity::Error || alert.text.starts_with("FLAPPING");
+        self.monitors.last_attempt = Some((now, is_open_outage));
+        self.lines
+            .push(format!("{now:?} host {host} SENDS {:.150}", alert.text.replace('\n', " ")));
+
+        if self.monitors.refused[host] || !self.has_network() || !self.world.hosts[host].carrier {
+            return Err("no answer".to_owned());
+        }
+        self.monitors.received.push(alert);
+        Ok(())
+    }
+
+    fn demand_alert(&mut self) -> Outcome {
+        let (now, Monitors { served_at, last_attempt, .. }) = (self.world.now, &self.monitors);
+        let is_told = last_attempt.is_some_and(|(at, is_open)| is_open || at >= *served_at);
+        if now <= *served_at + ALERT_WITHIN || is_told {
+            return Ok(());
+        }
+
+        let is_summary =
+            |alert: &Note| alert.text.starts_with("FLAPPING") && now < alert.at + 10 * MINUTE;
+        if self.monitors.received.iter().any(is_summary)
+            && now <= *served_at + MINUTE + ALERT_WITHIN
+        {
+            self.excuses.insert(Excuse::Flapping);
+            return Ok(());
+        }
+
+        let is_new = |host: usize| {
+            now < self.monitors.hosts[host].booted_at + BOOT_TIME
+                && self.monitors.hosts[host].booted_at > Instant::BOOT
+        };
+        let excuse = if !self.has_network() {
+            Excuse::NoNetwork
+        } else if self.nodes().filter(|host| self.runs(*host)).all(is_new) {
+            Excuse::JustBooted
+        } else {
+            return self.demand(Rule::Alerted, false, || format!("unserved since {served_at:?}"));
+        };
+        self.excuses.insert(excuse);
+        self.monitors.served_at = now;
+        Ok(())
+    }
+}
