@@ -87,7 +87,8 @@ portable: cargo venv
 	@scripts/glibc.sh $(BUILD)/vipd $(BUILD)/vipctl
 
 # The demo and the lab do without the optimised core, which only the simulator needs.
-PLAY = $(CARGO) build --locked --workspace --config profile.dev.package.vipd-core.opt-level=0 --bin vipd --bin vipctl
+PLAY = $(CARGO) build --locked --workspace --bin vipd --bin vipctl \
+    --config profile.dev.package.vipd-core.opt-level=0 --config profile.dev.package.vipd-formats.opt-level=0
 
 demo: root cargo ## show what a client notices when a load balancer fails or pauses (root)
 	@scripts/deps.sh $(DEMO_PACKAGES)

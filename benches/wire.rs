@@ -5,13 +5,13 @@ use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
-use vipd::types::{
+use vipd_formats::types::{
     Centis, Digest, GateId, Incarnation, Instant, ListId, Mac, NameId, Priority, Version, VoterIx,
     Voters, VrId,
 };
-use vipd::wire::announce;
-use vipd::wire::peer::{Channel, Entry, Head, Keyring, Payload};
-use vipd::wire::vrrp::{self, Expect, Flavour, Meta, Template};
+use vipd_formats::wire::announce;
+use vipd_formats::wire::peer::{Channel, Entry, Head, Keyring, Payload};
+use vipd_formats::wire::vrrp::{self, Expect, Flavour, Meta, Template};
 
 const SRC: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 11));
 const DST: IpAddr = IpAddr::V4(Ipv4Addr::new(224, 0, 0, 18));

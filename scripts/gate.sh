@@ -1,13 +1,13 @@
 #!/bin/sh
-# Compiles src/gate/gate.bpf.c to src/gate/gate.bpf.o with clang.
+# Compiles crates/linux/src/gate/gate.bpf.c to crates/linux/src/gate/gate.bpf.o with clang.
 # --check compiles it to another file, and fails if the object in the tree does not match the
 # source. It compares what is loaded into the kernel (instructions, relocations, maps, licence and
 # symbols), not the whole file.
 set -eu
 cd "$(dirname "$0")/.."
 
-SOURCE=src/gate/gate.bpf.c
-OBJECT=src/gate/gate.bpf.o
+SOURCE=crates/linux/src/gate/gate.bpf.c
+OBJECT=crates/linux/src/gate/gate.bpf.o
 
 # Version 14 is in Debian 12. Another version may generate other instructions.
 tool() {

@@ -44,7 +44,7 @@ for package in ca-certificates $(xargs dpkg-query --search <"$stage/files" 2>/de
 done
 cp -L /etc/os-release "$root/etc"
 
-# src/io/system/image.rs has the same numbers.
+# crates/linux/src/system/image.rs has the same numbers.
 printf '%s::/:/bin/false\n' root:x:0:0 vipd:x:8112:8112 vipd-commands:x:8113:8113 nobody:x:65534:65534 >"$root/etc/passwd"
 printf '%s\n' root:x:0: vipd:x:8112:root vipd-commands:x:8113: vipd-monitor:x:8114:vipd nogroup:x:65534: >"$root/etc/group"
 touch "$root/etc/hosts" "$root/etc/resolv.conf"

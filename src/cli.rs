@@ -719,7 +719,7 @@ pub fn man_pages() -> io::Result<Vec<(String, Vec<u8>)>> {
             sub.clone().name(name).after_long_help(VIPCTL_EXIT)
         })
         .collect();
-    let file = ("vipd.toml.5".to_owned(), crate::config::manual().into_bytes());
+    let file = ("vipd.toml.5".to_owned(), vipd_formats::config::manual().into_bytes());
     let pages = [vipctl, Vipd::command()];
     pages.iter().chain(&subcommands).map(page).chain([Ok(file)]).collect()
 }

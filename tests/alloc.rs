@@ -9,10 +9,10 @@ use std::cell::Cell;
 use std::hint::black_box;
 use std::time::Duration;
 
-use vipd::core::model::event::{Action, Event};
-use vipd::core::model::status::Role;
-use vipd::types::{Centis, Priority, Version, VrId};
-use vipd::wire::vrrp::{self, Expect, Flavour, Meta, Template};
+use vipd_core::model::event::{Action, Event};
+use vipd_core::model::status::Role;
+use vipd_formats::types::{Centis, Priority, Version, VrId};
+use vipd_formats::wire::vrrp::{self, Expect, Flavour, Meta, Template};
 use vipd_sim::rig::{ETH0, HIGHER, INTERVAL, Packet, Rig, VIP, ip};
 
 struct Counting;

@@ -6,6 +6,8 @@ use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use vipd_linux::state::events::EventQuery;
+
 use crate::fake::Daemon;
 use hyper::StatusCode;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -14,7 +16,6 @@ use tokio::time::timeout;
 use vipd::api::client::{Client, ClientError};
 use vipd::api::server::CONNECTIONS;
 use vipd::api::{ReloadError, ReloadReport, Unavailable};
-use vipd::io::state::events::EventQuery;
 
 const NEWEST: EventQuery<'_> = EventQuery { after: None, limit: 100, group: None };
 

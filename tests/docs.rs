@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::CommandFactory as _;
-use vipd::core::model::message::Name;
+use vipd_core::model::message::Name;
 
 const CONDITIONS: &str = "docs/reference/conditions.md";
 const REFERENCE: &str = "docs/reference/reference.md";
@@ -145,7 +145,7 @@ fn every_counter_is_explained() {
     let election = code(&read("crates/core/src/group/election.rs"));
     let at = election.find("fn named(").expect("the counters' names");
     let open = at + election[at..].find('{').expect("a body");
-    let parse = vipd::wire::vrrp::ParseError::ALL_NAMES;
+    let parse = vipd_formats::wire::vrrp::ParseError::ALL_NAMES;
     let counters: Vec<_> =
         literals(bracketed(&election, open)).map(|(_, name)| name).chain(parse).collect();
     assert!(counters.contains(&"advertisements-sent") && counters.len() > parse.len() + 5);

@@ -12,7 +12,7 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::Value;
-use vipd::config::{self, Config};
+use vipd_formats::config::{self, Config};
 
 use crate::scratch::Dir;
 

@@ -57,8 +57,11 @@ const LAYERS: &[(&str, &str)] = &[
     ("src/api", "view web"),
     ("src/ctl", "status doctor init migrate"),
     ("src/daemon", "setup kernel mailbox state realtime tasks rollout service witness"),
-    ("src/io", "system state net client process hook proxy check fence attach bgp container"),
-    ("src/io/net", "netlink port sockdiag"),
+    (
+        "crates/linux/src",
+        "system state net client process hook proxy check fence attach bgp container",
+    ),
+    ("crates/linux/src/net", "netlink port sockdiag"),
 ];
 
 /// The layers of the core that a part of the shell may use, unless it is the daemon or `vipctl`.
@@ -127,7 +130,7 @@ fn paths(code: &str) -> Vec<String> {
     all
 }
 
-/// What a file uses, each as a path in the repository, such as `src/io/net/port/Port`.
+/// What a file uses, each as a path in the repository, such as `crates/linux/src/net/port/Port`.
 fn imports(file: &Path) -> BTreeSet<PathBuf> {
     let code: Vec<_> = lines(file).into_iter().map(|(_, line)| line).collect();
     let resolve = |path: String| {
@@ -207,7 +210,11 @@ fn pure_modules_stay_pure() {
             }
         }
     }
-    assert!(wrong.is_empty(), "this belongs in src/io or src/daemon:\n{}", wrong.join("\n"));
+    assert!(
+        wrong.is_empty(),
+        "this belongs in crates/linux/src or src/daemon:\n{}",
+        wrong.join("\n")
+    );
 }
 
 /// The daemon alone connects the core with the real world.

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use vipd::types::{Digest, GateId, Incarnation, Instant, ListId, NameId, VoterIx, Voters};
-use vipd::wire::peer::{
+use vipd_formats::types::{Digest, GateId, Incarnation, Instant, ListId, NameId, VoterIx, Voters};
+use vipd_formats::wire::peer::{
     Channel, Datagram, Dropped, Entry, Head, Keyring, MAX_DATAGRAM, Opened, Payload, codec,
 };
 

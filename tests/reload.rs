@@ -8,16 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd::config::Config;
-use vipd::core::audit::{Entry, Tracer};
-use vipd::core::model::decisions::{About, Decisions};
-use vipd::core::model::event::{Event, FenceEvent, Resume};
-use vipd::core::model::message::Name;
-use vipd::core::model::status::{AddressStatus, Role, Status};
-use vipd::core::requests::reloading::check_reload;
-use vipd::core::votes::stored::OpenGate;
-use vipd::io::system::clock;
-use vipd::types::{GateId, Instant, VoterIx};
+use vipd_core::audit::{Entry, Tracer};
+use vipd_core::model::decisions::{About, Decisions};
+use vipd_core::model::event::{Event, FenceEvent, Resume};
+use vipd_core::model::message::Name;
+use vipd_core::model::status::{AddressStatus, Role, Status};
+use vipd_core::requests::reloading::check_reload;
+use vipd_core::votes::stored::OpenGate;
+use vipd_formats::config::Config;
+use vipd_formats::types::{GateId, Instant, VoterIx};
+use vipd_linux::system::clock;
 use vipd_sim::rig::{ETH0, Effect, OWN, Rig, ms, parse};
 use vipd_sim::{order, reload};
 
@@ -276,7 +276,7 @@ const HTTPS: &str = "tcp = \"127.0.0.1:5000\"=>http = \"https://127.0.0.1:7000/\
 
 /// [`ROWS`], and a row for each kind of check, made from its example.
 fn rows() -> Vec<(String, &'static [&'static str], String, &'static str)> {
-    let kinds = vipd::config::check_kinds().map(|(kind, example)| {
+    let kinds = vipd_formats::config::check_kinds().map(|(kind, example)| {
         let other: &[_] = &[":5000=>:5001"];
         (format!("check.{kind}"), other, format!("tcp = \"127.0.0.1:5001\"=>{example}"), "")
     });
@@ -473,7 +473,7 @@ fn a_reload_gives_the_same_node_as_a_start_and_reports_the_key() {
 #[test]
 fn the_report_has_derived_defaults_and_no_secrets() {
     let report = |old: &str, edit| -> Vec<_> {
-        let changes = vipd::config::changes(&parse(old), &parse(&edit_text(old, edit)));
+        let changes = vipd_formats::config::changes(&parse(old), &parse(&edit_text(old, edit)));
         changes.iter().map(ToString::to_string).collect()
     };
     let two_nodes = "[[node]]\nname = \"hap3\"\naddress = \"192.0.2.13\"=>";
@@ -505,7 +505,7 @@ fn every_key_of_the_reference_has_a_row() {
         }
     }
     let mut keys = BTreeSet::new();
-    walk(&serde_json::from_str(&vipd::config::schema()).unwrap(), "", &mut keys);
+    walk(&serde_json::from_str(&vipd_formats::config::schema()).unwrap(), "", &mut keys);
     keys.remove("cluster");
     let tested: BTreeSet<_> = rows().into_iter().map(|(key, ..)| key).collect();
     assert_eq!(keys.difference(&tested).collect::<Vec<_>>(), Vec::<&String>::new());

@@ -9,8 +9,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use vipd::core::model::status::Condition;
 use vipd::daemon::state::state_dir::{NODE, StateDir, WITNESS};
+use vipd_core::model::status::Condition;
 
 fn recorded() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored")

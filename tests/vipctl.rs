@@ -6,14 +6,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use vipd_core::model::status::{PeerKind, PeerStatus, Status};
+use vipd_linux::state::secret;
+
 use crate::fake::Daemon;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 use vipd::api::summary::Summary;
 use vipd::api::{ReloadError, ReloadReport, Unavailable};
-use vipd::core::model::status::{PeerKind, PeerStatus, Status};
-use vipd::io::state::secret;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -694,7 +695,7 @@ async fn check_opens_no_special_file_that_the_configuration_names() {
         [[group]]\nname = \"web\"\nvrid = 85\naddresses = [\"192.0.2.85/24\"]
         proxy = {{ command = [\"/usr/sbin/haproxy\", \"-db\"], config = {pipe:?} }}\n"
     );
-    assert_eq!(vipd::config::parse(&text).unwrap().0.proxy_files().len(), 1);
+    assert_eq!(vipd_formats::config::parse(&text).unwrap().0.proxy_files().len(), 1);
     std::fs::write(&file, text).unwrap();
     run(&daemon, &["check", file.to_str().unwrap()]).await;
     assert_eq!(rustix::io::ioctl_fionread(&events), Ok(0), "the pipe was opened");

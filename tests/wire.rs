@@ -11,10 +11,9 @@ use pnet_packet::Packet;
 use pnet_packet::ethernet::EthernetPacket;
 use pnet_packet::ipv4::Ipv4Packet;
 use pnet_packet::ipv6::Ipv6Packet;
-
-use vipd::types::{Centis, Mac, Priority, Version, VrId};
-use vipd::wire::announce::{self, Kind, Neighbour};
-use vipd::wire::vrrp::{self, Expect, Flavour, Meta, ParseError, Template};
+use vipd_formats::types::{Centis, Mac, Priority, Version, VrId};
+use vipd_formats::wire::announce::{self, Kind, Neighbour};
+use vipd_formats::wire::vrrp::{self, Expect, Flavour, Meta, ParseError, Template};
 
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 100));
 const VIP6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x100);

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use libfuzzer_sys::fuzz_target;
-use vipd::config::Device;
-use vipd::io::fence::{check, metadata};
+use vipd_formats::config::Device;
+use vipd_linux::fence::{check, metadata};
 
 fuzz_target!(|text: &str| {
     let Ok(agent) = metadata::parse(text) else { return };

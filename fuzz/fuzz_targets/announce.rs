@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use std::net::IpAddr;
-use vipd::wire::{announce, client_probe, test_frame};
+use vipd_formats::wire::{announce, client_probe, test_frame};
 
 fuzz_target!(|frame: &[u8]| {
     if let Some(claim) = announce::parse_arp(frame) {

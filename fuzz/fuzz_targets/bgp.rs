@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::wire::bgp::{self, Message};
+use vipd_formats::wire::bgp::{self, Message};
 
 fn read(mut stream: &[u8]) {
     loop {

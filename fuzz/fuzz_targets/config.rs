@@ -5,7 +5,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use libfuzzer_sys::fuzz_target;
-use vipd::config::{self, Diagnostic, lint};
+use vipd_formats::config::{self, Diagnostic, lint};
 
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 34, 85));
 

@@ -7,11 +7,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use libfuzzer_sys::fuzz_target;
-use vipd::config::{self, Config};
-use vipd::core::lease::Setup;
-use vipd::core::model::event::{Action, Event, Failure, ProxyEvent, Secrets, Task};
-use vipd::types::{GroupId, Incarnation, Instant, VoterIx};
-use vipd::wire::peer::codec;
+use vipd_core::lease::Setup;
+use vipd_core::model::event::{Action, Event, Failure, ProxyEvent, Secrets, Task};
+use vipd_formats::config::{self, Config};
+use vipd_formats::types::{GroupId, Incarnation, Instant, VoterIx};
+use vipd_formats::wire::peer::codec;
 use vipd_sim::host::{ETH0, Host};
 
 /// A deadline that has passed must be gone after this many ticks.

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::wire::haproxy::servers;
+use vipd_formats::wire::haproxy::servers;
 
 fuzz_target!(|text: &str| {
     if let Ok(found) = servers(text) {

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::import::{Machine, Request, Source, import};
+use vipd_import::{Machine, Request, Source, import};
 
 struct OneFile;
 
@@ -43,7 +43,7 @@ fuzz_target!(|bytes: &[u8]| {
             ..Request::default()
         };
         if let Ok(made) = import(&request, &OneFile) {
-            assert!(vipd::config::parse(&made.toml).is_ok(), "{}", made.toml);
+            assert!(vipd_formats::config::parse(&made.toml).is_ok(), "{}", made.toml);
         }
     }
 });

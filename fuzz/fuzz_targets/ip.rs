@@ -2,9 +2,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::io::net::adverts;
-use vipd::types::Family;
-use vipd::wire::icmp::{self, Mark};
+use vipd_formats::types::Family;
+use vipd_formats::wire::icmp::{self, Mark};
+use vipd_linux::net::adverts;
 
 const MARK: Mark = *b"the mark";
 

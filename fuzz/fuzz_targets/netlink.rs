@@ -2,9 +2,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::io::net::conntrack::read_redirected;
-use vipd::io::net::nftables::Reply;
-use vipd::io::net::sockdiag::{SocketId, proxy};
+use vipd_linux::net::conntrack::read_redirected;
+use vipd_linux::net::nftables::Reply;
+use vipd_linux::net::sockdiag::{SocketId, proxy};
 
 const POSTROUTING: u32 = 4;
 

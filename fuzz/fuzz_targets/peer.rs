@@ -3,9 +3,11 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::types::{Incarnation, Instant, NameId, VoterIx};
-use vipd::wire::peer::connections::ConnectionList;
-use vipd::wire::peer::{Channel, Dropped, Keyring, MAX_DATAGRAM, Opened, build, codec, record};
+use vipd_formats::types::{Incarnation, Instant, NameId, VoterIx};
+use vipd_formats::wire::peer::connections::ConnectionList;
+use vipd_formats::wire::peer::{
+    Channel, Dropped, Keyring, MAX_DATAGRAM, Opened, build, codec, record,
+};
 
 const KEY: &[u8] = b"000102030405060708090a0b0c0d0e0f";
 

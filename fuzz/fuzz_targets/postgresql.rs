@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::wire::postgresql::message;
+use vipd_formats::wire::postgresql::message;
 
 fuzz_target!(|bytes: &[u8]| {
     let mut left = bytes;

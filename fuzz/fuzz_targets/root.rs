@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use vipd::io::process::root::Request;
-use vipd::io::process::root::list::List;
+use vipd_linux::process::root::Request;
+use vipd_linux::process::root::list::List;
 
 const UNIT: &str = "haproxy.service";
 

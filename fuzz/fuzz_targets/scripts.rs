@@ -4,10 +4,10 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use vipd::config::Script;
-use vipd::io::process::commands::Request;
-use vipd::io::process::root::list::List;
-use vipd::io::process::root::scripts::variables;
+use vipd_formats::config::Script;
+use vipd_linux::process::commands::Request;
+use vipd_linux::process::root::list::List;
+use vipd_linux::process::root::scripts::variables;
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(request) = serde_json::from_slice::<Request>(bytes) else { return };

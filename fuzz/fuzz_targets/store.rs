@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::config;
-use vipd::io::state::config_file::valid_file;
+use vipd_formats::config;
+use vipd_linux::state::config_file::valid_file;
 
 fuzz_target!(|text: &str| {
     let _ = valid_file(text);

@@ -3,8 +3,8 @@
 
 use libfuzzer_sys::fuzz_target;
 use vipd::daemon::state::state_dir::{NODE, WITNESS};
-use vipd::io::state::lease_trace;
-use vipd::io::state::stored::Shape;
+use vipd_linux::state::lease_trace;
+use vipd_linux::state::stored::Shape;
 
 fuzz_target!(|bytes: &[u8]| {
     for (file, _) in NODE.iter().chain(WITNESS) {

@@ -2,8 +2,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use vipd::io::net::transfer::respond;
-use vipd::wire::peer::Keyring;
+use vipd_formats::wire::peer::Keyring;
+use vipd_linux::net::transfer::respond;
 
 const KEY: &[u8] = b"000102030405060708090a0b0c0d0e0f";
 

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use libfuzzer_sys::fuzz_target;
 use sha2::{Digest as _, Sha256};
-use vipd::core::votes::list::AddressList;
-use vipd::io::state::vote_store::{Origin, read};
+use vipd_core::votes::list::AddressList;
+use vipd_linux::state::vote_store::{Origin, read};
 
 const ORIGIN: Origin = Origin { boot: 0, voters: 0 };
 /// The bytes of a record between the id of its list and its checksum.

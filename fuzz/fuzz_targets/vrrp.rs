@@ -5,8 +5,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use libfuzzer_sys::fuzz_target;
-use vipd::types::{Family, Version};
-use vipd::wire::vrrp::{self, Advert, Expect, Meta, ParseError, Template};
+use vipd_formats::types::{Family, Version};
+use vipd_formats::wire::vrrp::{self, Advert, Expect, Meta, ParseError, Template};
 
 const METAS: [Meta; 2] = [
     Meta {

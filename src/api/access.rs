@@ -6,8 +6,7 @@
 
 use nix::unistd::{Gid, Group, Uid, User};
 use tokio::net::UnixStream;
-
-use crate::io::system::peer_groups;
+use vipd_linux::system::peer_groups;
 
 /// The system groups whose members may use the API.
 #[derive(Clone, Copy, Debug, Default)]

@@ -6,9 +6,9 @@ use std::fmt::Write as _;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
+use vipd_core::audit::{self, Audit, Broken, Entry, Line, Noted, Period};
 
 use super::summary::FORMAT;
-use crate::core::audit::{self, Audit, Broken, Entry, Line, Noted, Period};
 
 /// The text shows so many of the latest leases and violations.
 const SHOWN: usize = 15;

@@ -12,12 +12,11 @@ use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
-
-use crate::config::edit::Edit;
-use crate::core::model::status::Status;
-use crate::io::state::events::{EventQuery, Page, Record};
-use crate::io::system::image;
-use crate::types::Instant;
+use vipd_core::model::status::Status;
+use vipd_formats::config::edit::Edit;
+use vipd_formats::types::Instant;
+use vipd_linux::state::events::{EventQuery, Page, Record};
+use vipd_linux::system::image;
 
 use super::{
     ApplyReport, ApplyRequest, Connections, DecisionReport, DecisionRequest, ErrorBody, FenceOrder,

@@ -2,8 +2,7 @@
 //! earlier count. PURE.
 
 use serde::{Deserialize, Serialize};
-
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 /// The connections to a group, as known to the node that answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

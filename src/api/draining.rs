@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use crate::core::requests::moving::check_move;
-use crate::io::system::clock;
+use vipd_core::requests::moving::check_move;
+use vipd_linux::system::clock;
 
 use super::client::{Client, ClientError};
 use super::view;

@@ -12,17 +12,16 @@ pub mod server;
 pub mod view;
 pub mod web;
 
-pub use crate::core::verdict as summary;
+pub use vipd_core::verdict as summary;
 
 use std::future::Future;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-
-use crate::config::edit::Edit;
-use crate::core::model::status::{HookCall, Status};
-use crate::io::state::events::{EventLog, Record};
-use crate::types::Instant;
+use vipd_core::model::status::{HookCall, Status};
+use vipd_formats::config::edit::Edit;
+use vipd_formats::types::Instant;
+use vipd_linux::state::events::{EventLog, Record};
 
 /// How long a request for events may wait.
 pub const LONGEST_WAIT: Duration = Duration::from_secs(30);
@@ -140,13 +139,13 @@ fn only_nodes<T>() -> Result<T, ReloadError> {
     Err(ReloadError::Refused("a witness cannot do this: run the command on a node".to_owned()))
 }
 
-pub use crate::core::requests::decisions::{DecisionReport, DecisionRequest};
-pub use crate::core::requests::drain::Departure;
-pub use crate::core::requests::errors::{ReloadError, Unavailable};
-pub use crate::core::requests::fencing::FenceOrder;
-pub use crate::core::requests::moving::MoveReport;
-pub use crate::core::rollout::report::{ApplyReport, ApplyRequest, FileOfHost, Invitation};
 pub use connections::Connections;
+pub use vipd_core::requests::decisions::{DecisionReport, DecisionRequest};
+pub use vipd_core::requests::drain::Departure;
+pub use vipd_core::requests::errors::{ReloadError, Unavailable};
+pub use vipd_core::requests::fencing::FenceOrder;
+pub use vipd_core::requests::moving::MoveReport;
+pub use vipd_core::rollout::report::{ApplyReport, ApplyRequest, FileOfHost, Invitation};
 
 /// The answer to the news that the host shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,10 +204,10 @@ pub struct Health {
 #[cfg(test)]
 pub(crate) fn condition(
     name: &str,
-    severity: crate::core::model::status::Severity,
+    severity: vipd_core::model::status::Severity,
     about: &str,
-) -> crate::core::model::status::Condition {
+) -> vipd_core::model::status::Condition {
     let (text, since) = (format!("text of {name} {about}"), Instant::BOOT);
     let about = (!about.is_empty()).then(|| about.to_owned());
-    crate::core::model::status::Condition { name: name.into(), severity, text, since, about }
+    vipd_core::model::status::Condition { name: name.into(), severity, text, since, about }
 }

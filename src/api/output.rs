@@ -6,11 +6,11 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::core::model::drain::DrainStatus;
-pub use crate::core::model::finding::{Finding, Step, Verdict};
-use crate::core::model::moves::Move;
-use crate::core::model::status::{Cause, GroupStatus, HookCall, HookStatus, Status};
-use crate::io::state::events::Record;
+use vipd_core::model::drain::DrainStatus;
+pub use vipd_core::model::finding::{Finding, Step, Verdict};
+use vipd_core::model::moves::Move;
+use vipd_core::model::status::{Cause, GroupStatus, HookCall, HookStatus, Status};
+use vipd_linux::state::events::Record;
 
 use super::summary::{FORMAT, Level, Now};
 use super::{

@@ -14,12 +14,11 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
-
-use crate::config::edit::Edit;
-use crate::core::model::decisions::Topic;
-use crate::core::requests::decisions::decision_order;
-use crate::io::state::events::{CAPACITY, EventQuery};
-use crate::types::Instant;
+use vipd_core::model::decisions::Topic;
+use vipd_core::requests::decisions::decision_order;
+use vipd_formats::config::edit::Edit;
+use vipd_formats::types::Instant;
+use vipd_linux::state::events::{CAPACITY, EventQuery};
 
 use super::access::Caller;
 use super::{

@@ -17,8 +17,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use crate::io::system::{clock, file};
+use vipd_linux::system::{clock, file};
 
 use super::access::{Access, Caller};
 use super::route::{Shared, WAITERS, router};

@@ -1,5 +1,7 @@
 //! `vipctl`: see [`vipd::ctl`].
 
+#![forbid(unsafe_code)]
+
 use std::process::ExitCode;
 
 fn main() -> ExitCode {

@@ -1,5 +1,7 @@
 //! vipd: keeps a floating IP on exactly one healthy load balancer.
 
+#![forbid(unsafe_code)]
+
 use std::process::ExitCode;
 
 fn main() -> ExitCode {

@@ -1,9 +1,9 @@
 //! Completes the names of the groups and nodes in this host's configuration.
 
 use clap_complete::CompletionCandidate;
+use vipd_formats::config::{self, Config};
 
 use super::CONFIG_FILE;
-use crate::config::{self, Config};
 
 fn of(names: impl Fn(&Config) -> Vec<String>) -> Vec<CompletionCandidate> {
     // Completion ignores errors in the file.

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use vipd_core::model::status::PeerKind;
+use vipd_linux::state::lease_trace;
+use vipd_linux::system::file;
+
 use crate::api::audit::AuditReport;
 use crate::api::client::Client;
 use crate::cli::tools::AuditArgs;
 use crate::cli::{Common, exit};
-use crate::core::model::status::PeerKind;
-use crate::io::state::lease_trace;
-use crate::io::system::file;
 
 use super::failure::Failure;
 use super::report::run_on;

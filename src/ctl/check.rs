@@ -4,18 +4,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use vipd_formats::config::{self, Diagnostic, Member, Severity};
+use vipd_linux::fence::times::Times;
+use vipd_linux::net::vrf;
+use vipd_linux::system::file::{STATE, read_text};
+use vipd_linux::system::rights::{self, DAEMON, Rights};
 
 use crate::api::output::{self, Finding, Findings};
 use crate::cli::{self, CheckArgs, Common, DoctorArgs, STATE_DIR, exit};
-use crate::config::{self, Diagnostic, Member, Severity};
 use crate::daemon::rollout::address_in_use::strangers;
 use crate::daemon::rollout::preflight::{Preflight, Purpose, unknown_host};
 use crate::daemon::setup::instance;
 use crate::daemon::state::renamed;
-use crate::io::fence::times::Times;
-use crate::io::net::vrf;
-use crate::io::system::file::{STATE, read_text};
-use crate::io::system::rights::{self, DAEMON, Rights};
 
 use super::doctor::{self, Diagnosis, HostInfo, Verdict};
 use super::failure::Failure;
@@ -187,7 +187,7 @@ pub(super) fn finding_text(finding: &Finding, color: bool) -> String {
 
 fn take_rights() -> Result<Rights, Failure> {
     // The checks report a key that they cannot read.
-    let _ = crate::io::state::key_copies::refresh();
+    let _ = vipd_linux::state::key_copies::refresh();
     rights::become_daemon().map_err(|e| {
         Failure::Other(format!(
             "cannot run the checks as user {DAEMON}: {e}\nCheck `id {DAEMON}`, and that this \

@@ -4,10 +4,11 @@ use std::io::{self, Write as _};
 use std::pin::pin;
 use std::time::Duration;
 
+use vipd_core::model::status::Status;
+use vipd_core::requests::fencing::{FenceOrder, check_fence};
+
 use crate::api::client::{Client, STATUS_LIMIT};
 use crate::cli::{Common, exit};
-use crate::core::model::status::Status;
-use crate::core::requests::fencing::{FenceOrder, check_fence};
 
 use super::RETRY;
 use super::failure::Failure;

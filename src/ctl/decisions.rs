@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use vipd_core::model::decisions::{About, Topic};
+use vipd_core::model::status::Status;
+use vipd_core::requests::decisions::{DecisionRequest, groups_left_unserved};
+
 use crate::api::client::Client;
 use crate::api::output::Decision;
 use crate::api::{DecisionReport, view};
 use crate::cli::decisions::{DecisionCommand, Saying, Switch};
 use crate::cli::{Common, exit};
-use crate::core::model::decisions::{About, Topic};
-use crate::core::model::status::Status;
-use crate::core::requests::decisions::{DecisionRequest, groups_left_unserved};
 use jiff::Timestamp;
 
 use super::failure::Failure;

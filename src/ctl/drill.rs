@@ -4,15 +4,16 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use vipd_core::model::status::Status;
+use vipd_core::requests::moving::check_drill;
+use vipd_formats::config;
+use vipd_formats::types::Instant;
+use vipd_linux::system::clock;
+
 use crate::api::client::Client;
 use crate::api::output::Drill;
 use crate::cli::tools::DrillArgs;
 use crate::cli::{CONFIG_FILE, Common, exit};
-use crate::config;
-use crate::core::model::status::Status;
-use crate::core::requests::moving::check_drill;
-use crate::io::system::clock;
-use crate::types::Instant;
 use jiff::Timestamp;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;

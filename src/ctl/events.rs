@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use vipd_linux::state::events::{CAPACITY, EventQuery, Page};
+use vipd_linux::system::image;
+
 use crate::api::client::Client;
 use crate::api::output::Event;
 use crate::api::view;
 use crate::cli::{Common, EventsArgs, exit};
-use crate::io::state::events::{CAPACITY, EventQuery, Page};
-use crate::io::system::image;
 
 use super::RETRY;
 use super::failure::Failure;

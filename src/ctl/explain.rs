@@ -1,10 +1,11 @@
 //! `vipctl explain`: explains a group, a condition or an event.
 
+use vipd_linux::system::image;
+
 use crate::api::client::Client;
 use crate::api::output::Explanation;
 use crate::api::{manual, view as views};
 use crate::cli::{Common, exit};
-use crate::io::system::image;
 use jiff::Timestamp;
 
 use super::failure::Failure;

@@ -3,9 +3,10 @@
 use std::io;
 use std::path::Path;
 
+use vipd_linux::state::secret::SecretError;
+
 use crate::api::client::ClientError;
 use crate::cli::{CONFIG_FILE, exit};
-use crate::io::state::secret::SecretError;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +53,7 @@ pub(super) fn next_step(error: &io::Error) -> &'static str {
     match error.kind() {
         Kind::PermissionDenied => "\nCheck the permissions, or use sudo",
         Kind::NotFound | Kind::NotADirectory | Kind::IsADirectory => {
-            crate::io::system::image::choose(
+            vipd_linux::system::image::choose(
                 "\nCheck the path",
                 "\nCheck the path. A container sees only the mounted directories, such as /etc/vipd",
             )

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use vipd_core::model::message::Name;
+use vipd_linux::state::events::{CAPACITY, EventQuery, Record};
+
 use crate::api::client::Client;
 use crate::api::output::Event;
 use crate::api::{FenceOrder, view};
 use crate::cli::{Common, FenceArgs, FenceCommand, exit};
-use crate::core::model::message::Name;
-use crate::io::state::events::{CAPACITY, EventQuery, Record};
 
 use super::confirm;
 use super::events::WAIT;

@@ -1,14 +1,14 @@
 //! `vipctl config` and `vipctl apply`: the configuration files of all hosts.
 
 use jiff::Timestamp;
+use vipd_core::rollout::report::{ApplyReport, FileState};
+use vipd_formats::config;
 
 use crate::api::client::{Client, ClientError};
 use crate::api::output::{Apply, Files, Reload};
 use crate::api::{ApplyRequest, view};
 use crate::cli::tools::ApplyArgs;
 use crate::cli::{Common, exit};
-use crate::config;
-use crate::core::rollout::report::{ApplyReport, FileState};
 
 use super::decisions::operator;
 use super::failure::Failure;
@@ -91,9 +91,9 @@ pub(super) async fn apply_text(
 
 pub(super) async fn reload(common: &Common, yes: bool) -> Result<u8, Failure> {
     // vipd reports a key that it cannot read.
-    let _ = crate::io::state::key_copies::refresh();
+    let _ = vipd_linux::state::key_copies::refresh();
     // The same holds for the configuration.
-    let _ = crate::io::container::prepare_file(crate::cli::CONFIG_FILE.as_ref());
+    let _ = vipd_linux::container::prepare_file(crate::cli::CONFIG_FILE.as_ref());
     let report = match Client::new(common.socket()).reload(yes).await {
         Err(ClientError::Answer { status: hyper::StatusCode::UNPROCESSABLE_ENTITY, body }) => {
             let e = body.detail;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{Config, Member, Transport};
+use vipd_formats::config::{Config, Member, Transport};
 
 use super::init::own;
 use super::program;
@@ -66,7 +66,7 @@ pub(super) async fn advice(config: &Config, me: &str) -> String {
 
 fn openings(config: &Config, me: &str) -> BTreeSet<Opening> {
     let mut all = BTreeSet::new();
-    for other in config.voters().filter(|voter| !crate::config::same_host(voter.name, me)) {
+    for other in config.voters().filter(|voter| !vipd_formats::config::same_host(voter.name, me)) {
         let traffic = Traffic::Port(config.port);
         all.extend(other.addresses().map(|ip| Opening { from: ip.to_string(), traffic }));
     }

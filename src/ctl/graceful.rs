@@ -3,11 +3,12 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
+use vipd_core::model::drain::{DrainPhase, DrainStatus};
+use vipd_core::model::status::{GroupStatus, Status};
+use vipd_linux::system::clock;
+
 use crate::api::client::Client;
 use crate::cli::Common;
-use crate::core::model::drain::{DrainPhase, DrainStatus};
-use crate::core::model::status::{GroupStatus, Status};
-use crate::io::system::clock;
 
 use super::failure::Failure;
 use super::terminal::print;

@@ -7,18 +7,16 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 
 use jiff::Timestamp;
+use vipd_formats::config;
+use vipd_import::{Content, HostFile, Import, ImportError, Machine, Report, Request, Source};
+use vipd_linux::state::secret;
+use vipd_linux::system::trust::Distrust;
+use vipd_linux::system::{file, trust};
 
 use crate::api::output::{Finding, Findings, Step, Verdict};
 use crate::cli::tools::ImportArgs;
 use crate::cli::{self, Common, exit};
-use crate::config;
 use crate::daemon::rollout::preflight::{self, programs};
-use crate::import::{
-    self, Content, HostFile, Import, ImportError, Machine, Report, Request, Source,
-};
-use crate::io::state::secret;
-use crate::io::system::trust::Distrust;
-use crate::io::system::{file, trust};
 
 use super::failure::{Failure, cannot_write};
 use super::init::own;
@@ -35,10 +33,10 @@ pub(super) fn import(common: &Common, args: &ImportArgs) -> Result<u8, Failure> 
         dir: dir.display().to_string(),
         with_key: false,
     };
-    let mut made = import::import(&request, &ThisHost);
+    let mut made = vipd_import::import(&request, &ThisHost);
     if let Err(ImportError::UnknownAddresses(hosts)) = made {
         find_addresses(&mut request, hosts)?;
-        made = import::import(&request, &ThisHost);
+        made = vipd_import::import(&request, &ThisHost);
     }
     match made {
         Ok(made) => {
@@ -76,7 +74,7 @@ impl Machine for ThisHost {
     }
 
     fn read(&self, path: &str) -> Result<Vec<u8>, String> {
-        file::read(Path::new(path), import::LONGEST).map_err(|error| error.to_string())
+        file::read(Path::new(path), vipd_import::LONGEST).map_err(|error| error.to_string())
     }
 
     fn has_user(&self, name: &str) -> bool {
@@ -94,9 +92,9 @@ fn source(argument: &str) -> Result<Source, Failure> {
     // It may be a pipe, as from `<(ssh HOST cat FILE)`.
     let mut bytes = Vec::new();
     let read = fs::File::open(&name)
-        .and_then(|file| file.take(import::LONGEST + 1).read_to_end(&mut bytes));
+        .and_then(|file| file.take(vipd_import::LONGEST + 1).read_to_end(&mut bytes));
     match read {
-        Ok(length) if length as u64 <= import::LONGEST => Ok(Source { host, name, bytes }),
+        Ok(length) if length as u64 <= vipd_import::LONGEST => Ok(Source { host, name, bytes }),
         Ok(_) => Err(Failure::Other(format!("cannot read {name}: it is longer than 4 MiB"))),
         Err(error) => Err(Failure::Other(format!("cannot read {name}: {error}"))),
     }

@@ -3,9 +3,10 @@
 use std::io::{self, Write as _};
 use std::path::Path;
 
+use vipd_linux::state::secret;
+use vipd_linux::system::rights::{self, DAEMON, Rights};
+
 use crate::cli::{KeygenArgs, exit};
-use crate::io::state::secret;
-use crate::io::system::rights::{self, DAEMON, Rights};
 
 use super::failure::Failure;
 use super::terminal::print;

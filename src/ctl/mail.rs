@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::config::{Config, Hook, Script};
+use vipd_formats::config::{Config, Hook, Script};
+use vipd_linux::process::root::list::{List, OWN_FILE};
+
 use crate::daemon::rollout::preflight::programs::{NO_SENDMAIL, has_sendmail};
-use crate::io::process::root::list::{List, OWN_FILE};
 
 use super::failure::{Failure, cannot_write};
 use super::terminal::{confirmed, print};
@@ -93,7 +94,7 @@ mod tests {
                  group = [{{ name = 'g', vrid = 1, addresses = ['192.0.2.9/24'] }}]\n\
                  hook = [{{ run = [{run}], user = 'root' }}]"
             );
-            let (config, _) = crate::config::parse(&file).unwrap();
+            let (config, _) = vipd_formats::config::parse(&file).unwrap();
             assert_eq!(!lines(&config).is_empty(), is_offered, "{run}");
         }
     }

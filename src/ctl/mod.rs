@@ -36,12 +36,12 @@ use std::time::Duration;
 
 use clap::CommandFactory as _;
 use clap_complete::env::CompleteEnv;
+use vipd_formats::config::{self, Member};
+use vipd_linux::state::secret::SecretError;
+use vipd_linux::system::image;
 
 use crate::api::client::ClientError;
 use crate::cli::{self, CONFIG_FILE, Command, Common, Shape, Vipctl, exit};
-use crate::config::{self, Member};
-use crate::io::state::secret::SecretError;
-use crate::io::system::image;
 
 use check::examine;
 use failure::{Failure, cannot, cannot_write, first_step, next_step};
@@ -181,7 +181,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 /// Reads a file. Returns its name for messages, and its text.
 fn file(path: &Path) -> Result<(String, String), Failure> {
     let name = path.display().to_string();
-    match std::fs::read(path).map(crate::wire::text::decode) {
+    match std::fs::read(path).map(vipd_formats::wire::text::decode) {
         Ok(Ok(text)) => Ok((name, text)),
         Ok(Err(why)) => Err(Failure::Other(format!("cannot read {name}: {why}"))),
         Err(e) => {

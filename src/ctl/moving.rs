@@ -4,13 +4,13 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use vipd_core::model::duration::format_duration;
+use vipd_linux::system::clock;
 
 use crate::api::client::Client;
 use crate::api::output::Handover;
 use crate::api::{draining, view};
 use crate::cli::{Common, exit};
-use crate::core::model::duration::format_duration;
-use crate::io::system::clock;
 
 use super::failure::Failure;
 use super::graceful::{DrainWatch, say};

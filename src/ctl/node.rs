@@ -6,24 +6,25 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use vipd_core::rollout::file;
+use vipd_core::rollout::report::{ApplyReport, FileState};
+use vipd_formats::config;
+use vipd_formats::config::edit::Edit;
+use vipd_linux::container;
+use vipd_linux::net::vrf;
+use vipd_linux::process::root::list::OWN_FILE;
+use vipd_linux::state::durable;
+use vipd_linux::state::secret::{self, SecretError};
+use vipd_linux::system::rights::DAEMON;
+use vipd_linux::system::{clock, image};
+
 use crate::api::client::Client;
 use crate::api::output::{Apply, Invite};
 use crate::api::view;
 use crate::cli::tools::{ApplyArgs, NodeCommand};
 use crate::cli::{CONFIG_FILE, Common, exit, host_name};
-use crate::config;
-use crate::config::edit::Edit;
-use crate::core::rollout::file;
-use crate::core::rollout::report::{ApplyReport, FileState};
 use crate::daemon::rollout::joining::{Joining, Token, Welcome};
 use crate::daemon::rollout::preflight::{Preflight, Purpose, Verdict};
-use crate::io::container;
-use crate::io::net::vrf;
-use crate::io::process::root::list::OWN_FILE;
-use crate::io::state::durable;
-use crate::io::state::secret::{self, SecretError};
-use crate::io::system::rights::DAEMON;
-use crate::io::system::{clock, image};
 
 use super::check::finding_text;
 use super::decisions::operator;

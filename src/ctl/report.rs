@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use vipd_core::model::status::PeerKind;
+use vipd_formats::config::{is_host_name, json_without_secrets, without_secrets};
+use vipd_linux::state::events::{CAPACITY, EventQuery};
+use vipd_linux::system::{file, image};
+
 use crate::api::client::Client;
 use crate::cli::tools::ReportArgs;
 use crate::cli::{self, Common, exit};
-use crate::config::{is_host_name, json_without_secrets, without_secrets};
-use crate::core::model::status::PeerKind;
-use crate::io::state::events::{CAPACITY, EventQuery};
-use crate::io::system::{file, image};
 use jiff::Timestamp;
 use nix::unistd::{AccessFlags, access};
 use tokio::process::Command;
@@ -177,8 +178,8 @@ async fn collect(
     for (file, words) in PROGRAMS.iter().chain(of_platform) {
         put(&dir.join(file), &output_of(words).await)?;
     }
-    let config = crate::config::parse(&text).ok().map(|(config, _)| config);
-    let voters = config.iter().flat_map(crate::config::Config::voters);
+    let config = vipd_formats::config::parse(&text).ok().map(|(config, _)| config);
+    let voters = config.iter().flat_map(vipd_formats::config::Config::voters);
     let voters = voters.map(|voter| (voter.name.to_owned(), voter.address.to_string()));
     // The running vipd may have another file than the one on disk, or the file may be unreadable.
     let peers = status.iter().flat_map(|status| &status.peers).filter(|p| p.kind == PeerKind::Node);

@@ -1,4 +1,4 @@
-//! The daemon runs the [`core`](crate::core) in one thread, and everything slow in others.
+//! The daemon runs the [`core`](vipd_core) in one thread, and everything slow in others.
 //!
 //! * The **core thread** ([`realtime`]) has its memory locked. It waits in one place for sockets,
 //!   kernel events, results and one deadline. It calls nothing that can block; the only files that it
@@ -23,13 +23,13 @@ mod witness;
 use std::process::ExitCode;
 
 use tokio::runtime::Runtime;
+use vipd_linux::container;
+use vipd_linux::process::commands;
+use vipd_linux::proxy::unit::root_helper;
+use vipd_linux::state::{config_file, key_copies};
+use vipd_linux::system::{hang, image, log, rights, systemd_job};
 
 use crate::cli::{self, exit};
-use crate::io::container;
-use crate::io::process::commands;
-use crate::io::proxy::unit::root_helper;
-use crate::io::state::{config_file, key_copies};
-use crate::io::system::{hang, image, log, rights, systemd_job};
 
 use kernel::cleanup;
 use service::start::start;

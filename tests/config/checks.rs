@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipd::config::{Check, Config, Effect, Http, Postgresql, Probe, parse};
+use vipd_formats::config::{Check, Config, Effect, Http, Postgresql, Probe, parse};
 
 use super::values::good;
 
@@ -211,7 +211,7 @@ fn a_postgresql_check_logs_in_only_to_ask_for_one_of_two_roles() {
     let text = include_str!("../../conf/reference/vipd-repmgr.toml");
     let (config, _) = parse(text).unwrap();
     let Probe::Postgresql(probe) = &config.checks[0].what else { panic!("another kind") };
-    assert_eq!(probe.role, Some(vipd::config::ServerRole::Primary));
+    assert_eq!(probe.role, Some(vipd_formats::config::ServerRole::Primary));
     assert!(config.secret_files().contains(&probe.password_file.as_deref().unwrap()));
     for wrong in ["role = \"synchronous\"", ""] {
         assert!(parse(&text.replace("role = \"primary\"", wrong)).is_err());

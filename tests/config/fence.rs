@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use vipd_formats::config::{Device, FenceAction, Fencing, Safety, Secret, SecretSource, When};
+
 use super::values::good;
-use vipd::config::{Device, FenceAction, Fencing, Safety, Secret, SecretSource, When};
 
 /// Two nodes without a witness, which use `lease+fence`.
 const PAIR: &str = r#"

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use vipd::config::{Config, HostError, Lease, Member, Safety, parse, render};
-use vipd::types::{Centis, VoterIx};
+use vipd_formats::config::{Config, HostError, Lease, Member, Safety, parse, render};
+use vipd_formats::types::{Centis, VoterIx};
 
 /// Two nodes with two networks, a witness, a group with a lease and one without.
 const FILE: &str = r#"

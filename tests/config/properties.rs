@@ -1,7 +1,7 @@
 //! Properties of any text: reading it never panics, and every diagnostic points into it.
 
 use proptest::prelude::*;
-use vipd::config::{Diagnostic, lint, parse, render};
+use vipd_formats::config::{Diagnostic, lint, parse, render};
 
 const EXAMPLE: &str = include_str!("../../conf/vipd.toml");
 
@@ -16,7 +16,7 @@ fn check_text(text: &str) {
             warnings
         }
         Err(errors) => {
-            assert!(errors.iter().any(|d| d.severity == vipd::config::Severity::Error));
+            assert!(errors.iter().any(|d| d.severity == vipd_formats::config::Severity::Error));
             errors
         }
     };

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use vipd::config::{Config, ProxyKind, Severity, Transport, lint, parse, render};
-use vipd::types::{Centis, Family, Priority, Version};
+use vipd_formats::config::{Config, ProxyKind, Severity, Transport, lint, parse, render};
+use vipd_formats::types::{Centis, Family, Priority, Version};
 
 /// A file with three nodes and one group, whose keys end with `group`.
 fn file(group: &str) -> String {

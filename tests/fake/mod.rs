@@ -14,14 +14,14 @@ use vipd::api::{
     ApplyReport, ApplyRequest, Backend, Connections, DecisionReport, DecisionRequest, FenceOrder,
     FileOfHost, HookReport, Invitation, MoveReport, ReloadError, ReloadReport, Unavailable,
 };
-use vipd::config::edit::Edit;
-use vipd::core::model::decisions::Topic;
-use vipd::core::model::status::{
+use vipd_core::model::decisions::Topic;
+use vipd_core::model::status::{
     AddressState, AddressStatus, Condition, GroupStatus, HookCall, Note, Role, Severity, Status,
 };
-use vipd::core::rollout::report::FileState;
-use vipd::io::state::events::{EventLog, EventQuery, Record};
-use vipd::types::{Instant, Priority, VrId};
+use vipd_core::rollout::report::FileState;
+use vipd_formats::config::edit::Edit;
+use vipd_formats::types::{Instant, Priority, VrId};
+use vipd_linux::state::events::{EventLog, EventQuery, Record};
 
 pub(crate) struct Fake {
     pub(crate) events: EventLog,

@@ -1,7 +1,7 @@
 //! Files as people save them, and files that cannot be understood.
 
-use vipd::config;
-use vipd::wire::peer::Keyring;
+use vipd_formats::config;
+use vipd_formats::wire::peer::Keyring;
 
 use super::{Imported, PAIR, instance};
 
@@ -78,6 +78,6 @@ fn the_character_that_breaks_vipd_toml_or_a_key_is_named() {
     Keyring::parse(format!("\u{feff}# ours\n{key}").as_bytes()).unwrap();
     let error = Keyring::parse(format!("{key}\u{200b}").as_bytes()).unwrap_err();
     assert_eq!(error.to_string(), "line 1 has an invisible character (U+200B): delete it");
-    let latin = vipd::wire::text::decode(b"a\n# caf\xe9".to_vec()).unwrap_err();
+    let latin = vipd_formats::wire::text::decode(b"a\n# caf\xe9".to_vec()).unwrap_err();
     assert!(latin.to_string().starts_with("line 2 has the byte 0xe9"));
 }

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use vipd::config::{Config, Effect, Probe, Safety, Style, Transport};
-use vipd::types::Version;
+use vipd_formats::config::{Config, Effect, Probe, Safety, Style, Transport};
+use vipd_formats::types::Version;
 
 use super::{Imported, PAIR, instance};
 
@@ -305,7 +305,7 @@ fn hosts_with_equal_priorities_do_not_preempt_each_other() {
         assert!(!Imported::pair(instance(more)).working().groups[0].preempt, "{more}");
     }
     let made = three(&instance("@lb1 priority 101\n@^lb1 priority 100"));
-    let (config, warnings) = vipd::config::parse(&made.file("vipd.toml")).unwrap();
+    let (config, warnings) = vipd_formats::config::parse(&made.file("vipd.toml")).unwrap();
     assert_eq!((priorities(&config), config.groups[0].preempt), (vec![101, 100, 100], true));
     assert!(warnings.is_empty() && made.lists("unchanged", "priority"), "{warnings:?}");
 }

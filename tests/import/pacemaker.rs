@@ -1,6 +1,6 @@
 //! CIBs that `pacemaker/make.sh` has made with the real `pcs` and `crm`.
 
-use vipd::config::{Effect, On, Probe, ProxyKind, Run, Safety, SecretSource};
+use vipd_formats::config::{Effect, On, Probe, ProxyKind, Run, Safety, SecretSource};
 
 use super::Imported;
 

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use vipd::config::{Check, Effect, HookKind, Probe};
+use vipd_formats::config::{Check, Effect, HookKind, Probe};
 
 use super::{Imported, PAIR, instance};
 use crate::scratch::Dir;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
-use vipd::core::hook::call::{Call, CallContext, call};
-use vipd::core::hook::{EventKind, Fencing, HookEvent, State};
-use vipd::io::hook::{Script, run};
-use vipd::io::process::root::scripts;
-use vipd::types::{Instant, Priority};
+use vipd_core::hook::call::{Call, CallContext, call};
+use vipd_core::hook::{EventKind, Fencing, HookEvent, State};
+use vipd_formats::types::{Instant, Priority};
+use vipd_linux::hook::{Script, run};
+use vipd_linux::process::root::scripts;
 use vipd_sim::{parse, rig};
 
 use super::json::type_of;

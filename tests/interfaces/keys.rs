@@ -9,7 +9,11 @@ use super::record::{self, list};
 #[test]
 fn released_keys_of_the_configuration_remain() {
     let mut keys = Keys::new();
-    describe("vipd.toml", &serde_json::from_str(&vipd::config::schema()).unwrap(), &mut keys);
+    describe(
+        "vipd.toml",
+        &serde_json::from_str(&vipd_formats::config::schema()).unwrap(),
+        &mut keys,
+    );
     record::hold(&["key"], keys.into_iter().map(|(key, all)| format!("key {key} {}", list(all))));
 }
 

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 use vipd::api::output::Event;
-use vipd::core::model::status::Status;
-use vipd::io::state::events::EventQuery;
+use vipd_core::model::status::Status;
+use vipd_linux::state::events::EventQuery;
 
 use super::routes::ask_api;
 use super::schemas::full_status;

@@ -11,8 +11,8 @@ use vipd::api::{
     ApplyReport, Connections, DecisionReport, ErrorBody, FileOfHost, Health, HookReport,
     Invitation, MoveReport, ReloadReport,
 };
-use vipd::core::model::status::Status;
-use vipd::io::state::events::{Page, Record};
+use vipd_core::model::status::Status;
+use vipd_linux::state::events::{Page, Record};
 
 use crate::config::files::is_file;
 

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, setns, unshare};
-use vipd::types::IfIndex;
+use vipd_formats::types::IfIndex;
 
 /// Puts the calling thread, and everything that it starts, into a new network namespace.
 ///

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use vipd::core::model::event::{Event, Failure, KernelAddress, Task};
-use vipd::core::model::status::Role;
-use vipd::types::Mac;
+use vipd_core::model::event::{Event, Failure, KernelAddress, Task};
+use vipd_core::model::status::Role;
+use vipd_formats::types::Mac;
 use vipd_sim::rig::*;
 
 const STRANGER: Mac = Mac([2, 0, 0, 0, 9, 9]);
@@ -180,7 +180,7 @@ fn row_92_an_address_that_cannot_be_added_is_not_announced() {
     let all = wait_while_refusing(&mut rig, ms(400));
     assert!(rig.has_condition("address-failed") && rig.has_condition("unfit"));
     assert!(!all.iter().any(|d| matches!(d, Effect::Announce(_))));
-    assert_eq!(rig.group().effective_priority, vipd::types::Priority::LEAST);
+    assert_eq!(rig.group().effective_priority, vipd_formats::types::Priority::LEAST);
 }
 
 /// The host gives way. If no other node serves, it takes over with the lowest priority, and tries

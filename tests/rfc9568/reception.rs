@@ -1,8 +1,8 @@
 //! Received adverts: RFC 9568 §7.1 and the additions of version 2.
 
-use vipd::config::Config;
-use vipd::core::model::event::Event;
-use vipd::core::model::status::Role;
+use vipd_core::model::event::Event;
+use vipd_core::model::status::Role;
+use vipd_formats::config::Config;
 use vipd_sim::rig::*;
 
 /// A change that makes an advert invalid.
@@ -45,7 +45,7 @@ fn to_me(packet: Packet) -> Packet {
 /// The packet is only counted. State, timers and learned values stay as they were.
 #[track_caller]
 fn refused(rig: &mut Rig, packet: &Packet, counter: &str) {
-    let family = vipd::types::Family::of(packet.src);
+    let family = vipd_formats::types::Family::of(packet.src);
     let (role, due, before) = (rig.role(), rig.host.deadline(), last_heard(rig));
     rig.effects();
     rig.receive(packet);
@@ -56,13 +56,13 @@ fn refused(rig: &mut Rig, packet: &Packet, counter: &str) {
     assert_eq!(rig.host.deadline(), due.map(|at| at.min(summary)), "{packet:?}");
 }
 
-fn last_heard(rig: &Rig) -> Vec<Option<vipd::types::Instant>> {
+fn last_heard(rig: &Rig) -> Vec<Option<vipd_formats::types::Instant>> {
     rig.group().elections.iter().map(|e| e.heard.as_ref().map(|h| h.at)).collect()
 }
 
 #[track_caller]
 fn accepted(rig: &mut Rig, packet: &Packet) {
-    let family = vipd::types::Family::of(packet.src);
+    let family = vipd_formats::types::Family::of(packet.src);
     let before = rig.counter(family, "advertisements-received");
     rig.receive(packet);
     assert_eq!(rig.counter(family, "advertisements-received"), before + 1, "{packet:?}");
@@ -261,7 +261,7 @@ fn row_40_the_reserve_nibble_is_ignored() {
 #[test]
 fn row_41_an_owner_processes_adverts_of_others() {
     let mut config = parse(&file(""));
-    config.groups[0].priorities[0] = vipd::types::Priority::OWNER;
+    config.groups[0].priorities[0] = vipd_formats::types::Priority::OWNER;
     let mut rig = Rig::of(config);
     rig.receive(&Packet::v3(LOWER, 255));
     assert_eq!((rig.role(), rig.has_condition("two-owners")), (Role::Active, true));

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use vipd::core::model::event::{Event, Failure, ProxyEvent, Task, Watchdog};
-use vipd::core::model::status::{Role, WatchdogStatus};
-use vipd::types::GroupId;
+use vipd_core::model::event::{Event, Failure, ProxyEvent, Task, Watchdog};
+use vipd_core::model::status::{Role, WatchdogStatus};
+use vipd_formats::types::GroupId;
 use vipd_sim::rig::{Effect, HIGHER, OWN, Packet, Rig, VIP, file, group, ms, parse};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use vipd::core::model::event::{Action, Event};
-use vipd::core::model::status::{PeerKind, Role};
-use vipd::types::{GateId, Priority};
+use vipd_core::model::event::{Action, Event};
+use vipd_core::model::status::{PeerKind, Role};
+use vipd_formats::types::{GateId, Priority};
 use vipd_sim::rig::*;
 
 const PREEMPT: &str = "preempt = true";
@@ -116,7 +116,7 @@ fn row_60_an_active_router_uses_its_own_interval() {
 fn row_62_an_early_tick_does_nothing() {
     let mut rig = Rig::new("");
     let due = rig.host.deadline().unwrap();
-    rig.now = vipd::types::Instant::from_nanos(due.nanos() - 1);
+    rig.now = vipd_formats::types::Instant::from_nanos(due.nanos() - 1);
     rig.step(Event::Tick);
     assert_eq!((rig.role(), rig.host.deadline()), (Role::Backup, Some(due)));
     rig.now = due;

@@ -2,12 +2,12 @@
 
 use std::fs;
 
-use vipd::core::model::status::Severity;
 use vipd::daemon::state::state_dir::{NODE, WITNESS};
-use vipd::io::state::decisions::DecisionFile;
-use vipd::io::state::history::History;
-use vipd::io::state::membership::MembershipRecord;
-use vipd::io::state::stored::Shape;
+use vipd_core::model::status::Severity;
+use vipd_linux::state::decisions::DecisionFile;
+use vipd_linux::state::history::History;
+use vipd_linux::state::membership::MembershipRecord;
+use vipd_linux::state::stored::Shape;
 
 use super::releases::bind_record;
 use super::{Dir, files, names};

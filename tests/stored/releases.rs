@@ -7,19 +7,19 @@ use std::fs;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use vipd::core::audit::Entry;
-use vipd::core::model::decisions::Topic;
-use vipd::core::model::leased::Leased;
-use vipd::core::model::status::{Cause, Name, Severity};
-use vipd::core::rollout::file::Applied;
 use vipd::daemon::state::state_dir::NODE;
-use vipd::io::fence::times::Times;
-use vipd::io::state::decisions::DecisionFile;
-use vipd::io::state::failures::{FailureFile, Moment};
-use vipd::io::state::history::History;
-use vipd::io::state::membership::MembershipRecord;
-use vipd::io::state::{durable, lease_trace, power, reset_reason, stored};
-use vipd::types::Instant;
+use vipd_core::audit::Entry;
+use vipd_core::model::decisions::Topic;
+use vipd_core::model::leased::Leased;
+use vipd_core::model::status::{Cause, Name, Severity};
+use vipd_core::rollout::file::Applied;
+use vipd_formats::types::Instant;
+use vipd_linux::fence::times::Times;
+use vipd_linux::state::decisions::DecisionFile;
+use vipd_linux::state::failures::{FailureFile, Moment};
+use vipd_linux::state::history::History;
+use vipd_linux::state::membership::MembershipRecord;
+use vipd_linux::state::{durable, lease_trace, power, reset_reason, stored};
 
 use super::{Dir, files, names, recorded};
 
@@ -224,7 +224,7 @@ fn the_reason_of_a_reset_keeps_its_three_lines() {
 #[test]
 fn the_file_in_the_cache_directory_keeps_its_name() {
     let cache = recorded().join("8abf4a6/node-cache");
-    let path = vipd::io::state::membership::second_voter_file("/run/hap1/state".as_ref(), &cache);
+    let path = vipd_linux::state::membership::second_voter_file("/run/hap1/state".as_ref(), &cache);
     assert_eq!(fs::read(path).unwrap(), files(&recorded().join("8abf4a6/node"))["voter"]);
 }
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use vipd::config::{Device, Secret, SecretSource};
-use vipd::io::fence::{Agents, Outcome, Verb, check, metadata};
+use vipd_formats::config::{Device, Secret, SecretSource};
+use vipd_linux::fence::{Agents, Outcome, Verb, check, metadata};
 
 const SECRET: &str = "correct horse $(battery) staple";
 /// Set in the process that plays the daemon and is killed.
@@ -432,7 +432,7 @@ async fn a_host_that_saves_its_memory_counts_as_off() {
                 ipport = 17410 }\n[[node]]\nname = \"hap2\"\naddress = \"192.0.2.2\"\n\
                 fence = { agent = \"fence_kdump\" }\n[[group]]\n\
                 name = \"lb\"\nvrid = 1\naddresses = [\"192.0.2.9/24\"]\nsafety = \"lease+fence\"\n";
-    let mut device = vipd::config::parse(text).unwrap().0.nodes[0].fence[0].clone();
+    let mut device = vipd_formats::config::parse(text).unwrap().0.nodes[0].fence[0].clone();
     let from = device.parameters.iter_mut().find(|(name, _)| name == "nodename").unwrap();
     assert_eq!(std::mem::replace(&mut from.1, "127.0.0.1".to_owned()), "192.0.2.1");
     let agents = dir.agents();

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
-use vipd::config::TlsClient;
-use vipd::io::hook::{self, Outcome, Post, Script};
-use vipd::io::system::clock;
+use vipd_formats::config::TlsClient;
+use vipd_linux::hook::{self, Outcome, Post, Script};
+use vipd_linux::system::clock;
 
 /// Far more than any call needs. Only a test that fails waits this long.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use vipd::io::net::netlink::Requests;
+use vipd_linux::net::netlink::Requests;
 
 use crate::namespace::enter;
 

@@ -11,13 +11,14 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use vipd_core::model::event::{AddressSpec, Event, Failure, KernelAddress, Link, PortSpec, Task};
+use vipd_formats::types::{AddressIx, GroupId, IfIndex};
+use vipd_linux::net::netlink::{Change, Monitor, Requests, watch};
+use vipd_linux::net::port::Filters;
+use vipd_linux::net::worker::{Completion, Setup, Worker};
+use vipd_linux::system::wake::{self, Receiver};
+
 use crate::namespace::{enter, ip, wait_readable};
-use vipd::core::model::event::{AddressSpec, Event, Failure, KernelAddress, Link, PortSpec, Task};
-use vipd::io::net::netlink::{Change, Monitor, Requests, watch};
-use vipd::io::net::port::Filters;
-use vipd::io::net::worker::{Completion, Setup, Worker};
-use vipd::io::system::wake::{self, Receiver};
-use vipd::types::{AddressIx, GroupId, IfIndex};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -74,14 +75,14 @@ impl Known {
 
 /// Reads events until `done`.
 fn read_until(monitor: &mut Monitor, known: &mut Known, done: impl Fn(&Known) -> bool) {
-    let end = vipd::io::system::clock::now() + LIMIT;
+    let end = vipd_linux::system::clock::now() + LIMIT;
     loop {
         monitor.drain(&mut |event| known.apply_event(event)).unwrap();
         if done(known) {
             return;
         }
         assert!(
-            vipd::io::system::clock::now() < end,
+            vipd_linux::system::clock::now() < end,
             "the kernel did not report it in time: {known:?}"
         );
         wait_readable(&monitor.as_fd(), 1000);
@@ -301,9 +302,9 @@ fn worker() -> (Worker, Receiver<Completion>) {
 /// Receives messages until `done`.
 fn collect<T>(receiver: &Receiver<T>, mut done: impl FnMut(T) -> bool) {
     let mut finished = false;
-    let end = vipd::io::system::clock::now() + LIMIT;
+    let end = vipd_linux::system::clock::now() + LIMIT;
     while !finished {
-        assert!(vipd::io::system::clock::now() < end, "no message in time");
+        assert!(vipd_linux::system::clock::now() < end, "no message in time");
         wait_readable(receiver, 1000);
         receiver.drain(100, &mut |value| finished |= done(value));
     }

@@ -6,12 +6,13 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use vipd_formats::types::{Incarnation, NameId, VoterIx};
+use vipd_formats::wire::peer::{Channel, Dropped, Keyring, MAX_DATAGRAM, Opened};
+use vipd_linux::net::peer::{Counters, PeerSocket};
+use vipd_linux::net::port::Buffers;
+use vipd_linux::system::clock;
+
 use crate::namespace::{Far, enter, ip, wait_readable};
-use vipd::io::net::peer::{Counters, PeerSocket};
-use vipd::io::net::port::Buffers;
-use vipd::io::system::clock;
-use vipd::types::{Incarnation, NameId, VoterIx};
-use vipd::wire::peer::{Channel, Dropped, Keyring, MAX_DATAGRAM, Opened};
 
 const PORT: u16 = 1985;
 const A: [&str; 2] = ["192.0.2.1", "fd00::1"];
@@ -183,7 +184,7 @@ fn two_voters_exchange_messages_over_both_paths() {
             let (mut out, now) = (Vec::new(), clock::now());
             channel.tick(now, &mut out);
             for path in 0..2 {
-                let mut sink = |got: vipd::io::net::peer::Received<'_>| {
+                let mut sink = |got: vipd_linux::net::peer::Received<'_>| {
                     opened.push((ix, channel.open(now, got.path, got.bytes, &mut out)));
                 };
                 socket.receive(path, &mut buffers, 100, &mut sink).unwrap();

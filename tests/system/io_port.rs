@@ -10,14 +10,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use vipd_core::model::event::{AddressSpec, PortSpec};
+use vipd_formats::types::IfIndex;
+use vipd_formats::wire::vrrp::Meta;
+use vipd_linux::net::netlink::{Change, Requests};
+use vipd_linux::net::packet::Announcer;
+use vipd_linux::net::port::{Buffers, Filters, Port, Received, Source};
+use vipd_linux::system::clock;
+
 use crate::namespace::{Far, enter, index, ip, wait_readable};
-use vipd::core::model::event::{AddressSpec, PortSpec};
-use vipd::io::net::netlink::{Change, Requests};
-use vipd::io::net::packet::Announcer;
-use vipd::io::net::port::{Buffers, Filters, Port, Received, Source};
-use vipd::io::system::clock;
-use vipd::types::IfIndex;
-use vipd::wire::vrrp::Meta;
 
 const LIMIT: Duration = Duration::from_secs(20);
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
@@ -91,7 +92,7 @@ fn link_local(name: &str) -> String {
             return address.split('/').next().unwrap().into();
         }
         assert!(clock::now() < end, "{shown}");
-        wait_readable(&vipd::io::system::wake::Waker::new().unwrap(), 50);
+        wait_readable(&vipd_linux::system::wake::Waker::new().unwrap(), 50);
     }
 }
 
@@ -101,7 +102,7 @@ fn wait_until_up(name: &str) {
     let end = clock::now() + LIMIT;
     while !ip(&format!("link show dev {name}")).contains("state UP") {
         assert!(clock::now() < end, "{name} does not come up");
-        wait_readable(&vipd::io::system::wake::Waker::new().unwrap(), 50);
+        wait_readable(&vipd_linux::system::wake::Waker::new().unwrap(), 50);
     }
 }
 

@@ -7,10 +7,11 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
+use vipd_formats::wire::peer::connections::Connection;
+use vipd_linux::net::sockdiag::{Ended, connections, end_connections};
+
 use crate::namespace::{enter, ip};
 use socket2::{Domain, Socket, Type};
-use vipd::io::net::sockdiag::{Ended, connections, end_connections};
-use vipd::wire::peer::connections::Connection;
 
 const LIMIT: Duration = Duration::from_secs(2);
 

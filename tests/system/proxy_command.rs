@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use vipd::config::{Proxy, ProxyKind, Run};
-use vipd::core::model::event::{ProxyEvent, ProxyOrder};
-use vipd::io::proxy::Supervisor;
-use vipd::types::GroupId;
+use vipd_core::model::event::{ProxyEvent, ProxyOrder};
+use vipd_formats::config::{Proxy, ProxyKind, Run};
+use vipd_formats::types::GroupId;
+use vipd_linux::proxy::Supervisor;
 
 /// Far more than any step needs. Only a test that fails waits this long.
 const TEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,13 +10,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use vipd::api::web::metrics::Takeovers;
 use vipd::api::web::{Listen, ListenFailure, serve};
-use vipd::core::model::moves::Move;
-use vipd::core::model::status::{
+use vipd_core::model::moves::Move;
+use vipd_core::model::status::{
     Cause, CheckStatus, ConnectionsStatus, GateStatus, LeaseStatus, Note, Role, Severity,
     VoterStatus, VotingStatus,
 };
-use vipd::io::system::clock;
-use vipd::types::Priority;
+use vipd_formats::types::Priority;
+use vipd_linux::system::clock;
 
 use crate::check::rig::{Dir, Program, in_namespace};
 use crate::fake::{Daemon, status};
@@ -30,7 +30,7 @@ fn listen(keys: &str) -> Option<Listen> {
          [[node]]\nname = \"hap1\"\naddress = \"192.0.2.1\"\n\
          [[group]]\nname = \"postgres\"\nvrid = 85\naddresses = [\"192.0.2.85/24\"]\n"
     );
-    let (config, _) = vipd::config::parse(&text).unwrap_or_else(|e| panic!("{e:?}"));
+    let (config, _) = vipd_formats::config::parse(&text).unwrap_or_else(|e| panic!("{e:?}"));
     Listen::new(&config, "hap1")
 }
 
@@ -85,7 +85,7 @@ async fn get(port: u16, path: &str) -> (u16, String) {
 }
 
 /// A status that contains every measured value.
-fn status_with_all_values() -> vipd::core::model::status::Status {
+fn status_with_all_values() -> vipd_core::model::status::Status {
     let mut status = status();
     status.now = clock::now();
     let lease = LeaseStatus {

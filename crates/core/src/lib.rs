@@ -37,11 +37,15 @@
 //! A witness is a [`Node`] without groups: only its lease runs. [`requests`], [`rollout`],
 //! [`connections`], [`hook`], [`monitor`] and [`audit`] are pure, too, but the daemon runs them beside the node.
 
+#![forbid(unsafe_code)]
+
+#[cfg(test)]
+mod fixtures;
+
 mod attach;
 pub mod audit;
 mod bgp;
 mod cluster;
-pub mod config;
 pub mod connections;
 pub mod fencing;
 mod group;
@@ -57,10 +61,10 @@ mod node;
 pub mod report;
 pub mod requests;
 pub mod rollout;
-pub mod types;
 pub mod verdict;
 pub mod votes;
 pub mod voting;
-pub mod wire;
 
 pub use node::Node;
+#[doc(hidden)]
+pub use vipd_formats::{config, named, types, wire};

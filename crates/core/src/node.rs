@@ -4,6 +4,15 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use vipd_formats::config::{self, Change, Config, Proxy, Transport};
+use vipd_formats::types::{
+    Family, FilePlace, GateId, GroupId, IfIndex, Instant, Mac, Priority, VoterIx,
+};
+use vipd_formats::wire::client_probe::Answer;
+use vipd_formats::wire::peer::record::Record;
+use vipd_formats::wire::peer::{Entry, Head, Message, Payload};
+use vipd_formats::wire::vrrp::{MULTICAST_V4, MULTICAST_V6};
+
 use crate::attach::Attachments;
 use crate::bgp::Speaker;
 use crate::cluster::client_probe::ClientProbe;
@@ -16,7 +25,6 @@ use crate::cluster::operator::{self, Operator};
 use crate::cluster::pairs::Pairs;
 use crate::cluster::peer_health::PeerHealth;
 use crate::cluster::stale_sessions::StaleSessions;
-use crate::config::{self, Change, Config, Proxy, Transport};
 use crate::fencing::self_fence::SelfFence;
 use crate::fencing::{self, Fencing};
 use crate::group::Group;
@@ -39,7 +47,6 @@ use crate::network::kernel::{self, Kernel};
 use crate::network::receive::{self, Receiver};
 use crate::network::routing::Routing;
 use crate::report::snapshot::View;
-use crate::types::{Family, FilePlace, GateId, GroupId, IfIndex, Instant, Mac, Priority, VoterIx};
 use crate::votes::list::AddressList;
 use crate::votes::stored::StoredVote;
 use crate::voting::affinity::Affinity;
@@ -50,10 +57,6 @@ use crate::voting::loan::Loan;
 use crate::voting::moves;
 use crate::voting::refused::RefusedVoters;
 use crate::voting::safety_change::{self, SafetyChange};
-use crate::wire::client_probe::Answer;
-use crate::wire::peer::record::Record;
-use crate::wire::peer::{Entry, Head, Message, Payload};
-use crate::wire::vrrp::{MULTICAST_V4, MULTICAST_V6};
 
 /// Verdicts for one group in one step: at most it wins the lease and gives it up again at once.
 const MAX_VERDICTS: usize = 3;

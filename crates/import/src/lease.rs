@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipd_core::config::{Config, Effect, Group, Lease};
+use vipd_formats::config::{Config, Effect, Group, Lease};
 
 use super::notes::{Notes, Place};
 use super::plan;

@@ -5,6 +5,8 @@
 //! `keepalived` and `pacemaker` each make a `plan`, and record their findings in `notes`. `write`
 //! turns the plan into a file that is valid.
 
+#![forbid(unsafe_code)]
+
 mod keepalived;
 mod lease;
 mod notes;

@@ -1,6 +1,6 @@
 //! Finds passwords in commands, because everybody can read `vipd.toml`.
 
-use vipd_core::config::without_secrets;
+use vipd_formats::config::without_secrets;
 
 /// Programs with an option for the password that no name gives away: the beginning of the program's
 /// name, and of the option.

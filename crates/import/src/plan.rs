@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use toml::Value;
-
 use vipd_core::model::finding::Step;
 
 use super::notes::Place;

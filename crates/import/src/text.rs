@@ -1,7 +1,7 @@
 //! Reads files in any encoding that extends ASCII. Comments are often in such a one, and a password
 //! must keep its bytes.
 
-use vipd_core::wire::text::{BYTE_ORDER_MARK, NotUtf8, is_utf16};
+use vipd_formats::wire::text::{BYTE_ORDER_MARK, NotUtf8, is_utf16};
 
 /// A byte that is not UTF-8 becomes the character with this number added, which is for private use.
 const RAW: u32 = 0x10_ff00;

@@ -5,8 +5,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use toml::Value;
-
-use vipd_core::config::{self, Config, Diagnostic, ProxyKind, Severity, Span};
+use vipd_formats::config::{self, Config, Diagnostic, ProxyKind, Severity, Span};
 
 use super::notes::{Notes, Place};
 use super::plan::{Content, Plan, Table, quoted};

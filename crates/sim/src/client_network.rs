@@ -4,8 +4,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use vipd_core::model::event::{Action, ProbeEvent};
-use vipd_core::types::Mac;
-use vipd_core::wire::client_probe::{Answer, Packet};
+use vipd_formats::types::Mac;
+use vipd_formats::wire::client_probe::{Answer, Packet};
 
 use super::world::World;
 

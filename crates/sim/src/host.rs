@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use vipd_core::Node;
-use vipd_core::config::Config;
 use vipd_core::model::decisions::Decision;
 use vipd_core::model::drain::{ConnectionCount, DrainEvent, DrainGate, LocalUse};
 use vipd_core::model::event::{
@@ -14,13 +13,14 @@ use vipd_core::model::event::{
 };
 use vipd_core::model::leased::Leased;
 use vipd_core::model::status::Note;
-use vipd_core::types::{
-    Family, GateId, GroupId, IfIndex, Incarnation, Instant, ListId, Mac, Priority, VoterIx, Voters,
-};
 use vipd_core::votes::list::AddressList;
 use vipd_core::votes::record::StoredRecord;
 use vipd_core::votes::stored::{OpenGate, StoredVote, without_holders};
-use vipd_core::wire::peer::Message;
+use vipd_formats::config::Config;
+use vipd_formats::types::{
+    Family, GateId, GroupId, IfIndex, Incarnation, Instant, ListId, Mac, Priority, VoterIx, Voters,
+};
+use vipd_formats::wire::peer::Message;
 
 pub const ETH0: IfIndex = IfIndex(2);
 pub const ETH1: IfIndex = IfIndex(3);

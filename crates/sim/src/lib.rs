@@ -23,11 +23,11 @@ pub mod world;
 
 use std::sync::Arc;
 
-use vipd_core::config::{self, Config};
 use vipd_core::health::check::CheckResult;
 use vipd_core::model::decisions::{About, Order, Text};
 use vipd_core::model::event::{Event, Secrets};
-use vipd_core::types::Instant;
+use vipd_formats::config::{self, Config};
+use vipd_formats::types::Instant;
 
 /// Reads a file that must be valid.
 pub fn parse(text: &str) -> Config {

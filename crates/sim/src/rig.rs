@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipd_core::Node;
-use vipd_core::config::Config;
 use vipd_core::model::event::{Action, Event, Failure, KernelAddress, PortSpec, Resume, Task};
 use vipd_core::model::status::{GroupStatus, Role, Status};
-use vipd_core::types::{Family, IfIndex, Instant};
-use vipd_core::wire::vrrp::Meta;
+use vipd_formats::config::Config;
+use vipd_formats::types::{Family, IfIndex, Instant};
+use vipd_formats::wire::vrrp::Meta;
 
 pub use super::host::{ETH0, ETH1, Sent};
 use super::host::{Host, address_report};
@@ -402,7 +402,7 @@ pub enum Sum {
     Wrong,
 }
 
-/// An advert in which every field can be wrong. It does not use `vipd_core::wire`.
+/// An advert in which every field can be wrong. It does not use `vipd_formats::wire`.
 #[derive(Clone, Debug)]
 pub struct Packet {
     pub first: u8,

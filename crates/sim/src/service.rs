@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::config::{Check, Probe};
 use vipd_core::health::progress::Sign;
 use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
 use vipd_core::model::event::{Action, Event, ProxyEvent, ProxyOrder, Task, UnitJob};
-use vipd_core::types::{GroupId, Instant};
+use vipd_formats::config::{Check, Probe};
+use vipd_formats::types::{GroupId, Instant};
 
 use super::host::proxy_crash;
 use super::world::{Arrival, World};

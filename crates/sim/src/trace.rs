@@ -9,9 +9,9 @@ use serde_json::json;
 use vipd_core::Node;
 use vipd_core::model::event::{Action, Power, ProxyOrder, Task};
 use vipd_core::model::reach::BgpOrder;
-use vipd_core::types::{Instant, VoterIx};
-use vipd_core::wire::peer::decisions::Text;
-use vipd_core::wire::peer::{Message, Payload, codec, record};
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::decisions::Text;
+use vipd_formats::wire::peer::{Message, Payload, codec, record};
 
 thread_local! {
     /// The trace that this thread records, if any.

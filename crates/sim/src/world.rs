@@ -5,15 +5,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::config::Config;
 use vipd_core::model::drain::DrainEvent;
 use vipd_core::model::event::{Action, Event, ProbeEvent, ProxyOrder, Resume, Task};
 use vipd_core::model::faults::Mismatch;
 use vipd_core::model::moves::{Move, PastMove};
 use vipd_core::model::status::{GroupStatus, Role, Status};
-use vipd_core::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
-use vipd_core::wire::test_frame;
-use vipd_core::wire::vrrp::Meta;
+use vipd_formats::config::Config;
+use vipd_formats::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
+use vipd_formats::wire::test_frame;
+use vipd_formats::wire::vrrp::Meta;
 
 use super::client_network::{CLIENT, ClientNetwork};
 use super::host::{ETH0, Host, Proxy, Sent, is_answered, proxy_crash};

@@ -8,8 +8,8 @@ use std::io;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use vipd::config::Lease;
-use vipd::io::state::membership::MembershipRecord;
+use vipd_formats::config::Lease;
+use vipd_linux::state::membership::MembershipRecord;
 
 use crate::clock::{Stamp, pause};
 use crate::freezer::Freezer;

@@ -28,7 +28,7 @@ impl Stamp {
 
     /// From nanoseconds since boot, as the daemons count.
     pub fn of_boot_clock(nanos: u64) -> Self {
-        let ago = vipd::io::system::clock::now().nanos().saturating_sub(nanos);
+        let ago = vipd_linux::system::clock::now().nanos().saturating_sub(nanos);
         Self(Self::now().0.saturating_sub(ago))
     }
 

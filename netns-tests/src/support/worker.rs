@@ -42,7 +42,7 @@ impl Worker {
         f: impl FnOnce(Stop) + Send + 'static,
     ) -> Result<Self> {
         Self::start(name, move |stop| {
-            let _ = vipd::io::system::realtime::enter(priority);
+            let _ = vipd_linux::system::realtime::enter(priority);
             f(stop);
         })
     }

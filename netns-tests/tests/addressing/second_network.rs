@@ -235,7 +235,7 @@ fn check_and_doctor_name_an_interface_that_cannot_serve() -> Result {
 fn the_times_of_init_hold_when_the_cluster_grows() -> Result {
     let cluster = ThreeNodes::new("init-times", Kind::Vrrp)?;
     let hap1 = &cluster.hosts[0];
-    let add = vipd::config::edit::Edit::Add {
+    let add = vipd_formats::config::edit::Edit::Add {
         name: "hap9".into(),
         address: [192, 168, 34, 139].into(),
         keys: String::new(),
@@ -255,7 +255,7 @@ fn the_times_of_init_hold_when_the_cluster_grows() -> Result {
         let file = std::fs::read_to_string(format!("{dir}/vipd.toml")).expect("a file");
         let grown = add.apply(&file).expect("a new name");
         let patience = [&file, &grown].map(|text| {
-            let (config, warnings) = vipd::config::parse(text).expect("a valid file");
+            let (config, warnings) = vipd_formats::config::parse(text).expect("a valid file");
             assert_eq!(warnings, [], "{text}");
             config.longest_patience().as_millis()
         });

@@ -15,9 +15,9 @@ use netns_tests::Stamp;
 use netns_tests::config::{Config, Group, Node};
 use netns_tests::nspawn::{Host, SERVICE};
 use tokio::time::timeout;
-use vipd::config::Probe;
-use vipd::io::check::{ProbeError, Prober};
-use vipd::io::proxy::Bus;
+use vipd_formats::config::Probe;
+use vipd_linux::check::{ProbeError, Prober};
+use vipd_linux::proxy::Bus;
 
 /// Far more than any step takes; only a failure waits so long.
 const TIMEOUT: Duration = Duration::from_secs(20);

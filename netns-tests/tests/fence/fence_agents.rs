@@ -5,14 +5,15 @@
 
 use std::path::PathBuf;
 
+use vipd_formats::config::{Device, parse, render};
+use vipd_linux::fence::{Agents, Outcome, Run, Verb};
+
 use crate::common::{MS, SECOND};
 use netns_tests::config::{Config, Group, Node, Safety};
 use netns_tests::fenced_cluster::FAST_DEVICE;
 use netns_tests::peer::bmc::{Bmc, Fault, USER};
 use netns_tests::peer::redfish::Redfish;
 use netns_tests::{Error, Host, Lab, Result, netns, pause, wait_until};
-use vipd::config::{Device, parse, render};
-use vipd::io::fence::{Agents, Outcome, Run, Verb};
 
 /// A host with its controller, and a second host that fences it.
 struct Rig {

@@ -312,7 +312,7 @@ fn restarts_get_their_long_term_only_while_no_host_runs_8abf4a6() -> Result {
     (0..2).try_for_each(|n| site.install(n, &current))?;
     site.wait_restart_term(short)?;
     site.install(2, &current)?;
-    site.wait_restart_term(vipd::config::Lease::LONG_RESTART)?;
+    site.wait_restart_term(vipd_formats::config::Lease::LONG_RESTART)?;
     site.install(1, &earlier)?;
     site.wait_restart_term(short)
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use netns_tests::nspawn::{Host, Rootfs};
 use tokio::sync::mpsc;
-use vipd::config::{Proxy, ProxyKind, Run};
-use vipd::core::model::event::{ProxyEvent, ProxyNotice, ProxyOrder, UnitJob};
-use vipd::io::proxy::{Bus, Supervisor};
-use vipd::types::GroupId;
+use vipd_core::model::event::{ProxyEvent, ProxyNotice, ProxyOrder, UnitJob};
+use vipd_formats::config::{Proxy, ProxyKind, Run};
+use vipd_formats::types::GroupId;
+use vipd_linux::proxy::{Bus, Supervisor};
 
 /// Far longer than any step takes; only a failed test waits so long.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,7 +1,7 @@
 //! The checks and their results.
 
-use crate::config::EffectKind;
-use crate::core::model::status::{CheckStatus, GroupStatus};
+use vipd_core::model::status::{CheckStatus, GroupStatus};
+use vipd_formats::config::EffectKind;
 
 use super::View;
 use super::text::{Cell, Line, Row, Tone, cell, table};

@@ -1,6 +1,6 @@
 //! The number of connections to each group.
 
-use crate::core::model::status::{ConnectionsStatus, GroupStatus};
+use vipd_core::model::status::{ConnectionsStatus, GroupStatus};
 
 use super::View;
 use super::text::{Tone, clean, indented};

@@ -1,11 +1,10 @@
 //! The decisions of operators: those in force, and the result of a new one.
 
 use jiff::Timestamp;
-
-use crate::core::model::decisions::About;
-use crate::core::model::duration::format_duration;
-use crate::core::model::status::DecisionStatus;
-use crate::core::requests::decisions::DecisionReport;
+use vipd_core::model::decisions::About;
+use vipd_core::model::duration::format_duration;
+use vipd_core::model::status::DecisionStatus;
+use vipd_core::requests::decisions::DecisionReport;
 
 use super::View;
 use super::text::{Row, Tone, cell, table};
@@ -69,8 +68,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::core::model::decisions::Topic;
-    use crate::types::Instant;
+    use vipd_core::model::decisions::Topic;
+    use vipd_formats::types::Instant;
 
     #[test]
     fn each_decision_is_listed_with_the_command_that_ends_it() {

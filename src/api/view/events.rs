@@ -1,9 +1,8 @@
 //! `vipctl events`: one line for each event.
 
 use jiff::tz::TimeZone;
-
-use crate::core::model::status::Severity;
-use crate::io::state::events::Record;
+use vipd_core::model::status::Severity;
+use vipd_linux::state::events::Record;
 
 use super::text::{Tone, clean};
 
@@ -26,8 +25,8 @@ pub fn event(record: &Record, zone: &TimeZone, color: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::model::status::Note;
-    use crate::types::Instant;
+    use vipd_core::model::status::Note;
+    use vipd_formats::types::Instant;
 
     #[test]
     fn an_event_is_one_line() {

@@ -1,6 +1,6 @@
 //! The table of groups.
 
-use crate::core::model::status::{
+use vipd_core::model::status::{
     AddressState, AddressStatus, ElectionStatus, GroupStatus, ProxyState, ProxyStatus, Role,
     RoutingState, RoutingStatus, Severity,
 };

@@ -1,7 +1,8 @@
 //! `vipctl hook`: the state of all hooks, and the result of one call.
 
+use vipd_core::model::status::{HookStatus, Status};
+
 use crate::api::HookReport;
-use crate::core::model::status::{HookStatus, Status};
 
 use super::View;
 use super::text::{Row, Tone, cell, clean, table};
@@ -64,8 +65,8 @@ pub fn hook(report: &HookReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::model::status::HookCall;
-    use crate::types::Instant;
+    use vipd_core::model::status::HookCall;
+    use vipd_formats::types::Instant;
 
     #[test]
     fn a_call_is_shown_with_its_output() {

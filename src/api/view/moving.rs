@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use vipd_core::model::duration::format_duration;
+use vipd_core::model::status::Status;
+
 use crate::api::{Connections, MoveReport};
-use crate::core::model::duration::format_duration;
-use crate::core::model::status::Status;
 
 /// The result of a move.
 pub fn moved(report: &MoveReport) -> String {

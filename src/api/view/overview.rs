@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::fmt::Write as _;
 
 use jiff::{Timestamp, Zoned};
+use vipd_core::model::drain::DrainPhase;
+use vipd_core::model::duration::format_duration;
+use vipd_core::model::status::ProxyState;
 
 use crate::api::summary::{
     BgpSession, Group, Host, HostState, Level, Problem, State, Summary, refuses_clients,
 };
-use crate::core::model::drain::DrainPhase;
-use crate::core::model::duration::format_duration;
-use crate::core::model::status::ProxyState;
 
 use super::View;
 use super::text::{Row, Tone, cell, clean, table, wrap};

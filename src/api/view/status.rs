@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::core::model::duration::format_duration;
-use crate::core::model::reach::BgpStatus;
-use crate::core::model::status::{
+use vipd_core::model::duration::format_duration;
+use vipd_core::model::reach::BgpStatus;
+use vipd_core::model::status::{
     Condition, GroupStatus, PeerKind, PeerStatus, Severity, Status, WatchdogStatus,
 };
 

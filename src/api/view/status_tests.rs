@@ -1,8 +1,9 @@
 //! The complete output of `vipctl status --all`.
 
+use vipd_core::model::status::*;
+use vipd_formats::types::{Family, Instant, Priority, VrId};
+
 use super::*;
-use crate::core::model::status::*;
-use crate::types::{Family, Instant, Priority, VrId};
 
 const NOW: u64 = 1_000_000;
 

@@ -1,9 +1,8 @@
 //! Formats times and durations.
 
 use jiff::{SignedDuration, Zoned};
-
-use crate::core::model::duration::format_duration;
-use crate::types::Instant;
+use vipd_core::model::duration::format_duration;
+use vipd_formats::types::Instant;
 
 /// The boot clock and the wall clock at the same moment, to convert times of one into the other.
 #[derive(Clone, Debug)]

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::core::model::duration::{format_duration, format_precisely};
-use crate::core::model::status::{
+use vipd_core::model::duration::{format_duration, format_precisely};
+use vipd_core::model::status::{
     GateStatus, GroupStatus, LeaseStatus, RenewalStatus, Status, VoteStatus, VoterStatus,
     VotingStatus,
 };

@@ -14,14 +14,14 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
-
-use crate::api::summary::{self, Level, Now, State, Summary};
-use crate::core::model::drain::DrainPhase;
-use crate::core::model::moves::Move;
-use crate::core::model::status::{
+use vipd_core::model::drain::DrainPhase;
+use vipd_core::model::moves::Move;
+use vipd_core::model::status::{
     AddressState, Cause, GroupStatus, ProxyState, Role, Severity, Status,
 };
-use crate::types::{Instant, Priority};
+use vipd_formats::types::{Instant, Priority};
+
+use crate::api::summary::{self, Level, Now, State, Summary};
 
 use super::serves;
 

@@ -25,12 +25,12 @@ use jiff::Timestamp;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
+use vipd_core::model::status::{GroupStatus, Role, Status};
+use vipd_formats::config::{Config, json_without_secrets};
+use vipd_formats::types::Instant;
+use vipd_linux::system::clock;
 
 use crate::api::{Backend, Unavailable};
-use crate::config::{Config, json_without_secrets};
-use crate::core::model::status::{GroupStatus, Role, Status};
-use crate::io::system::clock;
-use crate::types::Instant;
 
 use metrics::Takeovers;
 

@@ -2,12 +2,12 @@
 
 use jiff::Timestamp;
 use serde::Serialize;
+use vipd_core::model::status::{FenceState, Status};
+use vipd_formats::types::Instant;
+use vipd_linux::state::events::EventLog;
 
 use crate::api::output::Event;
 use crate::api::summary::{Now, Summary};
-use crate::core::model::status::{FenceState, Status};
-use crate::io::state::events::EventLog;
-use crate::types::Instant;
 
 /// How many moves the page shows.
 const MOVES: usize = 12;
@@ -110,7 +110,7 @@ fn checks(status: &Status) -> Vec<Check> {
     all
 }
 
-fn decision(decision: &crate::core::model::status::DecisionStatus) -> Decision {
+fn decision(decision: &vipd_core::model::status::DecisionStatus) -> Decision {
     Decision {
         topic: decision.topic.name().to_owned(),
         host: decision.node.clone(),

@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
+use vipd_core::model::message::Name;
+use vipd_core::model::status::Status;
+use vipd_formats::config::{Config, lint};
+use vipd_linux::system::file;
 
 use crate::api::summary::{Level, Problem, Summary};
-use crate::config::{Config, lint};
-use crate::core::model::message::Name;
-use crate::core::model::status::Status;
 use crate::daemon::kernel::gatekeeper;
 use crate::daemon::setup::instance;
-use crate::io::system::file;
 
 use super::{Diagnosis, Verdict};
 
@@ -269,8 +269,8 @@ fn problems(status: &Status, now: Timestamp) -> Vec<Diagnosis> {
 mod tests {
     use super::*;
     use crate::api::condition;
-    use crate::config::parse;
-    use crate::core::model::status::Severity;
+    use vipd_core::model::status::Severity;
+    use vipd_formats::config::parse;
 
     const FILE: &str = "
         cluster = { name = \"lb\" }

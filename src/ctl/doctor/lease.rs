@@ -4,12 +4,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-
-use crate::config::{Config, Lease, Member, Probe};
-use crate::core::model::duration::{format_duration, format_precisely};
-use crate::core::model::status::{RenewalStatus, Status};
-use crate::io::check::Prober;
-use crate::io::system::{clock, timekeeping};
+use vipd_core::model::duration::{format_duration, format_precisely};
+use vipd_core::model::status::{RenewalStatus, Status};
+use vipd_formats::config::{Config, Lease, Member, Probe};
+use vipd_linux::check::Prober;
+use vipd_linux::system::{clock, timekeeping};
 
 use super::{Diagnosis, Verdict, queue_time};
 

@@ -22,23 +22,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use vipd_core::fencing::steps::sole_supplies;
+use vipd_core::health::proxy_checks;
+use vipd_core::model::status::Status;
+use vipd_formats::config::{Check, Config, Device, Effect, Member, On, Probe, Sessions};
+use vipd_linux::check::{ProbeError, Prober};
+use vipd_linux::client::sessions;
+use vipd_linux::fence::times::Times;
+use vipd_linux::fence::{Agents, Outcome, Run};
+use vipd_linux::process::root::list::List;
+use vipd_linux::state::key_copies;
+use vipd_linux::system::rights::{DAEMON, Rights};
+use vipd_linux::system::{clock, image, timekeeping};
 
 use crate::api::client::Client;
 use crate::api::output::Finding;
-use crate::config::{Check, Config, Device, Effect, Member, On, Probe, Sessions};
-use crate::core::fencing::steps::sole_supplies;
-use crate::core::health::proxy_checks;
-use crate::core::model::status::Status;
 use crate::daemon::rollout::preflight::secrets::invalid_keys;
 use crate::daemon::rollout::preflight::unknown_host;
-use crate::io::check::{ProbeError, Prober};
-use crate::io::client::sessions;
-use crate::io::fence::times::Times;
-use crate::io::fence::{Agents, Outcome, Run};
-use crate::io::process::root::list::List;
-use crate::io::state::key_copies;
-use crate::io::system::rights::{DAEMON, Rights};
-use crate::io::system::{clock, image, timekeeping};
 
 pub use crate::daemon::rollout::preflight::{Diagnosis, Verdict};
 pub use host::network as network_settings;

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::if_nametoindex;
-
-use crate::config::{Config, Group, Member};
-use crate::core::model::message::Name;
-use crate::core::model::status::{PeerStatus, Role, Status, VoterStatus};
-use crate::io::net::adverts::{self, Advertiser};
-use crate::io::net::firewall::{self, Traffic};
-use crate::io::system::image;
-use crate::types::{VrId, is_link_local};
+use vipd_core::model::message::Name;
+use vipd_core::model::status::{PeerStatus, Role, Status, VoterStatus};
+use vipd_formats::config::{Config, Group, Member};
+use vipd_formats::types::{VrId, is_link_local};
+use vipd_linux::net::adverts::{self, Advertiser};
+use vipd_linux::net::firewall::{self, Traffic};
+use vipd_linux::system::image;
 
 use super::host::sysctl;
 use super::{Diagnosis, Verdict};
@@ -393,9 +392,9 @@ fn peer(config: &Config, voter: &VoterStatus) -> Diagnosis {
 mod tests {
     use super::*;
     use crate::api::condition;
-    use crate::config::parse;
-    use crate::core::model::status::{Severity, VotingStatus};
-    use crate::types::Priority;
+    use vipd_core::model::status::{Severity, VotingStatus};
+    use vipd_formats::config::parse;
+    use vipd_formats::types::Priority;
 
     const FILE: &str = "
         [cluster]\nname = \"lb\"\nsecret = \"/s\"

@@ -1,7 +1,7 @@
 //! Finds two nodes that fence each other and cannot tell which of them is cut off.
 
-use crate::config::{Config, Device, Member, Safety};
-use crate::io::check::gateway;
+use vipd_formats::config::{Config, Device, Member, Safety};
+use vipd_linux::check::gateway;
 
 use super::{Diagnosis, Verdict};
 

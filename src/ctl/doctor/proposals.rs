@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use crate::config::{Postgresql, Probe, Product, UnitProgress};
-use crate::io::check::{ProbeError, Prober};
-use crate::io::net::local::is_here;
+use vipd_formats::config::{Postgresql, Probe, Product, UnitProgress};
+use vipd_linux::check::{ProbeError, Prober};
+use vipd_linux::net::local::is_here;
 
 use super::service::Service;
 

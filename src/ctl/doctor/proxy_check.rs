@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::config::{Config, Group, Probe};
+use vipd_formats::config::{Config, Group, Probe};
 
 use super::proposals::{Proposal, propose};
 use super::proxy_files::ProxyFiles;

@@ -3,9 +3,9 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::config::Product;
-use crate::config::lint::{self, AdminSocket, Bind};
-use crate::io::system::{file, rights};
+use vipd_formats::config::Product;
+use vipd_formats::config::lint::{self, AdminSocket, Bind};
+use vipd_linux::system::{file, rights};
 
 /// The properties of a unit that lead to its files.
 pub(crate) const PROPERTIES: &str = "ExecStart,Environment,EnvironmentFiles";

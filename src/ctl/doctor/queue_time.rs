@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use crate::config::{Config, Lease};
-use crate::core::model::duration::format_precisely;
+use vipd_core::model::duration::format_precisely;
+use vipd_formats::config::{Config, Lease};
+use vipd_linux::net::queues::{self, Queue};
+
 use crate::daemon::kernel::uses::Uses;
-use crate::io::net::queues::{self, Queue};
 
 use super::{Diagnosis, Verdict};
 

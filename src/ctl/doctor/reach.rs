@@ -7,10 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::config::{Config, Node};
-use crate::core::model::status::Status;
-use crate::types::is_link_local;
+use vipd_core::model::status::Status;
+use vipd_formats::config::{Config, Node};
+use vipd_formats::types::is_link_local;
 
 use super::{Diagnosis, Verdict};
 

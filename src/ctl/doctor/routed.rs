@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-
-use crate::config::{Check, Config, Group, Probe};
-use crate::core::model::duration::format_duration;
-use crate::core::model::reach::{AgentAnswer, AgentVerb, BgpStatus};
-use crate::core::model::status::Status;
-use crate::io::attach;
+use vipd_core::model::duration::format_duration;
+use vipd_core::model::reach::{AgentAnswer, AgentVerb, BgpStatus};
+use vipd_core::model::status::Status;
+use vipd_formats::config::{Check, Config, Group, Probe};
+use vipd_linux::attach;
 
 use super::{Diagnosis, Verdict};
 

@@ -6,9 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::config::Product;
-use crate::io::net::local::is_here;
-use crate::io::net::sockdiag;
+use vipd_formats::config::Product;
+use vipd_linux::net::local::is_here;
+use vipd_linux::net::sockdiag;
 
 use super::proxy_files::{PROPERTIES, ProxyFiles};
 

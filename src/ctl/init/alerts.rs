@@ -3,11 +3,12 @@
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _};
 
-use crate::config::Hook;
+use vipd_formats::config::Hook;
+use vipd_linux::client::http::Url;
+
 use crate::ctl::failure::{Failure, cannot};
 use crate::ctl::mail::is_address;
 use crate::ctl::terminal::print;
-use crate::io::client::http::Url;
 
 /// The end of the file, for the values of `--alert`.
 pub(super) fn hooks(targets: &[String]) -> Result<String, Failure> {

@@ -12,14 +12,15 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use vipd_formats::config;
+use vipd_linux::state::secret;
+
 use crate::cli::{self, Common, InitArgs, exit};
-use crate::config;
 use crate::ctl::failure::{Failure, cannot, cannot_write};
 use crate::ctl::keygen::give_to_daemon;
 use crate::ctl::node::{make_directory, store_config};
 use crate::ctl::terminal::{print, stdout_color};
 use crate::ctl::{firewall, mail, runtime};
-use crate::io::state::secret;
 
 use network::Network;
 use own::Own;

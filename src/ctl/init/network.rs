@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use vipd_formats::config::{Config, Probe};
+use vipd_linux::check::neighbour::{Owner, owner};
+use vipd_linux::check::{ProbeError, Prober};
+use vipd_linux::net::adverts::{self, Advertiser};
 
-use crate::config::{Config, Probe};
 use crate::ctl::failure::Failure;
 use crate::ctl::peers::{Peers, Port};
-use crate::io::check::neighbour::{Owner, owner};
-use crate::io::check::{ProbeError, Prober};
-use crate::io::net::adverts::{self, Advertiser};
 
 use super::Hosts;
 

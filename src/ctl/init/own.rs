@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use crate::config::Net;
-use crate::types::is_link_local;
 use nix::ifaddrs::getifaddrs;
+use vipd_formats::config::Net;
+use vipd_formats::types::is_link_local;
 
 use crate::ctl::failure::{Failure, cannot};
 

@@ -4,15 +4,16 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::path::Path;
 
+use vipd_formats::config::edit::Edit;
+use vipd_formats::config::{Config, On};
+use vipd_linux::system::image;
+
 use crate::api::client::Client;
 use crate::cli::Common;
-use crate::config::edit::Edit;
-use crate::config::{Config, On};
 use crate::ctl::decisions::operator;
 use crate::ctl::failure::Failure;
 use crate::ctl::mail;
 use crate::ctl::node::{is_public, start_daemon};
-use crate::io::system::image;
 
 use super::Hosts;
 

@@ -4,14 +4,14 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::join_all;
+use vipd_formats::config::{Http, Probe, TlsClient, Trust};
+use vipd_linux::process::root::list::{List, OWN_FILE};
+use vipd_linux::system::image;
 
-use crate::config::{Http, Probe, TlsClient, Trust};
 use crate::ctl::doctor::proposals::{Proposal, is_web_port, local, propose};
 use crate::ctl::doctor::proxy_check::ADVICE;
 use crate::ctl::doctor::proxy_files::HAPROXY_FILE;
 use crate::ctl::doctor::service::{Service, listeners_of_patroni};
-use crate::io::process::root::list::{List, OWN_FILE};
-use crate::io::system::image;
 
 const AGAIN: &str = "stop vipd if it runs, remove vipd.toml, and run `vipctl init` again";
 

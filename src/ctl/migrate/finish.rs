@@ -3,17 +3,18 @@
 
 use std::time::Duration;
 
+use vipd_core::model::status::Status;
+use vipd_core::rollout::report::FileState;
+use vipd_formats::config::{self, Config, edit};
+use vipd_import::LeaseAdvice;
+use vipd_linux::system::clock;
+
 use crate::api::client::Client;
 use crate::cli::tools::{ApplyArgs, MigrateArgs};
 use crate::cli::{CONFIG_FILE, Common, exit};
-use crate::config::{self, Config, edit};
-use crate::core::model::status::Status;
-use crate::core::rollout::report::FileState;
 use crate::ctl::failure::Failure;
 use crate::ctl::files::apply_text;
 use crate::ctl::peers::{Peers, Port};
-use crate::import::LeaseAdvice;
-use crate::io::system::clock;
 
 use super::ready::{Before, wait_for_keepalived};
 use super::record::{self, Record};

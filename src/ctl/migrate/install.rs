@@ -5,13 +5,14 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use vipd_import::{Content, Purpose};
+use vipd_linux::process::root::list::OWN_FILE;
+use vipd_linux::state::durable;
+
 use crate::cli::CONFIG_FILE;
 use crate::ctl::failure::{Failure, cannot, cannot_write};
 use crate::ctl::keygen::give_to_daemon;
 use crate::ctl::node::make_directory;
-use crate::import::{Content, Purpose};
-use crate::io::process::root::list::OWN_FILE;
-use crate::io::state::durable;
 
 use super::plan::Plan;
 use super::units::LVS_FILE;

@@ -21,15 +21,15 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use vipd_core::rollout::report::FileState;
+use vipd_formats::config::{Config, Effect};
+use vipd_linux::state::secret;
 
 use crate::api::client::Client;
 use crate::api::output::Verdict;
 use crate::api::summary::{Level, Summary};
 use crate::cli::tools::MigrateArgs;
 use crate::cli::{self, CONFIG_FILE, Common, exit};
-use crate::config::{Config, Effect};
-use crate::core::rollout::report::FileState;
-use crate::io::state::secret;
 
 use super::failure::{Failure, cannot};
 use super::peers::{Peers, Port};

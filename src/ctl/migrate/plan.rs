@@ -6,18 +6,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use vipd_formats::config::{self, Config, HookKind, Member, Probe};
+use vipd_import::{HostFile, Purpose};
+use vipd_linux::net::local::is_here;
+use vipd_linux::process::root::list::OWN_FILE;
 
 use crate::api::output::{Finding, Findings, Step, Verdict};
 use crate::cli::{CONFIG_FILE, Common};
-use crate::config::{self, Config, HookKind, Member, Probe};
 use crate::ctl::check::finding_text;
 use crate::ctl::failure::Failure;
 use crate::ctl::import::{findings_text, unsafe_original};
 use crate::ctl::terminal::{json, print_text, stdout_color};
 use crate::daemon::rollout::preflight::{self, Preflight};
-use crate::import::{HostFile, Purpose};
-use crate::io::net::local::is_here;
-use crate::io::process::root::list::OWN_FILE;
 
 use super::record;
 use super::sources::Conversion;

@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use vipd_linux::net::local::is_here;
+use vipd_linux::net::sockdiag;
 
 use crate::ctl::peers::Port;
-use crate::io::net::local::is_here;
-use crate::io::net::sockdiag;
 
 /// Of each address, so many ports are tested.
 const MOST_PORTS: usize = 32;

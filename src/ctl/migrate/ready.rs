@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use jiff::Timestamp;
+use vipd_core::model::status::{GroupStatus, Role, Status};
+use vipd_formats::config::{Check, Config, Effect};
+use vipd_linux::check::neighbour::owner;
+use vipd_linux::check::{ProbeError, Prober};
+use vipd_linux::net::local::is_here;
+use vipd_linux::system::clock;
 
 use crate::api::client::Client;
 use crate::api::summary::Summary;
-use crate::config::{Check, Config, Effect};
-use crate::core::model::status::{GroupStatus, Role, Status};
-use crate::io::check::neighbour::owner;
-use crate::io::check::{ProbeError, Prober};
-use crate::io::net::local::is_here;
-use crate::io::system::clock;
 
 use super::plan::Plan;
 use super::ports::{self, Answering};

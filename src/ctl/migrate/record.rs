@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use vipd_linux::state::durable;
+use vipd_linux::system::file;
+use vipd_linux::system::trust::{self, Distrust};
 
 use crate::ctl::failure::{Failure, cannot, cannot_write};
-use crate::io::state::durable;
-use crate::io::system::file;
-use crate::io::system::trust::{self, Distrust};
 
 /// Where every host keeps it. Only root may read it, because it has passwords.
 pub(super) const PATH: &str = "/etc/vipd/migration";

@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use vipd_formats::config;
+use vipd_import::{Import, ImportError, Machine, Request, Source};
+use vipd_linux::net::local::is_here;
 
 use crate::cli::{self, Common};
-use crate::config;
 use crate::ctl::failure::Failure;
 use crate::ctl::import::{ThisHost, find_addresses, refuse};
 use crate::ctl::init::own;
 use crate::ctl::program;
-use crate::import::{self, Import, ImportError, Machine, Request, Source};
-use crate::io::net::local::is_here;
 
 use super::record::{Answers, Record};
 
@@ -133,12 +133,12 @@ pub(super) fn describe(here: &Here) -> Result<Sent, Failure> {
     let mut request = request(&record, &files)?;
     let mut address = None;
     // The first host reports all other errors.
-    if let Err(ImportError::UnknownAddresses(hosts)) = import::import(&request, &files) {
+    if let Err(ImportError::UnknownAddresses(hosts)) = vipd_import::import(&request, &files) {
         address = own::address_for(hosts.first().and_then(|(_, near)| *near), &[]);
         // With any address, the import goes on to the scripts.
         let any = address.unwrap_or(IpAddr::from([192, 0, 2, 1]));
         request.addresses.insert(here.name.clone(), any);
-        drop(import::import(&request, &files));
+        drop(vipd_import::import(&request, &files));
     }
     let Here { name, file } = here.clone();
     Ok(Sent { name, file, address, answers: files.answers.into_inner() })
@@ -227,13 +227,13 @@ pub(super) async fn begin(
     record.hosts.insert(here.name.clone(), here.file.clone());
     let files = Files { here: &here.name, copies, answers: answers.into() };
     let mut request = request(&record, &files)?;
-    let mut made = import::import(&request, &files);
+    let mut made = vipd_import::import(&request, &files);
     if let Err(ImportError::UnknownAddresses(mut hosts)) = made {
         offered.retain(|name, _| hosts.iter().any(|(host, _)| host == name));
         hosts.retain(|(host, _)| !offered.contains_key(host));
         request.addresses.append(&mut offered);
         find_addresses(&mut request, hosts)?;
-        made = import::import(&request, &files);
+        made = vipd_import::import(&request, &files);
     }
     let import = made.map_err(|why| refuse(common, &why))?;
     record.addresses = request.addresses;
@@ -262,7 +262,7 @@ pub(super) fn repeat(
     record.answers.remove_host(&name);
     let answers = std::mem::take(&mut record.answers).into();
     let files = Files { here: &name, copies: BTreeMap::new(), answers };
-    let made = import::import(&request(&record, &files)?, &files);
+    let made = vipd_import::import(&request(&record, &files)?, &files);
     let import = made.map_err(|why| refuse(common, &why))?;
     if import.toml != record.toml {
         let line = import.toml.lines().zip(record.toml.lines()).find(|(is, was)| is != was);

@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use vipd_linux::system::file;
+
 use crate::ctl::failure::Failure;
 use crate::ctl::program;
 use crate::ctl::{BLOCK_DROP_IN, LVS_DROP_IN, is_keepalived_restrained};
-use crate::io::system::file;
 
 use super::install::write_file;
 use super::sources::USUAL_FILE;

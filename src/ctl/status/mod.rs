@@ -6,12 +6,12 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use jiff::Zoned;
+use vipd_core::model::status::Status;
 
 use crate::api::client::Client;
 use crate::api::summary::{State, Summary};
 use crate::api::view::{self, View};
 use crate::cli::{Common, StatusArgs, exit};
-use crate::core::model::status::Status;
 
 use super::failure::Failure;
 use super::terminal::{self, json, json_line, print, size};

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use vipd_core::model::status::{DaemonState, Status};
+use vipd_formats::types::Instant;
+use vipd_linux::system::clock;
 
 use crate::api::client::{Client, ClientError};
 use crate::api::summary::{Group, HostState, State, Summary, is_as_intended, votes_now};
 use crate::cli::{Common, exit};
-use crate::core::model::status::{DaemonState, Status};
 use crate::ctl::failure::Failure;
 use crate::ctl::is_witness;
 use crate::ctl::terminal::{json, print};
-use crate::io::system::clock;
-use crate::types::Instant;
 
 /// The pause between two questions for the status.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -5,13 +5,14 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::core::model::event::{AddressSpec, KernelAddress};
-use crate::core::model::routing;
+use vipd_core::model::event::{AddressSpec, KernelAddress};
+use vipd_core::model::routing;
+use vipd_linux::gate;
+use vipd_linux::net::netlink::{BATCH, Change, Requests, Routing};
+use vipd_linux::system::image;
+use vipd_linux::system::release::Linux;
+
 use crate::daemon::setup::instance;
-use crate::gate;
-use crate::io::net::netlink::{BATCH, Change, Requests, Routing};
-use crate::io::system::image;
-use crate::io::system::release::Linux;
 
 use super::gatekeeper::{self, LOOPBACK};
 

@@ -8,17 +8,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Config, Group, VirtualMac};
-use crate::core::model::drain::DrainGate;
-use crate::core::model::event::KernelAddress;
-use crate::core::model::status::GateStatus;
-use crate::core::votes::stored::OpenGate;
-use crate::gate::{self, Cover, Coverage, Deny, Drains, Gate, GateError, Mode, Resumed, Slots};
-use crate::io::net::netlink::{Change, Requests};
-use crate::io::net::worker::Gatekeeper;
-use crate::io::state::vote_store::name_hash;
-use crate::io::system::clock;
-use crate::types::{GateId, GroupId, IfIndex, Instant};
+use vipd_core::model::drain::DrainGate;
+use vipd_core::model::event::KernelAddress;
+use vipd_core::model::status::GateStatus;
+use vipd_core::votes::stored::OpenGate;
+use vipd_formats::config::{Config, Group, VirtualMac};
+use vipd_formats::types::{GateId, GroupId, IfIndex, Instant};
+use vipd_linux::gate::{
+    self, Cover, Coverage, Deny, Drains, Gate, GateError, Mode, Resumed, Slots,
+};
+use vipd_linux::net::netlink::{Change, Requests};
+use vipd_linux::net::worker::Gatekeeper;
+use vipd_linux::state::vote_store::name_hash;
+use vipd_linux::system::clock;
 
 use super::receiving::Receiving;
 use super::uses::Uses;

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use crate::config::VirtualMac;
-use crate::gate::Slots;
-use crate::io::net::netlink::{Change, receive_for};
-use crate::io::system::clock;
-use crate::types::IfIndex;
+use vipd_formats::config::VirtualMac;
+use vipd_formats::types::IfIndex;
+use vipd_linux::gate::Slots;
+use vipd_linux::net::netlink::{Change, receive_for};
+use vipd_linux::system::clock;
 
 /// The virtual MAC addresses in the gate, and what the cards were told about them.
 #[derive(Debug)]

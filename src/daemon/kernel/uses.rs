@@ -9,11 +9,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use nix::net::if_::if_nametoindex;
-
-use crate::config::{Config, Net};
-use crate::core::model::event::KernelAddress;
-use crate::io::net::netlink::Requests;
-use crate::types::IfIndex;
+use vipd_core::model::event::KernelAddress;
+use vipd_formats::config::{Config, Net};
+use vipd_formats::types::IfIndex;
+use vipd_linux::net::netlink::Requests;
 
 /// How long the kernel may take to list its addresses.
 const LIMIT: Duration = Duration::from_secs(2);

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use tokio::sync::mpsc;
-
-use crate::core::model::drain::DrainGate;
-use crate::types::{Incarnation, Instant, VoterIx};
-use crate::wire::peer::connections::Connection;
+use vipd_core::model::drain::DrainGate;
+use vipd_formats::types::{Incarnation, Instant, VoterIx};
+use vipd_formats::wire::peer::connections::Connection;
 
 /// Events that may wait. A list that a peer sent is dropped when the queue is full; the peer sends
 /// it again.

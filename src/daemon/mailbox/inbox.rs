@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
+use vipd_core::model::event::Event;
+use vipd_core::model::status::Status;
+use vipd_formats::types::Instant;
+use vipd_linux::system::hang::HangGuard;
+use vipd_linux::system::notify::{self, Watchdog};
+use vipd_linux::system::{clock, wake};
 
 use crate::api::Unavailable;
-use crate::core::model::event::Event;
-use crate::core::model::status::Status;
-use crate::io::system::hang::HangGuard;
-use crate::io::system::notify::{self, Watchdog};
-use crate::io::system::{clock, wake};
-use crate::types::Instant;
 
 use super::messages::Input;
 

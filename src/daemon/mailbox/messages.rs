@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use vipd_core::model::decisions::Order;
+use vipd_core::model::event::{Action, AllDecisions, Event, ProxyOrder, Secrets};
+use vipd_core::model::status::{Note, Status, WatchdogStatus};
+use vipd_formats::config::{self, Config, Device};
+use vipd_formats::types::{GroupId, Instant};
+use vipd_formats::wire::peer::Keyring;
+use vipd_linux::net::vrf::Vrfs;
+use vipd_linux::state::vote_store::VoteStore;
+use vipd_linux::system::watchdog::Watchdog;
 
-use crate::config::{self, Config, Device};
-use crate::core::model::decisions::Order;
-use crate::core::model::event::{Action, AllDecisions, Event, ProxyOrder, Secrets};
-use crate::core::model::status::{Note, Status, WatchdogStatus};
 use crate::daemon::kernel::gatekeeper::OpenedGate;
-use crate::io::net::vrf::Vrfs;
-use crate::io::state::vote_store::VoteStore;
-use crate::io::system::watchdog::Watchdog;
-use crate::types::{GroupId, Instant};
-use crate::wire::peer::Keyring;
 
 /// Requests and events from the service runtime to the core thread.
 #[allow(clippy::large_enum_variant, reason = "most inputs are events")]

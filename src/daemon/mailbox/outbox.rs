@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-
-use crate::config::Config;
-use crate::core::model::event::{Action, Event, Overload};
-use crate::core::model::status::Note;
-use crate::types::Instant;
+use vipd_core::model::event::{Action, Event, Overload};
+use vipd_core::model::status::Note;
+use vipd_formats::config::Config;
+use vipd_formats::types::Instant;
 
 use super::messages::Output;
 
@@ -126,13 +125,13 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::model::event::{FenceEvent, Power};
-    use crate::types::{DeviceIx, VoterIx};
+    use vipd_core::model::event::{FenceEvent, Power};
+    use vipd_formats::types::{DeviceIx, VoterIx};
 
     /// An outbox whose only place is taken.
     fn full() -> (Outbox, mpsc::Receiver<Output>, Arc<Config>) {
         let text = include_str!("../../../conf/minimal.toml");
-        let config = Arc::new(crate::config::parse(text).unwrap().0);
+        let config = Arc::new(vipd_formats::config::parse(text).unwrap().0);
         let (mut outbox, outputs) = Outbox::with_capacity(1);
         assert!(outbox.request(Action::ListPorts, &config).is_none());
         (outbox, outputs, config)

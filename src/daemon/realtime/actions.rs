@@ -5,14 +5,15 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use crate::core::model::drain::DrainGate;
-use crate::core::model::event::{Action, BootMemory, Overload, ProxyOrder, Task};
-use crate::core::model::message;
-use crate::core::model::status::Note;
+use vipd_core::model::drain::DrainGate;
+use vipd_core::model::event::{Action, BootMemory, Overload, ProxyOrder, Task};
+use vipd_core::model::message;
+use vipd_core::model::status::Note;
+use vipd_formats::types::{self, GroupId, IfIndex, Instant, Mac};
+use vipd_formats::wire::announce;
+
 use crate::daemon::mailbox::client_events::ClientEvent;
 use crate::daemon::mailbox::messages::Output;
-use crate::types::{self, GroupId, IfIndex, Instant, Mac};
-use crate::wire::announce;
 
 use super::event_loop::{Scratch, Shell};
 use super::recorder::Node;

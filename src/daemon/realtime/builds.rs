@@ -1,12 +1,13 @@
 //! Asks the other voters which version of vipd they run, and answers their questions.
 
+use vipd_core::model::status::BuildStatus;
+use vipd_formats::config::Config;
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::build::{Build, BuildMessage, PeerBuild};
+use vipd_formats::wire::peer::decisions::Text;
+use vipd_formats::wire::peer::{Channel, Datagram, Opened};
+
 use crate::cli;
-use crate::config::Config;
-use crate::core::model::status::BuildStatus;
-use crate::types::Instant;
-use crate::wire::peer::build::{Build, BuildMessage, PeerBuild};
-use crate::wire::peer::decisions::Text;
-use crate::wire::peer::{Channel, Datagram, Opened};
 
 /// The name and the build of each voter, and when it was last heard. The place of this voter is not
 /// used.

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-use crate::core::model::event::{Event, ProbeEvent};
-use crate::io::net::client_probe::{Answers, Question};
-use crate::types::{IfIndex, Instant};
-use crate::wire::client_probe::Packet;
+use vipd_core::model::event::{Event, ProbeEvent};
+use vipd_formats::types::{IfIndex, Instant};
+use vipd_formats::wire::client_probe::Packet;
+use vipd_linux::net::client_probe::{Answers, Question};
 
 use super::event_loop::{BUDGET, Scratch, Shell};
 use super::recorder::Node;

@@ -11,29 +11,28 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollTimeout};
 use tokio::sync::oneshot;
+use vipd_core::model::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task};
+use vipd_core::model::message;
+use vipd_core::model::status::{GateStatus, Note};
+use vipd_formats::config::Config;
+use vipd_formats::types::{IfIndex, Instant};
+use vipd_formats::wire::announce;
+use vipd_formats::wire::peer::Keyring;
+use vipd_linux::net::client_probe::Answers;
+use vipd_linux::net::netlink::{self, Monitor};
+use vipd_linux::net::packet::Announcer;
+use vipd_linux::net::port::{Buffers, Filters, Port, Received, Source};
+use vipd_linux::net::sockdiag::Ended;
+use vipd_linux::net::worker::{Completion, Gatekeeper, Setup, Worker};
+use vipd_linux::state::name_list::NameList;
+use vipd_linux::state::vote_store::VoteStore;
+use vipd_linux::system::clock::{self, Timer};
+use vipd_linux::system::{realtime, wake};
 
-use crate::config::Config;
-use crate::core;
-use crate::core::model::event::{Action, Event, Failure, PortSpec, Resume, Secrets, Task};
-use crate::core::model::message;
-use crate::core::model::status::{GateStatus, Note};
 use crate::daemon::kernel::gatekeeper::{Deadlines, OpenedGate};
 use crate::daemon::mailbox::client_events::ClientEvents;
 use crate::daemon::mailbox::messages::{Devices, Input};
 use crate::daemon::mailbox::outbox::Outbox;
-use crate::io::net::client_probe::Answers;
-use crate::io::net::netlink::{self, Monitor};
-use crate::io::net::packet::Announcer;
-use crate::io::net::port::{Buffers, Filters, Port, Received, Source};
-use crate::io::net::sockdiag::Ended;
-use crate::io::net::worker::{Completion, Gatekeeper, Setup, Worker};
-use crate::io::state::name_list::NameList;
-use crate::io::state::vote_store::VoteStore;
-use crate::io::system::clock::{self, Timer};
-use crate::io::system::{realtime, wake};
-use crate::types::{IfIndex, Instant};
-use crate::wire::announce;
-use crate::wire::peer::Keyring;
 
 use super::actions::Adverts;
 use super::keepalive::Keepalive;
@@ -136,7 +135,7 @@ pub(crate) struct Start {
     pub(crate) leftovers: PathBuf,
     /// Writes the trace, if one is wanted.
     pub(crate) recorder: Option<Recorder>,
-    pub(crate) lease_trace: crate::io::state::lease_trace::LeaseTrace,
+    pub(crate) lease_trace: vipd_linux::state::lease_trace::LeaseTrace,
 }
 
 /// Buffers that every turn uses again.
@@ -240,12 +239,12 @@ pub(crate) fn run(mut shell: Shell, start: Start) -> bool {
     };
     let Start { config, me, secrets, resume, no_gate, mut recorder, lease_trace, .. } = start;
     let name = config.nodes[me].name.clone();
-    let core = core::Node::new(now, config, me, &secrets, &resume, &mut scratch.actions);
+    let core = vipd_core::Node::new(now, config, me, &secrets, &resume, &mut scratch.actions);
     if let Some(recorder) = &mut recorder {
         recorder.start(now, &name, &resume, &scratch.actions);
     }
     if let (None, Some(gate)) = (&resume.votes, resume.gate) {
-        lease_trace.add(gate, vec![core::audit::Entry::VotesLost(now)]);
+        lease_trace.add(gate, vec![vipd_core::audit::Entry::VotesLost(now)]);
     }
     let mut node = Node::new(core, recorder, lease_trace);
     if let Some(why) = no_gate {

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use crate::core::model::event::{Event, Overload, Watchdog};
+use vipd_core::model::event::{Event, Overload, Watchdog};
+use vipd_formats::types::Instant;
+use vipd_linux::system::watchdog::Watchdog as Device;
+
 use crate::daemon::mailbox::messages::{Output, WatchdogUpdate};
-use crate::io::system::watchdog::Watchdog as Device;
-use crate::types::Instant;
 
 use super::event_loop::{Scratch, Shell};
 use super::recorder::Node;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 /// How long a stop waits for that at most.
 const LIMIT: Duration = Duration::from_secs(2);

@@ -6,20 +6,21 @@ use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-use crate::config::{Config, Member};
-use crate::core::model::event::Event;
-use crate::core::model::faults::Mismatch;
-use crate::core::model::message::{self, Words};
-use crate::core::model::status::{BuildStatus, Condition, Note};
+use vipd_core::model::event::Event;
+use vipd_core::model::faults::Mismatch;
+use vipd_core::model::message::{self, Words};
+use vipd_core::model::status::{BuildStatus, Condition, Note};
+use vipd_formats::config::{Config, Member};
+use vipd_formats::types::{Incarnation, Instant, VoterIx};
+use vipd_formats::wire::peer::record::RecordMessage;
+use vipd_formats::wire::peer::{Channel, Datagram, Dropped, Entry, Head, Keyring, Opened, Payload};
+use vipd_linux::net::peer::{PeerSocket, Received};
+use vipd_linux::net::port::Buffers;
+use vipd_linux::net::vrf::Vrfs;
+use vipd_linux::system::clock;
+
 use crate::daemon::mailbox::client_events::ClientEvent;
 use crate::daemon::setup::waiting::backoff;
-use crate::io::net::peer::{PeerSocket, Received};
-use crate::io::net::port::Buffers;
-use crate::io::net::vrf::Vrfs;
-use crate::io::system::clock;
-use crate::types::{Incarnation, Instant, VoterIx};
-use crate::wire::peer::record::RecordMessage;
-use crate::wire::peer::{Channel, Datagram, Dropped, Entry, Head, Keyring, Opened, Payload};
 
 use super::builds::Builds;
 use super::event_loop::BUDGET;

@@ -14,13 +14,11 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
 
 use serde::{Deserialize, Serialize};
-
-use crate::core;
-use crate::core::audit::Tracer;
-use crate::core::model::event::{Action, Event, Resume};
-use crate::io::state::lease_trace::LeaseTrace;
-use crate::types::{IfIndex, Instant};
-use crate::wire::vrrp::Meta;
+use vipd_core::audit::Tracer;
+use vipd_core::model::event::{Action, Event, Resume};
+use vipd_formats::types::{IfIndex, Instant};
+use vipd_formats::wire::vrrp::Meta;
+use vipd_linux::state::lease_trace::LeaseTrace;
 
 /// Steps that may wait to be written.
 const WAITING: usize = 16 * 1024;
@@ -74,22 +72,22 @@ pub(crate) fn describe(actions: &[Action]) -> Vec<String> {
 
 /// The core. It also writes the lease trace, and the trace of all steps if one is wanted.
 pub(crate) struct Node {
-    core: core::Node,
+    core: vipd_core::Node,
     recorder: Option<Recorder>,
     tracer: Tracer,
     lease_trace: LeaseTrace,
 }
 
 impl Deref for Node {
-    type Target = core::Node;
-    fn deref(&self) -> &core::Node {
+    type Target = vipd_core::Node;
+    fn deref(&self) -> &vipd_core::Node {
         &self.core
     }
 }
 
 impl Node {
     pub(crate) fn new(
-        core: core::Node,
+        core: vipd_core::Node,
         recorder: Option<Recorder>,
         lease_trace: LeaseTrace,
     ) -> Self {

@@ -5,10 +5,10 @@ use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::config;
-use crate::core::Node;
-use crate::core::model::event::{Action, Event, Secrets};
-use crate::types::Instant;
+use vipd_core::Node;
+use vipd_core::model::event::{Action, Event, Secrets};
+use vipd_formats::config;
+use vipd_formats::types::Instant;
 
 use super::recorder::{Line, Recorded, describe};
 

@@ -9,13 +9,12 @@ use std::thread;
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-
-use crate::core::model::event::{Event, Failure};
-use crate::core::model::routing::{Change, Report, Wanted};
-use crate::core::network::routing::Reconciler;
-use crate::io::net::netlink::{Changes, Reason, Routing};
-use crate::io::state::durable;
-use crate::io::system::{clock, realtime, wake};
+use vipd_core::model::event::{Event, Failure};
+use vipd_core::model::routing::{Change, Report, Wanted};
+use vipd_core::network::routing::Reconciler;
+use vipd_linux::net::netlink::{Changes, Reason, Routing};
+use vipd_linux::state::durable;
+use vipd_linux::system::{clock, realtime, wake};
 
 /// How often the core may change what it wants while the thread waits for the kernel.
 const QUEUE: usize = 64;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::core::model::message;
-use crate::core::model::status::{Condition, Status};
-use crate::io::net::port::Port;
-use crate::io::system::log;
-use crate::types::Instant;
+use vipd_core::model::message;
+use vipd_core::model::status::{Condition, Status};
+use vipd_formats::types::Instant;
+use vipd_linux::net::port::Port;
+use vipd_linux::system::log;
 
 use super::event_loop::Shell;
 

@@ -3,9 +3,8 @@
 use std::os::fd::BorrowedFd;
 
 use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags};
-
-use crate::io::net::port::Source;
-use crate::types::IfIndex;
+use vipd_formats::types::IfIndex;
+use vipd_linux::net::port::Source;
 
 /// An event source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

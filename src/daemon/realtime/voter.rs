@@ -8,18 +8,18 @@ use std::sync::Arc;
 use nix::errno::Errno;
 use nix::sys::epoll::Epoll;
 use tokio::sync::oneshot;
+use vipd_core::Node;
+use vipd_core::model::event::{Action, Event};
+use vipd_core::model::status::Status;
+use vipd_formats::config::Config;
+use vipd_formats::types::{Incarnation, Instant};
+use vipd_formats::wire::peer::Keyring;
+use vipd_linux::net::vrf::Vrfs;
+use vipd_linux::state::vote_store::VoteStore;
 
 use crate::cli;
-use crate::config::Config;
-use crate::core::Node;
-use crate::core::model::event::{Action, Event};
-use crate::core::model::status::Status;
 use crate::daemon::mailbox::messages::NewConfig;
 use crate::daemon::mailbox::outbox::Outbox;
-use crate::io::net::vrf::Vrfs;
-use crate::io::state::vote_store::VoteStore;
-use crate::types::{Incarnation, Instant};
-use crate::wire::peer::Keyring;
 
 use super::peer_channel::PeerChannel;
 use super::token::{MOST_PATHS, Token};

@@ -4,11 +4,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-
-use crate::config::{Config, Probe};
-use crate::io::check::Prober;
-use crate::io::check::neighbour::owner;
-use crate::io::net::vrf;
+use vipd_formats::config::{Config, Probe};
+use vipd_linux::check::Prober;
+use vipd_linux::check::neighbour::owner;
+use vipd_linux::net::vrf;
 
 use super::preflight::{Diagnosis, Verdict};
 

@@ -14,11 +14,10 @@ use futures_util::stream::FuturesOrdered;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-
-use crate::config::Config;
-use crate::core::rollout::file::Contact;
-use crate::core::rollout::host::{Host as _, NodeHost as _, Request};
-use crate::io::net::transfer::{Connection, HANDSHAKE};
+use vipd_core::rollout::file::Contact;
+use vipd_core::rollout::host::{Host as _, NodeHost as _, Request};
+use vipd_formats::config::Config;
+use vipd_linux::net::transfer::{Connection, HANDSHAKE};
 
 use super::exchange::connect;
 use super::node::ThisNode;

@@ -10,13 +10,12 @@ use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
-
-use crate::core::model::message::{self, Name};
-use crate::core::rollout::file::Contact;
-use crate::core::rollout::host::{Host as _, InForce, NodeHost as _, Request};
-use crate::io::net::transfer::{self, Connection};
-use crate::io::system::clock;
-use crate::types::IfIndex;
+use vipd_core::model::message::{self, Name};
+use vipd_core::rollout::file::Contact;
+use vipd_core::rollout::host::{Host as _, InForce, NodeHost as _, Request};
+use vipd_formats::types::IfIndex;
+use vipd_linux::net::transfer::{self, Connection};
+use vipd_linux::system::clock;
 
 use super::exchange::{EXCHANGE, MESSAGE};
 use super::joining::{self, Valid};

@@ -1,4 +1,4 @@
-//! Connects the [rollout](crate::core::rollout) of the core with the disk and the other hosts.
+//! Connects the [rollout](vipd_core::rollout) of the core with the disk and the other hosts.
 
 pub(crate) mod address_in_use;
 pub(crate) mod change_lock;

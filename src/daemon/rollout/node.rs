@@ -7,25 +7,25 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::sync::watch;
+use vipd_core::model::message::{File, Name, Words};
+use vipd_core::model::status::{Condition, Note, Status};
+use vipd_core::rollout::Rollout;
+use vipd_core::rollout::file::{Applied, Contact};
+use vipd_core::rollout::host::{Host, InForce, NodeHost};
+use vipd_core::rollout::report::{FileOfHost, compare, of_witnesses};
+use vipd_formats::config::Config;
+use vipd_formats::types::Instant;
+use vipd_linux::lock;
+use vipd_linux::net::vrf::Vrfs;
+use vipd_linux::state::{config_file, durable};
+use vipd_linux::system::{clock, file};
 
 use crate::api::Unavailable;
-use crate::config::Config;
-use crate::core::model::message::{File, Name, Words};
-use crate::core::model::status::{Condition, Note, Status};
-use crate::core::rollout::Rollout;
-use crate::core::rollout::file::{Applied, Contact};
-use crate::core::rollout::host::{Host, InForce, NodeHost};
-use crate::core::rollout::report::{FileOfHost, compare, of_witnesses};
 use crate::daemon::setup::load::CONFIG_FILE;
 use crate::daemon::state::state_dir::{APPLIED, APPLYING, REMOVED};
 use crate::daemon::tasks::ending;
 use crate::daemon::tasks::reload::Reloader;
 use crate::daemon::tasks::shared::Shared;
-use crate::io::lock;
-use crate::io::net::vrf::Vrfs;
-use crate::io::state::{config_file, durable};
-use crate::io::system::{clock, file};
-use crate::types::Instant;
 
 use super::change_lock::{self, ChangeLock, Permit};
 use super::exchange::{exchange, on_disk, read_applied, store_applied, written};

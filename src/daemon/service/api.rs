@@ -1,19 +1,20 @@
 //! Answers the requests of the API: each goes to the task that it concerns.
 
+use vipd_core::hook::State;
+use vipd_core::model::message;
+use vipd_core::model::status::{Condition, Status};
+use vipd_core::requests::decisions::{DecisionReport, DecisionRequest};
+use vipd_formats::config::edit::Edit;
+use vipd_formats::types::Instant;
+use vipd_linux::state::events::{self, EventLog};
+
 use crate::api::{
     ApplyReport, ApplyRequest, Backend, Connections, Departure, FenceOrder, FileOfHost, HookReport,
     Invitation, MoveReport, ReloadError, ReloadReport, ShutdownReport, Unavailable,
 };
-use crate::config::edit::Edit;
-use crate::core::hook::State;
-use crate::core::model::message;
-use crate::core::model::status::{Condition, Status};
-use crate::core::requests::decisions::{DecisionReport, DecisionRequest};
 use crate::daemon::rollout::joining;
 use crate::daemon::rollout::node::files_of_hosts;
 use crate::daemon::tasks::{drains, moving};
-use crate::io::state::events::{self, EventLog};
-use crate::types::Instant;
 
 use super::Service;
 

@@ -8,10 +8,12 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+use vipd_core::rollout::Rollout;
+use vipd_linux::net::vrf::Vrfs;
+use vipd_linux::system::notify;
 
 use crate::api::server::Server;
 use crate::api::{Backend as _, web};
-use crate::core::rollout::Rollout;
 use crate::daemon::mailbox::client_events::ClientEvent;
 use crate::daemon::mailbox::inbox::{self, ANSWER};
 use crate::daemon::mailbox::messages::{Input, Output};
@@ -28,8 +30,6 @@ use crate::daemon::tasks::reload::Reloader;
 use crate::daemon::tasks::shared::Shared;
 use crate::daemon::tasks::work::{End, Work};
 use crate::daemon::tasks::{clocks, ending, late_gate, lookups, watchdog};
-use crate::io::net::vrf::Vrfs;
-use crate::io::system::notify;
 
 /// The tasks of a node that the API needs.
 struct Service {

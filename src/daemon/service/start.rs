@@ -6,12 +6,18 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
+use vipd_core::model::event::Resume;
+use vipd_core::rollout::host::InForce;
+use vipd_formats::config::Config;
+use vipd_formats::types::{GateId, Incarnation};
+use vipd_linux::net::worker::Gatekeeper;
+use vipd_linux::state::membership::Membership;
+use vipd_linux::state::name_list::NameList;
+use vipd_linux::state::{history, lease_trace, power, vote_store};
+use vipd_linux::system::{image, random};
 
 use crate::api::access::Access;
 use crate::api::server::Server;
-use crate::config::Config;
-use crate::core::model::event::Resume;
-use crate::core::rollout::host::InForce;
 use crate::daemon::kernel::{cleanup, gatekeeper};
 use crate::daemon::mailbox::client_events::client_events;
 use crate::daemon::mailbox::inbox::Inbox;
@@ -32,12 +38,6 @@ use crate::daemon::state::vote_file::VoteFile;
 use crate::daemon::tasks::events::Events;
 use crate::daemon::tasks::host_network;
 use crate::daemon::tasks::shared::Shared;
-use crate::io::net::worker::Gatekeeper;
-use crate::io::state::membership::Membership;
-use crate::io::state::name_list::NameList;
-use crate::io::state::{history, lease_trace, power, vote_store};
-use crate::io::system::{image, random};
-use crate::types::{GateId, Incarnation};
 
 use super::Service;
 

@@ -16,10 +16,9 @@ use nix::sys::socket::{
     listen, shutdown, socket,
 };
 use nix::unistd::geteuid;
-
-use crate::config::Config;
-use crate::io::state::durable;
-use crate::io::system::{file, random};
+use vipd_formats::config::Config;
+use vipd_linux::state::durable;
+use vipd_linux::system::{file, random};
 
 /// The list of all abstract sockets of this network namespace.
 const SOCKETS: &str = "/proc/thread-self/net/unix";

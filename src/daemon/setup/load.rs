@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use crate::config::{self, Config, HostError};
-use crate::core::model::event::Secrets;
-use crate::io::state::key_copies;
-use crate::io::system::{file, image};
-use crate::wire::peer::Keyring;
+use vipd_core::model::event::Secrets;
+use vipd_formats::config::{self, Config, HostError};
+use vipd_formats::wire::peer::Keyring;
+use vipd_linux::state::key_copies;
+use vipd_linux::system::{file, image};
 
 use super::options::Options;
 

@@ -1,7 +1,7 @@
 //! The options of a node, and why it could not start.
 
-use crate::io::system::image;
 use std::path::PathBuf;
+use vipd_linux::system::image;
 
 use super::instance::InstanceError;
 use super::load::LoadError;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use vipd_linux::process::spawn::raise_descriptor_limit;
+use vipd_linux::system::notify;
 
 use crate::cli::exit;
-use crate::io::process::spawn::raise_descriptor_limit;
-use crate::io::system::notify;
 
 use super::waiting::backoff;
 

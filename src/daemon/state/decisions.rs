@@ -5,20 +5,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use vipd_core::model::decisions::Decision;
+use vipd_core::model::event::{AllDecisions, Resume};
+use vipd_core::model::message;
+use vipd_core::model::status::Condition;
+use vipd_core::requests::decisions::{DecisionReport, DecisionRequest, decision_order};
+use vipd_formats::config::Config;
+use vipd_formats::types::Instant;
+use vipd_linux::lock;
+use vipd_linux::state::decisions::{self, DecisionFile};
+use vipd_linux::system::clock;
 
 use crate::api::ReloadError;
-use crate::config::Config;
-use crate::core::model::decisions::Decision;
-use crate::core::model::event::{AllDecisions, Resume};
-use crate::core::model::message;
-use crate::core::model::status::Condition;
-use crate::core::requests::decisions::{DecisionReport, DecisionRequest, decision_order};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::io::lock;
-use crate::io::state::decisions::{self, DecisionFile};
-use crate::io::system::clock;
-use crate::types::Instant;
 
 use super::state_dir::StateDir;
 use super::store::{Saving, Store};

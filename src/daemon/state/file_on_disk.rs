@@ -7,15 +7,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::config::{self, Config};
-use crate::core::model::message;
-use crate::core::model::status::Condition;
+use vipd_core::model::message;
+use vipd_core::model::status::Condition;
+use vipd_formats::config::{self, Config};
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::{KeyId, Keyring};
+use vipd_linux::check::cached_file::CachedFile;
+use vipd_linux::state::key_copies;
+use vipd_linux::system::{clock, file};
+
 use crate::daemon::setup::load::{CONFIG_FILE, LoadError, keys};
-use crate::io::check::cached_file::CachedFile;
-use crate::io::state::key_copies;
-use crate::io::system::{clock, file};
-use crate::types::Instant;
-use crate::wire::peer::{KeyId, Keyring};
 
 /// How often to look whether a file has changed.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -146,7 +147,7 @@ fn hash(path: &Path) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::model::status::Severity;
+    use vipd_core::model::status::Severity;
 
     const FILE: &str = "
         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"
@@ -163,7 +164,7 @@ mod tests {
             format!("cluster = {{ name = \"lb\", secret = \"{}\" }}\n{FILE}", key.display());
         let write_key = |lines: &str| {
             std::fs::remove_file(&key).unwrap_or_default();
-            crate::io::state::secret::create_private(&key, lines.as_bytes()).unwrap();
+            vipd_linux::state::secret::create_private(&key, lines.as_bytes()).unwrap();
         };
         let load = |text: &str| {
             let config = Arc::new(config::parse(text).unwrap().0);

@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use crate::core::model::status::Condition;
+use vipd_core::model::status::Condition;
+
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::setup::instance::Instance;
 

@@ -5,17 +5,16 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use jiff::Timestamp;
-
-use crate::core::model::event::{NodePower, ProxyFailures, Resume};
-use crate::core::model::leased::Leased;
-use crate::core::model::message::{self, Name};
-use crate::core::model::status::Condition;
-use crate::io::lock;
-use crate::io::state::events::Record;
-use crate::io::state::failures::{FailureFile, Moment};
-use crate::io::state::history::{self, FENCING_EVENTS, History};
-use crate::io::state::{durable, power, stored};
-use crate::io::system::clock;
+use vipd_core::model::event::{NodePower, ProxyFailures, Resume};
+use vipd_core::model::leased::Leased;
+use vipd_core::model::message::{self, Name};
+use vipd_core::model::status::Condition;
+use vipd_linux::lock;
+use vipd_linux::state::events::Record;
+use vipd_linux::state::failures::{FailureFile, Moment};
+use vipd_linux::state::history::{self, FENCING_EVENTS, History};
+use vipd_linux::state::{durable, power, stored};
+use vipd_linux::system::clock;
 
 use super::decisions::utc;
 use super::state_dir::LEASED;

@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::core::model::event::{Action, Event};
-use crate::core::model::message::{self, Words};
-use crate::core::model::status::Condition;
-use crate::core::votes::record::StoredRecord;
+use vipd_core::model::event::{Action, Event};
+use vipd_core::model::message::{self, Words};
+use vipd_core::model::status::Condition;
+use vipd_core::votes::record::StoredRecord;
+use vipd_linux::lock;
+use vipd_linux::state::membership::{Membership, MembershipRecord};
+
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::setup::options::{StartError, io_error};
-use crate::io::lock;
-use crate::io::state::membership::{Membership, MembershipRecord};
 
 use super::store::{Saving, Store};
 

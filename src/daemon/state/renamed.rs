@@ -4,13 +4,14 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::config::{Config, HostError, Node};
+use vipd_formats::config::{Config, HostError, Node};
+use vipd_linux::check::neighbour;
+use vipd_linux::net::vrf;
+use vipd_linux::state::durable;
+use vipd_linux::system::file;
+
 use crate::daemon::setup::load::{self, LoadError};
 use crate::daemon::setup::options::Options;
-use crate::io::check::neighbour;
-use crate::io::net::vrf;
-use crate::io::state::durable;
-use crate::io::system::file;
 
 use super::state_dir::NODE_NAME;
 

@@ -8,19 +8,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
-
-use crate::config;
-use crate::core::model::leased::Leased;
-use crate::core::model::message::{Purpose, Stored, Unused};
-use crate::core::model::status::{Condition, Severity};
-use crate::core::rollout::file::Applied;
-use crate::daemon::setup::options::REMOVED_FILE;
-use crate::io::state::stored::{self, Flaw, Found, Shape, StoredFile, copies, directory};
-use crate::io::state::{
+use vipd_core::model::leased::Leased;
+use vipd_core::model::message::{Purpose, Stored, Unused};
+use vipd_core::model::status::{Condition, Severity};
+use vipd_core::rollout::file::Applied;
+use vipd_formats::config;
+use vipd_linux::state::stored::{self, Flaw, Found, Shape, StoredFile, copies, directory};
+use vipd_linux::state::{
     decisions, failures, history, lease_trace, membership, power, reset_reason,
 };
-use crate::io::system::clock;
-use crate::io::{fence, lock};
+use vipd_linux::system::clock;
+use vipd_linux::{fence, lock};
+
+use crate::daemon::setup::options::REMOVED_FILE;
 
 /// The pause between two looks for copies.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! Writes a file of the state directory in the background.
 //!
 //! A [`Store`] writes its values in order, with at most one thread. It tries again after a failure,
-//! and knows since when the disk fails or hangs. [`durable`](crate::io::state::durable) makes each write
+//! and knows since when the disk fails or hangs. [`durable`](vipd_linux::state::durable) makes each write
 //! atomic.
 
 use std::io;
@@ -9,10 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
-
-use crate::io::lock;
-use crate::io::system::clock;
-use crate::types::Instant;
+use vipd_formats::types::Instant;
+use vipd_linux::lock;
+use vipd_linux::system::clock;
 
 /// The pause after a failure. A new value is written at once.
 const AGAIN: Duration =

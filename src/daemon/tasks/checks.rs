@@ -11,16 +11,16 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
+use vipd_core::health::progress::Watched;
+use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
+use vipd_core::model::event::Event;
+use vipd_core::model::status::{CheckStatus, Status};
+use vipd_formats::config::{self, Config, Effect};
+use vipd_formats::types::Instant;
+use vipd_linux::check::{ProbeError, Prober};
+use vipd_linux::system::{clock, random, systemd_job};
 
-use crate::config::{self, Config, Effect};
-use crate::core::health::progress::Watched;
-use crate::core::health::runs::{CheckRun, CheckRuns, RunOutcome};
-use crate::core::model::event::Event;
-use crate::core::model::status::{CheckStatus, Status};
 use crate::daemon::mailbox::inbox::Inbox;
-use crate::io::check::{ProbeError, Prober};
-use crate::io::system::{clock, random, systemd_job};
-use crate::types::Instant;
 
 /// By how many percent of its interval a run may be early or late, so that the checks of all hosts
 /// do not reach their target together. Rounding to a slot adds up to 5 percent, so a pause differs

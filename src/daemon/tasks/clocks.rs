@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::core::model::message;
-use crate::core::model::status::Note;
-use crate::io::system::clock;
-use crate::io::system::timekeeping::{self, Reading};
+use vipd_core::model::message;
+use vipd_core::model::status::Note;
+use vipd_linux::system::clock;
+use vipd_linux::system::timekeeping::{self, Reading};
 
 /// A jump is found however long ago the last reading was, and the hardware clock is slow to read.
 const PERIOD: Duration = Duration::from_secs(5);

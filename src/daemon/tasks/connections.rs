@@ -13,20 +13,20 @@ use std::time::Duration;
 use nix::time::ClockId;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use vipd_core::connections::{ConnectionTable, Count, PeerTables, ResetQueue};
+use vipd_core::model::message;
+use vipd_core::model::status::{ConnectionsStatus, GroupStatus, Note, Role, Status};
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::connections::{Connection, ConnectionList};
+use vipd_linux::net::tcp_counters::TcpCounters;
+use vipd_linux::net::tickle::Tickles;
+use vipd_linux::net::{published, sockdiag};
+use vipd_linux::system::clock;
 
 use crate::api::Connections;
-use crate::core::connections::{ConnectionTable, Count, PeerTables, ResetQueue};
-use crate::core::model::message;
-use crate::core::model::status::{ConnectionsStatus, GroupStatus, Note, Role, Status};
 use crate::daemon::mailbox::client_events::{Change, ClientEvent};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::io::net::tcp_counters::TcpCounters;
-use crate::io::net::tickle::Tickles;
-use crate::io::net::{published, sockdiag};
-use crate::io::system::clock;
-use crate::types::{Instant, VoterIx};
-use crate::wire::peer::connections::{Connection, ConnectionList};
 
 /// While there is something to send, this much is sent per tick: 200 datagrams and 30,000 segments
 /// a second. A large table gets another datagram per tick for each `CONNECTIONS_PER_LIST`.
@@ -451,7 +451,7 @@ impl ResetReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Incarnation;
+    use vipd_formats::types::Incarnation;
 
     #[test]
     fn a_listing_that_had_to_wait_does_not_delay_the_next_one() {

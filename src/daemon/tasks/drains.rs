@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::api::ReloadError;
-use crate::core::model::drain::{
+use vipd_core::model::drain::{
     ConnectionCount, CountRequest, DrainEvent, DrainPhase, DrainStatus, LISTEN_TIME, LocalUse,
 };
-use crate::core::model::event::Event;
-use crate::core::model::message;
-use crate::core::model::status::Note;
-use crate::core::requests::drain::{Departure, DrainPlan, DrainRefusal, plan_drains};
+use vipd_core::model::event::Event;
+use vipd_core::model::message;
+use vipd_core::model::status::Note;
+use vipd_core::requests::drain::{Departure, DrainPlan, DrainRefusal, plan_drains};
+use vipd_formats::types::GroupId;
+use vipd_linux::net::{conntrack, sockdiag, test_frames};
+use vipd_linux::system::{clock, random};
+
+use crate::api::ReloadError;
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::io::net::{conntrack, sockdiag, test_frames};
-use crate::io::system::{clock, random};
-use crate::types::GroupId;
 
 use super::lookups::tell;
 use super::shared::Shared;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use vipd_core::model::status::Note;
+use vipd_linux::lock;
+use vipd_linux::state::events::{EventLog, Limiter, Record};
 
 use crate::api::web::metrics::Takeovers;
-use crate::core::model::status::Note;
 use crate::daemon::state::files::NodeFiles;
-use crate::io::lock;
-use crate::io::state::events::{EventLog, Limiter, Record};
 
 use super::hooks::Hooks;
 

@@ -7,23 +7,23 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::Notify;
+use vipd_core::model::event::{Event, FenceEvent, Power};
+use vipd_core::model::fencing::FenceReason;
+use vipd_core::model::message;
+use vipd_core::model::status::{Answer, Condition, Note, Status};
+use vipd_core::requests::fencing::{FenceOrder, check_fence};
+use vipd_formats::config::{Config, Device};
+use vipd_formats::types::{DeviceIx, VoterIx};
+use vipd_linux::check::gateway;
+use vipd_linux::fence::times::Times;
+use vipd_linux::fence::{Agents, Outcome, Verb};
+use vipd_linux::lock;
+use vipd_linux::system::clock;
 
 use crate::api::ReloadError;
 use crate::api::client::STATUS_LIMIT;
-use crate::config::{Config, Device};
-use crate::core::model::event::{Event, FenceEvent, Power};
-use crate::core::model::fencing::FenceReason;
-use crate::core::model::message;
-use crate::core::model::status::{Answer, Condition, Note, Status};
-use crate::core::requests::fencing::{FenceOrder, check_fence};
 use crate::daemon::mailbox::messages::{Devices, Input};
 use crate::daemon::state::store::Store;
-use crate::io::check::gateway;
-use crate::io::fence::times::Times;
-use crate::io::fence::{Agents, Outcome, Verb};
-use crate::io::lock;
-use crate::io::system::clock;
-use crate::types::{DeviceIx, VoterIx};
 
 use super::shared::Shared;
 
@@ -91,7 +91,7 @@ impl Fencing {
         }
     }
 
-    /// Begins an [`Action::Fence`](crate::core::model::event::Action::Fence) for a device of the node
+    /// Begins an [`Action::Fence`](vipd_core::model::event::Action::Fence) for a device of the node
     /// `victim`. With `check_gateway`, this host must reach its gateway to switch anything off.
     pub(crate) fn begin(
         self: &Arc<Self>,

@@ -11,23 +11,23 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::sync::{Semaphore, watch};
+use vipd_core::hook::call::{Call, CallContext, call};
+use vipd_core::hook::{HookEvent, HookStates, State};
+use vipd_core::model::message;
+use vipd_core::model::status::{Condition, HookCall, HookStatus, Name, Note};
+use vipd_core::monitor;
+use vipd_core::verdict::Now;
+use vipd_formats::config::{Config, Hook, HookKind};
+use vipd_formats::types::Instant;
+use vipd_linux::hook::{self, Outcome, Post, Script};
+use vipd_linux::process::root::list::List;
+use vipd_linux::process::spawn;
+use vipd_linux::state::events::EventLog;
+use vipd_linux::system::clock;
 use zeroize::Zeroizing;
 
 use crate::api::{HookReport, LONGEST_WAIT};
-use crate::config::{Config, Hook, HookKind};
-use crate::core::hook::call::{Call, CallContext, call};
-use crate::core::hook::{HookEvent, HookStates, State};
-use crate::core::model::message;
-use crate::core::model::status::{Condition, HookCall, HookStatus, Name, Note};
-use crate::core::monitor;
-use crate::core::verdict::Now;
 use crate::daemon::setup::load::private;
-use crate::io::hook::{self, Outcome, Post, Script};
-use crate::io::process::root::list::List;
-use crate::io::process::spawn;
-use crate::io::state::events::EventLog;
-use crate::io::system::clock;
-use crate::types::Instant;
 
 /// Events that may wait in a queue.
 const WAITING: usize = 32;
@@ -261,7 +261,7 @@ impl Shared {
     }
 
     /// Checks whether a script may be called.
-    async fn check_script(self: Arc<Self>, hook: Hook, lines: Vec<crate::config::Script>) {
+    async fn check_script(self: Arc<Self>, hook: Hook, lines: Vec<vipd_formats::config::Script>) {
         let HookKind::Run { argv, user } = &hook.what else { return };
         let (path, user) = (argv.first().cloned().unwrap_or_default(), user.clone());
         let check_script = move || match user.as_deref() {

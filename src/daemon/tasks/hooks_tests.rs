@@ -2,8 +2,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
+use vipd_core::model::status::Severity;
+
 use super::*;
-use crate::core::model::status::Severity;
 
 /// One script for all hooks. It sleeps if a test wants that, and logs each call.
 struct Rig {
@@ -67,7 +68,7 @@ impl Rig {
     }
 
     fn kinds(&self) -> Vec<String> {
-        let all = crate::io::state::events::EventQuery { after: None, limit: 100, group: None };
+        let all = vipd_linux::state::events::EventQuery { after: None, limit: 100, group: None };
         self.events.page(all).events.into_iter().map(|record| record.note.kind.into()).collect()
     }
 }
@@ -79,7 +80,7 @@ impl Drop for Rig {
 }
 
 fn config_of(text: &str) -> Config {
-    crate::config::parse(text).unwrap_or_else(|e| panic!("{e:?}")).0
+    vipd_formats::config::parse(text).unwrap_or_else(|e| panic!("{e:?}")).0
 }
 
 const WRITE: &str = "echo $VIPD_HOOK $VIPD_GROUP $VIPD_KIND >>LOG";

@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use vipd_formats::config::Config;
+use vipd_linux::lock;
+use vipd_linux::net::nat::{self, Channel, Exemption, RuleChanges};
+use vipd_linux::net::vrf::{self, Vrfs};
+use vipd_linux::system::clock;
 
-use crate::config::Config;
 use crate::daemon::kernel::gatekeeper;
 use crate::daemon::mailbox::messages::Input;
-use crate::io::lock;
-use crate::io::net::nat::{self, Channel, Exemption, RuleChanges};
-use crate::io::net::vrf::{self, Vrfs};
-use crate::io::system::clock;
 
 use super::shared::Shared;
 

@@ -6,15 +6,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Config, Proxy};
-use crate::core::model::activity::serves_some;
-use crate::core::model::event::{Event, ProbeEvent};
+use vipd_core::model::activity::serves_some;
+use vipd_core::model::event::{Event, ProbeEvent};
+use vipd_formats::config::{Config, Proxy};
+use vipd_formats::types::{GroupId, IfIndex};
+use vipd_linux::net::{netlink, sockdiag};
+use vipd_linux::system::cgroup::Cgroup;
+use vipd_linux::system::clock;
+
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::io::net::{netlink, sockdiag};
-use crate::io::system::cgroup::Cgroup;
-use crate::io::system::clock;
-use crate::types::{GroupId, IfIndex};
 
 use super::shared::Shared;
 

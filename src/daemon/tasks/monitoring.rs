@@ -3,15 +3,16 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use crate::config::Config;
-use crate::core::model::event::Event;
-use crate::core::model::status::{Note, Status};
-use crate::core::monitor::{INTERVAL, Monitor};
+use vipd_core::model::event::Event;
+use vipd_core::model::status::{Note, Status};
+use vipd_core::monitor::{INTERVAL, Monitor};
+use vipd_formats::config::Config;
+use vipd_linux::lock;
+use vipd_linux::net::local;
+use vipd_linux::state::name_list::NameList;
+use vipd_linux::system::clock;
+
 use crate::daemon::mailbox::inbox::Inbox;
-use crate::io::lock;
-use crate::io::net::local;
-use crate::io::state::name_list::NameList;
-use crate::io::system::clock;
 
 use super::hooks::Hooks;
 

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use vipd_core::model::event::Event;
+use vipd_core::requests::moving::{check_drill, check_move, describe_failure};
+use vipd_formats::types::VoterIx;
+
 use crate::api::{MoveReport, ReloadError};
-use crate::core::model::event::Event;
-use crate::core::requests::moving::{check_drill, check_move, describe_failure};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::types::VoterIx;
 
 /// How long a move may take, and how often its progress is checked.
 const MOVE_LIMIT: Duration = Duration::from_secs(3);

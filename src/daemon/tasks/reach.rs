@@ -5,12 +5,11 @@ use std::net::SocketAddr;
 
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
-
-use crate::config::Config;
-use crate::core::model::event::Event;
-use crate::core::model::reach::{AgentCall, BgpConnection, BgpEvent, BgpOrder};
-use crate::io::fence::Agents;
-use crate::io::{attach, bgp};
+use vipd_core::model::event::Event;
+use vipd_core::model::reach::{AgentCall, BgpConnection, BgpEvent, BgpOrder};
+use vipd_formats::config::Config;
+use vipd_linux::fence::Agents;
+use vipd_linux::{attach, bgp};
 
 use super::shared::Shared;
 

@@ -5,23 +5,23 @@ use std::future::Future;
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, watch};
+use vipd_core::model::message;
+use vipd_core::model::status::{Condition, Status};
+use vipd_core::requests::reloading::check_reload;
+use vipd_core::rollout::host::InForce;
+use vipd_core::rollout::plan::divided_group;
+use vipd_formats::config::{self, Config};
+use vipd_formats::types::Instant;
+use vipd_linux::lock;
+use vipd_linux::system::{clock, notify};
 
 use crate::api::web::Listen;
 use crate::api::{ReloadError, ReloadReport};
-use crate::config::{self, Config};
-use crate::core::model::message;
-use crate::core::model::status::{Condition, Status};
-use crate::core::requests::reloading::check_reload;
-use crate::core::rollout::host::InForce;
-use crate::core::rollout::plan::divided_group;
 use crate::daemon::mailbox::messages::{Input, NewConfig};
 use crate::daemon::setup::load::{Loaded, load};
 use crate::daemon::setup::waiting::{RELOAD, blocking};
 use crate::daemon::state::file_on_disk::{FileOnDisk, Version};
 use crate::daemon::state::files::NodeFiles;
-use crate::io::lock;
-use crate::io::system::{clock, notify};
-use crate::types::Instant;
 
 use super::checks::Checks;
 use super::fencing::Fencing;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use vipd_core::rollout::host::InForce;
+use vipd_formats::config::Config;
 
-use crate::config::Config;
-use crate::core::rollout::host::InForce;
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::setup::options::Options;
 

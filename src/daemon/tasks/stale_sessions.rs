@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-
-use crate::config::{Config, Sessions};
-use crate::core::model::message;
-use crate::core::model::status::Note;
-use crate::io::client::sessions::{self, Failed};
-use crate::io::system::clock;
-use crate::types::{Instant, VoterIx};
+use vipd_core::model::message;
+use vipd_core::model::status::Note;
+use vipd_formats::config::{Config, Sessions};
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_linux::client::sessions::{self, Failed};
+use vipd_linux::system::clock;
 
 use super::shared::Shared;
 
@@ -80,7 +79,7 @@ fn report(at: Instant, node: &str, all: &[(SocketAddr, Result<u64, String>)]) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::model::status::Severity;
+    use vipd_core::model::status::Severity;
 
     #[test]
     fn the_report_names_every_server() {

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::sync::{oneshot, watch};
+use vipd_core::model::message;
+use vipd_core::model::status::{Note, WatchdogStatus};
+use vipd_formats::config;
+use vipd_linux::state::reset_reason;
+use vipd_linux::system::watchdog::{self, Watchdog as Device};
+use vipd_linux::system::{clock, image};
 
-use crate::config;
-use crate::core::model::message;
-use crate::core::model::status::{Note, WatchdogStatus};
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::{ArmedDevice, Input, WatchdogUpdate};
-use crate::io::state::reset_reason;
-use crate::io::system::watchdog::{self, Watchdog as Device};
-use crate::io::system::{clock, image};
 
 /// The pause before another attempt to arm it.
 const RETRY: Duration = Duration::from_secs(10);

@@ -9,16 +9,16 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use vipd_core::model::event::{Action, Event, ProxyEvent};
+use vipd_core::model::message::Name;
+use vipd_formats::config::Config;
+use vipd_formats::types::GroupId;
+use vipd_linux::proxy::Supervisor;
+use vipd_linux::system::notify;
 
-use crate::config::Config;
-use crate::core::model::event::{Action, Event, ProxyEvent};
-use crate::core::model::message::Name;
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Output;
 use crate::daemon::state::files::NodeFiles;
-use crate::io::proxy::Supervisor;
-use crate::io::system::notify;
-use crate::types::GroupId;
 
 use super::checks::Checks;
 use super::fencing::Fencing;

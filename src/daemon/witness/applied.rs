@@ -1,18 +1,18 @@
-//! The disk and the network of a witness, as the [rollout](crate::core::rollout::witness) sees them.
+//! The disk and the network of a witness, as the [rollout](vipd_core::rollout::witness) sees them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use vipd_core::rollout::file::{Applied, Contact};
+use vipd_core::rollout::host::Host;
+use vipd_core::rollout::witness::stored_instead;
+use vipd_formats::config::Config;
+use vipd_linux::net::vrf::Vrfs;
+use vipd_linux::state::stored;
 
-use crate::config::Config;
-use crate::core::rollout::file::{Applied, Contact};
-use crate::core::rollout::host::Host;
-use crate::core::rollout::witness::stored_instead;
 use crate::daemon::rollout::exchange::{exchange, on_disk, read_applied, store_applied, written};
 use crate::daemon::state::state_dir::APPLIED_ON_WITNESS;
-use crate::io::net::vrf::Vrfs;
-use crate::io::state::stored;
 
 use super::Loaded;
 

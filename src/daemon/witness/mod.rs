@@ -12,10 +12,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use vipd_formats::config::{Config, Member};
+use vipd_formats::wire::peer::Keyring;
+
 use crate::cli;
-use crate::config::{Config, Member};
 use crate::daemon::setup::load::{LoadError, keys, read};
-use crate::wire::peer::Keyring;
 
 pub(super) use service::run;
 

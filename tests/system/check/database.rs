@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use vipd::config::{Http, Postgresql, Probe, ServerRole};
+use vipd_formats::config::{Http, Postgresql, Probe, ServerRole};
 
 use super::certificates::{self_signed, signed};
 use super::proxy::haproxy;

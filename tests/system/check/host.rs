@@ -7,10 +7,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use vipd::config::{Device, Probe};
-use vipd::io::check::{ProbeError, Prober};
-use vipd::io::fence::{Agents, Outcome};
-use vipd::io::system::clock;
+use vipd_formats::config::{Device, Probe};
+use vipd_linux::check::{ProbeError, Prober};
+use vipd_linux::fence::{Agents, Outcome};
+use vipd_linux::system::clock;
 
 use super::rig::{
     ANSWER_TIMEOUT, Dir, Program, SHORT_TIMEOUT, in_namespace, mode, probe, probe_briefly,

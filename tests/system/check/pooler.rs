@@ -1,7 +1,7 @@
 //! Checks of PostgreSQL behind `PgBouncer`, which answers many things by itself.
 
 use nix::sys::signal::Signal;
-use vipd::config::Probe;
+use vipd_formats::config::Probe;
 
 use super::certificates::self_signed;
 use super::database::{as_postgres, init_cluster, postgres};

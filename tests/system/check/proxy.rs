@@ -8,8 +8,8 @@ use nix::sys::signal::Signal;
 use nix::sys::time::TimeValLike as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use vipd::config::{Http, Probe};
-use vipd::io::check::Prober;
+use vipd_formats::config::{Http, Probe};
+use vipd_linux::check::Prober;
 
 use super::rig::{
     ANSWER_TIMEOUT, Dir, Program, check, in_namespace, probe, probe_briefly, probe_until,
@@ -334,7 +334,7 @@ fn a_progress_check_that_cannot_see_its_unit_fails_only_for_a_closed_port() {
 
         let _server = std::net::TcpListener::bind("127.0.0.1:80").unwrap();
         let found = Prober::new(&what).probe(Duration::from_secs(1)).await;
-        let Err(vipd::io::check::ProbeError::Unknown(why)) = found else { panic!("{found:?}") };
+        let Err(vipd_linux::check::ProbeError::Unknown(why)) = found else { panic!("{found:?}") };
         assert!(why.starts_with("vipd cannot see absent.service: "), "{why}");
     });
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use vipd::config::Probe;
-use vipd::io::check::Prober;
+use vipd_formats::config::Probe;
+use vipd_linux::check::Prober;
 
 pub(crate) use crate::namespace::in_namespace;
 pub(crate) use crate::scratch::{Dir, mode};
@@ -37,7 +37,7 @@ pub(crate) fn file(checks: &str) -> String {
 pub(crate) fn check(dir: &Dir, keys: &str) -> Probe {
     let keys = keys.replace("DIR", dir.0.to_str().unwrap());
     let text = file(&format!("[[check]]\n{keys}\n"));
-    vipd::config::parse(&text).unwrap().0.checks.remove(0).what
+    vipd_formats::config::parse(&text).unwrap().0.checks.remove(0).what
 }
 
 /// Probes once. The result must be as `expected`, and contain its words.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio_postgres::{Client, NoTls};
-use vipd::config::{Sessions, Tls};
-use vipd::io::check::Prober;
-use vipd::io::client::sessions;
+use vipd_formats::config::{Sessions, Tls};
+use vipd_linux::check::Prober;
+use vipd_linux::client::sessions;
 
 use super::certificates::self_signed;
 use super::database::{chown_to_postgres, init_cluster, postgres};

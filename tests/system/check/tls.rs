@@ -10,9 +10,9 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ALL_VERSIONS, ServerConfig};
-use vipd::config::{HookKind, Probe, parse};
-use vipd::io::check::{ProbeError, Prober};
-use vipd::io::hook::{self, Post};
+use vipd_formats::config::{HookKind, Probe, parse};
+use vipd_linux::check::{ProbeError, Prober};
+use vipd_linux::hook::{self, Post};
 
 use super::certificates::{self_signed, signed};
 use super::rig::{

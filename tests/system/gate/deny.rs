@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::process::Command;
 
-use vipd::gate::Deny;
+use vipd_linux::gate::Deny;
 
 use super::frames::{Cable, VIP4, VIP6};
 use super::*;

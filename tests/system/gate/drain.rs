@@ -2,8 +2,8 @@
 
 use std::net::{TcpListener, TcpStream};
 
-use vipd::core::model::drain::{DrainAddress, Forward};
-use vipd::types::Mac;
+use vipd_core::model::drain::{DrainAddress, Forward};
+use vipd_formats::types::Mac;
 
 use super::frames::{
     ALL, BROADCAST, IPV6, OTHER6, Tap, arp, checksum, ethernet, marker, packet4, packet6,
@@ -285,7 +285,7 @@ fn the_old_host_asks_for_neighbours_with_its_own_address() {
 #[test]
 fn the_packet_filter_lets_the_old_host_finish_a_connection() {
     on_each(Role::OldHost, |host| {
-        vipd::gate::Deny::open("vipd-test").unwrap().set(&[host.address.ip].into()).unwrap();
+        vipd_linux::gate::Deny::open("vipd-test").unwrap().set(&[host.address.ip].into()).unwrap();
         let (_listener, client, server) = host.connect();
         host.slots.shut(host.slot);
         for (mut from, to) in [(&client, &server), (&server, &client)] {

@@ -9,8 +9,8 @@ use nix::sys::socket::{
     AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, SockaddrLike, bind, recv, sendto,
     setsockopt, socket, sockopt,
 };
-use vipd::gate::Gate;
-use vipd::types::IfIndex;
+use vipd_formats::types::IfIndex;
+use vipd_linux::gate::Gate;
 
 use crate::namespace::{Far, enter, ip, wait_readable};
 

@@ -16,10 +16,10 @@ use std::time::Duration;
 use frames::{Cable, IPV4, OTHER4, VIP4, VIP6, Way, free, gated, ipv4, ipv4_with};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use vipd::config::VirtualMac;
-use vipd::gate::{Cover, Gate, GateError, GateLink, Mode, Resumed, Slots, list_links};
-use vipd::io::system::clock;
-use vipd::types::{Family, Instant, VrId};
+use vipd_formats::config::VirtualMac;
+use vipd_formats::types::{Family, Instant, VrId};
+use vipd_linux::gate::{Cover, Gate, GateError, GateLink, Mode, Resumed, Slots, list_links};
+use vipd_linux::system::clock;
 
 /// Longer than any test takes.
 const LONG: Duration = Duration::from_secs(50);

@@ -10,8 +10,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::config::Attach;
+use vipd_formats::types::{GroupId, Instant};
+use vipd_formats::wire::peer::Payload;
+use vipd_formats::wire::peer::decisions::Text;
+use vipd_formats::wire::peer::health::CheckHealth;
+
 use crate::cluster::peer_health::{PeerHealth, attached_check};
-use crate::config::Attach;
 use crate::group::Group;
 use crate::health::check::CheckResult;
 use crate::host::Host;
@@ -20,10 +25,6 @@ use crate::model::event::Action;
 use crate::model::message::Cloud;
 use crate::model::reach::{AgentAnswer, AgentCall, AttachStatus};
 use crate::model::status::{Condition, GroupStatus};
-use crate::types::{GroupId, Instant};
-use crate::wire::peer::Payload;
-use crate::wire::peer::decisions::Text;
-use crate::wire::peer::health::CheckHealth;
 
 use schedule::Schedule;
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use crate::config::Attach;
+use vipd_formats::config::Attach;
+use vipd_formats::types::Instant;
+
 use crate::model::message::{Cloud, Words};
 use crate::model::reach::{AgentAnswer, AgentVerb};
-use crate::types::Instant;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The longest pause of a holder. It bounds the outage after a late `start` of an old one.

@@ -13,9 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-
-use crate::config::Lease;
-use crate::types::{GateId, Instant};
+use vipd_formats::config::Lease;
+use vipd_formats::types::{GateId, Instant};
 
 pub use trace::Tracer;
 

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use vipd_formats::types::{GateId, GroupId, Instant, ListId, VoterIx};
+use vipd_formats::wire::peer::Payload;
+
 use crate::Node;
 use crate::model::event::{Action, Event};
-use crate::types::{GateId, GroupId, Instant, ListId, VoterIx};
-use crate::wire::peer::Payload;
 
 use super::{Entry, Period, Right};
 

@@ -10,15 +10,16 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{BgpPeer, Config, name_id};
+use vipd_formats::config::{BgpPeer, Config, name_id};
+use vipd_formats::types::{Family, FilePlace, GroupId, Instant};
+use vipd_formats::wire::bgp::{Notification, Open};
+
 use crate::group::Group;
 use crate::health::check::CheckResult;
 use crate::host::Host;
 use crate::model::event::Action;
 use crate::model::reach::{BgpConnection, BgpEvent};
 use crate::model::status::Status;
-use crate::types::{Family, FilePlace, GroupId, Instant};
-use crate::wire::bgp::{Notification, Open};
 
 use session::{RESTART_TIME, Routes, Session, Settings};
 

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{Bgp, BgpPeer};
+use vipd_formats::config::{Bgp, BgpPeer};
+use vipd_formats::types::{Family, Instant};
+use vipd_formats::wire::bgp::{self, Community, Message, Notification, Open, Path};
+
 use crate::model::duration::format_duration;
 use crate::model::event::Action;
 use crate::model::message;
 use crate::model::reach::{BgpConnection, BgpEvent, BgpOrder, BgpStatus};
 use crate::model::status::Condition;
-use crate::types::{Family, Instant};
-use crate::wire::bgp::{self, Community, Message, Notification, Open, Path};
 
 /// The MED of each address.
 pub(super) type Routes = BTreeMap<IpAddr, u32>;

@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use crate::config::{self, Config, Lease};
+use vipd_formats::config::{self, Config, Lease};
+use vipd_formats::types::{Instant, Version};
+use vipd_formats::wire::peer::{Message, Payload};
+
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::model::message;
 use crate::model::range::GroupRange;
 use crate::model::status::Condition;
-use crate::types::{Instant, Version};
-use crate::wire::peer::{Message, Payload};
 
 /// How long the advice is shown. Jobs that make a host pause mostly run at night.
 const LIFETIME: Duration = Duration::from_hours(24);

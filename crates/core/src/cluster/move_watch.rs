@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use vipd_formats::types::{GroupId, Instant};
+
 use crate::host::Host;
 use crate::links::arp::ArpBudget;
 use crate::model::range::{GroupRange, within};
-use crate::types::{GroupId, Instant};
 
 use super::holders::Holders;
 

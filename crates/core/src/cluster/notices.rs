@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::decisions::Text;
+use vipd_formats::wire::peer::notice::NoticeEntry;
+use vipd_formats::wire::peer::{Entry, Message, Payload};
+
 use crate::host::Host;
 use crate::model::event::Action;
 use crate::model::notice::{Notice, PeerNotices};
-use crate::types::{Instant, VoterIx};
-use crate::wire::peer::decisions::Text;
-use crate::wire::peer::notice::NoticeEntry;
-use crate::wire::peer::{Entry, Message, Payload};
 
 /// A notice is repeated every two seconds, and one repetition may get lost.
 const LIFETIME: Duration = Duration::from_secs(5);

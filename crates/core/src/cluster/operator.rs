@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::{GroupId, Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::{Entry, Head, Message, Payload};
+
 use crate::host::Host;
 use crate::model::decisions::{About, ActiveDecision, Decision, Decisions, Order, Topic};
 use crate::model::event::{Action, AllDecisions};
 use crate::model::message;
 use crate::model::status::{Condition, DecisionStatus};
-use crate::types::{GroupId, Instant, VoterIx, Voters};
-use crate::wire::peer::{Entry, Head, Message, Payload};
 
 /// How often this node sends the hash of its decisions to the other nodes.
 const HASH_INTERVAL: Duration = Duration::from_secs(2);

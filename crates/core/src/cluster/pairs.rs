@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::Config;
+use vipd_formats::config::Config;
+use vipd_formats::types::{GroupId, Instant, VoterIx};
+use vipd_formats::wire::peer::intent::Intent;
+use vipd_formats::wire::peer::pair::PairEntry;
+use vipd_formats::wire::peer::{Message, Payload};
+
 use crate::group::pair::SILENCE;
 use crate::host::Host;
 use crate::model::event::Action;
 use crate::model::range::{EVERY_GROUP, GroupRange, range_of};
-use crate::types::{GroupId, Instant, VoterIx};
 use crate::voting::refused::RefusedVoters;
-use crate::wire::peer::intent::Intent;
-use crate::wire::peer::pair::PairEntry;
-use crate::wire::peer::{Message, Payload};
 
 /// How often a node sends the states of its groups.
 const INTERVAL: Duration = Duration::from_secs(1);

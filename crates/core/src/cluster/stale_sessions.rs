@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::{Config, Sessions, Subject};
+use vipd_formats::config::{Config, Sessions, Subject};
+use vipd_formats::types::{FilePlace, GroupId, Instant, VoterIx};
+use vipd_formats::wire::peer::health::CheckHealth;
+
 use crate::group::Group;
 use crate::host::Host;
 use crate::model::event::Action;
-use crate::types::{FilePlace, GroupId, Instant, VoterIx};
-use crate::wire::peer::health::CheckHealth;
 
 use super::peer_health::PeerHealth;
 
@@ -121,7 +122,7 @@ fn needs_databases(config: &Config, check: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::with_nodes;
+    use crate::fixtures::with_nodes;
 
     #[test]
     fn a_reload_with_another_order_of_the_nodes_does_not_end_the_sessions_of_another_one() {

@@ -15,8 +15,8 @@ pub use table::ConnectionTable;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::types::Instant;
-use crate::wire::peer::connections::{ALL_BUCKETS, Connection};
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::connections::{ALL_BUCKETS, Connection};
 
 /// The maximum number of connections that a holder reports.
 pub const MAX_CONNECTIONS: usize = 125_000;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::types::{Incarnation, Instant, VoterIx};
-use crate::wire::peer::connections::{ALL_BUCKETS, BUCKETS, Connection, ConnectionList};
+use vipd_formats::types::{Incarnation, Instant, VoterIx};
+use vipd_formats::wire::peer::connections::{ALL_BUCKETS, BUCKETS, Connection, ConnectionList};
 
 use super::{Buckets, Count, MAX_CONNECTIONS};
 

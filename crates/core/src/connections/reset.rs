@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::types::Instant;
-use crate::wire::peer::connections::Connection;
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::connections::Connection;
 
 /// How often each connection is reset.
 pub const ROUNDS: usize = 3;

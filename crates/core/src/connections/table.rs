@@ -6,8 +6,10 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::types::Instant;
-use crate::wire::peer::connections::{ALL_BUCKETS, BUCKETS, Connection, ConnectionList, Room};
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::connections::{
+    ALL_BUCKETS, BUCKETS, Connection, ConnectionList, Room,
+};
 
 use super::{Buckets, Count, MAX_CONNECTIONS};
 

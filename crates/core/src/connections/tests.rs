@@ -3,10 +3,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use proptest::prelude::*;
+use vipd_formats::types::{Incarnation, VoterIx};
+use vipd_formats::wire::peer::connections::{ConnectionList, MAX_LIST};
 
 use super::*;
-use crate::types::{Incarnation, VoterIx};
-use crate::wire::peer::connections::{ConnectionList, MAX_LIST};
 
 const MS: Duration = Duration::from_millis(1);
 const FROM: (VoterIx, Incarnation) = (VoterIx(1), Incarnation(7));

@@ -1,10 +1,11 @@
 //! Which answers of the fence devices are believed.
 
+use vipd_formats::types::{DeviceIx, Instant, VoterIx};
+
 use crate::host::Host;
 use crate::model::event::{Action, Power};
 use crate::model::message::{self, Words};
 use crate::model::status::Condition;
-use crate::types::{DeviceIx, Instant, VoterIx};
 
 use super::steps::sole_supplies;
 use super::{Fencing, Run, devices};

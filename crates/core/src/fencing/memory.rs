@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::power::PowerGoal;
+use vipd_formats::wire::peer::{Entry, Payload};
+
 use crate::host::Host;
 use crate::model::event::{Action, Contact, NodePower, PastFencing, Resume};
 use crate::model::message;
-use crate::types::{Instant, VoterIx};
-use crate::wire::peer::power::PowerGoal;
-use crate::wire::peer::{Entry, Payload};
 
 use super::steps::Target;
 use super::{Fencing, devices};

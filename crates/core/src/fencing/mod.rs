@@ -8,7 +8,11 @@ pub mod steps;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::{Config, Device, POWER_TIMEOUT, Safety, Subject, When};
+use vipd_formats::config::{Config, Device, POWER_TIMEOUT, Safety, Subject, When};
+use vipd_formats::types::{DeviceIx, FilePlace, Instant, Priority, VoterIx, Voters};
+use vipd_formats::wire::peer::decisions::Text;
+use vipd_formats::wire::peer::{Entry, Message, Payload};
+
 use crate::group::Group;
 use crate::group::anomalies::STREAK_GAP;
 use crate::health::rank::Rank;
@@ -19,10 +23,7 @@ use crate::model::fencing::{FenceEffect, FenceReason, Phase, fence_phase};
 use crate::model::message;
 use crate::model::reason::Reason;
 use crate::model::status::{Condition, DeviceStatus, FencingStatus};
-use crate::types::{DeviceIx, FilePlace, Instant, Priority, VoterIx, Voters};
 use crate::voting::loan::Loan;
-use crate::wire::peer::decisions::Text;
-use crate::wire::peer::{Entry, Message, Payload};
 
 use steps::{FenceInput, FenceRequest, PowerPoll, Target, Trust, Turns, sole_supplies};
 
@@ -670,7 +671,7 @@ fn all_silent_nodes_are_off(
 }
 
 /// The votes that are lent to a node: what the operator's confirmation proves to their voters.
-fn loans_to(host: &Host, now: Instant, node: VoterIx) -> Vec<crate::types::GateId> {
+fn loans_to(host: &Host, now: Instant, node: VoterIx) -> Vec<vipd_formats::types::GateId> {
     let loans = host.lease().into_iter().flat_map(|lease| lease.loans(now));
     loans.filter(|(_, loan)| loan.nodes.has(node)).map(|(_, loan)| loan.id).collect()
 }
@@ -711,7 +712,11 @@ fn is_rival(host: &Host, now: Instant, node: VoterIx) -> bool {
     })
 }
 
-fn unresolved_grants(host: &Host, now: Instant, node: VoterIx) -> BTreeSet<crate::types::GateId> {
+fn unresolved_grants(
+    host: &Host,
+    now: Instant,
+    node: VoterIx,
+) -> BTreeSet<vipd_formats::types::GateId> {
     host.lease().map(|lease| lease.unresolved_ids(now, node)).unwrap_or_default()
 }
 

@@ -6,7 +6,9 @@
 
 use std::time::Duration;
 
-use crate::config::TICK;
+use vipd_formats::config::TICK;
+use vipd_formats::types::{Instant, VoterIx, Voters};
+
 use crate::group::Group;
 use crate::host::Host;
 use crate::model::event::{Action, Watchdog};
@@ -14,7 +16,6 @@ use crate::model::message::{self, ResetReason};
 use crate::model::range::{GroupRange, within};
 use crate::model::reason::Reason;
 use crate::model::status::{Condition, Role, WatchdogStatus};
-use crate::types::{Instant, VoterIx, Voters};
 
 /// How long a host that was cut off must hear a majority, and be heard by it, before no node can be
 /// waiting for its reset any more.

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use crate::config::Announce;
+use vipd_formats::config::Announce;
+use vipd_formats::types::{AddressIx, GroupId, IfIndex, Instant};
+
 use crate::links::arp::{ArpBudget, Occasion, Request, Subject};
 use crate::model::event::{Action, AddressSpec, Failure, KernelAddress, Task};
 use crate::model::faults::Trouble;
-use crate::types::{AddressIx, GroupId, IfIndex, Instant};
 
 /// The pause before a refused request is repeated.
 const RETRY: Duration = Duration::from_secs(1);

@@ -3,12 +3,13 @@
 use std::cmp::Ordering;
 use std::net::IpAddr;
 
+use vipd_formats::types::{Centis, Family, Instant, Priority};
+use vipd_formats::wire::vrrp::Advert;
+
 use crate::health::rank::Rank;
 use crate::health::takeover::Advantage;
 use crate::model::message;
 use crate::model::reason::{Better, Reason};
-use crate::types::{Centis, Family, Instant, Priority};
-use crate::wire::vrrp::Advert;
 
 use super::election::{Election, Heard, Rival};
 use super::out::Out;

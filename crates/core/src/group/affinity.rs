@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
+use vipd_formats::types::{Instant, Priority, Voters};
+
 use crate::model::faults::NotReady;
 use crate::model::reason::Reason;
-use crate::types::{Instant, Priority, Voters};
 
 use super::election::Heard;
 use super::out::Out;

@@ -4,10 +4,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::types::{GroupId, Instant, Mac};
+
 use crate::model::faults::DropReason;
 use crate::model::message::{Address, Advert, Dropped};
 use crate::model::status::Condition;
-use crate::types::{GroupId, Instant, Mac};
 
 /// How long an anomaly is shown after it was last seen.
 pub(crate) const ANOMALY_LIFETIME: Duration = Duration::from_mins(1);

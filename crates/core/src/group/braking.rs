@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, Voters};
+
 use crate::health::brake::Brake;
 use crate::model::event::Action;
 use crate::model::message;
-use crate::types::{Instant, Voters};
 
 use super::Group;
 use super::out::Out;

@@ -1,6 +1,6 @@
 //! What the client probe has found out about this host.
 
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 use super::Group;
 use super::out::Out;

@@ -7,12 +7,13 @@
 
 use std::time::Duration;
 
-use crate::config::Run;
+use vipd_formats::config::Run;
+use vipd_formats::types::Instant;
+
 use crate::lease::{PROBATION, Suspension};
 use crate::model::event::{Action, Task};
 use crate::model::message;
 use crate::model::reason::{Better, LossReason, Reason};
-use crate::types::Instant;
 
 use super::out::Out;
 use super::{Group, Transition};

@@ -1,6 +1,6 @@
 //! The decisions of operators about a group on this host.
 
-use crate::config::Run;
+use vipd_formats::config::Run;
 
 /// What operators have decided about the group.
 #[derive(Debug, Default)]

@@ -1,11 +1,12 @@
 //! Whether this host drains when it gives the group away. `cluster::drain` prepares that with the
 //! other nodes, and ends it.
 
-use crate::config::Graceful;
+use vipd_formats::config::Graceful;
+use vipd_formats::types::Instant;
+
 use crate::model::event::Action;
 use crate::model::message;
 use crate::model::reason::Reason;
-use crate::types::Instant;
 
 use super::Group;
 use super::out::Out;

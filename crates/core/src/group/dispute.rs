@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::types::{Instant, Priority};
-use crate::wire::vrrp::Advert;
+use vipd_formats::types::{Instant, Priority};
+use vipd_formats::wire::vrrp::Advert;
 
 use super::anomalies::ANOMALY_LIFETIME;
 

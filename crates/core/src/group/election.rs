@@ -6,10 +6,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::Checksum;
+use vipd_formats::config::Checksum;
+use vipd_formats::types::{Centis, Family, Instant, Priority, Version};
+use vipd_formats::wire::vrrp::{Advert, Flavour, ParseError, Template};
+
 use crate::health::rank::Rank;
-use crate::types::{Centis, Family, Instant, Priority, Version};
-use crate::wire::vrrp::{Advert, Flavour, ParseError, Template};
 
 /// The minimum time between two adverts sent in answer to other routers. It limits how far a flood
 /// of adverts is amplified.
@@ -277,7 +278,7 @@ pub(crate) struct Counters {
     pub(crate) transport_errors: u64,
     /// Packets dropped because their source is our own address.
     pub(crate) own_source: u64,
-    /// Packets dropped by [`crate::wire::vrrp::parse`], by the check that failed.
+    /// Packets dropped by [`vipd_formats::wire::vrrp::parse`], by the check that failed.
     pub(crate) parse: [u64; ParseError::ALL_NAMES.len()],
 }
 

@@ -4,13 +4,14 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::config::{Effect, Run};
+use vipd_formats::config::{Effect, Run};
+use vipd_formats::types::{Instant, Priority, is_link_local};
+
 use crate::health::check::{CheckResult, CheckState};
 use crate::health::rank::Rank;
 use crate::health::takeover::{Advantage, TakeoverPolicy};
 use crate::model::event::Action;
 use crate::model::message;
-use crate::types::{Instant, Priority, is_link_local};
 
 use super::out::Out;
 use super::proxy::ProxySupervisor;

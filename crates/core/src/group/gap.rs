@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 /// The time between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(1);

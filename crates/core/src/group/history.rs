@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::Instant;
+
 use crate::health::brake::Brake;
 use crate::health::damping::FlapDamping;
 use crate::health::rank::Rank;
-use crate::types::Instant;
 
 /// An unfit holder gives up from time to time to find a better host. This is the first pause
 /// between two attempts; it doubles.

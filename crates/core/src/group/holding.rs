@@ -1,15 +1,16 @@
 //! Collects the facts for [the decision of a holder](crate::health::handover), and carries it out.
 //! With a lease, the backups are known to the lease, which asks for the same decision.
 
+use vipd_formats::types::{Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::intent::Intent;
+use vipd_formats::wire::peer::pair::PairRole;
+use vipd_formats::wire::peer::{Entry, Payload};
+
 use crate::health::handover::{
     self, Backup, Decision, Eligibility, GiveUpReason, Holder, YieldReason,
 };
 use crate::model::event::Action;
 use crate::model::reason::Reason;
-use crate::types::{Instant, VoterIx, Voters};
-use crate::wire::peer::intent::Intent;
-use crate::wire::peer::pair::PairRole;
-use crate::wire::peer::{Entry, Payload};
 
 use super::out::Out;
 use super::pair::PairPeer;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use crate::config::{Lease, Safety};
+use vipd_formats::config::{Lease, Safety};
+use vipd_formats::types::{Centis, Instant, Priority, Version};
+
 use crate::lease::{Candidate, PlainRole};
 use crate::model::event::Action;
 use crate::model::reason::Reason;
-use crate::types::{Centis, Instant, Priority, Version};
 
 use super::out::Out;
 use super::{AfterRelease, Group, State};

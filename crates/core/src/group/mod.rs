@@ -47,7 +47,10 @@ pub(crate) mod why;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{self, Safety, Transport};
+use vipd_formats::config::{self, Safety, Transport};
+use vipd_formats::types::{Centis, Family, GroupId, IfIndex, Instant, Priority};
+use vipd_formats::wire::vrrp::Expect;
+
 use crate::health::check::Health;
 use crate::health::rank::Rank;
 use crate::health::takeover::Takeover;
@@ -56,8 +59,6 @@ use crate::model::faults::NotReady;
 use crate::model::message::{self, Words};
 use crate::model::reason::Reason;
 use crate::model::status::Role;
-use crate::types::{Centis, Family, GroupId, IfIndex, Instant, Priority};
-use crate::wire::vrrp::Expect;
 
 use addresses::Addresses;
 use anomalies::Anomalies;
@@ -262,7 +263,7 @@ impl Group {
     /// The requirements for received adverts.
     fn expect(&self) -> Expect {
         let min_hops = match self.config.transport {
-            Transport::Multicast => crate::wire::vrrp::HOPS,
+            Transport::Multicast => vipd_formats::wire::vrrp::HOPS,
             Transport::Unicast { min_hops } => min_hops,
         };
         Expect { version: self.config.version, min_hops, password: self.password }

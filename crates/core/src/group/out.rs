@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use vipd_formats::types::{Family, IfIndex};
+
 use crate::links::Links;
 use crate::links::peer::Peer;
 use crate::model::event::Action;
-use crate::types::{Family, IfIndex};
 
 /// Takes the actions of a step, and gives access to data of the node.
 pub(crate) struct Out<'a> {

@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 
-use crate::config::Transport;
+use vipd_formats::config::Transport;
+use vipd_formats::types::{AddressIx, Family, Instant, Mac, Priority, Version};
+use vipd_formats::wire::vrrp::{self, Advert, Meta};
+
 use crate::model::faults::DropReason;
 use crate::model::message;
-use crate::types::{AddressIx, Family, Instant, Mac, Priority, Version};
-use crate::wire::vrrp::{self, Advert, Meta};
 
 use super::Group;
 use super::anomalies::Anomaly;

@@ -3,11 +3,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::types::{AddressIx, Instant, Mac};
+
 use crate::model::event::{AddressSpec, Failure, ProxyEvent};
 use crate::model::faults::Trouble;
 use crate::model::message::{self, LeftAlone};
 use crate::model::words::proxy_name;
-use crate::types::{AddressIx, Instant, Mac};
 
 use super::addresses::{AddressChange, CONFLICT_LIFETIME, Op};
 use super::anomalies::Sighting;

@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config;
+use vipd_formats::config;
+use vipd_formats::types::{Family, IfIndex, Instant, Priority, Version};
+use vipd_formats::wire::vrrp::{Template, max_addresses};
+
 use crate::model::event::{Action, AddressSpec, ProxyOrder};
 use crate::model::message;
 use crate::model::reason::Reason;
-use crate::types::{Family, IfIndex, Instant, Priority, Version};
-use crate::wire::vrrp::{Template, max_addresses};
 
 use super::anomalies::Anomaly;
 use super::election::Election;

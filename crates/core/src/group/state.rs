@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::Instant;
+
 use crate::model::reason::{Better, LossReason, Reason};
-use crate::types::Instant;
 
 use super::RELEASE_LIMIT;
 use super::addresses::Addresses;

@@ -1,6 +1,8 @@
 //! Texts that explain states and events.
 
-use crate::config::Run;
+use vipd_formats::config::Run;
+use vipd_formats::types::{Instant, Priority};
+
 use crate::health::check::CheckState;
 use crate::health::progress::Sign;
 use crate::health::rank::Rank;
@@ -8,7 +10,6 @@ use crate::model::faults::Trouble;
 use crate::model::message::{Fitness, Words};
 use crate::model::reason::{Better, Reason};
 use crate::model::words::{describe_failures, proxy_name};
-use crate::types::{Instant, Priority};
 
 use super::Group;
 use super::election::Heard;

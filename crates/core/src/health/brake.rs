@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use crate::config::{Effect, Probe, Subject};
-use crate::types::{Instant, VoterIx, Voters};
-use crate::wire::peer::intent::{CheckSet, Turn};
+use vipd_formats::config::{Effect, Probe, Subject};
+use vipd_formats::types::{Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::intent::{CheckSet, Turn};
 
 use super::check::{CheckResult, CheckState, Health};
 use super::progress::Sign;

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::config::{self, Effect};
-use crate::types::Instant;
+use vipd_formats::config::{self, Effect};
+use vipd_formats::types::Instant;
 
 use super::progress::Sign;
 use super::proxy_checks::ProxyTie;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 /// How often the pause after a recovery can double.
 const MAX_DOUBLINGS: u32 = 5;

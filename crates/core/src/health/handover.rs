@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use crate::types::{Instant, VoterIx, Voters};
+use vipd_formats::types::{Instant, VoterIx, Voters};
 
 use super::rank::Rank;
 use super::takeover::{Advantage, TakeoverPolicy};
@@ -242,7 +242,7 @@ impl Pending {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Priority;
+    use vipd_formats::types::Priority;
 
     fn at(ms: u64) -> Instant {
         Instant::from_nanos(ms * 1_000_000)

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::config::{self, Effect, Probe, Product, ProxyKind, Run, Subject};
-use crate::types::Instant;
+use vipd_formats::config::{self, Effect, Probe, Product, ProxyKind, Run, Subject};
+use vipd_formats::types::Instant;
 
 use super::check::{CheckResult, CheckState, Health};
 

@@ -8,7 +8,7 @@
 
 use std::cmp::{Ordering, Reverse};
 
-use crate::types::Priority;
+use vipd_formats::types::Priority;
 
 /// The rank of a host for one group. A greater rank is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::config;
-use crate::types::Instant;
+use vipd_formats::config;
+use vipd_formats::types::Instant;
 
 use super::check::CheckResult;
 use super::progress::Sign;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::config::{Effect, Probe};
-use crate::types::Instant;
+use vipd_formats::config::{Effect, Probe};
+use vipd_formats::types::Instant;
 
 use super::check::{CheckState, Health};
 use super::progress::Sign;

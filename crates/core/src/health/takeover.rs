@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 use super::rank::Rank;
 
@@ -95,7 +95,7 @@ impl Takeover {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Priority;
+    use vipd_formats::types::Priority;
 
     const DELAY: Duration = Duration::from_secs(5);
 

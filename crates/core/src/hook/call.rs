@@ -1,8 +1,8 @@
 //! The arguments, variables and JSON with which a hook is called.
 
 use serde_json::{Map, Value, json};
+use vipd_formats::config::{Hook, HookKind, Style};
 
-use crate::config::{Hook, HookKind, Style};
 use crate::model::status::{Name, Severity};
 
 use super::{EventKind, Fencing, HookEvent, State};

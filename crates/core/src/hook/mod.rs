@@ -15,11 +15,12 @@ pub mod call;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use crate::config::{Config, Hook, On};
+use vipd_formats::config::{Config, Hook, On};
+use vipd_formats::types::{Instant, Priority};
+
 use crate::model::message::{self, Name};
 use crate::model::reason::Reason;
 use crate::model::status::{Note, Role, Severity};
-use crate::types::{Instant, Priority};
 
 /// The state of a group on this node, for hooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
+use vipd_formats::config::Style;
+
 use super::call::{CallContext, call};
 use super::*;
-use crate::config::Style;
 
 const FILE: &str = r#"
 [cluster]
@@ -18,7 +19,7 @@ addresses = ["192.168.34.85/24"]
 "#;
 
 fn config(hooks: &str) -> Config {
-    crate::config::parse(&format!("{FILE}{hooks}")).unwrap_or_else(|e| panic!("{e:?}")).0
+    vipd_formats::config::parse(&format!("{FILE}{hooks}")).unwrap_or_else(|e| panic!("{e:?}")).0
 }
 
 fn states() -> HookStates {

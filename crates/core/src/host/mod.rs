@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::config::{self, Change, Config};
+use vipd_formats::config::{self, Change, Config};
+use vipd_formats::types::{FilePlace, GroupId, IfIndex, Incarnation, Instant, Priority, VoterIx};
+
 use crate::group::out::Out;
 use crate::group::pair::PairPeer;
 use crate::group::{GATE_INTERVALS, Group, Settings};
@@ -21,7 +23,6 @@ use crate::model::event::{Action, Link, ProxyOrder, Resume, Secrets};
 use crate::model::faults::NotReady;
 use crate::model::range::{GroupRange, within};
 use crate::model::status::Role;
-use crate::types::{FilePlace, GroupId, IfIndex, Incarnation, Instant, Priority, VoterIx};
 
 use interfaces::Interfaces;
 

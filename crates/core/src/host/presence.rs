@@ -11,6 +11,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vipd_formats::types::{Family, GroupId, Instant, VoterIx, is_link_local};
+use vipd_formats::wire::peer::Payload;
+
 use crate::group::Group;
 use crate::group::anomalies::Anomaly;
 use crate::lease::{self, Lease};
@@ -21,8 +24,6 @@ use crate::model::event::Action;
 use crate::model::message;
 use crate::model::range::EVERY_GROUP;
 use crate::model::status::PeerKind;
-use crate::types::{Family, GroupId, Instant, VoterIx, is_link_local};
-use crate::wire::peer::Payload;
 
 use super::Host;
 
@@ -194,14 +195,14 @@ pub(crate) fn ask_silent_voters(
 mod tests {
     use std::fmt::Write as _;
 
-    use crate::config;
     use crate::model::event::{Event, KernelAddress, Link, Resume, Secrets};
-    use crate::types::VoterIx;
-    use crate::wire::peer::{Head, Message};
+    use vipd_formats::config;
+    use vipd_formats::types::VoterIx;
+    use vipd_formats::wire::peer::{Head, Message};
 
     use super::*;
     use crate::Node;
-    use crate::types::{IfIndex, Mac};
+    use vipd_formats::types::{IfIndex, Mac};
 
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
     const THERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 2));

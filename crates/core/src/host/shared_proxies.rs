@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::Proxy;
+use vipd_formats::config::Proxy;
+use vipd_formats::types::{GroupId, Instant};
+
 use crate::group::proxy::ProxyUse;
 use crate::model::event::Action;
-use crate::types::{GroupId, Instant};
 
 use super::Host;
 

@@ -6,13 +6,14 @@
 
 use std::collections::BTreeMap;
 
+use vipd_formats::types::{FilePlace, Instant, ListId, VoterIx};
+use vipd_formats::wire::peer::{Denial, Entry, Payload};
+
 use crate::model::event::Action;
-use crate::types::{FilePlace, Instant, ListId, VoterIx};
 use crate::votes::holder::Holder;
 use crate::votes::list::AddressList;
 use crate::votes::stored::OpenGate;
 use crate::votes::voter::{VoteRequest, Voter};
-use crate::wire::peer::{Denial, Entry, Payload};
 
 use super::{GroupLease, Growth, Lease, LeaseKey, Setup};
 

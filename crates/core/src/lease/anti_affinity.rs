@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use vipd_formats::types::{FilePlace, Instant, VoterIx};
+
 use crate::health::rank::Rank;
-use crate::types::{FilePlace, Instant, VoterIx};
 
 use super::group_lease::LONGEST_RETRY;
 use super::peers::NotCompared;

@@ -8,9 +8,10 @@
 
 use std::time::Duration;
 
-use crate::types::{Digest, Instant, VoterIx, Voters};
+use vipd_formats::types::{Digest, Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::record::Record;
+
 use crate::votes::voter::Grant;
-use crate::wire::peer::record::Record;
 
 use super::Lease;
 

@@ -1,12 +1,13 @@
 //! This node as a candidate: it requests votes, counts them, and releases them. The order makes
 //! sure that no late vote opens a gate that was closed.
 
+use vipd_formats::types::{Instant, ListId, VoterIx};
+use vipd_formats::wire::peer::{Denial, Entry, Payload};
+
 use crate::health::handover::Pending;
 use crate::model::event::Action;
 use crate::model::reason::LossReason;
-use crate::types::{Instant, ListId, VoterIx};
 use crate::votes::voter::VoteRequest;
-use crate::wire::peer::{Denial, Entry, Payload};
 
 use super::peers::NotCompared;
 use super::{GroupLease, Lease, LeaseKey};
@@ -305,11 +306,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config;
     use crate::lease::{Candidate, Rank, Setup, Verdict};
-    use crate::types::{Digest, FilePlace, GateId, Incarnation, NameId, Priority};
     use crate::votes::list::AddressList;
     use crate::votes::record::StoredRecord;
+    use vipd_formats::config;
+    use vipd_formats::types::{Digest, FilePlace, GateId, Incarnation, NameId, Priority};
 
     const GROUP: LeaseKey = LeaseKey::Group(FilePlace(0));
 

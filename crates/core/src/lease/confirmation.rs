@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, NameId, VoterIx, Voters};
+use vipd_formats::wire::peer::record::Step;
+
 use crate::model::event::Action;
-use crate::types::{Instant, NameId, VoterIx, Voters};
-use crate::wire::peer::record::Step;
 
 use super::Lease;
 

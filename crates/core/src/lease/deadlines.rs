@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::types::Instant;
-use crate::wire::peer::{Entry, Message, Payload};
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::{Entry, Message, Payload};
 
 use super::{GroupLease, Lease, LeaseKey};
 

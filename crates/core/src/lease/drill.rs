@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::Instant;
+
 use crate::model::event::Action;
-use crate::types::Instant;
 
 use super::{Candidate, Lease, LeaseKey};
 

@@ -6,18 +6,19 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config;
+use vipd_formats::config;
+use vipd_formats::types::{GroupId, Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::{Denial, Report};
+
 use crate::health::handover::{Pending, Restraints, YieldReason};
 use crate::health::rank::Rank;
 use crate::health::takeover::{Takeover, TakeoverPolicy};
 use crate::model::event::Action;
 use crate::model::reason::LossReason;
-use crate::types::{GroupId, Instant, VoterIx, Voters};
 use crate::votes::holder::Holder;
 use crate::votes::list::AddressList;
 use crate::votes::record::Quorum;
 use crate::votes::voter::{self, Grant, RESERVATION, Voter};
-use crate::wire::peer::{Denial, Report};
 
 use super::handover::Handovers;
 use super::lapse::LastHolder;

@@ -8,8 +8,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, VoterIx, Voters};
+
 use crate::health::handover::{self, Backup, Decision, Eligibility, Holder, Restraints};
-use crate::types::{Instant, VoterIx, Voters};
 
 use super::{Lease, LeaseKey, Rank, YieldReason};
 
@@ -187,14 +188,14 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::config;
     use crate::health::takeover::TakeoverPolicy;
     use crate::lease::{Candidate, Setup, Verdict};
     use crate::model::event::Action;
-    use crate::types::{Digest, FilePlace, GateId, Incarnation, NameId, Priority};
     use crate::votes::list::AddressList;
     use crate::votes::record::StoredRecord;
-    use crate::wire::peer::{Entry, Head, Message, Payload, Report};
+    use vipd_formats::config;
+    use vipd_formats::types::{Digest, FilePlace, GateId, Incarnation, NameId, Priority};
+    use vipd_formats::wire::peer::{Entry, Head, Message, Payload, Report};
 
     const GROUP: LeaseKey = LeaseKey::Group(FilePlace(0));
     const PREFERRED: VoterIx = VoterIx(1);

@@ -18,9 +18,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use vipd_formats::types::{GateId, Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::{Denial, Entry, Payload, Unresolved};
+
 use crate::model::event::Action;
-use crate::types::{GateId, Instant, VoterIx, Voters};
-use crate::wire::peer::{Denial, Entry, Payload, Unresolved};
 
 use super::Lease;
 

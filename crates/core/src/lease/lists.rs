@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use vipd_formats::types::{FilePlace, Instant, ListId, VoterIx, Voters};
+use vipd_formats::wire::peer::{Addresses, Denial, Entry, Payload, Unresolved};
+
 use crate::model::event::Action;
-use crate::types::{FilePlace, Instant, ListId, VoterIx, Voters};
 use crate::votes::list::AddressList;
 use crate::votes::stored::StoredVote;
 use crate::votes::voter::{Grant, VoteRequest, Voter};
-use crate::wire::peer::{Addresses, Denial, Entry, Payload, Unresolved};
 
 use super::{Lease, LeaseKey};
 

@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::Config;
+use vipd_formats::config::Config;
+use vipd_formats::types::{Digest, FilePlace, Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::record::{Record, RecordMessage, Step};
+
 use crate::model::event::Action;
-use crate::types::{Digest, FilePlace, Instant, VoterIx, Voters};
 use crate::votes::record::{Agreement, Output, StoredRecord};
-use crate::wire::peer::record::{Record, RecordMessage, Step};
 
 use super::unresolved::Proofs;
 use super::{Lease, NotCompared, Peer, Setup};

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use vipd_formats::types::{Instant, ListId, VoterIx};
+use vipd_formats::wire::peer::{Denial, Entry, Message, Payload, Report};
+
 use crate::model::event::Action;
-use crate::types::{Instant, ListId, VoterIx};
 use crate::votes::voter::VoteRequest;
-use crate::wire::peer::{Denial, Entry, Message, Payload, Report};
 
 use super::{ChangedGroups, GroupLease, Lease, LeaseKey, YieldReason};
 

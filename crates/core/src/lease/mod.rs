@@ -60,20 +60,21 @@ mod voter_choice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config;
+use vipd_formats::config;
+use vipd_formats::types::{
+    Digest, FilePlace, GateId, Incarnation, Instant, ListId, NameId, Priority, VoterIx, Voters,
+};
+use vipd_formats::wire::peer::record::{LeaseTimes, Record};
+use vipd_formats::wire::peer::{Denial, Entry, Head, Payload};
+
 use crate::health::rank::Rank;
 use crate::model::event::Action;
 use crate::model::reason::LossReason;
-use crate::types::{
-    Digest, FilePlace, GateId, Incarnation, Instant, ListId, NameId, Priority, VoterIx, Voters,
-};
 use crate::votes::list::AddressList;
 use crate::votes::record::{Agreement, Quorum};
 use crate::votes::renewals::Renewals;
 use crate::votes::stored::StoredVote;
 use crate::votes::voter::{VoteRequest, Voter};
-use crate::wire::peer::record::{LeaseTimes, Record};
-use crate::wire::peer::{Denial, Entry, Head, Payload};
 
 use group_lease::{CANDIDATE_STEP, Growth};
 use lending::Lending;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::types::{Digest, Instant, ListId, VoterIx, Voters};
+use vipd_formats::types::{Digest, Instant, ListId, VoterIx, Voters};
+use vipd_formats::wire::peer::{Head, Report};
+
 use crate::votes::loss::Loss;
-use crate::wire::peer::{Head, Report};
 
 use super::LeaseKey;
 

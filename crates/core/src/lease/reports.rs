@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::config::Config;
+use vipd_formats::config::Config;
+use vipd_formats::types::{FilePlace, Instant, Priority, VoterIx};
+use vipd_formats::wire::peer::{Entry, Payload, Report};
+
 use crate::model::event::Action;
-use crate::types::{FilePlace, Instant, Priority, VoterIx};
-use crate::wire::peer::{Entry, Payload, Report};
 
 use super::peers::{MAX_CONFIG_HASHES, NotCompared};
 use super::{Lease, LeaseKey};

@@ -3,12 +3,13 @@
 //!
 //! That term is part of the record, so every voter keeps its vote for as long, whatever its version.
 
-use crate::config;
+use vipd_formats::config;
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::record::LeaseTimes;
+use vipd_formats::wire::peer::{Entry, Payload};
+
 use crate::model::event::Action;
-use crate::types::{Instant, VoterIx};
 use crate::votes::voter::Grant;
-use crate::wire::peer::record::LeaseTimes;
-use crate::wire::peer::{Entry, Payload};
 
 use super::{Lease, LeaseKey, Peer};
 

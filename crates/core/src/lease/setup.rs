@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config;
-use crate::types::{Digest, FilePlace, GateId, GroupId, Incarnation, NameId, Priority, VoterIx};
+use vipd_formats::config;
+use vipd_formats::types::{
+    Digest, FilePlace, GateId, GroupId, Incarnation, NameId, Priority, VoterIx,
+};
+use vipd_formats::wire::peer::record::{Record, VoterId};
+
 use crate::votes::list::AddressList;
 use crate::votes::record::StoredRecord;
-use crate::wire::peer::record::{Record, VoterId};
 
 /// What a lease is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -15,11 +15,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use vipd_formats::types::{FilePlace, GateId, Instant, ListId, NameId, VoterIx, Voters};
+use vipd_formats::wire::peer::record::Step;
+use vipd_formats::wire::peer::{Entry, Payload, Report, Unresolved};
+
 use crate::model::event::Action;
-use crate::types::{FilePlace, GateId, Instant, ListId, NameId, VoterIx, Voters};
 use crate::votes::record::Quorum;
-use crate::wire::peer::record::Step;
-use crate::wire::peer::{Entry, Payload, Report, Unresolved};
 
 use super::{Lease, LeaseKey};
 

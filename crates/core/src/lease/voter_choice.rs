@@ -7,8 +7,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::types::{Instant, VoterIx, Voters};
-use crate::wire::peer::record::{Record, VoterId};
+use vipd_formats::types::{Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::record::{Record, VoterId};
 
 use super::Lease;
 

@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{Announce, Config};
+use vipd_formats::config::{Announce, Config};
+use vipd_formats::types::{IfIndex, Instant, Mac, VoterIx};
+use vipd_formats::wire::client_probe::Packet;
+
 use crate::model::decisions::name_hash;
 use crate::model::event::Action;
-use crate::types::{IfIndex, Instant, Mac, VoterIx};
-use crate::wire::client_probe::Packet;
 
 /// A second, and a margin for packets that leave late.
 pub(crate) const WINDOW: Duration = Duration::from_millis(1050);

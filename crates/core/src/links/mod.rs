@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use crate::config::{self, Net, Transport};
+use vipd_formats::config::{self, Net, Transport};
+use vipd_formats::types::{Family, IfIndex, Instant, is_link_local};
+
 use crate::model::event::{Failure, KernelAddress, Link, PortSpec};
 use crate::model::faults::NotReady;
-use crate::types::{Family, IfIndex, Instant, is_link_local};
 
 /// The pause before sockets that could not be opened are tried again.
 const REOPEN_PAUSE: Duration = Duration::from_secs(1);

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::Config;
+use vipd_formats::config::Config;
+use vipd_formats::types::{Family, IfIndex, Instant, Mac, VoterIx, is_link_local};
+
 use crate::model::decisions::name_hash;
 use crate::model::event::Action;
 use crate::model::status::PeerKind;
-use crate::types::{Family, IfIndex, Instant, Mac, VoterIx, is_link_local};
 
 use super::arp::{self, ArpBudget, Request, Subject};
 

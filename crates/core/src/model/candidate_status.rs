@@ -1,11 +1,11 @@
 //! The state of each node as a candidate for a group, for the status.
 
 use serde::{Deserialize, Serialize};
+use vipd_formats::reported::Reported;
+use vipd_formats::types::{Instant, Priority};
+use vipd_formats::wire::peer::health::ProxyState;
 
 use super::renamed::Penalty;
-use super::reported::Reported;
-use crate::types::{Instant, Priority};
-use crate::wire::peer::health::ProxyState;
 
 /// How a node ranks as a candidate for a group, as seen by this node.
 #[allow(clippy::struct_excessive_bools, reason = "each is a key of the JSON")]

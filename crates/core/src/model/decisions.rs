@@ -16,9 +16,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::types::{Instant, VoterIx};
-use crate::wire::peer::decisions::{LONGEST_NAME, WireDecision};
-pub use crate::wire::peer::decisions::{LONGEST_REASON, Text, Topic};
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::decisions::{LONGEST_NAME, WireDecision};
+pub use vipd_formats::wire::peer::decisions::{LONGEST_REASON, Text, Topic};
 
 /// The highest number of known decisions, including ended ones.
 pub const MAX_DECISIONS: usize = 256;

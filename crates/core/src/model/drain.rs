@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{GroupId, IfIndex, Instant, Mac};
-use crate::wire::peer::connections::Connection;
-pub use crate::wire::peer::drain::{DrainOrder, DrainPhase};
+use vipd_formats::types::{GroupId, IfIndex, Instant, Mac};
+use vipd_formats::wire::peer::connections::Connection;
+pub use vipd_formats::wire::peer::drain::{DrainOrder, DrainPhase};
 
-use super::reported::Reported;
+use vipd_formats::reported::Reported;
 
 /// For how long a host listens for test frames when the core asks for that.
 pub const LISTEN_TIME: Duration = Duration::from_secs(3);

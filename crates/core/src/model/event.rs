@@ -5,21 +5,22 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{self, Config};
-use crate::health::check::CheckResult;
-use crate::types::{
+use vipd_formats::config::{self, Config};
+use vipd_formats::types::{
     AddressIx, DeviceIx, Family, GateId, GroupId, IfIndex, Incarnation, Instant, Mac, NameId,
     Priority, VoterIx, Voters,
 };
+use vipd_formats::wire::client_probe::{Answer, Packet};
+use vipd_formats::wire::peer::power::PowerGoal;
+use vipd_formats::wire::peer::record::RecordMessage;
+use vipd_formats::wire::peer::{Entry, Message};
+use vipd_formats::wire::test_frame::TestFrame;
+use vipd_formats::wire::vrrp::Meta;
+
+use crate::health::check::CheckResult;
 use crate::votes::list::AddressList;
 use crate::votes::record::StoredRecord;
 use crate::votes::stored::{OpenGate, StoredVote};
-use crate::wire::client_probe::{Answer, Packet};
-use crate::wire::peer::power::PowerGoal;
-use crate::wire::peer::record::RecordMessage;
-use crate::wire::peer::{Entry, Message};
-use crate::wire::test_frame::TestFrame;
-use crate::wire::vrrp::Meta;
 
 use super::decisions::{Decision, Order};
 use super::drain::{CountRequest, DrainEvent, DrainGate};

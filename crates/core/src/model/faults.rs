@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use crate::types::Family;
-use crate::wire::vrrp::ParseError;
+use vipd_formats::types::Family;
+use vipd_formats::wire::vrrp::ParseError;
 
 use super::event::{Failure, ProxyNotice};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::types::{DeviceIx, GateId, Instant, named};
+use vipd_formats::types::{DeviceIx, GateId, Instant, named};
 
 /// Why a node is fenced.
 #[derive(

@@ -17,7 +17,6 @@ pub(crate) mod range;
 pub mod reach;
 pub(crate) mod reason;
 pub(crate) mod renamed;
-pub(crate) mod reported;
 pub mod routing;
 pub mod status;
 pub(crate) mod words;

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-
-use crate::types::Instant;
-use crate::wire::peer::moved::Cause;
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::moved::Cause;
 
 use super::words::format_duration;
 

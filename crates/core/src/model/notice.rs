@@ -1,8 +1,7 @@
 //! Facts that only one host can see, and that the others need in order to tell people.
 
 use serde::{Deserialize, Serialize};
-
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 use super::decisions::name_hash;
 

@@ -2,7 +2,7 @@
 
 use std::ops::{Bound, RangeInclusive};
 
-use crate::types::GroupId;
+use vipd_formats::types::GroupId;
 
 /// The smallest range with all these groups.
 pub(crate) fn range_of<'a>(ids: impl Iterator<Item = &'a GroupId>) -> GroupRange {

@@ -3,10 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
-
-use crate::config::BgpPeer;
-use crate::types::{Family, Instant};
-use crate::wire::bgp::{Message, Notification};
+use vipd_formats::config::BgpPeer;
+use vipd_formats::types::{Family, Instant};
+use vipd_formats::wire::bgp::{Message, Notification};
 
 /// One run of a group's agent.
 #[derive(Clone, Debug, PartialEq, Eq)]

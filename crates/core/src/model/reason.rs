@@ -4,8 +4,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::types::Priority;
-use crate::wire::peer::moved::Cause;
+use vipd_formats::types::Priority;
+use vipd_formats::wire::peer::moved::Cause;
 
 use super::faults::NotReady;
 use super::words::format_duration;

@@ -5,9 +5,8 @@ use std::fmt;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-
-use crate::config::{self, Net, RouteKind};
-use crate::types::{Family, IfIndex};
+use vipd_formats::config::{self, Net, RouteKind};
+use vipd_formats::types::{Family, IfIndex};
 
 use super::event::Failure;
 

@@ -7,9 +7,8 @@
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-
-use crate::config::{EffectKind, Safety};
-use crate::types::{Family, Instant, Priority, Version, VoterIx, VrId};
+use vipd_formats::config::{EffectKind, Safety};
+use vipd_formats::types::{Family, Instant, Priority, Version, VoterIx, VrId};
 
 use super::decisions::Topic;
 use super::drain::{DrainPhase, DrainStatus};
@@ -23,9 +22,9 @@ pub use super::candidate_status::{CandidateStatus, DaemonState, NodeCheck, PairS
 
 pub use super::fencing::FenceState;
 pub use super::message::Name;
-pub use super::reported::Reported;
-pub use crate::wire::peer::health::ProxyState;
-pub use crate::wire::peer::moved::Cause;
+pub use vipd_formats::reported::Reported;
+pub use vipd_formats::wire::peer::health::ProxyState;
+pub use vipd_formats::wire::peer::moved::Cause;
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,7 +90,7 @@ pub struct Status {
 
 #[allow(clippy::unnecessary_wraps, reason = "the default of an optional field")]
 fn silent_version() -> Option<String> {
-    Some(crate::wire::peer::build::SILENT_VERSION.to_owned())
+    Some(vipd_formats::wire::peer::build::SILENT_VERSION.to_owned())
 }
 
 /// The build of vipd on another host.
@@ -903,5 +902,29 @@ impl GroupStatus {
     /// Its drain, while a host is finishing its connections.
     pub fn draining(&self) -> Option<&DrainStatus> {
         self.drain.as_ref().filter(|drain| drain.phase == DrainPhase::Draining)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vipd_formats::config::{EffectKind, Safety};
+    use vipd_formats::types::Named;
+    use vipd_formats::wire::peer::health::ProxyState;
+
+    fn assert_words<T: Named>(released: &str) {
+        for word in released.split(' ').chain(["new"]) {
+            let read: Reported<T> = serde_json::from_value(word.into()).unwrap();
+            assert_eq!(read.known().is_none(), word == "new", "{word}");
+            assert_eq!(serde_json::to_value(read).unwrap(), word);
+        }
+    }
+
+    #[test]
+    fn released_words_are_known_and_others_are_kept() {
+        assert_words::<EffectKind>("disqualify score warn require");
+        assert_words::<Safety>("vrrp lease lease+fence");
+        assert_words::<FenceState>("idle waiting asking fencing off failed limited");
+        assert_words::<ProxyState>("running starting stopping stopped failed stuck unknown");
     }
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::config::{Proxy, ProxyKind, Run};
-use crate::types::Named as _;
-use crate::wire::peer::health::ProxyState;
+use vipd_formats::config::{Proxy, ProxyKind, Run};
+use vipd_formats::types::Named as _;
+use vipd_formats::wire::peer::health::ProxyState;
 
 /// How often a proxy has failed, and the last reason.
 pub(crate) fn describe_failures(proxy: &Proxy, times: u32, last: Option<&str>) -> String {

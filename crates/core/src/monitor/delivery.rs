@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use vipd_formats::types::{Instant, Named as _, named};
 
 use crate::model::message::Monitoring;
 use crate::model::notice::Notice;
 use crate::model::status::{Condition, Note, Severity, Status};
-use crate::types::{Instant, Named as _, named};
 
 use super::incident::FLAP_WINDOW;
 use super::words;

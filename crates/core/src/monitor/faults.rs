@@ -1,10 +1,11 @@
 //! Faults that only one host can see, and that every host shows.
 
-use crate::config::Config;
+use vipd_formats::config::Config;
+use vipd_formats::types::{Family, Instant};
+
 use crate::model::message::Monitoring;
 use crate::model::notice::{Notice, PeerNotices};
 use crate::model::status::{Condition, Name, Role, Status};
-use crate::types::{Family, Instant};
 
 const SHARED: [Name; 3] = [Name::DiskFailing, Name::NoDefaultRoute, Name::AlertUndelivered];
 

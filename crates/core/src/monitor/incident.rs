@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use vipd_formats::types::Instant;
 
 use crate::model::decisions::name_hash;
 use crate::model::moves::Move;
 use crate::model::status::{Name, Role};
 use crate::rollout::witness::heard_nodes;
-use crate::types::Instant;
 use crate::verdict::State;
 
 use super::concerns::{self, Concern, MINOR, Urgency};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use vipd_formats::types::Instant;
 
 use crate::model::status::Name;
-use crate::types::Instant;
 use crate::verdict::State;
 
 use super::Look;

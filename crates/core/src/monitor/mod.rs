@@ -25,11 +25,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use vipd_formats::config::{Config, Hook};
+use vipd_formats::types::{Family, Instant};
 
-use crate::config::{Config, Hook};
 use crate::model::notice::Notice;
 use crate::model::status::{GroupStatus, Name, Note, Status};
-use crate::types::{Family, Instant};
 use crate::verdict::{Group, Problem, Summary};
 
 use delivery::Queue;

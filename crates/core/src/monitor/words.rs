@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::Instant;
+
 use crate::model::duration::format_duration;
 use crate::model::status::{Name, Note, Severity};
-use crate::types::Instant;
 use crate::verdict::State;
 
 use super::Look;

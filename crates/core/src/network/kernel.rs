@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::types::{AddressIx, Family, GroupId, IfIndex, Instant, VrId};
+
 use crate::group::Group;
 use crate::group::addresses::Op;
 use crate::host::Host;
@@ -16,7 +18,6 @@ use crate::model::faults::NotReady;
 use crate::model::message;
 use crate::model::range::{EVERY_GROUP, GroupRange};
 use crate::model::status::Condition;
-use crate::types::{AddressIx, Family, GroupId, IfIndex, Instant, VrId};
 
 use super::lifetimes::Lifetimes;
 use super::missing::MissingAddresses;

@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{Lease, Net};
+use vipd_formats::config::{Lease, Net};
+use vipd_formats::types::{GroupId, Instant};
+
 use crate::group::{GATE_INTERVALS, Group};
 use crate::host::Host;
 use crate::model::event::{Action, AddressSpec, Task};
-use crate::types::{GroupId, Instant};
 
 /// Why an address gets a lifetime.
 #[derive(Clone, Copy, Debug)]

@@ -6,10 +6,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::types::{Family, Instant, is_link_local};
+
 use crate::group::Group;
 use crate::host::Host;
 use crate::model::event::KernelAddress;
-use crate::types::{Family, Instant, is_link_local};
 
 /// The addresses, each with the time at which it counts as gone.
 #[derive(Debug, Default)]

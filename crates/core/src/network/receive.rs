@@ -2,14 +2,15 @@
 
 use std::net::IpAddr;
 
+use vipd_formats::types::{Family, GroupId, IfIndex, Instant, Mac};
+use vipd_formats::wire::vrrp::{self, Meta};
+
 use crate::group::anomalies::{DropLog, DropSummary};
 use crate::host::{Host, presence};
 use crate::links::peer::Change;
 use crate::model::event::Action;
 use crate::model::message;
 use crate::model::range::{EVERY_GROUP, GroupRange};
-use crate::types::{Family, GroupId, IfIndex, Instant, Mac};
-use crate::wire::vrrp::{self, Meta};
 
 use super::kernel::Kernel;
 

@@ -3,8 +3,12 @@
 
 use std::cmp::Reverse;
 
+use vipd_formats::config::Safety;
+use vipd_formats::types::{Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::health::ProxyState;
+use vipd_formats::wire::peer::pair::{PairRole, PairState};
+
 use crate::cluster::peer_health::{self, UNSETTLED};
-use crate::config::Safety;
 use crate::group::pair::PairPeer;
 use crate::group::{Group, why};
 use crate::health::rank::Rank;
@@ -13,10 +17,7 @@ use crate::lease::Lease;
 use crate::model::fencing::Phase;
 use crate::model::status::{CandidateStatus, NodeCheck};
 use crate::model::words::{describe_failures, format_duration, missing_proxy};
-use crate::types::{Instant, VoterIx, Voters};
 use crate::voting::{affinity, loan};
-use crate::wire::peer::health::ProxyState;
-use crate::wire::peer::pair::{PairRole, PairState};
 
 use super::snapshot::View;
 

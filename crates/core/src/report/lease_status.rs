@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use crate::config::Config;
+use vipd_formats::config::Config;
+use vipd_formats::types::{FilePlace, Instant, Priority, VoterIx, Voters};
+
 use crate::group::Group;
 use crate::lease::{Lease, Peer};
 use crate::links::arp;
@@ -12,7 +14,6 @@ use crate::model::message::{self, Name, NoMajority, Silent, Unheard, Voter};
 use crate::model::status::{
     Condition, LeaseStatus, Majority, RenewalStatus, VoteStatus, VoterStatus, VotingStatus,
 };
-use crate::types::{FilePlace, Instant, Priority, VoterIx, Voters};
 use crate::votes::renewals::Delays;
 use crate::voting::refused::{self, RefusedVoters};
 
@@ -494,11 +495,11 @@ fn micros(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Member, parse};
     use crate::lease::Setup;
     use crate::model::event::Action;
-    use crate::types::Incarnation;
-    use crate::wire::peer::Message;
+    use vipd_formats::config::{Member, parse};
+    use vipd_formats::types::Incarnation;
+    use vipd_formats::wire::peer::Message;
 
     const FILE: &str = "
         [cluster]\nname = \"lb\"\nsecret = \"/s\"

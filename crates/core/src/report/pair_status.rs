@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::{Family, Instant, VoterIx};
+use vipd_formats::wire::peer::pair::Adverts;
+
 use crate::group::Group;
 use crate::group::pair::{PairPeer, SILENCE};
 use crate::model::message::Pair;
 use crate::model::status::{Condition, DaemonState, PairStatus};
-use crate::types::{Family, Instant, VoterIx};
-use crate::wire::peer::pair::Adverts;
 
 use super::snapshot::View;
 

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use vipd_formats::config::{Effect, EffectKind, ProxyKind, Run};
+use vipd_formats::types::{IfIndex, Instant};
+
 use crate::cluster::client_probe::ClientProbe;
 use crate::cluster::holders::Holders;
 use crate::cluster::operator::{Operator, UNHEARD_GRACE};
 use crate::cluster::pairs::Pairs;
 use crate::cluster::peer_health::PeerHealth;
-use crate::config::{Effect, EffectKind, ProxyKind, Run};
 use crate::fencing::Fencing;
 use crate::fencing::self_fence::SelfFence;
 use crate::group::addresses::{Op, Slot};
@@ -28,7 +30,6 @@ use crate::model::status::{
 use crate::network::kernel;
 use crate::network::receive::Receiver;
 use crate::network::routing::Routing;
-use crate::types::{IfIndex, Instant};
 use crate::voting::gate_state::GateState;
 use crate::voting::lifecycle::Lifecycle;
 use crate::voting::loan::Loan;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use crate::config::Safety;
+use vipd_formats::config::Safety;
+use vipd_formats::types::{FilePlace, Instant, VoterIx, Voters};
+
 use crate::fencing;
 use crate::group::Group;
 use crate::lease::Lease;
 use crate::model::message::Unserved;
 use crate::model::status::Condition;
-use crate::types::{FilePlace, Instant, VoterIx, Voters};
 
 use super::snapshot::View;
 

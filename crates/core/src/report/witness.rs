@@ -1,12 +1,13 @@
 //! A witness is a node without groups. It runs the lease and no other component: it does not
 //! fence, keeps no decisions of operators, and knows no interfaces.
 
-use crate::config;
+use vipd_formats::config;
+use vipd_formats::types::{FilePlace, Instant, Priority, VoterIx};
+
 use crate::host::Host;
 use crate::model::status::{
     AddressStatus, CandidateStatus, GroupStatus, LeaseStatus, Role, Status, VoteStatus,
 };
-use crate::types::{FilePlace, Instant, Priority, VoterIx};
 
 use super::lease_status::LeaseView;
 

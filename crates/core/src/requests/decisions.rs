@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use vipd_formats::types::Priority;
 
 use crate::model::decisions::{About, LONGEST_REASON, Order, Text, Topic};
 use crate::model::status::{GroupStatus, PeerKind, Role, Status};
-use crate::types::Priority;
 
 use super::drain::Departure;
 

@@ -1,8 +1,9 @@
 //! Which decisions are possible.
 
+use vipd_formats::types::Priority;
+
 use super::*;
 use crate::model::status::{DecisionStatus, LeaseStatus, PeerStatus, VoteStatus};
-use crate::types::Priority;
 
 fn status() -> Status {
     let peer = |name, reachable| PeerStatus {

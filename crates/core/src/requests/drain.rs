@@ -1,10 +1,11 @@
 //! Decides from the status which drains a command must prepare before anything moves.
 
-use crate::config::{Config, Group};
+use vipd_formats::config::{Config, Group};
+use vipd_formats::types::{Priority, VoterIx, Voters};
+use vipd_formats::wire::peer::drain::{DrainOrder, Obstacle};
+
 use crate::model::message::{drain_obstacle, drain_refusal};
 use crate::model::status::{GroupStatus, Status};
-use crate::types::{Priority, VoterIx, Voters};
-use crate::wire::peer::drain::{DrainOrder, Obstacle};
 
 use super::moving::{check_contact, check_move, priority};
 

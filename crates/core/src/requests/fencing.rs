@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use vipd_formats::types::VoterIx;
 
 use crate::model::duration::format_duration;
 use crate::model::status::{FenceState, Status, VoterStatus};
-use crate::types::VoterIx;
 
 /// An operator's order about a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +84,7 @@ fn sign_of_life(status: &Status, voter: &VoterStatus) -> Option<String> {
 mod tests {
     use super::*;
     use crate::model::status::{DeviceStatus, FencingStatus, VotingStatus};
-    use crate::types::Instant;
+    use vipd_formats::types::Instant;
 
     /// hap2 and hap5 are heard, hap6 has another key.
     fn status() -> Status {

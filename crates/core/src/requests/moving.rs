@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use vipd_formats::config::Safety;
 
-use crate::config::Safety;
 use crate::model::status::{DaemonState, GroupStatus, Name, Status};
 
 const USE_STANDBY: &str =

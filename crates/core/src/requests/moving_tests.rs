@@ -1,8 +1,9 @@
 //! Which groups can move to which node.
 
+use vipd_formats::types::Priority;
+
 use super::*;
 use crate::model::status::{GroupStatus, LeaseStatus, Role, VoteStatus, VoterStatus, VotingStatus};
-use crate::types::Priority;
 
 fn status(preempt: bool, priorities: [Option<u8>; 3]) -> Status {
     let group = GroupStatus {

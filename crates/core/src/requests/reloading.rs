@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use crate::config::Config;
+use vipd_formats::config::Config;
+
 use crate::model::status::{GroupStatus, Majority, Status, VoterStatus, VotingStatus};
 
 /// Refuses a new file that gives up a vote that is needed, or a lease that a silent node may hold,

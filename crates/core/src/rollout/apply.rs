@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use vipd_formats::config::{self, Config};
 
-use crate::config::{self, Config};
 use crate::model::status::Status;
 use crate::requests::errors::ReloadError;
 

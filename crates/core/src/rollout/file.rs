@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-
-use crate::config::{self, Config};
+use vipd_formats::config::{self, Config};
 
 /// How many earlier files a host recognises. A host that missed more of them keeps its file, and
 /// reports that.

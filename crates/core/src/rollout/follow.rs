@@ -5,8 +5,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all, select};
+use vipd_formats::config::{self, Config};
 
-use crate::config::{self, Config};
 use crate::model::message::{self, Name, Words};
 use crate::model::status::{Note, Status};
 

@@ -8,13 +8,13 @@ use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use vipd_formats::config::Config;
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::Keyring;
 
-use crate::config::Config;
 use crate::model::message::{Name, Words};
 use crate::model::status::{Note, Status};
 use crate::requests::errors::Unavailable;
-use crate::types::Instant;
-use crate::wire::peer::Keyring;
 
 use super::file::{Applied, Contact, Version};
 

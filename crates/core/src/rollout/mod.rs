@@ -25,8 +25,7 @@ mod tests;
 pub mod witness;
 
 use futures_util::lock::Mutex;
-
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 use file::Applied;
 

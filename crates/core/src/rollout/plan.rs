@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::{self, Attach, Config, Safety};
+use vipd_formats::config::{self, Attach, Config, Safety};
+use vipd_formats::types::Priority;
+
 use crate::model::status::{CandidateStatus, DaemonState, GroupStatus, Status, VotingStatus};
 use crate::requests::reloading::{check_leaving_borrowers, check_leaving_voters};
-use crate::types::Priority;
 
 use super::file::{Answer, Applied, Verdict, judge, unmoved_nodes};
 use super::report::{ApplyReport, FileOfHost, FileState, differences};

@@ -1,8 +1,8 @@
 //! What `vipctl config` and `vipctl apply` say about the file of each host.
 
 use serde::{Deserialize, Serialize};
+use vipd_formats::config::{self, Config};
 
-use crate::config::{self, Config};
 use crate::model::status::VotingStatus;
 
 use super::file::{Answer, hash};

@@ -1,8 +1,8 @@
 //! Answers the other hosts, and takes an applied file.
 
 use serde::Serialize;
+use vipd_formats::config;
 
-use crate::config;
 use crate::model::message::{self, Name};
 use crate::model::status::Note;
 

@@ -1,11 +1,11 @@
 //! Which file a host takes, and what the plan of a change says.
 
 use jiff::Timestamp;
+use vipd_formats::config;
 
 use super::file::*;
 use super::plan::*;
 use super::report::*;
-use crate::config;
 use crate::model::status::{CandidateStatus, GroupStatus, VotingStatus};
 use crate::model::status::{LeaseStatus, Majority, PairStatus, Status, VoterStatus};
 

@@ -5,8 +5,8 @@
 //! witness fetches the applied one again.
 
 use jiff::Timestamp;
+use vipd_formats::config::{self, Config};
 
-use crate::config::{self, Config};
 use crate::model::status::{Status, VoterStatus};
 
 use super::file::Applied;

@@ -1,11 +1,12 @@
 //! Decides whether a group is served, and how many hosts it can lose.
 
-use crate::config::EffectKind;
+use vipd_formats::config::EffectKind;
+use vipd_formats::types::Priority;
+
 use crate::model::moves::Move;
 use crate::model::status::{
     AddressState, Cause, Condition, GroupStatus, Name, Role, Severity, Status,
 };
-use crate::types::Priority;
 
 use super::hosts::{is_overdue, refuses_clients};
 use super::{Group, Now, State};

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use crate::config::EffectKind;
+use vipd_formats::config::EffectKind;
+use vipd_formats::types::Priority;
+
 use crate::model::decisions::Topic;
 use crate::model::status::{
     CandidateStatus, Condition, DaemonState, DecisionStatus, FenceState, GroupStatus, Name,
     NodeCheck, ProxyState, Reported, Severity, Status, VoterStatus,
 };
-use crate::types::Priority;
 
 use super::groups::second_holder;
 use super::{Host, HostState, Now};

@@ -2,10 +2,10 @@
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
+use vipd_formats::types::Instant;
 
 use crate::model::drain::DrainStatus;
 use crate::model::status::{ProxyState, Reported, Severity, Status};
-use crate::types::Instant;
 
 /// The version of the JSON that `vipctl` prints. It rises when a key is removed or changes its
 /// meaning.

@@ -1,11 +1,12 @@
 //! What a status amounts to for an operator.
 
+use vipd_formats::types::{Instant, Priority};
+
 use super::*;
 use crate::model::status::{
     BuildStatus, CandidateStatus, CheckStatus, LeaseStatus, NodeCheck, Role, Severity, VoterStatus,
     VotingStatus,
 };
-use crate::types::{Instant, Priority};
 
 /// A condition about the host `about`, unless that is empty.
 pub(super) fn condition(name: &str, severity: Severity, about: &str) -> Condition {

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::types::{Instant, VoterIx, Voters};
+use vipd_formats::types::{Instant, VoterIx, Voters};
 
 use super::record::Quorum;
 

@@ -5,9 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
-
-use crate::config::{Group, Safety, VirtualMac};
-use crate::types::ListId;
+use vipd_formats::config::{Group, Safety, VirtualMac};
+use vipd_formats::types::ListId;
 
 /// The addresses that one vote is for.
 #[derive(

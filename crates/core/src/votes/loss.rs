@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 /// The loss is judged after so many renewals.
 const SAMPLE: u32 = 200;

@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::config;
-use crate::types::Instant;
+use vipd_formats::config;
+use vipd_formats::types::Instant;
 
 /// How many hours count as recent. Jobs that make a host pause mostly run once a day.
 const RECENT_HOURS: u64 = 24;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::types::{GateId, Instant, VoterIx, Voters};
+use vipd_formats::types::{GateId, Instant, VoterIx, Voters};
 
 use super::list::AddressList;
 use super::voter::{Grant, Voter};

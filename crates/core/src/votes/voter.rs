@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::types::{GateId, Instant, VoterIx, Voters};
-use crate::wire::peer::{Denial, Unresolved};
+use vipd_formats::types::{GateId, Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::{Denial, Unresolved};
 
 /// How long a released vote is reserved for the successor that the holder named.
 pub const RESERVATION: Duration = Duration::from_millis(50);

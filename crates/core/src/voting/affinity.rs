@@ -11,12 +11,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use vipd_formats::types::{FilePlace, Instant};
+
 use crate::group::{Availability, Group, Partners, why};
 use crate::health::rank::Rank;
 use crate::host::Host;
 use crate::model::event::Action;
 use crate::model::range::{EVERY_GROUP, GroupRange, range_of};
-use crate::types::{FilePlace, Instant};
 
 /// Groups that belong on the same host (`sync`), or on different hosts.
 #[derive(Debug)]

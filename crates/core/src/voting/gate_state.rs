@@ -1,11 +1,12 @@
 //! Whether the kernel's gate works. Without it, this host holds no group by lease.
 
+use vipd_formats::types::{GateId, Instant};
+
 use crate::host::Host;
 use crate::model::event::Action;
 use crate::model::message;
 use crate::model::reason::Reason;
 use crate::model::status::Condition;
-use crate::types::{GateId, Instant};
 
 #[derive(Debug)]
 pub(crate) struct GateState {

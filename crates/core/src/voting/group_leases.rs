@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::config::Config;
+use vipd_formats::config::Config;
+use vipd_formats::types::{FilePlace, Instant, VoterIx, Voters};
+
 use crate::group::{Group, why};
 use crate::health::rank::Rank;
 use crate::host::Host;
@@ -11,7 +13,6 @@ use crate::model::event::{Action, Resume};
 use crate::model::message;
 use crate::model::range::{EVERY_GROUP, GroupRange, range_of};
 use crate::model::reason::{LossReason, Reason};
-use crate::types::{FilePlace, Instant, VoterIx, Voters};
 use crate::votes::list::AddressList;
 use crate::votes::record::StoredRecord;
 

@@ -4,7 +4,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::ProxyKind;
+use vipd_formats::config::ProxyKind;
+use vipd_formats::types::Instant;
+
 use crate::group::Group;
 use crate::group::anomalies::ANOMALY_LIFETIME;
 use crate::host::Host;
@@ -12,7 +14,6 @@ use crate::model::event::Action;
 use crate::model::message;
 use crate::model::reason::Reason;
 use crate::model::status::Condition;
-use crate::types::Instant;
 
 use super::gate_state::GateState;
 

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::{Entry, Message, Payload};
+
 use crate::host::Host;
 use crate::lease::{Borrower, Lease};
 use crate::model::event::Action;
 use crate::model::message;
 use crate::model::status::Condition;
-use crate::types::{Instant, VoterIx, Voters};
-use crate::wire::peer::{Entry, Message, Payload};
 
 /// How long a stop waits for this at most. Other nodes may still have the vote, and a disk may be
 /// slow.

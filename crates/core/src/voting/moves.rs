@@ -1,14 +1,15 @@
 //! Moves and drills that an operator orders. The node that takes over measures how long the address
 //! does not answer.
 
+use vipd_formats::types::{Family, FilePlace, GroupId, Instant, ListId, Mac, VoterIx};
+use vipd_formats::wire::client_probe::Packet;
+use vipd_formats::wire::peer::pair::PairContent;
+use vipd_formats::wire::peer::{Entry, Message, Payload};
+
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::model::event::Action;
 use crate::model::message;
-use crate::types::{Family, FilePlace, GroupId, Instant, ListId, Mac, VoterIx};
-use crate::wire::client_probe::Packet;
-use crate::wire::peer::pair::PairContent;
-use crate::wire::peer::{Entry, Message, Payload};
 
 fn place_of(host: &Host, name: &str) -> Option<(FilePlace, ListId)> {
     let place = host.config().groups.iter().position(|group| group.name == name)?;

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::Config;
+use vipd_formats::config::Config;
+use vipd_formats::types::{Instant, VoterIx};
+
 use crate::model::faults::Mismatch;
 use crate::model::message::Voter;
 use crate::model::status::Condition;
-use crate::types::{Instant, VoterIx};
 
 /// How long a refused message counts. A host that gets no answer sends one every second.
 const LIFETIME: Duration = Duration::from_secs(3);

@@ -13,15 +13,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::config::{Config, Safety};
+use vipd_formats::config::{Config, Safety};
+use vipd_formats::types::{FilePlace, Instant, VoterIx};
+use vipd_formats::wire::peer::Head;
+
 use crate::host::Host;
 use crate::lease::Verdict;
 use crate::model::event::{Action, Secrets};
 use crate::model::leased::Leased;
 use crate::model::message;
 use crate::model::status::Condition;
-use crate::types::{FilePlace, Instant, VoterIx};
-use crate::wire::peer::Head;
 
 use super::gate_state::GateState;
 

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use vipd_formats::config::Net;
+use vipd_formats::types::{Family, is_link_local};
+
 use crate::notes::{Notes, Place};
 use crate::plan::Table;
-use vipd_core::config::Net;
-use vipd_core::types::{Family, is_link_local};
 
 use super::syntax::{Statement, number};
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use vipd_formats::types::is_link_local;
+
 use crate::notes::Notes;
 use crate::plan::time;
-use vipd_core::types::is_link_local;
 
 use super::addresses::Address;
 use super::complete::OWNER;

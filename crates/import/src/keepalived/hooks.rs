@@ -15,7 +15,7 @@ use super::scripts::{Scripts, Use};
 use super::syntax::command_words;
 
 /// The script of the package that hands an event to `sendmail`.
-const MAIL: &str = vipd_core::config::Hook::MAIL;
+const MAIL: &str = vipd_formats::config::Hook::MAIL;
 /// The script of the package that writes a state to a FIFO.
 const FIFO: &str = "/usr/lib/vipd/fifo";
 /// keepalived has no limit. A script may have to promote a database.

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use vipd_formats::wire::text::{BYTE_ORDER_MARK, LookAlike};
+
 use crate::notes::{Notes, Place};
 use crate::{LONGEST, Machine, Source, text};
-use vipd_core::wire::text::{BYTE_ORDER_MARK, LookAlike};
 
 /// Where and why a file cannot be understood.
 pub(super) type Refusal = (Place, String);

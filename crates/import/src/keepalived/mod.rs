@@ -144,7 +144,7 @@ fn find_addresses(hosts: &mut [Host], request: &Request) -> Result<(), ImportErr
         first.into_iter().flat_map(|instance| instance.peers.iter().copied()).collect()
     };
     let find = |host: &Host, is_v4: bool| {
-        let fits = |ip: &IpAddr| ip.is_ipv4() == is_v4 && !vipd_core::types::is_link_local(*ip);
+        let fits = |ip: &IpAddr| ip.is_ipv4() == is_v4 && !vipd_formats::types::is_link_local(*ip);
         let named = given(host).into_iter().chain(host.instances.iter().filter_map(|i| i.source));
         named.into_iter().find(fits).or_else(|| {
             // The peer of the others that is not one of its own.

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use vipd_formats::config::Net;
+use vipd_formats::types::is_link_local;
+
 use crate::notes::Notes;
 use crate::plan::Table;
-use vipd_core::config::Net;
-use vipd_core::types::is_link_local;
 
 use super::host::Host;
 use super::instance::Instance;

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use vipd_formats::config::Net;
+use vipd_formats::types::Family;
+
 use crate::Machine;
 use crate::plan::Table;
-use vipd_core::config::Net;
-use vipd_core::types::Family;
 
 use super::host::Context;
 use super::syntax::Statement;

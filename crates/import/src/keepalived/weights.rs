@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use vipd_core::health::rank::Rank;
 use vipd_core::health::takeover::TakeoverPolicy;
-use vipd_core::types::Priority;
+use vipd_formats::types::Priority;
 
 use crate::notes::Notes;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use roxmltree::Node;
+use vipd_formats::config::is_secret;
 
 use crate::notes::Notes;
 use crate::plan::{Content, Names, Plan, Table, time};
 use crate::text;
-use vipd_core::config::is_secret;
 
 use super::resources::{Kind, Primitive, Resources};
 use super::xml::{Cib, Values, children, is_true, milliseconds};

@@ -15,10 +15,8 @@ mod xml;
 use std::collections::BTreeMap;
 
 use roxmltree::{Document, Node};
-
-use vipd_core::wire::text::BYTE_ORDER_MARK;
-
-use vipd_core::config::times::PATIENT_LEASE;
+use vipd_formats::config::times::PATIENT_LEASE;
+use vipd_formats::wire::text::BYTE_ORDER_MARK;
 
 use super::notes::{Notes, Place};
 use super::plan::{Content, Names, Plan, Table, quoted};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use roxmltree::{Document, Node};
+use vipd_formats::wire::text::LookAlike;
 
 use crate::notes::{Notes, Place};
-use vipd_core::wire::text::LookAlike;
 
 /// Pacemaker's `INFINITY`.
 pub(super) const INFINITY: i64 = 1_000_000;

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use stateright::{Model, Property};
 use vipd_core::lease::{Lease, Setup};
-use vipd_core::types::{Digest, Incarnation, Instant, NameId, VoterIx, Voters};
 use vipd_core::votes::record::{Agreement, Output, StoredRecord};
-use vipd_core::wire::peer::record::{LeaseTimes, Record, VoterId};
+use vipd_formats::types::{Digest, Incarnation, Instant, NameId, VoterIx, Voters};
+use vipd_formats::wire::peer::record::{LeaseTimes, Record, VoterId};
 
 use super::mutants::Mutant;
 use super::votes::ONE_GATE;
@@ -91,7 +91,7 @@ fn must_meet_majority(me: VoterIx, has_met_majority: bool) -> bool {
     let setup = Setup {
         me,
         names: names(ALL),
-        terms: vipd_core::config::Lease::of(Duration::from_millis(220)),
+        terms: vipd_formats::config::Lease::of(Duration::from_millis(220)),
         digest: Digest(1),
         voter_timeout: None,
         gate: None,

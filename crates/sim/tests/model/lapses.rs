@@ -8,8 +8,8 @@ use stateright::{Model, Property};
 use vipd_core::health::rank::Rank;
 use vipd_core::lease::{Candidate, Lease, Setup, Suspension, Verdict};
 use vipd_core::model::event::Action;
-use vipd_core::types::{FilePlace, GateId, Incarnation, Instant, Priority, VoterIx};
-use vipd_core::wire::peer::{Entry, Message, Payload};
+use vipd_formats::types::{FilePlace, GateId, Incarnation, Instant, Priority, VoterIx};
+use vipd_formats::wire::peer::{Entry, Message, Payload};
 
 use super::mutants::Mutant;
 use super::votes::ONE_GATE;
@@ -64,7 +64,7 @@ fn host(ix: usize) -> Host {
          [[group]]\nname = 'g'\nvrid = 1\naddresses = ['10.0.0.85/24']",
         nodes.join(", ")
     );
-    let config = vipd_core::config::parse(&text).unwrap().0;
+    let config = vipd_formats::config::parse(&text).unwrap().0;
     let setup = Setup::new(&config, VoterIx::from_index(ix), Incarnation(0)).begun();
     let setup = Setup { gate: Some(GateId(ix as u128 + 1)), remembers: true, ..setup };
     let lease = Lease::new(Instant::BOOT, &setup);

@@ -11,20 +11,20 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd_core::config;
 use vipd_core::health::rank::Rank;
 use vipd_core::health::takeover::TakeoverPolicy;
 use vipd_core::lease::{Candidate, Lease, LeaseKey, Setup, Transition, Verdict};
 use vipd_core::model::event::Action;
-use vipd_core::types::{
-    Digest, FilePlace, GateId, GroupId, Incarnation, Instant, ListId, NameId, Priority, VoterIx,
-    Voters,
-};
 use vipd_core::votes::list::AddressList;
 use vipd_core::votes::record::StoredRecord;
 use vipd_core::votes::stored::{OpenGate, StoredVote, without_holders};
-use vipd_core::wire::peer::record::{Record, RecordMessage, Step as RecordStep, VoterId};
-use vipd_core::wire::peer::{Entry, Message, Payload};
+use vipd_formats::config;
+use vipd_formats::types::{
+    Digest, FilePlace, GateId, GroupId, Incarnation, Instant, ListId, NameId, Priority, VoterIx,
+    Voters,
+};
+use vipd_formats::wire::peer::record::{Record, RecordMessage, Step as RecordStep, VoterId};
+use vipd_formats::wire::peer::{Entry, Message, Payload};
 
 use super::mutants::Mutant;
 

@@ -33,8 +33,8 @@ use std::time::Duration;
 
 use mutants::{AnyScene, Mutant, Row};
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
-use vipd_core::types::{Instant, VoterIx, Voters};
 use vipd_core::votes::holder::Holder;
+use vipd_formats::types::{Instant, VoterIx, Voters};
 
 /// The number of states after which the search of a scene stops.
 fn limit(short: usize, long: usize) -> usize {

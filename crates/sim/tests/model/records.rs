@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use stateright::{Model, Property};
-use vipd_core::types::NameId;
 use vipd_core::votes::record::{Agreement, Output, StoredRecord};
-use vipd_core::wire::peer::record::{Record, RecordMessage, Step, VoterId};
+use vipd_formats::types::NameId;
+use vipd_formats::wire::peer::record::{Record, RecordMessage, Step, VoterId};
 
 use super::mutants::Mutant;
 
@@ -66,7 +66,7 @@ fn set(hosts: &[u64]) -> BTreeSet<VoterId> {
 
 impl Scene {
     fn first(&self) -> Record {
-        static LEASE: LazyLock<vipd_core::config::Lease> = LazyLock::new(Default::default);
+        static LEASE: LazyLock<vipd_formats::config::Lease> = LazyLock::new(Default::default);
         let record = Record::first(set(self.voters), (*LEASE).into());
         Record { next: set(self.next), ..record }
     }
@@ -183,7 +183,7 @@ impl Model for Scene {
                 host.restarts -= 1;
                 host.runs += 1;
                 if self.mutant == Some(Mutant::AnswerBeforeStoring) {
-                    host.disk.promised = vipd_core::wire::peer::record::Ballot::default();
+                    host.disk.promised = vipd_formats::wire::peer::record::Ballot::default();
                     host.disk.accepted = None;
                 }
                 host.agreement = Self::agreement(ix, host.runs, &host.disk);

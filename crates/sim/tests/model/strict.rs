@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd_core::types::{GateId, Instant, VoterIx, Voters};
 use vipd_core::votes::holder::Holder;
 use vipd_core::votes::voter::{VoteRequest, Voter};
+use vipd_formats::types::{GateId, Instant, VoterIx, Voters};
 
 use super::mutants::Mutant;
 use super::votes::ONE_GATE;

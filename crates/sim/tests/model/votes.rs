@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use stateright::{Model, Property};
-use vipd_core::types::{GateId, Instant, VoterIx, Voters};
 use vipd_core::votes::holder::Holder;
 use vipd_core::votes::voter::{Grant, VoteRequest, Voter};
-use vipd_core::wire::peer::{Denial, Payload};
+use vipd_formats::types::{GateId, Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::{Denial, Payload};
 
 use super::mutants::Mutant;
 

@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::config::{self, Config};
 use vipd_core::model::decisions::{self, About, Text, Topic};
 use vipd_core::model::event::{Event, FenceEvent, ProxyEvent, ProxyOrder};
 use vipd_core::model::status::Cause;
-use vipd_core::types::{GateId, GroupId, VoterIx};
-use vipd_core::wire::peer::moved::{Moved, Step, Taken};
-use vipd_core::wire::peer::{Entry, Message, Payload};
+use vipd_formats::config::{self, Config};
+use vipd_formats::types::{GateId, GroupId, VoterIx};
+use vipd_formats::wire::peer::moved::{Moved, Step, Taken};
+use vipd_formats::wire::peer::{Entry, Message, Payload};
 use vipd_sim::host::{ETH1, Proxy};
 use vipd_sim::rig::{Packet, ip};
 use vipd_sim::world::{Fault, World, others};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use vipd_core::model::event::{Event, KernelAddress, Link};
 use vipd_core::model::status::Role;
-use vipd_core::types::{IfIndex, Mac};
+use vipd_formats::types::{IfIndex, Mac};
 use vipd_sim::host::{ETH0, ETH1};
 use vipd_sim::parse;
 use vipd_sim::rig::{Rig, V4, VIP, VIP6, ip};

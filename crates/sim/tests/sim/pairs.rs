@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use vipd_core::model::event::Event;
 use vipd_core::model::status::{Cause, Severity};
-use vipd_core::types::VoterIx;
+use vipd_formats::types::VoterIx;
 use vipd_sim::client_network::Drops;
 use vipd_sim::host::ETH0;
 use vipd_sim::world::{Fault, World};

@@ -4,10 +4,9 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::thread::{CapabilitySet, capability_is_in_bounding_set};
-
-use crate::config::{Check, Config, Probe, ProxyKind};
-use crate::io::process::root::scripts::PATH;
-use crate::io::system::{file, image};
+use vipd_formats::config::{Check, Config, Probe, ProxyKind};
+use vipd_linux::process::root::scripts::PATH;
+use vipd_linux::system::{file, image};
 
 use super::programs::{self, Program};
 use super::{Diagnosis, Preflight, Verdict};

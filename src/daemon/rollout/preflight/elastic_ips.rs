@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-
-use crate::config::{Config, Group};
-use crate::io::attach;
+use vipd_formats::config::{Config, Group};
+use vipd_linux::attach;
 
 use super::{Diagnosis, Verdict};
 

@@ -3,12 +3,12 @@
 use std::io;
 use std::time::Duration;
 
-use crate::config::Member;
-use crate::core::host::interfaces::{Finding, survey};
-use crate::gate::list_links;
-use crate::io::net::netlink::Requests;
-use crate::io::net::{queues, vrf};
-use crate::types::IfIndex;
+use vipd_core::host::interfaces::{Finding, survey};
+use vipd_formats::config::Member;
+use vipd_formats::types::IfIndex;
+use vipd_linux::gate::list_links;
+use vipd_linux::net::netlink::Requests;
+use vipd_linux::net::{queues, vrf};
 
 use super::{Diagnosis, Preflight, Purpose, Verdict};
 

@@ -12,14 +12,15 @@ mod systemd;
 use std::path::Path;
 use std::sync::Arc;
 
+use vipd_formats::config::{Config, Member, Severity};
+use vipd_linux::fence;
+use vipd_linux::gate::{self, Flaw, Obstacle};
+use vipd_linux::net::vrf;
+use vipd_linux::system::rights::Rights;
+
 use crate::api::output::{self, Finding};
-use crate::config::{Config, Member, Severity};
 use crate::daemon::kernel::uses::Uses;
 use crate::daemon::setup::instance;
-use crate::gate::{self, Flaw, Obstacle};
-use crate::io::fence;
-use crate::io::net::vrf;
-use crate::io::system::rights::Rights;
 
 use super::exchange::on_disk;
 

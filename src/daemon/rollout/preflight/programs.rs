@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
-use crate::config::{Config, Hook, HookKind, Probe, ProxyKind, Script};
-use crate::io::attach;
-use crate::io::process::root::{self, list::List};
-use crate::io::process::spawn;
-use crate::io::system::rights::DAEMON;
-use crate::io::system::trust::{self, Distrust, Flaw};
-use crate::types::{Named as _, named};
+use vipd_formats::config::{Config, Hook, HookKind, Probe, ProxyKind, Script};
+use vipd_formats::types::{Named as _, named};
+use vipd_linux::attach;
+use vipd_linux::process::root;
+use vipd_linux::process::root::list::List;
+use vipd_linux::process::spawn;
+use vipd_linux::system::rights::DAEMON;
+use vipd_linux::system::trust::{self, Distrust, Flaw};
 
 use super::{Diagnosis, Preflight, Purpose, Verdict};
 

@@ -4,10 +4,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::config::{Attach, Config, Device, Probe, Trust};
-use crate::io::process::commands;
-use crate::io::process::root::list::List;
-use crate::io::system::{file, image, trust};
+use vipd_formats::config::{Attach, Config, Device, Probe, Trust};
+use vipd_linux::process::commands;
+use vipd_linux::process::root::list::List;
+use vipd_linux::system::{file, image, trust};
 
 use super::programs::{self, Program};
 use super::{Diagnosis, Preflight, Purpose, Verdict};

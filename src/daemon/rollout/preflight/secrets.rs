@@ -3,13 +3,14 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::config::{Config, HookKind, Member, TlsClient};
+use vipd_formats::config::{Config, HookKind, Member, TlsClient};
+use vipd_linux::client::tls;
+use vipd_linux::state::secret::{self, SecretError};
+use vipd_linux::state::{key_copies, passwords};
+use vipd_linux::system::image;
+use vipd_linux::system::rights::{DAEMON, Rights};
+
 use crate::daemon::setup::load::unusable_secrets;
-use crate::io::client::tls;
-use crate::io::state::secret::{self, SecretError};
-use crate::io::state::{key_copies, passwords};
-use crate::io::system::image;
-use crate::io::system::rights::{DAEMON, Rights};
 
 use super::{Diagnosis, Preflight, Purpose, Verdict};
 
@@ -145,7 +146,7 @@ mod tests {
             [[node]]\nname = \"hap2\"\naddress = \"192.168.34.133\"
             [[group]]\nname = \"postgres\"\nvrid = 85\naddresses = [\"192.168.34.85/24\"]\n"
         );
-        let (config, _) = crate::config::parse(&text).unwrap();
+        let (config, _) = vipd_formats::config::parse(&text).unwrap();
         let result = |key: &str, mode: u32| {
             std::fs::write(&path, key).unwrap();
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
@@ -165,7 +166,7 @@ mod tests {
     fn a_missing_file_of_a_check_or_a_webhook_is_named() {
         let text = include_str!("../../../../conf/minimal.toml").to_owned()
             + "ca = \"/no/check.pem\"\n[[hook]]\nurl = \"https://a/\"\nca = \"/no/hook.pem\"\n";
-        let found = secrets(&crate::config::parse(&text).unwrap().0, Rights::Own);
+        let found = secrets(&vipd_formats::config::parse(&text).unwrap().0, Rights::Own);
         for name in ["/no/check.pem", "/no/hook.pem"] {
             assert!(found.iter().any(|one| one.text.starts_with(name)), "{name}");
         }

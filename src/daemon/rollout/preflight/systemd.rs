@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nix::unistd::geteuid;
-
-use crate::config::{Config, ProxyKind};
-use crate::io::proxy::{Unmanageable, may_manage};
-use crate::io::system::rights::DAEMON;
-use crate::io::system::trust;
+use vipd_formats::config::{Config, ProxyKind};
+use vipd_linux::proxy::{Unmanageable, may_manage};
+use vipd_linux::system::rights::DAEMON;
+use vipd_linux::system::trust;
 
 use super::{Diagnosis, Preflight, Purpose, Verdict};
 

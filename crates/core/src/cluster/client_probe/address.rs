@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use vipd_formats::types::{Instant, Mac};
+use vipd_formats::wire::client_probe::Answer;
+use vipd_formats::wire::peer::client_probe::{Finding, Reach};
+
 use crate::links::arp::{ArpBudget, Ping, Subject, Unanswered};
 use crate::model::event::Action;
-use crate::types::{Instant, Mac};
-use crate::wire::client_probe::Answer;
-use crate::wire::peer::client_probe::{Finding, Reach};
 
 use super::network::Network;
 use super::ports::Ports;

@@ -6,15 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::config::Run;
+use vipd_formats::types::{Instant, VoterIx, Voters};
+use vipd_formats::wire::client_probe::Answer;
+use vipd_formats::wire::peer::notice::{MAX_PORTS, NoticeEntry, Reply};
+use vipd_formats::wire::peer::{Entry, Payload};
+
 use crate::cluster::peer_health::PeerHealth;
-use crate::config::Run;
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::model::event::Action;
-use crate::types::{Instant, VoterIx, Voters};
-use crate::wire::client_probe::Answer;
-use crate::wire::peer::notice::{MAX_PORTS, NoticeEntry, Reply};
-use crate::wire::peer::{Entry, Payload};
 
 use super::ClientProbe;
 use super::reports::LIFETIME;

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use vipd_formats::types::{Family, GroupId, IfIndex, Instant, is_link_local};
+use vipd_formats::wire::peer::client_probe::Presence;
+
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::network::kernel::Kernel;
-use crate::types::{Family, GroupId, IfIndex, Instant, is_link_local};
-use crate::wire::peer::client_probe::Presence;
 
 use super::Networks;
 use super::network::Network;

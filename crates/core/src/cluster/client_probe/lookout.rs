@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use vipd_formats::types::{IfIndex, Instant};
+use vipd_formats::wire::client_probe::Answer;
+use vipd_formats::wire::peer::client_probe::{Finding, Reach, Sighting};
+
 use crate::group::pair::HolderAnswer;
 use crate::host::Host;
 use crate::links::arp::ArpBudget;
 use crate::model::event::Action;
-use crate::types::{IfIndex, Instant};
-use crate::wire::client_probe::Answer;
-use crate::wire::peer::client_probe::{Finding, Reach, Sighting};
 
 use super::Networks;
 use super::address::{Target, WatchedAddress};

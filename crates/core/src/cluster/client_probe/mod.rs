@@ -35,6 +35,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx};
+use vipd_formats::wire::peer::client_probe::{Presence, ProbeReport};
+use vipd_formats::wire::peer::{Entry, Message, Payload};
+
 use crate::cluster::holders::Holders;
 use crate::cluster::peer_health::PeerHealth;
 use crate::group::pair::Surroundings;
@@ -45,9 +49,6 @@ use crate::model::event::{Action, ProbeEvent};
 use crate::model::message::{Outcome, Probe};
 use crate::model::range::{EVERY_GROUP, GroupRange, within};
 use crate::network::kernel::Kernel;
-use crate::types::{GroupId, IfIndex, Instant, VoterIx};
-use crate::wire::peer::client_probe::{Presence, ProbeReport};
-use crate::wire::peer::{Entry, Message, Payload};
 
 use comparison::Comparison;
 use layout::Footing;

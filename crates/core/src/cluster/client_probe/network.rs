@@ -5,12 +5,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::config::Net;
+use vipd_formats::config::Net;
+use vipd_formats::types::{Family, IfIndex, Instant, Mac, is_link_local};
+use vipd_formats::wire::client_probe::{Answer, Packet};
+use vipd_formats::wire::peer::client_probe::Presence;
+
 use crate::links::arp::{ArpBudget, Request, Subject, WINDOW};
 use crate::model::event::{Action, KernelAddress};
-use crate::types::{Family, IfIndex, Instant, Mac, is_link_local};
-use crate::wire::client_probe::{Answer, Packet};
-use crate::wire::peer::client_probe::Presence;
 
 use super::address::Target;
 use super::question::{Question, RETRY};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::types::Instant;
-use crate::wire::peer::client_probe::{Finding, Presence, ProbeReport, Reach, Sighting};
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::client_probe::{Finding, Presence, ProbeReport, Reach, Sighting};
 
 use super::question::PATIENCE;
 

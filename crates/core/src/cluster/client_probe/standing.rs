@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::client_probe::{Finding, Reach};
+
 use crate::group::{ClientFault, ClientLimits, Group, Hold};
 use crate::health::check::CheckState;
 use crate::health::progress::Sign;
 use crate::model::message;
-use crate::types::Instant;
-use crate::wire::peer::client_probe::{Finding, Reach};
 
 use super::question::{INTERVAL, PATIENCE, RETRY};
 use super::reports::{self, Seen};

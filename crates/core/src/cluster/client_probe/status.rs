@@ -1,13 +1,14 @@
 //! The client probe in the status: what each backup finds, and the conditions that follow.
 
+use vipd_formats::types::{Instant, Priority};
+use vipd_formats::wire::peer::client_probe::Finding;
+use vipd_formats::wire::peer::notice::Reply;
+
 use crate::group::{Group, Hold};
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::model::message::{self, Outcome, Probe};
 use crate::model::status::{CandidateStatus, Condition, GroupStatus, ProbeStatus};
-use crate::types::{Instant, Priority};
-use crate::wire::peer::client_probe::Finding;
-use crate::wire::peer::notice::Reply;
 
 use super::ClientProbe;
 use super::reports::{self, LIFETIME, Seen};

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::{GroupId, Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::drain::{DrainOrder, DrainPhase};
+
 use crate::group::{Clearance, Group};
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::model::message;
 use crate::model::range::{GroupRange, within};
-use crate::types::{GroupId, Instant, VoterIx, Voters};
-use crate::wire::peer::drain::{DrainOrder, DrainPhase};
 
 use super::{Drain, Drains, Step};
 

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::config::Net;
+use vipd_formats::config::Net;
+use vipd_formats::types::{GroupId, IfIndex, Mac, is_link_local};
+use vipd_formats::wire::peer::drain::{MAX_INTERFACES, Obstacle};
+
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::model::drain::{DrainAddress, Forward};
 use crate::model::event::KernelAddress;
-use crate::types::{GroupId, IfIndex, Mac, is_link_local};
-use crate::wire::peer::drain::{MAX_INTERFACES, Obstacle};
 
 use super::Step;
 

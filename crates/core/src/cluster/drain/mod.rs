@@ -24,7 +24,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{Product, Proxy};
+use vipd_formats::config::{Product, Proxy};
+use vipd_formats::types::{GroupId, Instant, VoterIx};
+use vipd_formats::wire::peer::drain::{
+    DrainContent, DrainDetails, DrainEntry, DrainOrder, DrainPhase, DrainState, Obstacle,
+};
+use vipd_formats::wire::peer::{Entry, Message, Payload};
+
 use crate::group::Group;
 use crate::host::Host;
 use crate::lease::Suspension;
@@ -34,13 +40,8 @@ use crate::model::event::Action;
 use crate::model::message::{self, Words};
 use crate::model::range::GroupRange;
 use crate::model::status::{Condition, GroupStatus};
-use crate::types::{GroupId, Instant, VoterIx};
 use crate::voting::gate_state::GateState;
 use crate::voting::lifecycle::Lifecycle;
-use crate::wire::peer::drain::{
-    DrainContent, DrainDetails, DrainEntry, DrainOrder, DrainPhase, DrainState, Obstacle,
-};
-use crate::wire::peer::{Entry, Message, Payload};
 
 use super::stale_sessions::StaleSessions;
 use old_host::Progress;
@@ -373,7 +374,7 @@ impl Drain {
         ));
     }
 
-    fn peer<'a>(&self, host: &'a Host) -> Option<&'a crate::config::Node> {
+    fn peer<'a>(&self, host: &'a Host) -> Option<&'a vipd_formats::config::Node> {
         host.config().nodes.iter().find(|node| Some(name_hash(&node.name)) == self.state.peer)
     }
 

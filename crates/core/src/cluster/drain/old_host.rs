@@ -3,14 +3,15 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::drain::{DrainContent, DrainPhase, Obstacle};
+
 use crate::group::Group;
 use crate::lease::{LONGEST_SUSPENSION, Suspension};
 use crate::model::decisions::{Text, name_hash};
 use crate::model::drain::{ConnectionCount, CountRequest};
 use crate::model::event::Action;
-use crate::types::{Instant, VoterIx};
 use crate::voting::lifecycle::Lifecycle;
-use crate::wire::peer::drain::{DrainContent, DrainPhase, Obstacle};
 
 use super::links::GroupLinks;
 use super::preparation::Preparation;

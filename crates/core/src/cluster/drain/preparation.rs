@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::types::{VoterIx, Voters};
-use crate::wire::peer::drain::{DrainPhase, Obstacle};
+use vipd_formats::types::{VoterIx, Voters};
+use vipd_formats::wire::peer::drain::{DrainPhase, Obstacle};
 
 use super::links::{GroupLinks, token};
 use super::{Drain, Step};

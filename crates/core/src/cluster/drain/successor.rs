@@ -4,17 +4,18 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::drain::{
+    DrainContent, DrainDetails, DrainEntry, DrainPhase, DrainState, Obstacle,
+};
+use vipd_formats::wire::test_frame::TestFrame;
+
 use crate::cluster::stale_sessions::StaleSessions;
 use crate::group::Group;
 use crate::lease::Suspension;
 use crate::model::decisions::name_hash;
 use crate::model::drain::DrainAddress;
 use crate::model::event::Action;
-use crate::types::{Instant, VoterIx};
-use crate::wire::peer::drain::{
-    DrainContent, DrainDetails, DrainEntry, DrainPhase, DrainState, Obstacle,
-};
-use crate::wire::test_frame::TestFrame;
 
 use super::links::{GroupLinks, token};
 use super::{Drain, Drains, INTERVAL, Step, group_of};

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::{GateId, GroupId, Instant, Priority, VoterIx};
+use vipd_formats::wire::peer::health::ProxyState;
+use vipd_formats::wire::peer::moved::{Cause, Moved, Step};
+
 use crate::fencing::Fencing;
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::model::event::Action;
 use crate::model::fencing::Phase;
 use crate::model::moves::Move;
-use crate::types::{GateId, GroupId, Instant, Priority, VoterIx};
-use crate::wire::peer::health::ProxyState;
-use crate::wire::peer::moved::{Cause, Moved, Step};
 
 use super::exchange::{moved_message, send_moved};
 use super::{

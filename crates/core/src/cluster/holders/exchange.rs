@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::{GroupId, Instant, VoterIx};
+use vipd_formats::wire::peer::decisions::Text;
+use vipd_formats::wire::peer::moved::{Cause, LONGEST_DETAIL, Moved, Step, Taken};
+use vipd_formats::wire::peer::{Entry, Message, Payload};
+
 use crate::fencing::Fencing;
 use crate::group::Group;
 use crate::host::Host;
 use crate::model::decisions::name_hash;
 use crate::model::event::Action;
 use crate::model::moves::Move;
-use crate::types::{GroupId, Instant, VoterIx};
-use crate::wire::peer::decisions::Text;
-use crate::wire::peer::moved::{Cause, LONGEST_DETAIL, Moved, Step, Taken};
-use crate::wire::peer::{Entry, Message, Payload};
 
 use super::{Holder, Holders, MIN_OUTAGE, add_to_history, with_hold_time};
 

@@ -11,7 +11,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::{Config, Lease};
+use vipd_formats::config::{Config, Lease};
+use vipd_formats::types::{FilePlace, GateId, GroupId, Instant, VoterIx};
+use vipd_formats::wire::peer::decisions::Text;
+use vipd_formats::wire::peer::moved::{Cause, Moved, Step};
+
 use crate::fencing::Fencing;
 use crate::group::{GATE_INTERVALS, Group};
 use crate::host::Host;
@@ -22,9 +26,6 @@ use crate::model::message;
 use crate::model::moves::{Move, PastMove};
 use crate::model::range::{GroupRange, within};
 use crate::model::status::{Note, PeerKind};
-use crate::types::{FilePlace, GateId, GroupId, Instant, VoterIx};
-use crate::wire::peer::decisions::Text;
-use crate::wire::peer::moved::{Cause, Moved, Step};
 
 use exchange::{RECENT, send_moved};
 
@@ -516,7 +517,7 @@ fn add_to_history(host: &Host, now: Instant, id: GroupId, last: Move, out: &mut 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::with_nodes;
+    use crate::fixtures::with_nodes;
 
     #[test]
     fn the_holders_are_the_same_hosts_after_a_reload_with_another_order() {

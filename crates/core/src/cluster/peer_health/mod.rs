@@ -6,7 +6,12 @@ mod signs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::{Config, Effect, Run};
+use vipd_formats::config::{Config, Effect, Run};
+use vipd_formats::types::{Instant, VoterIx, Voters};
+use vipd_formats::wire::peer::decisions::Text;
+use vipd_formats::wire::peer::health::{CheckHealth, ProxyHealth, ProxyState};
+use vipd_formats::wire::peer::{Message, Payload};
+
 use crate::group::{Group, why};
 use crate::host::{Host, presence};
 use crate::lease::Lease;
@@ -15,11 +20,7 @@ use crate::model::event::{Action, ProxyFailures};
 use crate::model::range::{EVERY_GROUP, GroupRange};
 use crate::model::status::NodeCheck;
 use crate::model::words::describe_failures;
-use crate::types::{Instant, VoterIx, Voters};
 use crate::voting::gate_state::GateState;
-use crate::wire::peer::decisions::Text;
-use crate::wire::peer::health::{CheckHealth, ProxyHealth, ProxyState};
-use crate::wire::peer::{Message, Payload};
 
 /// Why a node does not vote yet.
 pub(crate) const UNSETTLED: &str = "the hosts in the file have not all been in contact yet";

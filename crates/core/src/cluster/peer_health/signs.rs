@@ -3,15 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::Probe;
+use vipd_formats::config::Probe;
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::Payload;
+use vipd_formats::wire::peer::decisions::Text;
+use vipd_formats::wire::peer::health::CheckHealth;
+
 use crate::group::Group;
 use crate::health::progress::Sign;
 use crate::host::Host;
 use crate::model::decisions::name_hash;
-use crate::types::{Instant, VoterIx};
-use crate::wire::peer::Payload;
-use crate::wire::peer::decisions::Text;
-use crate::wire::peer::health::CheckHealth;
 
 use super::{MAX_ENTRIES, PeerHealth, is_present};
 

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use crate::config::Device;
-use crate::types::DeviceIx;
+use vipd_formats::config::Device;
+use vipd_formats::types::DeviceIx;
 
 /// The pause between two attempts with the same device.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -13,11 +13,12 @@ mod turns;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::config::{Device, FenceAction};
+use vipd_formats::config::{Device, FenceAction};
+use vipd_formats::types::{DeviceIx, GateId, Instant};
+use vipd_formats::wire::peer::power::PowerGoal;
+
 use crate::model::event::Power;
 use crate::model::fencing::{FenceEffect, FenceReason, Phase, Proof};
-use crate::types::{DeviceIx, GateId, Instant};
-use crate::wire::peer::power::PowerGoal;
 
 use power_on::{PowerOn, Situation};
 

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::config::{Device, FenceAction};
-use crate::types::{DeviceIx, Instant};
-use crate::wire::peer::power::{PowerGoal, Wanted};
+use vipd_formats::config::{Device, FenceAction};
+use vipd_formats::types::{DeviceIx, Instant};
+use vipd_formats::wire::peer::power::{PowerGoal, Wanted};
 
 use super::{ECHO, FenceEffect, sole_supplies};
 

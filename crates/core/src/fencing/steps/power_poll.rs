@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::types::{Instant, VoterIx};
+use vipd_formats::types::{Instant, VoterIx};
 
 /// The time before the first round of questions. Most losses of a majority end sooner.
 const FIRST_DELAY: Duration = Duration::from_secs(2);

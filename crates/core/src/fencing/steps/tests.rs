@@ -1,7 +1,8 @@
 //! One node is fenced and switched on again, step by step.
 
+use vipd_formats::wire::peer::power::Wanted;
+
 use super::*;
-use crate::wire::peer::power::Wanted;
 
 fn at(ms: u64) -> Instant {
     Instant::from_nanos(ms * 1_000_000)

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::types::{DeviceIx, Instant};
+use vipd_formats::types::{DeviceIx, Instant};
 
 use super::ECHO;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 /// Decides in which turns this node uses its fence devices.
 #[derive(Clone, Copy, Debug)]

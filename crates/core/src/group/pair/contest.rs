@@ -10,11 +10,12 @@ use crate::group::election::{Election, Rival};
 use crate::group::out::Out;
 use crate::group::{Group, State, why};
 
+use vipd_formats::types::{Instant, Mac, Priority};
+use vipd_formats::wire::peer::pair::{Adverts, Claim, PairRole, PairState};
+use vipd_formats::wire::vrrp::Advert;
+
 use crate::model::message;
 use crate::model::reason::{Better, Reason};
-use crate::types::{Instant, Mac, Priority};
-use crate::wire::peer::pair::{Adverts, Claim, PairRole, PairState};
-use crate::wire::vrrp::Advert;
 
 use super::exchange::Outgoing;
 use super::peer::Streak;

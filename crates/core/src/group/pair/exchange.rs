@@ -3,16 +3,17 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::types::{Centis, Family, Instant, Mac, Priority, VoterIx};
+use vipd_formats::wire::client_probe::Packet;
+use vipd_formats::wire::peer::pair::{Claim, PairContent, PairEntry, PairRole, PairState};
+use vipd_formats::wire::peer::{Entry, Payload};
+use vipd_formats::wire::vrrp::Advert;
+
 use crate::group::addresses::Muted;
 use crate::group::election::Heard;
 use crate::group::out::Out;
 use crate::group::{GATE_INTERVALS, Group, State, Transition};
 use crate::model::event::Action;
-use crate::types::{Centis, Family, Instant, Mac, Priority, VoterIx};
-use crate::wire::client_probe::Packet;
-use crate::wire::peer::pair::{Claim, PairContent, PairEntry, PairRole, PairState};
-use crate::wire::peer::{Entry, Payload};
-use crate::wire::vrrp::Advert;
 
 use super::{CONTACT_TIME, HolderAnswer, PairPeer, SILENCE};
 

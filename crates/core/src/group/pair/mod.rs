@@ -23,11 +23,12 @@ mod unheard;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::intent::Intent;
+use vipd_formats::wire::peer::pair::Claim;
+
 use crate::health::handover::Pending;
 use crate::model::decisions::name_hash;
-use crate::types::{Instant, VoterIx};
-use crate::wire::peer::intent::Intent;
-use crate::wire::peer::pair::Claim;
 
 use super::Group;
 

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::pair::PairContent;
+
 use crate::group::out::Out;
 use crate::group::{AfterRelease, Group, Transition};
 use crate::model::decisions::name_hash;
 use crate::model::message;
 use crate::model::reason::{LossReason, Reason};
-use crate::types::{Instant, VoterIx};
-use crate::wire::peer::pair::PairContent;
 
 use super::PairPeer;
 

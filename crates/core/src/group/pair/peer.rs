@@ -3,11 +3,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config;
+use vipd_formats::config;
+use vipd_formats::types::{Centis, Family, Instant, VoterIx};
+use vipd_formats::wire::peer::intent::Intent;
+use vipd_formats::wire::peer::pair::{Adverts, PairState};
+
 use crate::health::rank::Rank;
-use crate::types::{Centis, Family, Instant, VoterIx};
-use crate::wire::peer::intent::Intent;
-use crate::wire::peer::pair::{Adverts, PairState};
 
 use super::CONTACT_TIME;
 

@@ -6,13 +6,14 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::{IfIndex, Instant, VoterIx};
+use vipd_formats::wire::peer::pair::{Claim, PairRole};
+
 use crate::group::Group;
 use crate::group::addresses::Muted;
 use crate::health::handover::Pending;
 use crate::lease::LONGEST_ISOLATION;
 use crate::model::reason::Reason;
-use crate::types::{IfIndex, Instant, VoterIx};
-use crate::wire::peer::pair::{Claim, PairRole};
 
 use super::{CONTACT_TIME, HolderAnswer, PairPeer, Surroundings};
 

@@ -2,11 +2,12 @@
 //! ARP and neighbour discovery still pass, and the holder's gate lets it answer them only while its
 //! vipd runs. So this node takes such an answer for an advert, and leaves the clients where they are.
 
+use vipd_formats::types::{Centis, Family, Instant, Mac};
+
 use crate::group::election::Heard;
 use crate::group::out::Out;
 use crate::group::{Group, State};
 use crate::model::event::Action;
-use crate::types::{Centis, Family, Instant, Mac};
 
 /// The advert interval that an answer stands for. It keeps the rate of ARP low.
 const ANSWER_INTERVAL: Centis = Centis::new(100).expect("a second is a valid interval");

@@ -10,12 +10,13 @@ mod standing;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::config::{Proxy, Run};
+use vipd_formats::config::{Proxy, Run};
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::health::ProxyState;
+
 use crate::health::rank::Rank;
 use crate::model::event::{MAX_FAILURES, ProxyEvent, ProxyFailures, ProxyNotice, ProxyOrder};
 use crate::model::faults::ProxyChange;
-use crate::types::Instant;
-use crate::wire::peer::health::ProxyState;
 
 use standing::{RESTART_GAP, Standing};
 
@@ -208,7 +209,7 @@ impl ProxySupervisor {
     /// Whether the proxy stops with vipd. Only a unit that runs on every node continues.
     pub(crate) fn must_stop(&self) -> bool {
         self.config.run == Run::Active
-            || matches!(self.config.what, crate::config::ProxyKind::Command { .. })
+            || matches!(self.config.what, vipd_formats::config::ProxyKind::Command { .. })
     }
 
     /// Why the proxy cannot be stopped.

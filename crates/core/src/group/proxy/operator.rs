@@ -5,14 +5,15 @@
 
 use std::time::Duration;
 
-use crate::config::Run;
+use vipd_formats::config::Run;
+use vipd_formats::types::Instant;
+
 use crate::group::Group;
 use crate::group::out::Out;
 use crate::health::proxy_checks::{LONGEST_REFUSAL, LONGEST_RESTART};
 use crate::model::event::UnitJob;
 use crate::model::faults::ProxyChange;
 use crate::model::message;
-use crate::types::Instant;
 
 use super::standing::{Standing, Stop};
 use super::{ProxySupervisor, REVIEW_INTERVAL, State};

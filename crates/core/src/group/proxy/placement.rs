@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use crate::config::Run;
+use vipd_formats::config::Run;
+use vipd_formats::types::Instant;
+
 use crate::group::Group;
 use crate::group::out::Out;
 use crate::health::proxy_checks::ProxyPhase;
 use crate::model::event::Action;
 use crate::model::message;
-use crate::types::Instant;
 
 use super::{ProxySupervisor, State};
 

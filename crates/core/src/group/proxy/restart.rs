@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::Instant;
+
 use crate::group::out::Out;
 use crate::group::{Group, why};
 use crate::health::check::HostRole;
 use crate::model::message;
-use crate::types::Instant;
 
 use super::{ProxySupervisor, REVIEW_INTERVAL};
 

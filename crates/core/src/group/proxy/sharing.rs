@@ -2,9 +2,10 @@
 
 use std::ops::BitOrAssign;
 
+use vipd_formats::types::Instant;
+
 use crate::group::Group;
 use crate::group::out::Out;
-use crate::types::Instant;
 
 /// What one or more groups need from their proxy on this host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use vipd_formats::types::Instant;
+
 use crate::health::rank::Rank;
-use crate::types::Instant;
 
 /// The pause before the second and each later restart. The first restart is immediate.
 pub(super) const RESTART_GAP: Duration = Duration::from_secs(1);

@@ -1,7 +1,8 @@
 //! Tests of the supervision of a proxy: failures that count, expire or are forgotten, and restarts.
 
+use vipd_formats::config::ProxyKind;
+
 use super::*;
-use crate::config::ProxyKind;
 
 const S: Duration = Duration::from_secs(1);
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 /// A look ends after this many accepted connections, so that its cost has a limit.
 pub const SAMPLE_SIZE: usize = 2048;

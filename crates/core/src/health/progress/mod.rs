@@ -9,7 +9,7 @@ mod watched;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 pub use look::{Connection, Listener, Look, SAMPLE_SIZE, Side};
 pub use watched::{Sign, Watched};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::config::{Check, Config, Probe, SHORTEST_HANG};
+use vipd_formats::config::{Check, Config, Probe, SHORTEST_HANG};
 
 use super::Times;
 

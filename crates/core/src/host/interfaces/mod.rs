@@ -15,11 +15,12 @@ mod survey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::config::{self, Net};
+use vipd_formats::config::{self, Net};
+use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx};
+use vipd_formats::wire::peer::{Message, Payload};
+
 use crate::host::Host;
 use crate::model::event::KernelAddress;
-use crate::types::{GroupId, IfIndex, Instant, VoterIx};
-use crate::wire::peer::{Message, Payload};
 
 use own::OwnNetworks;
 use plan::{Elsewhere, Planner};

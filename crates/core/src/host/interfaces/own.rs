@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::config::Net;
+use vipd_formats::config::Net;
+use vipd_formats::types::{IfIndex, is_link_local};
+
 use crate::links::Links;
-use crate::types::{IfIndex, is_link_local};
 
 /// The most single addresses of this host that are compared with one network.
 const MAX_SINGLES: usize = 64;

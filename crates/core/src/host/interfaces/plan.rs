@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::config::{self, Net, RouteKind};
+use vipd_formats::config::{self, Net, RouteKind};
+use vipd_formats::types::{Family, IfIndex, is_link_local};
+
 use crate::group::spec;
 use crate::links::Links;
 use crate::model::event::{AddressSpec, Link};
 use crate::model::faults::NotReady;
-use crate::types::{Family, IfIndex, is_link_local};
 
 use super::OwnNetworks;
 use super::reports::Reports;

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::config::Net;
-use crate::types::Instant;
-use crate::wire::peer::decisions::Text;
-use crate::wire::peer::health::CheckHealth;
-use crate::wire::peer::{Message, Payload};
+use vipd_formats::config::Net;
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::decisions::Text;
+use vipd_formats::wire::peer::health::CheckHealth;
+use vipd_formats::wire::peer::{Message, Payload};
 
 /// The most networks in a report.
 const MAX_ENTRIES: usize = 16;

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::config::{self, Config};
+use vipd_formats::config::{self, Config};
+use vipd_formats::types::{Family, IfIndex, is_link_local};
+
 use crate::links::Links;
 use crate::model::event::{AddressSpec, KernelAddress, Link};
 use crate::model::faults::NotReady;
-use crate::types::{Family, IfIndex, is_link_local};
 
 use super::OwnNetworks;
 use super::plan::Planner;

@@ -9,9 +9,10 @@ mod suspension;
 
 use std::time::Duration;
 
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::{Denial, Report};
+
 use crate::model::reason::LossReason;
-use crate::types::{Instant, VoterIx};
-use crate::wire::peer::{Denial, Report};
 
 use super::{GroupLease, Lease, LeaseKey, peers};
 

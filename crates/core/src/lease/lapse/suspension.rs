@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::types::Instant;
+use vipd_formats::types::Instant;
 
 /// How long a holder keeps its client connections after a lapse, unless another node serves.
 pub const LONGEST_SUSPENSION: Duration = Duration::from_secs(10);

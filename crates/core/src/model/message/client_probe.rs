@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
+use vipd_formats::wire::peer::client_probe::{Finding, Reach, Sighting};
+use vipd_formats::wire::peer::notice::Reply;
+
 use super::{Name, Words, error, info, warn};
-use crate::wire::peer::client_probe::{Finding, Reach, Sighting};
-use crate::wire::peer::notice::Reply;
 
 /// A finding of the client probe.
 pub(crate) enum Probe<'a> {

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use crate::config::Product;
+use vipd_formats::config::Product;
+use vipd_formats::wire::peer::drain::{
+    DrainDetails, DrainPhase, DrainState, MAX_INTERFACES, Obstacle,
+};
+
 use crate::model::duration::format_duration;
-use crate::wire::peer::drain::{DrainDetails, DrainPhase, DrainState, MAX_INTERFACES, Obstacle};
 
 use super::{Name, Words, info, warn};
 

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
+use vipd_formats::types::Instant;
+
 use crate::model::fencing::{FenceEffect, FenceReason, Phase, Proof};
 use crate::model::status::{Condition, WatchdogStatus};
 use crate::model::words::format_duration;
-use crate::types::Instant;
 
 use super::{Name, Words, confirm_off, error, info, warn};
 

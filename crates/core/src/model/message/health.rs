@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::config::{self, Effect, Product, ProxyKind, Run};
+use vipd_formats::config::{self, Effect, Product, ProxyKind, Run};
+
 use crate::model::event::ProxyNotice;
 use crate::model::faults::ProxyChange;
 use crate::model::words::{describe_failures, format_duration, proxy_name};

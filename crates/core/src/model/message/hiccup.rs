@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::config;
+use vipd_formats::config;
+
 use crate::model::duration::format_duration;
 
 use super::{Name, Words, info, warn};

@@ -38,9 +38,10 @@ pub(crate) use reach::{Bgp, Cloud};
 pub use stored::{Purpose, Stored, Unused};
 pub(crate) use voting::{Gate, Majority, NoMajority, OldSafety, Silent, Unheard, Unserved, Voter};
 
+use vipd_formats::types::Instant;
+
 use super::event::Action;
 use super::status::{Condition, Note, Severity};
-use crate::types::Instant;
 
 /// A fact in words. Only this module can create it.
 #[derive(Clone, Debug)]

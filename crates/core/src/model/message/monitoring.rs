@@ -1,6 +1,6 @@
 //! What the monitor finds on this host and on others.
 
-use crate::types::Family;
+use vipd_formats::types::Family;
 
 use super::{APPLY_FILE, Name, Words, warn};
 

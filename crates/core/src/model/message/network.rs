@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use vipd_formats::types::{Centis, Mac, Priority, VrId};
+use vipd_formats::wire::vrrp::ParseError;
+
 use crate::model::event::{Failure, Link};
 use crate::model::faults::{DropReason, NotReady, Trouble};
-use crate::types::{Centis, Mac, Priority, VrId};
-use crate::wire::vrrp::ParseError;
 
 use super::{APPLY_FILE, HARMLESS, Name, OTHER_TAKES_OVER, Words, error, info, warn};
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use crate::config::{self, Config};
+use vipd_formats::config::{self, Config};
+use vipd_formats::types::Instant;
+
 use crate::model::faults::Mismatch;
 use crate::model::fencing::Phase;
-use crate::types::Instant;
 
 use super::{AFTER_SNAPSHOT, APPLY_FILE, Name, Words, confirm_off, error, info, warn};
 

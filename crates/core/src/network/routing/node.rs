@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config;
+use vipd_formats::config;
+use vipd_formats::types::{GroupId, IfIndex, Instant};
+
 use crate::group::Group;
 use crate::host::Host;
 use crate::model::event::Action;
@@ -10,7 +12,6 @@ use crate::model::message;
 use crate::model::range::{GroupRange, within};
 use crate::model::routing::{Entry, Report, Trouble, Wanted};
 use crate::model::status::{Condition, RoutingState, RoutingStatus};
-use crate::types::{GroupId, IfIndex, Instant};
 
 /// The routes and rules that were requested, and their reported state.
 #[derive(Debug, Default)]

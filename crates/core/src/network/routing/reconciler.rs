@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use vipd_formats::types::Instant;
+
 use crate::model::event::Failure;
 use crate::model::routing::{Change, Entry, EntryState, Present, Report, Trouble, Wanted};
-use crate::types::Instant;
 
 /// The pause after a refused request. It doubles each time.
 const RETRY: Duration = Duration::from_millis(50);

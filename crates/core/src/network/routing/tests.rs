@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use vipd_formats::config::{Net, RouteKind};
+use vipd_formats::types::{Family, IfIndex, Instant};
 
-use crate::config::{Net, RouteKind};
 use crate::model::event::Failure;
 use crate::model::routing::{
     Change, Entry, EntryState, Present, Report, Route, Rule, Trouble, Wanted,
 };
-use crate::types::{Family, IfIndex, Instant};
 
 use super::*;
 

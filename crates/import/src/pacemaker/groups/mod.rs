@@ -5,7 +5,7 @@ mod parts;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use vipd_core::config::times::PATIENT_INTERVAL;
+use vipd_formats::config::times::PATIENT_INTERVAL;
 
 use crate::notes::Notes;
 use crate::plan::{Names, Plan, Table, quoted};

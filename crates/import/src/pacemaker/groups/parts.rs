@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use vipd_formats::types::Family;
+
 use crate::notes::Notes;
 use crate::pacemaker::resources::{Kind, Primitive, Resource};
 use crate::pacemaker::xml::{milliseconds, score};
 use crate::plan::{Content, Names, Plan, Table, quoted, time};
-use vipd_core::types::Family;
 
 /// Options of a resource that are used for its whole group, or not at all.
 const KNOWN_META: &str = "clone-max clone-node-max globally-unique interleave is-managed notify ordered target-role description";

@@ -1,6 +1,6 @@
 //! What the key `graceful` does in emergencies, in a shutdown, and where a drain would do harm.
 
-use vipd_core::config;
+use vipd_formats::config;
 
 use super::*;
 

@@ -9,7 +9,7 @@ use vipd_core::model::drain::{DrainEvent, DrainOrder, DrainPhase, DrainStatus};
 use vipd_core::model::event::Event;
 use vipd_core::model::status::Severity;
 use vipd_core::requests::drain::{Departure, plan_drains};
-use vipd_core::types::{VoterIx, Voters};
+use vipd_formats::types::{VoterIx, Voters};
 use vipd_sim::world::{Fault, World};
 use vipd_sim::{order, parse, reload};
 

@@ -1,9 +1,9 @@
 //! Groups with `sync` or `spread`.
 
-use vipd_core::config::Config;
 use vipd_core::model::decisions::About;
 use vipd_core::model::event::Event;
-use vipd_core::types::{Priority, VoterIx};
+use vipd_formats::config::Config;
+use vipd_formats::types::{Priority, VoterIx};
 
 use super::checks;
 use super::plan::{Affinity, MS, Random, Shape};

@@ -94,7 +94,7 @@ fn stops_left_the_vote_elsewhere(world: &World, has_stopped: bool) -> bool {
     let is_off = |name: &String| world.hosts.iter().any(|h| h.name == *name && h.daemon.is_none());
     let mut running = world.hosts.iter().filter(|host| host.daemon.is_some());
     let names: Vec<_> =
-        running.clone().map(|host| vipd_core::config::name_id(&host.name)).collect();
+        running.clone().map(|host| vipd_formats::config::name_id(&host.name)).collect();
     let lacks_voters = |host: &super::host::Machine| {
         host.stored.record.record.as_ref().is_some_and(|record| !record.has_quorum_among(&names))
     };

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use vipd_core::config::{Check, Config, Effect, Probe};
 use vipd_core::health::check::{CheckResult, Debounce};
 use vipd_core::model::event::Event;
-use vipd_core::types::Instant;
+use vipd_formats::config::{Check, Config, Effect, Probe};
+use vipd_formats::types::Instant;
 
 use super::host::Arrival;
 use super::plan::{MS, Real, nanos};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::config::Config;
 use vipd_core::model::event::{Event, FenceEvent};
-use vipd_core::types::{GateId, GroupId, VoterIx};
+use vipd_formats::config::Config;
+use vipd_formats::types::{GateId, GroupId, VoterIx};
 use vipd_sim::host::{Proxy, Stored, proxy_crash};
 
 use super::excuses::Excuse;

@@ -1,7 +1,7 @@
 //! Schedules of clusters whose groups need a proof that a lost holder no longer serves.
 
-use vipd_core::config::Lease;
 use vipd_core::model::event::Event;
+use vipd_formats::config::Lease;
 
 use super::excuses::Excuse;
 use super::host::Arrival;

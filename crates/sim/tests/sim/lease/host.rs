@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use vipd_core::config::{Config, Member};
 use vipd_core::model::event::{Action, Event, Power, Task};
-use vipd_core::types::{DeviceIx, Instant};
 use vipd_core::votes::record::StoredRecord;
-use vipd_core::wire::peer::Message;
-use vipd_core::wire::peer::record::{Record, RecordMessage};
-use vipd_core::wire::vrrp::Meta;
+use vipd_formats::config::{Config, Member};
+use vipd_formats::types::{DeviceIx, Instant};
+use vipd_formats::wire::peer::Message;
+use vipd_formats::wire::peer::record::{Record, RecordMessage};
+use vipd_formats::wire::vrrp::Meta;
 use vipd_sim::host::Host;
 
 use super::plan::{Real, own};

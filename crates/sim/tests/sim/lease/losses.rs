@@ -1,7 +1,7 @@
 //! Hosts are lost one after the other, an operator confirms that they are off, and they return.
 
 use vipd_core::model::event::{Event, FenceEvent};
-use vipd_core::types::VoterIx;
+use vipd_formats::types::VoterIx;
 
 use super::host::Arrival;
 use super::plan::{MS, Mutant, Random, Real, Shape};
@@ -183,7 +183,7 @@ pub(crate) fn faults_while_voters_change(world: &mut World) {
         world.run(pause);
     }
     // An operator does not remove the host that has the only vote.
-    let first = vipd_core::config::Config::clone(&world.files[0].config);
+    let first = vipd_formats::config::Config::clone(&world.files[0].config);
     world.write_file(first);
     world.repair();
     world.check_recovery();

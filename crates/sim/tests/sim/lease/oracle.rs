@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use vipd_core::config::name_id;
-use vipd_core::types::{GateId, GroupId, Instant, ListId, Priority, VoterIx};
 use vipd_core::votes::list::AddressList;
 use vipd_core::votes::stored::StoredVote;
-use vipd_core::wire::peer::{Entry, Payload};
+use vipd_formats::config::name_id;
+use vipd_formats::types::{GateId, GroupId, Instant, ListId, Priority, VoterIx};
+use vipd_formats::wire::peer::{Entry, Payload};
 
 use super::excuses::Excuse;
 use super::plan::{MS, Real, nanos};

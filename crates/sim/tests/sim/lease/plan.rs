@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use vipd_core::config::{self, Config, Lease, Safety};
+use vipd_formats::config::{self, Config, Lease, Safety};
 
 use vipd_sim::parse;
 pub(crate) use vipd_sim::schedule::Random;

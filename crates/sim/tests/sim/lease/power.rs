@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use vipd_core::config::{Device, FenceAction, Fencing};
 use vipd_core::model::event::{Event, FenceEvent, Power};
 use vipd_core::model::fencing::FenceReason;
-use vipd_core::types::{DeviceIx, VoterIx};
-use vipd_core::wire::peer::power::Wanted;
+use vipd_formats::config::{Device, FenceAction, Fencing};
+use vipd_formats::types::{DeviceIx, VoterIx};
+use vipd_formats::wire::peer::power::Wanted;
 
 use super::host::Arrival;
 use super::plan::{MS, Mutant, Real, Shape, nanos};

@@ -2,8 +2,8 @@
 
 use vipd_core::model::event::Event;
 use vipd_core::model::reach::{BgpConnection, BgpEvent, BgpOrder};
-use vipd_core::types::Family;
-use vipd_core::wire::bgp::{self, Message, Open};
+use vipd_formats::types::Family;
+use vipd_formats::wire::bgp::{self, Message, Open};
 
 use super::host::Arrival;
 use super::plan::{MS, Real, own};

@@ -87,7 +87,7 @@ pub(crate) fn no_gateway(world: &mut World) {
 /// than `head-start`, and sometimes fail at first.
 pub(crate) fn both_serve(world: &mut World) {
     let holder = wait_until_fencing_is_possible(world);
-    let to = vipd_core::types::VoterIx(u8::try_from(1 - holder).unwrap());
+    let to = vipd_formats::types::VoterIx(u8::try_from(1 - holder).unwrap());
     if world.holders(1) == [holder] {
         world.deliver(holder, Event::Move("g1".into(), to));
         world.run(500 * MS);

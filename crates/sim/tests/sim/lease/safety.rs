@@ -1,7 +1,7 @@
 //! Groups change between plain VRRP and a lease, host by host.
 
-use vipd_core::config::{Config, Safety};
 use vipd_core::model::event::Event;
+use vipd_formats::config::{Config, Safety};
 
 use super::host::Arrival;
 use super::plan::{Affinity, MS, Mutant, Random, Real, Shape};

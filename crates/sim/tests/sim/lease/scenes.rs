@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use vipd_core::config::{Config, Lease};
 use vipd_core::model::event::Event;
-use vipd_core::types::VoterIx;
+use vipd_formats::config::{Config, Lease};
+use vipd_formats::types::VoterIx;
 
 use super::affinity;
 use super::any_two;

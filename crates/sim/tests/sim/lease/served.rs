@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vipd_core::model::event::Event;
 use vipd_core::model::status::Role;
-use vipd_core::types::Priority;
+use vipd_formats::types::Priority;
 
 use super::excuses::Excuse;
 use super::host::Arrival;

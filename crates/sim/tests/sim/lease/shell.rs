@@ -1,11 +1,11 @@
 //! Carries out the actions of a daemon in their order, and simulates the kernel.
 
-use vipd_core::config::Lease;
 use vipd_core::model::event::{Action, BootMemory, Event, Failure, ProxyOrder, Task};
 use vipd_core::model::status::Name;
-use vipd_core::types::{Family, GateId, GroupId, Instant, Priority, VoterIx};
-use vipd_core::wire::peer::{Message, Payload};
-use vipd_core::wire::vrrp::Meta;
+use vipd_formats::config::Lease;
+use vipd_formats::types::{Family, GateId, GroupId, Instant, Priority, VoterIx};
+use vipd_formats::wire::peer::{Message, Payload};
+use vipd_formats::wire::vrrp::Meta;
 use vipd_sim::host::{Gate, Sent, is_answered};
 use vipd_sim::trace;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::config::{Config, Lease};
 use vipd_core::model::status::RenewalStatus;
+use vipd_formats::config::{Config, Lease};
 
 use super::host::Arrival;
 use super::plan::{MS, Mutant, Random, Shape};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::config::{Config, Lease, Member};
 use vipd_core::model::event::{Action, Event};
-use vipd_core::types::{Incarnation, ListId, VoterIx};
 use vipd_core::votes::list::AddressList;
 use vipd_core::votes::record::StoredRecord;
-use vipd_core::wire::peer::Message;
-use vipd_core::wire::peer::record::RecordMessage;
+use vipd_formats::config::{Config, Lease, Member};
+use vipd_formats::types::{Incarnation, ListId, VoterIx};
+use vipd_formats::wire::peer::Message;
+use vipd_formats::wire::peer::record::RecordMessage;
 use vipd_sim::host::{ETH0, Stored, voter_names};
 use vipd_sim::schedule::Queue;
 
@@ -119,7 +119,7 @@ impl World {
         let mut config = world.shape.config();
         if mutant == Mutant::VoteExpires {
             for group in &mut config.groups {
-                group.safety = vipd_core::config::Safety::Lease;
+                group.safety = vipd_formats::config::Safety::Lease;
             }
         }
         if mutant == Mutant::FenceAtOnce {
@@ -158,7 +158,7 @@ impl World {
         );
         let mut world = Self::new(seed, Shape { term, ..Shape::three() }, Mutant::None, false);
         world.files.clear();
-        world.write_file(vipd_core::config::parse(&text).unwrap().0);
+        world.write_file(vipd_formats::config::parse(&text).unwrap().0);
         world.run(10_000 * MS);
         world
     }
@@ -458,13 +458,13 @@ impl World {
         this.last_heard.insert(voter, now);
         this.heard_in_this_boot.insert(voter);
         if self.mutant == Mutant::AssumeAllConnected && self.holder() == Some(host) {
-            message.head.heard = vipd_core::types::Voters::first(self.names.len());
+            message.head.heard = vipd_formats::types::Voters::first(self.names.len());
         }
         if let Some(ix) = self.ix_of(host, voter) {
             if let (Mutant::HideOtherVoters, Some(me)) =
                 (self.mutant, self.ix_of(host, self.hosts[host].voter))
             {
-                message.head.heard = vipd_core::types::Voters::NONE.with(me).with(ix);
+                message.head.heard = vipd_formats::types::Voters::NONE.with(me).with(ix);
             }
             self.step(host, Event::Peer(ix, message));
         }

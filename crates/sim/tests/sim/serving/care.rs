@@ -2,7 +2,7 @@
 
 use vipd_core::model::decisions::{About, Topic};
 use vipd_core::model::event::{Event, ProxyEvent, UnitJob};
-use vipd_core::types::GroupId;
+use vipd_formats::types::GroupId;
 use vipd_sim::order;
 use vipd_sim::service::Process;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use vipd_core::model::decisions::{About, Topic};
 use vipd_core::model::event::{Event, UnitJob};
-use vipd_core::types::VoterIx;
+use vipd_formats::types::VoterIx;
 use vipd_sim::service::{OF_PROXY, Overload, Process};
 use vipd_sim::world::{Clock, Fault};
 use vipd_sim::{order, reload};

@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use vipd_core::config::Proxy;
-use vipd_core::types::Instant;
+use vipd_formats::config::Proxy;
+use vipd_formats::types::Instant;
 use vipd_sim::parse;
 use vipd_sim::schedule::{Queue, Random};
 use vipd_sim::world::World;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use vipd_core::model::event::{Event, ProbeEvent};
 use vipd_core::model::status::{BuildStatus, DaemonState, Note, Severity, Status};
 use vipd_core::monitor::{INTERVAL, Monitor};
-use vipd_core::types::{Family, Instant};
 use vipd_core::verdict::{Group, State, Summary};
+use vipd_formats::types::{Family, Instant};
 use vipd_sim::client_network::Drops;
 
 use super::rules::{Excuse, Rule};

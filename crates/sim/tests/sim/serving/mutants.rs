@@ -2,9 +2,9 @@
 
 use vipd_core::model::drain::DrainEvent;
 use vipd_core::model::event::{Event, ProbeEvent};
-use vipd_core::wire::peer::health::ProxyState;
-use vipd_core::wire::peer::pair::{PairContent, PairEntry};
-use vipd_core::wire::peer::{Message, Payload};
+use vipd_formats::wire::peer::health::ProxyState;
+use vipd_formats::wire::peer::pair::{PairContent, PairEntry};
+use vipd_formats::wire::peer::{Message, Payload};
 use vipd_sim::world::{Mutant, World};
 
 use super::rules::Rule;

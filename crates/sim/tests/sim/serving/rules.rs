@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use vipd_core::config::Run;
-use vipd_core::types::Instant;
+use vipd_formats::config::Run;
+use vipd_formats::types::Instant;
 use vipd_sim::service::Process;
 
 use super::{Outcome, S, Story};

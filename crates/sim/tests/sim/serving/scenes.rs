@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use vipd_core::config::Run;
 use vipd_core::model::status::Severity;
-use vipd_core::types::Instant;
+use vipd_formats::config::Run;
+use vipd_formats::types::Instant;
 use vipd_sim::service::Overload;
 use vipd_sim::world::{Clock, Fault};
 

@@ -1,0 +1,11 @@
+//! Turns bytes and text into values and back, without any effects.
+//!
+//! [`types`] has the units and identifiers. The parsers in [`wire`] accept any bytes. A
+//! [`config::Config`] is valid once it exists, and each mistake in a file is reported with its place.
+
+#![forbid(unsafe_code)]
+
+pub mod config;
+pub mod reported;
+pub mod types;
+pub mod wire;

@@ -1,0 +1,146 @@
+//! Asks HAProxy on its admin socket how many servers are up.
+
+use std::io;
+use std::path::PathBuf;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+use vipd_core::health::progress::Sign;
+use vipd_formats::wire::haproxy::{Server, State, has_backend, servers};
+
+use crate::system::reason::reason;
+
+use super::{Kind, Limit, ProbeError, ProbeResult};
+
+/// The longest answer in bytes, enough for ten thousand servers.
+const MAX_ANSWER: u64 = 8 << 20;
+/// The initial buffer, enough for a dozen servers.
+const FIRST_SIZE: usize = 8 << 10;
+/// Arguments of `show stat`: every proxy, and the kinds of lines.
+const ALL: &str = "-1";
+const SERVERS: u8 = 4;
+const BACKENDS_AND_SERVERS: u8 = 6;
+
+pub(super) struct Haproxy {
+    pub(super) socket: PathBuf,
+    pub(super) backend: Option<(String, u32)>,
+    pub(super) sign: Option<Sign>,
+}
+
+impl Haproxy {
+    async fn ask(&self, question: &str) -> io::Result<String> {
+        let mut stream = UnixStream::connect(&self.socket).await?;
+        stream.write_all(question.as_bytes()).await?;
+        let mut bytes = Vec::with_capacity(FIRST_SIZE);
+        (&mut stream).take(MAX_ANSWER).read_to_end(&mut bytes).await?;
+        let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        Ok(String::from_utf8(bytes).unwrap_or_else(|e| lossy(e.as_bytes())))
+    }
+
+    /// The table for `show stat` with these arguments.
+    async fn table(&self, of: &str, limit: &mut Limit) -> Result<String, ProbeError> {
+        let question = format!("show stat {of} -1\n");
+        let path = self.socket.display();
+        let answer = limit.run(self.ask(&question), "HAProxy does not answer").await?;
+        if answer.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock) {
+            // Earlier requests fill the queue of the socket. That is the same silence, so it takes as long.
+            limit.over.as_mut().await;
+        }
+
+        let answer = answer.map_err(|e| match e.raw_os_error() {
+            // The socket is missing while HAProxy starts, or if the path is wrong. If HAProxy has
+            // died, the socket is still there and refuses connections.
+            Some(libc::ENOENT) => ProbeError::Unknown(format!("there is no {path}")),
+            Some(libc::ECONNREFUSED) => ProbeError::Failed(format!("nobody listens at {path}")),
+            Some(libc::EAGAIN) => {
+                ProbeError::Failed(format!("HAProxy accepts no connection at {path}"))
+            }
+            Some(libc::EACCES) => ProbeError::Unknown(format!(
+                "vipd may not open {path}: its user must be in the group of that socket"
+            )),
+            _ => ProbeError::of(&e, format!("{path}: {}", reason(&e))),
+        })?;
+        if answer.len() as u64 >= MAX_ANSWER {
+            return Err(ProbeError::Unknown("HAProxy's table is longer than 8 MiB".to_owned()));
+        }
+        Ok(answer)
+    }
+
+    /// The servers of one backend.
+    ///
+    /// HAProxy answers for the first section with that name, which may be a frontend, and else reads
+    /// the name as a number. Only then is the whole table needed, which can be long.
+    async fn servers_of(&self, name: &str, limit: &mut Limit) -> Result<Vec<Server>, ProbeError> {
+        for proxies in [name, ALL] {
+            let table = self.table(&format!("{proxies} {BACKENDS_AND_SERVERS}"), limit).await?;
+            if has_backend(&table, name).map_err(|e| e.to_string())? {
+                let all = servers(&table).map_err(|e| e.to_string())?;
+                return Ok(all.into_iter().filter(|server| server.backend == name).collect());
+            }
+        }
+        Err(format!("HAProxy has no backend {name}").into())
+    }
+}
+
+impl Kind for Haproxy {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        self.sign = None;
+        let found = if let Some((name, _)) = &self.backend {
+            self.servers_of(name, limit).await?
+        } else {
+            let table = self.table(&format!("{ALL} {SERVERS}"), limit).await?;
+            servers(&table).map_err(|e| e.to_string())?
+        };
+        let seen = judge(&found, self.backend.as_ref())?;
+
+        if self.backend.is_none() && !found.is_empty() {
+            let is_any_up = found.iter().any(|server| server.state == State::Up);
+            self.sign = Some(if is_any_up { Sign::ServerUp } else { Sign::NoServerUp });
+        }
+        Ok(seen)
+    }
+
+    fn sign(&self) -> Option<Sign> {
+        self.sign
+    }
+}
+
+fn judge(servers: &[Server], backend: Option<&(String, u32)>) -> ProbeResult {
+    let count = |state| servers.iter().filter(|s| s.state == state).count();
+    let (up, unchecked) = (count(State::Up), count(State::Unchecked));
+    let serving = servers.len() - count(State::Maintenance);
+    let place = backend.map_or("HAProxy", |(name, _)| name);
+    let least = backend.map_or(0, |(_, least)| usize::try_from(*least).unwrap_or(usize::MAX));
+    if unchecked > 0 && (backend.is_none() || (up < least && up + unchecked >= least)) {
+        let seen = format!("{place}: {unchecked} of {serving} servers not yet checked");
+        return Err(ProbeError::Unknown(seen));
+    }
+    let seen = format!("{place}: {up} of {} servers up", servers.len());
+    if up < least { Err(ProbeError::Failed(seen)) } else { Ok(seen) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn result(states: &[State], least: Option<u32>) -> ProbeResult {
+        let server = |s: &State| Server { backend: "b".into(), name: "s".into(), state: *s };
+        let servers: Vec<_> = states.iter().map(server).collect();
+        judge(&servers, least.map(|n| ("b".to_owned(), n)).as_ref())
+    }
+
+    #[test]
+    fn servers_that_haproxy_has_not_checked_yet_do_not_fail_the_check() {
+        use State::{Down, Maintenance, Unchecked, Up};
+        let failed = |words: &str| Err(ProbeError::Failed(words.to_owned()));
+        let unknown = |words: &str| Err(ProbeError::Unknown(words.to_owned()));
+        assert_eq!(result(&[Up, Down, Maintenance], Some(1)), Ok("b: 1 of 3 servers up".into()));
+        assert_eq!(result(&[Up, Down], Some(2)), failed("b: 1 of 2 servers up"));
+        assert_eq!(result(&[Down], None), Ok("HAProxy: 0 of 1 servers up".into()));
+        let unchecked = "b: 1 of 2 servers not yet checked";
+        assert_eq!(result(&[Up, Unchecked, Maintenance], Some(2)), unknown(unchecked));
+        assert_eq!(result(&[Up, Unchecked], Some(1)), Ok("b: 1 of 2 servers up".into()), "enough");
+        assert_eq!(result(&[Down, Unchecked], Some(2)), failed("b: 0 of 2 servers up"), "too few");
+        assert_eq!(result(&[], Some(1)), failed("b: 0 of 0 servers up"));
+    }
+}

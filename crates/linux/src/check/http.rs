@@ -1,0 +1,136 @@
+//! Checks that a web server answers as it should. Each probe opens its own connection, like a new
+//! client.
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::{Body as _, Bytes, Incoming};
+use hyper::header::{CONNECTION, HOST, USER_AGENT};
+use hyper::{Method, Request, Response, StatusCode};
+use vipd_formats::config;
+
+use crate::client::http::{Url, ask};
+use crate::client::tls;
+
+use super::{Kind, Limit, ProbeResult, TlsFiles};
+
+/// How much of a body is searched, in bytes.
+const SEARCHED: usize = 64 << 10;
+
+pub(super) struct Http {
+    what: config::Http,
+    /// Whether the URLs are members of a Patroni cluster.
+    is_patroni: bool,
+    urls: Vec<Result<Url, String>>,
+    tls: TlsFiles,
+}
+
+impl Http {
+    pub(super) fn new(what: config::Http) -> Self {
+        let urls = what.urls.iter().map(|url| Url::of(url)).collect();
+        Self { what, is_patroni: false, urls, tls: TlsFiles::IDLE }
+    }
+
+    pub(super) fn patroni(what: config::Http) -> Self {
+        Self { is_patroni: true, ..Self::new(what) }
+    }
+
+    async fn ask_one(
+        &self,
+        url: &Result<Url, String>,
+        tls: Option<&tls::Client>,
+    ) -> Result<String, String> {
+        let url = url.as_ref().map_err(Clone::clone)?;
+        // For OPTIONS, Patroni sends only a status; `/liveness` supports only GET, whose answer is
+        // just as short.
+        let options = self.is_patroni
+            && !url.path().split('?').next().is_some_and(|path| path.ends_with("/liveness"));
+        let request = request(if options { Method::OPTIONS } else { Method::GET }, url)?;
+        let (wanted, whole) = (self.what.body.as_deref(), self.is_patroni);
+        let (status, found) =
+            ask(url.connect(tls).await?, request, |answer| read(answer, wanted, whole)).await?;
+        let good = match self.what.status.as_slice() {
+            [] => (200..400).contains(&status.as_u16()),
+            good => good.contains(&status.as_u16()),
+        };
+        let who = url.authority();
+        match (good, found, wanted) {
+            (false, ..) => Err(format!("{who} answered {status}")),
+            (true, false, Some(body)) => {
+                Err(format!("{who} answered {status}, without {body:?} in its first 64 KiB"))
+            }
+            (true, ..) => Ok(format!("{who} answered {status}")),
+        }
+    }
+}
+
+impl Kind for Http {
+    /// Asks all servers at the same time; the first good answer decides.
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        let tls = if self.urls.iter().flatten().any(Url::is_secure) {
+            Some(self.tls.read(self.what.tls.clone(), limit).await?)
+        } else {
+            None
+        };
+        let mut bad: Vec<Option<String>> = vec![None; self.urls.len()];
+        let first = async {
+            let each = self.urls.iter().enumerate();
+            let mut requests: FuturesUnordered<_> =
+                each.map(async |(i, url)| (i, self.ask_one(url, tls.as_ref()).await)).collect();
+            while let Some((i, answer)) = requests.next().await {
+                match (answer, bad.get_mut(i)) {
+                    (Ok(good), _) => return Some(good),
+                    (Err(why), Some(slot)) => *slot = Some(why),
+                    (Err(_), None) => {}
+                }
+            }
+            None
+        };
+        let late = match limit.run(first, "no answer").await {
+            Ok(Some(good)) => return Ok(good),
+            Ok(None) => String::new(),
+            Err(late) => late,
+        };
+        let hosts = self.urls.iter().map(|p| p.as_ref().map_or("", Url::authority));
+        let each = hosts.zip(bad).map(|(host, why)| match why {
+            Some(why) if why.contains(host) => why,
+            why => format!("{host}: {}", why.as_deref().unwrap_or(&late)),
+        });
+        Err(each.collect::<Vec<_>>().join("; ").into())
+    }
+}
+
+pub(super) fn request(method: Method, url: &Url) -> Result<Request<Full<Bytes>>, String> {
+    Request::builder()
+        .method(method)
+        .uri(url.path())
+        .header(HOST, url.authority())
+        .header(USER_AGENT, concat!("vipd/", env!("CARGO_PKG_VERSION")))
+        .header(CONNECTION, "close")
+        .body(Full::new(Bytes::new()))
+        .map_err(|e| e.to_string())
+}
+
+/// Returns the status, and whether `wanted` is in the body.
+///
+/// Reads short answers to the end, and others if `whole` is set: a server logs an error if the
+/// connection is closed while it still writes.
+async fn read(answer: Response<Incoming>, wanted: Option<&str>, whole: bool) -> (StatusCode, bool) {
+    let status = answer.status();
+    let is_short = answer.body().size_hint().upper().is_some_and(|n| n <= SEARCHED as u64);
+    if wanted.is_none() && !is_short && !whole {
+        return (status, true);
+    }
+    let body = read_body(answer).await;
+    (status, wanted.is_none_or(|wanted| String::from_utf8_lossy(&body).contains(wanted)))
+}
+
+/// The beginning of the body.
+pub(super) async fn read_body(mut answer: Response<Incoming>) -> Vec<u8> {
+    let mut body = Vec::new();
+    while body.len() < SEARCHED && !answer.body().is_end_stream() {
+        let Some(Ok(frame)) = answer.frame().await else { break };
+        body.extend(frame.data_ref().into_iter().flatten().take(SEARCHED - body.len()));
+    }
+    body
+}

@@ -1,0 +1,98 @@
+//! Takes the looks at a proxy that [`Progress`] judges.
+
+use std::io;
+use std::time::Duration;
+
+use vipd_core::health::progress::{Listener, Look, Progress, Watched};
+use vipd_formats::config::{Product, lint};
+
+use crate::net::sockdiag;
+use crate::system::cgroup::Cgroup;
+use crate::system::reason::reason;
+use crate::system::{clock, file};
+
+use super::{BlockingTask, Limit};
+
+/// How long the kernel may take. The `timeout` of a check is meant for the proxy.
+const LOOK_LIMIT: Duration = Duration::from_secs(2);
+
+/// When a look includes the connections, which costs more than the listeners do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    Never,
+    IfClientsWait,
+    Always,
+}
+
+pub(super) struct Seen {
+    pub(super) look: Look,
+    /// Why the look is not at the unit. It is then at whichever program has the port.
+    pub(super) obstacle: Option<&'static str>,
+}
+
+pub(super) struct Observer {
+    pub(super) watched: Watched,
+    pub(super) progress: Progress,
+    task: BlockingTask<io::Result<Seen>>,
+}
+
+impl Observer {
+    pub(super) fn new(watched: Watched) -> Self {
+        Self { watched, progress: Progress::default(), task: BlockingTask::IDLE }
+    }
+
+    /// Looks at the proxy, which should listen on `port`.
+    pub(super) async fn look(&mut self, port: Option<u16>, depth: Depth) -> Result<Seen, String> {
+        let watched = self.watched.clone();
+        let work = self.task.run(move || look(&watched, port, depth));
+        let seen = Limit::after(LOOK_LIMIT).run(work, "the kernel does not answer").await??;
+        seen.map_err(|error| format!("the kernel does not list its sockets: {}", reason(&error)))
+    }
+}
+
+fn look(watched: &Watched, port: Option<u16>, depth: Depth) -> io::Result<Seen> {
+    let all = sockdiag::proxy::listeners()?;
+    let has_port = |listener: &Listener| Some(listener.address.port()) == port;
+
+    let mut cgroup = watched.unit.as_deref().ok_or("it is no unit").and_then(Cgroup::of_unit);
+    let is_own =
+        |listener: &Listener| cgroup.as_ref().is_ok_and(|own| listener.cgroup == Some(own.id));
+    let mut listeners: Vec<_> = all.iter().copied().filter(is_own).collect();
+    if port.is_some() && !listeners.iter().any(has_port) {
+        cgroup = cgroup.and(Err("another unit has opened its port"));
+        listeners = all.into_iter().filter(has_port).collect();
+    }
+
+    let has_waiting = listeners.iter().any(|listener| listener.waiting > 0);
+    let product = watched.unit.as_deref().map(Product::named);
+    let is_event_driven = matches!(product, Some(Product::Haproxy | Product::Nginx));
+    let mut look = Look { at: clock::now(), listeners, is_event_driven, ..Look::default() };
+
+    if has_waiting || depth == Depth::Always {
+        look.cpu = cgroup.as_ref().ok().and_then(Cgroup::cpu);
+        look.worker_cpu = cgroup.as_ref().ok().and_then(Cgroup::worker_cpu);
+        if depth != Depth::Never && !look.listeners.is_empty() {
+            look.connections = sockdiag::proxy::connections(&look.listeners)?;
+            look.limit = limit(watched, &look.listeners);
+        }
+    }
+    Ok(Seen { look, obstacle: cgroup.err() })
+}
+
+/// See [`Look::limit`]. HAProxy makes each accept queue as long as the `maxconn` of its frontend.
+fn limit(watched: &Watched, listeners: &[Listener]) -> Option<usize> {
+    let product = watched.unit.as_deref().map(Product::named);
+    if product == Some(Product::Nginx) {
+        // It goes on accepting, and closes the connections for which it has no room.
+        return None;
+    }
+
+    let text = watched.file.as_ref().and_then(|path| file::read_text(path, file::STATE).ok());
+    if text.is_none() && product == Some(Product::Haproxy) {
+        return Some(1);
+    }
+
+    let occupied = listeners.iter().filter(|listener| listener.waiting > 0);
+    let backlogs = occupied.filter_map(|listener| usize::try_from(listener.backlog).ok());
+    backlogs.chain(text.as_deref().and_then(lint::haproxy_limit)).min()
+}

@@ -1,0 +1,141 @@
+//! Checks through the kernel that a proxy does not hang.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use vipd_core::health::progress::{Finding, Look, Sign, Times, Watched};
+use vipd_formats::config::UnitProgress;
+use vipd_formats::types::Instant;
+
+use super::observer::{Depth, Observer, Seen};
+use super::{Kind, Limit, ProbeError, ProbeResult};
+
+/// How often the test port gets a connection, and how long that stays open.
+const TEST_INTERVAL: Duration = Duration::from_mins(1);
+const TEST_TIME: Duration = Duration::from_millis(50);
+/// A closed port is looked at this often, because a restart has only a second to open it.
+const CLOSED_INTERVAL: Duration = Duration::from_millis(250);
+
+/// What the proxy has done with the last test connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reception {
+    /// It has kept none so far. It may have a rule against local clients.
+    Unknown,
+    Kept,
+    TurnedAway,
+}
+
+pub(super) struct ProgressCheck {
+    what: UnitProgress,
+    observer: Observer,
+    sign: Option<Sign>,
+    is_closed: bool,
+    test_at: Instant,
+    reception: Reception,
+}
+
+impl ProgressCheck {
+    pub(super) fn new(what: UnitProgress) -> Self {
+        // Only the daemon sets times, because a single look cannot show a hang.
+        let times = Times { patience: Duration::MAX, longest_step: Duration::ZERO };
+        let observer = Observer::new(Watched { unit: Some(what.unit.clone()), file: None, times });
+        Self {
+            what,
+            observer,
+            sign: None,
+            is_closed: false,
+            test_at: Instant::default(),
+            reception: Reception::Unknown,
+        }
+    }
+
+    /// Plays a client, if that is due. A hung proxy leaves it in the accept queue, where the next
+    /// looks find it. A full nginx closes its connection at once.
+    async fn test(&mut self, look: &Look) {
+        let Some(port) = self.what.test_port.filter(|_| look.at >= self.test_at) else { return };
+        let Some(mut stream) = connect(look, port).await else { return };
+        self.test_at = look.at + TEST_INTERVAL;
+
+        let is_closed = matches!(timeout(TEST_TIME, stream.read_u8()).await, Ok(Err(_)));
+        if !is_closed {
+            self.reception = Reception::Kept;
+        } else if self.reception == Reception::Kept {
+            self.reception = Reception::TurnedAway;
+        }
+    }
+}
+
+impl Kind for ProgressCheck {
+    async fn probe(&mut self, _: &mut Limit) -> ProbeResult {
+        self.sign = None;
+        let unit = self.what.unit.clone();
+        let unseen = |why: &str| ProbeError::Unknown(format!("vipd cannot see {unit}: {why}"));
+
+        let is_suspicious = self.observer.progress.is_suspicious();
+        let depth = if is_suspicious { Depth::IfClientsWait } else { Depth::Never };
+        let seen = self.observer.look(self.what.port, depth).await;
+        let Seen { look, obstacle } = seen.map_err(|why| unseen(&why))?;
+        let finding = self.observer.progress.judge(&look, self.observer.watched.times);
+
+        let closed_port = self.what.port.filter(|_| look.listeners.is_empty());
+        self.is_closed = closed_port.is_some();
+        if let Some(port) = closed_port {
+            return Err(format!("{unit} does not listen on port {port}").into());
+        }
+        if obstacle.is_some() || look.listeners.is_empty() {
+            return Err(unseen(obstacle.unwrap_or("it listens on no TCP port")));
+        }
+
+        self.test(&look).await;
+        let (sign, found) = match finding {
+            Finding::Working if self.reception == Reception::TurnedAway => {
+                (Some(Sign::Full), "seems to be full: it turns new clients away")
+            }
+            Finding::Working => (None, "keeps no client waiting"),
+            Finding::Full => (Some(Sign::Full), "seems to be full: it lets new clients wait"),
+            Finding::Unclear => {
+                (Some(Sign::Full), "lets new clients wait: it is full, or a part of it hangs")
+            }
+            Finding::Hung => (Some(Sign::Hung), "hangs: clients wait, and it serves nobody"),
+        };
+        self.sign = sign;
+
+        let found = format!("{unit} {found}");
+        if finding == Finding::Hung { Err(found.into()) } else { Ok(found) }
+    }
+
+    async fn changed(&mut self) {
+        match self.observer.progress.decides_in(self.observer.watched.times) {
+            Some(left) => sleep(left).await,
+            None if self.is_closed => sleep(CLOSED_INTERVAL).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn watch(&mut self, watched: &Watched) {
+        self.observer.watched.clone_from(watched);
+    }
+
+    fn sign(&self) -> Option<Sign> {
+        self.sign
+    }
+}
+
+/// Connects through the loopback interface. A connection to a virtual address could reach another host.
+async fn connect(look: &Look, port: u16) -> Option<TcpStream> {
+    let mut targets: Vec<IpAddr> = Vec::new();
+    for listener in look.listeners.iter().filter(|listener| listener.address.port() == port) {
+        let ip = listener.address.ip();
+        if ip.is_loopback() {
+            targets.push(ip);
+        } else if ip.is_unspecified() {
+            targets.extend([IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)]);
+        }
+    }
+
+    let addresses: Vec<_> = targets.into_iter().map(|ip| (ip, port).into()).collect();
+    timeout(TEST_TIME, TcpStream::connect(addresses.as_slice())).await.ok()?.ok()
+}

@@ -1,0 +1,70 @@
+//! Checks that a program ends with status 0. If it cannot be started, the result is unknown.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::hook::{self, Outcome, Script};
+use crate::process::commands;
+use crate::process::spawn::Child;
+
+use super::{Kind, Limit, ProbeError, ProbeResult};
+
+/// What common programs print if they lack a right. The last one is from `killall`.
+const DENIALS: [&str; 4] =
+    ["not permitted", "Permission denied", "Read-only file", "no process found"];
+
+pub(super) struct Run {
+    argv: Vec<String>,
+    user: Option<String>,
+    /// An earlier run that is still there after SIGKILL, probably in an uninterruptible sleep.
+    unkillable: Option<Child>,
+    has_passed: bool,
+}
+
+impl Run {
+    pub(super) fn new(argv: Vec<String>, user: Option<String>) -> Self {
+        Self { argv, user, unkillable: None, has_passed: false }
+    }
+
+    /// Why a script that works in root's shell may fail here. One that has passed has what it needs.
+    fn hint(&self, output: &str) -> &'static str {
+        if self.user.is_some() || self.has_passed {
+            ""
+        } else if commands::are_sandboxed() {
+            " (it runs as vipd-commands in a sandbox; if it needs more rights, set `user`)"
+        } else if DENIALS.iter().any(|words| output.contains(words)) {
+            " (it does not run as root; if it needs more rights, set `user`)"
+        } else {
+            ""
+        }
+    }
+}
+
+impl Kind for Run {
+    async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
+        if let Some(child) = &mut self.unkillable {
+            let gone = timeout(Duration::ZERO, child.ended()).await.is_ok();
+            if !gone {
+                return Err("an earlier run goes on after SIGKILL".to_owned().into());
+            }
+            self.unkillable = None;
+        }
+        let script =
+            Script { argv: self.argv.clone(), user: self.user.clone(), ..Script::default() };
+        let (Outcome { result, output, called }, unkillable) =
+            hook::run_until_killed(script, limit.time).await;
+        self.unkillable = unkillable;
+        let last = output.lines().last().unwrap_or_default();
+        let last: String = last.chars().take(200).collect();
+        self.has_passed |= result.is_ok();
+        let hint = self.hint(&output);
+        match (result, last.is_empty()) {
+            (Ok(()), true) => Ok("exit status 0".to_owned()),
+            (Ok(()), false) => Ok(last),
+            (Err(why), _) if !called => Err(ProbeError::Unknown(why)),
+            (Err(why), true) => Err((why + hint).into()),
+            (Err(why), false) => Err(format!("{why}: {last}{hint}").into()),
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Connections to other servers: HTTP, TLS and PostgreSQL.
+
+pub(crate) mod dial;
+pub mod http;
+pub mod sessions;
+pub mod tls;

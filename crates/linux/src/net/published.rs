@@ -1,0 +1,62 @@
+//! Connections to ports that Docker or Podman publishes. Their sockets are inside a container, so the
+//! host knows them only from its connection tracking.
+
+use std::io;
+use std::net::IpAddr;
+
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use vipd_formats::config::Net;
+use vipd_formats::wire::peer::connections::Connection;
+
+use super::conntrack;
+
+/// The connections to `addresses` that end in a container of this host. Those that NAT hands to
+/// another machine are left out, because they can survive a move.
+///
+/// # Errors
+/// The kernel refuses, or does not answer in time.
+pub fn connections(addresses: &[IpAddr]) -> io::Result<Vec<Connection>> {
+    if !conntrack::is_in_use() {
+        return Ok(Vec::new());
+    }
+    let bridges = getifaddrs()?.filter(|address| is_of_engine(&address.interface_name));
+    let networks: Vec<Net> = bridges.filter_map(|address| network(&address)).collect();
+    if networks.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut all = conntrack::redirected(addresses)?;
+    all.retain(|one| networks.iter().any(|network| network.contains(one.target)));
+    Ok(all.into_iter().map(|one| one.connection).collect())
+}
+
+/// Whether an interface has a name that Docker or Podman gives to its bridges.
+fn is_of_engine(name: &str) -> bool {
+    if let Some(id) = name.strip_prefix("br-") {
+        return id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    }
+    name == "docker0" || name.starts_with("podman") || name.starts_with("cni-podman")
+}
+
+fn network(of: &InterfaceAddress) -> Option<Net> {
+    let (address, mask) = (of.address?, of.netmask?);
+    let (ip, length) = if let Some(v4) = address.as_sockaddr_in() {
+        (v4.ip().into(), mask.as_sockaddr_in()?.ip().to_bits().count_ones())
+    } else {
+        (
+            address.as_sockaddr_in6()?.ip().into(),
+            mask.as_sockaddr_in6()?.ip().to_bits().count_ones(),
+        )
+    };
+    Some(Net::of(ip, u8::try_from(length).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bridge_of_a_router_is_not_taken_for_that_of_an_engine() {
+        assert!(["docker0", "br-3f2a9c01d4e7", "podman1"].into_iter().all(is_of_engine));
+        assert!(!["br0", "br-lan", "br-100", "eth1"].into_iter().any(is_of_engine));
+    }
+}

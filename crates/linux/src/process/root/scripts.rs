@@ -1,0 +1,188 @@
+//! Decides whether a script runs as root or as another user, outside of any sandbox.
+//!
+//! `vipd-scripts.service` runs as root, and takes requests like [the process for
+//! commands](crate::process::commands). It trusts nothing in a request: vipd may have been taken
+//! over, and anybody with the cluster's key can change its configuration. So the [list](super::list)
+//! must have the whole command, the script gets no input, and of its variables only those that
+//! describe an event, without characters that mean something to a shell.
+
+use std::path::Path;
+
+use vipd_formats::config::Script;
+
+use crate::process::spawn::{self, Account, Options};
+use crate::system::trust::{self, Distrust};
+
+use super::list::List;
+
+/// The search path of scripts.
+pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const RECIPIENT: &str = "CRM_alert_recipient";
+/// The variables that describe an event in a sentence, and those with a name, a number or a time.
+/// A prefix would not be enough: `VIPD_RUNTIME_DIR`, for example, redirects `vipctl`.
+const SENTENCES: [&str; 3] = ["VIPD_REASON", "VIPD_TEXT", "CRM_alert_desc"];
+const WORDS: [&str; 25] = [
+    "VIPD_HOOK",
+    "VIPD_CLUSTER",
+    "VIPD_NODE",
+    "VIPD_KIND",
+    "VIPD_WAS",
+    "VIPD_GROUP",
+    "VIPD_ABOUT",
+    "VIPD_SEVERITY",
+    "VIPD_TIME",
+    "VIPD_PRIORITY",
+    "VIPD_ADDRESS",
+    "CRM_alert_kind",
+    "CRM_alert_node",
+    "CRM_alert_nodeid",
+    "CRM_alert_task",
+    "CRM_alert_rsc",
+    "CRM_alert_rc",
+    "CRM_alert_target_rc",
+    "CRM_alert_status",
+    "CRM_alert_interval",
+    "CRM_alert_node_sequence",
+    "CRM_alert_timestamp",
+    "CRM_alert_timestamp_epoch",
+    "CRM_alert_timestamp_usec",
+    "CRM_alert_version",
+];
+/// Programs that run a file which one of their arguments names.
+const INTERPRETERS: [&str; 15] = [
+    "sh", "bash", "dash", "ksh", "zsh", "python", "perl", "ruby", "php", "node", "env", "timeout",
+    "nice", "sudo", "fifo",
+];
+
+/// How to run a script that is allowed.
+///
+/// # Errors
+/// In words: it is not on the list, or others could change it.
+pub(in crate::process) fn permit(
+    list: &List,
+    user: String,
+    argv: Vec<String>,
+    env: &[(String, String)],
+) -> Result<(Option<Account>, Options), String> {
+    let recipient = env.iter().find(|(name, _)| name == RECIPIENT);
+    let recipient = recipient.map(|(_, value)| value.clone()).unwrap_or_default();
+    let script = Script { user, recipient, argv };
+    list.check_script(&script)?;
+    check_files(&script).map_err(|why| format!("refused: {why}"))?;
+    let options = Options {
+        env: Some(variables(env, &script.recipient)),
+        keep_rights: true,
+        leaves_children: true,
+        ..Options::default()
+    };
+    Ok((spawn::account(Some(&script.user))?, options))
+}
+
+/// Checks that only root and the script's own user can change what it runs.
+///
+/// # Errors
+/// See [`Distrust`].
+pub fn check_files(script: &Script) -> Result<(), Distrust> {
+    let owners = Vec::from_iter(trust::uid(&script.user));
+    let Some((program, arguments)) = script.argv.split_first() else { return Ok(()) };
+    trust::check_program(Path::new(program), &owners)?;
+    let name = program.rsplit('/').next().unwrap_or_default();
+    if !INTERPRETERS.contains(&name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.')) {
+        return Ok(());
+    }
+    // After `-c` comes a command, which may begin with a path.
+    let mut first_words = arguments.iter().filter_map(|word| word.split_whitespace().next());
+    match first_words.find(|word| word.starts_with('/')) {
+        Some(file) => trust::check_file(Path::new(file), &owners).map(drop),
+        None => Ok(()),
+    }
+}
+
+/// The environment of a script. `recipient` is the one that the list allows.
+pub fn variables(wanted: &[(String, String)], recipient: &str) -> Vec<(String, String)> {
+    let mut env = Vec::new();
+    for (name, value) in wanted {
+        let value = match name.as_str() {
+            RECIPIENT => recipient.to_owned(),
+            name if SENTENCES.contains(&name) => safe_sentence(value),
+            name if WORDS.contains(&name) => safe_word(value),
+            _ => continue,
+        };
+        env.push((name.clone(), value));
+    }
+    env.extend([("PATH", PATH), ("LANG", "C.UTF-8")].map(|(n, v)| (n.to_owned(), v.to_owned())));
+    env
+}
+
+/// Removes the characters that mean something to a shell. Commas keep the clauses apart.
+fn safe_sentence(text: &str) -> String {
+    let is_special = |c: char| !c.is_alphanumeric() && !" .,:/_-+=@%".contains(c);
+    text.replace(';', ",").replace(" (", ", ").replace(") ", ", ").replace(is_special, "")
+}
+
+/// A script may use a name in a path or as an argument, so it must not lead to another directory,
+/// or look like an option.
+fn safe_word(text: &str) -> String {
+    safe_sentence(text).replace(['/', ' '], "").trim_start_matches(['.', '-']).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    fn permit_with(line: &str, argv: &[&str], env: &[(&str, &str)]) -> Result<Options, String> {
+        let mut list = List::default();
+        list.add_text(Path::new("allowed"), line);
+        let argv = argv.iter().map(|&word| word.to_owned()).collect();
+        let env: Vec<_> = env.iter().map(|&(n, v)| (n.to_owned(), v.to_owned())).collect();
+        permit(&list, "root".to_owned(), argv, &env).map(|(_, options)| options)
+    }
+
+    #[test]
+    fn a_sentence_stays_readable_and_a_name_is_neither_a_path_nor_an_option() {
+        for (name, value, expected) in [
+            ("VIPD_REASON", "now on hap1 (moved; no outage)", "now on hap1, moved, no outage"),
+            ("VIPD_GROUP", "../../etc/web", "etcweb"),
+            ("CRM_alert_node", "-o hap1", "ohap1"),
+        ] {
+            assert_eq!(variables(&[(name.to_owned(), value.to_owned())], "")[0].1, expected);
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_request_cannot_choose_the_variables_of_a_script() {
+        let env = [
+            ("LD_PRELOAD", "/tmp/a.so"),
+            ("PATH", "/tmp"),
+            ("VIPD_A=b", "c"),
+            ("VIPD_RUNTIME_DIR", "/tmp"),
+            ("CRM_alert_path", "/tmp"),
+            ("VIPD_REASON", "a[$(id)]; `id`"),
+        ];
+        let options = permit_with("script root /bin/true", &["/bin/true"], &env).unwrap();
+        let env: Vec<_> = options.env.unwrap().iter().map(|(n, v)| format!("{n}={v}")).collect();
+        assert_eq!(env, ["VIPD_REASON=aid, id", &format!("PATH={PATH}"), "LANG=C.UTF-8"]);
+        assert!(!options.input);
+        let other = permit_with("script root /bin/true", &["/bin/true"], &[(RECIPIENT, "/etc/a")]);
+        assert!(other.unwrap_err().ends_with("script root recipient=/etc/a /bin/true"));
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_listed_script_that_others_can_change_is_refused() {
+        let path = std::env::temp_dir().join(format!("vipd-listed-{}", std::process::id()));
+        let file = path.to_str().unwrap();
+        std::fs::write(&path, "").unwrap();
+        for (mode, is_allowed) in [(0o755, true), (0o757, false)] {
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
+            for argv in [&[file][..], &["/bin/sh", "-e", file]] {
+                let result = permit_with(&format!("script root {}", argv.join(" ")), argv, &[]);
+                assert_eq!(result.is_ok(), is_allowed, "{argv:?}: {result:?}");
+            }
+        }
+        std::fs::remove_file(&path).unwrap();
+    }
+}

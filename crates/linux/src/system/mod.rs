@@ -1,0 +1,21 @@
+//! The process and its host: clocks, files, rights, the log, systemd and the watchdog.
+
+pub mod cgroup;
+pub mod clock;
+pub mod file;
+pub mod hang;
+pub mod image;
+pub mod log;
+pub mod notify;
+pub mod peer_groups;
+pub mod random;
+pub mod realtime;
+pub(crate) mod reason;
+pub mod release;
+pub mod rights;
+pub mod shutdown_delay;
+pub mod systemd_job;
+pub mod timekeeping;
+pub mod trust;
+pub mod wake;
+pub mod watchdog;
