@@ -7,6 +7,8 @@
 //! |---|---|
 //! | [`cli`] | the command lines of both programs |
 //! | [`api`] | HTTP and JSON on the unix socket, its client, and the views for people |
+//! | `setup` | what a run needs first: its options, its files and its lock |
+//! | `preflight` | whether this host could use a file, for `check`, `doctor` and `apply` |
 //! | [`daemon`] | the threads and tasks of `vipd` |
 //! | [`ctl`] | the commands of `vipctl` |
 
@@ -16,6 +18,8 @@ pub mod api;
 pub mod cli;
 pub mod ctl;
 pub mod daemon;
+mod preflight;
+mod setup;
 
 // The names under which earlier releases had the other crates.
 #[doc(hidden)]

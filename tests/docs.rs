@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::CommandFactory as _;
-use vipd_core::model::message::Name;
+use vipd_core::monitoring::message::Name;
 
 const CONDITIONS: &str = "docs/reference/conditions.md";
 const REFERENCE: &str = "docs/reference/reference.md";
@@ -142,7 +142,7 @@ fn every_condition_and_note_has_a_heading() {
 #[test]
 fn every_counter_is_explained() {
     let reference = read(REFERENCE);
-    let election = code(&read("crates/core/src/group/election.rs"));
+    let election = code(&read("crates/core/src/vrrp/election.rs"));
     let at = election.find("fn named(").expect("the counters' names");
     let open = at + election[at..].find('{').expect("a body");
     let parse = vipd_formats::wire::vrrp::ParseError::ALL_NAMES;

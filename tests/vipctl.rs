@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use vipd_core::model::status::{PeerKind, PeerStatus, Status};
+use vipd_core::monitoring::status::{PeerKind, PeerStatus, Status};
 use vipd_linux::state::secret;
 
 use crate::fake::Daemon;

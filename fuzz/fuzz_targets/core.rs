@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use libfuzzer_sys::fuzz_target;
 use vipd_core::lease::Setup;
-use vipd_core::model::event::{Action, Event, Failure, ProxyEvent, Secrets, Task};
+use vipd_core::node::event::{Action, Event, Failure, ProxyEvent, Secrets, Task};
 use vipd_formats::config::{self, Config};
 use vipd_formats::types::{GroupId, Incarnation, Instant, VoterIx};
 use vipd_formats::wire::peer::codec;

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
-use vipd_core::audit::{self, Audit, Broken, Entry, Line, Noted, Period};
+use vipd_core::lease::audit::{self, Audit, Broken, Entry, Line, Noted, Period};
 
 use super::summary::FORMAT;
 

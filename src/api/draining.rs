@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use vipd_core::requests::moving::check_move;
+use vipd_core::commands::requests::moving::check_move;
 use vipd_linux::system::clock;
 
 use super::client::{Client, ClientError};

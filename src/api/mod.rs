@@ -12,13 +12,13 @@ pub mod server;
 pub mod view;
 pub mod web;
 
-pub use vipd_core::verdict as summary;
+pub use vipd_core::monitoring::verdict as summary;
 
 use std::future::Future;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use vipd_core::model::status::{HookCall, Status};
+use vipd_core::monitoring::status::{HookCall, Status};
 use vipd_formats::config::edit::Edit;
 use vipd_formats::types::Instant;
 use vipd_linux::state::events::{EventLog, Record};
@@ -140,12 +140,12 @@ fn only_nodes<T>() -> Result<T, ReloadError> {
 }
 
 pub use connections::Connections;
-pub use vipd_core::requests::decisions::{DecisionReport, DecisionRequest};
-pub use vipd_core::requests::drain::Departure;
-pub use vipd_core::requests::errors::{ReloadError, Unavailable};
-pub use vipd_core::requests::fencing::FenceOrder;
-pub use vipd_core::requests::moving::MoveReport;
-pub use vipd_core::rollout::report::{ApplyReport, ApplyRequest, FileOfHost, Invitation};
+pub use vipd_core::commands::requests::decisions::{DecisionReport, DecisionRequest};
+pub use vipd_core::commands::requests::drain::Departure;
+pub use vipd_core::commands::requests::errors::{ReloadError, Unavailable};
+pub use vipd_core::commands::requests::fencing::FenceOrder;
+pub use vipd_core::commands::requests::moving::MoveReport;
+pub use vipd_core::commands::rollout::report::{ApplyReport, ApplyRequest, FileOfHost, Invitation};
 
 /// The answer to the news that the host shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -204,10 +204,10 @@ pub struct Health {
 #[cfg(test)]
 pub(crate) fn condition(
     name: &str,
-    severity: vipd_core::model::status::Severity,
+    severity: vipd_core::monitoring::status::Severity,
     about: &str,
-) -> vipd_core::model::status::Condition {
+) -> vipd_core::monitoring::status::Condition {
     let (text, since) = (format!("text of {name} {about}"), Instant::BOOT);
     let about = (!about.is_empty()).then(|| about.to_owned());
-    vipd_core::model::status::Condition { name: name.into(), severity, text, since, about }
+    vipd_core::monitoring::status::Condition { name: name.into(), severity, text, since, about }
 }

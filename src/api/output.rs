@@ -6,10 +6,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use vipd_core::model::drain::DrainStatus;
-pub use vipd_core::model::finding::{Finding, Step, Verdict};
-use vipd_core::model::moves::Move;
-use vipd_core::model::status::{Cause, GroupStatus, HookCall, HookStatus, Status};
+pub use vipd_core::commands::finding::{Finding, Step, Verdict};
+use vipd_core::monitoring::status::moves::Move;
+use vipd_core::monitoring::status::{Cause, GroupStatus, HookCall, HookStatus, Status};
+use vipd_core::node::event::drain::DrainStatus;
 use vipd_linux::state::events::Record;
 
 use super::summary::{FORMAT, Level, Now};

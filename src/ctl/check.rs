@@ -12,10 +12,10 @@ use vipd_linux::system::rights::{self, DAEMON, Rights};
 
 use crate::api::output::{self, Finding, Findings};
 use crate::cli::{self, CheckArgs, Common, DoctorArgs, STATE_DIR, exit};
-use crate::daemon::rollout::address_in_use::strangers;
-use crate::daemon::rollout::preflight::{Preflight, Purpose, unknown_host};
-use crate::daemon::setup::instance;
 use crate::daemon::state::renamed;
+use crate::preflight::address_in_use::strangers;
+use crate::preflight::{Preflight, Purpose, unknown_host};
+use crate::setup::instance;
 
 use super::doctor::{self, Diagnosis, HostInfo, Verdict};
 use super::failure::Failure;

@@ -4,8 +4,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use vipd_core::model::status::Status;
-use vipd_core::requests::moving::check_drill;
+use vipd_core::commands::requests::moving::check_drill;
+use vipd_core::monitoring::status::Status;
 use vipd_formats::config;
 use vipd_formats::types::Instant;
 use vipd_linux::system::clock;

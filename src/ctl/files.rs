@@ -1,7 +1,7 @@
 //! `vipctl config` and `vipctl apply`: the configuration files of all hosts.
 
 use jiff::Timestamp;
-use vipd_core::rollout::report::{ApplyReport, FileState};
+use vipd_core::commands::rollout::report::{ApplyReport, FileState};
 use vipd_formats::config;
 
 use crate::api::client::{Client, ClientError};

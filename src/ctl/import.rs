@@ -16,7 +16,7 @@ use vipd_linux::system::{file, trust};
 use crate::api::output::{Finding, Findings, Step, Verdict};
 use crate::cli::tools::ImportArgs;
 use crate::cli::{self, Common, exit};
-use crate::daemon::rollout::preflight::{self, programs};
+use crate::preflight::{self, programs};
 
 use super::failure::{Failure, cannot_write};
 use super::init::own;

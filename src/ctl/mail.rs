@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use vipd_formats::config::{Config, Hook, Script};
 use vipd_linux::process::root::list::{List, OWN_FILE};
 
-use crate::daemon::rollout::preflight::programs::{NO_SENDMAIL, has_sendmail};
+use crate::preflight::programs::{NO_SENDMAIL, has_sendmail};
 
 use super::failure::{Failure, cannot_write};
 use super::terminal::{confirmed, print};

@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::model::duration::format_duration;
+use vipd_core::monitoring::message::duration::format_duration;
 use vipd_linux::system::clock;
 
 use crate::api::client::Client;

@@ -6,8 +6,8 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use vipd_core::rollout::file;
-use vipd_core::rollout::report::{ApplyReport, FileState};
+use vipd_core::commands::rollout::file;
+use vipd_core::commands::rollout::report::{ApplyReport, FileState};
 use vipd_formats::config;
 use vipd_formats::config::edit::Edit;
 use vipd_linux::container;
@@ -24,7 +24,7 @@ use crate::api::view;
 use crate::cli::tools::{ApplyArgs, NodeCommand};
 use crate::cli::{CONFIG_FILE, Common, exit, host_name};
 use crate::daemon::rollout::joining::{Joining, Token, Welcome};
-use crate::daemon::rollout::preflight::{Preflight, Purpose, Verdict};
+use crate::preflight::{Preflight, Purpose, Verdict};
 
 use super::check::finding_text;
 use super::decisions::operator;

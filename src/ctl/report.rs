@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use vipd_core::model::status::PeerKind;
+use vipd_core::monitoring::status::PeerKind;
 use vipd_formats::config::{is_host_name, json_without_secrets, without_secrets};
 use vipd_linux::state::events::{CAPACITY, EventQuery};
 use vipd_linux::system::{file, image};

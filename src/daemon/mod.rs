@@ -15,7 +15,6 @@ mod mailbox;
 pub mod realtime;
 pub mod rollout;
 mod service;
-pub(crate) mod setup;
 pub mod state;
 mod tasks;
 mod witness;
@@ -31,11 +30,11 @@ use vipd_linux::system::{hang, image, log, rights, systemd_job};
 
 use crate::cli::{self, exit};
 
+use crate::setup::load::{LoadError, load};
+use crate::setup::options::{Options, StartError};
+use crate::setup::startup::{self, SignalRequest, Signals, Started};
 use kernel::cleanup;
 use service::start::start;
-use setup::load::{LoadError, load};
-use setup::options::{Options, StartError};
-use setup::startup::{self, SignalRequest, Signals, Started};
 
 /// Runs vipd until it is stopped.
 pub fn run(args: &cli::Vipd) -> ExitCode {

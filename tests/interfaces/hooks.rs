@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
-use vipd_core::hook::call::{Call, CallContext, call};
-use vipd_core::hook::{EventKind, Fencing, HookEvent, State};
+use vipd_core::monitoring::hook::call::{Call, CallContext, call};
+use vipd_core::monitoring::hook::{EventKind, Fencing, HookEvent, State};
 use vipd_formats::types::{Instant, Priority};
 use vipd_linux::hook::{Script, run};
 use vipd_linux::process::root::scripts;

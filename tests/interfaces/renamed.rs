@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use vipd::api::output::Event;
-use vipd_core::model::status::Status;
+use vipd_core::monitoring::status::Status;
 use vipd_linux::state::events::EventQuery;
 
 use super::routes::ask_api;

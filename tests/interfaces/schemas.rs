@@ -11,7 +11,7 @@ use vipd::api::{
     ApplyReport, Connections, DecisionReport, ErrorBody, FileOfHost, Health, HookReport,
     Invitation, MoveReport, ReloadReport,
 };
-use vipd_core::model::status::Status;
+use vipd_core::monitoring::status::Status;
 use vipd_linux::state::events::{Page, Record};
 
 use crate::config::files::is_file;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::model::event::{Action, Event};
-use vipd_core::model::status::{PeerKind, Role};
+use vipd_core::monitoring::status::{PeerKind, Role};
+use vipd_core::node::event::{Action, Event};
 use vipd_formats::types::{GateId, Priority};
 use vipd_sim::rig::*;
 

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use vipd_core::model::event::{AddressSpec, Event, Failure, KernelAddress, Link, PortSpec, Task};
+use vipd_core::node::event::{AddressSpec, Event, Failure, KernelAddress, Link, PortSpec, Task};
 use vipd_formats::types::{AddressIx, GroupId, IfIndex};
 use vipd_linux::net::netlink::{Change, Monitor, Requests, watch};
 use vipd_linux::net::port::Filters;

@@ -42,29 +42,19 @@
 #[cfg(test)]
 mod fixtures;
 
-mod attach;
-pub mod audit;
-mod bgp;
-mod cluster;
+pub mod addresses;
+pub mod commands;
 pub mod connections;
+mod drain;
 pub mod fencing;
-mod group;
 pub mod health;
-pub mod hook;
-pub mod host;
 pub mod lease;
-mod links;
-pub mod model;
-pub mod monitor;
-pub mod network;
-mod node;
-pub mod report;
-pub mod requests;
-pub mod rollout;
-pub mod verdict;
-pub mod votes;
-pub mod voting;
+pub mod monitoring;
+pub mod node;
+mod old_paths;
+mod pair;
+mod vrrp;
 
 pub use node::Node;
 #[doc(hidden)]
-pub use vipd_formats::{config, named, types, wire};
+pub use old_paths::*;

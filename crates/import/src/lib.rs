@@ -19,7 +19,7 @@ mod write;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use vipd_core::model::finding::{Finding, Step};
+use vipd_core::commands::finding::{Finding, Step};
 
 pub use lease::LeaseAdvice;
 use notes::Notes;

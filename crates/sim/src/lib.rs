@@ -24,8 +24,8 @@ pub mod world;
 use std::sync::Arc;
 
 use vipd_core::health::check::CheckResult;
-use vipd_core::model::decisions::{About, Order, Text};
-use vipd_core::model::event::{Event, Secrets};
+use vipd_core::node::event::decisions::{About, Order, Text};
+use vipd_core::node::event::{Event, Secrets};
 use vipd_formats::config::{self, Config};
 use vipd_formats::types::Instant;
 

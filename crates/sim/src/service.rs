@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use vipd_core::health::progress::Sign;
 use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
-use vipd_core::model::event::{Action, Event, ProxyEvent, ProxyOrder, Task, UnitJob};
+use vipd_core::node::event::{Action, Event, ProxyEvent, ProxyOrder, Task, UnitJob};
 use vipd_formats::config::{Check, Probe};
 use vipd_formats::types::{GroupId, Instant};
 

@@ -1,10 +1,10 @@
 //! The decisions of operators: those in force, and the result of a new one.
 
 use jiff::Timestamp;
-use vipd_core::model::decisions::About;
-use vipd_core::model::duration::format_duration;
-use vipd_core::model::status::DecisionStatus;
-use vipd_core::requests::decisions::DecisionReport;
+use vipd_core::commands::requests::decisions::DecisionReport;
+use vipd_core::monitoring::message::duration::format_duration;
+use vipd_core::monitoring::status::DecisionStatus;
+use vipd_core::node::event::decisions::About;
 
 use super::View;
 use super::text::{Row, Tone, cell, table};
@@ -68,7 +68,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use vipd_core::model::decisions::Topic;
+    use vipd_core::node::event::decisions::Topic;
     use vipd_formats::types::Instant;
 
     #[test]

@@ -1,6 +1,6 @@
 //! `vipctl config` and `vipctl apply`: the files of all hosts.
 
-use vipd_core::rollout::report::{ApplyReport, FileOfHost, FileState};
+use vipd_core::commands::rollout::report::{ApplyReport, FileOfHost, FileState};
 
 use super::View;
 use super::text::{Line, Row, Tone, cell, table};

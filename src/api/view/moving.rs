@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::model::duration::format_duration;
-use vipd_core::model::status::Status;
+use vipd_core::monitoring::message::duration::format_duration;
+use vipd_core::monitoring::status::Status;
 
 use crate::api::{Connections, MoveReport};
 

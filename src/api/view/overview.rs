@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::fmt::Write as _;
 
 use jiff::{Timestamp, Zoned};
-use vipd_core::model::drain::DrainPhase;
-use vipd_core::model::duration::format_duration;
-use vipd_core::model::status::ProxyState;
+use vipd_core::monitoring::message::duration::format_duration;
+use vipd_core::monitoring::status::ProxyState;
+use vipd_core::node::event::drain::DrainPhase;
 
 use crate::api::summary::{
     BgpSession, Group, Host, HostState, Level, Problem, State, Summary, refuses_clients,

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use vipd_core::model::duration::format_duration;
-use vipd_core::model::reach::BgpStatus;
-use vipd_core::model::status::{
+use vipd_core::monitoring::message::duration::format_duration;
+use vipd_core::monitoring::status::{
     Condition, GroupStatus, PeerKind, PeerStatus, Severity, Status, WatchdogStatus,
 };
+use vipd_core::node::event::reach::BgpStatus;
 
 use super::View;
 use super::checks::checks;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use vipd_core::model::duration::{format_duration, format_precisely};
-use vipd_core::model::status::{
+use vipd_core::monitoring::message::duration::{format_duration, format_precisely};
+use vipd_core::monitoring::status::{
     GateStatus, GroupStatus, LeaseStatus, RenewalStatus, Status, VoteStatus, VoterStatus,
     VotingStatus,
 };

@@ -14,11 +14,11 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
-use vipd_core::model::drain::DrainPhase;
-use vipd_core::model::moves::Move;
-use vipd_core::model::status::{
+use vipd_core::monitoring::status::moves::Move;
+use vipd_core::monitoring::status::{
     AddressState, Cause, GroupStatus, ProxyState, Role, Severity, Status,
 };
+use vipd_core::node::event::drain::DrainPhase;
 use vipd_formats::types::{Instant, Priority};
 
 use crate::api::summary::{self, Level, Now, State, Summary};

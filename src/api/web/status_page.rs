@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use serde::Serialize;
-use vipd_core::model::status::{FenceState, Status};
+use vipd_core::monitoring::status::{FenceState, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::state::events::EventLog;
 
@@ -110,7 +110,7 @@ fn checks(status: &Status) -> Vec<Check> {
     all
 }
 
-fn decision(decision: &vipd_core::model::status::DecisionStatus) -> Decision {
+fn decision(decision: &vipd_core::monitoring::status::DecisionStatus) -> Decision {
     Decision {
         topic: decision.topic.name().to_owned(),
         host: decision.node.clone(),

@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use vipd_core::model::message::Name;
-use vipd_core::model::status::Status;
+use vipd_core::monitoring::message::Name;
+use vipd_core::monitoring::status::Status;
 use vipd_formats::config::{Config, lint};
 use vipd_linux::system::file;
 
 use crate::api::summary::{Level, Problem, Summary};
 use crate::daemon::kernel::gatekeeper;
-use crate::daemon::setup::instance;
+use crate::setup::instance;
 
 use super::{Diagnosis, Verdict};
 
@@ -269,7 +269,7 @@ fn problems(status: &Status, now: Timestamp) -> Vec<Diagnosis> {
 mod tests {
     use super::*;
     use crate::api::condition;
-    use vipd_core::model::status::Severity;
+    use vipd_core::monitoring::status::Severity;
     use vipd_formats::config::parse;
 
     const FILE: &str = "

@@ -24,7 +24,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use vipd_core::fencing::steps::sole_supplies;
 use vipd_core::health::proxy_checks;
-use vipd_core::model::status::Status;
+use vipd_core::monitoring::status::Status;
 use vipd_formats::config::{Check, Config, Device, Effect, Member, On, Probe, Sessions};
 use vipd_linux::check::{ProbeError, Prober};
 use vipd_linux::client::sessions;
@@ -37,10 +37,10 @@ use vipd_linux::system::{clock, image, timekeeping};
 
 use crate::api::client::Client;
 use crate::api::output::Finding;
-use crate::daemon::rollout::preflight::secrets::invalid_keys;
-use crate::daemon::rollout::preflight::unknown_host;
+use crate::preflight::secrets::invalid_keys;
+use crate::preflight::unknown_host;
 
-pub use crate::daemon::rollout::preflight::{Diagnosis, Verdict};
+pub use crate::preflight::{Diagnosis, Verdict};
 pub use host::network as network_settings;
 pub use lease::too_short;
 pub use pair::blind_pair;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::if_nametoindex;
-use vipd_core::model::message::Name;
-use vipd_core::model::status::{PeerStatus, Role, Status, VoterStatus};
+use vipd_core::monitoring::message::Name;
+use vipd_core::monitoring::status::{PeerStatus, Role, Status, VoterStatus};
 use vipd_formats::config::{Config, Group, Member};
 use vipd_formats::types::{VrId, is_link_local};
 use vipd_linux::net::adverts::{self, Advertiser};
@@ -392,7 +392,7 @@ fn peer(config: &Config, voter: &VoterStatus) -> Diagnosis {
 mod tests {
     use super::*;
     use crate::api::condition;
-    use vipd_core::model::status::{Severity, VotingStatus};
+    use vipd_core::monitoring::status::{Severity, VotingStatus};
     use vipd_formats::config::parse;
     use vipd_formats::types::Priority;
 

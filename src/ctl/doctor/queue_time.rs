@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use vipd_core::model::duration::format_precisely;
+use vipd_core::monitoring::message::duration::format_precisely;
 use vipd_formats::config::{Config, Lease};
 use vipd_linux::net::queues::{self, Queue};
 
-use crate::daemon::kernel::uses::Uses;
+use crate::setup::uses::Uses;
 
 use super::{Diagnosis, Verdict};
 

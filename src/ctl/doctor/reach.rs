@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use vipd_core::model::status::Status;
+use vipd_core::monitoring::status::Status;
 use vipd_formats::config::{Config, Node};
 use vipd_formats::types::is_link_local;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use vipd_core::model::duration::format_duration;
-use vipd_core::model::reach::{AgentAnswer, AgentVerb, BgpStatus};
-use vipd_core::model::status::Status;
+use vipd_core::monitoring::message::duration::format_duration;
+use vipd_core::monitoring::status::Status;
+use vipd_core::node::event::reach::{AgentAnswer, AgentVerb, BgpStatus};
 use vipd_formats::config::{Check, Config, Group, Probe};
 use vipd_linux::attach;
 

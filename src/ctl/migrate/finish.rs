@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use vipd_core::model::status::Status;
-use vipd_core::rollout::report::FileState;
+use vipd_core::commands::rollout::report::FileState;
+use vipd_core::monitoring::status::Status;
 use vipd_formats::config::{self, Config, edit};
 use vipd_import::LeaseAdvice;
 use vipd_linux::system::clock;

@@ -21,7 +21,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use vipd_core::rollout::report::FileState;
+use vipd_core::commands::rollout::report::FileState;
 use vipd_formats::config::{Config, Effect};
 use vipd_linux::state::secret;
 

@@ -17,7 +17,7 @@ use crate::ctl::check::finding_text;
 use crate::ctl::failure::Failure;
 use crate::ctl::import::{findings_text, unsafe_original};
 use crate::ctl::terminal::{json, print_text, stdout_color};
-use crate::daemon::rollout::preflight::{self, Preflight};
+use crate::preflight::{self, Preflight};
 
 use super::record;
 use super::sources::Conversion;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use jiff::Timestamp;
-use vipd_core::model::status::{GroupStatus, Role, Status};
+use vipd_core::monitoring::status::{GroupStatus, Role, Status};
 use vipd_formats::config::{Check, Config, Effect};
 use vipd_linux::check::neighbour::owner;
 use vipd_linux::check::{ProbeError, Prober};

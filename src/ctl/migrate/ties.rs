@@ -1,7 +1,7 @@
 //! Finds the units that systemd ties to keepalived. keepalived's own files do not show them.
 
 use crate::api::output::Finding;
-use crate::daemon::rollout::preflight::{Diagnosis, Verdict};
+use crate::preflight::{Diagnosis, Verdict};
 
 use super::units::{KEEPALIVED, systemctl};
 

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use jiff::Zoned;
-use vipd_core::model::status::Status;
+use vipd_core::monitoring::status::Status;
 
 use crate::api::client::Client;
 use crate::api::summary::{State, Summary};

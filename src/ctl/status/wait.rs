@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::model::status::{DaemonState, Status};
+use vipd_core::monitoring::status::{DaemonState, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::system::clock;
 

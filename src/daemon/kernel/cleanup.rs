@@ -5,14 +5,14 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use vipd_core::model::event::{AddressSpec, KernelAddress};
-use vipd_core::model::routing;
+use vipd_core::node::event::routing;
+use vipd_core::node::event::{AddressSpec, KernelAddress};
 use vipd_linux::gate;
 use vipd_linux::net::netlink::{BATCH, Change, Requests, Routing};
 use vipd_linux::system::image;
 use vipd_linux::system::release::Linux;
 
-use crate::daemon::setup::instance;
+use crate::setup::instance;
 
 use super::gatekeeper::{self, LOOPBACK};
 

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::model::drain::DrainGate;
-use vipd_core::model::event::KernelAddress;
-use vipd_core::model::status::GateStatus;
-use vipd_core::votes::stored::OpenGate;
+use vipd_core::lease::votes::stored::OpenGate;
+use vipd_core::monitoring::status::GateStatus;
+use vipd_core::node::event::KernelAddress;
+use vipd_core::node::event::drain::DrainGate;
 use vipd_formats::config::{Config, Group, VirtualMac};
 use vipd_formats::types::{GateId, GroupId, IfIndex, Instant};
 use vipd_linux::gate::{
@@ -23,7 +23,7 @@ use vipd_linux::state::vote_store::name_hash;
 use vipd_linux::system::clock;
 
 use super::receiving::Receiving;
-use super::uses::Uses;
+use crate::setup::uses::Uses;
 
 /// How long the kernel may take to list its addresses.
 const LIMIT: Duration = Duration::from_secs(2);

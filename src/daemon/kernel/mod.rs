@@ -3,4 +3,3 @@
 pub(crate) mod cleanup;
 pub(crate) mod gatekeeper;
 mod receiving;
-pub(crate) mod uses;

@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-use vipd_core::model::event::Event;
-use vipd_core::model::faults::Mismatch;
-use vipd_core::model::message::{self, Words};
-use vipd_core::model::status::{BuildStatus, Condition, Note};
+use vipd_core::monitoring::message::{self, Words};
+use vipd_core::monitoring::status::faults::Mismatch;
+use vipd_core::monitoring::status::{BuildStatus, Condition, Note};
+use vipd_core::node::event::Event;
 use vipd_formats::config::{Config, Member};
 use vipd_formats::types::{Incarnation, Instant, VoterIx};
 use vipd_formats::wire::peer::record::RecordMessage;
@@ -20,7 +20,7 @@ use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::system::clock;
 
 use crate::daemon::mailbox::client_events::ClientEvent;
-use crate::daemon::setup::waiting::backoff;
+use crate::setup::waiting::backoff;
 
 use super::builds::Builds;
 use super::event_loop::BUDGET;

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::time::timeout;
-use vipd_core::rollout::file::{Applied, Contact};
+use vipd_core::commands::rollout::file::{Applied, Contact};
 use vipd_formats::wire::peer::Keyring;
 use vipd_linux::net::transfer::Connection;
 use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::state::durable;
 use vipd_linux::state::stored::{self, StoredFile};
 
-use crate::daemon::setup::waiting::blocking;
+use crate::setup::waiting::blocking;
 
 /// The longest message. JSON makes a text longer, and a host may send two of them.
 pub(super) const MESSAGE: usize = 32 << 20;

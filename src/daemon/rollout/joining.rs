@@ -14,11 +14,11 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use vipd_core::requests::reloading::check_leaving_voters;
-use vipd_core::rollout::file;
-use vipd_core::rollout::host::{Host as _, NodeHost as _};
-use vipd_core::rollout::plan::costs;
-use vipd_core::rollout::report::{FileOfHost, FileState};
+use vipd_core::commands::requests::reloading::check_leaving_voters;
+use vipd_core::commands::rollout::file;
+use vipd_core::commands::rollout::host::{Host as _, NodeHost as _};
+use vipd_core::commands::rollout::plan::costs;
+use vipd_core::commands::rollout::report::{FileOfHost, FileState};
 use vipd_formats::config::edit::Edit;
 use vipd_formats::config::{self, Group, Transport};
 use vipd_formats::types::Instant;
@@ -29,7 +29,7 @@ use vipd_linux::system::{clock, random};
 use zeroize::Zeroizing;
 
 use crate::api::{ApplyReport, ApplyRequest, Invitation, ReloadError};
-use crate::daemon::setup::load::private;
+use crate::setup::load::private;
 
 use super::change_lock;
 use super::exchange::on_disk;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::sync::watch;
-use vipd_core::model::message::{File, Name, Words};
-use vipd_core::model::status::{Condition, Note, Status};
-use vipd_core::rollout::Rollout;
-use vipd_core::rollout::file::{Applied, Contact};
-use vipd_core::rollout::host::{Host, InForce, NodeHost};
-use vipd_core::rollout::report::{FileOfHost, compare, of_witnesses};
+use vipd_core::commands::rollout::Rollout;
+use vipd_core::commands::rollout::file::{Applied, Contact};
+use vipd_core::commands::rollout::host::{Host, InForce, NodeHost};
+use vipd_core::commands::rollout::report::{FileOfHost, compare, of_witnesses};
+use vipd_core::monitoring::message::{File, Name, Words};
+use vipd_core::monitoring::status::{Condition, Note, Status};
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
 use vipd_linux::lock;
@@ -21,16 +21,16 @@ use vipd_linux::state::{config_file, durable};
 use vipd_linux::system::{clock, file};
 
 use crate::api::Unavailable;
-use crate::daemon::setup::load::CONFIG_FILE;
 use crate::daemon::state::state_dir::{APPLIED, APPLYING, REMOVED};
 use crate::daemon::tasks::ending;
 use crate::daemon::tasks::reload::Reloader;
 use crate::daemon::tasks::shared::Shared;
+use crate::setup::load::CONFIG_FILE;
 
 use super::change_lock::{self, ChangeLock, Permit};
 use super::exchange::{exchange, on_disk, read_applied, store_applied, written};
 use super::joining::Tokens;
-use super::{address_in_use, preflight};
+use crate::preflight::{self, address_in_use};
 
 /// The rollout of this node.
 pub(crate) type NodeRollout = Rollout<ThisNode>;

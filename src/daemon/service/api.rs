@@ -1,9 +1,9 @@
 //! Answers the requests of the API: each goes to the task that it concerns.
 
-use vipd_core::hook::State;
-use vipd_core::model::message;
-use vipd_core::model::status::{Condition, Status};
-use vipd_core::requests::decisions::{DecisionReport, DecisionRequest};
+use vipd_core::commands::requests::decisions::{DecisionReport, DecisionRequest};
+use vipd_core::monitoring::hook::State;
+use vipd_core::monitoring::message;
+use vipd_core::monitoring::status::{Condition, Status};
 use vipd_formats::config::edit::Edit;
 use vipd_formats::types::Instant;
 use vipd_linux::state::events::{self, EventLog};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use vipd_core::rollout::Rollout;
+use vipd_core::commands::rollout::Rollout;
 use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::system::notify;
 
@@ -19,8 +19,6 @@ use crate::daemon::mailbox::inbox::{self, ANSWER};
 use crate::daemon::mailbox::messages::{Input, Output};
 use crate::daemon::rollout::listener;
 use crate::daemon::rollout::node::{NodeRollout, ThisNode};
-use crate::daemon::setup::instance;
-use crate::daemon::setup::startup::Signals;
 use crate::daemon::state::files::NodeFiles;
 use crate::daemon::tasks::checks::Checks;
 use crate::daemon::tasks::connections::ClientConnections;
@@ -30,6 +28,8 @@ use crate::daemon::tasks::reload::Reloader;
 use crate::daemon::tasks::shared::Shared;
 use crate::daemon::tasks::work::{End, Work};
 use crate::daemon::tasks::{clocks, ending, late_gate, lookups, watchdog};
+use crate::setup::instance;
+use crate::setup::startup::Signals;
 
 /// The tasks of a node that the API needs.
 struct Service {

@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
-use vipd_core::model::event::Resume;
-use vipd_core::rollout::host::InForce;
+use vipd_core::commands::rollout::host::InForce;
+use vipd_core::node::event::Resume;
 use vipd_formats::config::Config;
 use vipd_formats::types::{GateId, Incarnation};
 use vipd_linux::net::worker::Gatekeeper;
@@ -24,10 +24,6 @@ use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::outbox::Outbox;
 use crate::daemon::realtime::event_loop::{self, Shell};
 use crate::daemon::realtime::recorder::Recorder;
-use crate::daemon::setup::instance;
-use crate::daemon::setup::load::Loaded;
-use crate::daemon::setup::options::{Options, StartError, io_error};
-use crate::daemon::setup::startup::Signals;
 use crate::daemon::state::decisions::DecisionStore;
 use crate::daemon::state::files::NodeFiles;
 use crate::daemon::state::history_files;
@@ -38,6 +34,10 @@ use crate::daemon::state::vote_file::VoteFile;
 use crate::daemon::tasks::events::Events;
 use crate::daemon::tasks::host_network;
 use crate::daemon::tasks::shared::Shared;
+use crate::setup::instance;
+use crate::setup::load::Loaded;
+use crate::setup::options::{Options, StartError, io_error};
+use crate::setup::startup::Signals;
 
 use super::Service;
 

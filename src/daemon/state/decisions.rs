@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::model::decisions::Decision;
-use vipd_core::model::event::{AllDecisions, Resume};
-use vipd_core::model::message;
-use vipd_core::model::status::Condition;
-use vipd_core::requests::decisions::{DecisionReport, DecisionRequest, decision_order};
+use vipd_core::commands::requests::decisions::{DecisionReport, DecisionRequest, decision_order};
+use vipd_core::monitoring::message;
+use vipd_core::monitoring::status::Condition;
+use vipd_core::node::event::decisions::Decision;
+use vipd_core::node::event::{AllDecisions, Resume};
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
 use vipd_linux::lock;

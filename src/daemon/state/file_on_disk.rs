@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use vipd_core::model::message;
-use vipd_core::model::status::Condition;
+use vipd_core::monitoring::message;
+use vipd_core::monitoring::status::Condition;
 use vipd_formats::config::{self, Config};
 use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::{KeyId, Keyring};
@@ -16,7 +16,7 @@ use vipd_linux::check::cached_file::CachedFile;
 use vipd_linux::state::key_copies;
 use vipd_linux::system::{clock, file};
 
-use crate::daemon::setup::load::{CONFIG_FILE, LoadError, keys};
+use crate::setup::load::{CONFIG_FILE, LoadError, keys};
 
 /// How often to look whether a file has changed.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -147,7 +147,7 @@ fn hash(path: &Path) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vipd_core::model::status::Severity;
+    use vipd_core::monitoring::status::Severity;
 
     const FILE: &str = "
         [[node]]\nname = \"hap1\"\naddress = \"192.168.34.132\"

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use vipd_core::model::status::Condition;
+use vipd_core::monitoring::status::Condition;
 
 use crate::daemon::mailbox::inbox::Inbox;
-use crate::daemon::setup::instance::Instance;
+use crate::setup::instance::Instance;
 
 use super::decisions::DecisionStore;
 use super::history_files::HistoryFiles;

@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use vipd_core::model::event::{Action, Event};
-use vipd_core::model::message::{self, Words};
-use vipd_core::model::status::Condition;
-use vipd_core::votes::record::StoredRecord;
+use vipd_core::lease::votes::record::StoredRecord;
+use vipd_core::monitoring::message::{self, Words};
+use vipd_core::monitoring::status::Condition;
+use vipd_core::node::event::{Action, Event};
 use vipd_linux::lock;
 use vipd_linux::state::membership::{Membership, MembershipRecord};
 
 use crate::daemon::mailbox::inbox::Inbox;
-use crate::daemon::setup::options::{StartError, io_error};
+use crate::setup::options::{StartError, io_error};
 
 use super::store::{Saving, Store};
 

@@ -10,8 +10,8 @@ use vipd_linux::net::vrf;
 use vipd_linux::state::durable;
 use vipd_linux::system::file;
 
-use crate::daemon::setup::load::{self, LoadError};
-use crate::daemon::setup::options::Options;
+use crate::setup::load::{self, LoadError};
+use crate::setup::options::Options;
 
 use super::state_dir::NODE_NAME;
 

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::model::leased::Leased;
-use vipd_core::model::message::{Purpose, Stored, Unused};
-use vipd_core::model::status::{Condition, Severity};
-use vipd_core::rollout::file::Applied;
+use vipd_core::commands::rollout::file::Applied;
+use vipd_core::monitoring::message::{Purpose, Stored, Unused};
+use vipd_core::monitoring::status::{Condition, Severity};
+use vipd_core::node::event::leased::Leased;
 use vipd_formats::config;
 use vipd_linux::state::stored::{self, Flaw, Found, Shape, StoredFile, copies, directory};
 use vipd_linux::state::{
@@ -20,7 +20,7 @@ use vipd_linux::state::{
 use vipd_linux::system::clock;
 use vipd_linux::{fence, lock};
 
-use crate::daemon::setup::options::REMOVED_FILE;
+use crate::setup::options::REMOVED_FILE;
 
 /// The pause between two looks for copies.
 const INTERVAL: Duration = Duration::from_secs(5);

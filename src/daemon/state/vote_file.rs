@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use vipd_core::model::message::{self, Words};
-use vipd_core::model::status::Condition;
+use vipd_core::monitoring::message::{self, Words};
+use vipd_core::monitoring::status::Condition;
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
 use vipd_linux::state::vote_store::{self, Origin, VoteStore, Votes};
@@ -16,7 +16,7 @@ use vipd_linux::system::clock;
 
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::daemon::setup::waiting::backoff;
+use crate::setup::waiting::backoff;
 
 /// The first and the longest pause between attempts.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));

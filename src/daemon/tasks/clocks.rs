@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::model::message;
-use vipd_core::model::status::Note;
+use vipd_core::monitoring::message;
+use vipd_core::monitoring::status::Note;
 use vipd_linux::system::clock;
 use vipd_linux::system::timekeeping::{self, Reading};
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd_core::model::drain::{
+use vipd_core::commands::requests::drain::{Departure, DrainPlan, DrainRefusal, plan_drains};
+use vipd_core::monitoring::message;
+use vipd_core::monitoring::status::Note;
+use vipd_core::node::event::Event;
+use vipd_core::node::event::drain::{
     ConnectionCount, CountRequest, DrainEvent, DrainPhase, DrainStatus, LISTEN_TIME, LocalUse,
 };
-use vipd_core::model::event::Event;
-use vipd_core::model::message;
-use vipd_core::model::status::Note;
-use vipd_core::requests::drain::{Departure, DrainPlan, DrainRefusal, plan_drains};
 use vipd_formats::types::GroupId;
 use vipd_linux::net::{conntrack, sockdiag, test_frames};
 use vipd_linux::system::{clock, random};

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
-use vipd_core::model::decisions::About;
-use vipd_core::model::event::Event;
-use vipd_core::requests::decisions::groups_left_unserved;
+use vipd_core::commands::requests::decisions::groups_left_unserved;
+use vipd_core::node::event::Event;
+use vipd_core::node::event::decisions::About;
 use vipd_linux::net::sockdiag;
 use vipd_linux::system::{notify, systemd_job};
 
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::daemon::setup::load::load;
-use crate::daemon::setup::startup::{SignalRequest, Signals};
 use crate::daemon::state::files::NodeFiles;
+use crate::setup::load::load;
+use crate::setup::startup::{SignalRequest, Signals};
 
 use super::host_shutdown::HostShutdown;
 use super::reload::Reloader;

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::sync::{Semaphore, watch};
-use vipd_core::hook::call::{Call, CallContext, call};
-use vipd_core::hook::{HookEvent, HookStates, State};
-use vipd_core::model::message;
-use vipd_core::model::status::{Condition, HookCall, HookStatus, Name, Note};
-use vipd_core::monitor;
-use vipd_core::verdict::Now;
+use vipd_core::monitoring::alerts;
+use vipd_core::monitoring::hook::call::{Call, CallContext, call};
+use vipd_core::monitoring::hook::{HookEvent, HookStates, State};
+use vipd_core::monitoring::message;
+use vipd_core::monitoring::status::{Condition, HookCall, HookStatus, Name, Note};
+use vipd_core::monitoring::verdict::Now;
 use vipd_formats::config::{Config, Hook, HookKind};
 use vipd_formats::types::Instant;
 use vipd_linux::hook::{self, Outcome, Post, Script};
@@ -27,7 +27,7 @@ use vipd_linux::system::clock;
 use zeroize::Zeroizing;
 
 use crate::api::{HookReport, LONGEST_WAIT};
-use crate::daemon::setup::load::private;
+use crate::setup::load::private;
 
 /// Events that may wait in a queue.
 const WAITING: usize = 32;
@@ -235,7 +235,7 @@ impl Hooks {
                 format!("there is no group {group}; `vipctl status` lists the groups")
             })?;
             let event = if hook.gets_alerts() {
-                HookEvent::alert(monitor::test_alert(clock::now(), &self.0.node, &group))
+                HookEvent::alert(alerts::test_alert(clock::now(), &self.0.node, &group))
             } else {
                 HookEvent::sample(clock::now(), &group, priority, state)
             };

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use vipd_core::model::event::Event;
+use vipd_core::node::event::Event;
 use vipd_formats::types::GateId;
 
 use crate::daemon::kernel::gatekeeper;
 use crate::daemon::mailbox::messages::Input;
-use crate::daemon::setup::waiting::backoff;
 use crate::daemon::state::files::NodeFiles;
 use crate::daemon::state::vote_file::VoteFile;
+use crate::setup::waiting::backoff;
 
 use super::reload::Reloader;
 use super::shared::Shared;

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vipd_core::model::activity::serves_some;
-use vipd_core::model::event::{Event, ProbeEvent};
+use vipd_core::node::event::activity::serves_some;
+use vipd_core::node::event::{Event, ProbeEvent};
 use vipd_formats::config::{Config, Proxy};
 use vipd_formats::types::{GroupId, IfIndex};
 use vipd_linux::net::{netlink, sockdiag};

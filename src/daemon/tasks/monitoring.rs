@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use vipd_core::model::event::Event;
-use vipd_core::model::status::{Note, Status};
-use vipd_core::monitor::{INTERVAL, Monitor};
+use vipd_core::monitoring::alerts::{INTERVAL, Monitor};
+use vipd_core::monitoring::status::{Note, Status};
+use vipd_core::node::event::Event;
 use vipd_formats::config::Config;
 use vipd_linux::lock;
 use vipd_linux::net::local;

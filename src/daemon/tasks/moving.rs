@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use vipd_core::model::event::Event;
-use vipd_core::requests::moving::{check_drill, check_move, describe_failure};
+use vipd_core::commands::requests::moving::{check_drill, check_move, describe_failure};
+use vipd_core::node::event::Event;
 use vipd_formats::types::VoterIx;
 
 use crate::api::{MoveReport, ReloadError};

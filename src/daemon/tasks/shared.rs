@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use vipd_core::rollout::host::InForce;
+use vipd_core::commands::rollout::host::InForce;
 use vipd_formats::config::Config;
 
 use crate::daemon::mailbox::inbox::Inbox;
-use crate::daemon::setup::options::Options;
+use crate::setup::options::Options;
 
 use super::events::Events;
 

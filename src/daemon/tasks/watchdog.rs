@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::sync::{oneshot, watch};
-use vipd_core::model::message;
-use vipd_core::model::status::{Note, WatchdogStatus};
+use vipd_core::monitoring::message;
+use vipd_core::monitoring::status::{Note, WatchdogStatus};
 use vipd_formats::config;
 use vipd_linux::state::reset_reason;
 use vipd_linux::system::watchdog::{self, Watchdog as Device};
@@ -80,9 +80,7 @@ pub(crate) async fn reset(dir: &Path, why: &str, reboots: bool) -> Option<Note> 
     let (dir, why) = (dir.to_owned(), why.to_owned());
     let when = Timestamp::now().to_string();
     let write = move || reset_reason::write(&dir, &when, &why);
-    if let Err(error) | Ok(Err(error)) =
-        crate::daemon::setup::waiting::blocking(STORE_LIMIT, write).await
-    {
+    if let Err(error) | Ok(Err(error)) = crate::setup::waiting::blocking(STORE_LIMIT, write).await {
         tracing::warn!(
             "cannot store why this host is reset: {error}. After the boot, look for the reason \
              in {}",

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use vipd_core::model::event::{Action, Event, ProxyEvent};
-use vipd_core::model::message::Name;
+use vipd_core::monitoring::message::Name;
+use vipd_core::node::event::{Action, Event, ProxyEvent};
 use vipd_formats::config::Config;
 use vipd_formats::types::GroupId;
 use vipd_linux::proxy::Supervisor;

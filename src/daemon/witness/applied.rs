@@ -1,12 +1,12 @@
-//! The disk and the network of a witness, as the [rollout](vipd_core::rollout::witness) sees them.
+//! The disk and the network of a witness, as the [rollout](vipd_core::commands::rollout::witness) sees them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use vipd_core::rollout::file::{Applied, Contact};
-use vipd_core::rollout::host::Host;
-use vipd_core::rollout::witness::stored_instead;
+use vipd_core::commands::rollout::file::{Applied, Contact};
+use vipd_core::commands::rollout::host::Host;
+use vipd_core::commands::rollout::witness::stored_instead;
 use vipd_formats::config::Config;
 use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::state::stored;

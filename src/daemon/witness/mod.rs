@@ -16,7 +16,7 @@ use vipd_formats::config::{Config, Member};
 use vipd_formats::wire::peer::Keyring;
 
 use crate::cli;
-use crate::daemon::setup::load::{LoadError, keys, read};
+use crate::setup::load::{LoadError, keys, read};
 
 pub(super) use service::run;
 

@@ -2,10 +2,10 @@
 
 use vipd_formats::types::{DeviceIx, Instant, VoterIx};
 
-use crate::host::Host;
-use crate::model::event::{Action, Power};
-use crate::model::message::{self, Words};
-use crate::model::status::Condition;
+use crate::monitoring::message::{self, Words};
+use crate::monitoring::status::Condition;
+use crate::node::event::{Action, Power};
+use crate::node::host::Host;
 
 use super::steps::sole_supplies;
 use super::{Fencing, Run, devices};

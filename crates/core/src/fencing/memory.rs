@@ -6,9 +6,9 @@ use vipd_formats::types::{Instant, VoterIx};
 use vipd_formats::wire::peer::power::PowerGoal;
 use vipd_formats::wire::peer::{Entry, Payload};
 
-use crate::host::Host;
-use crate::model::event::{Action, Contact, NodePower, PastFencing, Resume};
-use crate::model::message;
+use crate::monitoring::message;
+use crate::node::event::{Action, Contact, NodePower, PastFencing, Resume};
+use crate::node::host::Host;
 
 use super::steps::Target;
 use super::{Fencing, devices};

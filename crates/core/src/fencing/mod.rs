@@ -13,17 +13,17 @@ use vipd_formats::types::{DeviceIx, FilePlace, Instant, Priority, VoterIx, Voter
 use vipd_formats::wire::peer::decisions::Text;
 use vipd_formats::wire::peer::{Entry, Message, Payload};
 
-use crate::group::Group;
-use crate::group::anomalies::STREAK_GAP;
 use crate::health::rank::Rank;
-use crate::host::Host;
+use crate::lease::groups::loan::Loan;
 use crate::lease::{Candidate, Lease, LeaseKey, Verdict};
-use crate::model::event::{Action, Contact, FenceEvent, NodePower, Power};
-use crate::model::fencing::{FenceEffect, FenceReason, Phase, fence_phase};
-use crate::model::message;
-use crate::model::reason::Reason;
-use crate::model::status::{Condition, DeviceStatus, FencingStatus};
-use crate::voting::loan::Loan;
+use crate::monitoring::message;
+use crate::monitoring::status::reason::Reason;
+use crate::monitoring::status::{Condition, DeviceStatus, FencingStatus};
+use crate::node::event::fencing::{FenceEffect, FenceReason, Phase, fence_phase};
+use crate::node::event::{Action, Contact, FenceEvent, NodePower, Power};
+use crate::node::group::Group;
+use crate::node::host::Host;
+use crate::vrrp::anomalies::STREAK_GAP;
 
 use steps::{FenceInput, FenceRequest, PowerPoll, Target, Trust, Turns, sole_supplies};
 

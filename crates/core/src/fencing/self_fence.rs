@@ -9,13 +9,13 @@ use std::time::Duration;
 use vipd_formats::config::TICK;
 use vipd_formats::types::{Instant, VoterIx, Voters};
 
-use crate::group::Group;
-use crate::host::Host;
-use crate::model::event::{Action, Watchdog};
-use crate::model::message::{self, ResetReason};
-use crate::model::range::{GroupRange, within};
-use crate::model::reason::Reason;
-use crate::model::status::{Condition, Role, WatchdogStatus};
+use crate::monitoring::message::{self, ResetReason};
+use crate::monitoring::status::reason::Reason;
+use crate::monitoring::status::{Condition, Role, WatchdogStatus};
+use crate::node::event::range::{GroupRange, within};
+use crate::node::event::{Action, Watchdog};
+use crate::node::group::Group;
+use crate::node::host::Host;
 
 /// How long a host that was cut off must hear a majority, and be heard by it, before no node can be
 /// waiting for its reset any more.

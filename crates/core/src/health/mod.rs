@@ -2,8 +2,10 @@
 
 pub(crate) mod brake;
 pub mod check;
+pub(crate) mod client_probe;
 pub(crate) mod damping;
 pub(crate) mod handover;
+pub(crate) mod peers;
 pub mod progress;
 pub mod proxy_checks;
 pub mod rank;

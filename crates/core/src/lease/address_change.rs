@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use vipd_formats::types::{FilePlace, Instant, ListId, VoterIx};
 use vipd_formats::wire::peer::{Denial, Entry, Payload};
 
-use crate::model::event::Action;
-use crate::votes::holder::Holder;
-use crate::votes::list::AddressList;
-use crate::votes::stored::OpenGate;
-use crate::votes::voter::{VoteRequest, Voter};
+use crate::lease::votes::holder::Holder;
+use crate::lease::votes::list::AddressList;
+use crate::lease::votes::stored::OpenGate;
+use crate::lease::votes::voter::{VoteRequest, Voter};
+use crate::node::event::Action;
 
 use super::{GroupLease, Growth, Lease, LeaseKey, Setup};
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use vipd_formats::types::{Digest, Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::record::Record;
 
-use crate::votes::voter::Grant;
+use crate::lease::votes::voter::Grant;
 
 use super::Lease;
 

@@ -5,9 +5,9 @@ use vipd_formats::types::{Instant, ListId, VoterIx};
 use vipd_formats::wire::peer::{Denial, Entry, Payload};
 
 use crate::health::handover::Pending;
-use crate::model::event::Action;
-use crate::model::reason::LossReason;
-use crate::votes::voter::VoteRequest;
+use crate::lease::votes::voter::VoteRequest;
+use crate::monitoring::status::reason::LossReason;
+use crate::node::event::Action;
 
 use super::peers::NotCompared;
 use super::{GroupLease, Lease, LeaseKey};
@@ -306,9 +306,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::lease::votes::list::AddressList;
+    use crate::lease::votes::record::StoredRecord;
     use crate::lease::{Candidate, Rank, Setup, Verdict};
-    use crate::votes::list::AddressList;
-    use crate::votes::record::StoredRecord;
     use vipd_formats::config;
     use vipd_formats::types::{Digest, FilePlace, GateId, Incarnation, NameId, Priority};
 

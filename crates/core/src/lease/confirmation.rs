@@ -9,7 +9,7 @@ use std::time::Duration;
 use vipd_formats::types::{Instant, NameId, VoterIx, Voters};
 use vipd_formats::wire::peer::record::Step;
 
-use crate::model::event::Action;
+use crate::node::event::Action;
 
 use super::Lease;
 

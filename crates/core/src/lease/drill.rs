@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use vipd_formats::types::Instant;
 
-use crate::model::event::Action;
+use crate::node::event::Action;
 
 use super::{Candidate, Lease, LeaseKey};
 

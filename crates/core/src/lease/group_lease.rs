@@ -13,12 +13,12 @@ use vipd_formats::wire::peer::{Denial, Report};
 use crate::health::handover::{Pending, Restraints, YieldReason};
 use crate::health::rank::Rank;
 use crate::health::takeover::{Takeover, TakeoverPolicy};
-use crate::model::event::Action;
-use crate::model::reason::LossReason;
-use crate::votes::holder::Holder;
-use crate::votes::list::AddressList;
-use crate::votes::record::Quorum;
-use crate::votes::voter::{self, Grant, RESERVATION, Voter};
+use crate::lease::votes::holder::Holder;
+use crate::lease::votes::list::AddressList;
+use crate::lease::votes::record::Quorum;
+use crate::lease::votes::voter::{self, Grant, RESERVATION, Voter};
+use crate::monitoring::status::reason::LossReason;
+use crate::node::event::Action;
 
 use super::handover::Handovers;
 use super::lapse::LastHolder;

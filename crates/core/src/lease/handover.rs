@@ -189,10 +189,10 @@ mod tests {
 
     use super::*;
     use crate::health::takeover::TakeoverPolicy;
+    use crate::lease::votes::list::AddressList;
+    use crate::lease::votes::record::StoredRecord;
     use crate::lease::{Candidate, Setup, Verdict};
-    use crate::model::event::Action;
-    use crate::votes::list::AddressList;
-    use crate::votes::record::StoredRecord;
+    use crate::node::event::Action;
     use vipd_formats::config;
     use vipd_formats::types::{Digest, FilePlace, GateId, Incarnation, NameId, Priority};
     use vipd_formats::wire::peer::{Entry, Head, Message, Payload, Report};

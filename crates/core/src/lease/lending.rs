@@ -21,7 +21,7 @@ use std::time::Duration;
 use vipd_formats::types::{GateId, Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::{Denial, Entry, Payload, Unresolved};
 
-use crate::model::event::Action;
+use crate::node::event::Action;
 
 use super::Lease;
 

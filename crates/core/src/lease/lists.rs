@@ -10,10 +10,10 @@ use std::net::IpAddr;
 use vipd_formats::types::{FilePlace, Instant, ListId, VoterIx, Voters};
 use vipd_formats::wire::peer::{Addresses, Denial, Entry, Payload, Unresolved};
 
-use crate::model::event::Action;
-use crate::votes::list::AddressList;
-use crate::votes::stored::StoredVote;
-use crate::votes::voter::{Grant, VoteRequest, Voter};
+use crate::lease::votes::list::AddressList;
+use crate::lease::votes::stored::StoredVote;
+use crate::lease::votes::voter::{Grant, VoteRequest, Voter};
+use crate::node::event::Action;
 
 use super::{Lease, LeaseKey};
 

@@ -11,8 +11,8 @@ use vipd_formats::config::Config;
 use vipd_formats::types::{Digest, FilePlace, Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::record::{Record, RecordMessage, Step};
 
-use crate::model::event::Action;
-use crate::votes::record::{Agreement, Output, StoredRecord};
+use crate::lease::votes::record::{Agreement, Output, StoredRecord};
+use crate::node::event::Action;
 
 use super::unresolved::Proofs;
 use super::{Lease, NotCompared, Peer, Setup};

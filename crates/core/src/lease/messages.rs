@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use vipd_formats::types::{Instant, ListId, VoterIx};
 use vipd_formats::wire::peer::{Denial, Entry, Message, Payload, Report};
 
-use crate::model::event::Action;
-use crate::votes::voter::VoteRequest;
+use crate::lease::votes::voter::VoteRequest;
+use crate::node::event::Action;
 
 use super::{ChangedGroups, GroupLease, Lease, LeaseKey, YieldReason};
 

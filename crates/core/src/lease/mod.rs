@@ -1,5 +1,5 @@
 //! Decides which node may hold a group: the one that a majority of the voters grants the lease.
-//! The rules for one vote, one holder and the record are in [`votes`](crate::votes).
+//! The rules for one vote, one holder and the record are in [`votes`](crate::lease::votes).
 //!
 //! | file | contents |
 //! |---|---|
@@ -38,12 +38,14 @@
 
 mod address_change;
 mod anti_affinity;
+pub mod audit;
 mod boot;
 mod candidate;
 mod confirmation;
 mod deadlines;
 mod drill;
 mod group_lease;
+pub mod groups;
 mod handover;
 mod lapse;
 mod lending;
@@ -56,6 +58,7 @@ mod restart;
 mod setup;
 mod unresolved;
 mod voter_choice;
+pub mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -68,13 +71,13 @@ use vipd_formats::wire::peer::record::{LeaseTimes, Record};
 use vipd_formats::wire::peer::{Denial, Entry, Head, Payload};
 
 use crate::health::rank::Rank;
-use crate::model::event::Action;
-use crate::model::reason::LossReason;
-use crate::votes::list::AddressList;
-use crate::votes::record::{Agreement, Quorum};
-use crate::votes::renewals::Renewals;
-use crate::votes::stored::StoredVote;
-use crate::votes::voter::{VoteRequest, Voter};
+use crate::lease::votes::list::AddressList;
+use crate::lease::votes::record::{Agreement, Quorum};
+use crate::lease::votes::renewals::Renewals;
+use crate::lease::votes::stored::StoredVote;
+use crate::lease::votes::voter::{VoteRequest, Voter};
+use crate::monitoring::status::reason::LossReason;
+use crate::node::event::Action;
 
 use group_lease::{CANDIDATE_STEP, Growth};
 use lending::Lending;

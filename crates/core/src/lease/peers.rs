@@ -6,7 +6,7 @@ use std::time::Duration;
 use vipd_formats::types::{Digest, Instant, ListId, VoterIx, Voters};
 use vipd_formats::wire::peer::{Head, Report};
 
-use crate::votes::loss::Loss;
+use crate::lease::votes::loss::Loss;
 
 use super::LeaseKey;
 

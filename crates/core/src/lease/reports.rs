@@ -9,7 +9,7 @@ use vipd_formats::config::Config;
 use vipd_formats::types::{FilePlace, Instant, Priority, VoterIx};
 use vipd_formats::wire::peer::{Entry, Payload, Report};
 
-use crate::model::event::Action;
+use crate::node::event::Action;
 
 use super::peers::{MAX_CONFIG_HASHES, NotCompared};
 use super::{Lease, LeaseKey};

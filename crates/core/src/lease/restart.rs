@@ -8,8 +8,8 @@ use vipd_formats::types::{Instant, VoterIx};
 use vipd_formats::wire::peer::record::LeaseTimes;
 use vipd_formats::wire::peer::{Entry, Payload};
 
-use crate::model::event::Action;
-use crate::votes::voter::Grant;
+use crate::lease::votes::voter::Grant;
+use crate::node::event::Action;
 
 use super::{Lease, LeaseKey, Peer};
 

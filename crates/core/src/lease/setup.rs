@@ -9,8 +9,8 @@ use vipd_formats::types::{
 };
 use vipd_formats::wire::peer::record::{Record, VoterId};
 
-use crate::votes::list::AddressList;
-use crate::votes::record::StoredRecord;
+use crate::lease::votes::list::AddressList;
+use crate::lease::votes::record::StoredRecord;
 
 /// What a lease is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

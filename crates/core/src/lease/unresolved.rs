@@ -19,8 +19,8 @@ use vipd_formats::types::{FilePlace, GateId, Instant, ListId, NameId, VoterIx, V
 use vipd_formats::wire::peer::record::Step;
 use vipd_formats::wire::peer::{Entry, Payload, Report, Unresolved};
 
-use crate::model::event::Action;
-use crate::votes::record::Quorum;
+use crate::lease::votes::record::Quorum;
+use crate::node::event::Action;
 
 use super::{Lease, LeaseKey};
 
@@ -481,7 +481,7 @@ impl Lease {
             // A run whose gate had failed did not release its own vote.
             self.resolve_other_gates(now, (self.me, gate), out);
         }
-        let mine = |voter: &crate::votes::voter::Voter| {
+        let mine = |voter: &crate::lease::votes::voter::Voter| {
             voter.unresolved(now).is_some_and(|d| Some(d.id) == self.gate && d.nodes.has(self.me))
         };
         let groups = self.group_leases.iter().filter(|(_, s)| mine(&s.voter)).map(|(g, _)| *g);

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use stateright::{Model, Property};
+use vipd_core::lease::votes::record::{Agreement, Output, StoredRecord};
 use vipd_core::lease::{Lease, Setup};
-use vipd_core::votes::record::{Agreement, Output, StoredRecord};
 use vipd_formats::types::{Digest, Incarnation, Instant, NameId, VoterIx, Voters};
 use vipd_formats::wire::peer::record::{LeaseTimes, Record, VoterId};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use stateright::{Model, Property};
 use vipd_core::health::rank::Rank;
 use vipd_core::lease::{Candidate, Lease, Setup, Suspension, Verdict};
-use vipd_core::model::event::Action;
+use vipd_core::node::event::Action;
 use vipd_formats::types::{FilePlace, GateId, Incarnation, Instant, Priority, VoterIx};
 use vipd_formats::wire::peer::{Entry, Message, Payload};
 

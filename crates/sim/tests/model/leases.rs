@@ -13,11 +13,11 @@ use std::time::Duration;
 use stateright::{Model, Property};
 use vipd_core::health::rank::Rank;
 use vipd_core::health::takeover::TakeoverPolicy;
+use vipd_core::lease::votes::list::AddressList;
+use vipd_core::lease::votes::record::StoredRecord;
+use vipd_core::lease::votes::stored::{OpenGate, StoredVote, without_holders};
 use vipd_core::lease::{Candidate, Lease, LeaseKey, Setup, Transition, Verdict};
-use vipd_core::model::event::Action;
-use vipd_core::votes::list::AddressList;
-use vipd_core::votes::record::StoredRecord;
-use vipd_core::votes::stored::{OpenGate, StoredVote, without_holders};
+use vipd_core::node::event::Action;
 use vipd_formats::config;
 use vipd_formats::types::{
     Digest, FilePlace, GateId, GroupId, Incarnation, Instant, ListId, NameId, Priority, VoterIx,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use stateright::{Model, Property};
-use vipd_core::votes::record::{Agreement, Output, StoredRecord};
+use vipd_core::lease::votes::record::{Agreement, Output, StoredRecord};
 use vipd_formats::types::NameId;
 use vipd_formats::wire::peer::record::{Record, RecordMessage, Step, VoterId};
 

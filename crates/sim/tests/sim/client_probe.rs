@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use vipd_core::model::decisions::{About, Topic};
-use vipd_core::model::event::Event;
-use vipd_core::model::status::{Cause, Severity};
+use vipd_core::monitoring::status::{Cause, Severity};
+use vipd_core::node::event::Event;
+use vipd_core::node::event::decisions::{About, Topic};
 use vipd_sim::client_network::Drops;
 use vipd_sim::world::{Fault, World, others};
 use vipd_sim::{order, parse};

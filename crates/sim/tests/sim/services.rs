@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use vipd_core::health::check::CheckResult;
-use vipd_core::model::decisions::{About, Topic};
-use vipd_core::model::event::{Event, ProxyEvent, ProxyOrder, UnitJob};
-use vipd_core::model::status::Severity;
+use vipd_core::monitoring::status::Severity;
+use vipd_core::node::event::decisions::{About, Topic};
+use vipd_core::node::event::{Event, ProxyEvent, ProxyOrder, UnitJob};
 use vipd_formats::types::{GroupId, Mac};
 use vipd_sim::host::ETH0;
 use vipd_sim::service::Overload;

@@ -17,8 +17,8 @@ use vipd_formats::config::{Device, FenceAction};
 use vipd_formats::types::{DeviceIx, GateId, Instant};
 use vipd_formats::wire::peer::power::PowerGoal;
 
-use crate::model::event::Power;
-use crate::model::fencing::{FenceEffect, FenceReason, Phase, Proof};
+use crate::node::event::Power;
+use crate::node::event::fencing::{FenceEffect, FenceReason, Phase, Proof};
 
 use power_on::{PowerOn, Situation};
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use vipd_formats::types::{Instant, VoterIx};
 use vipd_formats::wire::peer::{Denial, Report};
 
-use crate::model::reason::LossReason;
+use crate::monitoring::status::reason::LossReason;
 
 use super::{GroupLease, Lease, LeaseKey, peers};
 

@@ -11,7 +11,7 @@ use netlink_packet_route::link::LinkMessage;
 use netlink_sys::SocketAddr;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use vipd_core::model::event::Event;
+use vipd_core::node::event::Event;
 
 use crate::system::realtime::{self, Refused};
 use crate::system::wake::Sender;

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-use vipd_core::model::activity::Activity;
-use vipd_core::model::drain::LocalUse;
+use vipd_core::node::event::activity::Activity;
+use vipd_core::node::event::drain::LocalUse;
 use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::connections::Connection;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use vipd_core::model::event::{ProxyEvent, ProxyNotice, UnitJob};
-use vipd_core::model::status::Reported;
+use vipd_core::monitoring::status::Reported;
+use vipd_core::node::event::{ProxyEvent, ProxyNotice, UnitJob};
 use vipd_formats::types::named;
 use zbus::{OwnedObjectPath, OwnedVariant};
 

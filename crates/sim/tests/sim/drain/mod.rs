@@ -4,11 +4,11 @@ mod automatic;
 
 use std::time::Duration;
 
-use vipd_core::model::decisions::About;
-use vipd_core::model::drain::{DrainEvent, DrainOrder, DrainPhase, DrainStatus};
-use vipd_core::model::event::Event;
-use vipd_core::model::status::Severity;
-use vipd_core::requests::drain::{Departure, plan_drains};
+use vipd_core::commands::requests::drain::{Departure, plan_drains};
+use vipd_core::monitoring::status::Severity;
+use vipd_core::node::event::Event;
+use vipd_core::node::event::decisions::About;
+use vipd_core::node::event::drain::{DrainEvent, DrainOrder, DrainPhase, DrainStatus};
 use vipd_formats::types::{VoterIx, Voters};
 use vipd_sim::world::{Fault, World};
 use vipd_sim::{order, parse, reload};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use vipd_core::lease::LONGEST_SUSPENSION;
-use vipd_core::model::event::{Event, KernelAddress};
-use vipd_core::model::moves::Move;
-use vipd_core::model::status::{Cause, Name, Status};
+use vipd_core::monitoring::status::moves::Move;
+use vipd_core::monitoring::status::{Cause, Name, Status};
+use vipd_core::node::event::{Event, KernelAddress};
 use vipd_sim::host::ETH0;
 
 use super::plan::{MS, Mutant, Random, Real, Shape, nanos, own};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use vipd_core::model::event::{Event, FenceEvent, Watchdog};
-use vipd_core::model::status::{Status, WatchdogStatus};
+use vipd_core::monitoring::status::{Status, WatchdogStatus};
+use vipd_core::node::event::{Event, FenceEvent, Watchdog};
 
 use super::plan::{MS, Mutant, Random, Real, Shape, nanos};
 use super::power::Mode;

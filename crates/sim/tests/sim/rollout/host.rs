@@ -11,11 +11,11 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use futures_util::lock::{Mutex, OwnedMutexGuard};
 use jiff::Timestamp;
-use vipd_core::model::message::{Name, Words};
-use vipd_core::model::status::{Note, Status};
-use vipd_core::requests::errors::Unavailable;
-use vipd_core::rollout::file::{Applied, Contact};
-use vipd_core::rollout::host::{Host, InForce, NodeHost};
+use vipd_core::commands::requests::errors::Unavailable;
+use vipd_core::commands::rollout::file::{Applied, Contact};
+use vipd_core::commands::rollout::host::{Host, InForce, NodeHost};
+use vipd_core::monitoring::message::{Name, Words};
+use vipd_core::monitoring::status::{Note, Status};
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
 

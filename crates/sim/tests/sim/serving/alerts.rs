@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipd_core::verdict::State;
+use vipd_core::monitoring::verdict::State;
 use vipd_sim::client_network::Drops;
 use vipd_sim::world::{Clock, Fault};
 use vipd_sim::{parse, reload};

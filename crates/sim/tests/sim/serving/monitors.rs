@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use vipd_core::model::event::{Event, ProbeEvent};
-use vipd_core::model::status::{BuildStatus, DaemonState, Note, Severity, Status};
-use vipd_core::monitor::{INTERVAL, Monitor};
-use vipd_core::verdict::{Group, State, Summary};
+use vipd_core::monitoring::alerts::{INTERVAL, Monitor};
+use vipd_core::monitoring::status::{BuildStatus, DaemonState, Note, Severity, Status};
+use vipd_core::monitoring::verdict::{Group, State, Summary};
+use vipd_core::node::event::{Event, ProbeEvent};
 use vipd_formats::types::{Family, Instant};
 use vipd_sim::client_network::Drops;
 

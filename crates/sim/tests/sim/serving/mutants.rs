@@ -1,7 +1,7 @@
 //! Each rule has a mutant, which falsifies what the daemons are told until they break that rule.
 
-use vipd_core::model::drain::DrainEvent;
-use vipd_core::model::event::{Event, ProbeEvent};
+use vipd_core::node::event::drain::DrainEvent;
+use vipd_core::node::event::{Event, ProbeEvent};
 use vipd_formats::wire::peer::health::ProxyState;
 use vipd_formats::wire::peer::pair::{PairContent, PairEntry};
 use vipd_formats::wire::peer::{Message, Payload};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use vipd_core::model::drain::DrainEvent;
-use vipd_core::model::event::Event;
-use vipd_core::requests::drain::{Departure, plan_drains};
+use vipd_core::commands::requests::drain::{Departure, plan_drains};
+use vipd_core::node::event::Event;
+use vipd_core::node::event::drain::DrainEvent;
 use vipd_sim::world::Clock;
 
 use crate::seeds::selected;

@@ -1,0 +1,19 @@
+//! Puts the virtual addresses on this host, and leads the clients to them.
+//!
+//! | part | job |
+//! |---|---|
+//! | `links` | the interfaces as the kernel reports them, and the budget for ARP |
+//! | `vips`, `gap` | the addresses of one group and their announcements; how long a move left them unanswered |
+//! | [`interfaces`], `kernel` | which interface each address uses; the reports of the kernel, and the requests to it |
+//! | [`routes`] | the routes and rules that come and go with the addresses |
+//! | `bgp`, `cloud` | the ways to a holder where ARP does not help |
+
+pub(crate) mod bgp;
+pub(crate) mod cloud;
+pub(crate) mod gap;
+pub mod interfaces;
+pub(crate) mod kernel;
+pub(crate) mod links;
+pub(crate) mod move_watch;
+pub mod routes;
+pub(crate) mod vips;

@@ -1,0 +1,245 @@
+//! The nodes try the ports of the holder's proxy on each other, and compare the replies.
+//!
+//! A backup lacks the virtual address, so each node is asked at its own. A difference is only reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use vipd_formats::config::Run;
+use vipd_formats::types::{Instant, VoterIx, Voters};
+use vipd_formats::wire::client_probe::Answer;
+use vipd_formats::wire::peer::notice::{MAX_PORTS, NoticeEntry, Reply};
+use vipd_formats::wire::peer::{Entry, Payload};
+
+use crate::health::peers::PeerHealth;
+use crate::node::event::Action;
+use crate::node::event::decisions::name_hash;
+use crate::node::host::Host;
+
+use super::ClientProbe;
+use super::reports::LIFETIME;
+
+/// Of how many groups the ports are compared.
+const MAX_GROUPS: usize = 8;
+/// The pause between two passes. A pass asks each port in up to `ATTEMPTS` rounds of the probe.
+const INTERVAL: Duration = Duration::from_secs(57);
+const ATTEMPTS: u8 = 3;
+/// The pause while a difference is reported, so that its repair shows soon.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
+/// A difference counts once a further pass has had the time to disprove it.
+const CONFIRMED_AFTER: Duration = Duration::from_secs(8);
+
+/// The hash of a node's name, and a port.
+pub(super) type NodePort = (u64, u16);
+type Replies = [(u16, Reply); MAX_PORTS];
+
+/// A port that replies worse on one node than on another.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Difference {
+    pub(super) reply: Reply,
+    /// The hash of the name of that other node.
+    pub(super) better: u64,
+    pub(super) since: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Comparison {
+    /// The ports of the proxy on this host.
+    own_ports: Vec<u16>,
+    /// The replies of the latest pass, which may still be under way.
+    pass: BTreeMap<NodePort, Reply>,
+    /// The nodes that cannot serve. When one fails or recovers, a new pass begins.
+    faulty: Voters,
+    attempts: u8,
+    ended_at: Option<Instant>,
+    /// The replies of the last complete pass.
+    found: BTreeMap<NodePort, Reply>,
+    /// What the others have found, by who has asked whom, with the time of receipt.
+    reports: BTreeMap<(u64, u64), (Replies, Instant)>,
+    differences: BTreeMap<NodePort, Difference>,
+}
+
+impl Comparison {
+    pub(super) fn set_own_ports(&mut self, ports: &[u16]) {
+        self.own_ports = ports.iter().copied().take(MAX_PORTS).collect();
+    }
+
+    /// The ports that another node compares.
+    fn ports_of(&self, node: u64) -> Vec<u16> {
+        let report = self.reports.range((node, 0)..=(node, u64::MAX)).next();
+        let replies = report.into_iter().flat_map(|(_, (replies, _))| replies);
+        replies.map(|(port, _)| *port).filter(|port| *port != 0).collect()
+    }
+
+    /// What is to be asked in this round.
+    fn next_round(&mut self, now: Instant, nodes: &[u64], ports: &[u16]) -> Vec<NodePort> {
+        let pairs = nodes.iter().flat_map(|node| ports.iter().map(|port| (*node, *port)));
+        let wanted: BTreeSet<NodePort> = pairs.collect();
+        self.found.retain(|asked, _| wanted.contains(asked));
+
+        let is_due = self.ended_at.is_some_and(|at| now >= at + self.pause(now));
+        if is_due || !wanted.iter().eq(self.pass.keys()) {
+            self.pass = wanted.into_iter().map(|asked| (asked, Reply::Nothing)).collect();
+            self.attempts = 0;
+            self.ended_at = None;
+        }
+        if self.ended_at.is_some() {
+            return Vec::new();
+        }
+
+        let silent = self.pass.iter().filter(|(_, reply)| **reply == Reply::Nothing);
+        let silent: Vec<NodePort> = silent.map(|(asked, _)| *asked).collect();
+        if silent.is_empty() || self.attempts == ATTEMPTS {
+            self.found.clone_from(&self.pass);
+            self.ended_at = Some(now);
+            return Vec::new();
+        }
+        self.attempts += 1;
+        silent
+    }
+
+    fn pause(&self, now: Instant) -> Duration {
+        if self.differences.is_empty() {
+            INTERVAL
+        } else if self.confirmed(now).count() == self.differences.len() {
+            REPAIR_INTERVAL
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// What this host has found on a node, for the others.
+    fn report(&self, group: u64, node: u64) -> Option<NoticeEntry> {
+        let mut found = self.found.range((node, 0)..=(node, u16::MAX)).peekable();
+        found.peek()?;
+
+        let mut replies = [(0, Reply::Nothing); MAX_PORTS];
+        for (place, ((_, port), reply)) in replies.iter_mut().zip(found) {
+            *place = (*port, *reply);
+        }
+        Some(NoticeEntry::Ports { group, node, replies })
+    }
+
+    /// Finds the differences. `enough` is the reply that a node must give, if any node does.
+    fn compare(&mut self, now: Instant, enough: Reply) {
+        self.reports.retain(|_, (_, at)| now <= *at + LIFETIME);
+
+        // A port is open if any node gets through to it.
+        let mut best = self.found.clone();
+        for ((_, node), (replies, _)) in &self.reports {
+            for (port, reply) in replies.iter().filter(|(port, _)| *port != 0) {
+                let known = best.entry((*node, *port)).or_insert(*reply);
+                *known = (*reply).max(*known);
+            }
+        }
+
+        let before = std::mem::take(&mut self.differences);
+        for (&(node, port), &reply) in best.iter().filter(|(_, reply)| **reply < enough) {
+            let better = best.iter().find(|((_, same), other)| *same == port && **other > reply);
+            if let Some((&(better, _), _)) = better {
+                let since = before.get(&(node, port)).map_or(now, |known| known.since);
+                self.differences.insert((node, port), Difference { reply, better, since });
+            }
+        }
+    }
+
+    pub(super) fn confirmed(&self, now: Instant) -> impl Iterator<Item = (&NodePort, &Difference)> {
+        self.differences.iter().filter(move |(_, found)| now >= found.since + CONFIRMED_AFTER)
+    }
+}
+
+impl ClientProbe {
+    /// One round of all comparisons.
+    pub(super) fn compare_ports(
+        &mut self,
+        host: &Host,
+        health: &PeerHealth,
+        now: Instant,
+        out: &mut Vec<Action>,
+    ) {
+        for (id, probe) in self.groups.iter_mut().take(MAX_GROUPS) {
+            let network = probe.interfaces.iter().find_map(|index| self.networks.get(index));
+            let (Some(group), Some(network)) = (host.groups().get(id), network) else {
+                probe.comparison.differences.clear();
+                continue;
+            };
+            let comparison = &mut probe.comparison;
+
+            let ports = match host.active_node(now, group) {
+                Some(holder) if holder == host.name() => comparison.own_ports.clone(),
+                Some(holder) => comparison.ports_of(name_hash(&holder)),
+                None => Vec::new(),
+            };
+            let has_fault =
+                |node: &VoterIx| health.trouble(now, *node, &group.config.name).is_some();
+            let faulty = host.others().filter(has_fault).collect();
+            if std::mem::replace(&mut comparison.faulty, faulty) != faulty {
+                comparison.pass.clear();
+            }
+
+            let names = host.others().map(|node| &host.config().nodes[node.index()].name);
+            let running = names.filter(|name| self.reports.is_heard(now, name));
+            let mut nodes: Vec<u64> = running.map(|name| name_hash(name)).collect();
+            nodes.retain(|node| network.reaches(*node) == Some(true));
+
+            for (node, port) in comparison.next_round(now, &nodes, &ports) {
+                out.extend(network.connect_to(node, port));
+            }
+            for report in
+                nodes.iter().filter_map(|node| comparison.report(probe.lookout.group(), *node))
+            {
+                let entry = Entry::general(Payload::Notice(report));
+                out.extend(host.others().map(|to| Action::Send { to, entry }));
+            }
+
+            if nodes.is_empty() {
+                // Nobody can ask this host any more, just when its closed ports may begin to matter.
+                let me = name_hash(host.name());
+                comparison
+                    .differences
+                    .retain(|(node, _), found| *node == me && now >= found.since + CONFIRMED_AFTER);
+                continue;
+            }
+
+            // Where no proxy runs, a refusal shows that the firewall lets clients in.
+            let runs_everywhere =
+                group.config.proxy.as_ref().is_some_and(|proxy| proxy.run == Run::Always);
+            comparison.compare(now, if runs_everywhere { Reply::Accepted } else { Reply::Refused });
+        }
+    }
+
+    /// Passes on how another node has replied at its own address.
+    pub(super) fn record_reply(&mut self, ip: IpAddr, answer: Answer) {
+        let (port, reply) = match answer {
+            Answer::Accepted(port) => (port, Reply::Accepted),
+            Answer::Refused(port) => (port, Reply::Refused),
+            Answer::Neighbour(_) | Answer::Echo => return,
+        };
+
+        for probe in self.groups.values_mut().take(MAX_GROUPS) {
+            let network = probe.interfaces.iter().find_map(|index| self.networks.get(index));
+            if let Some(node) = network.and_then(|network| network.host_at(ip)) {
+                probe.comparison.pass.entry((node, port)).and_modify(|known| *known = reply);
+            }
+        }
+    }
+
+    /// Stores what the node `from` has found.
+    pub(super) fn receive_replies(
+        &mut self,
+        host: &Host,
+        now: Instant,
+        from: &str,
+        entry: NoticeEntry,
+    ) {
+        let NoticeEntry::Ports { group, node, replies } = entry else { return };
+        let is_node = host.config().nodes.iter().any(|known| name_hash(&known.name) == node);
+        if is_node
+            && let Some(probe) =
+                self.groups.values_mut().find(|probe| probe.lookout.group() == group)
+        {
+            probe.comparison.reports.insert((name_hash(from), node), (replies, now));
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! What follows for this host: whether it counts as unfit for a group, and whether it may preempt.
+
+use std::time::Duration;
+
+use vipd_formats::types::Instant;
+use vipd_formats::wire::peer::client_probe::{Finding, Reach};
+
+use crate::health::check::CheckState;
+use crate::health::progress::Sign;
+use crate::monitoring::message;
+use crate::node::group::{ClientFault, ClientLimits, Group, Hold};
+
+use super::question::{INTERVAL, PATIENCE, RETRY};
+use super::reports::{self, Seen};
+
+/// For how long a host stays unfit after a fault, while another holder answers. Whether it is
+/// repaired cannot be seen without the address. The pause doubles with each relapse.
+const FIRST_PAUSE: Duration = Duration::from_secs(30);
+const MAX_DOUBLINGS: u32 = 5;
+/// A fault after this time is no relapse.
+const FORGOTTEN: Duration = Duration::from_hours(1);
+/// For how long this host must reach nobody while others do, before it counts as cut off. When a
+/// switch fails for all, their reports take a moment to say so.
+const MIN_ISOLATION: Duration = Duration::from_secs(2);
+/// For how long a holder has been silent, at least, when a backup first reports the loss.
+const REPORTED_AFTER: Duration = RETRY.saturating_mul(6);
+/// With patient times, a check finds a full proxy up to this much later than the probe can.
+const CHECK_TIME: Duration = Duration::from_millis(1500);
+/// With each report a backup asks again. If it gets an answer, it says so within this time.
+const RETRACTION: Duration = Duration::from_millis(200);
+
+/// This host on the networks of a group.
+#[derive(Debug, Default)]
+pub(super) struct Situation<'a> {
+    /// An interface on which no machine answers, and whether another node reaches one there.
+    pub(super) isolated: Option<(&'a str, bool)>,
+    /// An interface on which the other nodes do not hear this one, or on which that is not known yet.
+    pub(super) unheard: Option<&'a str>,
+    /// For how long the group tolerates a silence.
+    pub(super) patience: Duration,
+}
+
+/// The backups agreed that this host did not answer.
+#[derive(Debug)]
+struct Fault {
+    found: ClientFault,
+    reach: Reach,
+    ends_at: Instant,
+}
+
+/// The backups agree that this holder does not answer, but it may only have paused.
+#[derive(Clone, Copy, Debug)]
+struct Suspicion {
+    since: Instant,
+    /// When it becomes a fault. That is set by a report that arrives after the patience has ended.
+    certain_at: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Standing {
+    suspicion: Option<Suspicion>,
+    fault: Option<Fault>,
+    /// When the last fault began, and how many came shortly before it.
+    last_fault: Option<(Instant, u32)>,
+    /// Nothing has shown that the last fault is repaired.
+    is_in_doubt: bool,
+    /// The last fault was one of the whole link, so its repair can be seen.
+    was_isolated: bool,
+    isolated_since: Option<Instant>,
+    cut_off: Option<ClientFault>,
+    /// Earlier reports may be about the time before this host had all its addresses, or about a pause.
+    trusted_from: Instant,
+}
+
+impl Standing {
+    /// Whether this host reaches nobody on a network on which other nodes do.
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.cut_off.is_some()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.suspicion?.certain_at
+    }
+
+    /// A pause has ended. Findings count again when everybody has had the time to ask anew.
+    pub(super) fn distrust(&mut self, now: Instant) {
+        self.trusted_from = now + INTERVAL + PATIENCE;
+        (self.suspicion, self.isolated_since) = (None, None);
+    }
+
+    /// An operator says that this host is repaired.
+    pub(super) fn forgive(&mut self) {
+        (self.fault, self.last_fault, self.is_in_doubt) = (None, None, false);
+    }
+
+    /// Takes the sightings of the current holder, which may be this host.
+    pub(super) fn update(
+        &mut self,
+        now: Instant,
+        (group, port): (&Group, Option<u16>),
+        sightings: &[Seen<'_>],
+        situation: &Situation<'_>,
+    ) -> ClientLimits {
+        if group.is_active() {
+            self.judge_as_holder(now, (group, port), sightings, situation.patience);
+        } else {
+            self.suspicion = None;
+        }
+        self.follow_link(now, group, situation);
+        let pause = self.pause();
+        if let Some(fault) = &mut self.fault {
+            // While the next holder does not answer either, all hosts may share the cause. Then each
+            // is tried only once.
+            let is_silent = sightings.iter().any(|seen| seen.sighting.finding.is_silent());
+            if is_silent && !reports::gets_further(sightings, fault.reach) {
+                fault.ends_at = now + pause;
+            }
+        }
+        self.fault.take_if(|fault| now >= fault.ends_at);
+        let unheard = situation.unheard.map(|name| Hold::Unheard(name.to_owned()));
+        ClientLimits {
+            fault: self.fault.as_ref().map(|fault| &fault.found).or(self.cut_off.as_ref()).cloned(),
+            hold: if self.is_in_doubt { Some(Hold::InDoubt) } else { unheard },
+        }
+    }
+
+    fn pause(&self) -> Duration {
+        FIRST_PAUSE * (1 << self.last_fault.map_or(0, |(_, relapses)| relapses.min(MAX_DOUBLINGS)))
+    }
+
+    fn judge_as_holder(
+        &mut self,
+        now: Instant,
+        (group, port): (&Group, Option<u16>),
+        sightings: &[Seen<'_>],
+        patience: Duration,
+    ) {
+        let suspicion = self.suspicion.take();
+        self.trusted_from = self.trusted_from.max(group.since() + PATIENCE);
+        if !group.addresses.all_present() {
+            self.trusted_from = now + INTERVAL + PATIENCE;
+        }
+        // The backups may have a file with other addresses.
+        let counts = |seen: &&Seen<'_>| {
+            seen.sighting.finding != Finding::Lost
+                || (seen.at >= self.trusted_from && group.addresses.has(seen.sighting.address))
+        };
+        let sightings: Vec<_> = sightings.iter().filter(counts).copied().collect();
+        let Some(loss) = reports::agreed_loss(&sightings) else {
+            let reach = self.fault.as_ref().map_or(Reach::Neighbour, |fault| fault.reach);
+            if reports::gets_further(&sightings, reach) {
+                (self.fault, self.is_in_doubt) = (None, false);
+            }
+            return;
+        };
+
+        // A full proxy also leaves the probe's SYN unanswered. Its check shows that, and sees it end.
+        let is_starting = group.health.checks().iter().any(CheckState::is_idle);
+        let is_full =
+            group.health.showing(Sign::Full).is_some() || group.health.may_be_overloaded();
+        let is_explained = loss.reach >= Reach::Neighbour && (is_starting || is_full);
+        if self.fault.is_some() || group.is_in_maintenance() || is_explained {
+            return;
+        }
+        let judges = sightings.iter().filter(|seen| seen.sighting.finding == Finding::Lost);
+        let Suspicion { since, mut certain_at } =
+            suspicion.unwrap_or(Suspicion { since: now, certain_at: None });
+        let lacks_only_port = loss.reach == Reach::Ip && port.is_some();
+        let for_checks = if lacks_only_port { patience.min(CHECK_TIME) } else { Duration::ZERO };
+        let rest = patience.saturating_sub(REPORTED_AFTER) + for_checks;
+        if certain_at.is_none() && judges.clone().any(|seen| seen.at >= since + rest) {
+            certain_at = Some(now + RETRACTION);
+        }
+        if certain_at.is_none_or(|at| now < at) {
+            self.suspicion = Some(Suspicion { since, certain_at });
+            return;
+        }
+        let relapse = self.last_fault.filter(|(at, _)| now < *at + FORGOTTEN);
+        self.last_fault = Some((now, relapse.map_or(0, |(_, relapses)| relapses + 1)));
+        let judges: Vec<_> = judges.map(|seen| seen.node).collect();
+        let why = message::client_fault(loss, port, &judges);
+        let found = ClientFault { why, down_since: since.before(PATIENCE + INTERVAL / 2) };
+        self.fault = Some(Fault { found, reach: loss.reach, ends_at: now + self.pause() });
+        (self.is_in_doubt, self.was_isolated) = (true, false);
+    }
+
+    fn follow_link(&mut self, now: Instant, group: &Group, situation: &Situation<'_>) {
+        self.was_isolated |= situation.isolated.is_some();
+        if self.was_isolated && situation.isolated.is_none() && situation.unheard.is_none() {
+            // A holder waits until the backups get answers again.
+            self.was_isolated = false;
+            if !group.is_active() {
+                (self.fault, self.is_in_doubt) = (None, false);
+            }
+        }
+        let Some((interface, true)) = situation.isolated else {
+            (self.isolated_since, self.cut_off) = (None, None);
+            return;
+        };
+        let since = *self.isolated_since.get_or_insert(now);
+        // Only the backups judge a holder.
+        let patience = MIN_ISOLATION.max(situation.patience + INTERVAL);
+        if now >= since + patience && !group.is_active() && self.cut_off.is_none() {
+            self.cut_off =
+                Some(ClientFault { why: message::cut_off(interface), down_since: since });
+        }
+    }
+}

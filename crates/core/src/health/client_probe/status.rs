@@ -1,0 +1,143 @@
+//! The client probe in the status: what each backup finds, and the conditions that follow.
+
+use vipd_formats::types::{Instant, Priority};
+use vipd_formats::wire::peer::client_probe::Finding;
+use vipd_formats::wire::peer::notice::Reply;
+
+use crate::monitoring::message::{self, Outcome, Probe};
+use crate::monitoring::status::{CandidateStatus, Condition, GroupStatus, ProbeStatus};
+use crate::node::event::decisions::name_hash;
+use crate::node::group::{Group, Hold};
+use crate::node::host::Host;
+
+use super::ClientProbe;
+use super::reports::{self, LIFETIME, Seen};
+
+impl ClientProbe {
+    /// Adds the findings of all backups to the status of a group.
+    pub(crate) fn describe(&self, host: &Host, now: Instant, status: &mut GroupStatus) {
+        let config = host.config();
+        let is_on = config.groups.iter().any(|g| g.name == status.name && config.probes(g));
+        let Some(holder) = status.active.as_deref().filter(|_| is_on) else { return };
+        let group = name_hash(&status.name);
+        let mut lookouts = self.groups.values().map(|probe| &probe.lookout);
+        let own = lookouts.find(|one| one.group() == group).and_then(|one| one.own(host, now));
+        let all = self.reports.with(own, now, group, name_hash(holder));
+        let port = config.client_port(&status.name);
+        let backups = config.nodes.iter().map(|node| node.name.as_str());
+        let backups = backups.filter(|node| *node != holder && self.is_in_use(host));
+        status.probes = backups
+            .map(|node| {
+                let seen = all.iter().find(|seen| seen.node == node).map(|seen| seen.sighting);
+                let finding = seen.map(|seen| seen.finding);
+                let is_known = finding >= Some(Finding::Answered);
+                let found = match (&self.failure, seen) {
+                    (Some(why), _) if node == host.name() => format!("cannot ask: {why}"),
+                    (_, Some(seen)) => message::sighting(seen, holder, port),
+                    (_, None) => message::no_sighting(config.has_channel()).to_owned(),
+                };
+                ProbeStatus {
+                    node: node.to_owned(),
+                    answered: is_known.then_some(finding == Some(Finding::Answered)),
+                    judges: matches!(finding, Some(Finding::Answered | Finding::Lost)),
+                    found,
+                }
+            })
+            .collect();
+
+        // An overload explains the silence better than a firewall does.
+        let is_overload = |condition: &Condition| {
+            matches!(condition.name, message::Name::MovesPaused | message::Name::ProxyFull)
+        };
+        if status.conditions.iter().any(is_overload) {
+            return;
+        }
+        let virtual_mac = config.groups.iter().any(|g| g.name == status.name && g.virtual_mac);
+        status.conditions.extend(unanswered(&all, holder, port, config.has_channel(), virtual_mac));
+        let closed = self.closed_ports(now, status);
+        status.conditions.extend(closed);
+    }
+
+    /// One condition for each node on which ports of the proxy are closed.
+    fn closed_ports(&self, now: Instant, status: &GroupStatus) -> Vec<Condition> {
+        let group = name_hash(&status.name);
+        let Some(probe) = self.groups.values().find(|probe| probe.lookout.group() == group) else {
+            return Vec::new();
+        };
+
+        let condition = |candidate: &CandidateStatus| {
+            let node = name_hash(&candidate.node);
+            let own: Vec<_> =
+                probe.comparison.confirmed(now).filter(|((of, _), _)| *of == node).collect();
+            let (_, first) = own.first()?;
+            if first.reply == Reply::Refused && !seems_able(candidate) {
+                return None;
+            }
+
+            let better =
+                status.candidates.iter().find(|other| name_hash(&other.node) == first.better)?;
+
+            let fact = Probe::PortsClosed {
+                node: &candidate.node,
+                ports: own.iter().map(|((_, port), _)| *port).collect(),
+                reply: first.reply,
+                open_on: &better.node,
+                holds: candidate.holds,
+            };
+            Some(Condition::new(first.since, fact))
+        };
+        status.candidates.iter().filter_map(condition).collect()
+    }
+
+    /// Whether this host asks, or learns what the others find.
+    fn is_in_use(&self, host: &Host) -> bool {
+        self.started.is_some() || self.failure.is_some() || host.is_witness()
+    }
+
+    /// The conditions for what keeps this host from taking a group.
+    pub(crate) fn conditions(&self, now: Instant, group: &Group) -> Vec<Condition> {
+        let limits = group.client_limits();
+        let mut all = Vec::new();
+        if let Some(fault) = &limits.fault {
+            let fact =
+                Probe::Unreachable { why: &fault.why, virtual_mac: group.config.virtual_mac };
+            all.push(Condition::new(fault.down_since, fact));
+        }
+        let waits = group.config.preempt && !group.is_active() && group.not_ready().is_none();
+        let has_begun = self.started.is_some_and(|started| now >= started + LIFETIME);
+        match limits.hold.as_ref().filter(|_| waits && has_begun && limits.fault.is_none()) {
+            Some(Hold::InDoubt) => all.push(Condition::new(group.since(), Probe::InDoubt)),
+            Some(Hold::Unheard(interface)) => {
+                all.push(Condition::new(group.since(), Probe::Unheard { interface }));
+            }
+            None => {}
+        }
+        all
+    }
+}
+
+/// Whether a node may serve. Otherwise it is no news that its proxy refuses clients.
+fn seems_able(node: &CandidateStatus) -> bool {
+    node.priority > Some(Priority::LEAST) || node.is_ready_backup || node.awaits_role
+}
+
+/// The condition for a holder that does not answer some backups.
+fn unanswered(
+    all: &[Seen<'_>],
+    holder: &str,
+    port: Option<u16>,
+    is_told: bool,
+    virtual_mac: bool,
+) -> Option<Condition> {
+    let silent: Vec<_> = all.iter().filter(|seen| seen.sighting.finding.is_silent()).collect();
+    let worst = silent.iter().max_by_key(|seen| seen.sighting.finding)?.sighting;
+    let outcome = match reports::agreed_loss(all) {
+        Some(_) if is_told => Outcome::Agreed,
+        Some(_) => Outcome::AgreedUntold,
+        None if reports::gets_further(all, worst.reach) => Outcome::Disputed,
+        None => Outcome::Open,
+    };
+    let backups = &silent.iter().map(|seen| seen.node).collect::<Vec<_>>();
+    let fact = Probe::Unanswered { holder, backups, worst, port, outcome, virtual_mac };
+    Some(Condition::new(silent.iter().map(|seen| seen.since).min()?, fact))
+}

@@ -1,0 +1,105 @@
+//! How long each kind of warning may last before somebody is told.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::monitoring::status::Name;
+use crate::monitoring::verdict::{Host, HostState, Problem};
+use crate::node::event::decisions::Topic;
+
+use super::Look;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Urgency {
+    /// Clients may notice it now.
+    Clients,
+    /// They would notice it after a failover.
+    Failover,
+    /// Somebody may be at work, or nothing depends on it yet.
+    Low,
+}
+
+impl Urgency {
+    pub(super) const fn delay(self) -> Duration {
+        match self {
+            Self::Clients => Duration::from_secs(8),
+            Self::Failover => Duration::from_secs(40),
+            Self::Low => Duration::from_mins(10),
+        }
+    }
+}
+
+/// Something that is worth one alert if it lasts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Concern {
+    /// The name of a host or of a condition.
+    pub(super) subject: String,
+    pub(super) urgency: Urgency,
+}
+
+/// The subject of all minor warnings together.
+pub(super) const MINOR: &str = "minor warnings";
+
+/// These end by themselves.
+const NEVER: [Name; 2] = [Name::FailedOften, Name::RenewalsLost];
+
+pub(super) fn all(look: &Look<'_>) -> Vec<Concern> {
+    let hosts = look.summary.hosts.iter().filter_map(|host| of_host(look, host));
+    let problems = look.problems().filter_map(|problem| of_problem(look, problem));
+    let mut all: Vec<Concern> = hosts.chain(problems).collect();
+
+    // Beside any of those, the other warnings are mostly consequences.
+    let counts = |problem: &Problem| NEVER.iter().all(|name| name.as_str() != problem.name);
+    if all.is_empty() && look.problems().any(counts) {
+        all.push(Concern { subject: MINOR.to_owned(), urgency: Urgency::Low });
+    }
+    all
+}
+
+fn of_host(look: &Look<'_>, host: &Host) -> Option<Concern> {
+    let mut decisions = look.status.decisions.iter();
+    let is_in_standby =
+        decisions.any(|d| d.topic == Topic::Standby && d.node.as_ref() == Some(&host.name));
+    // A host that was never heard may not be installed yet, or may have been stopped before.
+    let has_channel = look.status.voting.is_some() || look.details.pair.is_some();
+    let is_new = has_channel && host.heard.is_none();
+
+    let urgency = match host.state {
+        HostState::Stopped | HostState::NotReady => Urgency::Low,
+        HostState::Silent if is_in_standby || is_new => Urgency::Low,
+        HostState::Silent
+        | HostState::Refused
+        | HostState::Off
+        | HostState::Booting
+        | HostState::Unfit
+        | HostState::Recovering => Urgency::Failover,
+        HostState::Serves
+        | HostState::Ready
+        | HostState::Votes
+        | HostState::Standby
+        | HostState::Banned
+        | HostState::Maintenance
+        | HostState::Unknown => return None,
+    };
+    Some(Concern { subject: host.name.clone(), urgency })
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "most warnings are minor")]
+fn of_problem(look: &Look<'_>, problem: &Problem) -> Option<Concern> {
+    let is_about_holder =
+        look.group.holder.as_ref() == Some(problem.host.as_ref().unwrap_or(&look.status.node));
+
+    let urgency = match Name::from(problem.name.as_str()) {
+        Name::PeerUnfit => {
+            return Some(Concern { subject: problem.host.clone()?, urgency: Urgency::Failover });
+        }
+        Name::AddressUnanswered if look.may_be_pause() => return None,
+        Name::AddressUnanswered if !look.group.unanswered.is_empty() => Urgency::Clients,
+        Name::PortClosed | Name::NoDefaultRoute if is_about_holder => Urgency::Clients,
+        Name::ProxyFull | Name::MovesPaused => Urgency::Clients,
+        Name::PortClosed | Name::NoDefaultRoute | Name::DiskFailing => Urgency::Failover,
+        _ => return None,
+    };
+    Some(Concern { subject: problem.name.clone(), urgency })
+}

@@ -1,0 +1,263 @@
+//! The alerts that wait for one hook, and which host sends them.
+//!
+//! Every host queues its own copy of an alert. The holder tries first, and the others hold back while a
+//! host is trying. A host that succeeds publishes a receipt, and the others then drop their copies.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use vipd_formats::types::{Instant, Named as _, named};
+
+use crate::monitoring::message::Monitoring;
+use crate::monitoring::status::{Condition, Note, Severity, Status};
+use crate::node::event::notice::Notice;
+
+use super::incident::FLAP_WINDOW;
+use super::words;
+
+/// How many alerts may wait. The oldest one gives way.
+const CAPACITY: usize = 512;
+/// How often a failed alert is repeated, and for how long.
+const RETRY: Duration = Duration::from_secs(10);
+const GIVE_UP: Duration = Duration::from_mins(10);
+/// A host that does not hold the group waits for its next look.
+const HOLDER_FIRST: Duration = Duration::from_millis(500);
+/// For how long the attempt of another host holds this one back.
+const COURTESY: Duration = Duration::from_secs(4);
+/// Two hosts may date the same event differently by so much.
+const SKEW: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Kind {
+    Down,
+    Failover,
+    Warning,
+    Served,
+    Resolved,
+    Flapping,
+}
+
+named!(Kind {
+    "down" => Down,
+    "failover" => Failover,
+    "warning" => Warning,
+    "served" => Served,
+    "resolved" => Resolved,
+    "flapping" => Flapping,
+});
+
+impl Kind {
+    /// The alerts of other hosts that say what this one would.
+    fn equivalents(self) -> &'static [Self] {
+        match self {
+            Self::Down => &[Self::Down, Self::Flapping],
+            Self::Failover => &[Self::Failover, Self::Served],
+            Self::Warning => &[Self::Warning, Self::Failover, Self::Down, Self::Served],
+            Self::Served => &[Self::Served, Self::Resolved],
+            Self::Resolved => &[Self::Resolved],
+            Self::Flapping => &[Self::Flapping],
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Alert {
+    pub(super) group: String,
+    pub(super) kind: Kind,
+    pub(super) severity: Severity,
+    pub(super) headline: String,
+    pub(super) details: String,
+    pub(super) raised_at: Instant,
+    /// An equivalent alert that was raised after this time is about the same event.
+    pub(super) since: Instant,
+    /// Whether this host heard no other one, so that only its own network may have failed.
+    pub(super) was_cut_off: bool,
+}
+
+fn receipt(hook: &str, group: &str, kind: Kind) -> String {
+    format!("sent {hook} {group} {}", kind.word())
+}
+
+impl Alert {
+    fn holder<'a>(&self, status: &'a Status) -> Option<&'a String> {
+        status.groups.iter().find(|group| group.name == self.group)?.active.as_ref()
+    }
+
+    fn was_sent_by_peer(&self, hook: &str, status: &Status) -> bool {
+        let sent_at = |kind| status.notices.latest(&receipt(hook, &self.group, kind));
+        let is_sent = |kind: &Kind| sent_at(*kind).is_some_and(|at| at + SKEW >= self.since);
+        self.kind.equivalents().iter().any(is_sent)
+    }
+
+    /// Whether this host was cut off, and the holder was there all the time and knows better.
+    fn is_disproved(&self, hook: &str, status: &Status) -> bool {
+        let mut senders = status.notices.about(&format!("sends {hook}"));
+        self.was_cut_off
+            && senders.any(|(host, notice)| {
+                Some(host) == self.holder(status) && notice.since < self.since
+            })
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Queue {
+    started: Instant,
+    waiting: VecDeque<Alert>,
+    /// When the attempt began that is under way, and which alerts it carries.
+    #[serde(skip)]
+    attempt: Option<(Instant, Vec<Alert>)>,
+    failure: Option<Failure>,
+    /// When the hook last worked on this host.
+    worked_at: Option<Instant>,
+    /// When the alerts were raised that this host has lately delivered.
+    receipts: BTreeMap<String, Instant>,
+    /// When another host last said that a group flaps. That host may be silent at the next alarm.
+    summaries: BTreeMap<String, Instant>,
+    /// The groups whose last alarm was disproved, so that nobody waits for its end.
+    disproved: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Failure {
+    since: Instant,
+    last: Instant,
+    why: String,
+}
+
+impl Queue {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { started: now, ..Self::default() }
+    }
+
+    pub(super) fn add<'a>(&mut self, alerts: impl Iterator<Item = &'a Alert>) {
+        for alert in alerts {
+            let is_recovery = matches!(alert.kind, Kind::Served | Kind::Resolved);
+            if !is_recovery {
+                self.disproved.retain(|group| *group != alert.group);
+            }
+            if !self.disproved.contains(&alert.group) {
+                self.waiting.push_back(alert.clone());
+            }
+        }
+        self.waiting.drain(..self.waiting.len().saturating_sub(CAPACITY));
+    }
+
+    /// The message that this host should send now, if any.
+    pub(super) fn next(&mut self, hook: &str, status: &Status) -> Option<Note> {
+        self.drop_needless(hook, status);
+        self.notice_repair(hook, status);
+
+        let (now, first) = (status.now, self.waiting.front()?);
+        let is_holder = first.holder(status) == Some(&status.node);
+        let has_turn = if first.kind == Kind::Flapping && first.was_cut_off {
+            // It may have come due while this host was paused, and the receipt is still on its way.
+            now > first.raised_at + SKEW
+        } else {
+            is_holder || now >= first.raised_at + HOLDER_FIRST
+        };
+        let peer_tries =
+            status.notices.latest(&format!("tries {hook}")).is_some_and(|at| now < at + COURTESY);
+        let rests = self.failure.as_ref().is_some_and(|failure| now < failure.last + RETRY);
+        if !has_turn || peer_tries || rests || self.attempt.is_some() {
+            return None;
+        }
+
+        // One fault often hits several groups.
+        let is_alike =
+            |alert: &&Alert| alert.kind == first.kind && alert.raised_at < first.raised_at + SKEW;
+        let batch: Vec<Alert> = self.waiting.iter().take_while(is_alike).cloned().collect();
+        let note = words::message(now, first, &batch[1..]);
+        self.attempt = Some((now, batch));
+        Some(note)
+    }
+
+    fn drop_needless(&mut self, hook: &str, status: &Status) {
+        self.receipts.retain(|_, at| status.now < *at + GIVE_UP + RETRY);
+        self.summaries.retain(|_, at| status.now < *at + FLAP_WINDOW);
+        for group in &status.groups {
+            let sent_at = status.notices.latest(&receipt(hook, &group.name, Kind::Flapping));
+            self.summaries.extend(sent_at.map(|at| (group.name.clone(), at)));
+        }
+
+        for alert in std::mem::take(&mut self.waiting) {
+            if alert.is_disproved(hook, status) {
+                self.disproved.push(alert.group);
+                self.failure = None;
+            } else if alert.was_sent_by_peer(hook, status) || self.is_summarized(&alert) {
+                self.failure = None;
+            } else if status.now < alert.raised_at + GIVE_UP {
+                self.waiting.push_back(alert);
+            }
+        }
+    }
+
+    /// Whether an alert is left to another host, which sends the summaries and then the all-clear.
+    fn is_summarized(&self, alert: &Alert) -> bool {
+        let flaps = self
+            .summaries
+            .get(&alert.group)
+            .is_some_and(|at| alert.raised_at + RETRY < *at + FLAP_WINDOW);
+        flaps && matches!(alert.kind, Kind::Resolved | Kind::Flapping)
+    }
+
+    /// A failure is over when the hook has worked on any host, be it only for a test.
+    fn notice_repair(&mut self, hook: &str, status: &Status) {
+        let own =
+            status.hooks.iter().find(|own| own.name == hook).and_then(|own| own.last.as_ref());
+        if let Some(call) = own.filter(|call| call.failed.is_none()) {
+            self.worked_at = Some(call.at);
+        }
+
+        let worked_at = self.worked_at.max(status.notices.latest(&format!("works {hook}")));
+        self.failure.take_if(|failure| worked_at > Some(failure.last));
+    }
+
+    pub(super) fn finish(
+        &mut self,
+        now: Instant,
+        hook: &str,
+        result: Result<(), String>,
+    ) -> Option<Note> {
+        let (_, batch) = self.attempt.take()?;
+        let Err(why) = result else {
+            self.waiting.retain(|alert| !batch.contains(alert));
+            self.receipts.extend(
+                batch
+                    .iter()
+                    .map(|alert| (receipt(hook, &alert.group, alert.kind), alert.raised_at)),
+            );
+            (self.failure, self.worked_at) = (None, Some(now));
+            return None;
+        };
+
+        // Another host may have delivered it meanwhile.
+        if !self.waiting.iter().any(|alert| batch.contains(alert)) {
+            return None;
+        }
+        let event = Note::new(now, Monitoring::Undelivered { hook, why: &why });
+        let since = self.failure.as_ref().map_or(now, |failure| failure.since);
+        let was_failing = self.failure.replace(Failure { since, last: now, why }).is_some();
+        (!was_failing).then_some(event)
+    }
+
+    pub(super) fn condition(&self, hook: &str) -> Option<Condition> {
+        let Failure { since, why, .. } = self.failure.as_ref()?;
+        Some(Condition::new(*since, Monitoring::Undelivered { hook, why }))
+    }
+
+    pub(super) fn notices(&self, hook: &str) -> Vec<Notice> {
+        // A notice outlives its last repetition, so the end of an attempt must be said, too.
+        let tries_since = self.attempt.as_ref().map_or(Instant::BOOT, |(at, _)| *at);
+        let mut all = vec![
+            Notice::new(&format!("sends {hook}"), self.started),
+            Notice::new(&format!("tries {hook}"), tries_since),
+        ];
+        all.extend(self.worked_at.map(|at| Notice::new(&format!("works {hook}"), at)));
+
+        let mut receipts: Vec<_> = self.receipts.iter().collect();
+        receipts.sort_by_key(|(_, at)| std::cmp::Reverse(**at));
+        all.extend(receipts.into_iter().map(|(subject, at)| Notice::new(subject, *at)));
+        all
+    }
+}

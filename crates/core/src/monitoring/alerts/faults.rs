@@ -1,0 +1,106 @@
+//! Faults that only one host can see, and that every host shows.
+
+use vipd_formats::config::Config;
+use vipd_formats::types::{Family, Instant};
+
+use crate::monitoring::message::Monitoring;
+use crate::monitoring::status::{Condition, Name, Role, Status};
+use crate::node::event::notice::{Notice, PeerNotices};
+
+const SHARED: [Name; 3] = [Name::DiskFailing, Name::NoDefaultRoute, Name::AlertUndelivered];
+
+fn other_addresses(group: &str) -> String {
+    format!("{} {group}", Name::AddressListDiffers)
+}
+
+/// The faults of this host, for the others.
+pub(super) fn notices(status: &Status) -> Vec<Notice> {
+    let mut all = Vec::new();
+    for fault in status.conditions.iter().filter(|c| SHARED.contains(&c.name) && c.about.is_none())
+    {
+        let first_sentence = fault.text.split(". ").next().unwrap_or_default();
+        all.push(Notice {
+            detail: first_sentence.to_owned(),
+            ..Notice::new(fault.name.as_str(), fault.since)
+        });
+    }
+
+    // Only a backup can compare the addresses, because it sends no adverts itself.
+    for group in status.groups.iter().filter(|group| group.role != Role::Active) {
+        let own = group
+            .conditions
+            .iter()
+            .find(|c| c.name == Name::AddressListDiffers && c.about.is_none());
+        all.extend(own.map(|fault| Notice::new(&other_addresses(&group.name), fault.since)));
+    }
+    all
+}
+
+pub(super) fn add_those_of_peers(status: &mut Status) {
+    for name in SHARED {
+        // If this host cannot reach the receiver either, one warning is enough.
+        if name == Name::AlertUndelivered && status.conditions.iter().any(|c| c.name == name) {
+            continue;
+        }
+        for (node, Notice { since, detail, .. }) in status.notices.about(name.as_str()) {
+            let fact = Monitoring::OfPeer { node, name: name.clone(), what: detail };
+            status.conditions.push(Condition::new(*since, fact));
+        }
+    }
+
+    for group in &mut status.groups {
+        for (node, notice) in status.notices.about(&other_addresses(&group.name)) {
+            group
+                .conditions
+                .push(Condition::new(notice.since, Monitoring::OtherAddresses { node }));
+        }
+    }
+}
+
+/// The default routes of this host, in the families of the virtual addresses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct DefaultRoutes {
+    present: Vec<Family>,
+    missing: Vec<(Family, Instant)>,
+}
+
+fn has_route(family: Family) -> &'static str {
+    match family {
+        Family::V4 => "default route 4",
+        Family::V6 => "default route 6",
+    }
+}
+
+impl DefaultRoutes {
+    pub(super) fn update(&mut self, config: &Config, now: Instant, present: &[Family]) {
+        let before = std::mem::take(self);
+        // A route that belongs to a group is meant to be on one host only.
+        if config.groups.iter().any(|group| !group.routes.is_empty()) {
+            return;
+        }
+
+        let is_used = |family: &Family| {
+            config.groups.iter().any(|group| group.families().any(|used| used == *family))
+        };
+        for family in [Family::V4, Family::V6].into_iter().filter(is_used) {
+            if present.contains(&family) {
+                self.present.push(family);
+            } else {
+                let known = before.missing.iter().find(|(known, _)| *known == family);
+                self.missing.push(known.copied().unwrap_or((family, now)));
+            }
+        }
+    }
+
+    pub(super) fn notices(&self) -> impl Iterator<Item = Notice> {
+        self.present.iter().map(|family| Notice::new(has_route(*family), Instant::BOOT))
+    }
+
+    /// Some networks have no router, so a route is only missed if another host has it.
+    pub(super) fn condition(&self, peers: &PeerNotices) -> Option<Condition> {
+        self.missing.iter().find_map(|&(family, since)| {
+            let (other, _) = peers.about(has_route(family)).next()?;
+            Some(Condition::new(since, Monitoring::NoDefaultRoute { family, other }))
+        })
+    }
+}

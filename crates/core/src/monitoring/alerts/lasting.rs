@@ -1,0 +1,109 @@
+//! Tells a lasting change of a verdict from a failover, a restart or a pause.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use vipd_formats::types::Instant;
+
+use crate::monitoring::status::Name;
+use crate::monitoring::verdict::State;
+
+use super::Look;
+
+/// After how many looks a change counts, unless the group tolerates longer pauses. Looks are counted,
+/// not timed, so a pause of this host makes nothing last.
+const LOOKS: u64 = 5;
+
+/// A state that counts after it was seen more often than not. Brief exceptions only delay that.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Debounced {
+    is_on: bool,
+    /// By how many looks the opposite state is ahead.
+    against: u64,
+    /// When the opposite state began.
+    turned_at: Instant,
+    /// When this state began, and how long the one before it had lasted.
+    since: Instant,
+    previous: Duration,
+}
+
+impl Debounced {
+    fn update(&mut self, now: Instant, is_on: bool, looks: u64) {
+        if is_on == self.is_on {
+            self.against = self.against.saturating_sub(1);
+            return;
+        }
+
+        if self.against == 0 {
+            self.turned_at = now;
+        }
+        self.against += 1;
+        if self.against >= looks {
+            let previous = self.turned_at.since(self.since);
+            *self = Self { is_on, since: self.turned_at, previous, ..Self::default() };
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LastingVerdict {
+    down: Debounced,
+    not_ok: Debounced,
+    /// The state of the last event.
+    reported: State,
+    /// The host that served last.
+    holder: Option<String>,
+}
+
+/// A lasting change.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Change {
+    /// For how long the group was DOWN, if that has just ended.
+    pub(super) outage: Option<Duration>,
+}
+
+impl LastingVerdict {
+    pub(super) fn update(&mut self, look: &Look<'_>, patience: Duration) -> Option<Change> {
+        let (seen, looks) = (look.group.state, LOOKS.max(patience.as_secs()));
+        if seen == State::NotServed {
+            self.down.update(self.onset(look, patience), true, looks);
+        } else {
+            self.down.update(look.now, false, looks);
+            self.holder.clone_from(&look.group.holder);
+        }
+        self.not_ok.update(look.now, seen != State::Ok, looks);
+
+        let lasts = match seen {
+            State::NotServed => self.down.is_on,
+            State::Warning => !self.down.is_on && self.not_ok.is_on,
+            State::Ok => !self.down.is_on && !self.not_ok.is_on,
+        };
+        if !lasts || seen == self.reported {
+            return None;
+        }
+
+        let was_down = std::mem::replace(&mut self.reported, seen) == State::NotServed;
+        Some(Change { outage: was_down.then(|| self.last_outage()) })
+    }
+
+    /// When an outage began that this look is the first to show. A dead holder is missed only later.
+    fn onset(&self, look: &Look<'_>, patience: Duration) -> Instant {
+        let other_holder = self.holder.as_ref().filter(|holder| **holder != look.status.node);
+        let heard = other_holder.and_then(|holder| look.status.last_heard(holder));
+        let lost = look.details.conditions.iter().filter(|c| c.name == Name::AddressUnanswered);
+
+        let earliest = look.now.before(patience + Duration::from_secs(LOOKS));
+        let signs = heard.into_iter().chain(lost.map(|loss| loss.since));
+        signs.filter(|at| *at >= earliest).min().unwrap_or(look.now)
+    }
+
+    /// Since when the group is DOWN, if that has lasted.
+    pub(super) fn down_since(&self) -> Option<Instant> {
+        self.down.is_on.then_some(self.down.since)
+    }
+
+    /// For how long a group that is served again was DOWN.
+    pub(super) fn last_outage(&self) -> Duration {
+        self.down.previous
+    }
+}

@@ -1,0 +1,160 @@
+//! What alerts and the events about a verdict say.
+
+use std::time::Duration;
+
+use vipd_formats::types::Instant;
+
+use crate::monitoring::message::duration::format_duration;
+use crate::monitoring::status::{Name, Note, Severity};
+use crate::monitoring::verdict::State;
+
+use super::Look;
+use super::delivery::Alert;
+use super::incident::News;
+use super::lasting::Change;
+
+/// How many problems and how many further groups a message names.
+const MAX_PROBLEMS: usize = 3;
+const MAX_GROUPS: usize = 10;
+/// A message that is later than this says so.
+const LATE: Duration = Duration::from_secs(20);
+
+fn severity(state: State) -> Severity {
+    match state {
+        State::Ok => Severity::Info,
+        State::Warning => Severity::Warn,
+        State::NotServed => Severity::Error,
+    }
+}
+
+fn note(at: Instant, kind: Name, severity: Severity, group: &str, text: String) -> Note {
+    Note { at, severity, group: Some(group.to_owned()), kind, text, about: None, moved: None }
+}
+
+/// The verdict as `vipctl status` shows it.
+fn headline(look: &Look<'_>, label: &str) -> String {
+    match look.group.outlook.as_str() {
+        "" => format!("{label}: {}", look.group.verdict),
+        outlook => format!("{label}: {}. {outlook}", look.group.verdict),
+    }
+}
+
+pub(super) fn event(look: &Look<'_>, change: Change) -> Note {
+    let state = look.group.state;
+    let mut text = headline(look, state.word());
+    text.extend(change.outage.map(|time| format!(". It was DOWN for about {}", seconds(time))));
+    text.extend(look.problems().next().map(|problem| format!(". Cause: {}", problem.text)));
+    note(look.now, Name::Verdict, severity(state), &look.group.name, text)
+}
+
+/// The monitor looks once a second, so it knows no fractions.
+fn seconds(time: Duration) -> String {
+    match (time + Duration::from_millis(500)).as_secs() {
+        few @ ..10 => format!("{few}s"),
+        more => format_duration(Duration::from_secs(more)),
+    }
+}
+
+pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
+    let (state, node) = (look.group.state, &look.status.node);
+    let (label, least) = match news {
+        News::Failover(_) => ("FAILOVER".to_owned(), Severity::Warn),
+        News::Flapping { .. } => (format!("FLAPPING, now {}", state.word()), Severity::Warn),
+        News::Warning(_) => {
+            // The first sentence becomes the subject of a mail.
+            let about =
+                look.problems().next().and_then(|problem| problem.host.as_ref()).unwrap_or(node);
+            (format!("{}, look at {about}", State::Warning.word()), Severity::Warn)
+        }
+        News::Served { .. } => (format!("SERVED AGAIN, now {}", state.word()), Severity::Info),
+        News::Down | News::Resolved { .. } => (state.word().to_owned(), Severity::Info),
+    };
+
+    let mut paragraphs = Vec::from_iter(what_happened(look, news));
+    let problems = look.problems();
+    paragraphs.extend(
+        problems.take(MAX_PROBLEMS).map(|problem| format!("{node} reports: {}.", problem.text)),
+    );
+    if state == State::Warning && look.problems().next().is_none() {
+        paragraphs.extend(unready_hosts(look));
+    }
+    if severity(state).max(least) > Severity::Info {
+        paragraphs.push(format!("For more, run `vipctl status` and `vipctl events` on {node}."));
+    }
+
+    Alert {
+        group: look.group.name.clone(),
+        kind: news.kind(),
+        severity: severity(state).max(least),
+        headline: headline(look, &label),
+        details: paragraphs.join("\n\n"),
+        raised_at: look.now,
+        since,
+        was_cut_off: look.summary.is_cut_off(),
+    }
+}
+
+/// The reason for a warning that no problem explains.
+fn unready_hosts<'a>(look: &Look<'a>) -> impl Iterator<Item = String> + use<'a> {
+    let unready = look.summary.hosts.iter().filter(|host| !host.state.seems_well());
+    unready.map(|host| format!("{} is not ready to take over at the moment.", host.name))
+}
+
+/// What clients notice, unless the verdict or the first problem says that.
+fn what_happened(look: &Look<'_>, news: News<'_>) -> Option<String> {
+    Some(match news {
+        News::Down if look.group.holder.is_none() && look.summary.is_cut_off() => {
+            "Clients probably get no answer.".to_owned()
+        }
+        News::Down if look.group.holder.is_none() => "Clients get no answer.".to_owned(),
+        News::Down | News::Warning(_) => return None,
+        News::Failover(moved) => {
+            format!("The address is {}. Clients had to reconnect.", moved.words())
+        }
+        News::Served { outage } => {
+            format!("Clients are served again. The address was DOWN for about {}.", seconds(outage))
+        }
+        News::Resolved { after, outage } => {
+            let what = if look.group.state == State::Ok {
+                "All is well again"
+            } else {
+                "The reported trouble has ended"
+            };
+            let mut text = format!("{what}, after {}.", seconds(after));
+            if !outage.is_zero() {
+                text.extend([" The address was DOWN for about ", &seconds(outage), "."]);
+            }
+            text
+        }
+        News::Flapping { alarms } => format!(
+            "The same trouble keeps coming back. Alarms in the last ten minutes: {alarms}. Until that stops, \
+             vipd reports it once in ten minutes, and an outage when it has lasted a minute."
+        ),
+    })
+}
+
+/// One message for an alert, and for those of the same kind that other groups have raised with it.
+pub(super) fn message(now: Instant, first: &Alert, others: &[Alert]) -> Note {
+    let mut paragraphs = vec![format!("{}.", first.headline), first.details.clone()];
+    paragraphs
+        .extend(others.iter().take(MAX_GROUPS).map(|other| format!("Also {}.", other.headline)));
+    if others.len() > MAX_GROUPS {
+        paragraphs.push(format!("The same goes for {} more groups.", others.len() - MAX_GROUPS));
+    }
+
+    let delay = now.since(first.raised_at);
+    if delay > LATE {
+        paragraphs.push(format!(
+            "This message is {} old: it could not be delivered earlier.",
+            seconds(delay)
+        ));
+    }
+    note(first.raised_at, Name::Alert, first.severity, &first.group, paragraphs.join("\n\n"))
+}
+
+pub(super) fn test(now: Instant, node: &str, group: &str) -> Note {
+    let text = format!(
+        "TEST: alerts about {group} reach you from {node}.\n\nSomebody has run `vipctl hook` there."
+    );
+    note(now, Name::Alert, Severity::Info, group, text)
+}

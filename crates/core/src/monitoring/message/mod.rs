@@ -1,0 +1,159 @@
+//! What vipd tells an operator.
+//!
+//! Code that decides states a fact, as a variant of one of the enums here. This module gives the fact
+//! its [`Name`], its [`Severity`] and its words. The fact then becomes a [`Note`] if it happened
+//! once, or a [`Condition`] while it lasts.
+//!
+//! A warning or an error cannot be written without three parts: what happened, what it means for
+//! clients, and what to do.
+
+mod client_probe;
+mod daemon;
+mod drain;
+pub mod duration;
+mod fencing;
+mod group;
+mod health;
+mod hiccup;
+mod monitoring;
+mod name;
+mod network;
+mod pair;
+mod reach;
+mod stored;
+mod voting;
+pub(crate) mod words;
+
+pub(crate) use client_probe::{Outcome, Probe, client_fault, cut_off, no_sighting, sighting};
+pub use daemon::{Applied, Clients, Disk, File, Hook, Host, Port, Power, hook_call};
+pub use drain::DrainSkipped;
+pub(crate) use drain::{Drain, drain_obstacle, drain_refusal};
+pub(crate) use fencing::{Fencing, ResetReason, Watchdog, fence_effect, fence_phase};
+pub(crate) use group::{Group, Lifecycle, Operator};
+pub(crate) use health::{Check, Fitness, LeftAlone, Proxy, ProxyState};
+pub(crate) use hiccup::Hiccup;
+pub(crate) use monitoring::Monitoring;
+pub use name::Name;
+pub(crate) use network::{Address, Advert, Dropped, Neighbour, Route};
+pub(crate) use pair::Pair;
+pub(crate) use reach::{Bgp, Cloud};
+pub use stored::{Purpose, Stored, Unused};
+pub(crate) use voting::{Gate, Majority, NoMajority, OldSafety, Silent, Unheard, Unserved, Voter};
+
+use vipd_formats::types::Instant;
+
+use super::status::{Condition, Note, Severity};
+use crate::node::event::Action;
+
+/// A fact in words. Only this module can create it.
+#[derive(Clone, Debug)]
+pub struct Words {
+    name: Name,
+    severity: Severity,
+    what: String,
+    /// What it means for clients, and what to do.
+    advice: Option<(String, String)>,
+    about: Option<String>,
+}
+
+fn info(name: Name, what: impl Into<String>) -> Words {
+    Words { name, severity: Severity::Info, what: what.into(), advice: None, about: None }
+}
+
+fn warn(
+    name: Name,
+    what: impl Into<String>,
+    effect: impl Into<String>,
+    step: impl Into<String>,
+) -> Words {
+    let advice = Some((effect.into(), step.into()));
+    Words { severity: Severity::Warn, advice, ..info(name, what) }
+}
+
+fn error(
+    name: Name,
+    what: impl Into<String>,
+    effect: impl Into<String>,
+    step: impl Into<String>,
+) -> Words {
+    Words { severity: Severity::Error, ..warn(name, what, effect, step) }
+}
+
+impl Words {
+    /// Names the other node or router that the fact concerns.
+    fn about<'a>(self, node: impl Into<Option<&'a str>>) -> Self {
+        Self { about: node.into().map(str::to_owned), ..self }
+    }
+
+    /// What happened, without the advice.
+    pub(crate) fn what(&self) -> &str {
+        &self.what
+    }
+
+    /// All of it, for the log.
+    pub fn text(&self) -> String {
+        match &self.advice {
+            // Another host has shortened its text.
+            Some((effect, step)) if self.what.ends_with("...") => {
+                format!("{} {effect}. {step}", self.what)
+            }
+            // The output of another program may end the first sentence already.
+            Some((effect, step)) => {
+                format!("{}. {effect}. {step}", self.what.trim_end_matches(['.', '\n']))
+            }
+            None => self.what.clone(),
+        }
+    }
+}
+
+impl Note {
+    /// A fact that happened at this time.
+    pub fn new(at: Instant, fact: impl Into<Words>) -> Self {
+        let words = fact.into();
+        let text = words.text();
+        let Words { name: kind, severity, about, .. } = words;
+        Self { at, severity, group: None, kind, text, about, moved: None }
+    }
+
+    /// The same note, about a group.
+    #[must_use]
+    pub fn in_group<'a>(self, group: impl Into<Option<&'a str>>) -> Self {
+        Self { group: group.into().map(str::to_owned), ..self }
+    }
+}
+
+impl Condition {
+    /// A fact that has been true since this time.
+    pub fn new(since: Instant, fact: impl Into<Words>) -> Self {
+        let words = fact.into();
+        let text = words.text();
+        Self { name: words.name, severity: words.severity, text, since, about: words.about }
+    }
+}
+
+impl Action {
+    /// Reports a fact that concerns the whole node.
+    pub(crate) fn note(at: Instant, fact: impl Into<Words>) -> Self {
+        Self::Note(Note::new(at, fact))
+    }
+
+    /// Reports a fact that concerns a group.
+    pub(crate) fn group_note(at: Instant, group: Option<&str>, fact: impl Into<Words>) -> Self {
+        Self::Note(Note::new(at, fact).in_group(group))
+    }
+}
+
+/// What is wrong with a fence device whose "off" is not believed.
+pub(crate) const FALSE_OFF: &str = "it said \"off\" while the host was running, so its \"off\" \
+                                    proves nothing until it has said \"on\"";
+
+/// The others then take its messages for replays.
+const AFTER_SNAPSHOT: &str = "If this host was reverted to a snapshot, restart vipd here";
+const HARMLESS: &str = "This does not affect clients";
+const OTHER_TAKES_OVER: &str = "Another host takes over if it can";
+const APPLY_FILE: &str =
+    "Compare the files with `vipctl config`, and run `vipctl apply FILE` with the right one";
+
+fn confirm_off(node: &str) -> String {
+    format!("If you have verified that {node} is powered off, run `vipctl fence confirm {node}`")
+}

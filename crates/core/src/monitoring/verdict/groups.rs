@@ -1,0 +1,138 @@
+//! Decides whether a group is served, and how many hosts it can lose.
+
+use vipd_formats::config::EffectKind;
+use vipd_formats::types::Priority;
+
+use crate::monitoring::status::moves::Move;
+use crate::monitoring::status::{
+    AddressState, Cause, Condition, GroupStatus, Name, Role, Severity, Status,
+};
+
+use super::hosts::{is_overdue, refuses_clients};
+use super::{Group, Now, State};
+
+/// A check that disqualifies its host and fails on the holder. It moves the group if another host
+/// is better, so it probably fails on all hosts.
+fn failing_check(group: &GroupStatus) -> Option<String> {
+    let disqualifies = |name: &str| {
+        group.checks.iter().any(|c| {
+            c.name == name
+                && (c.effect == EffectKind::Disqualify
+                    || c.effect == EffectKind::Require && !group.follows_database)
+        })
+    };
+    let checks = group.candidates.iter().filter(|s| s.holds).flat_map(|s| &s.checks);
+    // A cloud goes on routing while its API is down.
+    let checks =
+        checks.filter(|c| group.attach.as_ref().is_none_or(|attach| attach.check != c.name));
+    let mut failing = checks.filter(|c| c.verdict == Some(false) && disqualifies(&c.name));
+    failing.next().map(|check| check.name.clone())
+}
+
+/// The machine that answers or advertises for a group that this host serves.
+pub(super) fn second_holder(group: &GroupStatus) -> Option<String> {
+    let shows_one = |c: &&Condition| matches!(c.name, Name::TwoHolders | Name::AddressConflict);
+    let mut found = group.conditions.iter().filter(shows_one).peekable();
+    found.peek()?;
+    Some(found.find_map(|c| c.about.clone()).unwrap_or_else(|| "another machine".to_owned()))
+}
+
+/// The backups that get no answer, unless another one does and the group is not `broken`.
+fn unanswered(group: &GroupStatus, broken: bool) -> Vec<String> {
+    let is_answered = !broken && group.probes.iter().any(|probe| probe.answered == Some(true));
+    let silent = group.probes.iter().filter(|probe| probe.answered == Some(false) && !is_answered);
+    silent.map(|probe| probe.node.clone()).collect()
+}
+
+/// Whether a condition is about the holder. One that names no host is about this one.
+fn is_about_holder(status: &Status, group: &GroupStatus, condition: &Condition) -> bool {
+    group.active.as_ref() == Some(condition.about.as_ref().unwrap_or(&status.node))
+}
+
+/// Whether a backup would take over, and then not serve all clients.
+fn has_flawed_backup(status: &Status, group: &GroupStatus) -> bool {
+    status.conditions.iter().chain(&group.conditions).any(|condition| {
+        let is_flaw = matches!(condition.name, Name::PortClosed | Name::NoDefaultRoute);
+        condition.name == Name::AddressListDiffers
+            || (is_flaw && !is_about_holder(status, group, condition))
+    })
+}
+
+/// Whether clients cannot reach an address, although the group has a holder.
+fn has_lost_address(group: &GroupStatus) -> bool {
+    let is_gone = |state| matches!(state, AddressState::Absent | AddressState::Failed);
+    let is_missing_here =
+        group.role == Role::Active && group.addresses.iter().any(|a| is_gone(a.state));
+
+    let says_so = |condition: &Condition| {
+        matches!(condition.name, Name::AddressUnanswered | Name::AddressNotHeld)
+            && condition.severity == Severity::Error
+    };
+    is_missing_here || group.conditions.iter().any(says_so)
+}
+
+pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bool) -> Group {
+    let mut holders = group.candidates.iter().filter(|s| s.holds);
+    let proxy = holders.find_map(|s| s.proxy.clone());
+    let broken = has_lost_address(group) || proxy.as_ref().is_some_and(refuses_clients);
+    let maintenance = status.maintenance(&group.name).is_some();
+    let failing_check = failing_check(group);
+    let unfit = group.candidates.iter().any(|s| s.holds && s.priority == Some(Priority::LEAST));
+
+    let voting = group.lease.as_ref().and(status.voting.as_ref());
+    let decides_alone = voting.and_then(|voting| voting.decides_alone.clone());
+    let voters = voting.iter().flat_map(|voting| &voting.voters);
+    let overdue = voters.filter(|v| v.alive && v.settled && is_overdue(status, v)).count();
+    let is_flawed = has_flawed_backup(status, group);
+    let may_fail =
+        group.may_fail.map(|count| if is_flawed { 0 } else { count.saturating_sub(overdue) });
+    // Two leased hosts can never lose one. That is by design, so it is no warning.
+    let exposed =
+        may_fail == Some(0) && (!is_whole || overdue > 0 || maintenance || decides_alone.is_some());
+
+    let mut without_servers = group.conditions.iter().filter(|c| c.name == Name::NoServerUp);
+    let lacks_servers = without_servers.any(|c| is_about_holder(status, group, c));
+    let second_holder = second_holder(group);
+    let attached = group.attach.as_ref().and_then(|attach| attach.attached);
+    let is_wrong =
+        broken || attached == Some(false) || failing_check.is_some() || second_holder.is_some();
+    let state = if group.active.is_none() || is_wrong || lacks_servers {
+        State::NotServed
+    } else if unfit || exposed {
+        State::Warning
+    } else {
+        State::Ok
+    };
+
+    let reason = group.moved.as_ref().filter(|m| m.cause != Cause::Resumed).map(Move::words);
+    Group {
+        name: group.name.clone(),
+        addresses: group
+            .addresses
+            .iter()
+            .map(|a| a.address.split('/').next().unwrap_or_default().to_owned())
+            .collect(),
+        state,
+        verdict: String::new(),
+        outlook: String::new(),
+        holder: group.active.clone(),
+        second_holder,
+        proxy,
+        failing_check,
+        lacks_servers,
+        unanswered: unanswered(group, broken),
+        since: group.served_since.map(|since| now.at(since)),
+        reason,
+        next: group.candidates.iter().find(|s| s.next).map(|s| s.node.clone()),
+        may_fail,
+        has_borrowed_votes: decides_alone.is_some() && voting.is_some_and(|v| v.majority > 1),
+        decides_alone,
+        routers: group.routers.clone(),
+        maintenance,
+        epoch: group.lease.as_ref().map(|lease| lease.epoch),
+        attached,
+        drain: group.drain.clone(),
+        follows_database: group.follows_database,
+        unwatched: group.unwatched,
+    }
+}

@@ -1,0 +1,162 @@
+//! What a status amounts to for an operator.
+
+use vipd_formats::types::{Instant, Priority};
+
+use super::*;
+use crate::monitoring::status::{
+    BuildStatus, CandidateStatus, CheckStatus, LeaseStatus, NodeCheck, Role, Severity, VoterStatus,
+    VotingStatus,
+};
+
+/// A condition about the host `about`, unless that is empty.
+pub(super) fn condition(name: &str, severity: Severity, about: &str) -> Condition {
+    let (text, since) = (format!("text of {name} {about}"), Instant::BOOT);
+    let about = (!about.is_empty()).then(|| about.to_owned());
+    Condition { name: name.into(), severity, text, since, about }
+}
+
+/// Hap1 serves, and a check has these results on the two hosts.
+fn status(effect: &str, passes: [bool; 2]) -> Status {
+    let candidate = |name: &str, passes: bool| CandidateStatus {
+        node: name.into(),
+        me: name == "hap1",
+        holds: name == "hap1",
+        next: name != "hap1",
+        priority: Some(Priority(100)),
+        penalty: Some(0),
+        proxy: Some("running".into()),
+        checks: vec![NodeCheck {
+            name: "web".into(),
+            verdict: Some(passes),
+            found: "status 503".into(),
+            ..NodeCheck::default()
+        }],
+        ..CandidateStatus::default()
+    };
+    let check = CheckStatus {
+        name: "web".into(),
+        effect: effect.into(),
+        verdict: Some(passes[0]),
+        ..CheckStatus::default()
+    };
+    let group = GroupStatus {
+        name: "lb".into(),
+        role: Role::Active,
+        active: Some("hap1".into()),
+        checks: vec![check],
+        candidates: vec![candidate("hap1", passes[0]), candidate("hap2", passes[1])],
+        ..GroupStatus::default()
+    };
+    Status { cluster: "lb".into(), node: "hap1".into(), groups: vec![group], ..Status::default() }
+}
+
+fn summary(status: &Status) -> Summary {
+    Summary::new(status, Timestamp::UNIX_EPOCH, None).unwrap()
+}
+
+#[test]
+fn a_group_is_not_served_if_its_check_fails_on_the_holder() {
+    for (effect, passes, expected) in [
+        ("disqualify", [false, false], State::NotServed),
+        ("disqualify", [true, false], State::Ok),
+        ("warn", [false, false], State::Ok),
+    ] {
+        let group = summary(&status(effect, passes)).groups.remove(0);
+        assert_eq!(group.state, expected, "{effect} {passes:?}");
+        assert_eq!(group.failing_check.is_some(), expected == State::NotServed);
+    }
+}
+
+#[test]
+fn a_decision_is_shown_with_its_author_its_reason_and_its_end() {
+    let mut status = status("warn", [true, true]);
+    let decide = |topic, node: Option<&str>, ends_with: &str| DecisionStatus {
+        topic,
+        node: node.map(str::to_owned),
+        by: "anna on hap2".to_owned(),
+        why: "new disk".to_owned(),
+        ends_with: ends_with.to_owned(),
+        ..DecisionStatus::default()
+    };
+    status.decisions = vec![decide(Topic::Standby, Some("hap2"), "vipctl resume hap2")];
+    let shown = summary(&status);
+    assert_eq!(shown.hosts[1].state, HostState::Standby);
+    assert_eq!(
+        shown.problems[0].text,
+        "hap2 is in standby, decided by anna on hap2: new disk. To end that, run `vipctl resume \
+         hap2`"
+    );
+    let ban = decide(Topic::Ban, Some("hap2"), "vipctl unban lb hap2");
+    status.decisions = vec![DecisionStatus { group: Some("lb".to_owned()), ..ban }];
+    assert_eq!(summary(&status).hosts[1].state, HostState::Banned);
+    status.decisions = vec![decide(Topic::Maintenance, None, "vipctl maintenance off")];
+    let shown = summary(&status);
+    assert_eq!((shown.hosts[1].state, shown.state), (HostState::Maintenance, State::Ok));
+    assert!(shown.problems[0].text.contains("`vipctl maintenance off`"), "{shown:?}");
+}
+
+#[test]
+fn the_groups_the_problems_and_the_whole_have_the_same_level() {
+    let mut status = status("warn", [true, true]);
+    let mut other = status.groups[0].clone();
+    other.name = "web".to_owned();
+    status.groups.push(other);
+    let levels = |status: &Status| {
+        let shown = summary(status);
+        (shown.state, shown.groups.iter().map(|group| group.state).collect::<Vec<_>>())
+    };
+    assert_eq!(levels(&status), (State::Ok, vec![State::Ok, State::Ok]));
+    let problem = condition("hook-failed", Severity::Warn, "");
+    status.groups[1].conditions = vec![problem.clone()];
+    assert_eq!(levels(&status), (State::Warning, vec![State::Ok, State::Warning]));
+    status.groups[1].conditions.clear();
+    status.conditions = vec![problem];
+    assert_eq!(levels(&status), (State::Warning, vec![State::Warning, State::Warning]));
+}
+
+#[test]
+fn a_second_holder_is_as_bad_as_none() {
+    for (name, about, second) in
+        [("two-holders", "", "another machine"), ("address-conflict", "hap2", "hap2")]
+    {
+        let mut status = status("disqualify", [true; 2]);
+        status.groups[0].conditions.push(condition(name, Severity::Error, about));
+        let summary = Summary::new(&status, Timestamp::UNIX_EPOCH, None).unwrap();
+        assert_eq!(summary.worst(), State::NotServed, "{name}");
+        assert_eq!(summary.groups[0].second_holder.as_deref(), Some(second));
+        assert_eq!(summary.hosts[1].state == HostState::Serves, second == "hap2");
+    }
+}
+
+#[test]
+fn a_host_with_late_reports_does_not_count_for_the_rest_of_a_long_lease() {
+    for (version, silent_ms, state, may_fail) in [
+        ("0.3.0", 400, HostState::Ready, 1),
+        ("0.3.0", 800, HostState::NotReady, 0),
+        ("0.2.0", 1600, HostState::Ready, 1),
+        ("0.2.0", 2100, HostState::NotReady, 0),
+    ] {
+        let mut status = status("warn", [true, true]);
+        let heard = Some(status.now);
+        status.now += Duration::from_millis(silent_ms);
+        let voters = vec![VoterStatus {
+            name: "hap2".into(),
+            alive: true,
+            settled: true,
+            heard,
+            ..VoterStatus::default()
+        }];
+        status.voting = Some(VotingStatus {
+            voters,
+            term_us: 3_000_000,
+            renew_us: 100_000,
+            ..VotingStatus::default()
+        });
+        status.builds =
+            vec![BuildStatus { host: "hap2".into(), version: version.into(), commit: None, heard }];
+        status.groups[0].lease = Some(LeaseStatus::default());
+        status.groups[0].may_fail = Some(1);
+        let summary = summary(&status);
+        assert_eq!((summary.hosts[1].state, summary.groups[0].may_fail), (state, Some(may_fail)));
+    }
+}

@@ -1,0 +1,323 @@
+//! The rank of this host for the group, and what follows from it.
+
+use std::net::IpAddr;
+use std::ops::Range;
+use std::time::Duration;
+
+use vipd_formats::config::{Effect, Run};
+use vipd_formats::types::{Instant, Priority, is_link_local};
+
+use crate::health::check::{CheckResult, CheckState};
+use crate::health::rank::Rank;
+use crate::health::takeover::{Advantage, TakeoverPolicy};
+use crate::monitoring::message;
+use crate::node::event::Action;
+
+use super::proxy::ProxySupervisor;
+use super::{Group, State, why};
+use crate::node::out::Out;
+
+/// How many addresses of other nodes are remembered.
+const MAX_RIVALS: usize = 512;
+/// How long a takeover from a live holder may take, besides the checks and the adverts.
+const TAKEOVER_TIME: Duration = Duration::from_secs(1);
+
+impl Group {
+    /// Whether this host can serve the group.
+    pub(crate) fn is_fit(&self) -> bool {
+        self.penalty() < Rank::UNFIT
+    }
+
+    /// The current penalty of this host. It is unfit if an address or the proxy cannot be brought
+    /// up, or if clients cannot reach it.
+    pub(crate) fn penalty(&self) -> u8 {
+        if self.addresses.trouble().is_some() || self.client_limits.fault.is_some() {
+            return Rank::UNFIT;
+        }
+        self.health.penalty().max(self.proxy.as_ref().map_or(0, ProxySupervisor::penalty))
+    }
+
+    /// Whether this host serves the group, or is about to go on serving it.
+    pub(super) fn has_clients(&self) -> bool {
+        self.is_active() || self.is_resuming() || self.is_suspended()
+    }
+
+    /// The required check that forbids this host to serve. A holder under maintenance gives up only
+    /// for the role of a database.
+    pub(crate) fn unmet_requirement(&self) -> Option<&CheckState> {
+        let holds = self.has_clients();
+        let is_left_alone = holds && self.is_in_maintenance();
+        self.health.unmet(holds).find(|check| !is_left_alone || check.effect == Effect::Role)
+    }
+
+    /// Takes which checks pass on other hosts, and returns whether that matters here. A holder repeats
+    /// those that fail, so that it is not replaced just before it would notice the end of a shared failure.
+    pub(crate) fn set_passing_elsewhere(
+        &mut self,
+        passes: impl Fn(&str) -> bool,
+        out: &mut Out<'_>,
+    ) -> bool {
+        let mut changed = self.health.set_passing_elsewhere(&passes);
+        let matters = !changed.is_empty();
+        changed.retain(|name| passes(name));
+        if self.is_active() && !changed.is_empty() {
+            out.push(Action::RunChecksNow(changed));
+        }
+        matters
+    }
+
+    /// After this time, a healthy host would have replaced an unfit holder.
+    pub(super) fn replacement_time(&self) -> Duration {
+        let adverts = if self.is_leased() { 0 } else { 2 };
+        TAKEOVER_TIME + self.health.recheck_time() + adverts * self.config.interval.duration()
+    }
+
+    /// Whether another host holds the group and can serve it.
+    pub(super) fn is_served_elsewhere(&self, now: Instant) -> bool {
+        if self.is_leased() {
+            !self.is_active() && self.holder_rank.is_some_and(|rank| !rank.is_unfit())
+        } else {
+            self.advertisers(now).any(|heard| heard.priority > Priority::LEAST)
+        }
+    }
+
+    /// When it is clear that nobody replaces this unfit holder.
+    pub(super) fn failure_report_at(&self) -> Option<Instant> {
+        let since = self.history.unfit_since()?.max(self.since());
+        let is_due =
+            self.is_active() && !self.is_in_maintenance() && !self.history.is_failure_reported;
+        is_due.then(|| since + self.replacement_time())
+    }
+
+    /// Reports that once for each failure, so that a hook can repair the service.
+    pub(super) fn report_failing_holder(&mut self, now: Instant, out: &mut Out<'_>) {
+        self.history.is_failure_reported &= self.history.unfit_since().is_some();
+        if self.failure_report_at().is_some_and(|at| now >= at) {
+            self.history.is_failure_reported = true;
+            self.note(now, message::Fitness::NotReplaced { why: &why::unfit_reason(self) }, out);
+        }
+    }
+
+    /// Clients must not wait for the recovery delay of this host while the holder fails.
+    fn hasten_recovery(&mut self, now: Instant, holder: Rank) {
+        if holder.is_unfit()
+            && let Some(proxy) = &mut self.proxy
+        {
+            proxy.offer_another_try(now);
+        }
+
+        let penalty = self.penalty();
+        let is_healthier =
+            Rank::new(self.priority, penalty).is_healthier(holder, self.config.stickiness);
+        if is_healthier && (holder.is_unfit() || penalty == 0) {
+            if !self.history.brake.turn().checks.is_empty() {
+                // The holder brakes such a failure, so this host need not hold back.
+                self.history.count_round(false);
+            }
+            self.history.hasten_recovery(now, penalty, self.health.recovery_spread());
+        }
+    }
+
+    /// Makes a recovery of this host count at once.
+    pub(crate) fn end_recovery_delay(&mut self) {
+        self.history.end_recovery_delay(self.penalty());
+    }
+
+    /// The rank of this host. A holder is ranked by its current health. Any other host is ranked
+    /// lower after a recent recovery or too many proxy failures.
+    pub(crate) fn rank(&self) -> Rank {
+        let own = self.own_penalty(self.is_active() || self.is_resuming());
+        Rank::new(self.priority, own.max(self.affinity.penalty()))
+            .with_conflicts(self.affinity.conflicts())
+    }
+
+    /// The penalty without that of partners. `held`: this host holds the group or one of its
+    /// partners.
+    pub(crate) fn own_penalty(&self, held: bool) -> u8 {
+        if self.health.unknown_role().is_some() {
+            // Any host that knows that it has the role is better.
+            return Rank::UNFIT;
+        }
+        let is_last = self.has_failed_too_often() || self.lacks_proxy();
+        let for_proxy = if is_last { Rank::LAST_RESORT } else { 0 };
+        let history =
+            self.history.flap_damping().penalty().max(for_proxy).max(self.health.unknown_penalty());
+        if held { self.penalty() } else { self.penalty().max(history) }
+    }
+
+    /// Whether the proxy should run on every host, and does not run on this one.
+    fn lacks_proxy(&self) -> bool {
+        let is_down = |p: &ProxySupervisor| p.config.run == Run::Always && p.down_since().is_some();
+        self.proxy.as_ref().is_some_and(is_down)
+    }
+
+    /// Since when clients get no answer through this host, as far as the proxy and the checks show.
+    pub(crate) fn down_since(&self) -> Option<Instant> {
+        let proxy = self.proxy.as_ref().and_then(ProxySupervisor::down_since);
+        let served_at = self.history.brake.last_served();
+        let unreachable = self.client_limits.fault.as_ref().map(|fault| fault.down_since);
+        proxy
+            .into_iter()
+            .chain(unreachable)
+            .chain(self.health.failing().map(|check| check.down_since.max(served_at)))
+            .min()
+    }
+
+    /// The priority to advertise.
+    pub(crate) fn effective_priority(&self) -> Priority {
+        self.rank().effective()
+    }
+
+    /// The entry of [`Group::rivals`] for the sender of an advert, if that is a node.
+    ///
+    /// Without a `secret`, nodes cannot tell each other their link-local addresses. Such a sender is
+    /// a node unless the file names it as a router: the one that advertises the other family.
+    pub(super) fn rival(&self, from: IpAddr) -> Option<(IpAddr, Option<Priority>)> {
+        let known = |ip: IpAddr| self.rivals.iter().find(|(of, _)| *of == ip).copied();
+        let is_router = |ip: IpAddr| self.config.routers.iter().any(|router| router.address == ip);
+        known(from).or_else(|| {
+            let mut heard = self.elections.iter().filter_map(|e| Some(e.heard?.from));
+            let other = heard.find(IpAddr::is_ipv4);
+            let is_node = is_link_local(from) && !is_router(from) && !other.is_some_and(is_router);
+            is_node.then(|| other.and_then(known).unwrap_or((from, None)))
+        })
+    }
+
+    /// A node advertises from an address that the file does not name.
+    pub(crate) fn add_rival(&mut self, ip: IpAddr, priority: Option<Priority>) {
+        if self.rivals.len() < MAX_RIVALS && self.rivals.iter().all(|(known, _)| *known != ip) {
+            self.rivals.push((ip, priority));
+        }
+    }
+
+    /// The ranks of this host and of the sender of an advert. Of another vendor's router only the
+    /// advertised priority is known, and it knows only ours.
+    pub(crate) fn ranks_against(&self, from: IpAddr, priority: Priority) -> (Rank, Rank) {
+        match self.rival(from) {
+            Some((_, configured)) => {
+                let configured = configured.filter(|_| !self.disputes.is_established(from));
+                let theirs = Rank::reported(configured.unwrap_or(priority), priority);
+                // Both sides must compare the same values, or both might consider themselves
+                // better.
+                let advertised = self.effective_priority();
+                let own = match configured {
+                    Some(_) => self.rank(),
+                    None => Rank::reported(advertised, advertised)
+                        .with_conflicts(self.rank().conflicts().into()),
+                };
+                (own, theirs.with_conflicts(self.affinity.conflicts_of_router(from)))
+            }
+            None => (Rank::new(self.effective_priority(), 0), Rank::new(priority, 0)),
+        }
+    }
+
+    /// When this host may take the group from a live holder. The owner of the addresses always does
+    /// (§6.1).
+    pub(crate) fn takeover_policy(&self) -> TakeoverPolicy {
+        let is_owner = self.effective_priority() == Priority::OWNER;
+        // A holder applies the policy to the others.
+        let is_held_back = self.client_limits.hold.is_some() && !self.is_active();
+        let preempts = (self.config.preempt && !is_held_back).then_some(self.config.preempt_delay);
+        TakeoverPolicy {
+            stickiness: self.config.stickiness,
+            preempt_after: if is_owner { Some(Duration::ZERO) } else { preempts },
+        }
+    }
+
+    /// If this host is healthier than the holder, repeats its checks to confirm that before it
+    /// takes over.
+    pub(crate) fn recheck_if_better(
+        &mut self,
+        now: Instant,
+        holder: Option<Rank>,
+        out: &mut Out<'_>,
+    ) {
+        self.holder_rank = holder;
+        if let Some(holder) = holder {
+            self.hasten_recovery(now, holder);
+        }
+        let (own, policy) = (self.rank(), self.takeover_policy());
+        let is_better = self.state() == State::Backup
+            && holder
+                .is_some_and(|holder| policy.advantage(own, holder) == Some(Advantage::Health));
+        if let Some(checks) = self.health.recheck(now, is_better) {
+            out.push(Action::RunChecksNow(checks));
+        }
+    }
+
+    /// Whether this backup has confirmed that it is healthier than the holder.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.health.is_confirmed() && self.affinity.is_confirmed() && !self.lacks_proxy()
+    }
+
+    /// Takes the result of a check. If the verdict changed, returns the check, and whether this was
+    /// its first run.
+    pub(crate) fn checked(
+        &mut self,
+        now: Instant,
+        result: &CheckResult,
+        out: &mut Out<'_>,
+    ) -> Option<(CheckState, bool)> {
+        let result = &self.health.interpret(result, self.has_clients())?;
+
+        self.update_proxy_checks(now, out);
+        let was_confirmed = self.health.is_confirmed();
+        let change = self.health.record(now, result);
+        self.history.brake.record_run(&self.health, result);
+        if change.is_some() && self.health.is_confirmed() {
+            // This host may no longer be the healthier one.
+            self.recheck_if_better(now, self.holder_rank, out);
+        }
+
+        let waiting = self.state() == State::Init { start_at: None } && !self.stopping;
+        if waiting && self.ready.is_ok() && !self.is_resuming() {
+            // Hooks must not hear of a backup first if its check fails from the start.
+            self.note_fitness(now, out);
+            self.leave_init_when_ready(now, out);
+        }
+        if !was_confirmed
+            && self.health.is_confirmed()
+            && !self.is_leased()
+            && self.state() == State::Backup
+            && !self.does_holder_decide(now)
+        {
+            // `recheck_if_better` ran the checks again because the holder's health is worse. Take over
+            // without waiting for its next advert.
+            self.elections.iter_mut().for_each(|e| e.shorten_down_timer(now));
+        }
+        self.settle(now, out);
+        change
+    }
+
+    /// This host has no network during `interruption`. A holder is not replaced for checks that fail
+    /// only because of that.
+    pub(crate) fn excuse_checks(
+        &mut self,
+        now: Instant,
+        interruption: Range<Instant>,
+        out: &mut Out<'_>,
+    ) {
+        if self.is_active() || self.is_suspended() {
+            self.health.excuse_failures(interruption);
+            self.settle(now, out);
+        }
+    }
+
+    /// Logs when this host becomes unfit and when it is fit again.
+    pub(super) fn note_fitness(&mut self, now: Instant, out: &mut Out<'_>) {
+        let unfit_since = self.history.unfit_since();
+        if self.is_active() && self.penalty() > self.history.flap_damping().penalty() {
+            self.history.count_round(self.health.fails_since(self.since()));
+        }
+        self.history.update(now, self.penalty());
+        match (self.is_fit(), unfit_since) {
+            (false, None) => {
+                self.note(now, why::unfit_words(self), out);
+            }
+            (true, Some(since)) => {
+                self.note(now, message::Fitness::Fit { after: now.since(since) }, out);
+            }
+            (false, Some(_)) | (true, None) => {}
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Groups that are held by lease, and the kernel's gate for all groups.
+
+use std::time::Duration;
+
+use vipd_formats::config::{Lease, Safety};
+use vipd_formats::types::{Centis, Instant, Priority, Version};
+
+use crate::lease::{Candidate, PlainRole};
+use crate::monitoring::status::reason::Reason;
+use crate::node::event::Action;
+
+use super::{AfterRelease, Group, State};
+use crate::node::out::Out;
+
+/// For how many intervals after an advert the gate of a plain VRRP router stays open. No other
+/// router takes over earlier (RFC 9568 §6.1, without the skew time).
+pub(crate) const GATE_INTERVALS: u32 = 3;
+
+impl Group {
+    /// Whether this group may be held only with a lease.
+    pub(crate) fn is_leased(&self) -> bool {
+        self.config.safety.is_leased()
+    }
+
+    /// Whether the file demands a lease, and VRRP still elects the holder.
+    pub(crate) fn awaits_lease(&self) -> bool {
+        self.awaited.is_some()
+    }
+
+    /// Whether VRRP elects the holder, also after a restart of the group that is under way.
+    pub(crate) fn stays_plain(&self) -> bool {
+        !self.replacement.as_ref().map_or(&self.config, |next| &next.config).safety.is_leased()
+    }
+
+    /// If the settings demand a lease, goes on with plain VRRP and this interval until it begins.
+    pub(crate) fn postpone_lease(&mut self, interval: Centis) {
+        if self.is_leased() {
+            self.awaited = Some((self.config.safety, self.config.interval));
+            (self.config.safety, self.config.interval) = (Safety::Vrrp, interval);
+        }
+    }
+
+    /// The awaited lease has begun. Unless this host has won it, it must not serve any more.
+    pub(crate) fn begin_lease(&mut self, now: Instant, is_won: bool, out: &mut Out<'_>) {
+        let Some(awaited) = self.awaited.take() else { return };
+        (self.config.safety, self.config.interval) = awaited;
+        if !is_won {
+            out.push(Action::Gate { group: self.id, until: None });
+            self.lose_lease(now, Reason::LeaseBegan, out);
+        }
+        self.configure_elections(now, out);
+    }
+
+    /// The role that VRRP gives this host while the group awaits its lease.
+    fn plain_role(&self) -> Option<PlainRole> {
+        let holder = PlainRole::Holder(GATE_INTERVALS * self.config.interval.duration());
+        self.awaited.map(|_| match self.state() {
+            State::Active => holder,
+            State::Init { .. } if self.resumed_until.is_some() => holder,
+            // Also while it starts: its vote could let another host serve beside the holder.
+            State::Init { .. } | State::Backup | State::Releasing { .. } => PlainRole::Backup,
+        })
+    }
+
+    /// The group's state for the lease. `gate`: whether the kernel's gate works.
+    pub(crate) fn candidate(&self, gate: bool) -> Candidate {
+        let is_resuming = self.resumed_until.is_some() && !self.stopping;
+        let wants = if self.awaits_lease() {
+            self.is_active()
+        } else {
+            self.state() == State::Backup && self.may_take()
+        };
+        Candidate {
+            able: wants && self.ready.is_ok() && gate && !self.stopping,
+            keeps: (self.is_active() || is_resuming) && !self.awaits_lease(),
+            plain: self.plain_role(),
+            frozen: !gate,
+            rank: self.rank(),
+            takeover: self.takeover_policy(),
+            is_confirmed: self.is_confirmed(),
+            gap: self.gap.last(),
+            stuck: self.is_stuck(),
+        }
+    }
+
+    /// The lease has ended, or this node gives the group away.
+    pub(crate) fn lose_lease(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
+        self.end_resume(now);
+        self.gap.forget();
+        if self.is_active() {
+            self.release(now, AfterRelease::Backup, why, out);
+            self.settle(now, out);
+        }
+    }
+
+    /// Clients may have learned the hardware address of another machine, so this holder announces its
+    /// own. With a lease it first asks the voters: if its clock has stood still, the other machine is
+    /// the rightful holder, and an announcement would cut the connections there.
+    pub(super) fn announce_against_rival(&mut self, now: Instant) {
+        if self.is_leased() {
+            self.rival_seen_at.get_or_insert(now);
+        } else {
+            self.addresses.announce_again(now);
+        }
+    }
+
+    /// Since when an announcement waits for a renewal of the lease.
+    pub(crate) fn rival_seen_at(&self) -> Option<Instant> {
+        self.rival_seen_at
+    }
+
+    /// The voters have granted that renewal.
+    pub(crate) fn announce_as_confirmed(&mut self, now: Instant) {
+        self.rival_seen_at = None;
+        self.addresses.announce_again(now);
+    }
+
+    /// When an advert that is planned for `at` is sent. With a lease it decides nothing, so it waits for
+    /// the next renewal, which wakes all hosts anyway. On average, the interval stays the same.
+    pub(super) fn advert_due(&self, at: Instant, renew: Option<Duration>) -> Instant {
+        // A router without the lease must not take over after one lost advert.
+        let is_soon = |renew: &Duration| 3 * *renew <= 2 * self.config.interval.duration();
+        renew.filter(|renew| self.is_leased() && is_soon(renew)).map_or(at, |r| at.next_multiple(r))
+    }
+
+    /// Sends priority 0 once the gate is closed. Nothing is served any more, though the kernel may
+    /// still be removing the addresses.
+    pub(crate) fn send_priority0_advert(&mut self, out: &mut Out<'_>) {
+        if std::mem::take(&mut self.must_send_priority0) && self.port.is_some() {
+            self.send_all(Priority::RELEASE, out);
+        }
+    }
+
+    /// Whether an earlier run of vipd left the group open, and this run has not continued it yet.
+    pub(crate) fn is_resuming(&self) -> bool {
+        self.resumed_until.is_some()
+    }
+
+    /// Gives up what an earlier run held.
+    pub(crate) fn end_resume(&mut self, now: Instant) {
+        if self.resumed_until.take().is_some() {
+            self.addresses.set_wanted(now, false);
+            self.leave_inherited_connections(now);
+        }
+    }
+
+    /// Continues after a restart of vipd. The kernel has served the addresses all the time.
+    pub(super) fn resume(&mut self, now: Instant, out: &mut Out<'_>) {
+        self.resumed_until = None;
+        self.become_active(now, Reason::Resumed, out);
+        self.addresses.announce_again(now);
+    }
+
+    /// Lets the other routers wait at least `time` for the next advert, so that a restart of vipd
+    /// moves nothing. They learn the interval from each advert (RFC 9568 §6.4.2); version 2 does not.
+    pub(crate) fn prepare_restart(&mut self, now: Instant, time: Duration, out: &mut Out<'_>) {
+        let time = if self.is_paired() { time.max(Lease::LONG_RESTART) } else { time };
+        let centis = time.as_millis().div_ceil(10 * u128::from(GATE_INTERVALS));
+        let interval = u16::try_from(centis).ok().and_then(Centis::new);
+        let is_plain_holder = self.is_active() && !self.is_leased();
+        let longer = interval.filter(|interval| *interval > self.config.interval);
+        if let Some(interval) =
+            longer.filter(|_| is_plain_holder && self.config.version == Version::V3)
+        {
+            self.config.interval = interval;
+            self.configure_elections(now, out);
+            // A router that missed the advert would take over while the gate is still open.
+            self.send_all(self.effective_priority(), out);
+        }
+    }
+
+    /// Whether the group will be held by lease after a restart with new settings.
+    fn will_be_leased(&self) -> bool {
+        self.replacement.as_ref().is_some_and(|s| s.config.safety.is_leased())
+    }
+
+    /// Closes the gate of a plain VRRP router at once if its group will be held by lease: the
+    /// voters do not wait until the addresses are gone.
+    pub(super) fn close_gate_for_lease(&mut self, out: &mut Out<'_>) {
+        if !self.is_leased() && self.will_be_leased() {
+            out.push(Action::Gate { group: self.id, until: None });
+        }
+    }
+
+    /// Keeps the gate open for as long as no other router can have taken over. With a lease the
+    /// lease decides that.
+    pub(crate) fn extend_gate(&mut self, now: Instant, out: &mut Out<'_>) {
+        if !self.is_leased() && !self.will_be_leased() {
+            let until = now + GATE_INTERVALS * self.config.interval.duration();
+            self.record_open_gate(now, until);
+            out.push(Action::Gate { group: self.id, until: Some(until) });
+        }
+    }
+}

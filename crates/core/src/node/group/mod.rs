@@ -1,0 +1,776 @@
+//! A group: one or two elections, the virtual addresses, and the proxy behind them. The elections
+//! change state together.
+//!
+//! A group becomes Active when all its elections have been silent for their `Active_Down_Interval`.
+//! It gives up when one of them hears a better router.
+//!
+//! [`Group`] makes the transitions, and its components keep the state:
+//!
+//! | component | state |
+//! |---|---|
+//! | `Lifecycle` | Init, Backup, Active or Releasing; since when, and why |
+//! | `Election` | the timers and the last advert of one family |
+//! | `Addresses`, `ProxySupervisor`, `Health` | the addresses, the proxy, the checks |
+//! | `FitnessHistory` | past failures that still count |
+//! | `OperatorLimits`, `GroupAffinity` | what operators and other groups forbid |
+//! | `ClientLimits` | what the client probe has found out about this host |
+//! | `Connections` | whether client connections are ended or kept |
+//! | `Departure` | whether they may finish after a move |
+//! | `Disputes` | other nodes that do not give way |
+//! | `Pairing` | what the nodes of a group without a lease know of each other |
+
+mod adverts;
+mod affinity;
+mod braking;
+mod clients;
+mod connections;
+mod departure;
+mod fitness;
+mod history;
+mod holding;
+mod lease;
+pub(crate) mod pair;
+pub(crate) mod proxy;
+mod receive;
+mod reports;
+mod settings;
+mod state;
+pub(crate) mod why;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use vipd_formats::config::{self, Safety, Transport};
+use vipd_formats::types::{Centis, Family, GroupId, IfIndex, Instant, Priority};
+use vipd_formats::wire::vrrp::Expect;
+
+use crate::commands::limits::OperatorLimits;
+use crate::health::check::Health;
+use crate::health::rank::Rank;
+use crate::health::takeover::Takeover;
+use crate::monitoring::message::{self, Words};
+use crate::monitoring::status::Role;
+use crate::monitoring::status::faults::NotReady;
+use crate::monitoring::status::reason::Reason;
+use crate::node::event::Action;
+
+use crate::addresses::gap::GapMeter;
+use crate::addresses::vips::Addresses;
+use crate::node::out::Out;
+use crate::vrrp::anomalies::Anomalies;
+use crate::vrrp::dispute::Disputes;
+use crate::vrrp::election::{Election, Heard};
+use connections::Connections;
+use departure::Departure;
+use history::FitnessHistory;
+use pair::Pairing;
+use proxy::ProxySupervisor;
+use state::{AfterRelease, Lifecycle, Removal, State, Transition};
+
+pub(crate) use affinity::{Availability, GroupAffinity, Partners};
+pub(crate) use clients::{ClientFault, ClientLimits, Hold};
+pub(crate) use departure::Clearance;
+pub(crate) use lease::GATE_INTERVALS;
+pub(crate) use settings::{Settings, spec};
+
+/// For this long after a takeover, the former holder may still answer or advertise.
+const HANDOVER_TIME: Duration = Duration::from_secs(1);
+/// How long a release waits for the kernel to remove the addresses.
+const RELEASE_LIMIT: Duration = Duration::from_secs(5);
+/// The time between the takeovers of nodes that have the same priority.
+const STAGGER: Duration = Duration::from_millis(5);
+/// One group on this node.
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+#[derive(Debug)]
+pub(crate) struct Group {
+    pub(crate) id: GroupId,
+    pub(crate) config: config::Group,
+    /// The safety and the interval of the file, while `config` has those of plain VRRP because the
+    /// lease has not begun.
+    awaited: Option<(Safety, Centis)>,
+    pub(crate) priority: Priority,
+    /// See [`Settings::rivals`].
+    rivals: Vec<(IpAddr, Option<Priority>)>,
+    /// Nodes that stay Active although this node considers itself better.
+    disputes: Disputes,
+    pub(crate) pairing: Pairing,
+    pub(crate) health: Health,
+    pub(crate) history: FitnessHistory,
+    pub(crate) password: Option<[u8; 8]>,
+    /// The addresses of all other nodes and routers that may hold the group.
+    pub(crate) destinations: Vec<IpAddr>,
+    pub(crate) elections: Vec<Election>,
+    pub(crate) addresses: Addresses,
+    pub(crate) proxy: Option<ProxySupervisor>,
+    pub(crate) anomalies: Anomalies,
+    /// The interface for adverts, once known.
+    port: Option<IfIndex>,
+    /// The file no longer has the group.
+    retired: bool,
+    /// An earlier run of vipd held the addresses, and the kernel serves them until this time. This
+    /// run continues to hold them as soon as it can.
+    resumed_until: Option<Instant>,
+    pub(crate) gap: GapMeter,
+    /// Priority 0 must be sent as soon as the gate is closed.
+    must_send_priority0: bool,
+    /// The index of this node in the configuration.
+    node_index: u32,
+    connections: Connections,
+    pub(crate) departure: Departure,
+    /// After a lapse, until this host is in contact again: when it last renewed the lease.
+    lapsed_since: Option<Instant>,
+    /// See [`Group::announce_against_rival`].
+    rival_seen_at: Option<Instant>,
+    /// See [`Group::take_hiccup`].
+    hiccup: Option<Duration>,
+    /// [`Group::deadline`] after the last step that changed the group.
+    due: Option<Instant>,
+    lifecycle: Lifecycle,
+    removal: Removal,
+    ready: Result<(), NotReady>,
+    stopping: bool,
+    takeover: Takeover,
+    /// The rank of the other node that has the lease.
+    holder_rank: Option<Rank>,
+    replacement: Option<Box<Settings>>,
+    /// When to replace or remove the stopped group. The last advert still needs it for one step.
+    cleanup_at: Option<Instant>,
+    /// What operators have decided about the group.
+    limits: OperatorLimits,
+    client_limits: ClientLimits,
+    /// The limits from `sync` and `spread`.
+    pub(crate) affinity: GroupAffinity,
+}
+
+impl Group {
+    pub(crate) fn new(
+        now: Instant,
+        id: GroupId,
+        settings: Settings,
+        resumed_until: Option<Instant>,
+    ) -> Self {
+        let mut pairing = Pairing::default();
+        pairing.configure(&settings);
+        let Settings {
+            config, checks, priority, rivals, password, destinations, node_index, ..
+        } = settings;
+        let mut health = Health::new(now, &checks);
+        health.tie_to_proxy(&config, settings.own_address);
+        let recovery_delay = settings::recovery_delay(&config, &checks);
+        let proxy = config.proxy.clone().map(|p| ProxySupervisor::new(now, p));
+        let elections =
+            config.families().map(|f| settings::election(&config, password, f)).collect();
+        Self {
+            id,
+            config,
+            awaited: None,
+            priority,
+            rivals,
+            disputes: Disputes::default(),
+            pairing,
+            health,
+            history: FitnessHistory::new(recovery_delay),
+            password,
+            destinations,
+            elections,
+            addresses: Addresses::new(resumed_until.is_some()),
+            proxy,
+            anomalies: Anomalies::default(),
+            port: None,
+            retired: false,
+            resumed_until,
+            gap: GapMeter::default(),
+            must_send_priority0: false,
+            node_index,
+            due: None,
+            connections: Connections::Normal,
+            departure: Departure::new(settings.graceful),
+            lapsed_since: None,
+            rival_seen_at: None,
+            hiccup: None,
+            lifecycle: Lifecycle::new(now, State::Init { start_at: None }, Reason::Starting),
+            removal: Removal::None,
+            ready: Err(NotReady::Opening("the interface".to_owned())),
+            stopping: false,
+            takeover: Takeover::default(),
+            holder_rank: None,
+            replacement: None,
+            cleanup_at: None,
+            limits: OperatorLimits::default(),
+            client_limits: ClientLimits::default(),
+            affinity: GroupAffinity::default(),
+        }
+    }
+
+    fn state(&self) -> State {
+        self.lifecycle.state()
+    }
+
+    /// Since when the group has its role.
+    pub(crate) fn since(&self) -> Instant {
+        self.lifecycle.since()
+    }
+
+    fn transition(&self) -> Transition {
+        self.lifecycle.transition()
+    }
+
+    /// Whether this holder has got the group back, and no other host has served it meanwhile.
+    pub(crate) fn is_regained(&self) -> bool {
+        self.transition() == Transition::Regained
+    }
+
+    fn has_replaced_silent_holder(&self) -> bool {
+        matches!(self.transition(), Transition::AfterSilence(_))
+    }
+
+    /// Why the group has its role, for the status and the history. No decision may depend on it.
+    pub(crate) fn why(&self) -> &Reason {
+        self.lifecycle.why()
+    }
+
+    pub(crate) fn port(&self) -> Option<IfIndex> {
+        self.port
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.retired
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        match self.state() {
+            State::Init { .. } => Role::Init,
+            State::Backup => Role::Backup,
+            State::Active => Role::Active,
+            State::Releasing { .. } => Role::Releasing,
+        }
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.state() == State::Active
+    }
+
+    pub(crate) fn not_ready(&self) -> Option<&NotReady> {
+        self.ready.as_ref().err()
+    }
+
+    /// The requirements for received adverts.
+    fn expect(&self) -> Expect {
+        let min_hops = match self.config.transport {
+            Transport::Multicast => vipd_formats::wire::vrrp::HOPS,
+            Transport::Unicast { min_hops } => min_hops,
+        };
+        Expect { version: self.config.version, min_hops, password: self.password }
+    }
+
+    pub(crate) fn election(&mut self, family: Family) -> Option<&mut Election> {
+        self.elections.iter_mut().find(|e| e.family == family)
+    }
+
+    // ---- the interface ----
+
+    /// Takes the interface for adverts, or why there is none. `lack` is why an interface of an
+    /// address or a route cannot be used: the group then still hears adverts, and can send its last
+    /// one. `found` is how many of the addresses were already there when they were configured.
+    pub(crate) fn set_port(
+        &mut self,
+        now: Instant,
+        port: Result<IfIndex, NotReady>,
+        lack: Option<NotReady>,
+        found: usize,
+        out: &mut Out<'_>,
+    ) {
+        self.port = port.as_ref().ok().copied();
+        if found > 0 && !self.is_active() && !self.is_resuming() {
+            self.note(now, message::Address::Leftover { count: found }, out);
+            self.leave_inherited_connections(now);
+        }
+        let ready = port.and(lack.map_or(Ok(()), Err));
+        if self.is_leased() && ready.as_ref().is_err_and(|why| out.links.is_link_fault(why)) {
+            // Otherwise the lease of an earlier run would be renewed for good.
+            self.end_resume(now);
+        }
+        self.set_ready(now, ready, out);
+        self.settle(now, out);
+    }
+
+    /// The interfaces became usable or unusable.
+    fn set_ready(&mut self, now: Instant, ready: Result<(), NotReady>, out: &mut Out<'_>) {
+        if self.ready == ready {
+            return;
+        }
+        self.ready = ready;
+        match (&self.ready, self.state()) {
+            (Ok(()), State::Init { .. }) if self.resumed_until.is_some() => self.resume(now, out),
+            (Ok(()), State::Init { .. }) if !self.stopping => self.leave_init_when_ready(now, out),
+            (Err(why), State::Active) => {
+                let why = Reason::NotReady(why.clone());
+                self.release(now, AfterRelease::Init, why, out);
+            }
+            (Err(why), State::Backup) => {
+                let why = Reason::NotReady(why.clone());
+                self.enter_init(now, why, out);
+            }
+            (Err(why), State::Init { .. }) => {
+                self.lifecycle.stay_in_init(None, Reason::NotReady(why.clone()));
+            }
+            (Err(_), State::Releasing { .. })
+            | (
+                Ok(()),
+                State::Init { .. } | State::Backup | State::Active | State::Releasing { .. },
+            ) => {}
+        }
+    }
+
+    /// Starts to participate once every check has run and the start delay is over.
+    fn leave_init_when_ready(&mut self, now: Instant, out: &mut Out<'_>) {
+        let delay = self.config.start_delay;
+        if let Some(why) = self.limits.forbidden() {
+            self.lifecycle.stay_in_init(None, Reason::Forbidden(why.to_owned()));
+            return;
+        }
+        let not_run = self.health.not_run().next().map(str::to_owned);
+        match not_run {
+            Some(check) => self.lifecycle.stay_in_init(None, Reason::FirstResult(check)),
+            None if delay.is_zero() => self.leave_init(now, out),
+            None => self.lifecycle.stay_in_init(Some(now + delay), Reason::StartDelay(delay)),
+        }
+    }
+
+    /// Leaves Init (§6.4.1): the owner of the addresses becomes Active at once, every other node
+    /// Backup.
+    fn leave_init(&mut self, now: Instant, out: &mut Out<'_>) {
+        let owner = !self.is_leased() && self.effective_priority() == Priority::OWNER;
+        let owner = owner && self.may_take() && !self.affinity.has_partners();
+        self.takeover.reset();
+        self.end_recovery_delay();
+        for election in &mut self.elections {
+            election.start_down_timer(now, election.interval);
+        }
+        self.enter(now, State::Backup, Reason::Ready, out);
+        if owner {
+            self.become_active(now, Reason::Owner, out);
+        }
+    }
+
+    // ---- decisions of operators ----
+
+    /// Why operators do not allow this host to hold the group.
+    pub(crate) fn forbidden(&self) -> Option<&str> {
+        self.limits.forbidden()
+    }
+
+    pub(crate) fn is_in_maintenance(&self) -> bool {
+        self.limits.is_in_maintenance()
+    }
+
+    /// Whether operators, required checks and the group's partners allow this host to take it.
+    fn may_take(&self) -> bool {
+        self.limits.is_allowed()
+            && self.affinity.blocker().is_none()
+            && self.unmet_requirement().is_none()
+    }
+
+    pub(crate) fn set_held_before(&mut self, before: bool) {
+        self.limits.set_held_before(before);
+    }
+
+    pub(crate) fn apply_decisions(
+        &mut self,
+        now: Instant,
+        forbidden: Option<String>,
+        maintenance: bool,
+        out: &mut Out<'_>,
+    ) {
+        let is_new =
+            self.limits.update(forbidden, maintenance, self.is_active() || self.is_resuming());
+        self.update_proxy_control();
+        if is_new {
+            self.apply_ban(now, out);
+        }
+        self.settle(now, out);
+    }
+
+    fn update_proxy_control(&mut self) {
+        if let Some(proxy) = &mut self.proxy {
+            let for_this_group = self.limits.leaves_proxy_alone(proxy.config.run);
+            proxy.set_left_alone(for_this_group || proxy.shared_use.is_in_maintenance);
+        }
+    }
+
+    fn apply_ban(&mut self, now: Instant, out: &mut Out<'_>) {
+        let Some(why) = self.forbidden().map(|why| Reason::Forbidden(why.to_owned())) else {
+            if matches!(self.state(), State::Init { .. }) && self.ready.is_ok() && !self.stopping {
+                self.leave_init_when_ready(now, out);
+            }
+            return;
+        };
+        if self.is_resuming() {
+            self.end_resume(now);
+            if !self.is_leased() {
+                out.push(Action::Gate { group: self.id, until: None });
+            }
+        }
+        match self.state() {
+            State::Active => self.release(now, AfterRelease::Init, why, out),
+            State::Backup => self.enter_init(now, why, out),
+            State::Releasing { .. } => self.lifecycle.end_release_in_init(),
+            State::Init { .. } if self.ready.is_ok() && !self.stopping => {
+                self.lifecycle.stay_in_init(None, why);
+            }
+            State::Init { .. } => {}
+        }
+    }
+
+    // ---- time ----
+
+    pub(crate) fn tick(&mut self, now: Instant, out: &mut Out<'_>) {
+        if self.is_stopped() && self.cleanup_at.take().is_some() {
+            self.replace(now, out);
+            out.replaced();
+        }
+        self.addresses.requeue_due(now);
+        if let Some(proxy) = &mut self.proxy {
+            proxy.tick(now);
+        }
+        if !self.is_leased() && self.resumed_until.is_some_and(|until| now >= until) {
+            self.end_resume(now);
+        }
+        self.ask_if_due(now, out);
+        self.end_quiet_if_due(now);
+        match self.state() {
+            State::Init { start_at: Some(at) } if now >= at && !self.stopping => {
+                self.leave_init(now, out);
+            }
+            State::Backup if !self.is_leased() && self.may_take() => self.tick_backup(now, out),
+            State::Active => self.tick_adverts(now, out),
+            State::Releasing { .. } if !self.is_leased() => self.tick_adverts(now, out),
+            State::Backup | State::Init { .. } | State::Releasing { .. } => {}
+        }
+        self.settle(now, out);
+    }
+
+    fn tick_backup(&mut self, now: Instant, out: &mut Out<'_>) {
+        let own = self.effective_priority();
+        if self.down_at(own).is_some_and(|at| now >= at) {
+            let heard = self.elections.iter().filter_map(|e| e.heard);
+            // The release that once gave this host the group does not show that it is free now.
+            let is_outdated = |h: &Heard| {
+                h.priority == Priority::RELEASE && h.at < self.since() && self.may_be_paired()
+            };
+            let heard = heard.filter(|h| !is_outdated(h)).max_by_key(|h| (out.knows(h.from), h.at));
+            let is_recent = |h: &Heard| now <= h.at + 2 * self.elections[0].learned.duration();
+            let alive = heard.as_ref().is_some_and(is_recent) && !self.doubts_holder(now);
+            let ranks = heard.as_ref().map(|h| self.ranks_against(h.from, h.priority));
+            let is_back = self.is_suspended() && heard.is_none_or(|h| h.at < self.since());
+            let why = if is_back {
+                Reason::Regained
+            } else {
+                why::takeover_reason(now, ranks, heard, alive, out)
+            };
+            self.become_active(now, why, out);
+        }
+    }
+
+    /// When a Backup takes over: when all elections are down. Nodes with the same priority, such as
+    /// all unfit ones, take over in the order of the configuration.
+    fn down_at(&self, own: Priority) -> Option<Instant> {
+        let last = self.elections.iter().filter_map(|e| e.down_at(own)).max()?;
+        let last = self.affinity.silent_at().map_or(last, |others| others.max(last));
+        let turn = if own == Priority::LEAST {
+            self.node_index
+        } else {
+            self.equal_nodes().filter(|node| *node < self.node_index).map(|_| 1).sum()
+        };
+        Some(last + STAGGER * turn)
+    }
+
+    /// The other nodes that the file gives the priority of this one, so that `preempt` does not apply
+    /// between them.
+    fn equal_nodes(&self) -> impl Iterator<Item = u32> {
+        let nodes = (0..).zip(&self.config.priorities);
+        let equal = nodes.filter(|(node, priority)| {
+            self.config.preempt && *node != self.node_index && **priority == self.priority
+        });
+        equal.map(|(node, _)| node)
+    }
+
+    fn tick_adverts(&mut self, now: Instant, out: &mut Out<'_>) {
+        let own = self.effective_priority();
+        let due_at = self.elections.iter().filter_map(Election::advert_at).min();
+        if due_at.is_some_and(|at| now >= at) {
+            self.extend_gate(now, out);
+        }
+        let mut due = false;
+        for ix in 0..self.elections.len() {
+            let election = &mut self.elections[ix];
+            if election.advert_at().is_some_and(|at| now >= at) {
+                election.schedule_next_advert(now);
+                let family = election.family;
+                self.send(family, own, out);
+                due = true;
+            }
+        }
+        if due && self.is_active() {
+            out.advertised_on(self.port);
+        }
+    }
+
+    /// Becomes Active (§6.4.2). The adverts go first. The addresses follow, and each is announced
+    /// when it is there.
+    pub(crate) fn become_active(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
+        let own = self.effective_priority();
+        self.begin_claim(now, &why);
+        self.forget_turn();
+        self.extend_gate(now, out);
+        for election in &mut self.elections {
+            election.start_advert_timer(now);
+            election.counters.activations += 1;
+        }
+        self.send_all(own, out);
+        self.takeover.reset();
+        if !self.is_fit() && !self.is_leased() {
+            self.history.schedule_yield(now);
+        }
+        self.enter(now, State::Active, why, out);
+        self.resume_connections(now, out);
+        out.advertised_on(self.port);
+    }
+
+    // ---- giving up ----
+
+    /// Removes the addresses, and then sends priority 0.
+    ///
+    /// With a lease priority 0 is sent as soon as the gate is closed: see
+    /// [`Group::send_priority0_advert`].
+    fn release(&mut self, now: Instant, then: AfterRelease, why: Reason, out: &mut Out<'_>) {
+        self.must_send_priority0 = self.is_leased();
+        self.leave_connections(now, &why, out);
+        self.enter(now, State::Releasing { until: now + RELEASE_LIMIT, then }, why, out);
+    }
+
+    fn enter_init(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
+        for election in &mut self.elections {
+            election.stop();
+        }
+        self.enter(now, State::Init { start_at: None }, why, out);
+    }
+
+    /// The file no longer has the group.
+    pub(crate) fn retire(&mut self, now: Instant, out: &mut Out<'_>) {
+        self.retired = true;
+        if self.is_leased() {
+            // No lease renews this gate any more.
+            out.push(Action::Gate { group: self.id, until: None });
+        }
+        self.stop_for_good(now, Reason::Removed, out);
+    }
+
+    /// Stops for good.
+    pub(crate) fn stop_for_good(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
+        (self.replacement, self.cleanup_at) = (None, None);
+        self.stop(now, why, out);
+    }
+
+    /// Stops, either for good or to start again with new settings.
+    fn stop(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
+        self.stopping = true;
+        self.end_resume(now);
+        match self.state() {
+            State::Active => self.release(now, AfterRelease::Init, why, out),
+            State::Releasing { .. } => self.lifecycle.end_release_in_init(),
+            State::Backup => self.enter_init(now, why, out),
+            State::Init { .. } => self.lifecycle.stay_in_init(None, why),
+        }
+        self.settle(now, out);
+    }
+
+    /// Whether the group has stopped completely, with its addresses and its proxy.
+    pub(crate) fn is_stopped(&self) -> bool {
+        matches!(self.state(), State::Init { .. })
+            && self.stopping
+            && self.addresses.all_gone()
+            && self.proxy.as_ref().is_none_or(ProxySupervisor::is_settled)
+    }
+
+    /// Applies the consequences of a change: ends a release, gives up if unfit, and starts or stops
+    /// the proxy.
+    pub(crate) fn settle(&mut self, now: Instant, out: &mut Out<'_>) {
+        self.health.end_excuses(now);
+        self.review_stop(now, out);
+        self.update_proxy_checks(now, out);
+        self.update_brake(now, out);
+        self.restart_in_place(now, out);
+        self.restart_after_move(now, out);
+        self.note_fitness(now, out);
+        self.review_holding(now, out);
+        self.removal.track(now, &self.addresses);
+        if let State::Releasing { until, then } = self.state()
+            && (self.is_released() || now >= until)
+        {
+            self.finish_release(now, then, out);
+        }
+        self.settle_connections(now, out);
+        self.order_proxy(now, out);
+        self.report_failing_holder(now, out);
+        if self.is_stopped() && (self.retired || self.replacement.is_some()) {
+            self.cleanup_at.get_or_insert(now);
+        }
+    }
+
+    /// Whether the next holder may serve. The addresses of a drain are behind a closed gate.
+    fn is_released(&self) -> bool {
+        self.addresses.all_gone() || self.is_draining()
+    }
+
+    fn finish_release(&mut self, now: Instant, then: AfterRelease, out: &mut Out<'_>) {
+        let clean = self.is_released();
+        if clean && self.port.is_some() && !self.is_leased() && !self.is_in_drill() {
+            self.send_all(Priority::RELEASE, out);
+        }
+        self.end_connections(out);
+        let why = self.why().clone();
+        if !clean {
+            self.note(now, message::Address::NotReleased, out);
+        }
+        match (then, &self.ready) {
+            (AfterRelease::Backup, Ok(())) => {
+                self.restart_down_timers(now + self.pause_after_release(now));
+                self.enter(now, State::Backup, why, out);
+            }
+            (AfterRelease::Init, Ok(())) if !self.stopping => {
+                self.enter_init(now, why, out);
+                self.leave_init_when_ready(now, out);
+            }
+            (AfterRelease::Init | AfterRelease::Backup, _) => self.enter_init(now, why, out),
+        }
+    }
+
+    /// Advertises and announces again, after a peer returned or another router claimed the
+    /// addresses.
+    pub(crate) fn reassert(&mut self, now: Instant, out: &mut Out<'_>) {
+        let own = self.effective_priority();
+        for ix in 0..self.elections.len() {
+            self.reassert_family(now, self.elections[ix].family, own, out);
+        }
+        self.await_contact(now);
+        self.announce_against_rival(now);
+    }
+
+    /// Advertises out of turn, unless that was just done.
+    fn reassert_family(&mut self, now: Instant, family: Family, own: Priority, out: &mut Out<'_>) {
+        if let Some(election) = self.election(family)
+            && election.may_answer_rival(now)
+        {
+            election.start_advert_timer(now);
+            // This advert replaces the next regular one, so the gate must stay open from here.
+            self.extend_gate(now, out);
+            self.send(family, own, out);
+        }
+    }
+
+    // ---- helpers ----
+
+    /// Whether the former holder may still answer or advertise, which is expected.
+    pub(crate) fn has_just_changed(&self, now: Instant) -> bool {
+        now < self.since() + HANDOVER_TIME
+    }
+
+    fn enter(&mut self, now: Instant, state: State, why: Reason, out: &mut Out<'_>) {
+        self.lifecycle = Lifecycle::new(now, state, why);
+        self.pairing.asks_to_preempt = false;
+        if !self.is_leased() && matches!(self.state(), State::Init { .. } | State::Backup) {
+            out.push(Action::Gate { group: self.id, until: None });
+        }
+        let want = self.state() == State::Active;
+        if self.is_draining() {
+            if want {
+                self.addresses.serve_again(now);
+            }
+        } else if self.addresses.wanted() != want {
+            self.addresses.set_wanted(now, want);
+        }
+        if !want {
+            self.end_quiet(now);
+            self.gap.forget();
+            self.rival_seen_at = None;
+        }
+        let fault = self.ready.as_ref().err();
+        self.note(now, message::Group::Entered { role: self.role(), why: self.why(), fault }, out);
+    }
+
+    /// Sends an advert for each family.
+    fn send_all(&mut self, priority: Priority, out: &mut Out<'_>) {
+        for ix in 0..self.elections.len() {
+            self.send(self.elections[ix].family, priority, out);
+        }
+    }
+
+    fn send(&mut self, family: Family, priority: Priority, out: &mut Out<'_>) {
+        if out.source(self.port, family).is_none() {
+            return;
+        }
+        if let Some(election) = self.election(family) {
+            election.counters.sent += 1;
+            election.counters.releases_sent += u64::from(priority == Priority::RELEASE);
+            out.push(Action::Advertise { group: self.id, family, priority });
+        }
+        self.mirror_advert(priority);
+    }
+
+    pub(crate) fn note(&self, now: Instant, fact: impl Into<Words>, out: &mut Out<'_>) {
+        out.push(Action::group_note(now, Some(&self.config.name), fact));
+    }
+
+    pub(crate) fn note_advert(
+        &self,
+        now: Instant,
+        from: IpAddr,
+        fact: message::Advert,
+        out: &mut Out<'_>,
+    ) {
+        self.note(now, fact.sent_by(&out.name(from)), out);
+    }
+
+    /// When [`Group::tick`] is due.
+    pub(crate) fn due(&self) -> Option<Instant> {
+        self.due
+    }
+
+    /// Call this at the end of each step that may have changed the group. `renew` is the interval in
+    /// which this node renews its leases.
+    pub(crate) fn update_due(&mut self, renew: Option<Duration>) {
+        self.due = self.deadline(renew);
+    }
+
+    fn deadline(&self, renew: Option<Duration>) -> Option<Instant> {
+        let own = self.effective_priority();
+        let election = match self.state() {
+            State::Init { .. } if self.resumed_until.is_some() && !self.is_leased() => {
+                self.resumed_until
+            }
+            State::Init { start_at } => start_at,
+            State::Backup if self.is_leased() || !self.may_take() => None,
+            State::Backup => self.down_at(own),
+            State::Active => {
+                let adverts = self.elections.iter().filter_map(Election::advert_at);
+                adverts.map(|at| self.advert_due(at, renew)).chain(self.review_at()).min()
+            }
+            State::Releasing { until, .. } if self.is_leased() => Some(until),
+            State::Releasing { until, .. } => {
+                self.elections.iter().filter_map(Election::advert_at).chain([until]).min()
+            }
+        };
+        let recovers_at = self.history.flap_damping().recovers_at();
+        let proxy = self.proxy_deadline();
+        let cleanup_at = self.cleanup_at.filter(|_| self.is_stopped());
+        let removal_deadline = self.removal.deadline();
+        let all =
+            [election, proxy, self.addresses.retry_at(), cleanup_at, removal_deadline, recovers_at];
+        all.into_iter()
+            .chain([self.suspended_until(), self.health.excuses_end_at(), self.failure_report_at()])
+            .chain([self.pair_deadline(), self.history.brake.deadline()])
+            .flatten()
+            .min()
+    }
+}

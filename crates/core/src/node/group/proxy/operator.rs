@@ -1,0 +1,132 @@
+//! `systemctl stop` and `systemctl restart` of the proxy, by an operator or by another program.
+//!
+//! Neither is a failure. A restart moves nothing if it ends in time. After a stop, this host is unfit
+//! and vipd does not start the unit, unless it runs on every host and no other host serves.
+
+use std::time::Duration;
+
+use vipd_formats::config::Run;
+use vipd_formats::types::Instant;
+
+use crate::health::proxy_checks::{LONGEST_REFUSAL, LONGEST_RESTART};
+use crate::monitoring::message;
+use crate::monitoring::status::faults::ProxyChange;
+use crate::node::event::UnitJob;
+use crate::node::group::Group;
+use crate::node::out::Out;
+
+use super::standing::{Standing, Stop};
+use super::{ProxySupervisor, REVIEW_INTERVAL, State};
+
+impl ProxySupervisor {
+    pub(crate) fn is_stopped_by_operator(&self) -> bool {
+        matches!(self.standing, Standing::Stopped(_))
+    }
+
+    pub(super) fn is_restarted_by_operator(&self) -> bool {
+        matches!(self.standing, Standing::Restarting { .. } | Standing::RestartOverdue)
+    }
+
+    pub(super) fn has_operator_job(&self) -> bool {
+        self.is_stopped_by_operator() || self.is_restarted_by_operator()
+    }
+
+    pub(crate) fn is_restart_overdue(&self) -> bool {
+        self.standing == Standing::RestartOverdue
+    }
+
+    /// How long a restart may take. A proxy that runs only on the holder gets longer,
+    /// because a move would have to stop and start it, too.
+    fn longest_restart(&self) -> Duration {
+        match self.config.run {
+            Run::Always => LONGEST_RESTART,
+            Run::Active => self.config.stop_timeout + self.config.start_timeout,
+        }
+    }
+
+    /// This host has clients, so a restart that is under way gets less time.
+    pub(in crate::node::group) fn hurry_restart(&mut self, now: Instant) {
+        if let (Standing::Restarting { due_at }, Run::Always) =
+            (&mut self.standing, self.config.run)
+        {
+            *due_at = (now + LONGEST_REFUSAL).min(*due_at);
+        }
+    }
+
+    /// In standby and under maintenance, a stop lasts only as long as those do.
+    pub(super) fn begin_operator_job(&mut self, now: Instant, job: UnitJob) -> Option<ProxyChange> {
+        if !self.should_run() {
+            return None;
+        }
+
+        if job == UnitJob::Stop {
+            self.standing =
+                Standing::Stopped(Stop { at: now, unserved_since: None, review_at: now });
+            return Some(ProxyChange::LeftStopped);
+        }
+
+        // A proxy that has failed must run before it counts again.
+        if self.is_fit() {
+            self.standing = Standing::Restarting { due_at: now + self.longest_restart() };
+        }
+        None
+    }
+
+    /// A restart ends with its result, and a stop when somebody starts the unit.
+    pub(super) fn end_operator_job(&mut self) {
+        let has_result = !matches!(self.state, State::Stopping | State::Starting);
+        let was_started = matches!(self.state, State::Starting | State::Running(_) | State::Failed);
+        if (self.is_restarted_by_operator() && has_result)
+            || (self.is_stopped_by_operator() && was_started)
+        {
+            self.standing = Standing::GOOD;
+        }
+    }
+
+    /// An operator ran `vipctl cleanup` at this time.
+    pub(super) fn forget_stop(&mut self, cleaned: Instant) {
+        if matches!(self.standing, Standing::Stopped(stop) if stop.at <= cleaned) {
+            self.standing = Standing::GOOD;
+        }
+    }
+
+    /// The unit stays stopped when its group gets new settings.
+    pub(in crate::node::group) fn inherit_stop(&mut self, old: &Self) {
+        if old.is_stopped_by_operator() && old.config.what == self.config.what {
+            self.standing = old.standing;
+        }
+    }
+
+    pub(super) fn stop_review_at(&self) -> Option<Instant> {
+        let Standing::Stopped(stop) = self.standing else { return None };
+        (self.config.run == Run::Always).then_some(stop.review_at)
+    }
+}
+
+impl Group {
+    /// Ends the stop of a proxy that clients need.
+    pub(in crate::node::group) fn review_stop(&mut self, now: Instant, out: &mut Out<'_>) {
+        if self.proxy.as_ref().and_then(ProxySupervisor::stop_review_at).is_none() {
+            return;
+        }
+        let is_needed = !self.is_served_elsewhere(now) && !self.stopping;
+        let (wait, held_since) = (self.replacement_time(), self.is_active().then(|| self.since()));
+        let Some(proxy) = &mut self.proxy else { return };
+        let Standing::Stopped(stop) = &mut proxy.standing else { return };
+        let wait = match held_since {
+            // This host got the group because no other one could take it.
+            Some(since) if since > stop.at => Duration::ZERO,
+            Some(_) => wait,
+            // The holder may be about to start its own, which must then pass its checks.
+            None => 2 * wait + self.health.rise_time(),
+        };
+        stop.review_at = now + REVIEW_INTERVAL;
+        stop.unserved_since =
+            (is_needed && !proxy.left_alone).then(|| stop.unserved_since.unwrap_or(now));
+        if stop.unserved_since.is_some_and(|since| now >= since + wait) {
+            proxy.standing = Standing::GOOD;
+            let words = message::Proxy { config: &proxy.config, group: &self.config.name }.needed();
+            self.note(now, words, out);
+        }
+    }
+}

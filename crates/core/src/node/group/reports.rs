@@ -1,0 +1,143 @@
+//! Reports about the addresses and the proxy: what they change, and what is logged.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use vipd_formats::types::{AddressIx, Instant, Mac};
+
+use crate::monitoring::message::words::proxy_name;
+use crate::monitoring::message::{self, LeftAlone};
+use crate::monitoring::status::faults::Trouble;
+use crate::node::event::{AddressSpec, Failure, ProxyEvent};
+
+use super::{Group, Removal};
+use crate::addresses::vips::{AddressChange, CONFLICT_LIFETIME, Op};
+use crate::node::out::Out;
+use crate::vrrp::anomalies::Sighting;
+
+impl Group {
+    /// Whether the kernel has not removed the addresses in time.
+    pub(crate) fn addresses_stuck(&self) -> bool {
+        self.removal == Removal::Overdue
+    }
+
+    /// Another machine that has lately answered for an address which this host holds.
+    pub(crate) fn conflict(&self, now: Instant) -> Option<(Sighting, Mac)> {
+        let (seen, mac) = (self.anomalies.conflict.recent(now)?, self.anomalies.conflicting_mac?);
+        let lasts = if self.anomalies.is_conflict_with_peer {
+            self.has_peer_conflict(now)
+        } else {
+            now <= seen.last + CONFLICT_LIFETIME
+        };
+        (self.is_active() && lasts).then_some((seen, mac))
+    }
+
+    /// A peer that answers for the addresses is asked again with each advert, within the limit for ARP.
+    pub(super) fn peer_conflict_lifetime(&self) -> Duration {
+        self.config.interval.duration().max(Duration::from_secs(1)) * 5 / 2
+    }
+
+    pub(super) fn has_peer_conflict(&self, now: Instant) -> bool {
+        let lasts = |seen: Sighting| now <= seen.last + self.peer_conflict_lifetime();
+        self.anomalies.is_conflict_with_peer
+            && self.anomalies.conflict.recent(now).is_some_and(lasts)
+    }
+
+    /// Whether a peer is known or believed to answer for the addresses.
+    pub(crate) fn expects_conflict(&self, now: Instant) -> bool {
+        self.has_peer_conflict(now) || self.may_have_rival(now)
+    }
+
+    /// A move to this host begins: starts to probe the address.
+    pub(crate) fn watch_gap(&mut self, now: Instant) {
+        if !self.is_active()
+            && !self.config.is_routed()
+            && let Some(first) = self.config.addresses.iter().find(|a| !a.derived)
+        {
+            self.gap.begin(now, first.ip);
+        }
+    }
+
+    /// The proxy that did not stop in time, and why.
+    pub(crate) fn proxy_stuck(&self) -> Option<(String, &str)> {
+        let proxy = self.proxy.as_ref()?;
+        Some((proxy_name(&proxy.config), proxy.failed_stop_reason()?))
+    }
+
+    /// Whether the group could not be released completely.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.addresses_stuck()
+            || self.proxy.as_ref().is_some_and(|p| p.failed_stop_reason().is_some())
+    }
+
+    /// Whether another host could take the group. A group that only restarts with new settings
+    /// stays here.
+    pub(crate) fn has_others(&self) -> bool {
+        !self.destinations.is_empty() && !self.retired && self.replacement.is_none()
+    }
+
+    /// The kernel has answered a request.
+    pub(crate) fn address_done(
+        &mut self,
+        now: Instant,
+        slot: AddressIx,
+        op: Op,
+        spec: &AddressSpec,
+        result: Result<(), Failure>,
+        out: &mut Out<'_>,
+    ) {
+        let had_trouble = self.addresses.trouble().is_some();
+        self.addresses.done(now, slot, op, spec, result);
+        if op == Op::Add {
+            self.gap.address_added(now, spec.ip);
+        }
+        if let (Err(why), false) = (result, had_trouble) {
+            let trouble = match op {
+                Op::Add => Trouble::NotAdded(why),
+                Op::Del => Trouble::NotRemoved(why),
+            };
+            let link = out.links.get(spec.index);
+            self.note(now, message::Address::Trouble(spec.ip, link, trouble), out);
+        }
+    }
+
+    /// The kernel has reported a change of a virtual address.
+    pub(crate) fn address_changed(
+        &mut self,
+        now: Instant,
+        ip: IpAddr,
+        change: AddressChange,
+        out: &mut Out<'_>,
+    ) {
+        match change {
+            AddressChange::Unwanted if self.role() == super::Role::Backup => {
+                self.anomalies.unwanted.record(now, ip);
+            }
+            // An unwanted address can also be left by an earlier run.
+            AddressChange::Expected | AddressChange::Unwanted => {}
+            AddressChange::Arrived => self.note(now, message::Address::Arrived(ip), out),
+            AddressChange::Deleted => self.note(now, message::Address::Restored(ip), out),
+            AddressChange::Contended => {
+                self.note(now, message::Address::Trouble(ip, None, Trouble::Contended), out);
+            }
+        }
+    }
+
+    /// The state of the proxy has changed.
+    pub(crate) fn proxy_changed(&mut self, now: Instant, event: &ProxyEvent, out: &mut Out<'_>) {
+        let (is_in_maintenance, has_clients) = (self.is_in_maintenance(), self.has_clients());
+        let Some(proxy) = &mut self.proxy else { return };
+        let change = proxy.handle_event(now, event);
+        if has_clients {
+            proxy.hurry_restart(now);
+        }
+
+        let Some(change) = change else { return };
+        let maintenance = (is_in_maintenance || proxy.shared_use.is_in_maintenance)
+            .then_some(LeftAlone::Maintenance);
+        let left_alone = maintenance.or(proxy.is_left_alone().then_some(LeftAlone::Forbidden));
+        let words = message::Proxy { config: &proxy.config, group: &self.config.name };
+        let words = words.changed(&change, left_alone);
+        self.note(now, words, out);
+    }
+}

@@ -1,0 +1,148 @@
+//! Texts that explain states and events.
+
+use vipd_formats::config::Run;
+use vipd_formats::types::{Instant, Priority};
+
+use crate::health::check::CheckState;
+use crate::health::progress::Sign;
+use crate::health::rank::Rank;
+use crate::monitoring::message::words::{describe_failures, proxy_name};
+use crate::monitoring::message::{Fitness, Words};
+use crate::monitoring::status::faults::Trouble;
+use crate::monitoring::status::reason::{Better, Reason};
+
+use super::Group;
+use super::proxy::{ProxySupervisor, State};
+use crate::node::out::Out;
+use crate::vrrp::election::Heard;
+
+/// Why a Backup takes over. `alive`: the last router that was heard still advertises.
+pub(crate) fn takeover_reason(
+    now: Instant,
+    ranks: Option<(Rank, Rank)>,
+    heard: Option<Heard>,
+    alive: bool,
+    out: &Out<'_>,
+) -> Reason {
+    let Some(heard) = heard else { return Reason::NobodyHeard };
+    let holder = out.name(heard.from);
+    match ranks.filter(|(own, theirs)| alive && own > theirs) {
+        _ if heard.priority == Priority::RELEASE => Reason::GivenUp { by: holder },
+        Some((own, theirs)) => Reason::Preempted { holder, how: deciding_difference(own, theirs) },
+        None => Reason::Silent { holder, span: Some(now.since(heard.at)) },
+    }
+}
+
+/// The difference that makes the first rank better than the second.
+pub(crate) fn deciding_difference(first: Rank, second: Rank) -> Better {
+    if second.is_unfit() {
+        Better::Fit
+    } else if second.penalty() > first.penalty() {
+        Better::Health(Some(second.penalty() - first.penalty()))
+    } else if second.conflicts() > first.conflicts() {
+        Better::Apart
+    } else {
+        Better::Priority(first.effective(), second.effective())
+    }
+}
+
+/// The problems of this host, as the reason why another one is better.
+pub(crate) fn problems(group: &Group) -> String {
+    if !group.is_fit() {
+        return unfit_reason(group);
+    }
+    group
+        .health
+        .failing_scores()
+        .chain(group.health.unknown_role())
+        .map(describe_failing_check)
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+/// How a proxy that should run has failed; `None` if it runs.
+pub(crate) fn proxy_down(proxy: &ProxySupervisor) -> Option<String> {
+    let what = match proxy.state {
+        _ if !proxy.should_run() => return None,
+        State::Failed => "does not start",
+        State::Stopped => "has ended",
+        State::Unknown(_)
+        | State::Starting
+        | State::Running(_)
+        | State::Stopping
+        | State::Stuck(_) => return None,
+    };
+    Some(format!("{} {what}: {}", proxy_name(&proxy.config), proxy.last_failure.as_deref()?))
+}
+
+/// The event and the condition of an unfit host.
+pub(crate) fn unfit_words(group: &Group) -> Words {
+    let why = &unfit_reason(group);
+    let proxy = group.proxy.as_ref();
+    let is_untried = proxy.is_some_and(|proxy| !proxy.is_fit() && proxy.config.run == Run::Active);
+
+    if proxy.is_some_and(ProxySupervisor::is_stopped_by_operator) {
+        Fitness::ProxyStopped { why }.into()
+    } else if is_untried {
+        Fitness::ProxyUntried { why, group: &group.config.name }.into()
+    } else if group.unmet_requirement().is_some() {
+        Fitness::Barred { why }.into()
+    } else {
+        Fitness::Unfit { why }.into()
+    }
+}
+
+/// The warning for the sign that a check shows.
+pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
+    let proxy = group.config.proxy.as_ref();
+    match check.sign? {
+        Sign::Full => Some(Fitness::ProxyFull { node: None, found: &check.found, proxy }.into()),
+        Sign::NoServerUp => Some(Fitness::NoServerUp { node: None }.into()),
+        Sign::Hung | Sign::ServerUp => None,
+    }
+}
+
+/// Why this host is unfit.
+pub(crate) fn unfit_reason(group: &Group) -> String {
+    if let Some((spec, trouble)) = group.addresses.trouble() {
+        let ip = spec.ip;
+        return match trouble {
+            Trouble::NotAdded(why) => format!("{ip} could not be added: {why}"),
+            Trouble::NotRemoved(why) => format!("{ip} could not be removed: {why}"),
+            Trouble::Contended => format!("another program keeps deleting {ip}"),
+        };
+    }
+    match &group.proxy {
+        Some(proxy) if proxy.is_stopped_by_operator() => {
+            format!("{} was stopped, and not by vipd", proxy_name(&proxy.config))
+        }
+        Some(proxy) if proxy.is_restart_overdue() => {
+            format!("the restart of {} takes too long", proxy_name(&proxy.config))
+        }
+        Some(proxy) if !proxy.is_fit() => {
+            if let Some(why) = proxy.stuck_reason() {
+                return format!("{} cannot be stopped: {why}", proxy_name(&proxy.config));
+            }
+            let down = proxy_down(proxy).filter(|_| !proxy.has_failed_too_often());
+            let (times, last) = (proxy.failure_count(), proxy.last_failure.as_deref());
+            down.unwrap_or_else(|| describe_failures(&proxy.config, times, last))
+        }
+        proxy => {
+            // The checks fail because the proxy is down.
+            if let Some(why) = proxy.as_ref().and_then(proxy_down) {
+                return why;
+            }
+            let mut failing: Vec<_> = group.health.failing().map(describe_failing_check).collect();
+            if group.health.lacks_servers() {
+                failing.push("HAProxy has no server up, while another host has one".to_owned());
+            }
+            failing.extend(group.client_limits().fault.iter().map(|fault| fault.why.clone()));
+            if failing.is_empty() { "recovered".to_owned() } else { failing.join("; ") }
+        }
+    }
+}
+
+pub(crate) fn describe_failing_check(check: &CheckState) -> String {
+    let result = if check.verdict.is_some() { "fails" } else { "gives no result" };
+    format!("check {} {result}: {}", check.name, check.found)
+}

@@ -1,0 +1,41 @@
+//! The paths under which earlier releases had the public modules. New code does not use them.
+
+#![allow(missing_docs, reason = "the documentation shows only the current paths")]
+
+pub use vipd_formats::{config, named, types, wire};
+
+pub use crate::commands::requests;
+pub use crate::commands::rollout;
+pub use crate::lease::audit;
+pub use crate::lease::groups as voting;
+pub use crate::lease::votes;
+pub use crate::monitoring::alerts as monitor;
+pub use crate::monitoring::hook;
+pub use crate::monitoring::report;
+pub use crate::monitoring::verdict;
+
+pub mod host {
+    pub use crate::addresses::interfaces;
+}
+
+pub mod model {
+    pub use crate::commands::finding;
+    pub use crate::monitoring::message;
+    pub use crate::monitoring::message::duration;
+    pub use crate::monitoring::status;
+    pub use crate::monitoring::status::faults;
+    pub use crate::monitoring::status::moves;
+    pub use crate::node::event;
+    pub use crate::node::event::activity;
+    pub use crate::node::event::decisions;
+    pub use crate::node::event::drain;
+    pub use crate::node::event::fencing;
+    pub use crate::node::event::leased;
+    pub use crate::node::event::notice;
+    pub use crate::node::event::reach;
+    pub use crate::node::event::routing;
+}
+
+pub mod network {
+    pub use crate::addresses::routes as routing;
+}

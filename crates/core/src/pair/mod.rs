@@ -1,0 +1,3 @@
+//! Pairs.
+
+pub(crate) mod channel;
