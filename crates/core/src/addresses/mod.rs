@@ -15,5 +15,6 @@ pub mod interfaces;
 pub(crate) mod kernel;
 pub(crate) mod links;
 pub(crate) mod move_watch;
+pub(crate) mod removal;
 pub mod routes;
 pub(crate) mod vips;

@@ -15,6 +15,9 @@ use crate::addresses::links::arp::{ArpBudget, Occasion, Request, Subject};
 use crate::monitoring::status::faults::Trouble;
 use crate::node::event::{Action, AddressSpec, Failure, KernelAddress, Task};
 
+use super::gap::GapMeter;
+use super::removal::Removal;
+
 /// The pause before a refused request is repeated.
 const RETRY: Duration = Duration::from_secs(1);
 /// The pause before an address is restored that another program keeps deleting. It is short because
@@ -244,6 +247,10 @@ pub(crate) struct Addresses {
     /// When to ask next for other machines with one of the addresses, and for which address first.
     conflict_probe: (Instant, usize),
     pub(crate) muted: Muted,
+    /// Since when an announcement waits for a renewal of the lease.
+    rival_seen_at: Option<Instant>,
+    removal: Removal,
+    pub(crate) gap: GapMeter,
 }
 
 /// Which announcements are left out.
@@ -698,6 +705,53 @@ impl Addresses {
     pub(crate) fn retry_at(&self) -> Option<Instant> {
         let forget_problems_at = self.forget_problems_at.filter(|_| self.counts.trouble > 0);
         [self.counts.retry_at, forget_problems_at].into_iter().flatten().min()
+    }
+
+    /// Adds or removes the addresses after the group has changed its state. Those of a drain stay.
+    pub(crate) fn follow_group(&mut self, now: Instant, is_active: bool) {
+        if self.is_draining() && is_active {
+            self.serve_again(now);
+        } else if !self.is_draining() && self.wanted() != is_active {
+            self.set_wanted(now, is_active);
+        }
+
+        if !is_active {
+            self.gap.forget();
+            self.rival_seen_at = None;
+        }
+    }
+
+    /// Whether the next holder may serve. The addresses of a drain are behind a closed gate.
+    pub(crate) fn are_released(&self) -> bool {
+        self.all_gone() || self.is_draining()
+    }
+
+    pub(crate) fn track_removal(&mut self, now: Instant) {
+        self.removal.track(now, !self.wanted() && !self.all_gone());
+    }
+
+    pub(crate) fn removal_deadline(&self) -> Option<Instant> {
+        self.removal.deadline()
+    }
+
+    /// Whether the kernel has not removed the addresses in time.
+    pub(crate) fn are_stuck(&self) -> bool {
+        self.removal == Removal::Overdue
+    }
+
+    /// Holds an announcement back until [`Addresses::announce_as_confirmed`].
+    pub(crate) fn announce_after_renewal(&mut self, now: Instant) {
+        self.rival_seen_at.get_or_insert(now);
+    }
+
+    pub(crate) fn rival_seen_at(&self) -> Option<Instant> {
+        self.rival_seen_at
+    }
+
+    /// Announces the addresses, now that the voters have renewed the lease.
+    pub(crate) fn announce_as_confirmed(&mut self, now: Instant) {
+        self.rival_seen_at = None;
+        self.announce_again(now);
     }
 }
 

@@ -97,7 +97,7 @@ fn watch_gap(host: &mut Host, now: Instant, place: FilePlace) {
 /// Probes the addresses that are about to move here.
 pub(crate) fn probe_gaps(host: &mut Host, now: Instant, out: &mut Vec<Action>) {
     host.each_group(out, |group, out| {
-        if let Some(target) = group.gap.next_probe(now)
+        if let Some(target) = group.addresses.gap.next_probe(now)
             && let Some(ifindex) = group.port()
             && let Some(source) = out.source(Some(ifindex), Family::of(target))
         {

@@ -240,11 +240,11 @@ impl SelfFence {
 
 fn leftovers(host: &Host, now: Instant, group: &Group) -> Leftovers {
     Leftovers {
-        addresses: group.addresses_stuck(),
+        addresses: group.addresses.are_stuck(),
         proxy: group.proxy_stuck().is_some(),
         others: group.has_others(),
         held: other_holder(host, now, group).is_some(),
-        listens: group.role() == Role::Backup,
+        listens: group.lifecycle.role() == Role::Backup,
     }
 }
 

@@ -208,7 +208,7 @@ fn count_conflicts(host: &mut Host, now: Instant, rule: &AffinityRule) {
 }
 
 fn describe_absence(group: &Group) -> String {
-    format!("{}, which {}", group.config.name, group.absence_reason())
+    format!("{}, which {}", group.config.name, why::absence_reason(group))
 }
 
 /// Why a group lowers the rank of its partners on this host.

@@ -332,7 +332,11 @@ impl Node {
             return self.leases.deadline(host).into_iter().chain(loan).min();
         }
         [
-            host.groups().values().flat_map(|g| [g.due(), g.gap.deadline()]).flatten().min(),
+            host.groups()
+                .values()
+                .flat_map(|g| [g.due(), g.addresses.gap.deadline()])
+                .flatten()
+                .min(),
             host.links.deadline(),
             self.kernel.deadline(host),
             self.receiver.deadline(),
@@ -576,7 +580,7 @@ impl Node {
             } else if answer == Answer::Echo {
                 if let Some((id, _)) = kernel.group_of_address(ip) {
                     host.with_group(id, out, |group, _| {
-                        group.gap.answered(now, ip);
+                        group.addresses.gap.answered(now, ip);
                         group.record_echo(now);
                     });
                 } else if let Some(mac) = arp.echoed(ifindex, ip) {
@@ -951,7 +955,7 @@ impl Node {
                 continue;
             }
             let Some(group) = self.host.groups().get(&id) else { continue };
-            let has_begun = group.awaits_lease()
+            let has_begun = group.changes.awaits_lease()
                 && safety_change::try_to_begin_lease(&mut self.host, &self.gate, now, place, out);
             if has_begun {
                 self.safety.save(&self.host, out);

@@ -110,7 +110,7 @@ pub(crate) fn neighbour(
     };
     host.with_group(id, out, |group, out| {
         if ip.is_ipv6() {
-            group.gap.answered(now, ip);
+            group.addresses.gap.answered(now, ip);
         }
         group.follow_unheard_holder(now, mac, out);
         group.note_address_conflict(now, slot, ip, mac, out);

@@ -96,7 +96,7 @@ impl Speaker {
         self.is_resuming = false;
         for (id, this) in &mut self.groups {
             let Some(group) = host.groups().get(id) else { continue };
-            self.is_resuming |= group.is_resuming();
+            self.is_resuming |= group.lifecycle.is_resuming();
             // Thousands of addresses are announced together.
             if !group.is_active() || group.addresses.settled() {
                 let lease = host.lease().and_then(|lease| lease.group_lease(this.place));

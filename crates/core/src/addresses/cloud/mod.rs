@@ -172,5 +172,5 @@ impl Attachments {
 }
 
 fn holds(group: &Group) -> bool {
-    group.is_active() || group.is_resuming()
+    group.is_active() || group.lifecycle.is_resuming()
 }

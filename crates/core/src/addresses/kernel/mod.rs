@@ -369,7 +369,8 @@ impl Kernel {
             }
             let found = group.addresses.configure(addresses, |s| out.links.has(s.index, s.ip));
             let links = out.links;
-            let fault = |g: &Group| g.not_ready().filter(|why| links.is_link_fault(why)).cloned();
+            let fault =
+                |g: &Group| g.lifecycle.not_ready().filter(|why| links.is_link_fault(why)).cloned();
             let before = fault(group);
             group.set_port(now, port, lack, found, &mut out);
             if fault(group) != before {

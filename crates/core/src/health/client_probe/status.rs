@@ -103,7 +103,8 @@ impl ClientProbe {
                 Probe::Unreachable { why: &fault.why, virtual_mac: group.config.virtual_mac };
             all.push(Condition::new(fault.down_since, fact));
         }
-        let waits = group.config.preempt && !group.is_active() && group.not_ready().is_none();
+        let waits =
+            group.config.preempt && !group.is_active() && group.lifecycle.not_ready().is_none();
         let has_begun = self.started.is_some_and(|started| now >= started + LIFETIME);
         match limits.hold.as_ref().filter(|_| waits && has_begun && limits.fault.is_none()) {
             Some(Hold::InDoubt) => all.push(Condition::new(group.since(), Probe::InDoubt)),

@@ -460,11 +460,11 @@ fn trouble(
     {
         return Some((why::describe_failing_check(check), check.since));
     }
-    if let Some(why) = group.not_ready().filter(|why| host.links.is_link_fault(why)) {
+    if let Some(why) = group.lifecycle.not_ready().filter(|why| host.links.is_link_fault(why)) {
         return Some((why.to_string(), group.since()));
     }
     let proxy = group.proxy.as_ref().and_then(why::proxy_down);
-    let not_ready = || group.not_ready().map(ToString::to_string);
+    let not_ready = || group.lifecycle.not_ready().map(ToString::to_string);
     let lease = host.lease().filter(|_| group.is_leased() && !group.is_active());
     let obstacle = || own_obstacle(gate, now, lease?);
     let why = proxy.or_else(not_ready).or_else(obstacle)?;

@@ -80,7 +80,8 @@ impl GroupLeases {
 
     /// Updates when the lease must next act on the group at `place`.
     pub(crate) fn update_deadline(&mut self, host: &Host, now: Instant, place: FilePlace) {
-        let uses_lease = host.group_at(place).is_some_and(|g| g.is_leased() || g.awaits_lease());
+        let uses_lease =
+            host.group_at(place).is_some_and(|g| g.is_leased() || g.changes.awaits_lease());
         let due = host.lease().filter(|_| uses_lease).and_then(|lease| lease.due(now, place));
         if let Some(kept) = self.deadlines.get_mut(place.index()) {
             *kept = due;
@@ -101,7 +102,7 @@ impl GroupLeases {
         let is_due = |at: Option<Instant>| at.is_some_and(|at| now >= at);
         let leases = self.deadlines.iter().zip(host.order()).filter(|(due, _)| is_due(**due));
         let groups = host.groups().iter().filter(|(_, g)| {
-            let gap = g.gap.deadline();
+            let gap = g.addresses.gap.deadline();
             is_due(g.due()) || is_due(g.addresses.announce_at()) || is_due(gap)
         });
         range_of(groups.map(|(id, _)| id).chain(leases.map(|(_, id)| id)))
@@ -162,11 +163,11 @@ fn lease_setup(host: &Host) -> Setup {
 
 /// Lets a holder that has seen a rival announce the addresses, once the voters have confirmed it.
 pub(crate) fn confirm_holder(host: &mut Host, now: Instant, place: FilePlace) {
-    if let Some(since) = host.group_at(place).and_then(Group::rival_seen_at)
+    if let Some(since) = host.group_at(place).and_then(|group| group.addresses.rival_seen_at())
         && host.lease_mut().is_some_and(|lease| lease.confirm_holding(place, since))
         && let Some(group) = host.group_at_mut(place)
     {
-        group.announce_as_confirmed(now);
+        group.addresses.announce_as_confirmed(now);
     }
 }
 

@@ -136,7 +136,7 @@ impl SafetyChange {
             let nodes: Vec<_> = late.map(|(name, _)| name.as_str()).collect();
             Condition::new(file.since, message::OldSafety::StillLeased { nodes: &nodes })
         });
-        let awaiting = host.groups().values().filter(|group| group.awaits_lease());
+        let awaiting = host.groups().values().filter(|group| group.changes.awaits_lease());
         let groups: Vec<_> = awaiting.map(|group| group.config.name.as_str()).collect();
         let beginning = host.lease().filter(|_| !groups.is_empty()).map(|lease| {
             Condition::new(lease.file_since(), message::OldSafety::StillPlain { groups: &groups })

@@ -248,7 +248,7 @@ impl Holders {
                 (Cause::Free, String::new())
             };
         }
-        let measured = host.groups().get(&id).and_then(|group| group.gap.last());
+        let measured = host.groups().get(&id).and_then(|group| group.addresses.gap.last());
         let gap = if let Some((at, _, moved)) = given
             && let Step::Released { down } = moved.step
         {

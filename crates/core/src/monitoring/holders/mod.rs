@@ -316,7 +316,7 @@ impl Holders {
         }
         let was_here = before.is_some_and(|(holder, _)| holder == Holder::Node(host.me()));
         let (cause, detail) = match host.groups().get(&id) {
-            Some(group) if was_here => group.why().cause(),
+            Some(group) if was_here => group.lifecycle.why().cause(),
             Some(_) | None => (Cause::Unknown, String::new()),
         };
         let from = before.map(|(holder, _)| holder_name(host, holder));
@@ -348,7 +348,7 @@ impl Holders {
         out: &mut Vec<Action>,
     ) {
         let (me, Some(group)) = (Holder::Node(host.me()), host.groups().get(&id)) else { return };
-        let (cause, detail) = group.why().cause();
+        let (cause, detail) = group.lifecycle.why().cause();
         let name = host.name();
         let known = self.groups.entry(id).or_default();
         let (gate_closed, signs) = (known.gate_closed.take(), std::mem::take(&mut known.signs));
@@ -362,7 +362,7 @@ impl Holders {
         let last = previous.map_or(Instant::BOOT, |(_, since)| since);
         known.given = known.given.filter(|(at, ..)| *at >= last);
         let before = previous.map(|(holder, _)| holder);
-        let goes_on = cause == Cause::Resumed || group.is_regained();
+        let goes_on = cause == Cause::Resumed || group.lifecycle.is_regained();
         if goes_on && known.last.as_ref().is_some_and(|last| last.to == *name) {
             return;
         }
@@ -430,7 +430,7 @@ impl Holders {
             self.finish_moves(host, fencing, now, out);
         }
         let Some(group) = host.groups().get(&id) else { return };
-        let (cause, detail) = group.why().cause();
+        let (cause, detail) = group.lifecycle.why().cause();
         // What failed before this node held the group cost no service.
         let down = group.down_since().zip(held).map(|(down, held)| now.since(down.max(held)));
         let down = down.unwrap_or_default();

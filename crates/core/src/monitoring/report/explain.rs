@@ -95,7 +95,7 @@ impl View<'_> {
             return Some(0);
         }
         // While a lease is awaited, some hosts may wait for it instead of taking over.
-        if !other_routers(now, group).is_empty() || group.awaits_lease() {
+        if !other_routers(now, group).is_empty() || group.changes.awaits_lease() {
             return None;
         }
         let lease = self.host.lease().filter(|_| group.is_leased());
@@ -151,7 +151,9 @@ impl View<'_> {
             return false;
         }
         if node == self.host.me() {
-            return group.is_fit() && group.not_ready().is_none() && group.forbidden().is_none();
+            return group.is_fit()
+                && group.lifecycle.not_ready().is_none()
+                && group.forbidden().is_none();
         }
         self.is_ready_backup(now, group, node)
             && self.host.lease().is_none_or(|l| l.is_alive(now, node))
@@ -403,7 +405,7 @@ pub(crate) fn other_routers(now: Instant, group: &Group) -> Vec<String> {
 
 fn own(now: Instant, group: &Group, state: &mut NodeState) {
     state.holds = group.is_active();
-    if let Some(not_ready) = group.not_ready() {
+    if let Some(not_ready) = group.lifecycle.not_ready() {
         state.against.push(not_ready.to_string());
     } else if let Some(check) = group.health.not_run().next() {
         state.against.push(format!("check {check} has not run yet"));
@@ -419,7 +421,7 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
     if !group.is_fit() {
         state.against.push(why::unfit_reason(group));
     }
-    state.against.extend(group.affinity_reason());
+    state.against.extend(why::affinity_reason(group));
     if let Some(proxy) = &group.proxy
         && let Some(ago) = proxy.last_failure_age(now)
     {

@@ -222,9 +222,9 @@ impl View<'_> {
         let (served_since, moved) = self.holders.served(self.host, group.id, active.as_deref());
         GroupStatus {
             name: group.config.name.clone(),
-            role: group.role(),
+            role: group.lifecycle.role(),
             since: group.since(),
-            why: group.why().to_string(),
+            why: group.lifecycle.why().to_string(),
             vrid: group.config.vrid,
             version: group.config.version,
             interface: group
@@ -406,7 +406,7 @@ fn check_status(check: &CheckState) -> CheckStatus {
 /// All conditions of a group.
 fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition> {
     let mut all = Vec::new();
-    all.extend(group.not_ready().map(|why| Condition::new(group.since(), why)));
+    all.extend(group.lifecycle.not_ready().map(|why| Condition::new(group.since(), why)));
     if let Some((spec, trouble)) = group.addresses.trouble() {
         let fact = message::Address::Trouble(spec.ip, links.get(spec.index), trouble);
         all.push(Condition::new(group.since(), fact));
@@ -418,7 +418,7 @@ fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition
             Fitness::Recovering { left: at.since(now), relapses, preempt },
         ));
     }
-    if let Some(why) = &group.affinity_reason().filter(|_| !group.is_active()) {
+    if let Some(why) = &why::affinity_reason(group).filter(|_| !group.is_active()) {
         all.push(Condition::new(group.since(), Fitness::KeptTogether { why }));
     }
     if let Some(pause) = group.pause_of_holder(now) {

@@ -106,7 +106,7 @@ impl Group {
 
     /// The holder that this node has replaced for its silence is still there.
     pub(super) fn note_returned_holder(&mut self, now: Instant) {
-        if let Transition::AfterSilence(Some(span)) = self.transition() {
+        if let Transition::AfterSilence(Some(span)) = self.lifecycle.transition() {
             self.hiccup = Some(span + now.since(self.since()));
         }
     }
@@ -145,7 +145,7 @@ impl Group {
                 let is_late_release =
                     rival == Rival::Released && self.is_leased() && self.rival(from).is_some();
                 if !is_late_release
-                    && !self.has_just_changed(now)
+                    && !self.lifecycle.has_just_changed(now)
                     && self.anomalies.rival.record(now, from)
                 {
                     self.note_advert(now, from, message::Advert::Rival(Some(advert.priority)), out);

@@ -108,14 +108,14 @@ impl GroupAffinity {
 impl Group {
     /// The state of the group on this host, as its partners need to know it.
     pub(crate) fn availability(&self) -> Availability {
-        let is_opening = matches!(self.ready, Err(NotReady::Opening(_)));
+        let is_opening = matches!(self.lifecycle.not_ready(), Some(NotReady::Opening(_)));
         let is_barred =
             self.unmet_requirement().is_some() && self.health.not_run().next().is_none();
-        if self.is_active() || self.is_resuming() {
+        if self.is_active() || self.lifecycle.is_resuming() {
             Availability::Held
-        } else if self.stopping || is_opening {
+        } else if self.lifecycle.is_stopping() || is_opening {
             Availability::NotReady
-        } else if self.ready.is_err() || self.forbidden().is_some() || is_barred {
+        } else if self.lifecycle.not_ready().is_some() || self.forbidden().is_some() || is_barred {
             Availability::Unavailable
         } else {
             match self.state() {
@@ -178,24 +178,6 @@ impl Group {
         self.elections.iter().filter(|_| listens).filter_map(|e| e.down_at(own)).max()
     }
 
-    /// Why the group is not held here. The text follows the group's name.
-    pub(crate) fn absence_reason(&self) -> String {
-        match (&self.ready, self.forbidden()) {
-            (Err(why), _) => format!("cannot be held here: {why}"),
-            (Ok(()), Some(why)) => format!("must not be held here: {why}"),
-            (Ok(()), None) if self.is_in_maintenance() => "is under maintenance here".to_owned(),
-            (Ok(()), None) if let Some(check) = self.unmet_requirement() => {
-                format!("must not be held here: {}", super::why::describe_failing_check(check))
-            }
-            (Ok(()), None) => match self.state() {
-                State::Init { .. } => format!("is not ready here yet: {}", self.why()),
-                State::Backup | State::Active | State::Releasing { .. } => {
-                    format!("is no longer held here: {}", self.why())
-                }
-            },
-        }
-    }
-
     /// Stores the state of the partners, and releases the group if a partner cannot be held here.
     /// `lost` is a partner that another router took.
     pub(crate) fn apply_partners(
@@ -216,11 +198,5 @@ impl Group {
             self.release(now, AfterRelease::Backup, why, out);
             self.settle(now, out);
         }
-    }
-
-    /// The partner that keeps this host from taking the group, or lowers its rank, and why.
-    pub(crate) fn affinity_reason(&self) -> Option<String> {
-        let why = self.affinity.blocker().or_else(|| self.affinity.worse_than(self.penalty()))?;
-        Some(format!("kept together with {why}"))
     }
 }

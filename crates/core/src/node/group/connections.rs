@@ -96,7 +96,8 @@ impl Group {
     /// No other voter is heard. If nothing else answers either, the switch may be out for all hosts.
     pub(crate) fn prolong_suspension(&mut self, now: Instant, out: &Out<'_>) {
         let Connections::Kept { suspension, .. } = &mut self.connections else { return };
-        let has_no_link = self.ready.as_ref().is_err_and(|why| out.links.is_link_fault(why));
+        let has_no_link =
+            self.lifecycle.not_ready().is_some_and(|why| out.links.is_link_fault(why));
         if has_no_link || self.pairing.surroundings.is_isolated {
             suspension.prolong(now);
         }
@@ -127,7 +128,10 @@ impl Group {
     /// Ends the connections if that is due.
     pub(super) fn settle_connections(&mut self, now: Instant, out: &mut Out<'_>) {
         if let Some(at) = self.suspended_until()
-            && (now >= at || self.stopping || self.forbidden().is_some() || !self.can_suspend())
+            && (now >= at
+                || self.lifecycle.is_stopping()
+                || self.forbidden().is_some()
+                || !self.can_suspend())
         {
             (self.connections, self.lapsed_since) = (Connections::Ending, None);
         }
@@ -155,11 +159,13 @@ impl Group {
 
     /// From when on this holder resets the clients of earlier ones; `None` if they are its own.
     pub(crate) fn resets_from(&self) -> Option<Instant> {
-        if self.is_regained() {
+        if self.lifecycle.is_regained() {
             return None;
         }
-        let may_return =
-            matches!(self.transition(), Transition::AfterSilence(_) | Transition::AfterLapse);
+        let may_return = matches!(
+            self.lifecycle.transition(),
+            Transition::AfterSilence(_) | Transition::AfterLapse
+        );
         Some(if may_return && self.is_leased() { self.since() + PROBATION } else { self.since() })
     }
 }

@@ -55,7 +55,8 @@ impl Group {
 
     /// Whether nothing demands that this host falls silent altogether.
     pub(crate) fn may_keep_draining(&self) -> bool {
-        (!self.stopping || self.departure.is_shutdown) && self.unmet_requirement().is_none()
+        (!self.lifecycle.is_stopping() || self.departure.is_shutdown)
+            && self.unmet_requirement().is_none()
     }
 
     /// Whether an automatic move must wait until a drain is prepared. A holder that has failed never waits.
@@ -82,13 +83,14 @@ impl Group {
 
     /// Whether this host could serve again if the new holder left.
     pub(crate) fn may_take_back(&self) -> bool {
-        self.may_take() && !self.stopping
+        self.may_take() && !self.lifecycle.is_stopping()
     }
 
     /// Whether no other machine answers this host, although one should: the switch may be out.
     pub(crate) fn lacks_network(&self) -> bool {
         let surroundings = self.pairing.surroundings;
-        self.ready.is_err() || (surroundings.is_isolated && surroundings.has_neighbour)
+        self.lifecycle.not_ready().is_some()
+            || (surroundings.is_isolated && surroundings.has_neighbour)
     }
 
     /// This host stops serving for this reason.

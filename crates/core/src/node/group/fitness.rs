@@ -39,7 +39,7 @@ impl Group {
 
     /// Whether this host serves the group, or is about to go on serving it.
     pub(super) fn has_clients(&self) -> bool {
-        self.is_active() || self.is_resuming() || self.is_suspended()
+        self.is_active() || self.lifecycle.is_resuming() || self.is_suspended()
     }
 
     /// The required check that forbids this host to serve. A holder under maintenance gives up only
@@ -126,7 +126,7 @@ impl Group {
     /// The rank of this host. A holder is ranked by its current health. Any other host is ranked
     /// lower after a recent recovery or too many proxy failures.
     pub(crate) fn rank(&self) -> Rank {
-        let own = self.own_penalty(self.is_active() || self.is_resuming());
+        let own = self.own_penalty(self.is_active() || self.lifecycle.is_resuming());
         Rank::new(self.priority, own.max(self.affinity.penalty()))
             .with_conflicts(self.affinity.conflicts())
     }
@@ -269,8 +269,8 @@ impl Group {
             self.recheck_if_better(now, self.holder_rank, out);
         }
 
-        let waiting = self.state() == State::Init { start_at: None } && !self.stopping;
-        if waiting && self.ready.is_ok() && !self.is_resuming() {
+        let waiting = self.state() == State::Init { start_at: None };
+        if waiting && self.lifecycle.can_run() && !self.lifecycle.is_resuming() {
             // Hooks must not hear of a backup first if its check fails from the start.
             self.note_fitness(now, out);
             self.leave_init_when_ready(now, out);

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use vipd_formats::config::{Lease, Safety};
+use vipd_formats::config::Lease;
 use vipd_formats::types::{Centis, Instant, Priority, Version};
 
 use crate::lease::{Candidate, PlainRole};
 use crate::monitoring::status::reason::Reason;
 use crate::node::event::Action;
+use crate::node::out::Out;
 
 use super::{AfterRelease, Group, State};
-use crate::node::out::Out;
 
 /// For how many intervals after an advert the gate of a plain VRRP router stays open. No other
 /// router takes over earlier (RFC 9568 §6.1, without the skew time).
@@ -22,28 +22,22 @@ impl Group {
         self.config.safety.is_leased()
     }
 
-    /// Whether the file demands a lease, and VRRP still elects the holder.
-    pub(crate) fn awaits_lease(&self) -> bool {
-        self.awaited.is_some()
-    }
-
     /// Whether VRRP elects the holder, also after a restart of the group that is under way.
     pub(crate) fn stays_plain(&self) -> bool {
-        !self.replacement.as_ref().map_or(&self.config, |next| &next.config).safety.is_leased()
+        !self.changes.next_safety().unwrap_or(self.config.safety).is_leased()
     }
 
     /// If the settings demand a lease, goes on with plain VRRP and this interval until it begins.
     pub(crate) fn postpone_lease(&mut self, interval: Centis) {
-        if self.is_leased() {
-            self.awaited = Some((self.config.safety, self.config.interval));
-            (self.config.safety, self.config.interval) = (Safety::Vrrp, interval);
-        }
+        self.changes.postpone_lease(&mut self.config, interval);
     }
 
     /// The awaited lease has begun. Unless this host has won it, it must not serve any more.
     pub(crate) fn begin_lease(&mut self, now: Instant, is_won: bool, out: &mut Out<'_>) {
-        let Some(awaited) = self.awaited.take() else { return };
-        (self.config.safety, self.config.interval) = awaited;
+        let Some((safety, interval)) = self.changes.take_awaited() else { return };
+        self.config.safety = safety;
+        self.config.interval = interval;
+
         if !is_won {
             out.push(Action::Gate { group: self.id, until: None });
             self.lose_lease(now, Reason::LeaseBegan, out);
@@ -53,10 +47,14 @@ impl Group {
 
     /// The role that VRRP gives this host while the group awaits its lease.
     fn plain_role(&self) -> Option<PlainRole> {
+        if !self.changes.awaits_lease() {
+            return None;
+        }
+
         let holder = PlainRole::Holder(GATE_INTERVALS * self.config.interval.duration());
-        self.awaited.map(|_| match self.state() {
+        Some(match self.state() {
             State::Active => holder,
-            State::Init { .. } if self.resumed_until.is_some() => holder,
+            State::Init { .. } if self.lifecycle.is_resuming() => holder,
             // Also while it starts: its vote could let another host serve beside the holder.
             State::Init { .. } | State::Backup | State::Releasing { .. } => PlainRole::Backup,
         })
@@ -64,21 +62,21 @@ impl Group {
 
     /// The group's state for the lease. `gate`: whether the kernel's gate works.
     pub(crate) fn candidate(&self, gate: bool) -> Candidate {
-        let is_resuming = self.resumed_until.is_some() && !self.stopping;
-        let wants = if self.awaits_lease() {
+        let is_resuming = self.lifecycle.is_resuming() && !self.lifecycle.is_stopping();
+        let wants = if self.changes.awaits_lease() {
             self.is_active()
         } else {
             self.state() == State::Backup && self.may_take()
         };
         Candidate {
-            able: wants && self.ready.is_ok() && gate && !self.stopping,
-            keeps: (self.is_active() || is_resuming) && !self.awaits_lease(),
+            able: wants && gate && self.lifecycle.can_run(),
+            keeps: (self.is_active() || is_resuming) && !self.changes.awaits_lease(),
             plain: self.plain_role(),
             frozen: !gate,
             rank: self.rank(),
             takeover: self.takeover_policy(),
             is_confirmed: self.is_confirmed(),
-            gap: self.gap.last(),
+            gap: self.addresses.gap.last(),
             stuck: self.is_stuck(),
         }
     }
@@ -86,7 +84,7 @@ impl Group {
     /// The lease has ended, or this node gives the group away.
     pub(crate) fn lose_lease(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
         self.end_resume(now);
-        self.gap.forget();
+        self.addresses.gap.forget();
         if self.is_active() {
             self.release(now, AfterRelease::Backup, why, out);
             self.settle(now, out);
@@ -98,21 +96,10 @@ impl Group {
     /// the rightful holder, and an announcement would cut the connections there.
     pub(super) fn announce_against_rival(&mut self, now: Instant) {
         if self.is_leased() {
-            self.rival_seen_at.get_or_insert(now);
+            self.addresses.announce_after_renewal(now);
         } else {
             self.addresses.announce_again(now);
         }
-    }
-
-    /// Since when an announcement waits for a renewal of the lease.
-    pub(crate) fn rival_seen_at(&self) -> Option<Instant> {
-        self.rival_seen_at
-    }
-
-    /// The voters have granted that renewal.
-    pub(crate) fn announce_as_confirmed(&mut self, now: Instant) {
-        self.rival_seen_at = None;
-        self.addresses.announce_again(now);
     }
 
     /// When an advert that is planned for `at` is sent. With a lease it decides nothing, so it waits for
@@ -131,14 +118,9 @@ impl Group {
         }
     }
 
-    /// Whether an earlier run of vipd left the group open, and this run has not continued it yet.
-    pub(crate) fn is_resuming(&self) -> bool {
-        self.resumed_until.is_some()
-    }
-
     /// Gives up what an earlier run held.
     pub(crate) fn end_resume(&mut self, now: Instant) {
-        if self.resumed_until.take().is_some() {
+        if self.lifecycle.end_resume() {
             self.addresses.set_wanted(now, false);
             self.leave_inherited_connections(now);
         }
@@ -146,7 +128,7 @@ impl Group {
 
     /// Continues after a restart of vipd. The kernel has served the addresses all the time.
     pub(super) fn resume(&mut self, now: Instant, out: &mut Out<'_>) {
-        self.resumed_until = None;
+        self.lifecycle.end_resume();
         self.become_active(now, Reason::Resumed, out);
         self.addresses.announce_again(now);
     }
@@ -169,15 +151,10 @@ impl Group {
         }
     }
 
-    /// Whether the group will be held by lease after a restart with new settings.
-    fn will_be_leased(&self) -> bool {
-        self.replacement.as_ref().is_some_and(|s| s.config.safety.is_leased())
-    }
-
     /// Closes the gate of a plain VRRP router at once if its group will be held by lease: the
     /// voters do not wait until the addresses are gone.
     pub(super) fn close_gate_for_lease(&mut self, out: &mut Out<'_>) {
-        if !self.is_leased() && self.will_be_leased() {
+        if !self.is_leased() && self.changes.will_be_leased() {
             out.push(Action::Gate { group: self.id, until: None });
         }
     }
@@ -185,7 +162,7 @@ impl Group {
     /// Keeps the gate open for as long as no other router can have taken over. With a lease the
     /// lease decides that.
     pub(crate) fn extend_gate(&mut self, now: Instant, out: &mut Out<'_>) {
-        if !self.is_leased() && !self.will_be_leased() {
+        if !self.is_leased() && !self.changes.will_be_leased() {
             let until = now + GATE_INTERVALS * self.config.interval.duration();
             self.record_open_gate(now, until);
             out.push(Action::Gate { group: self.id, until: Some(until) });

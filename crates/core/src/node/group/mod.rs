@@ -22,6 +22,7 @@
 mod adverts;
 mod affinity;
 mod braking;
+mod changes;
 mod clients;
 mod connections;
 mod departure;
@@ -29,43 +30,43 @@ mod fitness;
 mod history;
 mod holding;
 mod lease;
+pub(crate) mod lifecycle;
 pub(crate) mod pair;
 pub(crate) mod proxy;
 mod receive;
 mod reports;
 mod settings;
-mod state;
 pub(crate) mod why;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd_formats::config::{self, Safety, Transport};
-use vipd_formats::types::{Centis, Family, GroupId, IfIndex, Instant, Priority};
+use vipd_formats::config::{self, Transport};
+use vipd_formats::types::{Family, GroupId, IfIndex, Instant, Priority};
 use vipd_formats::wire::vrrp::Expect;
 
+use crate::addresses::removal::RELEASE_LIMIT;
+use crate::addresses::vips::Addresses;
 use crate::commands::limits::OperatorLimits;
 use crate::health::check::Health;
 use crate::health::rank::Rank;
 use crate::health::takeover::Takeover;
 use crate::monitoring::message::{self, Words};
-use crate::monitoring::status::Role;
 use crate::monitoring::status::faults::NotReady;
 use crate::monitoring::status::reason::Reason;
 use crate::node::event::Action;
-
-use crate::addresses::gap::GapMeter;
-use crate::addresses::vips::Addresses;
+use crate::node::group::lifecycle::{AfterRelease, Lifecycle, State, Transition};
 use crate::node::out::Out;
 use crate::vrrp::anomalies::Anomalies;
 use crate::vrrp::dispute::Disputes;
 use crate::vrrp::election::{Election, Heard};
+
+use super::group::changes::PendingChanges;
 use connections::Connections;
 use departure::Departure;
 use history::FitnessHistory;
 use pair::Pairing;
 use proxy::ProxySupervisor;
-use state::{AfterRelease, Lifecycle, Removal, State, Transition};
 
 pub(crate) use affinity::{Availability, GroupAffinity, Partners};
 pub(crate) use clients::{ClientFault, ClientLimits, Hold};
@@ -73,21 +74,13 @@ pub(crate) use departure::Clearance;
 pub(crate) use lease::GATE_INTERVALS;
 pub(crate) use settings::{Settings, spec};
 
-/// For this long after a takeover, the former holder may still answer or advertise.
-const HANDOVER_TIME: Duration = Duration::from_secs(1);
-/// How long a release waits for the kernel to remove the addresses.
-const RELEASE_LIMIT: Duration = Duration::from_secs(5);
 /// The time between the takeovers of nodes that have the same priority.
 const STAGGER: Duration = Duration::from_millis(5);
 /// One group on this node.
-#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) config: config::Group,
-    /// The safety and the interval of the file, while `config` has those of plain VRRP because the
-    /// lease has not begun.
-    awaited: Option<(Safety, Centis)>,
     pub(crate) priority: Priority,
     /// See [`Settings::rivals`].
     rivals: Vec<(IpAddr, Option<Priority>)>,
@@ -105,12 +98,7 @@ pub(crate) struct Group {
     pub(crate) anomalies: Anomalies,
     /// The interface for adverts, once known.
     port: Option<IfIndex>,
-    /// The file no longer has the group.
-    retired: bool,
-    /// An earlier run of vipd held the addresses, and the kernel serves them until this time. This
-    /// run continues to hold them as soon as it can.
-    resumed_until: Option<Instant>,
-    pub(crate) gap: GapMeter,
+    pub(crate) changes: PendingChanges,
     /// Priority 0 must be sent as soon as the gate is closed.
     must_send_priority0: bool,
     /// The index of this node in the configuration.
@@ -119,24 +107,16 @@ pub(crate) struct Group {
     pub(crate) departure: Departure,
     /// After a lapse, until this host is in contact again: when it last renewed the lease.
     lapsed_since: Option<Instant>,
-    /// See [`Group::announce_against_rival`].
-    rival_seen_at: Option<Instant>,
     /// See [`Group::take_hiccup`].
     hiccup: Option<Duration>,
     /// [`Group::deadline`] after the last step that changed the group.
     due: Option<Instant>,
-    lifecycle: Lifecycle,
-    removal: Removal,
-    ready: Result<(), NotReady>,
-    stopping: bool,
+    pub(crate) lifecycle: Lifecycle,
     takeover: Takeover,
     /// The rank of the other node that has the lease.
     holder_rank: Option<Rank>,
-    replacement: Option<Box<Settings>>,
-    /// When to replace or remove the stopped group. The last advert still needs it for one step.
-    cleanup_at: Option<Instant>,
     /// What operators have decided about the group.
-    limits: OperatorLimits,
+    pub(crate) limits: OperatorLimits,
     client_limits: ClientLimits,
     /// The limits from `sync` and `spread`.
     pub(crate) affinity: GroupAffinity,
@@ -163,7 +143,6 @@ impl Group {
         Self {
             id,
             config,
-            awaited: None,
             priority,
             rivals,
             disputes: Disputes::default(),
@@ -177,25 +156,17 @@ impl Group {
             proxy,
             anomalies: Anomalies::default(),
             port: None,
-            retired: false,
-            resumed_until,
-            gap: GapMeter::default(),
+            changes: PendingChanges::default(),
             must_send_priority0: false,
             node_index,
             due: None,
             connections: Connections::Normal,
             departure: Departure::new(settings.graceful),
             lapsed_since: None,
-            rival_seen_at: None,
             hiccup: None,
-            lifecycle: Lifecycle::new(now, State::Init { start_at: None }, Reason::Starting),
-            removal: Removal::None,
-            ready: Err(NotReady::Opening("the interface".to_owned())),
-            stopping: false,
+            lifecycle: Lifecycle::new(now, resumed_until),
             takeover: Takeover::default(),
             holder_rank: None,
-            replacement: None,
-            cleanup_at: None,
             limits: OperatorLimits::default(),
             client_limits: ClientLimits::default(),
             affinity: GroupAffinity::default(),
@@ -211,47 +182,16 @@ impl Group {
         self.lifecycle.since()
     }
 
-    fn transition(&self) -> Transition {
-        self.lifecycle.transition()
-    }
-
-    /// Whether this holder has got the group back, and no other host has served it meanwhile.
-    pub(crate) fn is_regained(&self) -> bool {
-        self.transition() == Transition::Regained
-    }
-
-    fn has_replaced_silent_holder(&self) -> bool {
-        matches!(self.transition(), Transition::AfterSilence(_))
-    }
-
-    /// Why the group has its role, for the status and the history. No decision may depend on it.
-    pub(crate) fn why(&self) -> &Reason {
-        self.lifecycle.why()
-    }
-
     pub(crate) fn port(&self) -> Option<IfIndex> {
         self.port
     }
 
     pub(crate) fn is_retired(&self) -> bool {
-        self.retired
-    }
-
-    pub(crate) fn role(&self) -> Role {
-        match self.state() {
-            State::Init { .. } => Role::Init,
-            State::Backup => Role::Backup,
-            State::Active => Role::Active,
-            State::Releasing { .. } => Role::Releasing,
-        }
+        self.changes.is_retired()
     }
 
     pub(crate) fn is_active(&self) -> bool {
-        self.state() == State::Active
-    }
-
-    pub(crate) fn not_ready(&self) -> Option<&NotReady> {
-        self.ready.as_ref().err()
+        self.lifecycle.is_active()
     }
 
     /// The requirements for received adverts.
@@ -281,7 +221,7 @@ impl Group {
         out: &mut Out<'_>,
     ) {
         self.port = port.as_ref().ok().copied();
-        if found > 0 && !self.is_active() && !self.is_resuming() {
+        if found > 0 && !self.is_active() && !self.lifecycle.is_resuming() {
             self.note(now, message::Address::Leftover { count: found }, out);
             self.leave_inherited_connections(now);
         }
@@ -296,29 +236,26 @@ impl Group {
 
     /// The interfaces became usable or unusable.
     fn set_ready(&mut self, now: Instant, ready: Result<(), NotReady>, out: &mut Out<'_>) {
-        if self.ready == ready {
+        if !self.lifecycle.set_ready(ready) {
             return;
         }
-        self.ready = ready;
-        match (&self.ready, self.state()) {
-            (Ok(()), State::Init { .. }) if self.resumed_until.is_some() => self.resume(now, out),
-            (Ok(()), State::Init { .. }) if !self.stopping => self.leave_init_when_ready(now, out),
-            (Err(why), State::Active) => {
-                let why = Reason::NotReady(why.clone());
-                self.release(now, AfterRelease::Init, why, out);
+
+        if let Some(fault) = self.lifecycle.not_ready() {
+            let why = Reason::NotReady(fault.clone());
+            match self.state() {
+                State::Active => self.release(now, AfterRelease::Init, why, out),
+                State::Backup => self.enter_init(now, why, out),
+                State::Init { .. } => self.lifecycle.stay_in_init(None, why),
+                State::Releasing { .. } => {}
             }
-            (Err(why), State::Backup) => {
-                let why = Reason::NotReady(why.clone());
-                self.enter_init(now, why, out);
-            }
-            (Err(why), State::Init { .. }) => {
-                self.lifecycle.stay_in_init(None, Reason::NotReady(why.clone()));
-            }
-            (Err(_), State::Releasing { .. })
-            | (
-                Ok(()),
-                State::Init { .. } | State::Backup | State::Active | State::Releasing { .. },
-            ) => {}
+            return;
+        }
+
+        let is_waiting = matches!(self.state(), State::Init { .. });
+        if is_waiting && self.lifecycle.is_resuming() {
+            self.resume(now, out);
+        } else if is_waiting && self.lifecycle.can_run() {
+            self.leave_init_when_ready(now, out);
         }
     }
 
@@ -371,10 +308,6 @@ impl Group {
             && self.unmet_requirement().is_none()
     }
 
-    pub(crate) fn set_held_before(&mut self, before: bool) {
-        self.limits.set_held_before(before);
-    }
-
     pub(crate) fn apply_decisions(
         &mut self,
         now: Instant,
@@ -382,8 +315,11 @@ impl Group {
         maintenance: bool,
         out: &mut Out<'_>,
     ) {
-        let is_new =
-            self.limits.update(forbidden, maintenance, self.is_active() || self.is_resuming());
+        let is_new = self.limits.update(
+            forbidden,
+            maintenance,
+            self.is_active() || self.lifecycle.is_resuming(),
+        );
         self.update_proxy_control();
         if is_new {
             self.apply_ban(now, out);
@@ -400,12 +336,12 @@ impl Group {
 
     fn apply_ban(&mut self, now: Instant, out: &mut Out<'_>) {
         let Some(why) = self.forbidden().map(|why| Reason::Forbidden(why.to_owned())) else {
-            if matches!(self.state(), State::Init { .. }) && self.ready.is_ok() && !self.stopping {
+            if matches!(self.state(), State::Init { .. }) && self.lifecycle.can_run() {
                 self.leave_init_when_ready(now, out);
             }
             return;
         };
-        if self.is_resuming() {
+        if self.lifecycle.is_resuming() {
             self.end_resume(now);
             if !self.is_leased() {
                 out.push(Action::Gate { group: self.id, until: None });
@@ -415,7 +351,7 @@ impl Group {
             State::Active => self.release(now, AfterRelease::Init, why, out),
             State::Backup => self.enter_init(now, why, out),
             State::Releasing { .. } => self.lifecycle.end_release_in_init(),
-            State::Init { .. } if self.ready.is_ok() && !self.stopping => {
+            State::Init { .. } if self.lifecycle.can_run() => {
                 self.lifecycle.stay_in_init(None, why);
             }
             State::Init { .. } => {}
@@ -425,7 +361,7 @@ impl Group {
     // ---- time ----
 
     pub(crate) fn tick(&mut self, now: Instant, out: &mut Out<'_>) {
-        if self.is_stopped() && self.cleanup_at.take().is_some() {
+        if self.is_stopped() && self.changes.cleanup_at().is_some() {
             self.replace(now, out);
             out.replaced();
         }
@@ -433,13 +369,13 @@ impl Group {
         if let Some(proxy) = &mut self.proxy {
             proxy.tick(now);
         }
-        if !self.is_leased() && self.resumed_until.is_some_and(|until| now >= until) {
+        if !self.is_leased() && self.lifecycle.resumed_until().is_some_and(|until| now >= until) {
             self.end_resume(now);
         }
         self.ask_if_due(now, out);
         self.end_quiet_if_due(now);
         match self.state() {
-            State::Init { start_at: Some(at) } if now >= at && !self.stopping => {
+            State::Init { start_at: Some(at) } if now >= at && !self.lifecycle.is_stopping() => {
                 self.leave_init(now, out);
             }
             State::Backup if !self.is_leased() && self.may_take() => self.tick_backup(now, out),
@@ -558,7 +494,7 @@ impl Group {
 
     /// The file no longer has the group.
     pub(crate) fn retire(&mut self, now: Instant, out: &mut Out<'_>) {
-        self.retired = true;
+        self.changes.retire();
         if self.is_leased() {
             // No lease renews this gate any more.
             out.push(Action::Gate { group: self.id, until: None });
@@ -568,13 +504,13 @@ impl Group {
 
     /// Stops for good.
     pub(crate) fn stop_for_good(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
-        (self.replacement, self.cleanup_at) = (None, None);
+        self.changes.take_replacement();
         self.stop(now, why, out);
     }
 
     /// Stops, either for good or to start again with new settings.
     fn stop(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
-        self.stopping = true;
+        self.lifecycle.begin_stop();
         self.end_resume(now);
         match self.state() {
             State::Active => self.release(now, AfterRelease::Init, why, out),
@@ -588,7 +524,7 @@ impl Group {
     /// Whether the group has stopped completely, with its addresses and its proxy.
     pub(crate) fn is_stopped(&self) -> bool {
         matches!(self.state(), State::Init { .. })
-            && self.stopping
+            && self.lifecycle.is_stopping()
             && self.addresses.all_gone()
             && self.proxy.as_ref().is_none_or(ProxySupervisor::is_settled)
     }
@@ -604,45 +540,40 @@ impl Group {
         self.restart_after_move(now, out);
         self.note_fitness(now, out);
         self.review_holding(now, out);
-        self.removal.track(now, &self.addresses);
+        self.addresses.track_removal(now);
         if let State::Releasing { until, then } = self.state()
-            && (self.is_released() || now >= until)
+            && (self.addresses.are_released() || now >= until)
         {
             self.finish_release(now, then, out);
         }
         self.settle_connections(now, out);
         self.order_proxy(now, out);
         self.report_failing_holder(now, out);
-        if self.is_stopped() && (self.retired || self.replacement.is_some()) {
-            self.cleanup_at.get_or_insert(now);
+        if self.is_stopped() {
+            self.changes.record_stopped(now);
         }
-    }
-
-    /// Whether the next holder may serve. The addresses of a drain are behind a closed gate.
-    fn is_released(&self) -> bool {
-        self.addresses.all_gone() || self.is_draining()
     }
 
     fn finish_release(&mut self, now: Instant, then: AfterRelease, out: &mut Out<'_>) {
-        let clean = self.is_released();
-        if clean && self.port.is_some() && !self.is_leased() && !self.is_in_drill() {
+        let is_clean = self.addresses.are_released();
+        if is_clean && self.port.is_some() && !self.is_leased() && !self.lifecycle.is_in_drill() {
             self.send_all(Priority::RELEASE, out);
         }
         self.end_connections(out);
-        let why = self.why().clone();
-        if !clean {
+        if !is_clean {
             self.note(now, message::Address::NotReleased, out);
         }
-        match (then, &self.ready) {
-            (AfterRelease::Backup, Ok(())) => {
-                self.restart_down_timers(now + self.pause_after_release(now));
-                self.enter(now, State::Backup, why, out);
-            }
-            (AfterRelease::Init, Ok(())) if !self.stopping => {
-                self.enter_init(now, why, out);
-                self.leave_init_when_ready(now, out);
-            }
-            (AfterRelease::Init | AfterRelease::Backup, _) => self.enter_init(now, why, out),
+
+        let why = self.lifecycle.why().clone();
+        if then == AfterRelease::Backup && self.lifecycle.not_ready().is_none() {
+            self.restart_down_timers(now + self.pause_after_release(now));
+            self.enter(now, State::Backup, why, out);
+            return;
+        }
+
+        self.enter_init(now, why, out);
+        if self.lifecycle.can_run() {
+            self.leave_init_when_ready(now, out);
         }
     }
 
@@ -671,32 +602,28 @@ impl Group {
 
     // ---- helpers ----
 
-    /// Whether the former holder may still answer or advertise, which is expected.
-    pub(crate) fn has_just_changed(&self, now: Instant) -> bool {
-        now < self.since() + HANDOVER_TIME
-    }
-
     fn enter(&mut self, now: Instant, state: State, why: Reason, out: &mut Out<'_>) {
-        self.lifecycle = Lifecycle::new(now, state, why);
+        self.lifecycle.enter(now, state, why);
         self.pairing.asks_to_preempt = false;
         if !self.is_leased() && matches!(self.state(), State::Init { .. } | State::Backup) {
             out.push(Action::Gate { group: self.id, until: None });
         }
-        let want = self.state() == State::Active;
-        if self.is_draining() {
-            if want {
-                self.addresses.serve_again(now);
-            }
-        } else if self.addresses.wanted() != want {
-            self.addresses.set_wanted(now, want);
-        }
-        if !want {
+
+        self.addresses.follow_group(now, self.is_active());
+        if !self.is_active() {
             self.end_quiet(now);
-            self.gap.forget();
-            self.rival_seen_at = None;
         }
-        let fault = self.ready.as_ref().err();
-        self.note(now, message::Group::Entered { role: self.role(), why: self.why(), fault }, out);
+
+        let fault = self.lifecycle.not_ready();
+        self.note(
+            now,
+            message::Group::Entered {
+                role: self.lifecycle.role(),
+                why: self.lifecycle.why(),
+                fault,
+            },
+            out,
+        );
     }
 
     /// Sends an advert for each family.
@@ -746,8 +673,8 @@ impl Group {
     fn deadline(&self, renew: Option<Duration>) -> Option<Instant> {
         let own = self.effective_priority();
         let election = match self.state() {
-            State::Init { .. } if self.resumed_until.is_some() && !self.is_leased() => {
-                self.resumed_until
+            State::Init { .. } if self.lifecycle.is_resuming() && !self.is_leased() => {
+                self.lifecycle.resumed_until()
             }
             State::Init { start_at } => start_at,
             State::Backup if self.is_leased() || !self.may_take() => None,
@@ -763,8 +690,8 @@ impl Group {
         };
         let recovers_at = self.history.flap_damping().recovers_at();
         let proxy = self.proxy_deadline();
-        let cleanup_at = self.cleanup_at.filter(|_| self.is_stopped());
-        let removal_deadline = self.removal.deadline();
+        let cleanup_at = self.changes.cleanup_at().filter(|_| self.is_stopped());
+        let removal_deadline = self.addresses.removal_deadline();
         let all =
             [election, proxy, self.addresses.retry_at(), cleanup_at, removal_deadline, recovers_at];
         all.into_iter()

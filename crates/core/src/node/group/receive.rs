@@ -196,7 +196,7 @@ impl Group {
         if self.anomalies.is_conflict_with_peer {
             self.tolerate_peer(now);
         }
-        if !self.has_just_changed(now) && self.anomalies.conflict.record(now, ip) {
+        if !self.lifecycle.has_just_changed(now) && self.anomalies.conflict.record(now, ip) {
             match peer {
                 Some(peer) if self.is_quiet() => {
                     self.note(now, message::Pair::BothServe(&peer.name), out);

@@ -5,22 +5,18 @@ use std::time::Duration;
 
 use vipd_formats::types::{AddressIx, Instant, Mac};
 
+use crate::addresses::vips::{AddressChange, CONFLICT_LIFETIME, Op};
 use crate::monitoring::message::words::proxy_name;
 use crate::monitoring::message::{self, LeftAlone};
+use crate::monitoring::status::Role;
 use crate::monitoring::status::faults::Trouble;
 use crate::node::event::{AddressSpec, Failure, ProxyEvent};
-
-use super::{Group, Removal};
-use crate::addresses::vips::{AddressChange, CONFLICT_LIFETIME, Op};
 use crate::node::out::Out;
 use crate::vrrp::anomalies::Sighting;
 
-impl Group {
-    /// Whether the kernel has not removed the addresses in time.
-    pub(crate) fn addresses_stuck(&self) -> bool {
-        self.removal == Removal::Overdue
-    }
+use super::Group;
 
+impl Group {
     /// Another machine that has lately answered for an address which this host holds.
     pub(crate) fn conflict(&self, now: Instant) -> Option<(Sighting, Mac)> {
         let (seen, mac) = (self.anomalies.conflict.recent(now)?, self.anomalies.conflicting_mac?);
@@ -54,7 +50,7 @@ impl Group {
             && !self.config.is_routed()
             && let Some(first) = self.config.addresses.iter().find(|a| !a.derived)
         {
-            self.gap.begin(now, first.ip);
+            self.addresses.gap.begin(now, first.ip);
         }
     }
 
@@ -66,14 +62,14 @@ impl Group {
 
     /// Whether the group could not be released completely.
     pub(crate) fn is_stuck(&self) -> bool {
-        self.addresses_stuck()
+        self.addresses.are_stuck()
             || self.proxy.as_ref().is_some_and(|p| p.failed_stop_reason().is_some())
     }
 
     /// Whether another host could take the group. A group that only restarts with new settings
     /// stays here.
     pub(crate) fn has_others(&self) -> bool {
-        !self.destinations.is_empty() && !self.retired && self.replacement.is_none()
+        !self.destinations.is_empty() && !self.changes.needs_cleanup()
     }
 
     /// The kernel has answered a request.
@@ -89,7 +85,7 @@ impl Group {
         let had_trouble = self.addresses.trouble().is_some();
         self.addresses.done(now, slot, op, spec, result);
         if op == Op::Add {
-            self.gap.address_added(now, spec.ip);
+            self.addresses.gap.address_added(now, spec.ip);
         }
         if let (Err(why), false) = (result, had_trouble) {
             let trouble = match op {
@@ -110,7 +106,7 @@ impl Group {
         out: &mut Out<'_>,
     ) {
         match change {
-            AddressChange::Unwanted if self.role() == super::Role::Backup => {
+            AddressChange::Unwanted if self.lifecycle.role() == Role::Backup => {
                 self.anomalies.unwanted.record(now, ip);
             }
             // An unwanted address can also be left by an earlier run.

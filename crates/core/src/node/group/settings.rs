@@ -53,17 +53,19 @@ impl Group {
         out: &mut Out<'_>,
     ) {
         self.pairing.configure(&settings);
+        self.changes.take_awaited();
+
         let needs_restart =
             self.config.needs_restart(&settings.config) || self.password != settings.password;
-        if needs_restart || self.stopping {
-            (self.replacement, self.awaited) = (Some(Box::new(settings)), None);
+        if needs_restart || self.lifecycle.is_stopping() {
+            self.changes.replace_with(settings);
             self.stop(now, Reason::Reconfigured, out);
             self.close_gate_for_lease(out);
             return;
         }
         let Settings { config, checks, priority, rivals, destinations, node_index, .. } = settings;
         let was = std::mem::replace(&mut self.config, config);
-        self.awaited = None;
+
         if !was.safety.is_leased() {
             self.postpone_lease(was.interval);
         }
@@ -118,7 +120,7 @@ impl Group {
     }
 
     pub(super) fn replace(&mut self, now: Instant, out: &mut Out<'_>) {
-        let Some(settings) = self.replacement.take() else { return };
+        let Some(settings) = self.changes.take_replacement() else { return };
         if let Some(proxy) = &self.proxy
             && settings.config.proxy.as_ref() != Some(&proxy.config)
         {

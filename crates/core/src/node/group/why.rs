@@ -8,13 +8,14 @@ use crate::health::progress::Sign;
 use crate::health::rank::Rank;
 use crate::monitoring::message::words::{describe_failures, proxy_name};
 use crate::monitoring::message::{Fitness, Words};
+use crate::monitoring::status::Role;
 use crate::monitoring::status::faults::Trouble;
 use crate::monitoring::status::reason::{Better, Reason};
+use crate::node::out::Out;
+use crate::vrrp::election::Heard;
 
 use super::Group;
 use super::proxy::{ProxySupervisor, State};
-use crate::node::out::Out;
-use crate::vrrp::election::Heard;
 
 /// Why a Backup takes over. `alive`: the last router that was heard still advertises.
 pub(crate) fn takeover_reason(
@@ -145,4 +146,32 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
 pub(crate) fn describe_failing_check(check: &CheckState) -> String {
     let result = if check.verdict.is_some() { "fails" } else { "gives no result" };
     format!("check {} {result}: {}", check.name, check.found)
+}
+
+/// Why the group is not held here. The text follows the group's name.
+pub(crate) fn absence_reason(group: &Group) -> String {
+    if let Some(why) = group.lifecycle.not_ready() {
+        return format!("cannot be held here: {why}");
+    }
+    if let Some(why) = group.forbidden() {
+        return format!("must not be held here: {why}");
+    }
+    if group.is_in_maintenance() {
+        return "is under maintenance here".to_owned();
+    }
+    if let Some(check) = group.unmet_requirement() {
+        return format!("must not be held here: {}", describe_failing_check(check));
+    }
+
+    if group.lifecycle.role() == Role::Init {
+        format!("is not ready here yet: {}", group.lifecycle.why())
+    } else {
+        format!("is no longer held here: {}", group.lifecycle.why())
+    }
+}
+
+/// The partner that keeps this host from taking the group, or lowers its rank, and why.
+pub(crate) fn affinity_reason(group: &Group) -> Option<String> {
+    let why = group.affinity.blocker().or_else(|| group.affinity.worse_than(group.penalty()))?;
+    Some(format!("kept together with {why}"))
 }

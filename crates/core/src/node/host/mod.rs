@@ -86,7 +86,7 @@ impl Host {
                 out.push(Action::Gate { group: id, until: None });
             }
             self.groups.entry(id).and_modify(|group| {
-                group.set_held_before(before.is_some());
+                group.limits.set_held_before(before.is_some());
                 if was_plain {
                     group.postpone_lease(group.config.interval);
                 }
@@ -382,7 +382,7 @@ impl Host {
 
     /// The name of the Active node, if its last advert is recent enough.
     pub(crate) fn active_node(&self, now: Instant, group: &Group) -> Option<String> {
-        if matches!(group.role(), Role::Active | Role::Releasing) {
+        if matches!(group.lifecycle.role(), Role::Active | Role::Releasing) {
             return Some(self.config.nodes[self.me.index()].name.clone());
         }
         if let Some(lease) = self.lease.as_ref().filter(|_| group.is_leased())

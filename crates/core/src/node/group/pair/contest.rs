@@ -172,7 +172,7 @@ impl Group {
         if has_served {
             self.anomalies.conflict = Anomaly::default();
             self.anomalies.two_holders = Anomaly::default();
-            if !self.has_just_changed(now) {
+            if !self.lifecycle.has_just_changed(now) {
                 self.note(now, message::Pair::GaveWay(&out.name(address)), out);
             }
             self.end_quiet(now);

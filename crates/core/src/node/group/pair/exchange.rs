@@ -98,7 +98,7 @@ impl Group {
         let role = match self.state() {
             State::Active => PairRole::Holder,
             State::Releasing { .. } => PairRole::Releasing,
-            State::Init { .. } if self.is_resuming() => PairRole::Holder,
+            State::Init { .. } if self.lifecycle.is_resuming() => PairRole::Holder,
             State::Backup if self.may_take() => PairRole::Backup,
             State::Backup | State::Init { .. } => PairRole::Unable,
         };
@@ -120,7 +120,8 @@ impl Group {
 
     /// The skew time lets the best of several backups go first. A known successor need not wait.
     fn release_for(&self, peer: &PairPeer) -> PairRole {
-        let is_mutual = matches!(self.transition(), Transition::Mutual | Transition::GaveWayToDeaf);
+        let is_mutual =
+            matches!(self.lifecycle.transition(), Transition::Mutual | Transition::GaveWayToDeaf);
         let is_successor = match self.pairing.successor {
             Some(successor) => successor == peer.node,
             None => self.pair_peers().len() == 1 && !is_mutual,
@@ -302,7 +303,7 @@ impl Group {
     }
 
     fn hear_holder(&mut self, now: Instant, ix: usize, state: &PairState, out: &mut Out<'_>) {
-        let is_on_trial = self.transition() == Transition::GaveWayToDeaf;
+        let is_on_trial = self.lifecycle.transition() == Transition::GaveWayToDeaf;
         let answer = self.pairing.surroundings.holder;
         let is_poor = matches!(answer, HolderAnswer::Partial | HolderAnswer::Missing);
         let peer = &mut self.pairing.peers[ix];

@@ -8,7 +8,7 @@ use vipd_formats::wire::peer::pair::PairContent;
 use crate::monitoring::message;
 use crate::monitoring::status::reason::{LossReason, Reason};
 use crate::node::event::decisions::name_hash;
-use crate::node::group::{AfterRelease, Group, Transition};
+use crate::node::group::{AfterRelease, Group};
 use crate::node::out::Out;
 
 use super::PairPeer;
@@ -60,14 +60,10 @@ impl Group {
         self.settle(now, out);
     }
 
-    pub(in crate::node::group) fn is_in_drill(&self) -> bool {
-        self.transition() == Transition::Drill
-    }
-
     /// How much longer than usual this host waits after a release, because the other node has to
     /// notice that by itself.
     pub(in crate::node::group) fn pause_after_release(&self, now: Instant) -> Duration {
-        let is_unheard = self.is_in_drill() || self.has_hidden_rival(now);
+        let is_unheard = self.lifecycle.is_in_drill() || self.has_hidden_rival(now);
         if is_unheard { self.peer_conflict_lifetime() } else { Duration::ZERO }
     }
 

@@ -126,7 +126,8 @@ impl Group {
 
     /// Whether the host that this one has replaced may still answer for the addresses.
     pub(in crate::node::group) fn may_have_rival(&self, now: Instant) -> bool {
-        let is_new = self.has_replaced_silent_holder() && now < self.since() + 2 * CONTACT_TIME;
+        let is_new =
+            self.lifecycle.has_replaced_silent_holder() && now < self.since() + 2 * CONTACT_TIME;
         self.addresses.muted == Muted::All || (is_new && self.is_paired())
     }
 

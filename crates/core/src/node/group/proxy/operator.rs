@@ -109,7 +109,7 @@ impl Group {
         if self.proxy.as_ref().and_then(ProxySupervisor::stop_review_at).is_none() {
             return;
         }
-        let is_needed = !self.is_served_elsewhere(now) && !self.stopping;
+        let is_needed = !self.is_served_elsewhere(now) && !self.lifecycle.is_stopping();
         let (wait, held_since) = (self.replacement_time(), self.is_active().then(|| self.since()));
         let Some(proxy) = &mut self.proxy else { return };
         let Standing::Stopped(stop) = &mut proxy.standing else { return };

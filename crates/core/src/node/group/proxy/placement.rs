@@ -44,7 +44,7 @@ impl Group {
     /// for too long.
     pub(in crate::node::group) fn update_proxy_checks(&mut self, now: Instant, out: &mut Out<'_>) {
         let Some(proxy) = &self.proxy else { return };
-        let phase = proxy.phase(self.is_active() || self.is_resuming());
+        let phase = proxy.phase(self.is_active() || self.lifecycle.is_resuming());
         let due = self.health.follow_proxy(now, phase, proxy.config.start_timeout);
         if !due.is_empty() {
             out.push(Action::RunChecksNow(due));
@@ -81,7 +81,9 @@ impl Group {
         let may_go_on = self.is_active() || !self.addresses.all_gone();
         let Some(proxy) = &mut self.proxy else { return };
         proxy.set_wanted(match proxy.config.run {
-            Run::Always => !(self.stopping && proxy.must_stop() && self.addresses.all_gone()),
+            Run::Always => {
+                !(self.lifecycle.is_stopping() && proxy.must_stop() && self.addresses.all_gone())
+            }
             Run::Active => may_start || proxy.is_up() && may_go_on,
         });
         if let Some(order) = proxy.next_order(now) {
@@ -92,7 +94,7 @@ impl Group {
     /// A proxy that belongs only on the holder starts after the old holder has stopped it. A host
     /// that is lost cannot say so.
     fn await_old_holder(&mut self, now: Instant, out: &mut Out<'_>) {
-        let may_wait = self.is_active() && !self.has_replaced_silent_holder();
+        let may_wait = self.is_active() && !self.lifecycle.has_replaced_silent_holder();
         let since = self.since();
         let Some(proxy) = &mut self.proxy else { return };
         let until = since + proxy.config.stop_timeout + KILL_TIME;
