@@ -1,6 +1,11 @@
 //! Values that several unit tests need.
 
 use vipd_formats::config::{Config, parse};
+use vipd_formats::types::Instant;
+
+pub(crate) fn at(millis: u64) -> Instant {
+    Instant::from_nanos(millis * 1_000_000)
+}
 
 /// A configuration with these nodes.
 pub(crate) fn with_nodes(names: &[&str]) -> Config {

@@ -6,6 +6,7 @@
 
 mod peers;
 mod reset;
+pub(crate) mod retention;
 pub(crate) mod stale_sessions;
 mod table;
 

@@ -8,11 +8,9 @@ use vipd_formats::config::{Config, Sessions, Subject};
 use vipd_formats::types::{FilePlace, GroupId, Instant, VoterIx};
 use vipd_formats::wire::peer::health::CheckHealth;
 
-use crate::node::event::Action;
-use crate::node::group::Group;
-use crate::node::host::Host;
-
 use crate::health::peers::PeerHealth;
+use crate::node::event::Action;
+use crate::node::host::Host;
 
 /// How long this node waits at least until a replaced holder counts as silent. A lease ends before that.
 const WAIT_FOR_SILENCE: Duration = Duration::from_secs(3);
@@ -80,7 +78,7 @@ impl StaleSessions {
             }
             *check_at = now + CHECK_INTERVAL;
             // A node that has lost contact itself cannot tell whether the other one is gone.
-            let is_suspended = host.groups().values().any(Group::is_suspended);
+            let is_suspended = host.groups().values().any(|group| group.connections.is_suspended());
             let gone = !is_suspended && lease.is_gone(now, *node) || cut_off.contains(node);
             if gone {
                 out.push(Action::EndSessions { of: *node });

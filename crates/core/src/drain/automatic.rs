@@ -9,9 +9,10 @@ use vipd_formats::wire::peer::drain::{DrainOrder, DrainPhase};
 use crate::monitoring::message;
 use crate::node::event::decisions::name_hash;
 use crate::node::event::range::{GroupRange, within};
-use crate::node::group::{Clearance, Group};
+use crate::node::group::Group;
 use crate::node::host::Host;
 
+use super::departure::Clearance;
 use super::{Drain, Drains, Step};
 
 /// For how long after a refusal the group may move without a drain.
@@ -111,7 +112,7 @@ impl Drains {
             }
 
             let group = &step.host.groups()[&id];
-            let Some(seconds) = group.departure.graceful.seconds() else { continue };
+            let Some(seconds) = group.departure.seconds() else { continue };
             let number = name_hash(&format!("{:?} {:?} {id:?}", step.host.run(), step.now));
             self.begin(id, number, DrainOrder { successors, seconds, is_automatic: true }, step);
         }

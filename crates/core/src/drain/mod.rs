@@ -15,6 +15,7 @@
 //! | `links` | whether and how frames can get from one host to the other |
 
 mod automatic;
+pub(crate) mod departure;
 mod links;
 mod old_host;
 mod preparation;

@@ -35,7 +35,8 @@ impl Hiccups {
     /// Takes what the groups have measured in this step.
     pub(crate) fn update(&mut self, host: &mut Host, now: Instant, touched: &GroupRange) {
         let groups = host.groups_mut(touched);
-        let measured = groups.filter_map(|g| Some((g.take_hiccup()?, name_hash(&g.config.name))));
+        let measured =
+            groups.filter_map(|g| Some((g.connections.take_hiccup()?, name_hash(&g.config.name))));
         if let Some((silence, group)) = measured.max() {
             let expires_at = now + LIFETIME;
             self.add(host, now, Hiccup { group, silence, at: now, expires_at, is_own: true });

@@ -1013,7 +1013,7 @@ impl Node {
                 Verdict::Lost(_) => {
                     group.lose_lease(now, why, out);
                     if let Some((_, renewed_at)) = lapsed {
-                        group.record_lapse(renewed_at);
+                        group.connections.record_lapse(renewed_at);
                     }
                 }
             });

@@ -198,7 +198,9 @@ pub(crate) fn verdict_reason(
         lease.lapsed_holder(place).map(|(node, _)| node).filter(|node| lease.is_alive(now, *node));
     let group = host.group_at(place);
     match verdict {
-        Verdict::Won if group.is_some_and(Group::is_suspended) => Reason::Regained,
+        Verdict::Won if group.is_some_and(|group| group.connections.is_suspended()) => {
+            Reason::Regained
+        }
         Verdict::Won => match before.or(lapsed) {
             Some(voter) if lease.is_alive(now, voter) => {
                 Reason::LeaseEnded { holder: host.voter_name(voter) }

@@ -256,7 +256,7 @@ impl View<'_> {
             probes: Vec::new(),
             attach: None,
             drain: None,
-            graceful_seconds: group.departure.graceful.seconds(),
+            graceful_seconds: group.departure.seconds(),
             follows_database: self.host.config().role_checks(&group.config).next().is_some(),
             unwatched: !self.host.config().watches(&group.config),
             pair: pair_status::pair_status(group),

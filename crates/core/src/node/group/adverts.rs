@@ -10,10 +10,10 @@ use crate::health::rank::Rank;
 use crate::health::takeover::Advantage;
 use crate::monitoring::message;
 use crate::monitoring::status::reason::{Better, Reason};
-
-use super::{AfterRelease, Group, State, Transition, why};
 use crate::node::out::Out;
 use crate::vrrp::election::{Election, Heard, Rival};
+
+use super::{AfterRelease, Group, State, why};
 
 impl Group {
     /// Handles an advert that has passed all checks.
@@ -104,13 +104,6 @@ impl Group {
         }
     }
 
-    /// The holder that this node has replaced for its silence is still there.
-    pub(super) fn note_returned_holder(&mut self, now: Instant) {
-        if let Transition::AfterSilence(Some(span)) = self.lifecycle.transition() {
-            self.hiccup = Some(span + now.since(self.since()));
-        }
-    }
-
     fn advert_in_active(
         &mut self,
         now: Instant,
@@ -120,7 +113,7 @@ impl Group {
         out: &mut Out<'_>,
     ) {
         if !self.is_leased() && self.rival(from).is_some() && advert.priority != Priority::RELEASE {
-            self.note_returned_holder(now);
+            self.connections.record_returned_holder(now, &self.lifecycle);
         }
         let source = out.source(self.port, family);
         let (rank, theirs) = self.ranks_against(from, advert.priority);

@@ -39,7 +39,7 @@ impl Group {
 
     /// Whether this host serves the group, or is about to go on serving it.
     pub(super) fn has_clients(&self) -> bool {
-        self.is_active() || self.lifecycle.is_resuming() || self.is_suspended()
+        self.is_active() || self.lifecycle.is_resuming() || self.connections.is_suspended()
     }
 
     /// The required check that forbids this host to serve. A holder under maintenance gives up only
@@ -297,7 +297,7 @@ impl Group {
         interruption: Range<Instant>,
         out: &mut Out<'_>,
     ) {
-        if self.is_active() || self.is_suspended() {
+        if self.is_active() || self.connections.is_suspended() {
             self.health.excuse_failures(interruption);
             self.settle(now, out);
         }

@@ -122,7 +122,7 @@ impl Group {
     pub(crate) fn end_resume(&mut self, now: Instant) {
         if self.lifecycle.end_resume() {
             self.addresses.set_wanted(now, false);
-            self.leave_inherited_connections(now);
+            self.connections.leave_inherited(now, self.is_leased());
         }
     }
 

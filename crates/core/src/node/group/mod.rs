@@ -25,7 +25,6 @@ mod braking;
 mod changes;
 mod clients;
 mod connections;
-mod departure;
 mod fitness;
 mod history;
 mod holding;
@@ -41,13 +40,15 @@ pub(crate) mod why;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd_formats::config::{self, Transport};
+use vipd_formats::config::{self, Run, Transport};
 use vipd_formats::types::{Family, GroupId, IfIndex, Instant, Priority};
 use vipd_formats::wire::vrrp::Expect;
 
 use crate::addresses::removal::RELEASE_LIMIT;
 use crate::addresses::vips::Addresses;
 use crate::commands::limits::OperatorLimits;
+use crate::connections::retention::Retention;
+use crate::drain::departure::Departure;
 use crate::health::check::Health;
 use crate::health::rank::Rank;
 use crate::health::takeover::Takeover;
@@ -62,15 +63,12 @@ use crate::vrrp::dispute::Disputes;
 use crate::vrrp::election::{Election, Heard};
 
 use super::group::changes::PendingChanges;
-use connections::Connections;
-use departure::Departure;
 use history::FitnessHistory;
 use pair::Pairing;
 use proxy::ProxySupervisor;
 
 pub(crate) use affinity::{Availability, GroupAffinity, Partners};
 pub(crate) use clients::{ClientFault, ClientLimits, Hold};
-pub(crate) use departure::Clearance;
 pub(crate) use lease::GATE_INTERVALS;
 pub(crate) use settings::{Settings, spec};
 
@@ -103,12 +101,8 @@ pub(crate) struct Group {
     must_send_priority0: bool,
     /// The index of this node in the configuration.
     node_index: u32,
-    connections: Connections,
+    pub(crate) connections: Retention,
     pub(crate) departure: Departure,
-    /// After a lapse, until this host is in contact again: when it last renewed the lease.
-    lapsed_since: Option<Instant>,
-    /// See [`Group::take_hiccup`].
-    hiccup: Option<Duration>,
     /// [`Group::deadline`] after the last step that changed the group.
     due: Option<Instant>,
     pub(crate) lifecycle: Lifecycle,
@@ -160,10 +154,8 @@ impl Group {
             must_send_priority0: false,
             node_index,
             due: None,
-            connections: Connections::Normal,
+            connections: Retention::default(),
             departure: Departure::new(settings.graceful),
-            lapsed_since: None,
-            hiccup: None,
             lifecycle: Lifecycle::new(now, resumed_until),
             takeover: Takeover::default(),
             holder_rank: None,
@@ -223,7 +215,7 @@ impl Group {
         self.port = port.as_ref().ok().copied();
         if found > 0 && !self.is_active() && !self.lifecycle.is_resuming() {
             self.note(now, message::Address::Leftover { count: found }, out);
-            self.leave_inherited_connections(now);
+            self.connections.leave_inherited(now, self.is_leased());
         }
         let ready = port.and(lack.map_or(Ok(()), Err));
         if self.is_leased() && ready.as_ref().is_err_and(|why| out.links.is_link_fault(why)) {
@@ -398,7 +390,8 @@ impl Group {
             let is_recent = |h: &Heard| now <= h.at + 2 * self.elections[0].learned.duration();
             let alive = heard.as_ref().is_some_and(is_recent) && !self.doubts_holder(now);
             let ranks = heard.as_ref().map(|h| self.ranks_against(h.from, h.priority));
-            let is_back = self.is_suspended() && heard.is_none_or(|h| h.at < self.since());
+            let is_back =
+                self.connections.is_suspended() && heard.is_none_or(|h| h.at < self.since());
             let why = if is_back {
                 Reason::Regained
             } else {
@@ -469,7 +462,11 @@ impl Group {
             self.history.schedule_yield(now);
         }
         self.enter(now, State::Active, why, out);
-        self.resume_connections(now, out);
+        if let Some(after) = self.connections.resume(now) {
+            let stops_proxy =
+                self.config.proxy.as_ref().is_some_and(|proxy| proxy.run == Run::Active);
+            self.note(now, message::Hiccup::Regained { after, stops_proxy }, out);
+        }
         out.advertised_on(self.port);
     }
 
@@ -695,7 +692,11 @@ impl Group {
         let all =
             [election, proxy, self.addresses.retry_at(), cleanup_at, removal_deadline, recovers_at];
         all.into_iter()
-            .chain([self.suspended_until(), self.health.excuses_end_at(), self.failure_report_at()])
+            .chain([
+                self.connections.suspended_until(),
+                self.health.excuses_end_at(),
+                self.failure_report_at(),
+            ])
             .chain([self.pair_deadline(), self.history.brake.deadline()])
             .flatten()
             .min()

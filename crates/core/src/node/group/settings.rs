@@ -74,7 +74,7 @@ impl Group {
         self.health.configure(now, &checks);
         self.health.tie_to_proxy(&self.config, settings.own_address);
         self.history.set_recovery_delay(recovery_delay(&self.config, &checks));
-        self.departure.graceful = settings.graceful;
+        self.departure.configure(settings.graceful);
         self.node_index = node_index;
         self.priority = priority;
         self.rivals = rivals;

@@ -126,7 +126,7 @@ impl Group {
             self.await_contact(now);
             self.ask_for_states();
             self.pairing.needs_probe |= self.pairing.surroundings.is_isolated;
-            self.note_returned_holder(now);
+            self.connections.record_returned_holder(now, &self.lifecycle);
         }
         let contest = &mut self.pairing.peers[ix].contest;
         contest.record(now, self.config.interval);

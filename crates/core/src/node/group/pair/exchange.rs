@@ -140,7 +140,10 @@ impl Group {
         let (from, until) = match self.state() {
             State::Backup if self.may_take() => {
                 let overdue = self.silent_since() + self.learned_interval() * 3 / 2;
-                (if self.is_suspended() { self.since() } else { overdue }, self.silent_at()?)
+                (
+                    if self.connections.is_suspended() { self.since() } else { overdue },
+                    self.silent_at()?,
+                )
             }
             State::Active if self.addresses.muted == Muted::All => {
                 return Some(self.pairing.asked_at.next_multiple(PING_INTERVAL));
@@ -296,7 +299,7 @@ impl Group {
         let Some(last_heard) = peer.heard_at().map(|at| at.max(peer.last_advert())) else { return };
 
         let was_isolated = self.is_active() && self.pairing.isolated_since > last_heard;
-        let had_no_link = self.is_suspended() && self.since() > last_heard;
+        let had_no_link = self.connections.is_suspended() && self.since() > last_heard;
         if was_isolated || had_no_link {
             self.health.excuse_failures(last_heard..now);
         }
@@ -334,7 +337,7 @@ impl Group {
             self.follow(now, ix, Priority::RELEASE, self.config.interval, out);
         }
         // A holder whose link was down for a moment still has its clients.
-        let returns = self.is_suspended() && self.are_others_backups(now);
+        let returns = self.connections.is_suspended() && self.are_others_backups(now);
         if self.state() == State::Backup && (role == PairRole::HandedOver || returns) {
             self.elections.iter_mut().for_each(|election| election.expire(now));
         }
