@@ -98,7 +98,7 @@ fn watch_gap(host: &mut Host, now: Instant, place: FilePlace) {
 pub(crate) fn probe_gaps(host: &mut Host, now: Instant, out: &mut Vec<Action>) {
     host.each_group(out, |group, out| {
         if let Some(target) = group.addresses.gap.next_probe(now)
-            && let Some(ifindex) = group.port()
+            && let Some(ifindex) = group.router.port()
             && let Some(source) = out.source(Some(ifindex), Family::of(target))
         {
             if target.is_ipv4() {

@@ -707,7 +707,7 @@ fn is_rival(host: &Host, now: Instant, node: VoterIx) -> bool {
     let Some(config) = host.config().nodes.get(node.index()) else { return false };
     let is_of = |ip| config.address == ip || config.address6.is_some_and(|a| ip == a);
     host.groups().values().any(|group| {
-        let rival = group.anomalies.rival.persistent_source(now);
+        let rival = group.router.anomalies.rival.persistent_source(now);
         group.is_leased() && group.is_active() && rival.is_some_and(is_of)
     })
 }

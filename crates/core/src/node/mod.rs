@@ -374,8 +374,10 @@ impl Node {
         mut send: impl FnMut(IfIndex, IpAddr, &[u8]),
     ) {
         let Some(group) = self.host.groups().get(&group) else { return };
-        let Some(election) = group.elections.iter().find(|e| e.family == family) else { return };
-        let Some(port) = group.port() else { return };
+        let Some(election) = group.router.elections().iter().find(|e| e.family == family) else {
+            return;
+        };
+        let Some(port) = group.router.port() else { return };
         let Some(src) = self.host.links.port(port).and_then(|p| p.source(family)) else { return };
         let mut to = |dst: IpAddr| {
             buf.clear();
@@ -387,6 +389,8 @@ impl Node {
             (Transport::Multicast, Family::V6) => to(IpAddr::V6(MULTICAST_V6)),
             (Transport::Unicast { .. }, family) => {
                 group
+                    .router
+                    .settings()
                     .destinations
                     .iter()
                     .filter(|d| Family::of(**d) == family)

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
-use vipd_formats::types::{Family, IfIndex};
+use vipd_formats::types::{Family, IfIndex, Instant};
 
 use crate::addresses::links::Links;
 use crate::addresses::links::peer::Peer;
+use crate::monitoring::message::{self, Words};
 use crate::node::event::Action;
 
 /// Takes the actions of a step, and gives access to data of the node.
@@ -20,6 +21,21 @@ pub(crate) struct Out<'a> {
 impl Out<'_> {
     pub(crate) fn push(&mut self, action: Action) {
         self.actions.push(action);
+    }
+
+    pub(crate) fn note(&mut self, now: Instant, group: &str, fact: impl Into<Words>) {
+        self.push(Action::group_note(now, Some(group), fact));
+    }
+
+    /// Logs what is wrong with an advert of the router at `from`.
+    pub(crate) fn note_advert(
+        &mut self,
+        now: Instant,
+        group: &str,
+        from: IpAddr,
+        fact: message::Advert,
+    ) {
+        self.note(now, group, fact.sent_by(&self.name(from)));
     }
 
     /// Our source address on an interface.

@@ -4,8 +4,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd_formats::types::{GroupId, Instant, Mac};
+use vipd_formats::types::{Centis, GroupId, Instant, Mac};
 
+use crate::addresses::vips::CONFLICT_LIFETIME;
 use crate::monitoring::message::{Address, Advert, Dropped};
 use crate::monitoring::status::Condition;
 use crate::monitoring::status::faults::DropReason;
@@ -122,9 +123,9 @@ pub(crate) struct Anomalies {
     pub(crate) first: Anomaly,
     /// Another machine answers ARP or neighbour discovery for an address held here.
     pub(crate) conflict: Anomaly,
-    pub(crate) conflicting_mac: Option<Mac>,
+    conflicting_mac: Option<Mac>,
     /// That machine is another node of a pair.
-    pub(crate) is_conflict_with_peer: bool,
+    is_conflict_with_peer: bool,
     /// Another program on this host added an address that another node holds.
     pub(crate) unwanted: Anomaly,
     /// A peer advertises while this node is Active, and its packets are dropped.
@@ -172,6 +173,51 @@ impl Anomalies {
         }
         all
     }
+
+    /// Records which machine answers for an address that this node holds.
+    pub(crate) fn set_conflicting(&mut self, mac: Mac, is_peer: bool) {
+        self.conflicting_mac = Some(mac);
+        self.is_conflict_with_peer = is_peer;
+    }
+
+    /// Takes the hardware address of another node. A node that was paused may have been seen with the
+    /// virtual address before that was known.
+    pub(crate) fn recognize_peer(&mut self, mac: Mac) {
+        self.is_conflict_with_peer |= self.conflicting_mac == Some(mac);
+    }
+
+    /// The machine that has lately answered for an address of a group with this interval.
+    pub(crate) fn current_conflict(
+        &self,
+        now: Instant,
+        interval: Centis,
+    ) -> Option<(Sighting, Mac)> {
+        let lifetime = if self.is_conflict_with_peer {
+            peer_conflict_lifetime(interval)
+        } else {
+            CONFLICT_LIFETIME
+        };
+        let seen = self.conflict.recent(now).filter(|seen| now <= seen.last + lifetime)?;
+        Some((seen, self.conflicting_mac?))
+    }
+
+    pub(crate) fn has_peer_conflict(&self, now: Instant, interval: Centis) -> bool {
+        self.is_conflict_with_peer && self.current_conflict(now, interval).is_some()
+    }
+
+    /// Ends what the node at `from` has caused, because it says that it has closed its gate.
+    pub(crate) fn end_rivalry(&mut self, from: IpAddr) {
+        self.rival.end(from);
+        if self.is_conflict_with_peer {
+            self.conflict = Anomaly::default();
+        }
+    }
+}
+
+/// A peer that answers for the addresses is asked again with each advert, within the limit for ARP.
+/// After this time without an answer, it has stopped.
+pub(crate) fn peer_conflict_lifetime(interval: Centis) -> Duration {
+    interval.duration().max(Duration::from_secs(1)) * 5 / 2
 }
 
 /// Limits the log lines about dropped packets to one a second, and to fewer while drops continue.

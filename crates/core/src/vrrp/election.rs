@@ -70,8 +70,6 @@ enum Timer {
 /// How the sender of an advert compares with this node, which is Active (RFC 9568 §6.4.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rival {
-    /// It gave up the addresses: advertise at once.
-    Released,
     /// It is better: become Backup.
     Better,
     /// It is worse: advertise at once, so that it gives up.

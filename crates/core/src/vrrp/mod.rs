@@ -4,3 +4,4 @@ pub(crate) mod anomalies;
 pub(crate) mod dispute;
 pub(crate) mod election;
 pub(crate) mod receive;
+pub(crate) mod router;

@@ -56,12 +56,12 @@ impl Receiver {
         let source = host.links.port(ifindex).and_then(|p| p.source(family));
         let (group, mut parts) = host.group_and_out(id, out);
         let group = group?;
-        if group.election(family).is_none() {
+        if group.router.election(family).is_none() {
             self.unknown_vrid += 1;
             return None;
         }
         if source == Some(meta.src) {
-            group.own_source(now, family, meta.src, &mut parts);
+            group.router.own_source(now, family, meta.src, &mut parts);
             return None;
         }
         match group.receive(now, family, meta, bytes, &mut parts) {
@@ -132,8 +132,8 @@ pub(crate) fn other_neighbour(
         // The kernel drops adverts whose source is our own address, so this answer is the only
         // evidence.
         host.each_group(out, |group, out| {
-            if group.port() == Some(ifindex) {
-                group.note_duplicate_node(now, ip, out);
+            if group.router.port() == Some(ifindex) {
+                group.router.note_duplicate_node(now, ip, out);
             }
         });
         return;
@@ -151,7 +151,7 @@ pub(crate) fn other_neighbour(
         }
     }
     let (groups, mut out) = host.groups_and_out(out);
-    for group in groups.values_mut().filter(|g| g.is_active() && g.port() == Some(ifindex)) {
+    for group in groups.values_mut().filter(|g| g.is_active() && g.router.port() == Some(ifindex)) {
         group.reassert(now, &mut out);
     }
 }

@@ -10,8 +10,9 @@ use vipd_formats::config::{Lease, Net};
 use vipd_formats::types::{GroupId, Instant};
 
 use crate::node::event::{Action, AddressSpec, Task};
-use crate::node::group::{GATE_INTERVALS, Group};
+use crate::node::group::Group;
 use crate::node::host::Host;
+use crate::vrrp::router::GATE_INTERVALS;
 
 /// Why an address gets a lifetime.
 #[derive(Clone, Copy, Debug)]

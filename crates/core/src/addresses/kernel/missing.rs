@@ -35,7 +35,7 @@ impl MissingAddresses {
         let is_of_node = host.config().nodes[host.me().index()].address == gone.ip;
         let needs_it = |group: &&Group| {
             // On the interface of the group, only the source of the adverts is needed.
-            let is_there = if group.port() == Some(gone.index) {
+            let is_there = if group.router.port() == Some(gone.index) {
                 let port = host.links.port(gone.index);
                 port.is_some_and(|port| port.source(Family::of(gone.ip)) == Some(gone.ip))
             } else {

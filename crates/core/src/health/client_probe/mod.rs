@@ -384,7 +384,7 @@ impl ClientProbe {
             return;
         };
         // A holder with another file may not have the addresses of this one.
-        let other_list = group.anomalies.list.recent(now);
+        let other_list = group.router.anomalies.list.recent(now);
         let adverts = 4 * group.config.interval.duration();
         let differs = other_list.is_some_and(|seen| now <= seen.last + adverts);
         // A draining host has the addresses itself, so it ignores the holder's ARP requests.

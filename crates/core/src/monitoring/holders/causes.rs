@@ -293,7 +293,8 @@ impl Holders {
     ) -> bool {
         let Some((at, _, Moved { step: Step::Released { down }, .. })) = given else {
             // A holder that vanished may have been unable to serve before.
-            let mut adverts = host.groups().get(&id).into_iter().flat_map(|group| &group.elections);
+            let mut adverts =
+                host.groups().get(&id).into_iter().flat_map(|group| group.router.elections());
             return adverts.any(|election| {
                 election.heard.is_some_and(|last| last.priority == Priority::LEAST)
             });
@@ -311,7 +312,7 @@ impl Holders {
 /// this host cannot serve, nor if clients also wait for a cloud: the event `attached` has that time.
 fn gap_of_clients(host: &Host, id: GroupId, since: Instant, mut gap: Duration) -> Option<u64> {
     let group = host.groups().get(&id)?;
-    let has_other_addresses = group.anomalies.list.recent(since).is_some();
+    let has_other_addresses = group.router.anomalies.list.recent(since).is_some();
     if group.config.attach.is_some() || !group.is_fit() || has_other_addresses {
         return None;
     }

@@ -24,8 +24,9 @@ use crate::monitoring::status::{Note, PeerKind};
 use crate::node::event::Action;
 use crate::node::event::decisions::name_hash;
 use crate::node::event::range::{GroupRange, within};
-use crate::node::group::{GATE_INTERVALS, Group};
+use crate::node::group::Group;
 use crate::node::host::Host;
+use crate::vrrp::router::GATE_INTERVALS;
 
 use exchange::{RECENT, send_moved};
 
@@ -374,7 +375,7 @@ impl Holders {
             }
             Some(Holder::Router(_)) | None => None,
         };
-        let advert = group.last_advert().filter(|_| before.is_some());
+        let advert = group.router.last_advert().filter(|_| before.is_some());
         let gate_closed = gate_closed.or_else(|| {
             let open = GATE_INTERVALS * group.config.interval.duration();
             advert.filter(|_| !group.is_leased()).map(|at| at + Lease::gate_share(open))

@@ -368,7 +368,7 @@ impl View<'_> {
     fn rival(&self, now: Instant, group: &Group, state: &mut NodeState) {
         let name = &self.host.config().nodes[state.node.index()].name;
         state.holds = self.host.active_node(now, group).as_ref() == Some(name);
-        let heard = group.elections.iter().filter_map(|e| e.heard);
+        let heard = group.router.elections().iter().filter_map(|e| e.heard);
         let own = heard
             .filter(|h| self.host.peers.iter().any(|p| p.has_address(h.from) && p.name == *name));
         let last = own.filter(|_| state.holds).max_by_key(|h| h.at);
@@ -397,7 +397,7 @@ pub(crate) fn other_routers(now: Instant, group: &Group) -> Vec<String> {
         return Vec::new();
     }
     let mut names: Vec<_> = group.config.routers.iter().map(|r| r.name.clone()).collect();
-    names.extend(group.anomalies.foreign.recent(now).map(|seen| seen.from.to_string()));
+    names.extend(group.router.anomalies.foreign.recent(now).map(|seen| seen.from.to_string()));
     names.sort_unstable();
     names.dedup();
     names

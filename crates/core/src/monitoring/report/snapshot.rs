@@ -134,8 +134,8 @@ impl View<'_> {
         let node = self.host.node_ix(Some(&holder)).filter(|node| *node != self.host.me())?;
 
         let peer = self.host.peers.iter().find(|peer| peer.name == holder)?;
-        if let Some(seen) = group.anomalies.list.recent(now)
-            && let Some(address) = group.anomalies.unadvertised
+        if let Some(seen) = group.router.anomalies.list.recent(now)
+            && let Some(address) = group.router.anomalies.unadvertised
             && peer.has_address(seen.from)
             && self.has_same_file(now, node) == Some(false)
         {
@@ -179,7 +179,9 @@ impl View<'_> {
                 peer.same_configuration = self.has_same_file(now, node);
             }
         }
-        for seen in self.host.groups().values().filter_map(|g| g.anomalies.foreign.recent(now)) {
+        for seen in
+            self.host.groups().values().filter_map(|g| g.router.anomalies.foreign.recent(now))
+        {
             if !peers.iter().any(|p| p.address == seen.from) {
                 let router = PeerStatus::new(&seen.from.to_string(), seen.from, PeerKind::Router);
                 peers.push(PeerStatus { last_advert: Some(seen.last), ..router });
@@ -228,11 +230,12 @@ impl View<'_> {
             vrid: group.config.vrid,
             version: group.config.version,
             interface: group
+                .router
                 .port()
                 .and_then(|ix| self.host.links.get(ix))
                 .map(|l| l.name.to_string())
                 .or_else(|| group.config.interface.clone()),
-            priority: group.priority,
+            priority: group.router.priority(),
             effective_priority: group.effective_priority(),
             active,
             served_since,
@@ -240,7 +243,7 @@ impl View<'_> {
             may_fail: self.may_fail(now, group),
             routers: explain::other_routers(now, group),
             addresses: address_statuses(group, &self.host.links),
-            elections: group.elections.iter().map(election_status).collect(),
+            elections: group.router.elections().iter().map(election_status).collect(),
             proxy: group.proxy.as_ref().map(proxy_status),
             safety: group.config.safety.into(),
             lease: self.lease_status(now, group),
@@ -443,7 +446,7 @@ fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition
             all.push(Condition::new(group.since(), words.is(ProxyState::Notice(notice))));
         }
     }
-    all.extend(group.anomalies.conditions(
+    all.extend(group.router.anomalies.conditions(
         now,
         group.is_active(),
         group.config.interval.duration(),

@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
-use vipd_formats::types::{Instant, Priority, Voters};
+use vipd_formats::types::{Instant, Voters};
 
 use crate::monitoring::status::faults::NotReady;
 use crate::monitoring::status::reason::Reason;
-
-use super::{AfterRelease, Group, State};
 use crate::node::out::Out;
 use crate::vrrp::election::Heard;
+
+use super::{AfterRelease, Group, State};
 
 /// The state of a group on this host, as its partners need to know it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,17 +139,8 @@ impl Group {
 
     /// The last advert of each family, if another router is Active.
     pub(crate) fn advertisers(&self, now: Instant) -> impl Iterator<Item = Heard> + '_ {
-        let own = self.effective_priority();
-        let all = self.elections.iter().filter(|_| !self.is_active() && !self.is_leased());
-        all.filter_map(move |e| {
-            let down = e.learned.down_interval(e.version, own);
-            e.heard.filter(|h| h.priority != Priority::RELEASE && now <= h.at + down)
-        })
-    }
-
-    /// When the last advert of another router was accepted.
-    pub(crate) fn last_advert(&self) -> Option<Instant> {
-        self.elections.iter().filter_map(|e| e.heard).map(|heard| heard.at).max()
+        let listens = !self.is_active() && !self.is_leased();
+        self.router.advertisers(now, self.effective_priority()).filter(move |_| listens)
     }
 
     /// Whether this host should take this group before `other`, if one router holds both and they
@@ -161,7 +152,7 @@ impl Group {
             return false;
         };
         let gain = |group: &Self, heard: Heard| {
-            (i16::from(group.priority.0) - i16::from(heard.priority.0), group.id)
+            (i16::from(group.router.priority().0) - i16::from(heard.priority.0), group.id)
         };
         let holder = self.ranks_against(own.from, own.priority);
         self.config.preempt
@@ -173,9 +164,10 @@ impl Group {
 
     /// When all routers that advertised the group will be considered silent.
     pub(crate) fn silent_at(&self) -> Option<Instant> {
-        let own = self.effective_priority();
-        let listens = self.state() == State::Backup && !self.is_leased();
-        self.elections.iter().filter(|_| listens).filter_map(|e| e.down_at(own)).max()
+        if self.state() != State::Backup || self.is_leased() {
+            return None;
+        }
+        self.router.down_at(self.effective_priority())
     }
 
     /// Stores the state of the partners, and releases the group if a partner cannot be held here.

@@ -5,20 +5,18 @@ use std::ops::Range;
 use std::time::Duration;
 
 use vipd_formats::config::{Effect, Run};
-use vipd_formats::types::{Instant, Priority, is_link_local};
+use vipd_formats::types::{Instant, Priority};
 
 use crate::health::check::{CheckResult, CheckState};
 use crate::health::rank::Rank;
 use crate::health::takeover::{Advantage, TakeoverPolicy};
 use crate::monitoring::message;
 use crate::node::event::Action;
+use crate::node::out::Out;
 
 use super::proxy::ProxySupervisor;
 use super::{Group, State, why};
-use crate::node::out::Out;
 
-/// How many addresses of other nodes are remembered.
-const MAX_RIVALS: usize = 512;
 /// How long a takeover from a live holder may take, besides the checks and the adverts.
 const TAKEOVER_TIME: Duration = Duration::from_secs(1);
 
@@ -108,7 +106,7 @@ impl Group {
 
         let penalty = self.penalty();
         let is_healthier =
-            Rank::new(self.priority, penalty).is_healthier(holder, self.config.stickiness);
+            Rank::new(self.router.priority(), penalty).is_healthier(holder, self.config.stickiness);
         if is_healthier && (holder.is_unfit() || penalty == 0) {
             if !self.history.brake.turn().checks.is_empty() {
                 // The holder brakes such a failure, so this host need not hold back.
@@ -127,7 +125,7 @@ impl Group {
     /// lower after a recent recovery or too many proxy failures.
     pub(crate) fn rank(&self) -> Rank {
         let own = self.own_penalty(self.is_active() || self.lifecycle.is_resuming());
-        Rank::new(self.priority, own.max(self.affinity.penalty()))
+        Rank::new(self.router.priority(), own.max(self.affinity.penalty()))
             .with_conflicts(self.affinity.conflicts())
     }
 
@@ -168,47 +166,11 @@ impl Group {
         self.rank().effective()
     }
 
-    /// The entry of [`Group::rivals`] for the sender of an advert, if that is a node.
-    ///
-    /// Without a `secret`, nodes cannot tell each other their link-local addresses. Such a sender is
-    /// a node unless the file names it as a router: the one that advertises the other family.
-    pub(super) fn rival(&self, from: IpAddr) -> Option<(IpAddr, Option<Priority>)> {
-        let known = |ip: IpAddr| self.rivals.iter().find(|(of, _)| *of == ip).copied();
-        let is_router = |ip: IpAddr| self.config.routers.iter().any(|router| router.address == ip);
-        known(from).or_else(|| {
-            let mut heard = self.elections.iter().filter_map(|e| Some(e.heard?.from));
-            let other = heard.find(IpAddr::is_ipv4);
-            let is_node = is_link_local(from) && !is_router(from) && !other.is_some_and(is_router);
-            is_node.then(|| other.and_then(known).unwrap_or((from, None)))
-        })
-    }
-
-    /// A node advertises from an address that the file does not name.
-    pub(crate) fn add_rival(&mut self, ip: IpAddr, priority: Option<Priority>) {
-        if self.rivals.len() < MAX_RIVALS && self.rivals.iter().all(|(known, _)| *known != ip) {
-            self.rivals.push((ip, priority));
-        }
-    }
-
     /// The ranks of this host and of the sender of an advert. Of another vendor's router only the
     /// advertised priority is known, and it knows only ours.
     pub(crate) fn ranks_against(&self, from: IpAddr, priority: Priority) -> (Rank, Rank) {
-        match self.rival(from) {
-            Some((_, configured)) => {
-                let configured = configured.filter(|_| !self.disputes.is_established(from));
-                let theirs = Rank::reported(configured.unwrap_or(priority), priority);
-                // Both sides must compare the same values, or both might consider themselves
-                // better.
-                let advertised = self.effective_priority();
-                let own = match configured {
-                    Some(_) => self.rank(),
-                    None => Rank::reported(advertised, advertised)
-                        .with_conflicts(self.rank().conflicts().into()),
-                };
-                (own, theirs.with_conflicts(self.affinity.conflicts_of_router(from)))
-            }
-            None => (Rank::new(self.effective_priority(), 0), Rank::new(priority, 0)),
-        }
+        let conflicts = self.affinity.conflicts_of_router(from);
+        self.router.ranks_against(&self.config, self.rank(), from, priority, conflicts)
     }
 
     /// When this host may take the group from a live holder. The owner of the addresses always does
@@ -283,7 +245,7 @@ impl Group {
         {
             // `recheck_if_better` ran the checks again because the holder's health is worse. Take over
             // without waiting for its next advert.
-            self.elections.iter_mut().for_each(|e| e.shorten_down_timer(now));
+            self.router.each_election(|e| e.shorten_down_timer(now));
         }
         self.settle(now, out);
         change

@@ -119,7 +119,7 @@ impl Group {
         let has_failing_check =
             self.health.failing().next().is_some() || self.client_limits.fault.is_some();
         let has_foreign_routers = !self.config.routers.is_empty();
-        has_foreign_routers || (!self.destinations.is_empty() && !has_failing_check)
+        has_foreign_routers || (!self.router.is_alone() && !has_failing_check)
     }
 
     /// When [`Group::review_holding`] may decide otherwise without an event.

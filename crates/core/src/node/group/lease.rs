@@ -9,12 +9,9 @@ use crate::lease::{Candidate, PlainRole};
 use crate::monitoring::status::reason::Reason;
 use crate::node::event::Action;
 use crate::node::out::Out;
+use crate::vrrp::router::GATE_INTERVALS;
 
 use super::{AfterRelease, Group, State};
-
-/// For how many intervals after an advert the gate of a plain VRRP router stays open. No other
-/// router takes over earlier (RFC 9568 §6.1, without the skew time).
-pub(crate) const GATE_INTERVALS: u32 = 3;
 
 impl Group {
     /// Whether this group may be held only with a lease.
@@ -113,7 +110,7 @@ impl Group {
     /// Sends priority 0 once the gate is closed. Nothing is served any more, though the kernel may
     /// still be removing the addresses.
     pub(crate) fn send_priority0_advert(&mut self, out: &mut Out<'_>) {
-        if std::mem::take(&mut self.must_send_priority0) && self.port.is_some() {
+        if self.router.take_owed_release() && self.router.port().is_some() {
             self.send_all(Priority::RELEASE, out);
         }
     }

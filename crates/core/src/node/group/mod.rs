@@ -32,17 +32,14 @@ mod lease;
 pub(crate) mod lifecycle;
 pub(crate) mod pair;
 pub(crate) mod proxy;
-mod receive;
 mod reports;
 mod settings;
 pub(crate) mod why;
 
-use std::net::IpAddr;
 use std::time::Duration;
 
-use vipd_formats::config::{self, Run, Transport};
-use vipd_formats::types::{Family, GroupId, IfIndex, Instant, Priority};
-use vipd_formats::wire::vrrp::Expect;
+use vipd_formats::config::{self, Run};
+use vipd_formats::types::{GroupId, IfIndex, Instant, Priority};
 
 use crate::addresses::removal::RELEASE_LIMIT;
 use crate::addresses::vips::Addresses;
@@ -58,9 +55,8 @@ use crate::monitoring::status::reason::Reason;
 use crate::node::event::Action;
 use crate::node::group::lifecycle::{AfterRelease, Lifecycle, State, Transition};
 use crate::node::out::Out;
-use crate::vrrp::anomalies::Anomalies;
-use crate::vrrp::dispute::Disputes;
-use crate::vrrp::election::{Election, Heard};
+use crate::vrrp::election::Election;
+use crate::vrrp::router::Router;
 
 use super::group::changes::PendingChanges;
 use history::FitnessHistory;
@@ -69,38 +65,20 @@ use proxy::ProxySupervisor;
 
 pub(crate) use affinity::{Availability, GroupAffinity, Partners};
 pub(crate) use clients::{ClientFault, ClientLimits, Hold};
-pub(crate) use lease::GATE_INTERVALS;
 pub(crate) use settings::{Settings, spec};
 
-/// The time between the takeovers of nodes that have the same priority.
-const STAGGER: Duration = Duration::from_millis(5);
 /// One group on this node.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) config: config::Group,
-    pub(crate) priority: Priority,
-    /// See [`Settings::rivals`].
-    rivals: Vec<(IpAddr, Option<Priority>)>,
-    /// Nodes that stay Active although this node considers itself better.
-    disputes: Disputes,
+    pub(crate) router: Router,
     pub(crate) pairing: Pairing,
     pub(crate) health: Health,
     pub(crate) history: FitnessHistory,
-    pub(crate) password: Option<[u8; 8]>,
-    /// The addresses of all other nodes and routers that may hold the group.
-    pub(crate) destinations: Vec<IpAddr>,
-    pub(crate) elections: Vec<Election>,
     pub(crate) addresses: Addresses,
     pub(crate) proxy: Option<ProxySupervisor>,
-    pub(crate) anomalies: Anomalies,
-    /// The interface for adverts, once known.
-    port: Option<IfIndex>,
     pub(crate) changes: PendingChanges,
-    /// Priority 0 must be sent as soon as the gate is closed.
-    must_send_priority0: bool,
-    /// The index of this node in the configuration.
-    node_index: u32,
     pub(crate) connections: Retention,
     pub(crate) departure: Departure,
     /// [`Group::deadline`] after the last step that changed the group.
@@ -125,34 +103,21 @@ impl Group {
     ) -> Self {
         let mut pairing = Pairing::default();
         pairing.configure(&settings);
-        let Settings {
-            config, checks, priority, rivals, password, destinations, node_index, ..
-        } = settings;
+        let Settings { config, checks, router, .. } = settings;
         let mut health = Health::new(now, &checks);
         health.tie_to_proxy(&config, settings.own_address);
         let recovery_delay = settings::recovery_delay(&config, &checks);
         let proxy = config.proxy.clone().map(|p| ProxySupervisor::new(now, p));
-        let elections =
-            config.families().map(|f| settings::election(&config, password, f)).collect();
         Self {
             id,
+            router: Router::new(&config, router),
             config,
-            priority,
-            rivals,
-            disputes: Disputes::default(),
             pairing,
             health,
             history: FitnessHistory::new(recovery_delay),
-            password,
-            destinations,
-            elections,
             addresses: Addresses::new(resumed_until.is_some()),
             proxy,
-            anomalies: Anomalies::default(),
-            port: None,
             changes: PendingChanges::default(),
-            must_send_priority0: false,
-            node_index,
             due: None,
             connections: Retention::default(),
             departure: Departure::new(settings.graceful),
@@ -174,29 +139,12 @@ impl Group {
         self.lifecycle.since()
     }
 
-    pub(crate) fn port(&self) -> Option<IfIndex> {
-        self.port
-    }
-
     pub(crate) fn is_retired(&self) -> bool {
         self.changes.is_retired()
     }
 
     pub(crate) fn is_active(&self) -> bool {
         self.lifecycle.is_active()
-    }
-
-    /// The requirements for received adverts.
-    fn expect(&self) -> Expect {
-        let min_hops = match self.config.transport {
-            Transport::Multicast => vipd_formats::wire::vrrp::HOPS,
-            Transport::Unicast { min_hops } => min_hops,
-        };
-        Expect { version: self.config.version, min_hops, password: self.password }
-    }
-
-    pub(crate) fn election(&mut self, family: Family) -> Option<&mut Election> {
-        self.elections.iter_mut().find(|e| e.family == family)
     }
 
     // ---- the interface ----
@@ -212,7 +160,7 @@ impl Group {
         found: usize,
         out: &mut Out<'_>,
     ) {
-        self.port = port.as_ref().ok().copied();
+        self.router.set_port(port.as_ref().ok().copied());
         if found > 0 && !self.is_active() && !self.lifecycle.is_resuming() {
             self.note(now, message::Address::Leftover { count: found }, out);
             self.connections.leave_inherited(now, self.is_leased());
@@ -273,9 +221,7 @@ impl Group {
         let owner = owner && self.may_take() && !self.affinity.has_partners();
         self.takeover.reset();
         self.end_recovery_delay();
-        for election in &mut self.elections {
-            election.start_down_timer(now, election.interval);
-        }
+        self.router.each_election(|election| election.start_down_timer(now, election.interval));
         self.enter(now, State::Backup, Reason::Ready, out);
         if owner {
             self.become_active(now, Reason::Owner, out);
@@ -378,73 +324,6 @@ impl Group {
         self.settle(now, out);
     }
 
-    fn tick_backup(&mut self, now: Instant, out: &mut Out<'_>) {
-        let own = self.effective_priority();
-        if self.down_at(own).is_some_and(|at| now >= at) {
-            let heard = self.elections.iter().filter_map(|e| e.heard);
-            // The release that once gave this host the group does not show that it is free now.
-            let is_outdated = |h: &Heard| {
-                h.priority == Priority::RELEASE && h.at < self.since() && self.may_be_paired()
-            };
-            let heard = heard.filter(|h| !is_outdated(h)).max_by_key(|h| (out.knows(h.from), h.at));
-            let is_recent = |h: &Heard| now <= h.at + 2 * self.elections[0].learned.duration();
-            let alive = heard.as_ref().is_some_and(is_recent) && !self.doubts_holder(now);
-            let ranks = heard.as_ref().map(|h| self.ranks_against(h.from, h.priority));
-            let is_back =
-                self.connections.is_suspended() && heard.is_none_or(|h| h.at < self.since());
-            let why = if is_back {
-                Reason::Regained
-            } else {
-                why::takeover_reason(now, ranks, heard, alive, out)
-            };
-            self.become_active(now, why, out);
-        }
-    }
-
-    /// When a Backup takes over: when all elections are down. Nodes with the same priority, such as
-    /// all unfit ones, take over in the order of the configuration.
-    fn down_at(&self, own: Priority) -> Option<Instant> {
-        let last = self.elections.iter().filter_map(|e| e.down_at(own)).max()?;
-        let last = self.affinity.silent_at().map_or(last, |others| others.max(last));
-        let turn = if own == Priority::LEAST {
-            self.node_index
-        } else {
-            self.equal_nodes().filter(|node| *node < self.node_index).map(|_| 1).sum()
-        };
-        Some(last + STAGGER * turn)
-    }
-
-    /// The other nodes that the file gives the priority of this one, so that `preempt` does not apply
-    /// between them.
-    fn equal_nodes(&self) -> impl Iterator<Item = u32> {
-        let nodes = (0..).zip(&self.config.priorities);
-        let equal = nodes.filter(|(node, priority)| {
-            self.config.preempt && *node != self.node_index && **priority == self.priority
-        });
-        equal.map(|(node, _)| node)
-    }
-
-    fn tick_adverts(&mut self, now: Instant, out: &mut Out<'_>) {
-        let own = self.effective_priority();
-        let due_at = self.elections.iter().filter_map(Election::advert_at).min();
-        if due_at.is_some_and(|at| now >= at) {
-            self.extend_gate(now, out);
-        }
-        let mut due = false;
-        for ix in 0..self.elections.len() {
-            let election = &mut self.elections[ix];
-            if election.advert_at().is_some_and(|at| now >= at) {
-                election.schedule_next_advert(now);
-                let family = election.family;
-                self.send(family, own, out);
-                due = true;
-            }
-        }
-        if due && self.is_active() {
-            out.advertised_on(self.port);
-        }
-    }
-
     /// Becomes Active (§6.4.2). The adverts go first. The addresses follow, and each is announced
     /// when it is there.
     pub(crate) fn become_active(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
@@ -452,10 +331,7 @@ impl Group {
         self.begin_claim(now, &why);
         self.forget_turn();
         self.extend_gate(now, out);
-        for election in &mut self.elections {
-            election.start_advert_timer(now);
-            election.counters.activations += 1;
-        }
+        self.router.become_active(now);
         self.send_all(own, out);
         self.takeover.reset();
         if !self.is_fit() && !self.is_leased() {
@@ -467,7 +343,7 @@ impl Group {
                 self.config.proxy.as_ref().is_some_and(|proxy| proxy.run == Run::Active);
             self.note(now, message::Hiccup::Regained { after, stops_proxy }, out);
         }
-        out.advertised_on(self.port);
+        out.advertised_on(self.router.port());
     }
 
     // ---- giving up ----
@@ -477,15 +353,20 @@ impl Group {
     /// With a lease priority 0 is sent as soon as the gate is closed: see
     /// [`Group::send_priority0_advert`].
     fn release(&mut self, now: Instant, then: AfterRelease, why: Reason, out: &mut Out<'_>) {
-        self.must_send_priority0 = self.is_leased();
+        self.router.set_owes_release(self.is_leased());
         self.leave_connections(now, &why, out);
         self.enter(now, State::Releasing { until: now + RELEASE_LIMIT, then }, why, out);
     }
 
+    /// Stops serving without priority 0, because another host serves already.
+    fn become_backup(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
+        self.router.restart_down_timers(now);
+        self.leave_connections(now, &why, out);
+        self.enter(now, State::Backup, why, out);
+    }
+
     fn enter_init(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
-        for election in &mut self.elections {
-            election.stop();
-        }
+        self.router.each_election(Election::stop);
         self.enter(now, State::Init { start_at: None }, why, out);
     }
 
@@ -553,7 +434,11 @@ impl Group {
 
     fn finish_release(&mut self, now: Instant, then: AfterRelease, out: &mut Out<'_>) {
         let is_clean = self.addresses.are_released();
-        if is_clean && self.port.is_some() && !self.is_leased() && !self.lifecycle.is_in_drill() {
+        if is_clean
+            && self.router.port().is_some()
+            && !self.is_leased()
+            && !self.lifecycle.is_in_drill()
+        {
             self.send_all(Priority::RELEASE, out);
         }
         self.end_connections(out);
@@ -563,7 +448,7 @@ impl Group {
 
         let why = self.lifecycle.why().clone();
         if then == AfterRelease::Backup && self.lifecycle.not_ready().is_none() {
-            self.restart_down_timers(now + self.pause_after_release(now));
+            self.router.restart_down_timers(now + self.pause_after_release(now));
             self.enter(now, State::Backup, why, out);
             return;
         }
@@ -571,29 +456,6 @@ impl Group {
         self.enter_init(now, why, out);
         if self.lifecycle.can_run() {
             self.leave_init_when_ready(now, out);
-        }
-    }
-
-    /// Advertises and announces again, after a peer returned or another router claimed the
-    /// addresses.
-    pub(crate) fn reassert(&mut self, now: Instant, out: &mut Out<'_>) {
-        let own = self.effective_priority();
-        for ix in 0..self.elections.len() {
-            self.reassert_family(now, self.elections[ix].family, own, out);
-        }
-        self.await_contact(now);
-        self.announce_against_rival(now);
-    }
-
-    /// Advertises out of turn, unless that was just done.
-    fn reassert_family(&mut self, now: Instant, family: Family, own: Priority, out: &mut Out<'_>) {
-        if let Some(election) = self.election(family)
-            && election.may_answer_rival(now)
-        {
-            election.start_advert_timer(now);
-            // This advert replaces the next regular one, so the gate must stay open from here.
-            self.extend_gate(now, out);
-            self.send(family, own, out);
         }
     }
 
@@ -623,37 +485,8 @@ impl Group {
         );
     }
 
-    /// Sends an advert for each family.
-    fn send_all(&mut self, priority: Priority, out: &mut Out<'_>) {
-        for ix in 0..self.elections.len() {
-            self.send(self.elections[ix].family, priority, out);
-        }
-    }
-
-    fn send(&mut self, family: Family, priority: Priority, out: &mut Out<'_>) {
-        if out.source(self.port, family).is_none() {
-            return;
-        }
-        if let Some(election) = self.election(family) {
-            election.counters.sent += 1;
-            election.counters.releases_sent += u64::from(priority == Priority::RELEASE);
-            out.push(Action::Advertise { group: self.id, family, priority });
-        }
-        self.mirror_advert(priority);
-    }
-
     pub(crate) fn note(&self, now: Instant, fact: impl Into<Words>, out: &mut Out<'_>) {
-        out.push(Action::group_note(now, Some(&self.config.name), fact));
-    }
-
-    pub(crate) fn note_advert(
-        &self,
-        now: Instant,
-        from: IpAddr,
-        fact: message::Advert,
-        out: &mut Out<'_>,
-    ) {
-        self.note(now, fact.sent_by(&out.name(from)), out);
+        out.note(now, &self.config.name, fact);
     }
 
     /// When [`Group::tick`] is due.
@@ -668,21 +501,20 @@ impl Group {
     }
 
     fn deadline(&self, renew: Option<Duration>) -> Option<Instant> {
-        let own = self.effective_priority();
         let election = match self.state() {
             State::Init { .. } if self.lifecycle.is_resuming() && !self.is_leased() => {
                 self.lifecycle.resumed_until()
             }
             State::Init { start_at } => start_at,
             State::Backup if self.is_leased() || !self.may_take() => None,
-            State::Backup => self.down_at(own),
+            State::Backup => self.down_at(),
             State::Active => {
-                let adverts = self.elections.iter().filter_map(Election::advert_at);
+                let adverts = self.router.advert_at().into_iter();
                 adverts.map(|at| self.advert_due(at, renew)).chain(self.review_at()).min()
             }
             State::Releasing { until, .. } if self.is_leased() => Some(until),
             State::Releasing { until, .. } => {
-                self.elections.iter().filter_map(Election::advert_at).chain([until]).min()
+                self.router.advert_at().into_iter().chain([until]).min()
             }
         };
         let recovers_at = self.history.flap_damping().recovers_at();

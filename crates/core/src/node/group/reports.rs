@@ -1,11 +1,10 @@
 //! Reports about the addresses and the proxy: what they change, and what is logged.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use vipd_formats::types::{AddressIx, Instant, Mac};
 
-use crate::addresses::vips::{AddressChange, CONFLICT_LIFETIME, Op};
+use crate::addresses::vips::{AddressChange, Op};
 use crate::monitoring::message::words::proxy_name;
 use crate::monitoring::message::{self, LeftAlone};
 use crate::monitoring::status::Role;
@@ -19,29 +18,16 @@ use super::Group;
 impl Group {
     /// Another machine that has lately answered for an address which this host holds.
     pub(crate) fn conflict(&self, now: Instant) -> Option<(Sighting, Mac)> {
-        let (seen, mac) = (self.anomalies.conflict.recent(now)?, self.anomalies.conflicting_mac?);
-        let lasts = if self.anomalies.is_conflict_with_peer {
-            self.has_peer_conflict(now)
-        } else {
-            now <= seen.last + CONFLICT_LIFETIME
-        };
-        (self.is_active() && lasts).then_some((seen, mac))
-    }
-
-    /// A peer that answers for the addresses is asked again with each advert, within the limit for ARP.
-    pub(super) fn peer_conflict_lifetime(&self) -> Duration {
-        self.config.interval.duration().max(Duration::from_secs(1)) * 5 / 2
-    }
-
-    pub(super) fn has_peer_conflict(&self, now: Instant) -> bool {
-        let lasts = |seen: Sighting| now <= seen.last + self.peer_conflict_lifetime();
-        self.anomalies.is_conflict_with_peer
-            && self.anomalies.conflict.recent(now).is_some_and(lasts)
+        if !self.is_active() {
+            return None;
+        }
+        self.router.anomalies.current_conflict(now, self.config.interval)
     }
 
     /// Whether a peer is known or believed to answer for the addresses.
     pub(crate) fn expects_conflict(&self, now: Instant) -> bool {
-        self.has_peer_conflict(now) || self.may_have_rival(now)
+        self.router.anomalies.has_peer_conflict(now, self.config.interval)
+            || self.may_have_rival(now)
     }
 
     /// A move to this host begins: starts to probe the address.
@@ -69,7 +55,7 @@ impl Group {
     /// Whether another host could take the group. A group that only restarts with new settings
     /// stays here.
     pub(crate) fn has_others(&self) -> bool {
-        !self.destinations.is_empty() && !self.changes.needs_cleanup()
+        !self.router.is_alone() && !self.changes.needs_cleanup()
     }
 
     /// The kernel has answered a request.
@@ -107,7 +93,7 @@ impl Group {
     ) {
         match change {
             AddressChange::Unwanted if self.lifecycle.role() == Role::Backup => {
-                self.anomalies.unwanted.record(now, ip);
+                self.router.anomalies.unwanted.record(now, ip);
             }
             // An unwanted address can also be left by an earlier run.
             AddressChange::Expected | AddressChange::Unwanted => {}
@@ -135,5 +121,44 @@ impl Group {
         let words = message::Proxy { config: &proxy.config, group: &self.config.name };
         let words = words.changed(&change, left_alone);
         self.note(now, words, out);
+    }
+
+    /// Another machine answers for an address that this node holds.
+    pub(crate) fn note_address_conflict(
+        &mut self,
+        now: Instant,
+        slot: AddressIx,
+        ip: IpAddr,
+        mac: Mac,
+        out: &mut Out<'_>,
+    ) {
+        let is_held = self.addresses.slots().get(slot.index()).is_some_and(|slot| slot.have);
+        if !self.is_active() || !is_held {
+            return;
+        }
+
+        let peer = out.peers.iter().find(|peer| peer.has(mac));
+        let is_peer = self.has_peers() && peer.is_some();
+        self.router.anomalies.set_conflicting(mac, is_peer);
+        if is_peer {
+            self.tolerate_peer(now);
+        }
+
+        if !self.lifecycle.has_just_changed(now) && self.router.anomalies.conflict.record(now, ip) {
+            match peer {
+                Some(peer) if self.is_quiet() => {
+                    self.note(now, message::Pair::BothServe(&peer.name), out);
+                }
+                Some(_) | None => self.note(now, message::Neighbour::ConflictSeen { ip, mac }, out),
+            }
+        }
+        self.announce_against_rival(now);
+    }
+
+    /// Takes the hardware address of another node.
+    pub(crate) fn recognize_peer(&mut self, mac: Mac) {
+        if self.has_peers() {
+            self.router.anomalies.recognize_peer(mac);
+        }
     }
 }

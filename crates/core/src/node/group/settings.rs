@@ -4,21 +4,16 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_formats::config;
-use vipd_formats::types::{Family, IfIndex, Instant, Priority, Version};
-use vipd_formats::wire::vrrp::{Template, max_addresses};
+use vipd_formats::types::{IfIndex, Instant};
 
 use crate::monitoring::message;
 use crate::monitoring::status::reason::Reason;
 use crate::node::event::{Action, AddressSpec, ProxyOrder};
+use crate::node::out::Out;
+use crate::vrrp::router::RouterSettings;
 
 use super::pair::PairPeer;
 use super::{Group, State};
-use crate::node::out::Out;
-use crate::vrrp::anomalies::Anomaly;
-use crate::vrrp::election::Election;
-
-/// Adverts must fit into one Ethernet frame, as they are never fragmented.
-const MTU: u32 = 1500;
 
 /// The settings of a group.
 #[derive(Clone, Debug)]
@@ -26,17 +21,8 @@ pub(crate) struct Settings {
     pub(crate) config: config::Group,
     pub(crate) checks: Vec<config::Check>,
     pub(crate) graceful: config::Graceful,
-    pub(crate) priority: Priority,
-    /// The other nodes by the source address of their adverts, with their configured priorities if
-    /// checks cost points. In that case an advert's priority is the configured one minus the
-    /// penalty.
-    pub(crate) rivals: Vec<(IpAddr, Option<Priority>)>,
-    pub(crate) password: Option<[u8; 8]>,
-    /// The addresses of the other nodes and routers.
-    pub(crate) destinations: Vec<IpAddr>,
-    /// The index of this node in the configuration.
-    pub(crate) node_index: u32,
-    /// Its address there.
+    pub(crate) router: RouterSettings,
+    /// The address of this node in the configuration.
     pub(crate) own_address: IpAddr,
     /// The other nodes, if they share a key and the group has no `routers`.
     pub(crate) pair_peers: Vec<PairPeer>,
@@ -55,32 +41,26 @@ impl Group {
         self.pairing.configure(&settings);
         self.changes.take_awaited();
 
-        let needs_restart =
-            self.config.needs_restart(&settings.config) || self.password != settings.password;
+        let needs_restart = self.config.needs_restart(&settings.config)
+            || self.router.settings().password != settings.router.password;
         if needs_restart || self.lifecycle.is_stopping() {
             self.changes.replace_with(settings);
             self.stop(now, Reason::Reconfigured, out);
             self.close_gate_for_lease(out);
             return;
         }
-        let Settings { config, checks, priority, rivals, destinations, node_index, .. } = settings;
+        let Settings { config, checks, router, .. } = settings;
         let was = std::mem::replace(&mut self.config, config);
 
         if !was.safety.is_leased() {
             self.postpone_lease(was.interval);
         }
-        let advertises_anew =
-            self.config != was || self.priority != priority || self.destinations != destinations;
+        let advertises_anew = self.router.configure(router) || self.config != was;
         self.health.configure(now, &checks);
         self.health.tie_to_proxy(&self.config, settings.own_address);
         self.history.set_recovery_delay(recovery_delay(&self.config, &checks));
         self.departure.configure(settings.graceful);
-        self.node_index = node_index;
-        self.priority = priority;
-        self.rivals = rivals;
-        self.destinations = destinations;
-        self.disputes = super::Disputes::default();
-        self.anomalies.priorities = Anomaly::default();
+
         if was.safety.is_leased() {
             self.leave_lease(now);
         }
@@ -89,7 +69,7 @@ impl Group {
         }
         if was.safety.is_leased() && !self.is_leased() && self.state() == State::Backup {
             // With a lease, these timers meant nothing.
-            self.restart_down_timers(now);
+            self.router.restart_down_timers(now);
         }
         if !changes.is_empty() {
             self.note(now, message::Group::Reconfigured { changes }, out);
@@ -99,12 +79,9 @@ impl Group {
 
     /// Gives the elections the settings of the group. A holder advertises them at once.
     pub(super) fn configure_elections(&mut self, now: Instant, out: &mut Out<'_>) {
-        for election in &mut self.elections {
-            let (addresses, template) = template(&self.config, self.password, election.family);
-            election.configure(self.config.interval, self.config.checksum, addresses, template);
-        }
+        self.router.configure_elections(&self.config);
         if self.is_active() {
-            self.elections.iter_mut().for_each(|election| election.start_advert_timer(now));
+            self.router.each_election(|election| election.start_advert_timer(now));
             self.extend_gate(now, out);
             self.send_all(self.effective_priority(), out);
         }
@@ -156,37 +133,6 @@ pub(super) fn recovery_delay(config: &config::Group, checks: &[config::Check]) -
         checks.iter().filter(|c| !matches!(c.effect, config::Effect::Warn | config::Effect::Role));
     let notice = counts.map(|c| (c.interval + c.timeout) * c.rise).max().unwrap_or_default();
     config.recovery_delay.unwrap_or(2 * notice)
-}
-
-/// The virtual router of one family.
-pub(super) fn election(
-    config: &config::Group,
-    password: Option<[u8; 8]>,
-    family: Family,
-) -> Election {
-    let (addresses, template) = template(config, password, family);
-    Election::new(family, config.version, config.interval, config.checksum, addresses, template)
-}
-
-/// The addresses in the adverts of a family, and the prepared bytes.
-fn template(
-    config: &config::Group,
-    password: Option<[u8; 8]>,
-    family: Family,
-) -> (Vec<IpAddr>, Template) {
-    let addresses: Vec<_> = config
-        .addresses
-        .iter()
-        .filter(|a| a.advertise && Family::of(a.ip) == family)
-        .map(|a| a.ip)
-        .take(usize::from(max_addresses(family, MTU)))
-        .collect();
-    let password = password.filter(|_| config.version == Version::V2);
-    let template =
-        Template::new(config.version, config.vrid, config.interval, &addresses, password).expect(
-            "the configuration gives each family of a group an advertised address and fit timing",
-        );
-    (addresses, template)
 }
 
 /// The address to add to the kernel.

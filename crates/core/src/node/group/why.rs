@@ -1,7 +1,6 @@
 //! Texts that explain states and events.
 
 use vipd_formats::config::Run;
-use vipd_formats::types::{Instant, Priority};
 
 use crate::health::check::CheckState;
 use crate::health::progress::Sign;
@@ -10,29 +9,10 @@ use crate::monitoring::message::words::{describe_failures, proxy_name};
 use crate::monitoring::message::{Fitness, Words};
 use crate::monitoring::status::Role;
 use crate::monitoring::status::faults::Trouble;
-use crate::monitoring::status::reason::{Better, Reason};
-use crate::node::out::Out;
-use crate::vrrp::election::Heard;
+use crate::monitoring::status::reason::Better;
 
 use super::Group;
 use super::proxy::{ProxySupervisor, State};
-
-/// Why a Backup takes over. `alive`: the last router that was heard still advertises.
-pub(crate) fn takeover_reason(
-    now: Instant,
-    ranks: Option<(Rank, Rank)>,
-    heard: Option<Heard>,
-    alive: bool,
-    out: &Out<'_>,
-) -> Reason {
-    let Some(heard) = heard else { return Reason::NobodyHeard };
-    let holder = out.name(heard.from);
-    match ranks.filter(|(own, theirs)| alive && own > theirs) {
-        _ if heard.priority == Priority::RELEASE => Reason::GivenUp { by: holder },
-        Some((own, theirs)) => Reason::Preempted { holder, how: deciding_difference(own, theirs) },
-        None => Reason::Silent { holder, span: Some(now.since(heard.at)) },
-    }
-}
 
 /// The difference that makes the first rank better than the second.
 pub(crate) fn deciding_difference(first: Rank, second: Rank) -> Better {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use vipd_formats::config::{self, Change, Config};
 use vipd_formats::types::{FilePlace, GroupId, IfIndex, Incarnation, Instant, Priority, VoterIx};
 
+use crate::addresses::interfaces::Interfaces;
 use crate::addresses::links::Links;
 use crate::addresses::links::peer::{Peer, merge, peers};
 use crate::lease::Lease;
@@ -20,10 +21,9 @@ use crate::monitoring::status::faults::NotReady;
 use crate::node::event::range::{GroupRange, within};
 use crate::node::event::{Action, Link, ProxyOrder, Resume, Secrets};
 use crate::node::group::pair::PairPeer;
-use crate::node::group::{GATE_INTERVALS, Group, Settings};
+use crate::node::group::{Group, Settings};
 use crate::node::out::Out;
-
-use crate::addresses::interfaces::Interfaces;
+use crate::vrrp::router::{GATE_INTERVALS, RouterSettings};
 
 /// This host in its cluster.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ impl Host {
                 gone.remove(&id);
                 self.with_group(id, out, |group, out| {
                     let name = Some(&group.config.name);
-                    if group.password != settings.password {
+                    if group.router.settings().password != settings.router.password {
                         let text = "the content of password-file has changed".to_owned();
                         changes.push(Change { group: name.cloned(), text });
                     }
@@ -308,11 +308,17 @@ impl Host {
             checks: self.config.checks_of(&config.name).filter(runs_here).cloned().collect(),
             graceful: self.config.graceful(&config),
             own_address: self.config.nodes[self.me.index()].address,
-            rivals: nodes.clone().flat_map(rival).collect(),
-            priority: config.priorities.get(self.me.index()).copied().unwrap_or(Priority::DEFAULT),
-            password: secrets.0.get(ix).copied().flatten(),
-            destinations,
-            node_index: self.me.0.into(),
+            router: RouterSettings {
+                rivals: nodes.clone().flat_map(rival).collect(),
+                priority: config
+                    .priorities
+                    .get(self.me.index())
+                    .copied()
+                    .unwrap_or(Priority::DEFAULT),
+                password: secrets.0.get(ix).copied().flatten(),
+                destinations,
+                node_index: self.me.0.into(),
+            },
             pair_peers: if may_pair { pair_peers.collect() } else { Vec::new() },
             config,
         }
@@ -321,7 +327,7 @@ impl Host {
     /// Another node has reported that it advertises from `ip`.
     pub(crate) fn add_rival(&mut self, node: VoterIx, ip: IpAddr) {
         for group in self.groups.values_mut() {
-            group.add_rival(ip, rival_priority(&self.config, &group.config, node.index()));
+            group.router.add_rival(ip, rival_priority(&self.config, &group.config, node.index()));
         }
     }
 
@@ -415,14 +421,8 @@ impl Host {
 
     /// The router whose last advert is recent enough.
     fn advertiser(&self, now: Instant, group: &Group) -> Option<String> {
-        let own = group.effective_priority();
-        let heard = group
-            .elections
-            .iter()
-            .filter_map(|e| e.heard.map(|h| (h, e.learned.down_interval(e.version, own))))
-            .filter(|(h, down)| h.priority.0 > 0 && now <= h.at + *down)
-            .map(|(h, _)| h)
-            .max_by_key(|h| (self.is_peer(h.from), h.at))?;
+        let all = group.router.advertisers(now, group.effective_priority());
+        let heard = all.max_by_key(|heard| (self.is_peer(heard.from), heard.at))?;
         let peer = self.peers.iter().find(|p| p.has_address(heard.from));
         Some(peer.map_or_else(|| heard.from.to_string(), |p| p.name.clone()))
     }

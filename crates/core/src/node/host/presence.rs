@@ -53,7 +53,10 @@ pub(crate) fn probe_peers(
         out.append(&mut lost);
         let me = name_hash(host.name());
         for group in host.groups_mut(&EVERY_GROUP) {
-            if group.is_active() && group.port() == Some(ifindex) && !group.config.is_routed() {
+            if group.is_active()
+                && group.router.port() == Some(ifindex)
+                && !group.config.is_routed()
+            {
                 let is_urgent = group.expects_conflict(now);
                 group.addresses.probe_conflicts(now, me, is_urgent, arp, out);
             }
@@ -69,7 +72,7 @@ pub(crate) fn source_entries(host: &Host) -> impl Iterator<Item = Payload> {
         own.address == *ip || own.address6.is_some_and(|own| own == *ip) || own.paths.contains(ip)
     };
     let sources = host.groups().values().filter(|group| !group.is_retired()).flat_map(|group| {
-        let port = group.port().and_then(|port| host.links.port(port));
+        let port = group.router.port().and_then(|port| host.links.port(port));
         group.config.families().filter_map(move |family| port?.source(family))
     });
     let all: BTreeSet<_> = sources.filter(|ip| !is_named(ip)).collect();
@@ -91,8 +94,8 @@ pub(crate) fn record_source(host: &mut Host, from: VoterIx, ip: IpAddr) {
     }
     peer.sources.push(ip);
     for group in host.groups_mut(&EVERY_GROUP) {
-        if group.anomalies.foreign.is_from(ip) {
-            group.anomalies.foreign = Anomaly::default();
+        if group.router.anomalies.foreign.is_from(ip) {
+            group.router.anomalies.foreign = Anomaly::default();
         }
     }
 }
@@ -100,8 +103,8 @@ pub(crate) fn record_source(host: &mut Host, from: VoterIx, ip: IpAddr) {
 /// A new file may name them. The others are reported again at their next advert.
 pub(crate) fn forget_foreign_routers(host: &mut Host) {
     for group in host.groups_mut(&EVERY_GROUP) {
-        group.anomalies.foreign = Anomaly::default();
-        group.anomalies.unrelated = Anomaly::default();
+        group.router.anomalies.foreign = Anomaly::default();
+        group.router.anomalies.unrelated = Anomaly::default();
     }
 }
 
@@ -119,10 +122,11 @@ pub(crate) fn note_foreign_router(
         return;
     }
     host.with_group(id, out, |group, out| {
-        let is_ignored = group.anomalies.unrelated.recent(now).is_some_and(|seen| seen.last == now);
+        let is_ignored =
+            group.router.anomalies.unrelated.recent(now).is_some_and(|seen| seen.last == now);
         if !is_ignored
-            && !group.destinations.contains(&from)
-            && group.anomalies.foreign.record(now, from)
+            && !group.router.may_hold(from)
+            && group.router.anomalies.foreign.record(now, from)
         {
             let fact = message::Advert::Foreign(Some(group.config.vrid));
             group.note(now, fact.sent_by(&from.to_string()), out);

@@ -144,7 +144,7 @@ impl Group {
         let by = out.name(self.pairing.peers[ix].address);
         let why = Reason::Outranked { by, how, problems: why::problems(self) };
         self.leave_connections(now, &why, out);
-        self.restart_down_timers(now);
+        self.router.restart_down_timers(now);
         self.enter(now, State::Backup, why, out);
         self.follow(now, ix, priority, self.config.interval, out);
         self.pairing.peers[ix].contest = Streak::default();
@@ -170,8 +170,8 @@ impl Group {
         let has_served =
             std::mem::take(&mut peer.contest).lasts(now) || role == Some(PairRole::Released);
         if has_served {
-            self.anomalies.conflict = Anomaly::default();
-            self.anomalies.two_holders = Anomaly::default();
+            self.router.anomalies.conflict = Anomaly::default();
+            self.router.anomalies.two_holders = Anomaly::default();
             if !self.lifecycle.has_just_changed(now) {
                 self.note(now, message::Pair::GaveWay(&out.name(address)), out);
             }

@@ -11,9 +11,10 @@ use vipd_formats::wire::vrrp::Advert;
 
 use crate::addresses::vips::Muted;
 use crate::node::event::Action;
-use crate::node::group::{GATE_INTERVALS, Group, State, Transition};
+use crate::node::group::{Group, State, Transition};
 use crate::node::out::Out;
 use crate::vrrp::election::Heard;
+use crate::vrrp::router::GATE_INTERVALS;
 
 use super::{CONTACT_TIME, HolderAnswer, PairPeer, SILENCE};
 
@@ -106,8 +107,8 @@ impl Group {
         PairState {
             role,
             claim: if self.has_lapsed(now) { Claim::Lapsed } else { self.pairing.claim },
-            adverts: peer.reception(now, self.elections.iter().map(|e| e.family)),
-            priority: self.priority,
+            adverts: peer.reception(now, self.router.elections().iter().map(|e| e.family)),
+            priority: self.router.priority(),
             effective: rank.effective(),
             conflicts: rank.conflicts(),
             asks: false,
@@ -139,7 +140,7 @@ impl Group {
         }
         let (from, until) = match self.state() {
             State::Backup if self.may_take() => {
-                let overdue = self.silent_since() + self.learned_interval() * 3 / 2;
+                let overdue = self.silent_since() + self.router.learned_interval() * 3 / 2;
                 (
                     if self.connections.is_suspended() { self.since() } else { overdue },
                     self.silent_at()?,
@@ -167,16 +168,12 @@ impl Group {
     }
 
     fn silent_since(&self) -> Instant {
-        self.last_advert().unwrap_or_default().max(self.since())
-    }
-
-    pub(super) fn learned_interval(&self) -> Duration {
-        self.elections.first().map_or(self.config.interval, |e| e.learned).duration()
+        self.router.last_advert().unwrap_or_default().max(self.since())
     }
 
     /// By this time, the kernel of a holder whose vipd has died has stopped serving.
     pub(super) fn other_gate_closes_at(&self) -> Instant {
-        self.silent_since() + GATE_INTERVALS * self.learned_interval()
+        self.silent_since() + GATE_INTERVALS * self.router.learned_interval()
     }
 
     pub(in crate::node::group) fn ask_if_due(&mut self, now: Instant, out: &mut Out<'_>) {
@@ -196,9 +193,9 @@ impl Group {
 
         // The timers also run while this host may not take the group.
         let due = at.max(self.pairing.able_since.unwrap_or(now));
-        if now > due + self.learned_interval() {
+        if now > due + self.router.learned_interval() {
             // This host was paused. If the holder was, too, it needs a moment to answer.
-            self.restart_down_timers(now.before(2 * self.learned_interval()));
+            self.router.restart_down_timers(now.before(2 * self.router.learned_interval()));
         }
         self.look_for_unheard_holder(now, out);
         if now >= self.other_gate_closes_at() {
@@ -207,18 +204,12 @@ impl Group {
     }
 
     pub(super) fn ping_address(&self, mac: Mac, out: &mut Out<'_>) {
-        if let Some(ifindex) = self.port
-            && let Some(source) = out.source(self.port, Family::V4)
+        if let Some(ifindex) = self.router.port()
+            && let Some(source) = out.source(self.router.port(), Family::V4)
             && let Some(target) = self.config.addresses.iter().map(|a| a.ip).find(IpAddr::is_ipv4)
         {
             let ping = Packet { source, target, mac, port: None };
             out.push(Action::ProbeIp(ifindex, ping));
-        }
-    }
-
-    pub(in crate::node::group) fn restart_down_timers(&mut self, from: Instant) {
-        for election in &mut self.elections {
-            election.start_down_timer(from, election.learned);
         }
     }
 
@@ -261,19 +252,18 @@ impl Group {
         self.excuse_outage(now, ix);
         let peer = &mut self.pairing.peers[ix];
         peer.record_state(now, state);
-        for (ip, priority) in &mut self.rivals {
-            // The files may differ, and the node advertises by its own.
-            if priority.is_some() && out.is_of_node(*ip, &peer.name) {
-                *priority = Some(state.priority);
-            }
-        }
-        let dropped =
-            self.anomalies.dropped.recent(now).filter(|seen| out.is_of_node(seen.from, &peer.name));
+        self.router.correct_priority(&peer.name, state.priority, out);
+        let dropped = self
+            .router
+            .anomalies
+            .dropped
+            .recent(now)
+            .filter(|seen| out.is_of_node(seen.from, &peer.name));
         if let Some(seen) = dropped
             .filter(|seen| !state.role.has_addresses() || peer.last_advert() > seen.last + SILENCE)
         {
             // The files differed only for a moment.
-            self.anomalies.dropped.end(seen.from);
+            self.router.anomalies.dropped.end(seen.from);
         }
         if state.asks {
             self.queue_state(Outgoing::Advert);
@@ -317,8 +307,9 @@ impl Group {
         let failed_at = self.adverts_ended_at(now, ix).unwrap_or(now.before(PROBE_DELAY));
         if self.is_doubted(now, ix) {
             // A deadline in the past would look like a pause of this host.
-            let failed_at = failed_at.max(now.before(GATE_INTERVALS * self.learned_interval()));
-            self.elections.iter_mut().for_each(|election| election.backdate_down_timer(failed_at));
+            let failed_at =
+                failed_at.max(now.before(GATE_INTERVALS * self.router.learned_interval()));
+            self.router.each_election(|election| election.backdate_down_timer(failed_at));
         } else if let Some(interval) = state.interval {
             self.follow(now, ix, state.effective, interval, out);
             if !is_on_trial || answer == HolderAnswer::Full {
@@ -339,7 +330,7 @@ impl Group {
         // A holder whose link was down for a moment still has its clients.
         let returns = self.connections.is_suspended() && self.are_others_backups(now);
         if self.state() == State::Backup && (role == PairRole::HandedOver || returns) {
-            self.elections.iter_mut().for_each(|election| election.expire(now));
+            self.router.each_election(|election| election.expire(now));
         }
     }
 
@@ -360,8 +351,9 @@ impl Group {
         interval: Centis,
         out: &mut Out<'_>,
     ) {
-        for place in 0..self.elections.len() {
-            let (election, peer) = (&mut self.elections[place], &self.pairing.peers[ix]);
+        for family in self.router.families() {
+            let Some(election) = self.router.election(family) else { continue };
+            let peer = &self.pairing.peers[ix];
             let source = election.heard.map(|heard| heard.from);
             let from = source.filter(|ip| out.is_of_node(*ip, &peer.name)).unwrap_or(peer.address);
             if priority == Priority::RELEASE && election.successor_of(now, from).is_some() {
@@ -369,10 +361,10 @@ impl Group {
             }
             let (family, heard) = (election.family, Heard { from, priority, at: now });
             election.heard = Some(heard);
-            if self.state() == State::Backup {
+            if self.lifecycle.state() == State::Backup {
                 self.advert_in_backup(family, heard, interval, out);
             } else {
-                self.elections[place].learned = interval;
+                election.learned = interval;
             }
         }
     }
@@ -380,7 +372,7 @@ impl Group {
     /// The last advert of another node, if it is so recent that the client probe may have found the cause.
     fn adverts_ended_at(&self, now: Instant, ix: usize) -> Option<Instant> {
         let at = self.pairing.peers[ix].last_advert();
-        (now < at + 2 * SILENCE + GATE_INTERVALS * self.learned_interval()).then_some(at)
+        (now < at + 2 * SILENCE + GATE_INTERVALS * self.router.learned_interval()).then_some(at)
     }
 
     pub(in crate::node::group) fn doubts_holder(&self, now: Instant) -> bool {
@@ -394,7 +386,8 @@ impl Group {
         let (peer, own) = (&self.pairing.peers[ix], self.pairing.surroundings);
         let Some(state) = peer.state(now) else { return false };
         // A holder that is heard in both ways hands over by itself when it gets the probe's findings.
-        let is_advertising = now < peer.last_advert() + GATE_INTERVALS * self.learned_interval();
+        let is_advertising =
+            now < peer.last_advert() + GATE_INTERVALS * self.router.learned_interval();
         if !self.is_active() && (!self.may_take() || (state.gets_messages && is_advertising)) {
             return false;
         }

@@ -10,6 +10,7 @@ use crate::monitoring::status::reason::{LossReason, Reason};
 use crate::node::event::decisions::name_hash;
 use crate::node::group::{AfterRelease, Group};
 use crate::node::out::Out;
+use crate::vrrp::anomalies::peer_conflict_lifetime;
 
 use super::PairPeer;
 
@@ -64,12 +65,14 @@ impl Group {
     /// notice that by itself.
     pub(in crate::node::group) fn pause_after_release(&self, now: Instant) -> Duration {
         let is_unheard = self.lifecycle.is_in_drill() || self.has_hidden_rival(now);
-        if is_unheard { self.peer_conflict_lifetime() } else { Duration::ZERO }
+        if is_unheard { peer_conflict_lifetime(self.config.interval) } else { Duration::ZERO }
     }
 
     /// Whether another node answers for the addresses, but cannot be told anything.
     pub(in crate::node::group) fn has_hidden_rival(&self, now: Instant) -> bool {
         let hears = |peer: &PairPeer| peer.state(now).is_some_and(|state| state.gets_messages);
-        self.may_be_paired() && self.has_peer_conflict(now) && !self.pair_peers().iter().any(hears)
+        self.may_be_paired()
+            && self.router.anomalies.has_peer_conflict(now, self.config.interval)
+            && !self.pair_peers().iter().any(hears)
     }
 }

@@ -14,6 +14,7 @@ use crate::health::handover::Pending;
 use crate::lease::LONGEST_ISOLATION;
 use crate::monitoring::status::reason::Reason;
 use crate::node::group::Group;
+use crate::vrrp::anomalies::peer_conflict_lifetime;
 
 use super::{CONTACT_TIME, HolderAnswer, PairPeer, Surroundings};
 
@@ -99,7 +100,7 @@ impl Group {
                 && peer.last_state.is_some_and(|(_, state)| state.role != PairRole::Unable)
         };
         if self.is_paired() && self.pair_peers().iter().any(may_serve) {
-            self.keep_quiet(now, self.peer_conflict_lifetime());
+            self.keep_quiet(now, peer_conflict_lifetime(self.config.interval));
         }
     }
 

@@ -21,16 +21,16 @@ impl Group {
     /// Asks who has the first address. The hardware addresses of the nodes must be known before the
     /// answer comes.
     pub(super) fn look_for_unheard_holder(&mut self, now: Instant, out: &mut Out<'_>) {
-        let Some(ifindex) = self.port else { return };
+        let Some(ifindex) = self.router.port() else { return };
         if !self.has_heard_nobody() || now < self.pairing.look_at {
             return;
         }
-        self.pairing.look_at = now + self.learned_interval();
+        self.pairing.look_at = now + self.router.learned_interval();
 
         let nodes = out.peers.iter().filter(|peer| !peer.is_located()).map(|peer| peer.ip);
         let first = self.config.addresses.iter().find(|address| !address.derived);
         for target in nodes.chain(first.map(|address| address.ip)) {
-            if let Some(source) = out.source(self.port, Family::of(target)) {
+            if let Some(source) = out.source(self.router.port(), Family::of(target)) {
                 out.push(Action::Probe { ifindex, source, target, mac: None });
             }
         }
@@ -47,11 +47,14 @@ impl Group {
         };
 
         let priority = self.config.priorities.get(peer.node.index()).copied();
-        let heard =
-            Heard { from: peer.address, priority: priority.unwrap_or(self.priority), at: now };
-        for election in &mut self.elections {
+        let heard = Heard {
+            from: peer.address,
+            priority: priority.unwrap_or(self.router.priority()),
+            at: now,
+        };
+        self.router.each_election(|election| {
             election.heard = Some(heard);
             election.start_down_timer(now, election.interval.max(ANSWER_INTERVAL));
-        }
+        });
     }
 }

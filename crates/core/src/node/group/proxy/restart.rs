@@ -76,7 +76,7 @@ impl Group {
 
     fn host_role(&self) -> HostRole {
         let serves_others = self.proxy.as_ref().is_some_and(|proxy| proxy.shared_use.has_addresses);
-        if self.destinations.is_empty() {
+        if self.router.is_alone() {
             HostRole::Only
         } else if self.addresses.all_gone() && !serves_others {
             HostRole::Backup
