@@ -315,7 +315,7 @@ fn apply_cleanup(
         if about.group.as_ref().is_none_or(|name| *name == g.config.name) {
             g.proxy.iter_mut().for_each(|proxy| proxy.forget_failures(now, age));
             g.end_recovery_delay();
-            g.forget_turn();
+            g.fitness.forget_turn();
             g.settle(now, out);
             cleaned.push(g.id);
         }

@@ -4,6 +4,7 @@ pub(crate) mod brake;
 pub mod check;
 pub(crate) mod client_probe;
 pub(crate) mod damping;
+pub(crate) mod fitness;
 pub(crate) mod handover;
 pub(crate) mod peers;
 pub mod progress;

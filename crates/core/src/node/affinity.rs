@@ -240,7 +240,7 @@ fn summarize<'a>(others: &(impl Iterator<Item = &'a Group> + Clone), held: bool)
     Partners {
         penalty: worst.map_or(0, |g| g.own_penalty(held)),
         worst: worst.map(|g| describe_penalty(g, g.own_penalty(held)).into()),
-        braked: worst.map(Group::own_braked_nodes).unwrap_or_default(),
+        braked: worst.map(|group| group.fitness.own_braked_nodes()).unwrap_or_default(),
         blocker: blocker.map(describe_absence),
         must_release: gone.is_some(),
         silent_at: others.clone().filter_map(Group::silent_at).max(),

@@ -449,7 +449,7 @@ impl ClientProbe {
                 probe.standing.update(now, (group, probe.lookout.port()), &all, &situation)
             });
             let limits = limits.unwrap_or_default();
-            if limits != *group.client_limits() {
+            if limits != *group.fitness.client_limits() {
                 changed.push((*id, limits));
             }
         }

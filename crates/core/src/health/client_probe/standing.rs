@@ -6,9 +6,10 @@ use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::client_probe::{Finding, Reach};
 
 use crate::health::check::CheckState;
+use crate::health::fitness::{ClientFault, ClientLimits, Hold};
 use crate::health::progress::Sign;
 use crate::monitoring::message;
-use crate::node::group::{ClientFault, ClientLimits, Group, Hold};
+use crate::node::group::Group;
 
 use super::question::{INTERVAL, PATIENCE, RETRY};
 use super::reports::{self, Seen};

@@ -4,10 +4,11 @@ use vipd_formats::types::{Instant, Priority};
 use vipd_formats::wire::peer::client_probe::Finding;
 use vipd_formats::wire::peer::notice::Reply;
 
+use crate::health::fitness::Hold;
 use crate::monitoring::message::{self, Outcome, Probe};
 use crate::monitoring::status::{CandidateStatus, Condition, GroupStatus, ProbeStatus};
 use crate::node::event::decisions::name_hash;
-use crate::node::group::{Group, Hold};
+use crate::node::group::Group;
 use crate::node::host::Host;
 
 use super::ClientProbe;
@@ -96,7 +97,7 @@ impl ClientProbe {
 
     /// The conditions for what keeps this host from taking a group.
     pub(crate) fn conditions(&self, now: Instant, group: &Group) -> Vec<Condition> {
-        let limits = group.client_limits();
+        let limits = group.fitness.client_limits();
         let mut all = Vec::new();
         if let Some(fault) = &limits.fault {
             let fact =

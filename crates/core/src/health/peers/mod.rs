@@ -452,7 +452,7 @@ fn trouble(
     if group.forbidden().is_some() || group.is_in_maintenance() {
         return None;
     }
-    if let Some(since) = group.history.unfit_since() {
+    if let Some(since) = group.fitness.unfit_since() {
         return Some((why::unfit_reason(group), since));
     }
     if let Some(check) = group.health.unknown_role().or(group.unmet_requirement())

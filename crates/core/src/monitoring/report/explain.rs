@@ -445,7 +445,7 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
         .collect();
     let scores = group.health.failing_scores();
     state.against.extend(scores.map(why::describe_failing_check));
-    if group.history.flap_damping().recovers_at().is_some() && !group.is_active() {
+    if group.fitness.flap_damping().recovers_at().is_some() && !group.is_active() {
         state
             .against
             .push("it has only just recovered, and must stay healthy for a moment".to_owned());

@@ -249,10 +249,10 @@ impl View<'_> {
             lease: self.lease_status(now, group),
             checks: group.health.checks().iter().map(check_status).collect(),
             recovering: group
-                .history
+                .fitness
                 .flap_damping()
                 .recovers_at()
-                .map(|at| (at, group.history.flap_damping().relapses())),
+                .map(|at| (at, group.fitness.flap_damping().relapses())),
             candidates,
             outlook,
             routing: self.routing.status(self.host, group),
@@ -414,8 +414,8 @@ fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition
         let fact = message::Address::Trouble(spec.ip, links.get(spec.index), trouble);
         all.push(Condition::new(group.since(), fact));
     }
-    if let Some(at) = group.history.flap_damping().recovers_at().filter(|_| !group.is_active()) {
-        let (relapses, preempt) = (group.history.flap_damping().relapses(), group.config.preempt);
+    if let Some(at) = group.fitness.flap_damping().recovers_at().filter(|_| !group.is_active()) {
+        let (relapses, preempt) = (group.fitness.flap_damping().relapses(), group.config.preempt);
         all.push(Condition::new(
             now,
             Fitness::Recovering { left: at.since(now), relapses, preempt },
@@ -459,13 +459,13 @@ fn health_conditions(group: &Group) -> Vec<Condition> {
     let mut all = Vec::new();
     let words = |config| message::Proxy { config, group: &group.config.name };
     if let Some((proxy, why)) = group.proxy.as_ref().and_then(|p| Some((p, why::proxy_down(p)?))) {
-        let since = group.history.unfit_since().unwrap_or(proxy.since);
+        let since = group.fitness.unfit_since().unwrap_or(proxy.since);
         all.push(Condition::new(since, words(&proxy.config).is(ProxyState::Down(&why))));
     }
     if let Some(proxy) = group.proxy.as_ref().filter(|proxy| proxy.is_stopped_by_operator()) {
         all.push(Condition::new(proxy.since, words(&proxy.config).is(ProxyState::LeftStopped)));
     }
-    if let Some(since) = group.history.unfit_since() {
+    if let Some(since) = group.fitness.unfit_since() {
         all.push(Condition::new(since, why::unfit_words(group)));
     }
     for check in group

@@ -91,7 +91,7 @@ impl Group {
         let mut advantage = None;
         if !is_release {
             let ranks = self.ranks_against(from, priority);
-            advantage = self.takeover.decide(
+            advantage = self.fitness.takeover.decide(
                 now,
                 self.takeover_policy(),
                 ranks,

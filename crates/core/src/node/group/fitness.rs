@@ -8,6 +8,7 @@ use vipd_formats::config::{Effect, Run};
 use vipd_formats::types::{Instant, Priority};
 
 use crate::health::check::{CheckResult, CheckState};
+use crate::health::fitness::{ClientLimits, replacement_time};
 use crate::health::rank::Rank;
 use crate::health::takeover::{Advantage, TakeoverPolicy};
 use crate::monitoring::message;
@@ -16,9 +17,6 @@ use crate::node::out::Out;
 
 use super::proxy::ProxySupervisor;
 use super::{Group, State, why};
-
-/// How long a takeover from a live holder may take, besides the checks and the adverts.
-const TAKEOVER_TIME: Duration = Duration::from_secs(1);
 
 impl Group {
     /// Whether this host can serve the group.
@@ -29,7 +27,7 @@ impl Group {
     /// The current penalty of this host. It is unfit if an address or the proxy cannot be brought
     /// up, or if clients cannot reach it.
     pub(crate) fn penalty(&self) -> u8 {
-        if self.addresses.trouble().is_some() || self.client_limits.fault.is_some() {
+        if self.addresses.trouble().is_some() || self.fitness.is_unreachable() {
             return Rank::UNFIT;
         }
         self.health.penalty().max(self.proxy.as_ref().map_or(0, ProxySupervisor::penalty))
@@ -64,16 +62,10 @@ impl Group {
         matters
     }
 
-    /// After this time, a healthy host would have replaced an unfit holder.
-    pub(super) fn replacement_time(&self) -> Duration {
-        let adverts = if self.is_leased() { 0 } else { 2 };
-        TAKEOVER_TIME + self.health.recheck_time() + adverts * self.config.interval.duration()
-    }
-
     /// Whether another host holds the group and can serve it.
     pub(super) fn is_served_elsewhere(&self, now: Instant) -> bool {
         if self.is_leased() {
-            !self.is_active() && self.holder_rank.is_some_and(|rank| !rank.is_unfit())
+            !self.is_active() && self.fitness.holder_rank().is_some_and(|rank| !rank.is_unfit())
         } else {
             self.advertisers(now).any(|heard| heard.priority > Priority::LEAST)
         }
@@ -81,17 +73,20 @@ impl Group {
 
     /// When it is clear that nobody replaces this unfit holder.
     pub(super) fn failure_report_at(&self) -> Option<Instant> {
-        let since = self.history.unfit_since()?.max(self.since());
-        let is_due =
-            self.is_active() && !self.is_in_maintenance() && !self.history.is_failure_reported;
-        is_due.then(|| since + self.replacement_time())
+        if !self.is_active() || self.is_in_maintenance() {
+            return None;
+        }
+        Some(
+            self.fitness.unreported_since()?.max(self.since())
+                + replacement_time(&self.config, &self.health),
+        )
     }
 
     /// Reports that once for each failure, so that a hook can repair the service.
     pub(super) fn report_failing_holder(&mut self, now: Instant, out: &mut Out<'_>) {
-        self.history.is_failure_reported &= self.history.unfit_since().is_some();
-        if self.failure_report_at().is_some_and(|at| now >= at) {
-            self.history.is_failure_reported = true;
+        let is_due = self.failure_report_at().is_some_and(|at| now >= at);
+        self.fitness.track_report(is_due);
+        if is_due {
             self.note(now, message::Fitness::NotReplaced { why: &why::unfit_reason(self) }, out);
         }
     }
@@ -108,17 +103,13 @@ impl Group {
         let is_healthier =
             Rank::new(self.router.priority(), penalty).is_healthier(holder, self.config.stickiness);
         if is_healthier && (holder.is_unfit() || penalty == 0) {
-            if !self.history.brake.turn().checks.is_empty() {
-                // The holder brakes such a failure, so this host need not hold back.
-                self.history.count_round(false);
-            }
-            self.history.hasten_recovery(now, penalty, self.health.recovery_spread());
+            self.fitness.hasten_recovery(now, penalty, self.health.recovery_spread());
         }
     }
 
     /// Makes a recovery of this host count at once.
     pub(crate) fn end_recovery_delay(&mut self) {
-        self.history.end_recovery_delay(self.penalty());
+        self.fitness.end_recovery_delay(self.penalty());
     }
 
     /// The rank of this host. A holder is ranked by its current health. Any other host is ranked
@@ -139,7 +130,7 @@ impl Group {
         let is_last = self.has_failed_too_often() || self.lacks_proxy();
         let for_proxy = if is_last { Rank::LAST_RESORT } else { 0 };
         let history =
-            self.history.flap_damping().penalty().max(for_proxy).max(self.health.unknown_penalty());
+            self.fitness.flap_damping().penalty().max(for_proxy).max(self.health.unknown_penalty());
         if held { self.penalty() } else { self.penalty().max(history) }
     }
 
@@ -152,8 +143,8 @@ impl Group {
     /// Since when clients get no answer through this host, as far as the proxy and the checks show.
     pub(crate) fn down_since(&self) -> Option<Instant> {
         let proxy = self.proxy.as_ref().and_then(ProxySupervisor::down_since);
-        let served_at = self.history.brake.last_served();
-        let unreachable = self.client_limits.fault.as_ref().map(|fault| fault.down_since);
+        let served_at = self.fitness.brake.last_served();
+        let unreachable = self.fitness.client_limits().fault.as_ref().map(|fault| fault.down_since);
         proxy
             .into_iter()
             .chain(unreachable)
@@ -178,7 +169,7 @@ impl Group {
     pub(crate) fn takeover_policy(&self) -> TakeoverPolicy {
         let is_owner = self.effective_priority() == Priority::OWNER;
         // A holder applies the policy to the others.
-        let is_held_back = self.client_limits.hold.is_some() && !self.is_active();
+        let is_held_back = self.fitness.client_limits().hold.is_some() && !self.is_active();
         let preempts = (self.config.preempt && !is_held_back).then_some(self.config.preempt_delay);
         TakeoverPolicy {
             stickiness: self.config.stickiness,
@@ -194,7 +185,7 @@ impl Group {
         holder: Option<Rank>,
         out: &mut Out<'_>,
     ) {
-        self.holder_rank = holder;
+        self.fitness.set_holder_rank(holder);
         if let Some(holder) = holder {
             self.hasten_recovery(now, holder);
         }
@@ -225,10 +216,10 @@ impl Group {
         self.update_proxy_checks(now, out);
         let was_confirmed = self.health.is_confirmed();
         let change = self.health.record(now, result);
-        self.history.brake.record_run(&self.health, result);
+        self.fitness.brake.record_run(&self.health, result);
         if change.is_some() && self.health.is_confirmed() {
             // This host may no longer be the healthier one.
-            self.recheck_if_better(now, self.holder_rank, out);
+            self.recheck_if_better(now, self.fitness.holder_rank(), out);
         }
 
         let waiting = self.state() == State::Init { start_at: None };
@@ -267,19 +258,25 @@ impl Group {
 
     /// Logs when this host becomes unfit and when it is fit again.
     pub(super) fn note_fitness(&mut self, now: Instant, out: &mut Out<'_>) {
-        let unfit_since = self.history.unfit_since();
-        if self.is_active() && self.penalty() > self.history.flap_damping().penalty() {
-            self.history.count_round(self.health.fails_since(self.since()));
-        }
-        self.history.update(now, self.penalty());
+        let unfit_since = self.fitness.unfit_since();
+        self.fitness.update(now, self.penalty(), &self.health, self.lifecycle.held_since());
+
         match (self.is_fit(), unfit_since) {
-            (false, None) => {
-                self.note(now, why::unfit_words(self), out);
-            }
+            (false, None) => self.note(now, why::unfit_words(self), out),
             (true, Some(since)) => {
                 self.note(now, message::Fitness::Fit { after: now.since(since) }, out);
             }
             (false, Some(_)) | (true, None) => {}
         }
+    }
+
+    pub(crate) fn set_client_limits(
+        &mut self,
+        now: Instant,
+        limits: ClientLimits,
+        out: &mut Out<'_>,
+    ) {
+        self.fitness.set_client_limits(limits);
+        self.settle(now, out);
     }
 }

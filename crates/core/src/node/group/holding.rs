@@ -102,10 +102,10 @@ impl Group {
     /// Whether it is time for an unfit holder to give up, to find out whether a better router is there.
     fn may_try_unknown(&mut self, now: Instant) -> bool {
         if self.is_fit() || self.is_in_maintenance() {
-            self.history.cancel_yield();
+            self.fitness.cancel_yield();
             return false;
         }
-        (self.has_passive_routers() || self.has_hidden_rival(now)) && self.history.take_yield(now)
+        (self.has_passive_routers() || self.has_hidden_rival(now)) && self.fitness.take_yield(now)
     }
 
     /// Whether a router of plain VRRP may be waiting for this unfit holder to give up.
@@ -117,7 +117,7 @@ impl Group {
         // A check may fail on all hosts, and a better node takes over by itself. A router of another
         // vendor may never do that.
         let has_failing_check =
-            self.health.failing().next().is_some() || self.client_limits.fault.is_some();
+            self.health.failing().next().is_some() || self.fitness.is_unreachable();
         let has_foreign_routers = !self.config.routers.is_empty();
         has_foreign_routers || (!self.router.is_alone() && !has_failing_check)
     }
@@ -125,7 +125,7 @@ impl Group {
     /// When [`Group::review_holding`] may decide otherwise without an event.
     pub(super) fn review_at(&self) -> Option<Instant> {
         let tries_unknown = !self.is_fit() && self.has_passive_routers();
-        let yield_at = if tries_unknown { self.history.yield_at() } else { None };
+        let yield_at = if tries_unknown { self.fitness.yield_at() } else { None };
         yield_at.into_iter().chain(self.pairing.pending.deadline()).min()
     }
 
@@ -144,11 +144,11 @@ impl Group {
 
     fn intent(&self) -> Intent {
         let is_pair_backup = !self.is_leased() && self.state() == State::Backup;
-        let pause = self.history.reported_pause.unwrap_or_default();
+        let pause = self.fitness.reported_pause().unwrap_or_default();
         Intent {
             group: self.pairing.group,
             wants: is_pair_backup && (self.is_confirmed() || self.pairing.asks_to_preempt),
-            turn: self.history.brake.turn(),
+            turn: self.fitness.brake.turn(),
             pause_seconds: u16::try_from(pause.as_secs()).unwrap_or(u16::MAX),
         }
     }

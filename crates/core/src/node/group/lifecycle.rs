@@ -109,6 +109,10 @@ impl Lifecycle {
         self.since
     }
 
+    pub(super) fn held_since(&self) -> Option<Instant> {
+        self.is_active().then_some(self.since)
+    }
+
     pub(crate) fn transition(&self) -> Transition {
         self.transition
     }

@@ -23,10 +23,8 @@ mod adverts;
 mod affinity;
 mod braking;
 mod changes;
-mod clients;
 mod connections;
 mod fitness;
-mod history;
 mod holding;
 mod lease;
 pub(crate) mod lifecycle;
@@ -47,8 +45,7 @@ use crate::commands::limits::OperatorLimits;
 use crate::connections::retention::Retention;
 use crate::drain::departure::Departure;
 use crate::health::check::Health;
-use crate::health::rank::Rank;
-use crate::health::takeover::Takeover;
+use crate::health::fitness::Fitness;
 use crate::monitoring::message::{self, Words};
 use crate::monitoring::status::faults::NotReady;
 use crate::monitoring::status::reason::Reason;
@@ -59,12 +56,10 @@ use crate::vrrp::election::Election;
 use crate::vrrp::router::Router;
 
 use super::group::changes::PendingChanges;
-use history::FitnessHistory;
 use pair::Pairing;
 use proxy::ProxySupervisor;
 
 pub(crate) use affinity::{Availability, GroupAffinity, Partners};
-pub(crate) use clients::{ClientFault, ClientLimits, Hold};
 pub(crate) use settings::{Settings, spec};
 
 /// One group on this node.
@@ -75,7 +70,7 @@ pub(crate) struct Group {
     pub(crate) router: Router,
     pub(crate) pairing: Pairing,
     pub(crate) health: Health,
-    pub(crate) history: FitnessHistory,
+    pub(crate) fitness: Fitness,
     pub(crate) addresses: Addresses,
     pub(crate) proxy: Option<ProxySupervisor>,
     pub(crate) changes: PendingChanges,
@@ -84,12 +79,8 @@ pub(crate) struct Group {
     /// [`Group::deadline`] after the last step that changed the group.
     due: Option<Instant>,
     pub(crate) lifecycle: Lifecycle,
-    takeover: Takeover,
-    /// The rank of the other node that has the lease.
-    holder_rank: Option<Rank>,
     /// What operators have decided about the group.
     pub(crate) limits: OperatorLimits,
-    client_limits: ClientLimits,
     /// The limits from `sync` and `spread`.
     pub(crate) affinity: GroupAffinity,
 }
@@ -106,7 +97,8 @@ impl Group {
         let Settings { config, checks, router, .. } = settings;
         let mut health = Health::new(now, &checks);
         health.tie_to_proxy(&config, settings.own_address);
-        let recovery_delay = settings::recovery_delay(&config, &checks);
+        let mut fitness = Fitness::default();
+        fitness.configure(&config, &checks);
         let proxy = config.proxy.clone().map(|p| ProxySupervisor::new(now, p));
         Self {
             id,
@@ -114,7 +106,7 @@ impl Group {
             config,
             pairing,
             health,
-            history: FitnessHistory::new(recovery_delay),
+            fitness,
             addresses: Addresses::new(resumed_until.is_some()),
             proxy,
             changes: PendingChanges::default(),
@@ -122,10 +114,7 @@ impl Group {
             connections: Retention::default(),
             departure: Departure::new(settings.graceful),
             lifecycle: Lifecycle::new(now, resumed_until),
-            takeover: Takeover::default(),
-            holder_rank: None,
             limits: OperatorLimits::default(),
-            client_limits: ClientLimits::default(),
             affinity: GroupAffinity::default(),
         }
     }
@@ -219,7 +208,7 @@ impl Group {
     fn leave_init(&mut self, now: Instant, out: &mut Out<'_>) {
         let owner = !self.is_leased() && self.effective_priority() == Priority::OWNER;
         let owner = owner && self.may_take() && !self.affinity.has_partners();
-        self.takeover.reset();
+        self.fitness.takeover.reset();
         self.end_recovery_delay();
         self.router.each_election(|election| election.start_down_timer(now, election.interval));
         self.enter(now, State::Backup, Reason::Ready, out);
@@ -329,13 +318,13 @@ impl Group {
     pub(crate) fn become_active(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
         let own = self.effective_priority();
         self.begin_claim(now, &why);
-        self.forget_turn();
+        self.fitness.forget_turn();
         self.extend_gate(now, out);
         self.router.become_active(now);
         self.send_all(own, out);
-        self.takeover.reset();
+        self.fitness.takeover.reset();
         if !self.is_fit() && !self.is_leased() {
-            self.history.schedule_yield(now);
+            self.fitness.schedule_yield(now);
         }
         self.enter(now, State::Active, why, out);
         if let Some(after) = self.connections.resume(now) {
@@ -517,7 +506,7 @@ impl Group {
                 self.router.advert_at().into_iter().chain([until]).min()
             }
         };
-        let recovers_at = self.history.flap_damping().recovers_at();
+        let recovers_at = self.fitness.flap_damping().recovers_at();
         let proxy = self.proxy_deadline();
         let cleanup_at = self.changes.cleanup_at().filter(|_| self.is_stopped());
         let removal_deadline = self.addresses.removal_deadline();
@@ -529,7 +518,7 @@ impl Group {
                 self.health.excuses_end_at(),
                 self.failure_report_at(),
             ])
-            .chain([self.pair_deadline(), self.history.brake.deadline()])
+            .chain([self.pair_deadline(), self.fitness.brake.deadline()])
             .flatten()
             .min()
     }

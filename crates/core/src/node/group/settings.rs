@@ -1,7 +1,6 @@
 //! The settings of a group, and how they change while it runs.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use vipd_formats::config;
 use vipd_formats::types::{IfIndex, Instant};
@@ -58,7 +57,7 @@ impl Group {
         let advertises_anew = self.router.configure(router) || self.config != was;
         self.health.configure(now, &checks);
         self.health.tie_to_proxy(&self.config, settings.own_address);
-        self.history.set_recovery_delay(recovery_delay(&self.config, &checks));
+        self.fitness.configure(&self.config, &checks);
         self.departure.configure(settings.graceful);
 
         if was.safety.is_leased() {
@@ -124,15 +123,6 @@ impl Group {
         }
         self.run_missing_checks(out);
     }
-}
-
-/// How long a lower penalty must last before it counts. By default this is twice the time that the
-/// slowest check needs to pass, as the same failure may end later on other hosts.
-pub(super) fn recovery_delay(config: &config::Group, checks: &[config::Check]) -> Duration {
-    let counts =
-        checks.iter().filter(|c| !matches!(c.effect, config::Effect::Warn | config::Effect::Role));
-    let notice = counts.map(|c| (c.interval + c.timeout) * c.rise).max().unwrap_or_default();
-    config.recovery_delay.unwrap_or(2 * notice)
 }
 
 /// The address to add to the kernel.

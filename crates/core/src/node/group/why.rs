@@ -117,7 +117,8 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
             if group.health.lacks_servers() {
                 failing.push("HAProxy has no server up, while another host has one".to_owned());
             }
-            failing.extend(group.client_limits().fault.iter().map(|fault| fault.why.clone()));
+            failing
+                .extend(group.fitness.client_limits().fault.iter().map(|fault| fault.why.clone()));
             if failing.is_empty() { "recovered".to_owned() } else { failing.join("; ") }
         }
     }

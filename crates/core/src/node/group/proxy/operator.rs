@@ -8,6 +8,7 @@ use std::time::Duration;
 use vipd_formats::config::Run;
 use vipd_formats::types::Instant;
 
+use crate::health::fitness::replacement_time;
 use crate::health::proxy_checks::{LONGEST_REFUSAL, LONGEST_RESTART};
 use crate::monitoring::message;
 use crate::monitoring::status::faults::ProxyChange;
@@ -110,7 +111,8 @@ impl Group {
             return;
         }
         let is_needed = !self.is_served_elsewhere(now) && !self.lifecycle.is_stopping();
-        let (wait, held_since) = (self.replacement_time(), self.is_active().then(|| self.since()));
+        let (wait, held_since) =
+            (replacement_time(&self.config, &self.health), self.is_active().then(|| self.since()));
         let Some(proxy) = &mut self.proxy else { return };
         let Standing::Stopped(stop) = &mut proxy.standing else { return };
         let wait = match held_since {

@@ -70,7 +70,7 @@ impl Group {
         self.note(now, words, out);
         if is_rare && has_moved {
             // The check will pass because of the restart, and not because the load has left.
-            self.forget_turn();
+            self.fitness.forget_turn();
         }
     }
 
