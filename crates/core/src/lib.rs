@@ -53,6 +53,7 @@ pub mod monitoring;
 pub mod node;
 mod old_paths;
 mod pair;
+mod proxy;
 mod vrrp;
 
 pub use node::Node;

@@ -165,6 +165,11 @@ impl CheckState {
     pub(crate) fn startup_grace(&self) -> Duration {
         (self.config.interval + self.config.timeout) * (self.config.rise + self.config.fall)
     }
+
+    pub(crate) fn describe_failure(&self) -> String {
+        let result = if self.verdict.is_some() { "fails" } else { "gives no result" };
+        format!("check {} {result}: {}", self.name, self.found)
+    }
 }
 
 fn unknown(now: Instant, check: &config::Check) -> CheckState {

@@ -23,6 +23,13 @@ impl Out<'_> {
         self.actions.push(action);
     }
 
+    /// Runs these checks out of turn.
+    pub(crate) fn run_checks(&mut self, names: Vec<Box<str>>) {
+        if !names.is_empty() {
+            self.push(Action::RunChecksNow(names));
+        }
+    }
+
     pub(crate) fn note(&mut self, now: Instant, group: &str, fact: impl Into<Words>) {
         self.push(Action::group_note(now, Some(group), fact));
     }

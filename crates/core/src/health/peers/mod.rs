@@ -21,6 +21,7 @@ use crate::node::event::range::{EVERY_GROUP, GroupRange};
 use crate::node::event::{Action, ProxyFailures};
 use crate::node::group::{Group, why};
 use crate::node::host::{Host, presence};
+use crate::proxy::ProxySupervisor;
 
 /// Why a node does not vote yet.
 pub(crate) const UNSETTLED: &str = "the hosts in the file have not all been in contact yet";
@@ -208,10 +209,7 @@ impl PeerHealth {
     ) {
         let mut changed = false;
         for group in host.groups_mut(touched) {
-            changed |= group
-                .proxy
-                .as_mut()
-                .is_some_and(crate::node::group::proxy::ProxySupervisor::take_failures_changed);
+            changed |= group.proxy.as_mut().is_some_and(ProxySupervisor::take_failures_changed);
         }
         if changed {
             let past = |g: &Group| g.proxy.as_ref()?.failure_history(now, &g.config.name);
@@ -293,7 +291,9 @@ impl PeerHealth {
         out: &mut Vec<Action>,
     ) -> bool {
         if !std::mem::take(&mut self.has_news)
-            && !host.groups_mut(touched).any(|g| g.awaits_proxy_stop())
+            && !host
+                .groups_mut(touched)
+                .any(|group| group.proxy.as_ref().is_some_and(ProxySupervisor::awaits_stop))
         {
             return false;
         }
@@ -313,7 +313,9 @@ impl PeerHealth {
         host.each_group(out, |group, out| {
             let for_checks = group.set_passing_elsewhere(|name| passing.contains(name), out);
             let for_servers = group.health.compare_servers(now, |name| servers.get(name).copied());
-            if group.set_proxy_elsewhere(running.remove(&group.id)) || for_checks || for_servers {
+            let runs_on = running.remove(&group.id);
+            let for_proxy = group.proxy.as_mut().is_some_and(|proxy| proxy.set_elsewhere(runs_on));
+            if for_proxy || for_checks || for_servers {
                 group.settle(now, out);
                 has_changed = true;
             }
@@ -458,7 +460,7 @@ fn trouble(
     if let Some(check) = group.health.unknown_role().or(group.unmet_requirement())
         && check.is_unknown()
     {
-        return Some((why::describe_failing_check(check), check.since));
+        return Some((check.describe_failure(), check.since));
     }
     if let Some(why) = group.lifecycle.not_ready().filter(|why| host.links.is_link_fault(why)) {
         return Some((why.to_string(), group.since()));

@@ -10,14 +10,14 @@ use crate::lease::votes::list::AddressList;
 use crate::lease::votes::record::StoredRecord;
 use crate::lease::{Lease, Setup, Transition, Verdict, YieldReason};
 use crate::monitoring::message;
-use crate::monitoring::status::reason::{LossReason, Reason};
+use crate::monitoring::status::reason::{LossReason, Reason, deciding_difference};
+use crate::node::affinity::Affinity;
 use crate::node::event::range::{EVERY_GROUP, GroupRange, range_of};
 use crate::node::event::{Action, Resume};
 use crate::node::group::{Group, why};
 use crate::node::host::Host;
 
 use super::gate_state::GateState;
-use crate::node::affinity::Affinity;
 
 #[derive(Debug)]
 pub(crate) struct GroupLeases {
@@ -224,10 +224,8 @@ pub(crate) fn verdict_reason(
         }
         Verdict::Yield { to, why: YieldReason::Better(theirs) } => {
             let own = group.map_or(Rank::NONE, Group::rank);
-            let how = why::deciding_difference(
-                *theirs,
-                own.with_conflicts(lease.own_conflicts(now, place)),
-            );
+            let how =
+                deciding_difference(*theirs, own.with_conflicts(lease.own_conflicts(now, place)));
             let problems = group.map(why::problems).unwrap_or_default();
             Reason::Outranked { by: host.voter_name(*to), how, problems }
         }

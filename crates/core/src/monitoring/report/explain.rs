@@ -8,6 +8,7 @@ use vipd_formats::types::{Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::health::ProxyState;
 use vipd_formats::wire::peer::pair::{PairRole, PairState};
 
+use crate::health::check::CheckState;
 use crate::health::peers::{self, UNSETTLED};
 use crate::health::rank::Rank;
 use crate::lease::Lease;
@@ -410,7 +411,7 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
     } else if let Some(check) = group.health.not_run().next() {
         state.against.push(format!("check {check} has not run yet"));
     } else if let Some(check) = group.unmet_requirement().filter(|_| group.is_fit()) {
-        state.against.push(why::describe_failing_check(check));
+        state.against.push(check.describe_failure());
     }
     if state.against.is_empty()
         && group.affinity.blocker().is_none()
@@ -444,7 +445,7 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
         })
         .collect();
     let scores = group.health.failing_scores();
-    state.against.extend(scores.map(why::describe_failing_check));
+    state.against.extend(scores.map(CheckState::describe_failure));
     if group.fitness.flap_damping().recovers_at().is_some() && !group.is_active() {
         state
             .against

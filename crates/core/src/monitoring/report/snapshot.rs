@@ -28,11 +28,11 @@ use crate::monitoring::status::{
     PeerKind, PeerStatus, ProxyStatus, Severity, Status,
 };
 use crate::node::event::notice::PeerNotices;
-use crate::node::group::proxy::{ProxySupervisor, State};
 use crate::node::group::{Group, why};
 use crate::node::host::{Host, presence};
 use crate::node::stop::Lifecycle;
 use crate::pair::channel::Pairs;
+use crate::proxy::{ProxySupervisor, State};
 use crate::vrrp::election::Election;
 use crate::vrrp::receive::Receiver;
 

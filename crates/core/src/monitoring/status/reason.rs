@@ -7,8 +7,10 @@ use std::time::Duration;
 use vipd_formats::types::Priority;
 use vipd_formats::wire::peer::moved::Cause;
 
-use super::faults::NotReady;
+use crate::health::rank::Rank;
 use crate::monitoring::message::words::format_duration;
+
+use super::faults::NotReady;
 
 /// Why a group is in its role on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -284,5 +286,18 @@ impl Better {
             Self::Address(own) => format!(" (same priority {own}, higher address)"),
             Self::Clients | Self::Deaf => String::new(),
         }
+    }
+}
+
+/// The difference that makes the first rank better than the second.
+pub(crate) fn deciding_difference(first: Rank, second: Rank) -> Better {
+    if second.is_unfit() {
+        Better::Fit
+    } else if second.penalty() > first.penalty() {
+        Better::Health(Some(second.penalty() - first.penalty()))
+    } else if second.conflicts() > first.conflicts() {
+        Better::Apart
+    } else {
+        Better::Priority(first.effective(), second.effective())
     }
 }

@@ -9,7 +9,7 @@ use vipd_formats::wire::vrrp::Meta;
 use crate::health::takeover::Advantage;
 use crate::monitoring::message;
 use crate::monitoring::status::faults::DropReason;
-use crate::monitoring::status::reason::{Better, Reason};
+use crate::monitoring::status::reason::{Better, Reason, deciding_difference};
 use crate::node::event::Action;
 use crate::node::out::Out;
 use crate::vrrp::election::{Election, Heard, Rival};
@@ -232,7 +232,7 @@ impl Group {
             now <= heard.at + 2 * self.router.learned_interval() && !self.doubts_holder(now);
         let (own, theirs) = self.ranks_against(heard.from, heard.priority);
         if is_alive && own > theirs {
-            Reason::Preempted { holder, how: why::deciding_difference(own, theirs) }
+            Reason::Preempted { holder, how: deciding_difference(own, theirs) }
         } else {
             Reason::Silent { holder, span: Some(now.since(heard.at)) }
         }

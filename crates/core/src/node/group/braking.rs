@@ -18,9 +18,7 @@ impl Group {
         if !self.is_active() {
             let goes_on = self.pause_of_holder(now).is_some();
             let due = self.fitness.brake.rest(now, &self.health, goes_on);
-            if !due.is_empty() {
-                out.push(Action::RunChecksNow(due));
-            }
+            out.run_checks(due);
         } else if self.has_certain_fault() || !self.has_peers() {
             self.fitness.brake.release();
         } else {

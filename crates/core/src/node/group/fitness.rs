@@ -15,8 +15,8 @@ use crate::monitoring::message;
 use crate::node::event::Action;
 use crate::node::out::Out;
 
-use super::proxy::ProxySupervisor;
 use super::{Group, State, why};
+use crate::proxy::ProxySupervisor;
 
 impl Group {
     /// Whether this host can serve the group.
@@ -56,8 +56,8 @@ impl Group {
         let mut changed = self.health.set_passing_elsewhere(&passes);
         let matters = !changed.is_empty();
         changed.retain(|name| passes(name));
-        if self.is_active() && !changed.is_empty() {
-            out.push(Action::RunChecksNow(changed));
+        if self.is_active() {
+            out.run_checks(changed);
         }
         matters
     }

@@ -6,15 +6,16 @@ use vipd_formats::wire::peer::intent::Intent;
 use vipd_formats::wire::peer::pair::PairRole;
 use vipd_formats::wire::peer::{Entry, Payload};
 
+use crate::health::check::CheckState;
 use crate::health::handover::{
     self, Backup, Decision, Eligibility, GiveUpReason, Holder, YieldReason,
 };
-use crate::monitoring::status::reason::Reason;
+use crate::monitoring::status::reason::{Reason, deciding_difference};
 use crate::node::event::Action;
+use crate::node::out::Out;
 
 use super::pair::PairPeer;
 use super::{AfterRelease, Group, State, why};
-use crate::node::out::Out;
 
 impl Group {
     /// Lets a holder stay, hand over or give up.
@@ -49,7 +50,7 @@ impl Group {
                 self.handover_reason(to, why)
             }
             Decision::GiveUp(GiveUpReason::Barred) => Reason::Unfit(
-                self.unmet_requirement().map(why::describe_failing_check).unwrap_or_default(),
+                self.unmet_requirement().map(CheckState::describe_failure).unwrap_or_default(),
             ),
             Decision::GiveUp(GiveUpReason::TryUnknown) => Reason::Unfit(why::unfit_reason(self)),
         };
@@ -93,7 +94,7 @@ impl Group {
         let to = self.pair_peer(to).map(|peer| peer.name.clone()).unwrap_or_default();
         let YieldReason::Better(theirs) = why else { return Reason::Ordered { to } };
 
-        let how = why::deciding_difference(theirs, self.rank());
+        let how = deciding_difference(theirs, self.rank());
         Reason::Outranked { by: to, how, problems: why::problems(self) }
     }
 

@@ -29,7 +29,7 @@ mod holding;
 mod lease;
 pub(crate) mod lifecycle;
 pub(crate) mod pair;
-pub(crate) mod proxy;
+mod proxy;
 mod reports;
 mod settings;
 pub(crate) mod why;
@@ -56,8 +56,8 @@ use crate::vrrp::election::Election;
 use crate::vrrp::router::Router;
 
 use super::group::changes::PendingChanges;
+use crate::proxy::ProxySupervisor;
 use pair::Pairing;
-use proxy::ProxySupervisor;
 
 pub(crate) use affinity::{Availability, GroupAffinity, Partners};
 pub(crate) use settings::{Settings, spec};
@@ -247,18 +247,14 @@ impl Group {
             maintenance,
             self.is_active() || self.lifecycle.is_resuming(),
         );
-        self.update_proxy_control();
+        if let Some(proxy) = &mut self.proxy {
+            proxy.follow_limits(&self.limits);
+        }
+
         if is_new {
             self.apply_ban(now, out);
         }
         self.settle(now, out);
-    }
-
-    fn update_proxy_control(&mut self) {
-        if let Some(proxy) = &mut self.proxy {
-            let for_this_group = self.limits.leaves_proxy_alone(proxy.config.run);
-            proxy.set_left_alone(for_this_group || proxy.shared_use.is_in_maintenance);
-        }
     }
 
     fn apply_ban(&mut self, now: Instant, out: &mut Out<'_>) {

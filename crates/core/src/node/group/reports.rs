@@ -5,11 +5,10 @@ use std::net::IpAddr;
 use vipd_formats::types::{AddressIx, Instant, Mac};
 
 use crate::addresses::vips::{AddressChange, Op};
-use crate::monitoring::message::words::proxy_name;
-use crate::monitoring::message::{self, LeftAlone};
+use crate::monitoring::message;
 use crate::monitoring::status::Role;
 use crate::monitoring::status::faults::Trouble;
-use crate::node::event::{AddressSpec, Failure, ProxyEvent};
+use crate::node::event::{AddressSpec, Failure};
 use crate::node::out::Out;
 use crate::vrrp::anomalies::Sighting;
 
@@ -38,12 +37,6 @@ impl Group {
         {
             self.addresses.gap.begin(now, first.ip);
         }
-    }
-
-    /// The proxy that did not stop in time, and why.
-    pub(crate) fn proxy_stuck(&self) -> Option<(String, &str)> {
-        let proxy = self.proxy.as_ref()?;
-        Some((proxy_name(&proxy.config), proxy.failed_stop_reason()?))
     }
 
     /// Whether the group could not be released completely.
@@ -103,24 +96,6 @@ impl Group {
                 self.note(now, message::Address::Trouble(ip, None, Trouble::Contended), out);
             }
         }
-    }
-
-    /// The state of the proxy has changed.
-    pub(crate) fn proxy_changed(&mut self, now: Instant, event: &ProxyEvent, out: &mut Out<'_>) {
-        let (is_in_maintenance, has_clients) = (self.is_in_maintenance(), self.has_clients());
-        let Some(proxy) = &mut self.proxy else { return };
-        let change = proxy.handle_event(now, event);
-        if has_clients {
-            proxy.hurry_restart(now);
-        }
-
-        let Some(change) = change else { return };
-        let maintenance = (is_in_maintenance || proxy.shared_use.is_in_maintenance)
-            .then_some(LeftAlone::Maintenance);
-        let left_alone = maintenance.or(proxy.is_left_alone().then_some(LeftAlone::Forbidden));
-        let words = message::Proxy { config: &proxy.config, group: &self.config.name };
-        let words = words.changed(&change, left_alone);
-        self.note(now, words, out);
     }
 
     /// Another machine answers for an address that this node holds.

@@ -89,10 +89,7 @@ impl Group {
     /// Requests a run of the checks without a result. A check that ran before the group existed
     /// reports only changes by itself.
     pub(crate) fn run_missing_checks(&self, out: &mut Out<'_>) {
-        let unknown: Vec<_> = self.health.not_run().map(Into::into).collect();
-        if !unknown.is_empty() {
-            out.push(Action::RunChecksNow(unknown));
-        }
+        out.run_checks(self.health.not_run().map(Into::into).collect());
     }
 
     pub(super) fn replace(&mut self, now: Instant, out: &mut Out<'_>) {
@@ -102,23 +99,17 @@ impl Group {
         {
             out.push(Action::Proxy(self.id, ProxyOrder::Unwatch));
         }
-        let past =
-            self.proxy.as_ref().and_then(|proxy| proxy.failure_history(now, &self.config.name));
-        // The decisions of operators stay in force.
-        let limits = std::mem::take(&mut self.limits);
-        let old_proxy = self.proxy.take();
-        let pairing = std::mem::take(&mut self.pairing);
-        *self = Self::new(now, self.id, *settings, None);
-        self.pairing = pairing;
-        if let (Some(proxy), Some(old)) = (&mut self.proxy, old_proxy) {
-            proxy.inherit_stop(&old);
-        }
-        if let (Some(proxy), Some(past)) = (&mut self.proxy, past) {
-            proxy.restore_failures(now, &past);
-        }
-        self.limits = limits;
-        self.update_proxy_control();
-        if self.proxy.is_some() {
+
+        // The decisions of operators stay in force, and so does what is known about the other nodes.
+        let old = std::mem::replace(self, Self::new(now, self.id, *settings, None));
+        self.limits = old.limits;
+        self.pairing = old.pairing;
+
+        if let Some(proxy) = &mut self.proxy {
+            if let Some(old) = &old.proxy {
+                proxy.inherit(now, old, &self.config.name);
+            }
+            proxy.follow_limits(&self.limits);
             out.push(Action::Proxy(self.id, ProxyOrder::Watch));
         }
         self.run_missing_checks(out);

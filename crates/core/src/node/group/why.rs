@@ -4,28 +4,13 @@ use vipd_formats::config::Run;
 
 use crate::health::check::CheckState;
 use crate::health::progress::Sign;
-use crate::health::rank::Rank;
 use crate::monitoring::message::words::{describe_failures, proxy_name};
 use crate::monitoring::message::{Fitness, Words};
 use crate::monitoring::status::Role;
 use crate::monitoring::status::faults::Trouble;
-use crate::monitoring::status::reason::Better;
+use crate::proxy::{ProxySupervisor, State};
 
 use super::Group;
-use super::proxy::{ProxySupervisor, State};
-
-/// The difference that makes the first rank better than the second.
-pub(crate) fn deciding_difference(first: Rank, second: Rank) -> Better {
-    if second.is_unfit() {
-        Better::Fit
-    } else if second.penalty() > first.penalty() {
-        Better::Health(Some(second.penalty() - first.penalty()))
-    } else if second.conflicts() > first.conflicts() {
-        Better::Apart
-    } else {
-        Better::Priority(first.effective(), second.effective())
-    }
-}
 
 /// The problems of this host, as the reason why another one is better.
 pub(crate) fn problems(group: &Group) -> String {
@@ -36,7 +21,7 @@ pub(crate) fn problems(group: &Group) -> String {
         .health
         .failing_scores()
         .chain(group.health.unknown_role())
-        .map(describe_failing_check)
+        .map(CheckState::describe_failure)
         .collect::<Vec<_>>()
         .join("; ")
 }
@@ -113,7 +98,8 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
             if let Some(why) = proxy.as_ref().and_then(proxy_down) {
                 return why;
             }
-            let mut failing: Vec<_> = group.health.failing().map(describe_failing_check).collect();
+            let mut failing: Vec<_> =
+                group.health.failing().map(CheckState::describe_failure).collect();
             if group.health.lacks_servers() {
                 failing.push("HAProxy has no server up, while another host has one".to_owned());
             }
@@ -122,11 +108,6 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
             if failing.is_empty() { "recovered".to_owned() } else { failing.join("; ") }
         }
     }
-}
-
-pub(crate) fn describe_failing_check(check: &CheckState) -> String {
-    let result = if check.verdict.is_some() { "fails" } else { "gives no result" };
-    format!("check {} {result}: {}", check.name, check.found)
 }
 
 /// Why the group is not held here. The text follows the group's name.
@@ -141,7 +122,7 @@ pub(crate) fn absence_reason(group: &Group) -> String {
         return "is under maintenance here".to_owned();
     }
     if let Some(check) = group.unmet_requirement() {
-        return format!("must not be held here: {}", describe_failing_check(check));
+        return format!("must not be held here: {}", check.describe_failure());
     }
 
     if group.lifecycle.role() == Role::Init {

@@ -6,7 +6,7 @@ use vipd_formats::config::Proxy;
 use vipd_formats::types::{GroupId, Instant};
 
 use crate::node::event::Action;
-use crate::node::group::proxy::ProxyUse;
+use crate::proxy::ProxyUse;
 
 use super::Host;
 

@@ -5,17 +5,16 @@
 
 use std::net::IpAddr;
 
-use crate::node::group::{Group, State, why};
-use crate::node::out::Out;
-use crate::vrrp::anomalies::Anomaly;
-use crate::vrrp::election::{Election, Rival};
-
 use vipd_formats::types::{Instant, Mac, Priority};
 use vipd_formats::wire::peer::pair::{Adverts, Claim, PairRole, PairState};
 use vipd_formats::wire::vrrp::Advert;
 
 use crate::monitoring::message;
-use crate::monitoring::status::reason::{Better, Reason};
+use crate::monitoring::status::reason::{Better, Reason, deciding_difference};
+use crate::node::group::{Group, State, why};
+use crate::node::out::Out;
+use crate::vrrp::anomalies::Anomaly;
+use crate::vrrp::election::{Election, Rival};
 
 use super::exchange::Outgoing;
 use super::peer::Streak;
@@ -24,7 +23,7 @@ use super::{CONTACT_TIME, PairPeer};
 /// Why the other holder stays; `None` if this one does.
 fn advantage(own: &PairState, other: &PairState, has_higher_address: bool) -> Option<Better> {
     let (ours, theirs) = (PairPeer::rank(own), PairPeer::rank(other));
-    let by_rank = why::deciding_difference(theirs, ours);
+    let by_rank = deciding_difference(theirs, ours);
     if ours.is_unfit() != theirs.is_unfit() {
         ours.is_unfit().then_some(Better::Fit)
     } else if other.preempts && theirs.is_preferred(ours) {
@@ -66,14 +65,14 @@ impl Group {
             // A node that preempts after a delay, or for its health, also wins by its claim.
             let (ours, theirs) = (PairPeer::rank(&own), PairPeer::rank(other));
             let is_entitled = self.takeover_policy().advantage(theirs, ours).is_some();
-            how.map(|how| if is_entitled { why::deciding_difference(theirs, ours) } else { how })
+            how.map(|how| if is_entitled { deciding_difference(theirs, ours) } else { how })
         } else if !is_overdue {
             None
         } else if other.adverts == Adverts::Arrive {
             // It goes by VRRP's own rules.
             let (ours, theirs) = self.ranks_against(peer.address, other.effective);
             let rival = Election::compare(ours, self.pairing.own_address, peer.address, theirs);
-            (rival == Rival::Better).then(|| why::deciding_difference(theirs, ours))
+            (rival == Rival::Better).then(|| deciding_difference(theirs, ours))
         } else {
             // It will never give way. An answer to ping suggests that it still hears the clients, and
             // the client probe then tests that.

@@ -8,13 +8,9 @@ use std::time::Duration;
 use vipd_formats::config::Run;
 use vipd_formats::types::Instant;
 
-use crate::health::fitness::replacement_time;
 use crate::health::proxy_checks::{LONGEST_REFUSAL, LONGEST_RESTART};
-use crate::monitoring::message;
 use crate::monitoring::status::faults::ProxyChange;
 use crate::node::event::UnitJob;
-use crate::node::group::Group;
-use crate::node::out::Out;
 
 use super::standing::{Standing, Stop};
 use super::{ProxySupervisor, REVIEW_INTERVAL, State};
@@ -46,7 +42,7 @@ impl ProxySupervisor {
     }
 
     /// This host has clients, so a restart that is under way gets less time.
-    pub(in crate::node::group) fn hurry_restart(&mut self, now: Instant) {
+    pub(crate) fn hurry_restart(&mut self, now: Instant) {
         if let (Standing::Restarting { due_at }, Run::Always) =
             (&mut self.standing, self.config.run)
         {
@@ -92,43 +88,46 @@ impl ProxySupervisor {
     }
 
     /// The unit stays stopped when its group gets new settings.
-    pub(in crate::node::group) fn inherit_stop(&mut self, old: &Self) {
+    pub(super) fn inherit_stop(&mut self, old: &Self) {
         if old.is_stopped_by_operator() && old.config.what == self.config.what {
             self.standing = old.standing;
         }
     }
 
-    pub(super) fn stop_review_at(&self) -> Option<Instant> {
+    pub(crate) fn stop_review_at(&self) -> Option<Instant> {
         let Standing::Stopped(stop) = self.standing else { return None };
         (self.config.run == Run::Always).then_some(stop.review_at)
     }
-}
 
-impl Group {
-    /// Ends the stop of a proxy that clients need.
-    pub(in crate::node::group) fn review_stop(&mut self, now: Instant, out: &mut Out<'_>) {
-        if self.proxy.as_ref().and_then(ProxySupervisor::stop_review_at).is_none() {
-            return;
+    /// Ends the stop of a proxy that clients have needed for too long. `wait` is the time in which another
+    /// host would take over, and `rise_time` that in which the checks of a started proxy pass. Returns
+    /// whether the stop has ended.
+    pub(crate) fn review_stop(
+        &mut self,
+        now: Instant,
+        is_needed: bool,
+        held_since: Option<Instant>,
+        wait: Duration,
+        rise_time: Duration,
+    ) -> bool {
+        let Standing::Stopped(stop) = &mut self.standing else { return false };
+        stop.review_at = now + REVIEW_INTERVAL;
+        if !is_needed || self.left_alone {
+            stop.unserved_since = None;
+            return false;
         }
-        let is_needed = !self.is_served_elsewhere(now) && !self.lifecycle.is_stopping();
-        let (wait, held_since) =
-            (replacement_time(&self.config, &self.health), self.is_active().then(|| self.since()));
-        let Some(proxy) = &mut self.proxy else { return };
-        let Standing::Stopped(stop) = &mut proxy.standing else { return };
+
         let wait = match held_since {
             // This host got the group because no other one could take it.
             Some(since) if since > stop.at => Duration::ZERO,
             Some(_) => wait,
             // The holder may be about to start its own, which must then pass its checks.
-            None => 2 * wait + self.health.rise_time(),
+            None => 2 * wait + rise_time,
         };
-        stop.review_at = now + REVIEW_INTERVAL;
-        stop.unserved_since =
-            (is_needed && !proxy.left_alone).then(|| stop.unserved_since.unwrap_or(now));
-        if stop.unserved_since.is_some_and(|since| now >= since + wait) {
-            proxy.standing = Standing::GOOD;
-            let words = message::Proxy { config: &proxy.config, group: &self.config.name }.needed();
-            self.note(now, words, out);
+        let is_over = now >= *stop.unserved_since.get_or_insert(now) + wait;
+        if is_over {
+            self.standing = Standing::GOOD;
         }
+        is_over
     }
 }

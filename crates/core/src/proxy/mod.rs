@@ -15,6 +15,7 @@ use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::health::ProxyState;
 
 use crate::health::rank::Rank;
+use crate::monitoring::message;
 use crate::monitoring::status::faults::ProxyChange;
 use crate::node::event::{MAX_FAILURES, ProxyEvent, ProxyFailures, ProxyNotice, ProxyOrder};
 
@@ -58,7 +59,7 @@ pub(crate) struct ProxySupervisor {
     /// When to decide again whether the hung proxy is restarted.
     hang_review_at: Option<Instant>,
     /// What all groups with this unit need from it, if there are several.
-    pub(super) shared_use: ProxyUse,
+    shared_use: ProxyUse,
 }
 
 /// The last known state of the proxy.
@@ -243,10 +244,6 @@ impl ProxySupervisor {
 
     pub(crate) fn set_left_alone(&mut self, left_alone: bool) {
         self.left_alone = left_alone;
-    }
-
-    pub(crate) fn is_left_alone(&self) -> bool {
-        self.left_alone
     }
 
     /// Forgets the failures that are older than `age`. The proxy is started at once, unless it has
@@ -481,6 +478,18 @@ impl ProxySupervisor {
         let expiry = self.failures.front().copied();
         let all = [start, self.standing_ends_at(), expiry, self.waits_until, self.stop_review_at()];
         all.into_iter().flatten().chain(self.hang_review_at).min()
+    }
+
+    /// Keeps a stop and the failures when the group starts again with new settings.
+    pub(crate) fn inherit(&mut self, now: Instant, old: &Self, group: &str) {
+        self.inherit_stop(old);
+        if let Some(past) = old.failure_history(now, group) {
+            self.restore_failures(now, &past);
+        }
+    }
+
+    pub(crate) fn words<'a>(&'a self, group: &'a str) -> message::Proxy<'a> {
+        message::Proxy { config: &self.config, group }
     }
 }
 
