@@ -246,7 +246,7 @@ pub(crate) struct Addresses {
     forget_problems_at: Option<Instant>,
     /// When to ask next for other machines with one of the addresses, and for which address first.
     conflict_probe: (Instant, usize),
-    pub(crate) muted: Muted,
+    muted: Muted,
     /// Since when an announcement waits for a renewal of the lease.
     rival_seen_at: Option<Instant>,
     removal: Removal,
@@ -267,6 +267,10 @@ impl Addresses {
     /// The addresses of a new group. `want` is whether it holds them already.
     pub(crate) fn new(want: bool) -> Self {
         Self { want, ..Self::default() }
+    }
+
+    pub(crate) fn mute(&mut self, muted: Muted) {
+        self.muted = muted;
     }
 
     pub(crate) fn slots(&self) -> &[Slot] {

@@ -21,7 +21,7 @@ fn place_of(host: &Host, name: &str) -> Option<(FilePlace, ListId)> {
 /// The group with this name, if it follows the rules for pairs.
 fn pair_group(host: &Host, name: &str) -> Option<GroupId> {
     let group = host.groups().values().find(|g| g.config.name == name && !g.is_retired())?;
-    (!group.pair_peers().is_empty()).then_some(group.id)
+    (!group.pair.peers().is_empty()).then_some(group.id)
 }
 
 /// Moves a group to `to`. Tells the holder, and the new holder, so that it can measure the gap.

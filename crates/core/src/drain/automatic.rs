@@ -182,7 +182,7 @@ fn chosen_successor(host: &Host, group: &Group) -> Option<VoterIx> {
     if group.is_leased() {
         host.lease()?.drain_for(host.place(group.id)?)
     } else {
-        group.drain_for()
+        group.pair.pending.drain_for()
     }
 }
 

@@ -34,7 +34,7 @@ impl Preparation {
         let mut frames = Vec::new();
         for node in successors.iter() {
             // 0.3.0 sends none, and an operator must still be able to drain a host during an upgrade.
-            if drain.details.is_automatic || !group.runs_older_release(node) {
+            if drain.details.is_automatic || !group.pair.runs_older_release(node) {
                 let name = step.host.voter_name(node);
                 frames.extend(addresses.iter().map(|ip| (node, token(drain.id, &name, *ip))));
             }

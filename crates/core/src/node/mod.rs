@@ -410,7 +410,7 @@ impl Node {
     pub fn is_quiet(&self, ip: IpAddr) -> bool {
         let group =
             self.kernel.group_of_address(ip).and_then(|(id, _)| self.host.groups().get(&id));
-        group.is_some_and(Group::is_quiet)
+        group.is_some_and(|group| group.pair.is_quiet())
     }
 
     /// Whether this host holds the group of `ip`.
@@ -576,7 +576,9 @@ impl Node {
                 self.holders.record_answer(now, id);
             } else {
                 for group in host.groups_mut(&EVERY_GROUP) {
-                    has_changed |= group.record_answer(now, ifindex);
+                    let has_partners = group.affinity.has_partners();
+                    has_changed |=
+                        group.pair.record_answer(now, ifindex, has_partners, &mut group.addresses);
                 }
             }
             if let Answer::Neighbour(mac) = answer {
@@ -585,7 +587,7 @@ impl Node {
                 if let Some((id, _)) = kernel.group_of_address(ip) {
                     host.with_group(id, out, |group, _| {
                         group.addresses.gap.answered(now, ip);
-                        group.record_echo(now);
+                        group.pair.record_echo(now, group.since());
                     });
                 } else if let Some(mac) = arp.echoed(ifindex, ip) {
                     receive::other_neighbour(host, now, ifindex, ip, mac, out);
@@ -701,7 +703,7 @@ impl Node {
     fn send_report(&mut self, now: Instant, out: &mut Vec<Action>) {
         let host = &mut self.host;
         let Some(mut all) = self.peer_health.report_if_due(host, &self.gate, now) else { return };
-        host.groups_mut(&EVERY_GROUP).for_each(Group::repeat_intent);
+        host.groups_mut(&EVERY_GROUP).for_each(|group| group.pair.repeat_intent());
         all.extend(self.holders.moves(host, now));
         all.extend(self.hiccups.entry(host, now));
         all.extend(self.fencing.turn_entry(host));
@@ -922,9 +924,9 @@ impl Node {
         }
         self.client_probe.session_started(&self.host, now, from, out);
         for group in self.host.groups_mut(&EVERY_GROUP) {
-            group.set_intent_of(now, from, None);
-            group.repeat_intent();
-            group.ask_for_states();
+            group.pair.set_intent_of(now, from, None);
+            group.pair.repeat_intent();
+            group.pair.ask_for_states();
         }
         self.host.interfaces.repeat_report();
         self.peer_health.mark_changed();

@@ -12,8 +12,8 @@ use vipd_formats::wire::peer::{Message, Payload};
 use crate::lease::groups::refused::RefusedVoters;
 use crate::node::event::Action;
 use crate::node::event::range::{EVERY_GROUP, GroupRange, range_of};
-use crate::node::group::pair::SILENCE;
 use crate::node::host::Host;
+use crate::pair::SILENCE;
 
 /// How often a node sends the states of its groups.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -114,7 +114,8 @@ impl Pairs {
             let is_steady = |c: Contact| c.is_running(now) && c.last >= c.since + SILENCE;
             let last = self.contact(node).filter(|c| is_steady(*c)).map(|c| c.last);
             if let Some(at) = last.or(refused.get(now, node).map(|_| now)) {
-                host.groups_mut(&EVERY_GROUP).for_each(|group| group.expect_state_of(at, node));
+                host.groups_mut(&EVERY_GROUP)
+                    .for_each(|group| group.pair.expect_state_of(at, node));
             }
         }
         host.groups_mut(&EVERY_GROUP).for_each(|group| group.repeat_state(INTERVAL));
@@ -131,10 +132,9 @@ impl Pairs {
     ) -> bool {
         let mut needs_probe = false;
         for group in host.groups_mut(touched) {
-            group.send_intent(out);
-            group.send_state(now, out);
-            needs_probe |= group.take_probe_request();
-            if !group.pair_peers().is_empty() {
+            group.send_to_peers(now, out);
+            needs_probe |= group.pair.take_probe_request();
+            if !group.pair.peers().is_empty() {
                 self.round_at.get_or_insert(now.next_multiple(INTERVAL));
             }
         }
@@ -157,12 +157,12 @@ fn receive_entry(
     };
     let (groups, mut out) = host.groups_and_out(out);
     let group =
-        groups.values_mut().find(|group| group.pairing.group == hash && !group.is_retired())?;
+        groups.values_mut().find(|group| group.pair.is_named(hash) && !group.is_retired())?;
 
     if let Payload::Pair(entry) = payload {
         group.receive_pair(now, from, entry.content, &mut out);
     } else if let Payload::Intent(intent) = payload
-        && group.set_intent_of(now, from, Some(intent))
+        && group.pair.set_intent_of(now, from, Some(intent))
     {
         group.settle(now, &mut out);
     } else {

@@ -112,8 +112,7 @@ pub(crate) fn neighbour(
         if ip.is_ipv6() {
             group.addresses.gap.answered(now, ip);
         }
-        group.follow_unheard_holder(now, mac, out);
-        group.note_address_conflict(now, slot, ip, mac, out);
+        group.address_answered(now, slot, ip, mac, out);
     });
     id..=id
 }

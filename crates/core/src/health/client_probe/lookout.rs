@@ -9,8 +9,8 @@ use vipd_formats::wire::peer::client_probe::{Finding, Reach, Sighting};
 
 use crate::addresses::links::arp::ArpBudget;
 use crate::node::event::Action;
-use crate::node::group::pair::HolderAnswer;
 use crate::node::host::Host;
+use crate::pair::HolderAnswer;
 
 use super::Networks;
 use super::address::{Target, WatchedAddress};

@@ -47,8 +47,8 @@ use crate::monitoring::message::{Outcome, Probe};
 use crate::node::event::decisions::name_hash;
 use crate::node::event::range::{EVERY_GROUP, GroupRange, within};
 use crate::node::event::{Action, ProbeEvent};
-use crate::node::group::pair::Surroundings;
 use crate::node::host::Host;
+use crate::pair::Surroundings;
 
 use comparison::Comparison;
 use layout::Footing;
@@ -252,7 +252,8 @@ impl ClientProbe {
                 }
                 found.holder = probe.lookout.holder_answer();
             }
-            has_changed |= group.set_surroundings(now, found);
+            has_changed |=
+                group.pair.set_surroundings(now, found, group.is_active(), &mut group.addresses);
         }
         has_changed
     }

@@ -55,7 +55,7 @@ fn is_heard_since(host: &Host, since: Instant, node: Option<&str>) -> bool {
     let voter = host.lease().zip(host.node_ix(node));
     let peers = host.peers.iter().filter(|peer| Some(&*peer.name) == node);
     let paired =
-        host.groups().values().filter_map(|group| group.pair_heard_at(host.node_ix(node)?));
+        host.groups().values().filter_map(|group| group.pair.heard_at(host.node_ix(node)?));
     let adverts = peers.filter_map(|peer| peer.last_advert).chain(paired);
     adverts.chain(voter.and_then(|(lease, voter)| lease.heard_at(voter))).any(|at| at > since)
 }

@@ -17,9 +17,9 @@ use crate::monitoring::message::words::{describe_failures, format_duration, miss
 use crate::monitoring::status::{CandidateStatus, NodeCheck};
 use crate::node::affinity;
 use crate::node::event::fencing::Phase;
-use crate::node::group::pair::PairPeer;
 use crate::node::group::{Group, why};
 use crate::node::host::presence;
+use crate::pair::PairPeer;
 
 use super::snapshot::View;
 
@@ -170,7 +170,7 @@ impl View<'_> {
 
     /// The state that another node of a pair has sent, if its vipd still runs.
     fn pair_state(&self, now: Instant, group: &Group, node: VoterIx) -> Option<PairState> {
-        if self.is_running(now, node) { group.pair_peer(node)?.state(now) } else { None }
+        if self.is_running(now, node) { group.pair.peer(node)?.state(now) } else { None }
     }
 
     fn is_able_by_state(&self, now: Instant, group: &Group, node: VoterIx) -> bool {
@@ -221,7 +221,7 @@ impl View<'_> {
                 Some(_) if group.is_leased() => {
                     format!("if {gone} died now, no host could take over")
                 }
-                _ if group.is_paired() => {
+                _ if group.pair.is_paired() => {
                     format!("if {gone} died now, no other host is known to be ready")
                 }
                 _ => format!(

@@ -8,7 +8,7 @@ use vipd_formats::wire::peer::pair::Adverts;
 use crate::monitoring::message::Pair;
 use crate::monitoring::status::{Condition, DaemonState, PairStatus};
 use crate::node::group::Group;
-use crate::node::group::pair::{PairPeer, SILENCE};
+use crate::pair::{PairPeer, SILENCE};
 
 use super::snapshot::View;
 
@@ -16,10 +16,10 @@ use super::snapshot::View;
 const ROLLOUT_TIME: Duration = Duration::from_secs(2);
 
 pub(super) fn pair_status(group: &Group) -> Option<PairStatus> {
-    if group.pair_peers().is_empty() {
+    if group.pair.peers().is_empty() {
         return None;
     }
-    let paired = group.pair_peers().iter().filter(|peer| peer.is_paired());
+    let paired = group.pair.peers().iter().filter(|peer| peer.is_paired());
     let nodes = paired.map(|peer| peer.name.clone()).collect();
     Some(PairStatus { nodes, preempt: group.config.preempt })
 }

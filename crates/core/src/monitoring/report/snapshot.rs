@@ -272,7 +272,8 @@ impl View<'_> {
                 all.extend(self.holder_condition(now, group));
                 all.extend(
                     group
-                        .pair_peers()
+                        .pair
+                        .peers()
                         .iter()
                         .filter_map(|peer| self.pair_condition(now, group, peer)),
                 );

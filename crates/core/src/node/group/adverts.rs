@@ -38,7 +38,7 @@ impl Group {
         // A pair ignores a sender that only happens to have the same VRID. The link-local address that
         // vipd derives from the VRID shows nothing.
         let is_ours = |ip| self.config.addresses.iter().any(|a| a.ip == ip && !a.derived);
-        if !self.pair_peers().is_empty() && !out.knows(from) && !advert.addresses().any(is_ours) {
+        if !self.pair.peers().is_empty() && !out.knows(from) && !advert.addresses().any(is_ours) {
             if self.router.anomalies.unrelated.record(now, from) {
                 out.note_advert(now, &self.config.name, from, message::Advert::Unrelated);
             }
@@ -51,7 +51,7 @@ impl Group {
         }
         self.router.note_anomalies(now, from, &advert, out);
 
-        if self.receive_pair_advert(now, from, &advert, out) {
+        if self.receive_pair_advert(heard, advert.interval, out) {
             if let Some(election) = self.router.election(family) {
                 election.count_advert(&advert);
             }
@@ -102,10 +102,11 @@ impl Group {
         // The backup of a pair asks the holder instead of taking over.
         let asks_to_preempt =
             advantage == Some(Advantage::Preference) && self.departure.is_automatic();
-        self.pairing.asks_to_preempt = asks_to_preempt;
-        if (asks_to_preempt || advantage == Some(Advantage::Health)) && self.does_holder_decide(now)
+        self.pair.set_asks_to_preempt(asks_to_preempt);
+        if (asks_to_preempt || advantage == Some(Advantage::Health))
+            && self.pair.does_holder_decide(now)
         {
-            self.repeat_intent();
+            self.pair.repeat_intent();
             advantage = None;
         }
 
@@ -214,7 +215,9 @@ impl Group {
     fn takeover_reason(&self, now: Instant, out: &Out<'_>) -> Reason {
         // The release that once gave this host the group does not show that it is free now.
         let is_outdated = |heard: &Heard| {
-            heard.priority == Priority::RELEASE && heard.at < self.since() && self.may_be_paired()
+            heard.priority == Priority::RELEASE
+                && heard.at < self.since()
+                && self.pair.may_be_paired()
         };
         let current = self.router.heard().filter(|heard| !is_outdated(heard));
         let heard = current.max_by_key(|heard| (out.knows(heard.from), heard.at));
@@ -228,8 +231,8 @@ impl Group {
             return Reason::GivenUp { by: holder };
         }
 
-        let is_alive =
-            now <= heard.at + 2 * self.router.learned_interval() && !self.doubts_holder(now);
+        let is_alive = now <= heard.at + 2 * self.router.learned_interval()
+            && !self.pair.doubts_holder(now, &self.own());
         let (own, theirs) = self.ranks_against(heard.from, heard.priority);
         if is_alive && own > theirs {
             Reason::Preempted { holder, how: deciding_difference(own, theirs) }
@@ -263,7 +266,9 @@ impl Group {
         for family in self.router.families() {
             self.reassert_family(now, family, own, out);
         }
-        self.await_contact(now);
+        if self.is_active() {
+            self.pair.await_contact(now, &mut self.addresses);
+        }
         self.announce_against_rival(now);
     }
 
@@ -293,6 +298,6 @@ impl Group {
 
         out.push(Action::Advertise { group: self.id, family, priority });
         self.router.count_sent(family, priority);
-        self.mirror_advert(priority);
+        self.pair.mirror_advert(priority);
     }
 }

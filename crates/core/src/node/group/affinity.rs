@@ -69,7 +69,7 @@ impl GroupAffinity {
         self.conflicts
     }
 
-    pub(super) fn has_partners(&self) -> bool {
+    pub(crate) fn has_partners(&self) -> bool {
         self.partners.is_some()
     }
 

@@ -10,21 +10,16 @@ use crate::node::out::Out;
 
 use super::Group;
 
-/// The holder repeats its intent several times within this time, unless it is gone.
-const PAUSE_SHOWN_FOR: Duration = Duration::from_secs(7);
-
 impl Group {
     pub(super) fn update_brake(&mut self, now: Instant, out: &mut Out<'_>) {
         if !self.is_active() {
             let goes_on = self.pause_of_holder(now).is_some();
             let due = self.fitness.brake.rest(now, &self.health, goes_on);
             out.run_checks(due);
-        } else if self.has_certain_fault() || !self.has_peers() {
+        } else if self.has_certain_fault() || !self.pair.has_peers() {
             self.fitness.brake.release();
         } else {
-            let turns =
-                self.pairing.peers.iter().filter_map(|peer| Some((peer.node, peer.intent?.turn)));
-            self.fitness.brake.hold(now, self.since(), &self.health, turns);
+            self.fitness.brake.hold(now, self.since(), &self.health, self.pair.turns());
         }
 
         self.health.pause_restarts(self.fitness.brake.pause().is_some());
@@ -49,13 +44,10 @@ impl Group {
     /// The length of the pause that the holder makes, which may be this host.
     pub(crate) fn pause_of_holder(&self, now: Instant) -> Option<Duration> {
         if self.is_active() {
-            return self.fitness.reported_pause();
+            self.fitness.reported_pause()
+        } else {
+            self.pair.pause_of_holder(now)
         }
-
-        let heard = self.pairing.peers.iter().filter(|peer| now < peer.intent_at + PAUSE_SHOWN_FOR);
-        let intents = heard.filter_map(|peer| peer.intent);
-        let seconds = intents.map(|intent| intent.pause_seconds).find(|seconds| *seconds > 0)?;
-        Some(Duration::from_secs(seconds.into()))
     }
 
     /// The same for the group whose penalty decides the rank here, which may be a partner.

@@ -14,7 +14,7 @@ use super::{Group, Transition};
 impl Group {
     /// Whether this host would learn that another one has served the group.
     fn can_suspend(&self) -> bool {
-        self.is_leased() || self.is_paired()
+        self.is_leased() || self.pair.is_paired()
     }
 
     /// This host stops serving for this reason.
@@ -52,7 +52,7 @@ impl Group {
     pub(crate) fn prolong_suspension(&mut self, now: Instant, out: &Out<'_>) {
         let has_no_link =
             self.lifecycle.not_ready().is_some_and(|why| out.links.is_link_fault(why));
-        if has_no_link || self.pairing.surroundings.is_isolated {
+        if has_no_link || self.pair.surroundings().is_isolated {
             self.connections.prolong(now);
         }
     }
@@ -112,9 +112,9 @@ impl Group {
     /// Records how far the preparation of a drain is. Returns whether that has changed.
     pub(crate) fn set_clearance(&mut self, clearance: Clearance) -> bool {
         let is_news = self.departure.set_clearance(clearance);
-        if is_news && self.pairing.pending.drain_for().is_some() {
+        if is_news && self.pair.pending.drain_for().is_some() {
             // The handover follows the answer.
-            self.ask_for_states();
+            self.pair.ask_for_states();
         }
         is_news
     }
@@ -132,7 +132,7 @@ impl Group {
 
     /// Whether no other machine answers this host, although one should: the switch may be out.
     pub(crate) fn lacks_network(&self) -> bool {
-        let surroundings = self.pairing.surroundings;
+        let surroundings = self.pair.surroundings();
         self.lifecycle.not_ready().is_some()
             || (surroundings.is_isolated && surroundings.has_neighbour)
     }

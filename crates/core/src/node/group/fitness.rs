@@ -232,7 +232,7 @@ impl Group {
             && self.health.is_confirmed()
             && !self.is_leased()
             && self.state() == State::Backup
-            && !self.does_holder_decide(now)
+            && !self.pair.does_holder_decide(now)
         {
             // `recheck_if_better` ran the checks again because the holder's health is worse. Take over
             // without waiting for its next advert.

@@ -27,6 +27,7 @@ impl Group {
     /// If the settings demand a lease, goes on with plain VRRP and this interval until it begins.
     pub(crate) fn postpone_lease(&mut self, interval: Centis) {
         self.changes.postpone_lease(&mut self.config, interval);
+        self.pair.set_leased(false);
     }
 
     /// The awaited lease has begun. Unless this host has won it, it must not serve any more.
@@ -34,6 +35,7 @@ impl Group {
         let Some((safety, interval)) = self.changes.take_awaited() else { return };
         self.config.safety = safety;
         self.config.interval = interval;
+        self.pair.set_leased(true);
 
         if !is_won {
             out.push(Action::Gate { group: self.id, until: None });
@@ -133,7 +135,7 @@ impl Group {
     /// Lets the other routers wait at least `time` for the next advert, so that a restart of vipd
     /// moves nothing. They learn the interval from each advert (RFC 9568 §6.4.2); version 2 does not.
     pub(crate) fn prepare_restart(&mut self, now: Instant, time: Duration, out: &mut Out<'_>) {
-        let time = if self.is_paired() { time.max(Lease::LONG_RESTART) } else { time };
+        let time = if self.pair.is_paired() { time.max(Lease::LONG_RESTART) } else { time };
         let centis = time.as_millis().div_ceil(10 * u128::from(GATE_INTERVALS));
         let interval = u16::try_from(centis).ok().and_then(Centis::new);
         let is_plain_holder = self.is_active() && !self.is_leased();
@@ -161,7 +163,7 @@ impl Group {
     pub(crate) fn extend_gate(&mut self, now: Instant, out: &mut Out<'_>) {
         if !self.is_leased() && !self.changes.will_be_leased() {
             let until = now + GATE_INTERVALS * self.config.interval.duration();
-            self.record_open_gate(now, until);
+            self.pair.record_open_gate(now, until, self.is_active(), &mut self.addresses);
             out.push(Action::Gate { group: self.id, until: Some(until) });
         }
     }

@@ -28,7 +28,7 @@ mod fitness;
 mod holding;
 mod lease;
 pub(crate) mod lifecycle;
-pub(crate) mod pair;
+mod pair;
 mod proxy;
 mod reports;
 mod settings;
@@ -52,12 +52,12 @@ use crate::monitoring::status::reason::Reason;
 use crate::node::event::Action;
 use crate::node::group::lifecycle::{AfterRelease, Lifecycle, State, Transition};
 use crate::node::out::Out;
+use crate::pair::Pair;
+use crate::proxy::ProxySupervisor;
 use crate::vrrp::election::Election;
 use crate::vrrp::router::Router;
 
 use super::group::changes::PendingChanges;
-use crate::proxy::ProxySupervisor;
-use pair::Pairing;
 
 pub(crate) use affinity::{Availability, GroupAffinity, Partners};
 pub(crate) use settings::{Settings, spec};
@@ -68,7 +68,7 @@ pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) config: config::Group,
     pub(crate) router: Router,
-    pub(crate) pairing: Pairing,
+    pub(crate) pair: Pair,
     pub(crate) health: Health,
     pub(crate) fitness: Fitness,
     pub(crate) addresses: Addresses,
@@ -92,8 +92,10 @@ impl Group {
         settings: Settings,
         resumed_until: Option<Instant>,
     ) -> Self {
-        let mut pairing = Pairing::default();
-        pairing.configure(&settings);
+        let mut pair = Pair::default();
+        pair.configure(&settings.config.name, settings.own_address, &settings.pair_peers);
+        pair.set_leased(settings.config.safety.is_leased());
+
         let Settings { config, checks, router, .. } = settings;
         let mut health = Health::new(now, &checks);
         health.tie_to_proxy(&config, settings.own_address);
@@ -104,7 +106,7 @@ impl Group {
             id,
             router: Router::new(&config, router),
             config,
-            pairing,
+            pair,
             health,
             fitness,
             addresses: Addresses::new(resumed_until.is_some()),
@@ -296,7 +298,7 @@ impl Group {
             self.end_resume(now);
         }
         self.ask_if_due(now, out);
-        self.end_quiet_if_due(now);
+        self.pair.end_quiet_if_due(now, self.since(), &mut self.addresses);
         match self.state() {
             State::Init { start_at: Some(at) } if now >= at && !self.lifecycle.is_stopping() => {
                 self.leave_init(now, out);
@@ -313,7 +315,7 @@ impl Group {
     /// when it is there.
     pub(crate) fn become_active(&mut self, now: Instant, why: Reason, out: &mut Out<'_>) {
         let own = self.effective_priority();
-        self.begin_claim(now, &why);
+        self.pair.begin_claim(now, &why, &self.own(), &mut self.addresses);
         self.fitness.forget_turn();
         self.extend_gate(now, out);
         self.router.become_active(now);
@@ -448,14 +450,14 @@ impl Group {
 
     fn enter(&mut self, now: Instant, state: State, why: Reason, out: &mut Out<'_>) {
         self.lifecycle.enter(now, state, why);
-        self.pairing.asks_to_preempt = false;
+        self.pair.set_asks_to_preempt(false);
         if !self.is_leased() && matches!(self.state(), State::Init { .. } | State::Backup) {
             out.push(Action::Gate { group: self.id, until: None });
         }
 
         self.addresses.follow_group(now, self.is_active());
         if !self.is_active() {
-            self.end_quiet(now);
+            self.pair.end_quiet(now, &mut self.addresses);
         }
 
         let fault = self.lifecycle.not_ready();
@@ -514,7 +516,7 @@ impl Group {
                 self.health.excuses_end_at(),
                 self.failure_report_at(),
             ])
-            .chain([self.pair_deadline(), self.fitness.brake.deadline()])
+            .chain([self.pair.deadline(|| self.own()), self.fitness.brake.deadline()])
             .flatten()
             .min()
     }

@@ -13,6 +13,7 @@ use crate::node::out::Out;
 use crate::vrrp::anomalies::Sighting;
 
 use super::Group;
+use super::lifecycle::State;
 
 impl Group {
     /// Another machine that has lately answered for an address which this host holds.
@@ -26,7 +27,7 @@ impl Group {
     /// Whether a peer is known or believed to answer for the addresses.
     pub(crate) fn expects_conflict(&self, now: Instant) -> bool {
         self.router.anomalies.has_peer_conflict(now, self.config.interval)
-            || self.may_have_rival(now)
+            || self.pair.may_have_rival(now, &self.lifecycle)
     }
 
     /// A move to this host begins: starts to probe the address.
@@ -98,8 +99,8 @@ impl Group {
         }
     }
 
-    /// Another machine answers for an address that this node holds.
-    pub(crate) fn note_address_conflict(
+    /// Handles the answer of another machine for an address of the group.
+    pub(crate) fn address_answered(
         &mut self,
         now: Instant,
         slot: AddressIx,
@@ -107,21 +108,25 @@ impl Group {
         mac: Mac,
         out: &mut Out<'_>,
     ) {
+        if self.state() == State::Backup {
+            self.pair.follow_unheard_holder(now, mac, &self.config, &mut self.router, out);
+        }
+
         let is_held = self.addresses.slots().get(slot.index()).is_some_and(|slot| slot.have);
         if !self.is_active() || !is_held {
             return;
         }
 
         let peer = out.peers.iter().find(|peer| peer.has(mac));
-        let is_peer = self.has_peers() && peer.is_some();
+        let is_peer = self.pair.has_peers() && peer.is_some();
         self.router.anomalies.set_conflicting(mac, is_peer);
         if is_peer {
-            self.tolerate_peer(now);
+            self.pair.tolerate_peer(now, self.config.interval, &mut self.addresses);
         }
 
         if !self.lifecycle.has_just_changed(now) && self.router.anomalies.conflict.record(now, ip) {
             match peer {
-                Some(peer) if self.is_quiet() => {
+                Some(peer) if self.pair.is_quiet() => {
                     self.note(now, message::Pair::BothServe(&peer.name), out);
                 }
                 Some(_) | None => self.note(now, message::Neighbour::ConflictSeen { ip, mac }, out),
@@ -132,7 +137,7 @@ impl Group {
 
     /// Takes the hardware address of another node.
     pub(crate) fn recognize_peer(&mut self, mac: Mac) {
-        if self.has_peers() {
+        if self.pair.has_peers() {
             self.router.anomalies.recognize_peer(mac);
         }
     }

@@ -9,9 +9,9 @@ use crate::monitoring::message;
 use crate::monitoring::status::reason::Reason;
 use crate::node::event::{Action, AddressSpec, ProxyOrder};
 use crate::node::out::Out;
+use crate::pair::PairPeer;
 use crate::vrrp::router::RouterSettings;
 
-use super::pair::PairPeer;
 use super::{Group, State};
 
 /// The settings of a group.
@@ -37,7 +37,7 @@ impl Group {
         changes: &[String],
         out: &mut Out<'_>,
     ) {
-        self.pairing.configure(&settings);
+        self.pair.configure(&settings.config.name, settings.own_address, &settings.pair_peers);
         self.changes.take_awaited();
 
         let needs_restart = self.config.needs_restart(&settings.config)
@@ -49,7 +49,9 @@ impl Group {
             return;
         }
         let Settings { config, checks, router, .. } = settings;
+
         let was = std::mem::replace(&mut self.config, config);
+        self.pair.set_leased(self.is_leased());
 
         if !was.safety.is_leased() {
             self.postpone_lease(was.interval);
@@ -61,7 +63,7 @@ impl Group {
         self.departure.configure(settings.graceful);
 
         if was.safety.is_leased() {
-            self.leave_lease(now);
+            self.pair.leave_lease(now);
         }
         if advertises_anew {
             self.configure_elections(now, out);
@@ -103,7 +105,8 @@ impl Group {
         // The decisions of operators stay in force, and so does what is known about the other nodes.
         let old = std::mem::replace(self, Self::new(now, self.id, *settings, None));
         self.limits = old.limits;
-        self.pairing = old.pairing;
+        self.pair = old.pair;
+        self.pair.set_leased(self.is_leased());
 
         if let Some(proxy) = &mut self.proxy {
             if let Some(old) = &old.proxy {

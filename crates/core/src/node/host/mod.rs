@@ -20,9 +20,9 @@ use crate::monitoring::status::Role;
 use crate::monitoring::status::faults::NotReady;
 use crate::node::event::range::{GroupRange, within};
 use crate::node::event::{Action, Link, ProxyOrder, Resume, Secrets};
-use crate::node::group::pair::PairPeer;
 use crate::node::group::{Group, Settings};
 use crate::node::out::Out;
+use crate::pair::PairPeer;
 use crate::vrrp::router::{GATE_INTERVALS, RouterSettings};
 
 /// This host in its cluster.

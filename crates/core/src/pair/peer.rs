@@ -60,8 +60,8 @@ pub(crate) struct PairPeer {
     /// It fails the client probe, and cannot be told so.
     pub(super) is_disproved: bool,
     /// `None` until its current run has sent one.
-    pub(in crate::node::group) intent: Option<Intent>,
-    pub(in crate::node::group) intent_at: Instant,
+    pub(super) intent: Option<Intent>,
+    pub(super) intent_at: Instant,
     /// The last state that it was sent.
     pub(super) sent: Option<PairState>,
 }
@@ -97,7 +97,7 @@ impl PairPeer {
     }
 
     /// When its last state arrived.
-    pub(in crate::node::group) fn heard_at(&self) -> Option<Instant> {
+    pub(crate) fn heard_at(&self) -> Option<Instant> {
         self.last_state.map(|(at, _)| at)
     }
 
@@ -110,7 +110,9 @@ impl PairPeer {
         if self.state(now).map(reception) != Some(reception(state)) {
             self.reception_since = now;
         }
-        (self.last_state, self.is_plain) = (Some((now, state)), false);
+        self.last_state = Some((now, state));
+        self.is_plain = false;
+
         self.is_disproved &= !state.gets_messages && state.role.has_addresses();
         if !state.role.has_addresses() {
             self.holding = Streak::default();
@@ -154,5 +156,10 @@ impl PairPeer {
         } else {
             Adverts::Unknown
         }
+    }
+
+    /// Whether it asks for the group.
+    pub(crate) fn wants(&self) -> bool {
+        self.intent.is_some_and(|intent| intent.wants)
     }
 }
