@@ -33,11 +33,11 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub(crate) struct ProxySupervisor {
     pub(crate) config: Proxy,
-    pub(crate) state: State,
-    pub(crate) since: Instant,
-    pub(crate) last_failure: Option<Box<str>>,
+    state: State,
+    since: Instant,
+    last_failure: Option<Box<str>>,
     /// The last warning about how the proxy is run, such as a unit that systemd starts by itself.
-    pub(crate) notice: Option<ProxyNotice>,
+    notice: Option<ProxyNotice>,
     wanted: bool,
     order: Option<ProxyOrder>,
     /// When each failure expires, the oldest first.
@@ -111,6 +111,22 @@ impl ProxySupervisor {
             hang_review_at: None,
             shared_use: ProxyUse::default(),
         }
+    }
+
+    pub(crate) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(crate) fn since(&self) -> Instant {
+        self.since
+    }
+
+    pub(crate) fn last_failure(&self) -> Option<&str> {
+        self.last_failure.as_deref()
+    }
+
+    pub(crate) fn notice(&self) -> Option<&ProxyNotice> {
+        self.notice.as_ref()
     }
 
     /// Restores the failures that were saved before a restart of vipd or a change of the settings.

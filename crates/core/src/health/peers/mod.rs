@@ -414,10 +414,10 @@ pub(crate) fn own_obstacle(gate: &GateState, now: Instant, lease: &Lease) -> Opt
 fn proxy_entries(host: &Host, now: Instant) -> Vec<Payload> {
     let entry = |group: &Group| {
         let proxy = group.proxy.as_ref()?;
-        let words = Text::new(proxy.last_failure.as_deref().unwrap_or_default());
+        let words = Text::new(proxy.last_failure().unwrap_or_default());
         let count = u16::try_from(proxy.failure_count()).unwrap_or(u16::MAX);
         let ago = proxy.last_failure_age(now).unwrap_or_default();
-        let (group, state) = (name_hash(&group.config.name), proxy.state.kind());
+        let (group, state) = (name_hash(&group.config.name), proxy.state().kind());
         Some(ProxyHealth { group, state, count, ago, words })
     };
     let mut all: Vec<_> =

@@ -318,10 +318,10 @@ fn gap_of_clients(host: &Host, id: GroupId, since: Instant, mut gap: Duration) -
     }
 
     if let Some(proxy) = &group.proxy {
-        if proxy.state.kind() != ProxyState::Running {
+        if proxy.state().kind() != ProxyState::Running {
             return None;
         }
-        gap += proxy.since.since(since);
+        gap += proxy.since().since(since);
     }
     u64::try_from(gap.as_millis()).ok()
 }

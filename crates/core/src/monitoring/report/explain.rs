@@ -82,7 +82,7 @@ impl View<'_> {
     /// The state of a group's proxy on a node, as far as known.
     fn proxy_state(&self, now: Instant, group: &Group, node: VoterIx) -> Option<ProxyState> {
         match &group.proxy {
-            Some(proxy) if node == self.host.me() => Some(proxy.state.kind()),
+            Some(proxy) if node == self.host.me() => Some(proxy.state().kind()),
             Some(_) => self.peer_health.proxy(now, node, &group.config.name),
             None => None,
         }
@@ -426,7 +426,7 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
     if let Some(proxy) = &group.proxy
         && let Some(ago) = proxy.last_failure_age(now)
     {
-        let (count, last) = (proxy.failure_count(), proxy.last_failure.as_deref());
+        let (count, last) = (proxy.failure_count(), proxy.last_failure());
         state.failures = Some((count, now.before(ago), last.unwrap_or_default().to_owned()));
         if proxy.is_fit() {
             state.against.push(describe_failures(&proxy.config, count, last));

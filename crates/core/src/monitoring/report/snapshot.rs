@@ -359,8 +359,8 @@ fn election_status(election: &Election) -> ElectionStatus {
 }
 
 fn proxy_status(proxy: &ProxySupervisor) -> ProxyStatus {
-    let pid = match proxy.state {
-        State::Running(pid) => Some(pid),
+    let pid = match proxy.state() {
+        State::Running(pid) => Some(*pid),
         State::Unknown(_)
         | State::Stopped
         | State::Starting
@@ -373,13 +373,13 @@ fn proxy_status(proxy: &ProxySupervisor) -> ProxyStatus {
             ProxyKind::Unit(unit) => unit.clone(),
             ProxyKind::Command { argv, .. } => argv.first().cloned().unwrap_or_default(),
         },
-        state: proxy.state.kind().into(),
-        since: proxy.since,
+        state: proxy.state().kind().into(),
+        since: proxy.since(),
         pid,
         failures: proxy.failure_count(),
         migration_threshold: proxy.config.migration_threshold,
         only_on_holder: proxy.config.run == Run::Active,
-        last_failure: proxy.last_failure.as_deref().map(str::to_owned),
+        last_failure: proxy.last_failure().map(str::to_owned),
     }
 }
 
@@ -434,16 +434,16 @@ fn group_conditions(now: Instant, group: &Group, links: &Links) -> Vec<Condition
     all.extend(health_conditions(group));
     if let Some(proxy) = &group.proxy {
         let words = message::Proxy { config: &proxy.config, group: &group.config.name };
-        if let State::Stuck(why) = &proxy.state {
-            all.push(Condition::new(proxy.since, words.is(ProxyState::Stuck(why))));
+        if let State::Stuck(why) = proxy.state() {
+            all.push(Condition::new(proxy.since(), words.is(ProxyState::Stuck(why))));
         }
-        if let State::Unknown(Some(why)) = &proxy.state {
-            all.push(Condition::new(proxy.since, words.is(ProxyState::Unknown(why))));
+        if let State::Unknown(Some(why)) = proxy.state() {
+            all.push(Condition::new(proxy.since(), words.is(ProxyState::Unknown(why))));
         }
         if let Some(node) = proxy.awaited_node() {
             all.push(Condition::new(group.since(), words.waits_for(node)));
         }
-        if let Some(notice) = &proxy.notice {
+        if let Some(notice) = proxy.notice() {
             all.push(Condition::new(group.since(), words.is(ProxyState::Notice(notice))));
         }
     }
@@ -460,11 +460,11 @@ fn health_conditions(group: &Group) -> Vec<Condition> {
     let mut all = Vec::new();
     let words = |config| message::Proxy { config, group: &group.config.name };
     if let Some((proxy, why)) = group.proxy.as_ref().and_then(|p| Some((p, why::proxy_down(p)?))) {
-        let since = group.fitness.unfit_since().unwrap_or(proxy.since);
+        let since = group.fitness.unfit_since().unwrap_or(proxy.since());
         all.push(Condition::new(since, words(&proxy.config).is(ProxyState::Down(&why))));
     }
     if let Some(proxy) = group.proxy.as_ref().filter(|proxy| proxy.is_stopped_by_operator()) {
-        all.push(Condition::new(proxy.since, words(&proxy.config).is(ProxyState::LeftStopped)));
+        all.push(Condition::new(proxy.since(), words(&proxy.config).is(ProxyState::LeftStopped)));
     }
     if let Some(since) = group.fitness.unfit_since() {
         all.push(Condition::new(since, why::unfit_words(group)));
@@ -487,9 +487,9 @@ fn health_conditions(group: &Group) -> Vec<Condition> {
         all.extend(words.map(|words| Condition::new(check.sign_since, words)));
     }
     if let Some(proxy) = group.proxy.as_ref().filter(|c| c.has_failed_too_often() && c.is_fit()) {
-        let (times, last) = (proxy.failure_count(), proxy.last_failure.as_deref());
+        let (times, last) = (proxy.failure_count(), proxy.last_failure());
         let state = ProxyState::FailedOften { times, last };
-        all.push(Condition::new(proxy.since, words(&proxy.config).is(state)));
+        all.push(Condition::new(proxy.since(), words(&proxy.config).is(state)));
     }
     // If an operator keeps this host from serving, somebody may be working on it.
     if group.forbidden().is_some() {

@@ -17,7 +17,7 @@ impl Group {
         self.is_leased() || self.pair.is_paired()
     }
 
-    /// This host stops serving for this reason.
+    /// Decides what becomes of the connections when this host stops serving.
     pub(super) fn leave_connections(&mut self, now: Instant, why: &Reason, out: &mut Out<'_>) {
         let works = !self.rank().is_unfit();
         match self.departure.leave(why, works) {
@@ -35,7 +35,7 @@ impl Group {
         self.connections.leave(now, why, self.can_suspend());
     }
 
-    /// Takes when another node last reported that it holds the group.
+    /// Records when another node last reported that it holds the group.
     pub(crate) fn observe_successor(
         &mut self,
         now: Instant,

@@ -35,7 +35,7 @@ impl Group {
 
     /// Whether this host serves the group, or is about to go on serving it.
     pub(super) fn has_clients(&self) -> bool {
-        self.is_active() || self.lifecycle.is_resuming() || self.connections.is_suspended()
+        self.lifecycle.is_held() || self.connections.is_suspended()
     }
 
     /// The required check that forbids this host to serve. A holder under maintenance gives up only
@@ -82,7 +82,7 @@ impl Group {
         )
     }
 
-    /// Reports that once for each failure, so that a hook can repair the service.
+    /// Reports once that nobody replaces this unfit holder, so that a hook can repair the service.
     pub(super) fn report_failing_holder(&mut self, now: Instant, out: &mut Out<'_>) {
         let is_due = self.failure_report_at().is_some_and(|at| now >= at);
         self.fitness.track_report(is_due);
@@ -115,7 +115,7 @@ impl Group {
     /// The rank of this host. A holder is ranked by its current health. Any other host is ranked
     /// lower after a recent recovery or too many proxy failures.
     pub(crate) fn rank(&self) -> Rank {
-        let own = self.own_penalty(self.is_active() || self.lifecycle.is_resuming());
+        let own = self.own_penalty(self.lifecycle.is_held());
         Rank::new(self.router.priority(), own.max(self.affinity.penalty()))
             .with_conflicts(self.affinity.conflicts())
     }
@@ -127,6 +127,7 @@ impl Group {
             // Any host that knows that it has the role is better.
             return Rank::UNFIT;
         }
+
         let is_last = self.has_failed_too_often() || self.lacks_proxy();
         let for_proxy = if is_last { Rank::LAST_RESORT } else { 0 };
         let history =
@@ -189,6 +190,7 @@ impl Group {
         if let Some(holder) = holder {
             self.hasten_recovery(now, holder);
         }
+
         let (own, policy) = (self.rank(), self.takeover_policy());
         let is_better = self.state() == State::Backup
             && holder
@@ -228,6 +230,7 @@ impl Group {
             self.note_fitness(now, out);
             self.leave_init_when_ready(now, out);
         }
+
         if !was_confirmed
             && self.health.is_confirmed()
             && !self.is_leased()

@@ -67,6 +67,7 @@ impl Group {
         } else {
             self.state() == State::Backup && self.may_take()
         };
+
         Candidate {
             able: wants && gate && self.lifecycle.can_run(),
             keeps: (self.is_active() || is_resuming) && !self.changes.awaits_lease(),
@@ -138,6 +139,7 @@ impl Group {
         let time = if self.pair.is_paired() { time.max(Lease::LONG_RESTART) } else { time };
         let centis = time.as_millis().div_ceil(10 * u128::from(GATE_INTERVALS));
         let interval = u16::try_from(centis).ok().and_then(Centis::new);
+
         let is_plain_holder = self.is_active() && !self.is_leased();
         let longer = interval.filter(|interval| *interval > self.config.interval);
         if let Some(interval) =

@@ -105,6 +105,11 @@ impl Lifecycle {
         self.state == State::Active
     }
 
+    /// Whether this run of vipd serves the group, or is about to continue an earlier one.
+    pub(super) fn is_held(&self) -> bool {
+        self.is_active() || self.is_resuming()
+    }
+
     pub(crate) fn since(&self) -> Instant {
         self.since
     }

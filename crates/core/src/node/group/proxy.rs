@@ -54,7 +54,7 @@ impl Group {
     /// for too long.
     pub(super) fn update_proxy_checks(&mut self, now: Instant, out: &mut Out<'_>) {
         let Some(proxy) = &self.proxy else { return };
-        let phase = proxy.phase(self.is_active() || self.lifecycle.is_resuming());
+        let phase = proxy.phase(self.lifecycle.is_held());
         out.run_checks(self.health.follow_proxy(now, phase, proxy.config.start_timeout));
 
         while let Some(result) = self.health.overdue_result(now) {

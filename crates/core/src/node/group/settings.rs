@@ -48,8 +48,8 @@ impl Group {
             self.close_gate_for_lease(out);
             return;
         }
-        let Settings { config, checks, router, .. } = settings;
 
+        let Settings { config, checks, router, .. } = settings;
         let was = std::mem::replace(&mut self.config, config);
         self.pair.set_leased(self.is_leased());
 
@@ -57,6 +57,7 @@ impl Group {
             self.postpone_lease(was.interval);
         }
         let advertises_anew = self.router.configure(router) || self.config != was;
+
         self.health.configure(now, &checks);
         self.health.tie_to_proxy(&self.config, settings.own_address);
         self.fitness.configure(&self.config, &checks);
@@ -72,6 +73,7 @@ impl Group {
             // With a lease, these timers meant nothing.
             self.router.restart_down_timers(now);
         }
+
         if !changes.is_empty() {
             self.note(now, message::Group::Reconfigured { changes }, out);
         }

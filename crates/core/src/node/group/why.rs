@@ -28,7 +28,7 @@ pub(crate) fn problems(group: &Group) -> String {
 
 /// How a proxy that should run has failed; `None` if it runs.
 pub(crate) fn proxy_down(proxy: &ProxySupervisor) -> Option<String> {
-    let what = match proxy.state {
+    let what = match proxy.state() {
         _ if !proxy.should_run() => return None,
         State::Failed => "does not start",
         State::Stopped => "has ended",
@@ -38,7 +38,7 @@ pub(crate) fn proxy_down(proxy: &ProxySupervisor) -> Option<String> {
         | State::Stopping
         | State::Stuck(_) => return None,
     };
-    Some(format!("{} {what}: {}", proxy_name(&proxy.config), proxy.last_failure.as_deref()?))
+    Some(format!("{} {what}: {}", proxy_name(&proxy.config), proxy.last_failure()?))
 }
 
 /// The event and the condition of an unfit host.
@@ -90,7 +90,7 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
                 return format!("{} cannot be stopped: {why}", proxy_name(&proxy.config));
             }
             let down = proxy_down(proxy).filter(|_| !proxy.has_failed_too_often());
-            let (times, last) = (proxy.failure_count(), proxy.last_failure.as_deref());
+            let (times, last) = (proxy.failure_count(), proxy.last_failure());
             down.unwrap_or_else(|| describe_failures(&proxy.config, times, last))
         }
         proxy => {

@@ -1,4 +1,4 @@
-//! Reports about the addresses and the proxy: what they change, and what is logged.
+//! What the kernel and other machines report about the addresses: what it changes, and what is logged.
 
 use std::net::IpAddr;
 
@@ -67,6 +67,7 @@ impl Group {
         if op == Op::Add {
             self.addresses.gap.address_added(now, spec.ip);
         }
+
         if let (Err(why), false) = (result, had_trouble) {
             let trouble = match op {
                 Op::Add => Trouble::NotAdded(why),
