@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use vipd_formats::backoff::Backoff;
 use vipd_linux::process::spawn::raise_descriptor_limit;
 use vipd_linux::system::notify;
 
 use crate::cli::exit;
-
-use super::waiting::backoff;
 
 /// Threads for blocking work that are always there. Without any, tokio panics if no thread can be
 /// made, as on a host that has run out of them.
@@ -19,7 +18,7 @@ const THREADS: usize = 4;
 /// How long each of them is busy at the start, so that tokio makes the next one.
 const BUSY_MS: u8 = 5;
 /// The first and the longest pause before a file is read again.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(4));
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(300), Duration::from_secs(4));
 /// How often files are read before vipd ends and systemd starts it again.
 const ATTEMPTS: usize = 6;
 /// How often a file must show the same mistake before vipd ends because of it.
@@ -152,7 +151,7 @@ pub(crate) async fn read<T, E: std::fmt::Display>(
     tell: impl Fn(&str),
 ) -> Result<T, Refused> {
     let mut attempts = Attempts::default();
-    let mut pauses = backoff(PAUSES);
+    let mut pauses = PAUSES.pauses();
     loop {
         let error = match load() {
             Ok(loaded) => return Ok(loaded),
@@ -170,7 +169,7 @@ pub(crate) async fn read<T, E: std::fmt::Display>(
             return Err(Refused { code, why, is_stop: false });
         }
         tokio::select! {
-            () = tokio::time::sleep(pauses.next().unwrap_or(PAUSES.1)) => {}
+            () = tokio::time::sleep(pauses.next().unwrap_or(PAUSES.longest())) => {}
             request = signals.next() => if request != SignalRequest::Reload {
                 let is_stop = matches!(request, SignalRequest::Stop(_));
                 return Err(Refused { code: exit::OK, why, is_stop });

@@ -1,15 +1,10 @@
-//! Pauses between attempts, and limits for work that may wait for a disk.
+//! Limits for work that may wait for a disk.
 
 use std::io;
 use std::time::Duration;
 
 /// How long reading the files may take at a reload.
 pub(crate) const RELOAD: Duration = Duration::from_secs(3);
-
-/// The pauses between attempts: each is twice as long as the one before, from `first` to `longest`.
-pub(crate) fn backoff((first, longest): (Duration, Duration)) -> impl Iterator<Item = Duration> {
-    std::iter::successors(Some(first), move |pause| Some((*pause * 2).min(longest)))
-}
 
 /// Does work that may wait for a disk in another thread, and waits at most `limit` for it.
 pub(crate) async fn blocking<T: Send + 'static>(

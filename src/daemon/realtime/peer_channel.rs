@@ -10,6 +10,7 @@ use vipd_core::monitoring::message::{self, Words};
 use vipd_core::monitoring::status::faults::Mismatch;
 use vipd_core::monitoring::status::{BuildStatus, Condition, Note};
 use vipd_core::node::event::Event;
+use vipd_formats::backoff::Backoff;
 use vipd_formats::config::{Config, Member};
 use vipd_formats::types::{Incarnation, Instant, VoterIx};
 use vipd_formats::wire::peer::record::RecordMessage;
@@ -20,7 +21,6 @@ use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::system::clock;
 
 use crate::daemon::mailbox::client_events::ClientEvent;
-use crate::setup::waiting::backoff;
 
 use super::builds::Builds;
 use super::event_loop::BUDGET;
@@ -49,7 +49,7 @@ struct Missing {
 
 /// The first and the longest pause between attempts to open a socket. They are short, as a lease
 /// is.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
 
 /// A voter, and when the core was last told that its datagrams are refused.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl PeerChannel {
         let missing = missing.then(|| Missing {
             since: now,
             retry_at: now,
-            pauses: Box::new(backoff(PAUSES)),
+            pauses: Box::new(PAUSES.pauses()),
         });
         Self {
             channel: Channel::new(
@@ -258,7 +258,7 @@ impl PeerChannel {
     /// Starts the handshakes that are due, and tries again to open missing sockets.
     pub(crate) fn tick(&mut self, now: Instant) {
         if let Some(missing) = self.missing.as_mut().filter(|m| now >= m.retry_at) {
-            missing.retry_at = now + missing.pauses.next().unwrap_or(PAUSES.1);
+            missing.retry_at = now + missing.pauses.next().unwrap_or(PAUSES.longest());
             self.opened |= self.socket.retry();
             if self.socket.missing().next().is_none() {
                 self.missing = None;

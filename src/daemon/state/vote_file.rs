@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use vipd_core::monitoring::message::{self, Words};
 use vipd_core::monitoring::status::Condition;
+use vipd_formats::backoff::Backoff;
 use vipd_formats::config::Config;
 use vipd_formats::types::Instant;
 use vipd_linux::state::vote_store::{self, Origin, VoteStore, Votes};
@@ -16,10 +17,9 @@ use vipd_linux::system::clock;
 
 use crate::daemon::mailbox::inbox::Inbox;
 use crate::daemon::mailbox::messages::Input;
-use crate::setup::waiting::backoff;
 
 /// The first and the longest pause between attempts.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 
 /// The path of the file, and why it could not be written.
 pub(crate) struct VoteFile {
@@ -115,7 +115,7 @@ impl VoteFile {
     pub(crate) async fn retry(&self, inbox: &Inbox) {
         loop {
             self.failed.notified().await;
-            for pause in backoff(PAUSES) {
+            for pause in PAUSES.pauses() {
                 tokio::time::sleep(pause).await;
                 if self.state().trouble.is_none() {
                     break;

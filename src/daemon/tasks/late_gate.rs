@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use vipd_core::node::event::Event;
+use vipd_formats::backoff::Backoff;
 use vipd_formats::types::GateId;
 
 use crate::daemon::kernel::gatekeeper;
 use crate::daemon::mailbox::messages::Input;
 use crate::daemon::state::files::NodeFiles;
 use crate::daemon::state::vote_file::VoteFile;
-use crate::setup::waiting::backoff;
 
 use super::reload::Reloader;
 use super::shared::Shared;
 
 /// The first and the longest pause between attempts to open the kernel's gate.
-const GATE_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+const GATE_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
 
 /// Opens the file for this node's votes again after a failure. Votes are bound to the kernel's
 /// gate, so without one this waits for it first.
@@ -40,9 +40,9 @@ pub(crate) async fn retry(shared: Arc<Shared>, files: Arc<NodeFiles>, reloader: 
 
 /// Opens the kernel's gate, which was missing at the start, as soon as that is possible.
 async fn wait_for_gate(shared: &Shared) -> GateId {
-    let (mut pauses, mut last) = (backoff(GATE_PAUSES), None);
+    let (mut pauses, mut last) = (GATE_PAUSES.pauses(), None);
     loop {
-        tokio::time::sleep(pauses.next().unwrap_or(GATE_PAUSES.1)).await;
+        tokio::time::sleep(pauses.next().unwrap_or(GATE_PAUSES.longest())).await;
         let dir = shared.options.gate_dir.clone();
         let opened = tokio::task::spawn_blocking(move || gatekeeper::open_closed(&dir)).await;
         match opened {

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use vipd_core::monitoring::message::{self, Words};
 use vipd_core::monitoring::status::{Condition, Status};
 use vipd_core::node::event::Event;
+use vipd_formats::backoff::Backoff;
 use vipd_linux::lock;
 use vipd_linux::state::events::EventLog;
 use vipd_linux::system::notify;
@@ -26,13 +27,13 @@ use crate::daemon::tasks::{clocks, reload};
 use crate::setup::instance::Instance;
 use crate::setup::options::StartError;
 use crate::setup::startup::{SignalRequest, Signals};
-use crate::setup::waiting::{RELOAD, backoff, blocking};
+use crate::setup::waiting::{RELOAD, blocking};
 
 use super::cluster::Cluster;
 use super::{Files, Loaded, Options, Refusal, load};
 
 /// The first and the longest pause before a file that cannot be used is read again.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 struct Service {
     options: Options,
@@ -152,7 +153,7 @@ impl Service {
         let is_new = |new: &Loaded| self.clusters.iter().all(|old| old.file.path() != new.path);
         // A reload may have found the file repaired, and reported that it has no mistakes.
         let is_missing = self.clusters.len() < self.options.files.len();
-        for pause in backoff(PAUSES) {
+        for pause in PAUSES.pauses() {
             tokio::time::sleep(pause).await;
             if !is_missing && lock(&self.bad).is_empty() {
                 continue;

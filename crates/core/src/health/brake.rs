@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use vipd_formats::backoff::Backoff;
 use vipd_formats::config::{Effect, Probe, Subject};
 use vipd_formats::types::{Instant, VoterIx, Voters};
 use vipd_formats::wire::peer::intent::{CheckSet, Turn};
@@ -15,9 +16,8 @@ use super::progress::Sign;
 
 /// The pause of a holder that still serves some clients.
 const SERVING_PAUSE: Duration = Duration::from_mins(10);
-/// The first and the longest pause of one that serves none.
-const FIRST_PAUSE: Duration = Duration::from_secs(10);
-const LONGEST_PAUSE: Duration = Duration::from_mins(1);
+/// The pauses of one that serves none.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(1));
 /// A failure belongs to a move if it is at most this much older. An overloaded proxy passes now and then.
 const RECENT: Duration = Duration::from_mins(1);
 /// How long a proxy may need to get rid of its load.
@@ -99,8 +99,8 @@ impl Brake {
             SERVING_PAUSE
         } else {
             // The first moves gave each of these nodes its turn.
-            let doublings = usize::from(moves).saturating_sub(nodes.count()).min(3);
-            LONGEST_PAUSE.min(FIRST_PAUSE * (1 << doublings))
+            let earlier = usize::from(moves).saturating_sub(nodes.count());
+            PAUSES.nth(earlier.try_into().unwrap_or(u32::MAX))
         };
 
         let since = self.pause.map_or(now, |pause| pause.since);

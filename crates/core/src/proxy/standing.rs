@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use vipd_formats::backoff::Backoff;
 use vipd_formats::types::Instant;
 
 use crate::health::rank::Rank;
 
 /// The pause before the second and each later restart. The first restart is immediate.
 pub(super) const RESTART_GAP: Duration = Duration::from_secs(1);
-/// If a proxy does not start or has failed too often, that pause doubles up to this.
-const LONGEST_GAP: Duration = Duration::from_secs(10);
+/// If a proxy does not start or has failed too often, that pause doubles.
+const RESTART_GAPS: Backoff = Backoff::new(RESTART_GAP, Duration::from_secs(10));
 /// How long a proxy that has failed must run before its host is as good as others.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
@@ -75,7 +76,7 @@ impl Standing {
     /// The standing after a failure that makes the host unfit. The first pause is short, because no
     /// other host may be able to serve.
     pub(super) fn after_failure(self, now: Instant, did_not_start: bool) -> Self {
-        let gap = self.gap().map_or(RESTART_GAP, |gap| (2 * gap).min(LONGEST_GAP));
+        let gap = RESTART_GAPS.after(self.gap().unwrap_or_default());
         Self::Failed { at: now, gap, did_not_start }
     }
 

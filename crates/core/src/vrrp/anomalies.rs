@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::backoff::Backoff;
 use vipd_formats::types::{Centis, GroupId, Instant, Mac};
 
 use crate::addresses::vips::CONFLICT_LIFETIME;
@@ -22,9 +23,7 @@ const PERSISTENT_AFTER: Duration = Duration::from_secs(2);
 /// The minimum time between log lines about the same kind of anomaly from different sources.
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum time between log lines about dropped packets. It doubles while drops continue.
-const MIN_DROP_LOG_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum of that time.
-const MAX_DROP_LOG_INTERVAL: Duration = Duration::from_mins(1);
+const DROP_LOG_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 
 /// One kind of anomaly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -265,7 +264,7 @@ impl DropLog {
 
     fn flush(&mut self, now: Instant) -> Option<DropSummary> {
         let (group, from, why) = self.last.take()?;
-        self.pause = (self.pause * 2).clamp(MIN_DROP_LOG_INTERVAL, MAX_DROP_LOG_INTERVAL);
+        self.pause = DROP_LOG_PAUSES.after(self.pause);
         self.until = Some(now + self.pause);
         Some(DropSummary { count: std::mem::take(&mut self.count), group, from, why })
     }

@@ -9,10 +9,12 @@ use futures_util::StreamExt as _;
 use zbus::OwnedFd;
 use zbus::proxy::CacheProperties;
 
+use vipd_formats::backoff::Backoff;
+
 /// How long to wait before logind is asked again: it may start later than vipd, and D-Bus may restart.
 /// The pause doubles while it does not answer.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const PAUSES: Backoff = Backoff::new(FIRST_PAUSE, Duration::from_secs(30));
 
 /// While this value exists, logind waits with the shutdown, for 5 seconds with its defaults.
 #[derive(Debug)]
@@ -33,7 +35,7 @@ pub async fn announced() -> ShutdownDelay {
             Err(error) => tracing::debug!(%error, "logind does not delay a shutdown for vipd"),
         }
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = PAUSES.after(pause);
     }
 }
 

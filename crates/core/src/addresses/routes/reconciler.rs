@@ -6,15 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use vipd_formats::backoff::Backoff;
 use vipd_formats::types::Instant;
 
 use crate::node::event::Failure;
 use crate::node::event::routing::{Change, Entry, EntryState, Present, Report, Trouble, Wanted};
 
 /// The pause after a refused request. It doubles each time.
-const RETRY: Duration = Duration::from_millis(50);
-/// The longest such pause.
-const LONGEST_RETRY: Duration = Duration::from_secs(30);
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(30));
 /// The time over which restorations are limited.
 const WINDOW: Duration = Duration::from_mins(1);
 /// The pause before an entry is restored that another program keeps deleting.
@@ -47,7 +46,7 @@ struct Attempts {
 
 impl Attempts {
     fn failed(&mut self, now: Instant, failure: Option<Failure>) {
-        self.again_at = Some(now + (RETRY * 2_u32.pow(self.count.min(16))).min(LONGEST_RETRY));
+        self.again_at = Some(now + RETRIES.nth(self.count));
         self.count = self.count.saturating_add(1);
         self.failure = failure;
     }

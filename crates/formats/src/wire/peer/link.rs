@@ -22,12 +22,13 @@ use super::datagram::{self, Echo, Handshake, Header, Kind};
 use super::keys::{End, KeyId, Nonce, Seal};
 use super::session::Session;
 use super::{Dropped, build, record};
+use crate::backoff::Backoff;
 use crate::types::{Incarnation, Instant, NameId, VoterIx};
 
 /// The pause after the first handshake. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// The longest pause between handshakes with a peer that does not answer.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The pauses between handshakes with a peer that does not answer.
+const PAUSES: Backoff = Backoff::new(FIRST_PAUSE, Duration::from_secs(1));
 /// After this silence a peer with a session gets a handshake, because it may have lost the session.
 const SILENCE: Duration = Duration::from_secs(1);
 /// How long the other end may take to confirm a session before the next handshake.
@@ -200,7 +201,7 @@ impl Link {
         } else {
             self.send_hello(me, now, out);
             self.due = now + self.pause;
-            self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+            self.pause = PAUSES.after(self.pause);
         }
     }
 
