@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use vipd_formats::config::{Config, Member, Transport};
+use vipd_linux::process::program;
 
 use super::init::own;
-use super::program;
 
 /// How long a firewall may take to describe itself.
 const LIMIT: Duration = Duration::from_secs(10);

@@ -22,7 +22,6 @@ mod migrate;
 mod moving;
 mod node;
 mod peers;
-mod program;
 mod replay;
 mod report;
 mod shutdown;

@@ -26,13 +26,15 @@ use crate::cli::{CONFIG_FILE, Common, exit, host_name};
 use crate::daemon::rollout::joining::{Joining, Token, Welcome};
 use crate::preflight::{Preflight, Purpose, Verdict};
 
+use vipd_linux::process::program;
+
 use super::check::finding_text;
 use super::decisions::operator;
 use super::failure::{Failure, cannot, cannot_write};
 use super::files::apply_text;
 use super::keygen::give_to_daemon;
 use super::terminal::{json, print, print_text};
-use super::{file, firewall, program};
+use super::{file, firewall};
 use jiff::Timestamp;
 use nix::unistd::Group;
 
@@ -199,7 +201,7 @@ pub(super) async fn start_daemon(common: &Common, unit: &str) -> bool {
     const LIMIT: Duration = Duration::from_mins(1);
     const LOOK: Duration = Duration::from_millis(100);
     if !image::is_inside() {
-        return program::run(&["systemctl", "enable", "--now", unit], LIMIT).await.is_ok();
+        return program::systemctl(&["enable", "--now", unit], LIMIT).await.is_ok();
     }
 
     let end = clock::now() + LIMIT;

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
-use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use crate::api::client::{Client, ClientError};
 use crate::cli::{Common, exit};
 
 use super::failure::Failure;
+
+use vipd_linux::process::program::systemctl;
 
 const LOOK: Duration = Duration::from_millis(100);
 const SYSTEMD_LIMIT: Duration = Duration::from_secs(5);
@@ -48,6 +49,6 @@ fn has_ended(error: &ClientError) -> bool {
 }
 
 async fn is_host_stopping() -> bool {
-    let state = Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
-    matches!(timeout(SYSTEMD_LIMIT, state).await, Ok(Ok(state)) if state.stdout.starts_with(b"stopping"))
+    let state = systemctl(&["show", "--property=SystemState", "--value"], SYSTEMD_LIMIT).await;
+    state.is_ok_and(|state| state.trim() == "stopping")
 }

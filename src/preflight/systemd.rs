@@ -1,12 +1,12 @@
 //! Tests whether vipd can work with the systemd of this host, and with the units of its proxies.
 
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use nix::unistd::geteuid;
 use vipd_formats::config::{Config, ProxyKind};
+use vipd_linux::process::program::systemctl;
 use vipd_linux::proxy::{Unmanageable, may_manage};
 use vipd_linux::system::rights::DAEMON;
 use vipd_linux::system::trust;
@@ -77,10 +77,7 @@ async fn too_old() -> Option<Diagnosis> {
     if !Path::new(BOOTED).exists() {
         return None;
     }
-    let mut systemctl = tokio::process::Command::new("systemctl");
-    let asked = systemctl.arg("--version").stdin(Stdio::null()).kill_on_drop(true).output();
-    let printed = tokio::time::timeout(LIMIT, asked).await.ok()?.ok()?.stdout;
-    judge_version(&String::from_utf8_lossy(&printed))
+    judge_version(&systemctl(&["--version"], LIMIT).await.ok()?)
 }
 
 /// Judges the output of `systemctl --version`.

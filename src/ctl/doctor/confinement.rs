@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::ctl::program;
+use vipd_linux::process::program;
 
 use super::{Diagnosis, Verdict};
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use vipd_formats::config::Product;
 use vipd_linux::net::local::is_here;
 use vipd_linux::net::sockdiag;
+use vipd_linux::process::program::systemctl;
 
 use super::proxy_files::{PROPERTIES, ProxyFiles};
 
@@ -106,12 +107,9 @@ impl Service {
 }
 
 async fn show(unit: &str) -> Option<String> {
-    let mut systemctl = tokio::process::Command::new("systemctl");
-    systemctl
-        .args(["show", "-p", "Id,LoadState,ActiveState", "-p", PROPERTIES, "--", unit])
-        .kill_on_drop(true);
-    let output = tokio::time::timeout(LIMIT, systemctl.output()).await.ok()?.ok()?;
-    String::from_utf8(output.stdout).ok()
+    systemctl(&["show", "-p", "Id,LoadState,ActiveState", "-p", PROPERTIES, "--", unit], LIMIT)
+        .await
+        .ok()
 }
 
 fn listeners() -> impl Iterator<Item = (SocketAddr, u32)> {

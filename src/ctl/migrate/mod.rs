@@ -31,10 +31,12 @@ use crate::api::summary::{Level, Summary};
 use crate::cli::tools::MigrateArgs;
 use crate::cli::{self, CONFIG_FILE, Common, exit};
 
+use vipd_linux::process::program;
+
 use super::failure::{Failure, cannot};
+use super::firewall;
 use super::peers::{Peers, Port};
 use super::terminal::{confirmed, json_line, print, print_text};
-use super::{firewall, program};
 use plan::Plan;
 use ready::Before;
 use record::Record;

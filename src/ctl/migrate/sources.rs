@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use vipd_formats::config;
 use vipd_import::{Import, ImportError, Machine, Request, Source};
 use vipd_linux::net::local::is_here;
+use vipd_linux::process::program;
 
 use crate::cli::{self, Common};
 use crate::ctl::failure::Failure;
 use crate::ctl::import::{ThisHost, find_addresses, refuse};
 use crate::ctl::init::own;
-use crate::ctl::program;
 
 use super::record::{Answers, Record};
 

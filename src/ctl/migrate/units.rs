@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use vipd_linux::process::program;
 use vipd_linux::system::file;
 
 use crate::ctl::failure::Failure;
-use crate::ctl::program;
 use crate::ctl::{BLOCK_DROP_IN, LVS_DROP_IN, is_keepalived_restrained};
 
 use super::install::write_file;
@@ -54,7 +54,7 @@ pub(super) enum State {
 }
 
 pub(super) async fn systemctl(arguments: &[&str]) -> Result<String, String> {
-    program::run(&[&["systemctl", "--no-ask-password"], arguments].concat(), LIMIT).await
+    program::systemctl(&[&["--no-ask-password"], arguments].concat(), LIMIT).await
 }
 
 impl Unit {

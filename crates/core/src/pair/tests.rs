@@ -1,11 +1,12 @@
 //! Tests of the rules for pairs without a group.
 
+use vipd_formats::types::IfIndex;
+use vipd_formats::wire::peer::pair::PairState;
+
 use super::*;
 use crate::addresses::vips::Addresses;
 use crate::fixtures::{at, with_nodes};
 use crate::monitoring::status::reason::{Better, Reason};
-use vipd_formats::types::IfIndex;
-use vipd_formats::wire::peer::pair::PairState;
 
 /// A holder that has taken the group at time 0 for this reason.
 fn holder(why: &Reason) -> (Pair, Own) {

@@ -2,5 +2,6 @@
 
 pub mod commands;
 pub(crate) mod pidfd;
+pub mod program;
 pub mod root;
 pub mod spawn;

@@ -6,10 +6,9 @@
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use vipd_formats::backoff::Backoff;
 use zbus::OwnedFd;
 use zbus::proxy::CacheProperties;
-
-use vipd_formats::backoff::Backoff;
 
 /// How long to wait before logind is asked again: it may start later than vipd, and D-Bus may restart.
 /// The pause doubles while it does not answer.

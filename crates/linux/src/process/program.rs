@@ -1,4 +1,4 @@
-//! Runs other programs, each with a time limit.
+//! Runs the tools of the system for `vipctl` and the preflight, each with a time limit.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -9,17 +9,30 @@ use tokio::process::Command;
 /// The most output that is read. It may be all of keepalived's files on another host.
 const LONGEST: u64 = 256 << 20;
 
-/// Runs a program that the terminal's signals do not reach. Returns its output; an error has what it
-/// printed.
-pub(super) async fn run(argv: &[&str], limit: Duration) -> Result<String, String> {
+/// Runs a program that the terminal's signals do not reach. Returns its output.
+///
+/// # Errors
+/// It did not start or end in time, or it failed. In that case, the error is what it printed.
+pub async fn run(argv: &[&str], limit: Duration) -> Result<String, String> {
     let mut command = Command::new(argv[0]);
     command.process_group(0);
     let output = finish(command, argv, &[], limit).await?;
     Ok(String::from_utf8_lossy(&output).into_owned())
 }
 
-/// The same for a program that may ask for a password.
-pub(super) async fn run_in_foreground(
+/// Runs `systemctl`.
+///
+/// # Errors
+/// As for [`run`].
+pub async fn systemctl(arguments: &[&str], limit: Duration) -> Result<String, String> {
+    run(&[&["systemctl"], arguments].concat(), limit).await
+}
+
+/// Runs a program that may ask for a password.
+///
+/// # Errors
+/// As for [`run`].
+pub async fn run_in_foreground(
     argv: &[&str],
     input: &[u8],
     limit: Duration,
