@@ -10,7 +10,7 @@ use vipd_linux::net::vrf;
 use vipd_linux::system::file::{STATE, read_text};
 use vipd_linux::system::rights::{self, DAEMON, Rights};
 
-use crate::api::output::{self, Finding, Findings};
+use crate::api::output::{Finding, Findings};
 use crate::cli::{self, CheckArgs, Common, DoctorArgs, STATE_DIR, exit};
 use crate::daemon::state::renamed;
 use crate::preflight::address_in_use::strangers;
@@ -44,8 +44,8 @@ pub(crate) fn check(common: &Common, args: &CheckArgs) -> Result<u8, Failure> {
     others.extend(default_times(&config, &text).map(Finding::from));
     out.extend(others.iter().map(|finding| finding_text(finding, color)));
     let worst = others.iter().map(|finding| finding.verdict).max();
-    let errors = worst == Some(output::Verdict::Error);
-    let warnings = !found.is_empty() || worst >= Some(output::Verdict::Warning);
+    let errors = worst == Some(Verdict::Error);
+    let warnings = !found.is_empty() || worst >= Some(Verdict::Warning);
     findings.extend(others);
     for line in config.meaning() {
         out += &line;
@@ -93,8 +93,8 @@ pub(crate) fn refuse(
 fn pointed(found: &Diagnostic, name: &str, text: &str) -> Finding {
     let (line, column) = config::position(text, found.span.start);
     let verdict = match found.severity {
-        Severity::Error => output::Verdict::Error,
-        Severity::Warning => output::Verdict::Warning,
+        Severity::Error => Verdict::Error,
+        Severity::Warning => Verdict::Warning,
     };
     Finding {
         about: name.to_owned(),
@@ -147,7 +147,7 @@ async fn test_host(config: &config::Config, args: &CheckArgs) -> Result<Vec<Find
     found.extend(arp_rate(config));
     found.extend(doctor::untested_proxy(config).await);
     found.extend(doctor::blind_pair(config, &host));
-    Ok(found.into_iter().filter(|one| one.verdict != Verdict::Good).map(Finding::from).collect())
+    Ok(found.into_iter().filter(|one| one.verdict != Verdict::Ok).map(Finding::from).collect())
 }
 
 /// A note if the file has too many addresses for a switch that limits ARP.
@@ -174,9 +174,9 @@ fn default_times(config: &config::Config, file: &str) -> Option<Diagnosis> {
 /// Formats a finding.
 pub(super) fn finding_text(finding: &Finding, color: bool) -> String {
     let (word, on) = match finding.verdict {
-        output::Verdict::Error => ("error", "\x1b[1;31m"),
-        output::Verdict::Warning => ("warning", "\x1b[33m"),
-        output::Verdict::Note | output::Verdict::Ok => ("note", "\x1b[1m"),
+        Verdict::Error => ("error", "\x1b[1;31m"),
+        Verdict::Warning => ("warning", "\x1b[33m"),
+        Verdict::Note | Verdict::Ok => ("note", "\x1b[1m"),
     };
     let word = if color { format!("{on}{word}\x1b[0m") } else { word.to_owned() };
     // The further lines of a fix begin below its first one.
@@ -252,8 +252,10 @@ pub(super) async fn examine(common: &Common, args: &DoctorArgs) -> Result<u8, Fa
         }
     };
     // Policies also deny harmless things, so a denial matters only beside a fault.
-    let has_fault =
-        report.host.iter().any(|result| matches!(result.verdict, Verdict::Warning | Verdict::Bad));
+    let has_fault = report
+        .host
+        .iter()
+        .any(|result| matches!(result.verdict, Verdict::Warning | Verdict::Error));
     report.host.extend(denial.filter(|_| has_fault));
 
     let text = if common.json {

@@ -191,7 +191,7 @@ fn report(common: &Common, file: &Path, made: Import) -> Result<u8, Failure> {
         config::parse(&toml).map_err(|_| Failure::Other(format!("{name} has mistakes")))?;
     // keepalived runs a script that others can change, but vipd does not.
     let host = cli::host_name().unwrap_or_default();
-    let (note, bad) = (preflight::Verdict::Note, preflight::Verdict::Bad);
+    let (note, bad) = (Verdict::Note, Verdict::Error);
     let checked = programs::files(&config.on_host(&host), note, bad).into_iter();
     findings.extend(checked.filter(|found| found.verdict == bad).map(Finding::from));
     let own_files = host_files.iter().filter(|file| config::same_host(&file.host, &host));

@@ -185,7 +185,7 @@ fn not_admitted(token: &Token, error: &io::Error) -> Failure {
 fn check_host(config: &config::Config, name: &str) -> Result<(), Failure> {
     let (member, purpose) = (config.find(name).ok(), Purpose::Doctor { is_running: false });
     let found = Preflight { config: config.clone().into(), member, purpose }.host();
-    let errors = found.into_iter().filter(|one| one.verdict == Verdict::Bad);
+    let errors = found.into_iter().filter(|one| one.verdict == Verdict::Error);
     let errors: String = errors.map(|one| finding_text(&one.into(), false)).collect();
     if errors.is_empty() {
         return Ok(());

@@ -30,9 +30,9 @@ pub(super) fn run_tests(tests: &Preflight) -> Vec<Diagnosis> {
 
 fn verdict(finding: Finding, purpose: Purpose) -> Option<Verdict> {
     match (finding, purpose) {
-        (Finding::Unusable, _) => Some(Verdict::Bad),
+        (Finding::Unusable, _) => Some(Verdict::Error),
         // A vipd that runs reports that by itself.
-        (Finding::Down, Purpose::Doctor { is_running }) => (!is_running).then_some(Verdict::Bad),
+        (Finding::Down, Purpose::Doctor { is_running }) => (!is_running).then_some(Verdict::Error),
         // `doctor` has a test of its own for the address of the host.
         (Finding::NoAddress | Finding::Guessed, Purpose::Doctor { .. }) => None,
         // A file may be checked while a cable is out, or before the host gets a new address.

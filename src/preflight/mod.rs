@@ -19,7 +19,8 @@ use vipd_linux::gate::{self, Flaw, Obstacle};
 use vipd_linux::net::vrf;
 use vipd_linux::system::rights::Rights;
 
-use crate::api::output::{self, Finding};
+use crate::api::output::Finding;
+pub use crate::api::output::Verdict;
 use crate::setup::instance;
 use crate::setup::uses::Uses;
 
@@ -108,7 +109,7 @@ impl Preflight {
     /// The verdict on a fault with which vipd still starts. `check` is milder, because it may run
     /// before the host is complete.
     fn fault(&self, for_check: Verdict) -> Verdict {
-        if self.purpose == Purpose::Check { for_check } else { Verdict::Bad }
+        if self.purpose == Purpose::Check { for_check } else { Verdict::Error }
     }
 }
 
@@ -123,7 +124,7 @@ pub(crate) async fn obstacles(config: Arc<Config>, me: usize) -> Vec<String> {
         Some(fix) => format!("{text} (fix: {fix})"),
         None => text,
     };
-    found.into_iter().filter(|result| result.verdict == Verdict::Bad).map(words).collect()
+    found.into_iter().filter(|result| result.verdict == Verdict::Error).map(words).collect()
 }
 
 /// A result if this host, which is called `name`, is not in a file that seems to be meant for it.
@@ -145,7 +146,7 @@ pub(crate) fn unknown_host(config: &Config, name: &str, is_installed: bool) -> O
         own.map_or("NAME", |own| own.name)
     );
     Some(
-        Diagnosis::new("host", if is_certain { Verdict::Bad } else { Verdict::Warning }, text)
+        Diagnosis::new("host", if is_certain { Verdict::Error } else { Verdict::Warning }, text)
             .fix(fix),
     )
 }
@@ -158,9 +159,9 @@ fn kernel(config: &Config, me: usize) -> Vec<Diagnosis> {
         return vec![finding(Verdict::Note, text.to_owned())];
     }
     let (verdict, effect) = if config.needs_lease() {
-        (Verdict::Bad, "this host would not serve groups with a lease")
+        (Verdict::Error, "this host would not serve groups with a lease")
     } else if config.groups.iter().any(|group| group.virtual_mac) {
-        (Verdict::Bad, "this host would not use the virtual MAC address")
+        (Verdict::Error, "this host would not use the virtual MAC address")
     } else {
         (Verdict::Warning, "this host would go on answering if vipd is killed")
     };
@@ -191,7 +192,7 @@ async fn fence_devices(config: &Config) -> Vec<Diagnosis> {
     let found = fence::check::devices(&agents, config).await;
     let found = found.into_iter().map(|found| {
         let verdict = match found.severity {
-            Some(Severity::Error) => Verdict::Bad,
+            Some(Severity::Error) => Verdict::Error,
             Some(Severity::Warning) => Verdict::Warning,
             None => Verdict::Note,
         };
@@ -220,11 +221,11 @@ impl Diagnosis {
     }
 
     pub(crate) fn good(name: &'static str, text: String) -> Self {
-        Self::new(name, Verdict::Good, text)
+        Self::new(name, Verdict::Ok, text)
     }
 
     pub(crate) fn bad(name: &'static str, text: String) -> Self {
-        Self::new(name, Verdict::Bad, text)
+        Self::new(name, Verdict::Error, text)
     }
 
     pub(crate) fn fix(self, fix: impl Into<String>) -> Self {
@@ -234,37 +235,6 @@ impl Diagnosis {
 
 impl From<Diagnosis> for Finding {
     fn from(Diagnosis { name, verdict, text, fix }: Diagnosis) -> Self {
-        Self {
-            about: name.to_owned(),
-            verdict: verdict.into(),
-            text,
-            fix,
-            line: None,
-            column: None,
-        }
-    }
-}
-
-/// The verdict of a test.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// It works.
-    Good,
-    /// It is good to know.
-    Note,
-    /// It works, but something should be improved.
-    Warning,
-    /// It does not work.
-    Bad,
-}
-
-impl From<Verdict> for output::Verdict {
-    fn from(verdict: Verdict) -> Self {
-        match verdict {
-            Verdict::Good => Self::Ok,
-            Verdict::Note => Self::Note,
-            Verdict::Warning => Self::Warning,
-            Verdict::Bad => Self::Error,
-        }
+        Self { about: name.to_owned(), verdict, text, fix, line: None, column: None }
     }
 }

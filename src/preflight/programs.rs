@@ -82,7 +82,7 @@ impl Program<'_> {
             }
             None => trust::check_program(Path::new(argv.first()?), &owners),
         };
-        let refused = if kind == Kind::Hook { Verdict::Bad } else { refused };
+        let refused = if kind == Kind::Hook { Verdict::Error } else { refused };
         let (verdict, text) = match checked {
             Ok(()) if owners.is_empty() => {
                 (Verdict::Warning, format!("this host has no user {}", user?))

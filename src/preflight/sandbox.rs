@@ -30,7 +30,7 @@ pub(super) fn run_tests(tests: &Preflight, config: &Config) -> Vec<Diagnosis> {
         found.extend(paths(config).iter().filter_map(|path| {
             let stops_start = (config.has_channel() && config.secret.as_ref() == Some(path))
                 || config.groups.iter().any(|group| group.password_file.as_ref() == Some(path));
-            hidden(path, if stops_start { Verdict::Bad } else { verdict })
+            hidden(path, if stops_start { Verdict::Error } else { verdict })
         }));
     }
     if !is_changed(COMMANDS, &["User", "Group", "Supplementary", "Ambient", "SystemCall"]) {

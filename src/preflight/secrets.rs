@@ -31,7 +31,7 @@ pub(super) fn run_tests(tests: &Preflight, rights: Rights) -> Vec<Diagnosis> {
         found.retain(|result| result.name != "secret" || config.has_channel());
         found.extend(unusable_login(config, me).map(|why| Diagnosis::bad("password", why)));
     }
-    if found.iter().all(|result| result.verdict != Verdict::Bad) {
+    if found.iter().all(|result| result.verdict != Verdict::Error) {
         found.extend(unusable_secrets(config).map(|why| Diagnosis::bad("password", why)));
     }
     found
@@ -51,7 +51,12 @@ fn secrets(config: &Config, rights: Rights) -> Vec<Diagnosis> {
     results.extend(config.secret.as_deref().map(|path| {
         invalid_keys(path).unwrap_or_else(|| {
             let is_public = secret::read(path).map(|found| found.is_public);
-            secret_file("secret", path, Verdict::Bad, is_public.map_err(|error| error.to_string()))
+            secret_file(
+                "secret",
+                path,
+                Verdict::Error,
+                is_public.map_err(|error| error.to_string()),
+            )
         })
     }));
     let tokens = config.hooks.iter().filter_map(|hook| match &hook.what {
@@ -60,7 +65,7 @@ fn secrets(config: &Config, rights: Rights) -> Vec<Diagnosis> {
     });
     let passwords = config.groups.iter().filter_map(|group| group.password_file.as_deref());
     let others = config.database_passwords().chain(config.reach_secrets());
-    let refused = passwords.chain(tokens).map(|path| (path, Verdict::Bad));
+    let refused = passwords.chain(tokens).map(|path| (path, Verdict::Error));
     results.extend(refused.chain(others.map(|path| (path, Verdict::Warning))).map(
         |(path, public)| {
             let read = std::fs::File::open(path).and_then(|file| file.metadata());
@@ -96,7 +101,7 @@ fn secret_file(
     let shown = path.display();
     match read {
         Ok(true) => {
-            let then = if public == Verdict::Bad { ", so vipd refuses it" } else { "" };
+            let then = if public == Verdict::Error { ", so vipd refuses it" } else { "" };
             Diagnosis::new(name, public, format!("{shown}: everybody can read it{then}"))
                 .fix(format!("`chmod o= {shown}`"))
         }
@@ -154,11 +159,11 @@ mod tests {
             (found.verdict, found.fix.unwrap_or_default())
         };
         let key = "000102030405060708090a0b0c0d0e0f";
-        assert_eq!(result(key, 0o640), (Verdict::Good, String::new()));
+        assert_eq!(result(key, 0o640), (Verdict::Ok, String::new()));
         let (verdict, fix) = result(key, 0o644);
-        assert_eq!((verdict, fix), (Verdict::Bad, format!("`chmod o= {}`", path.display())));
+        assert_eq!((verdict, fix), (Verdict::Error, format!("`chmod o= {}`", path.display())));
         let (verdict, fix) = result("", 0o640);
-        assert!(verdict == Verdict::Bad && fix.starts_with("copy the file"), "{fix}");
+        assert!(verdict == Verdict::Error && fix.starts_with("copy the file"), "{fix}");
         std::fs::remove_file(&path).unwrap();
     }
 

@@ -66,7 +66,7 @@ async fn unit_access(unit: &str, unknown: Verdict) -> Diagnosis {
         }
         Unmanageable::Missing | Unmanageable::NoAnswer(_) => unknown,
         Unmanageable::NotListed(_) | Unmanageable::NoHelper(_) | Unmanageable::Refused(_) => {
-            Verdict::Bad
+            Verdict::Error
         }
     };
     Diagnosis::new("proxy", verdict, text(&why.to_string())).fix(why.remedy(unit))
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn only_a_version_that_is_known_to_be_too_old_is_an_error() {
         let old = judge_version("systemd 239 (239-82.el8)\n+PAM +AUDIT\n").unwrap();
-        assert!(old.verdict == Verdict::Bad && old.text.contains("systemd 239"), "{old:?}");
+        assert!(old.verdict == Verdict::Error && old.text.contains("systemd 239"), "{old:?}");
         for printed in ["systemd 247 (247.3-7+deb11u5)\n", "systemd 257 (257.8-1)\n", "", "a b"] {
             assert_eq!(judge_version(printed), None, "{printed}");
         }

@@ -39,3 +39,10 @@ pub mod model {
 pub mod network {
     pub use crate::addresses::routes as routing;
 }
+
+#[doc(hidden)]
+#[allow(non_upper_case_globals, reason = "these were the variants of `ctl::doctor::Verdict`")]
+impl model::finding::Verdict {
+    pub const Good: Self = Self::Ok;
+    pub const Bad: Self = Self::Error;
+}

@@ -258,7 +258,7 @@ fn problems(status: &Status, now: Timestamp) -> Vec<Diagnosis> {
     };
     let result = |problem: Problem| {
         let error = problem.severity == Level::Error;
-        let verdict = if error { Verdict::Bad } else { Verdict::Warning };
+        let verdict = if error { Verdict::Error } else { Verdict::Warning };
         let result = Diagnosis::new("vipd", verdict, problem.text);
         result.fix(format!("`vipctl explain {}` says more", problem.name))
     };
@@ -329,7 +329,7 @@ mod tests {
         ];
         let found = problems(&Status { conditions, ..Status::default() }, Timestamp::UNIX_EPOCH);
         assert_eq!(found.len(), 1, "{found:?}");
-        assert_eq!(found[0].verdict, Verdict::Bad);
+        assert_eq!(found[0].verdict, Verdict::Error);
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub async fn too_short(config: &Config, host: &str) -> Vec<Diagnosis> {
         found.extend(limits(config, me).await.iter().filter_map(|l| l.exceeds(&config.lease)));
     }
     if config.needs_lease() && config.lease.queue() < Lease::QUEUE {
-        found.extend(queue_time::advice(config, me).filter(|d| d.verdict != Verdict::Good));
+        found.extend(queue_time::advice(config, me).filter(|d| d.verdict != Verdict::Ok));
     }
     found
 }
@@ -193,10 +193,10 @@ mod tests {
             (found.verdict, found.fix.unwrap_or(found.text))
         };
         for (found, verdict, words) in [
-            (advice(220, 1, 20), Verdict::Good, "can keep a lease of 20 ms"),
-            (advice(220, 21, 20), Verdict::Good, "can keep a lease of 50 ms"),
-            (advice(220, 1, 80), Verdict::Good, "can keep a lease of 80 ms"),
-            (advice(20, 12, 20), Verdict::Good, "can keep a lease of 20 ms"),
+            (advice(220, 1, 20), Verdict::Ok, "can keep a lease of 20 ms"),
+            (advice(220, 21, 20), Verdict::Ok, "can keep a lease of 50 ms"),
+            (advice(220, 1, 80), Verdict::Ok, "can keep a lease of 80 ms"),
+            (advice(20, 12, 20), Verdict::Ok, "can keep a lease of 20 ms"),
             (advice(20, 13, 20), Verdict::Warning, "`lease = \"30ms\"`"),
             (advice(220, 8000, 20), Verdict::Warning, "why this host paused"),
         ] {

@@ -85,16 +85,14 @@ pub struct HostInfo<'a> {
     pub status: Option<&'a Status>,
 }
 
-impl Verdict {
-    fn word(self, color: bool) -> String {
-        let (word, on) = match self {
-            Self::Good => ("ok", "\x1b[1;32m"),
-            Self::Note => ("note", "\x1b[1m"),
-            Self::Warning => ("warning", "\x1b[33m"),
-            Self::Bad => ("ERROR", "\x1b[1;31m"),
-        };
-        if color { format!("{on}{word:<7}\x1b[0m") } else { format!("{word:<7}") }
-    }
+fn label(verdict: Verdict, color: bool) -> String {
+    let (word, on) = match verdict {
+        Verdict::Ok => ("ok", "\x1b[1;32m"),
+        Verdict::Note => ("note", "\x1b[1m"),
+        Verdict::Warning => ("warning", "\x1b[33m"),
+        Verdict::Error => ("ERROR", "\x1b[1;31m"),
+    };
+    if color { format!("{on}{word:<7}\x1b[0m") } else { format!("{word:<7}") }
 }
 
 /// The answer of a fence device that was asked for its status.
@@ -119,9 +117,9 @@ impl Answer {
     pub fn verdict(&self) -> Verdict {
         let is_on = self.is_here || self.is_heard;
         if !self.run.outcome.is_good() || (is_on && self.run.outcome == Outcome::Off) {
-            Verdict::Bad
+            Verdict::Error
         } else {
-            Verdict::Good
+            Verdict::Ok
         }
     }
 
@@ -205,7 +203,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
     let network = async {
         let Some(member) = host.member else {
             let unknown = unknown_host(config, host.name, true);
-            return Vec::from_iter(unknown.map(|one| Diagnosis { verdict: Verdict::Bad, ..one }));
+            return Vec::from_iter(unknown.map(|one| Diagnosis { verdict: Verdict::Error, ..one }));
         };
         let file = Arc::clone(config);
         let facts = tokio::task::spawn_blocking(move || network::gather(&file, member)).await;
@@ -283,7 +281,7 @@ pub async fn cut_times(
             let asked = answers.iter().find(|a| {
                 a.node == node.name && (a.level, &a.agent) == (device.level, &device.agent)
             });
-            if let Some(answer) = asked.filter(|answer| answer.verdict() == Verdict::Good) {
+            if let Some(answer) = asked.filter(|answer| answer.verdict() == Verdict::Ok) {
                 times.record_answer(&node.name, device, answer.run.took);
             }
         }
@@ -320,17 +318,17 @@ async fn run_check(config: &Config, check: &Check, is_idle: bool) -> Diagnosis {
     }
     let found = Prober::in_file(check, config).probe(check.timeout).await;
     let verdict = match (&found, check.effect) {
-        (Ok(_), _) | (Err(ProbeError::Failed(_)), Effect::Role) => Verdict::Good,
+        (Ok(_), _) | (Err(ProbeError::Failed(_)), Effect::Role) => Verdict::Ok,
         (Err(ProbeError::Unknown(_)), _) if matches!(check.what, Probe::Progress(_)) => {
             Verdict::Warning
         }
         (Err(ProbeError::Unknown(_)), _)
-        | (Err(ProbeError::Failed(_)), Effect::Disqualify | Effect::Require) => Verdict::Bad,
+        | (Err(ProbeError::Failed(_)), Effect::Disqualify | Effect::Require) => Verdict::Error,
         (Err(ProbeError::Failed(_)), Effect::Score(_) | Effect::Warn) => Verdict::Warning,
     };
     let found = found.unwrap_or_else(|why| why.to_string());
     let result = Diagnosis::new("check", verdict, format!("{}: {found}", check.name));
-    if verdict == Verdict::Good {
+    if verdict == Verdict::Ok {
         return result;
     }
     result.fix(format!("repair what check {} tests, or correct the check in the file", check.name))
@@ -349,14 +347,14 @@ pub fn readable(path: &Path, rights: Rights) -> Option<Diagnosis> {
 async fn session_access(server: SocketAddr, with: &Sessions) -> Diagnosis {
     let run_check = tokio::time::timeout(SERVER_LIMIT, sessions::try_out(server, with)).await;
     let (verdict, text) = match run_check {
-        Ok(Ok(())) => (Verdict::Good, format!("{} may end sessions on {server}", with.user)),
-        Ok(Err(failed)) => (Verdict::Bad, format!("{server}: {}", failed.why)),
+        Ok(Ok(())) => (Verdict::Ok, format!("{} may end sessions on {server}", with.user)),
+        Ok(Err(failed)) => (Verdict::Error, format!("{server}: {}", failed.why)),
         Err(_) => {
-            (Verdict::Bad, format!("{server}: no answer within {} s", SERVER_LIMIT.as_secs()))
+            (Verdict::Error, format!("{server}: no answer within {} s", SERVER_LIMIT.as_secs()))
         }
     };
     let result = Diagnosis::new("sessions", verdict, text);
-    if verdict == Verdict::Good {
+    if verdict == Verdict::Ok {
         return result;
     }
     result.fix(format!("let {} log in there, with the right to end sessions", with.user))
@@ -380,7 +378,7 @@ fn gate(dir: &Path, needs_lease: bool) -> Diagnosis {
                  groups that need a lease",
                 dir.display()
             );
-            let verdict = if needs_lease { Verdict::Bad } else { Verdict::Warning };
+            let verdict = if needs_lease { Verdict::Error } else { Verdict::Warning };
             Diagnosis::new("gate", verdict, text).fix(fix)
         }
         Err(e) => Diagnosis::bad("gate", format!("{}: {e}", above.display())).fix(fix),
@@ -446,25 +444,25 @@ impl Report {
 
     /// Whether any test failed.
     pub fn is_bad(&self) -> bool {
-        self.host.iter().any(|l| l.verdict == Verdict::Bad)
-            || self.devices.iter().flatten().any(|d| d.verdict() == Verdict::Bad)
+        self.host.iter().any(|l| l.verdict == Verdict::Error)
+            || self.devices.iter().flatten().any(|d| d.verdict() == Verdict::Error)
     }
 
     /// All results for people: first the faults with their fixes, then what works.
     pub fn text(&self, color: bool) -> String {
         let mut out = String::new();
-        let wrong = self.host.iter().filter(|result| result.verdict != Verdict::Good);
+        let wrong = self.host.iter().filter(|result| result.verdict != Verdict::Ok);
         for result in wrong {
-            let word = result.verdict.word(color);
+            let word = label(result.verdict, color);
             let _ = writeln!(out, "{word}  {}: {}", result.name, result.text);
             if let Some(fix) = &result.fix {
                 let _ = writeln!(out, "{:7}  fix: {}", "", fix.replace('\n', FIX_MARGIN));
             }
         }
-        let good = self.host.iter().filter(|result| result.verdict == Verdict::Good);
+        let good = self.host.iter().filter(|result| result.verdict == Verdict::Ok);
         for result in good {
             let _ =
-                writeln!(out, "{}  {}: {}", result.verdict.word(color), result.name, result.text);
+                writeln!(out, "{}  {}: {}", label(result.verdict, color), result.name, result.text);
         }
         let Some(devices) = self.devices.as_ref().filter(|all| !all.is_empty()) else {
             return out;
@@ -486,7 +484,7 @@ impl Report {
                 d.node,
                 d.level,
                 d.agent,
-                d.verdict().word(color),
+                label(d.verdict(), color),
                 d.power(),
                 d.text()
             );
@@ -519,8 +517,8 @@ mod tests {
     #[test]
     fn a_device_that_says_off_for_a_node_that_is_heard_is_an_error() {
         let off = answer("hap2", Outcome::Off, false);
-        assert_eq!(off.verdict(), Verdict::Good);
-        assert_eq!(Answer { is_heard: true, ..off }.verdict(), Verdict::Bad);
+        assert_eq!(off.verdict(), Verdict::Ok);
+        assert_eq!(Answer { is_heard: true, ..off }.verdict(), Verdict::Error);
     }
 
     #[test]

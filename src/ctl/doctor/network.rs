@@ -202,7 +202,7 @@ fn firewall_results(config: &Config, facts: &Facts, status: Option<&Status>) -> 
     let (verdict, unless) = if voters.is_empty() {
         (Verdict::Warning, ", unless this host has sent there first")
     } else {
-        (Verdict::Bad, "")
+        (Verdict::Error, "")
     };
     let names = |traffic| {
         let of = facts.dropped.iter().filter(|(node, dropped)| {
@@ -449,7 +449,7 @@ mod tests {
     fn wrong(facts: &Facts, status: Option<&Status>) -> Vec<String> {
         let (config, _) = parse(FILE).unwrap();
         let all = evaluate(&config, Member::Node(0), facts, status);
-        let all = all.into_iter().filter(|result| result.verdict != Verdict::Good);
+        let all = all.into_iter().filter(|result| result.verdict != Verdict::Ok);
         all.inspect(|result| assert!(result.fix.is_some(), "{result:?}")).map(|l| l.text).collect()
     }
 

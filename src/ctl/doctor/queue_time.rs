@@ -103,12 +103,12 @@ mod tests {
         let bond = || Queue { is_stacked: true, ..link(0, "noqueue") };
         let jumbo = Queue { mtu: 9000, ..link(1000, "pfifo_fast") };
         for (assumed, queues, verdict, words) in [
-            (20, vec![link(1000, "pfifo_fast")], Verdict::Good, "\"13ms\""),
-            (20, vec![link(1000, "fq_codel")], Verdict::Good, "\"18ms\""),
-            (2, vec![bond(), link(10_000, "pfifo_fast")], Verdict::Good, "\"2ms\""),
+            (20, vec![link(1000, "pfifo_fast")], Verdict::Ok, "\"13ms\""),
+            (20, vec![link(1000, "fq_codel")], Verdict::Ok, "\"18ms\""),
+            (2, vec![bond(), link(10_000, "pfifo_fast")], Verdict::Ok, "\"2ms\""),
             (2, vec![link(10_000, "fq"), link(1000, "fq")], Verdict::Warning, "\"13ms\""),
             (20, vec![jumbo], Verdict::Warning, "\"73ms\""),
-            (20, vec![link(0, "fq_codel")], Verdict::Good, "does not tell its speed"),
+            (20, vec![link(0, "fq_codel")], Verdict::Ok, "does not tell its speed"),
             (5, vec![link(0, "fq_codel")], Verdict::Warning, "\"20ms\""),
             (5, vec![link(10_000, "pfifo")], Verdict::Warning, "\"20ms\""),
             (5, vec![link(10_000, "htb")], Verdict::Warning, "\"20ms\""),

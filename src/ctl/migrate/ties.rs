@@ -35,7 +35,7 @@ pub(super) async fn find(force: bool) -> Result<Vec<Finding>, String> {
         )));
     }
 
-    let verdict = if force { Verdict::Warning } else { Verdict::Bad };
+    let verdict = if force { Verdict::Warning } else { Verdict::Error };
     let watched = services(WATCHED).await?;
     for unit in &watched {
         let text = format!(
