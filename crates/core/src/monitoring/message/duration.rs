@@ -1,4 +1,4 @@
-//! Durations as `vipctl` prints them.
+//! Durations as people read them.
 
 use std::time::Duration;
 
@@ -22,6 +22,15 @@ pub fn format_precisely(d: Duration) -> String {
         (1000.., _) => format_duration(d),
         (millis, 0) => format!("{millis} ms"),
         (millis, tenths) => format!("{millis}.{tenths} ms"),
+    }
+}
+
+/// A duration in one unit, as messages have it: `80 ms`, `3.2 s`, `200 s`.
+pub(crate) fn format_in_sentence(duration: Duration) -> String {
+    match (duration.as_secs(), duration.subsec_millis()) {
+        (0, millis) => format!("{millis} ms"),
+        (seconds, millis) if millis < 100 => format!("{seconds} s"),
+        (seconds, millis) => format!("{seconds}.{} s", millis / 100),
     }
 }
 

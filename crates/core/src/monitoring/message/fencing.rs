@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use vipd_formats::types::Instant;
 
-use crate::monitoring::message::words::format_duration;
+use crate::monitoring::message::duration::format_in_sentence;
 use crate::monitoring::status::{Condition, WatchdogStatus};
 use crate::node::event::fencing::{FenceEffect, FenceReason, Phase, Proof};
 
@@ -166,7 +166,7 @@ impl fmt::Display for ResetReason {
             Self::CutOff(limit) => write!(
                 f,
                 "this host held a group and has not reached a majority of the voters for {}",
-                format_duration(*limit)
+                format_in_sentence(*limit)
             ),
             Self::StopTimedOut { group } => {
                 write!(f, "{group}: vipd is stopping and could not release it in time")
@@ -196,7 +196,8 @@ pub(crate) enum Watchdog<'a> {
 
 impl From<Watchdog<'_>> for Words {
     fn from(fact: Watchdog<'_>) -> Self {
-        let timeout = |of: &WatchdogStatus| format_duration(Duration::from_micros(of.timeout_us));
+        let timeout =
+            |of: &WatchdogStatus| format_in_sentence(Duration::from_micros(of.timeout_us));
         let reset = |why, how: &str| {
             error(
                 Name::SelfFencing,
@@ -248,7 +249,7 @@ impl From<Watchdog<'_>> for Words {
             Watchdog::Reboots(why) => reset(why, "this host is rebooted at once"),
             Watchdog::ResetsWithin(why, left) => reset(
                 why,
-                &format!("the watchdog resets this host within {}", format_duration(left)),
+                &format!("the watchdog resets this host within {}", format_in_sentence(left)),
             ),
             Watchdog::ResetPending(why) => reset(why, "this host is about to be reset"),
         }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::monitoring::message::words::format_duration;
+use crate::monitoring::message::duration::format_in_sentence;
 use crate::monitoring::status::Role;
 use crate::monitoring::status::faults::NotReady;
 use crate::monitoring::status::moves::Move;
@@ -48,7 +48,7 @@ impl From<Group<'_>> for Words {
                 }
             }
             Group::Moved { last, ago } => {
-                let ago = ago.map(|ago| format!(" ({} ago)", format_duration(ago)));
+                let ago = ago.map(|ago| format!(" ({} ago)", format_in_sentence(ago)));
                 info(Name::Moved, last.words() + &ago.unwrap_or_default())
             }
             Group::Reconfigured { changes } => info(Name::Reconfigured, changes.join("; ")),
@@ -71,7 +71,7 @@ impl From<Operator<'_>> for Words {
     fn from(fact: Operator<'_>) -> Self {
         match fact {
             Operator::Decided { about, on, lasts, by } => {
-                let lasts = lasts.map(|left| format!(" for {}", format_duration(left)));
+                let lasts = lasts.map(|left| format!(" for {}", format_in_sentence(left)));
                 let what = about.describe(on) + &lasts.unwrap_or_default();
                 info(Name::OperatorSays, format!("{what}. Decided by {by}"))
                     .about(about.node.as_deref())

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use vipd_formats::config::{self, Effect, Product, ProxyKind, Run};
 
-use crate::monitoring::message::words::{describe_failures, format_duration, proxy_name};
+use crate::monitoring::message::duration::format_in_sentence;
+use crate::monitoring::message::words::{describe_failures, proxy_name};
 use crate::monitoring::status::faults::ProxyChange;
 use crate::node::event::ProxyNotice;
 
@@ -131,7 +132,7 @@ impl From<Fitness<'_>> for Words {
             .about(node),
             Fitness::Fit { after } => info(
                 Name::Fit,
-                format!("this host can serve again after {}", format_duration(after)),
+                format!("this host can serve again after {}", format_in_sentence(after)),
             ),
             Fitness::Recovering { left, relapses, preempt } => recovering(left, relapses, preempt),
             Fitness::KeptTogether { why } => warn(
@@ -159,7 +160,7 @@ fn moves_paused(group: &str, pause: Duration) -> Words {
         format!(
             "Each move cuts all connections, so the address stays for {} after its last \
              move",
-            format_duration(pause)
+            format_in_sentence(pause)
         ),
         format!(
             "Raise the limits of the proxy, or reduce the load. To allow a move now, run \
@@ -180,7 +181,7 @@ fn proxy_full(node: Option<&str>, found: &str, proxy: Option<&config::Proxy>) ->
 }
 
 fn recovering(left: Duration, relapses: u32, preempt: bool) -> Words {
-    let left = format_duration(left);
+    let left = format_in_sentence(left);
     let relapses =
         if relapses == 0 { String::new() } else { format!(", after {relapses} relapses") };
     let then = if preempt {

@@ -1,7 +1,5 @@
 //! Phrases that several messages share.
 
-use std::time::Duration;
-
 use vipd_formats::config::{Proxy, ProxyKind, Run};
 use vipd_formats::types::Named as _;
 use vipd_formats::wire::peer::health::ProxyState;
@@ -31,14 +29,5 @@ pub(crate) fn proxy_name(proxy: &Proxy) -> String {
             let program = argv.first().map_or("", String::as_str);
             program.rsplit('/').next().unwrap_or(program).to_owned()
         }
-    }
-}
-
-/// Formats a duration: in milliseconds below a second, else with one decimal.
-pub(crate) fn format_duration(duration: Duration) -> String {
-    match (duration.as_secs(), duration.subsec_millis()) {
-        (0, millis) => format!("{millis} ms"),
-        (seconds, millis) if millis < 100 => format!("{seconds} s"),
-        (seconds, millis) => format!("{seconds}.{} s", millis / 100),
     }
 }

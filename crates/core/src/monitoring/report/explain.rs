@@ -13,7 +13,8 @@ use crate::health::peers::{self, UNSETTLED};
 use crate::health::rank::Rank;
 use crate::lease::Lease;
 use crate::lease::groups::loan;
-use crate::monitoring::message::words::{describe_failures, format_duration, missing_proxy};
+use crate::monitoring::message::duration::format_in_sentence;
+use crate::monitoring::message::words::{describe_failures, missing_proxy};
 use crate::monitoring::status::{CandidateStatus, NodeCheck};
 use crate::node::affinity;
 use crate::node::event::fencing::Phase;
@@ -245,7 +246,7 @@ impl View<'_> {
                         lease.majority()
                     );
                 }
-                let vote = format_duration(lease.terms().vote);
+                let vote = format_in_sentence(lease.terms().vote);
                 let strict = group.config.safety == Safety::LeaseFence;
                 let off =
                     if strict { format!(", once {gone} is verified off") } else { String::new() };

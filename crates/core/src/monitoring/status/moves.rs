@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
 use vipd_formats::wire::peer::moved::Cause;
 
-use crate::monitoring::message::words::format_duration;
+use crate::monitoring::message::duration::format_in_sentence;
 
 /// Where a group is now and why, as a complete sentence. `from` is the previous holder.
 pub(crate) fn describe_move(to: &str, from: Option<&str>, cause: Cause, words: &str) -> String {
@@ -95,14 +95,14 @@ impl Move {
             return format!(
                 "{words}; clients may wait for the BGP hold time of {}, until the routers drop the \
                  old route",
-                format_duration(Duration::from_millis(time))
+                format_in_sentence(Duration::from_millis(time))
             );
         }
         match self.gap_ms {
             Some(gap) => {
                 format!(
                     "{words}; no service for about {}",
-                    format_duration(Duration::from_millis(gap))
+                    format_in_sentence(Duration::from_millis(gap))
                 )
             }
             None => words,

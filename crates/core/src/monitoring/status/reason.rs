@@ -8,7 +8,7 @@ use vipd_formats::types::Priority;
 use vipd_formats::wire::peer::moved::Cause;
 
 use crate::health::rank::Rank;
-use crate::monitoring::message::words::format_duration;
+use crate::monitoring::message::duration::format_in_sentence;
 
 use super::faults::NotReady;
 
@@ -211,7 +211,7 @@ impl fmt::Display for Reason {
             Self::Starting => f.write_str("vipd is starting"),
             Self::FirstResult(check) => write!(f, "waiting for the first result of check {check}"),
             Self::StartDelay(delay) => {
-                write!(f, "waiting {} after the start", format_duration(*delay))
+                write!(f, "waiting {} after the start", format_in_sentence(*delay))
             }
             Self::NotReady(why) => why.fmt(f),
             Self::NoGate(why) => why.fmt(f),
