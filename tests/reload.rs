@@ -311,6 +311,7 @@ const HISTORY: &[&str] = &[
     "conflict_probe",
     "muted",
     "arp_moves",
+    "round_at",
     "run",
 ];
 

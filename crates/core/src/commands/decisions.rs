@@ -29,8 +29,6 @@ pub(crate) struct Operator {
     applied_at: Instant,
     due: Option<Instant>,
     next_hash_at: Instant,
-    /// When each node was last heard, in the order of the file.
-    heard: Vec<Option<Instant>>,
     /// The groups whose failures an operator has just cleaned up on this host.
     cleaned: Vec<GroupId>,
 }
@@ -60,7 +58,6 @@ impl Operator {
             self.set_changed();
         }
         self.decisions = decisions;
-        self.heard.clear();
         self.changed = true;
         // If the file had no channel until now, the heartbeat is not overdue.
         self.next_hash_at = self.next_hash_at.max(now);
@@ -99,8 +96,6 @@ impl Operator {
         if from.index() >= host.config().nodes.len() {
             return;
         }
-        self.heard.resize(host.config().nodes.len(), None);
-        self.heard[from.index()] = Some(now);
         for entry in &message.entries {
             if let Payload::Decision(received) = &entry.payload {
                 let nodes = host.config().nodes.iter().map(|n| n.name.as_str());
@@ -220,10 +215,10 @@ impl Operator {
 
     /// All decisions of operators.
     pub(crate) fn decisions(&self, host: &Host, now: Instant) -> AllDecisions {
-        let Self { decisions, number, heard, .. } = self;
+        let Self { decisions, number, .. } = self;
         let unheard = host.others().filter(|voter| {
-            let at = heard.get(voter.index()).copied().flatten();
-            at.is_none_or(|at| now > at + UNHEARD)
+            let at = host.contacts.of(*voter).map(|contact| contact.last);
+            at.is_none_or(|at| at < host.contacts.loaded_at() || now > at + UNHEARD)
         });
         AllDecisions {
             number: *number,

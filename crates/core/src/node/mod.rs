@@ -265,7 +265,6 @@ impl Node {
             client_probe: &self.client_probe,
             refused: &self.refused,
             holders: &self.holders,
-            pairs: &self.pairs,
             routing: &self.routing,
             safety: &self.safety,
         };
@@ -520,7 +519,7 @@ impl Node {
             touched = EVERY_GROUP;
         }
         self.update_drains(now, &mut touched, out);
-        if !self.pairs.hears_anybody(now) {
+        if !self.host.contacts.hears_anybody(now) {
             let (groups, out) = self.host.groups_and_out(out);
             groups
                 .range_mut(within(&touched))
@@ -677,7 +676,7 @@ impl Node {
         self.refused = RefusedVoters::default();
         presence::forget_foreign_routers(host);
         self.holders.renumber(host, &old);
-        self.pairs.reload(host, now, &old);
+        host.contacts.reload(now, &old, &Arc::clone(host.config()));
     }
 
     /// Returns the groups that may have changed.
@@ -875,7 +874,8 @@ impl Node {
         presence::record_message(&mut self.host, from);
         self.notices.receive(&self.host, now, from, message);
         self.hiccups.receive(&self.host, now, message);
-        let paired = self.pairs.receive(&mut self.host, now, from, message, out);
+        self.host.contacts.record(now, from, message);
+        let paired = Pairs::receive(&mut self.host, now, from, message, out);
         interfaces::receive(&mut self.host, now, from, message);
         let mut step = drain::Step { now, host: &mut self.host, gate: &self.gate, out };
         self.drains.receive(from, message, &mut step);

@@ -1,9 +1,7 @@
-//! Connects groups without a lease to the channel, and knows on which other nodes vipd runs.
+//! Connects groups without a lease to the channel.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vipd_formats::config::Config;
 use vipd_formats::types::{GroupId, Instant, VoterIx};
 use vipd_formats::wire::peer::intent::Intent;
 use vipd_formats::wire::peer::pair::PairEntry;
@@ -13,85 +11,31 @@ use crate::lease::groups::refused::RefusedVoters;
 use crate::node::event::Action;
 use crate::node::event::range::{EVERY_GROUP, GroupRange, range_of};
 use crate::node::host::Host;
+use crate::node::host::contacts::Contact;
 use crate::pair::SILENCE;
 
 /// How often a node sends the states of its groups.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The messages of another node.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Contact {
-    /// Since when they arrive without a break.
-    pub(crate) since: Instant,
-    pub(crate) last: Instant,
-    /// The hash of its file, and since when either of the two nodes has its file.
-    pub(crate) file: u64,
-    pub(crate) file_since: Instant,
-    pub(crate) has_stopped: bool,
-}
-
-impl Contact {
-    pub(crate) fn is_running(self, now: Instant) -> bool {
-        !self.has_stopped && now < self.last + SILENCE
-    }
-}
-
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Pairs {
-    contacts: BTreeMap<VoterIx, Contact>,
-    /// When the file was loaded.
-    pub(crate) loaded_at: Instant,
     /// `None` if no group follows the rules for pairs.
     round_at: Option<Instant>,
 }
 
-/// Hides what was heard, because tests compare nodes by their debug output, whatever their past.
-impl std::fmt::Debug for Pairs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Pairs")
-    }
-}
-
 impl Pairs {
-    pub(crate) fn contact(&self, node: VoterIx) -> Option<Contact> {
-        self.contacts.get(&node).copied()
-    }
-
-    /// Whether the messages of any other voter arrive.
-    pub(crate) fn hears_anybody(&self, now: Instant) -> bool {
-        self.contacts.values().any(|contact| contact.is_running(now))
-    }
-
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.round_at
     }
 
-    pub(crate) fn reload(&mut self, host: &Host, now: Instant, old: &Config) {
-        for (node, contact) in std::mem::take(&mut self.contacts) {
-            if let Some(node) = host.config().renumber(old, node) {
-                // The other node needs time to load the same file.
-                self.contacts.insert(node, Contact { since: now, file_since: now, ..contact });
-            }
-        }
-        self.loaded_at = now;
-    }
-
     /// Passes the entries of a message to their groups. Returns these groups.
     pub(crate) fn receive(
-        &mut self,
         host: &mut Host,
         now: Instant,
         from: VoterIx,
         message: &Message,
         out: &mut Vec<Action>,
     ) -> GroupRange {
-        let file = message.head.file;
-        let has_stopped = message.entries.iter().any(|entry| entry.payload == Payload::Stopped);
-        let mut contact = Contact { since: now, last: now, file, file_since: now, has_stopped };
-        if let Some(before) = self.contact(from).filter(|c| c.is_running(now) && c.file == file) {
-            (contact.since, contact.file_since) = (before.since, before.file_since);
-        }
-        self.contacts.insert(from, contact);
         let mut touched = range_of([].iter());
         for entry in &message.entries {
             let Some(id) = receive_entry(host, now, from, entry.payload, out) else { continue };
@@ -112,7 +56,7 @@ impl Pairs {
         }
         for node in host.others() {
             let is_steady = |c: Contact| c.is_running(now) && c.last >= c.since + SILENCE;
-            let last = self.contact(node).filter(|c| is_steady(*c)).map(|c| c.last);
+            let last = host.contacts.of(node).filter(|c| is_steady(*c)).map(|c| c.last);
             if let Some(at) = last.or(refused.get(now, node).map(|_| now)) {
                 host.groups_mut(&EVERY_GROUP)
                     .for_each(|group| group.pair.expect_state_of(at, node));

@@ -30,7 +30,7 @@ impl View<'_> {
         if self.host.lease().is_some() || !self.host.config().has_channel() {
             return None;
         }
-        match self.pairs.contact(node) {
+        match self.host.contacts.of(node) {
             Some(contact) if contact.is_running(now) => Some(DaemonState::Running),
             _ if self.refused.get(now, node).is_some() => Some(DaemonState::Refused),
             Some(contact) if contact.has_stopped => Some(DaemonState::Stopped),
@@ -40,22 +40,22 @@ impl View<'_> {
     }
 
     pub(super) fn is_running(&self, now: Instant, node: VoterIx) -> bool {
-        self.pairs.contact(node).is_some_and(|contact| contact.is_running(now))
+        self.host.contacts.of(node).is_some_and(|contact| contact.is_running(now))
     }
 
     fn listens_since(&self) -> Instant {
-        self.host.started().max(self.pairs.loaded_at)
+        self.host.started().max(self.host.contacts.loaded_at())
     }
 
     pub(super) fn has_same_file(&self, now: Instant, node: VoterIx) -> Option<bool> {
-        let contact = self.pairs.contact(node).filter(|contact| contact.is_running(now))?;
+        let contact = self.host.contacts.of(node).filter(|contact| contact.is_running(now))?;
         Some(contact.file == self.host.config().file_hash())
     }
 
     /// The condition for another node that is silent or has another file.
     pub(super) fn daemon_condition(&self, now: Instant, ix: VoterIx) -> Option<Condition> {
         let (node, port) = (&*self.host.voter_name(ix), self.host.config().port);
-        let contact = self.pairs.contact(ix);
+        let contact = self.host.contacts.of(ix);
         let since = contact.map_or(self.listens_since(), |contact| contact.last);
         let state = self.daemon_state(now, ix)?;
         let peer = self.host.peers.iter().find(|peer| peer.name == node)?;
@@ -85,7 +85,7 @@ impl View<'_> {
         peer: &PairPeer,
     ) -> Option<Condition> {
         let (config, node, me) = (self.host.config(), &*peer.name, self.host.name());
-        let contact = self.pairs.contact(peer.node).filter(|contact| contact.is_running(now))?;
+        let contact = self.host.contacts.of(peer.node).filter(|contact| contact.is_running(now))?;
         if peer.is_plain {
             return Some(Condition::new(contact.since, Pair::Plain(node)));
         }

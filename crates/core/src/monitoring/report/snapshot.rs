@@ -31,7 +31,6 @@ use crate::node::event::notice::PeerNotices;
 use crate::node::group::{Group, why};
 use crate::node::host::{Host, presence};
 use crate::node::stop::Lifecycle;
-use crate::pair::channel::Pairs;
 use crate::proxy::{ProxySupervisor, State};
 use crate::vrrp::election::Election;
 use crate::vrrp::receive::Receiver;
@@ -52,7 +51,6 @@ pub(crate) struct View<'a> {
     pub(crate) client_probe: &'a ClientProbe,
     pub(crate) refused: &'a RefusedVoters,
     pub(crate) holders: &'a Holders,
-    pub(crate) pairs: &'a Pairs,
     pub(crate) routing: &'a Routing,
     pub(crate) safety: &'a SafetyChange,
 }

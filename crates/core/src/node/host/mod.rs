@@ -2,6 +2,7 @@
 //! peers. A component that gets `&Host` only reads them. One that gets `&mut Host` gives orders to
 //! groups or to the lease.
 
+pub(crate) mod contacts;
 pub(crate) mod presence;
 mod shared_proxies;
 
@@ -25,6 +26,8 @@ use crate::node::out::Out;
 use crate::pair::PairPeer;
 use crate::vrrp::router::{GATE_INTERVALS, RouterSettings};
 
+use super::host::contacts::Contacts;
+
 /// This host in its cluster.
 #[derive(Debug)]
 pub(crate) struct Host {
@@ -42,6 +45,7 @@ pub(crate) struct Host {
     pub(crate) links: Links,
     pub(crate) interfaces: Interfaces,
     pub(crate) peers: Vec<Peer>,
+    pub(crate) contacts: Contacts,
     advertised_ports: Vec<IfIndex>,
     needs_refresh: bool,
 }
@@ -62,6 +66,7 @@ impl Host {
             lease: None,
             links: Links::default(),
             interfaces: Interfaces::default(),
+            contacts: Contacts::default(),
             advertised_ports: Vec::new(),
             needs_refresh: true,
         }

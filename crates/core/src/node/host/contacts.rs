@@ -1,0 +1,78 @@
+//! When each other host was last heard on the channel.
+
+use std::collections::BTreeMap;
+
+use vipd_formats::config::Config;
+use vipd_formats::types::{Instant, VoterIx};
+use vipd_formats::wire::peer::{Message, Payload};
+
+use crate::pair::SILENCE;
+
+/// The messages of another node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Contact {
+    /// Since when they arrive without a break.
+    pub(crate) since: Instant,
+    pub(crate) last: Instant,
+    /// The hash of its file, and since when either of the two nodes has its file.
+    pub(crate) file: u64,
+    pub(crate) file_since: Instant,
+    pub(crate) has_stopped: bool,
+}
+
+impl Contact {
+    pub(crate) fn is_running(self, now: Instant) -> bool {
+        !self.has_stopped && now < self.last + SILENCE
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Contacts {
+    contacts: BTreeMap<VoterIx, Contact>,
+    /// When the file was loaded.
+    loaded_at: Instant,
+}
+
+/// Hides what was heard, because tests compare nodes by their debug output, whatever their past.
+impl std::fmt::Debug for Contacts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Contacts")
+    }
+}
+
+impl Contacts {
+    pub(crate) fn of(&self, node: VoterIx) -> Option<Contact> {
+        self.contacts.get(&node).copied()
+    }
+
+    /// Whether the messages of any other voter arrive.
+    pub(crate) fn hears_anybody(&self, now: Instant) -> bool {
+        self.contacts.values().any(|contact| contact.is_running(now))
+    }
+
+    pub(crate) fn loaded_at(&self) -> Instant {
+        self.loaded_at
+    }
+
+    pub(crate) fn reload(&mut self, now: Instant, old: &Config, new: &Config) {
+        for (node, contact) in std::mem::take(&mut self.contacts) {
+            if let Some(node) = new.renumber(old, node) {
+                // The other node needs time to load the same file.
+                self.contacts.insert(node, Contact { since: now, file_since: now, ..contact });
+            }
+        }
+        self.loaded_at = now;
+    }
+
+    pub(crate) fn record(&mut self, now: Instant, from: VoterIx, message: &Message) {
+        let file = message.head.file;
+        let has_stopped = message.entries.iter().any(|entry| entry.payload == Payload::Stopped);
+        let mut contact = Contact { since: now, last: now, file, file_since: now, has_stopped };
+
+        if let Some(before) = self.of(from).filter(|c| c.is_running(now) && c.file == file) {
+            contact.since = before.since;
+            contact.file_since = before.file_since;
+        }
+        self.contacts.insert(from, contact);
+    }
+}
