@@ -110,6 +110,7 @@ impl Lease {
 
     /// Handles one entry; `same` is whether the sender has the same record, `fresh` whether no later
     /// message was received before.
+    #[allow(clippy::wildcard_enum_match_arm, reason = "most entries are for other components")]
     fn receive_entry(
         &mut self,
         now: Instant,
@@ -156,29 +157,7 @@ impl Lease {
             Payload::Lend => self.borrow(from, out),
             Payload::Restarting => self.renew_for_other_restart(now, out),
             Payload::LongRestarts => self.peers[from.index()].set_wants_long_restarts(),
-            // Handled by the node, not by the lease.
-            Payload::Grant { .. }
-            | Payload::Deny { .. }
-            | Payload::Report(_)
-            | Payload::ConfigHash { .. }
-            | Payload::Decision(_)
-            | Payload::FencingNote { .. }
-            | Payload::ProxyHealth(_)
-            | Payload::CheckHealth(_)
-            | Payload::Moved(_)
-            | Payload::Drill
-            | Payload::Borrowed
-            | Payload::AdvertSource(_)
-            | Payload::ClientProbe(_)
-            | Payload::Hiccup { .. }
-            | Payload::Pair(_)
-            | Payload::Drain(_)
-            | Payload::Intent(_)
-            | Payload::Notice(_)
-            | Payload::FencingTurn { .. }
-            | Payload::ConfirmedOff { .. }
-            | Payload::PowerGoal { .. }
-            | Payload::DecisionsHash { .. } => {}
+            _ => {}
         }
     }
 

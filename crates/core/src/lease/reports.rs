@@ -52,6 +52,7 @@ fn relevant_part(report: &Report) -> Report {
 impl Lease {
     /// Whether an entry of another voter can change the next step for a group. The caller checks
     /// whether a grant has won the group.
+    #[allow(clippy::wildcard_enum_match_arm, reason = "most entries are for other components")]
     pub(super) fn is_news(
         &self,
         now: Instant,
@@ -63,30 +64,6 @@ impl Lease {
             Payload::Grant { .. } => self.group_leases.get(&group).is_some_and(|lease| {
                 lease.pending.awaits_answer() || lease.urgent_since.0.is_some()
             }),
-            Payload::Request { .. }
-            | Payload::ConfigHash { .. }
-            | Payload::Decision(_)
-            | Payload::FencingNote { .. }
-            | Payload::ProxyHealth(_)
-            | Payload::CheckHealth(_)
-            | Payload::ListQuery
-            | Payload::Addresses(_)
-            | Payload::Unresolved(_)
-            | Payload::Moved(_)
-            | Payload::Borrowed
-            | Payload::Restarting
-            | Payload::LongRestarts
-            | Payload::AdvertSource(_)
-            | Payload::ClientProbe(_)
-            | Payload::Hiccup { .. }
-            | Payload::Pair(_)
-            | Payload::Drain(_)
-            | Payload::Intent(_)
-            | Payload::Notice(_)
-            | Payload::FencingTurn { .. }
-            | Payload::ConfirmedOff { .. }
-            | Payload::PowerGoal { .. }
-            | Payload::DecisionsHash { .. } => false,
             Payload::Report(report) => {
                 let known = self.peers.get(from.index());
                 let known = known.and_then(|e| e.report_on(now, group, self.silence_limit()));
@@ -99,6 +76,7 @@ impl Lease {
             | Payload::Drill
             | Payload::Lend
             | Payload::Move { .. } => true,
+            _ => false,
         }
     }
 

@@ -221,41 +221,8 @@ impl Scene {
     }
 
     fn is_lost(&self, payload: Payload) -> bool {
-        match payload {
-            Payload::Report(_) => true,
-            Payload::Deny { .. } => !self.denials,
-            Payload::Request { .. }
-            | Payload::Grant { .. }
-            | Payload::Release { .. }
-            | Payload::Move { .. }
-            | Payload::Drill
-            | Payload::Lend
-            | Payload::Borrowed
-            | Payload::Restarting
-            | Payload::LongRestarts
-            | Payload::ConfigHash { .. }
-            | Payload::Decision(_)
-            | Payload::FencingNote { .. }
-            | Payload::AdvertSource(_)
-            | Payload::ClientProbe(_)
-            | Payload::Hiccup { .. }
-            | Payload::Pair(_)
-            | Payload::Drain(_)
-            | Payload::Intent(_)
-            | Payload::Notice(_)
-            | Payload::FencingTurn { .. }
-            | Payload::ConfirmedOff { .. }
-            | Payload::PowerGoal { .. }
-            | Payload::DecisionsHash { .. }
-            | Payload::ProxyHealth(_)
-            | Payload::CheckHealth(_)
-            | Payload::ListQuery
-            | Payload::Addresses(_)
-            | Payload::Unresolved(_)
-            | Payload::Moved(_)
-            | Payload::Stopped
-            | Payload::Fenced { .. } => false,
-        }
+        let is_denial = matches!(payload, Payload::Deny { .. });
+        matches!(payload, Payload::Report(_)) || (is_denial && !self.denials)
     }
 
     /// Files with the same voters and terms have the same digest.

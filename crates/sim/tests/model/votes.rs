@@ -277,6 +277,7 @@ impl Scene {
         }
     }
 
+    #[allow(clippy::wildcard_enum_match_arm, reason = "most entries are for other components")]
     fn handle(&self, world: &mut World, packet: &Packet, now: Instant) {
         let ix = packet.to;
         let from = world.hosts[usize::from(packet.from)].name;
@@ -321,37 +322,7 @@ impl Scene {
                     host.voter = Voter::restored(host.voter.last_grant(), host.voter.epoch());
                 }
             }
-            Payload::Grant { .. }
-            | Payload::Deny { .. }
-            | Payload::Report(_)
-            | Payload::Move { .. }
-            | Payload::Drill
-            | Payload::Lend
-            | Payload::Borrowed
-            | Payload::Restarting
-            | Payload::LongRestarts
-            | Payload::ConfigHash { .. }
-            | Payload::Decision(_)
-            | Payload::FencingNote { .. }
-            | Payload::AdvertSource(_)
-            | Payload::ClientProbe(_)
-            | Payload::Hiccup { .. }
-            | Payload::Pair(_)
-            | Payload::Drain(_)
-            | Payload::Intent(_)
-            | Payload::Notice(_)
-            | Payload::FencingTurn { .. }
-            | Payload::ConfirmedOff { .. }
-            | Payload::PowerGoal { .. }
-            | Payload::DecisionsHash { .. }
-            | Payload::ProxyHealth(_)
-            | Payload::CheckHealth(_)
-            | Payload::ListQuery
-            | Payload::Addresses(_)
-            | Payload::Unresolved(_)
-            | Payload::Moved(_)
-            | Payload::Stopped
-            | Payload::Fenced { .. } => {}
+            _ => {}
         }
     }
 
