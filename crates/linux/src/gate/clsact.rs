@@ -12,35 +12,31 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
+use libc::{
+    RTM_DELTFILTER, RTM_GETQDISC, RTM_GETTFILTER, RTM_NEWQDISC, RTM_NEWTFILTER, TCA_KIND,
+    TCA_OPTIONS,
+};
+use netlink_packet_core::{Emitable as _, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
+use netlink_packet_route::tc::{
+    TcAttribute, TcBpfFlags, TcFilterBpfOption, TcHandle, TcHeader, TcMessage, TcOption,
+};
 use netlink_sys::protocols::NETLINK_ROUTE;
 use vipd_formats::types::IfIndex;
 
-use crate::net::netlink::attributes::{Bytes, attribute, text_value, u32_value};
+use crate::net::netlink::attributes::{attribute, text_value, u32_value};
 use crate::net::netlink::socket::NetlinkSocket;
 
 use super::PREFIX;
 use super::bpf::{Direction, Program};
 use super::error::{GateError, Obstacle};
 
-// linux/rtnetlink.h, linux/pkt_cls.h, linux/pkt_sched.h
-const RTM_NEWQDISC: u16 = 36;
-const RTM_GETQDISC: u16 = 38;
-const RTM_NEWTFILTER: u16 = 44;
-const RTM_DELTFILTER: u16 = 45;
-const RTM_GETTFILTER: u16 = 46;
-const TCA_KIND: u16 = 1;
-const TCA_OPTIONS: u16 = 2;
+// linux/rtnetlink.h, linux/pkt_cls.h. Answers are searched for these attributes alone. The library
+// would refuse a whole message for one option of a foreign filter, which the gate must not overlook.
 const TCA_CHAIN: u16 = 11;
 const TCA_INGRESS_BLOCK: u16 = 13;
 const TCA_EGRESS_BLOCK: u16 = 14;
-const TCA_BPF_FD: u16 = 6;
 const TCA_BPF_NAME: u16 = 7;
-const TCA_BPF_FLAGS: u16 = 8;
 const TCA_BPF_ID: u16 = 11;
-/// The program's return value decides about the frame.
-const DIRECT_ACTION: u32 = 1;
-const CLSACT: u32 = 0xffff_fff1;
 const DISCIPLINE: u32 = 0xffff_0000;
 /// The highest priority.
 const PREFERENCE: u32 = 1;
@@ -178,14 +174,18 @@ impl Filters {
     fn discipline(&mut self, index: IfIndex) -> io::Result<Option<(String, bool)>> {
         let mut found = None;
         // The kernel lists those of all interfaces.
-        self.netlink.dump(RTM_GETQDISC, &header(index, 0, 0, 0).0, |_, payload| {
-            let number = |at| payload.get(at..).and_then(u32_value);
-            if (number(4), number(12)) == (Some(index.0), Some(CLSACT)) {
-                let part = |kind| attribute(payload.get(20..)?, kind);
-                let is_shared = part(TCA_INGRESS_BLOCK).or(part(TCA_EGRESS_BLOCK)).is_some();
-                found = part(TCA_KIND).map(|kind| (text_value(kind), is_shared));
-            }
-        })?;
+        self.netlink.dump(
+            RTM_GETQDISC,
+            &encode(&message(index, TcHandle::UNSPEC)),
+            |_, payload| {
+                let Ok(header) = TcHeader::parse(payload) else { return };
+                if header.index.cast_unsigned() == index.0 && header.parent == TcHandle::CLSACT {
+                    let part = |kind| attribute(payload.get(header.buffer_len()..)?, kind);
+                    let is_shared = part(TCA_INGRESS_BLOCK).or(part(TCA_EGRESS_BLOCK)).is_some();
+                    found = part(TCA_KIND).map(|kind| (text_value(kind), is_shared));
+                }
+            },
+        )?;
         Ok(found)
     }
 
@@ -205,14 +205,17 @@ impl Filters {
             self.handles.into_iter().find(free)
         });
         let handle = handle.unwrap_or(self.handles[0]);
-        let options = Bytes::default()
-            .with(TCA_BPF_FD, &program.fd.as_raw_fd().to_ne_bytes())
-            .text(TCA_BPF_NAME, &format!("{PREFIX}{}", direction.name()))
-            .with(TCA_BPF_FLAGS, &DIRECT_ACTION.to_ne_bytes());
-        let message =
-            header(index, handle, parent(direction), PREFERENCE << 16 | u32::from(ALL_PROTOCOLS));
-        let message = message.text(TCA_KIND, "bpf").nest(TCA_OPTIONS, &options);
-        self.netlink.request(RTM_NEWTFILTER, NLM_F_CREATE | NLM_F_REPLACE, &message.0)?;
+
+        let options = [
+            TcFilterBpfOption::ProgFd(program.fd.as_raw_fd().cast_unsigned()),
+            TcFilterBpfOption::ProgName(format!("{PREFIX}{}", direction.name())),
+            // The program's return value decides about the frame.
+            TcFilterBpfOption::Flags(TcBpfFlags::DirectAction),
+        ];
+        let mut message = filter_message(index, direction, handle, PREFERENCE);
+        message.attributes.push(TcAttribute::Options(options.map(TcOption::Bpf).into()));
+        self.netlink.request(RTM_NEWTFILTER, NLM_F_CREATE | NLM_F_REPLACE, &encode(&message))?;
+
         let mut old = filters;
         old.retain(|old| self.is_own(old) && old.handle != handle);
         old.iter().try_for_each(|old| self.delete(index, direction, old))
@@ -235,15 +238,15 @@ impl Filters {
     }
 
     fn delete(&mut self, index: IfIndex, direction: Direction, filter: &Filter) -> io::Result<()> {
-        let priority_and_protocol = filter.preference << 16 | u32::from(ALL_PROTOCOLS);
-        let message = header(index, filter.handle, parent(direction), priority_and_protocol)
-            .text(TCA_KIND, "bpf");
-        self.netlink.request(RTM_DELTFILTER, 0, &message.0)
+        let message = filter_message(index, direction, filter.handle, filter.preference);
+        self.netlink.request(RTM_DELTFILTER, 0, &encode(&message))
     }
 
     fn add_discipline(&mut self, index: IfIndex) -> io::Result<()> {
-        let message = header(index, DISCIPLINE, CLSACT, 0).text(TCA_KIND, "clsact");
-        match self.netlink.request(RTM_NEWQDISC, NLM_F_CREATE | NLM_F_EXCL, &message.0) {
+        let mut message = message(index, TcHandle::CLSACT);
+        message.header.handle = DISCIPLINE.into();
+        message.attributes.push(TcAttribute::Kind("clsact".to_owned()));
+        match self.netlink.request(RTM_NEWQDISC, NLM_F_CREATE | NLM_F_EXCL, &encode(&message)) {
             Err(e) if e.raw_os_error() == Some(libc::EEXIST) => Ok(()),
             other => other,
         }
@@ -259,8 +262,8 @@ impl Filters {
     /// The same, with the heads of the lists.
     fn entries(&mut self, index: IfIndex, direction: Direction) -> io::Result<Vec<Filter>> {
         let mut found = Vec::new();
-        let question = header(index, 0, parent(direction), 0);
-        let result = self.netlink.dump(RTM_GETTFILTER, &question.0, |kind, payload| {
+        let question = encode(&message(index, parent(direction)));
+        let result = self.netlink.dump(RTM_GETTFILTER, &question, |kind, payload| {
             if kind == RTM_NEWTFILTER {
                 found.extend(filter(payload));
             }
@@ -273,28 +276,42 @@ impl Filters {
     }
 }
 
-/// `struct tcmsg`.
-fn header(index: IfIndex, handle: u32, parent: u32, priority_and_protocol: u32) -> Bytes {
-    let mut bytes = vec![0; 4];
-    for number in [index.0, handle, parent, priority_and_protocol] {
-        bytes.extend(number.to_ne_bytes());
-    }
-    Bytes(bytes)
+fn message(index: IfIndex, parent: TcHandle) -> TcMessage {
+    let mut message = TcMessage::with_index(index.0.cast_signed());
+    message.header.parent = parent;
+    message
 }
 
-fn parent(direction: Direction) -> u32 {
-    match direction {
-        Direction::In => 0xffff_fff2,
-        Direction::Out => 0xffff_fff3,
-    }
+fn filter_message(index: IfIndex, direction: Direction, handle: u32, preference: u32) -> TcMessage {
+    let mut message = message(index, parent(direction));
+    message.header.handle = handle.into();
+    message.header.info = preference << 16 | u32::from(ALL_PROTOCOLS);
+    message.attributes.push(TcAttribute::Kind("bpf".to_owned()));
+    message
+}
+
+fn encode(message: &TcMessage) -> Vec<u8> {
+    let mut bytes = vec![0; message.buffer_len()];
+    message.emit(&mut bytes);
+    bytes
+}
+
+fn parent(direction: Direction) -> TcHandle {
+    let minor = match direction {
+        Direction::In => TcHandle::MIN_INGRESS,
+        Direction::Out => TcHandle::MIN_EGRESS,
+    };
+    TcHandle { minor, ..TcHandle::CLSACT }
 }
 
 /// Parses a filter. `None` for those of further chains, which run only if a filter jumps there.
 fn filter(payload: &[u8]) -> Option<Filter> {
-    let handle = u32_value(payload.get(8..)?)?;
-    let info = u32_value(payload.get(16..)?)?;
-    let (preference, protocol) = (info >> 16, u16::try_from(info & 0xffff).ok()?);
-    let rest = payload.get(20..)?;
+    let header = TcHeader::parse(payload).ok()?;
+    let handle = header.handle.into();
+    let preference = header.info >> 16;
+    let protocol = u16::try_from(header.info & 0xffff).ok()?;
+
+    let rest = payload.get(header.buffer_len()..)?;
     let kind = text_value(attribute(rest, TCA_KIND)?);
     let options = attribute(rest, TCA_OPTIONS).filter(|_| kind == "bpf").unwrap_or_default();
     let program = attribute(options, TCA_BPF_ID).and_then(u32_value).unwrap_or(0);
