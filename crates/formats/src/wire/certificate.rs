@@ -1,5 +1,10 @@
 //! The fields of an X.509 certificate (RFC 5280 §4.1) that vipd needs for certificates that its TLS
 //! library does not handle: those that `openssl` makes by default.
+//!
+//! The fields are slices of the original bytes, because the signature and the names are compared as
+//! the issuer wrote them.
+
+use der::{AnyRef, Decode as _};
 
 const INTEGER: u8 = 0x02;
 const BITS: u8 = 0x03;
@@ -114,15 +119,14 @@ struct Der<'a>(&'a [u8]);
 impl<'a> Der<'a> {
     /// Takes the next value if it has this tag. Returns it with its header, and without.
     fn whole(&mut self, tag: u8) -> Option<(&'a [u8], &'a [u8])> {
-        let (header, length) = match *self.0.strip_prefix(&[tag])? {
-            [short @ ..=0x7f, ..] => (2, usize::from(short)),
-            [0x81, length, ..] => (3, usize::from(length)),
-            [0x82, high, low, ..] => (4, usize::from(u16::from_be_bytes([high, low]))),
-            _ => return None,
-        };
-        let (whole, rest) = self.0.split_at_checked(header + length)?;
+        if self.0.first() != Some(&tag) {
+            return None;
+        }
+
+        let (value, rest) = AnyRef::from_der_partial(self.0).ok()?;
+        let whole = self.0.strip_suffix(rest)?;
         self.0 = rest;
-        Some((whole, whole.get(header..)?))
+        Some((whole, value.value()))
     }
 
     fn take(&mut self, tag: u8) -> Option<&'a [u8]> {
