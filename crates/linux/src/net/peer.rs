@@ -13,6 +13,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 use vipd_formats::types::{Family, IfIndex, VoterIx};
 use vipd_formats::wire::peer::MAX_DATAGRAM;
 
+use crate::net::port::newly_dropped;
+
 use super::port::raw::{self, Control};
 use super::port::{Buffers, Sent, TOS, send_all, set_buffer_and_priority};
 use super::raw_udp;
@@ -187,39 +189,20 @@ impl PeerSocket {
         };
         let is_raw = socket.is_err();
         let Some(socket) = socket.as_ref().ok().or(raw.as_ref()) else { return Ok(0) };
-        let mut taken = 0;
-        while taken < budget {
-            let datagrams = match raw::receive(socket.as_fd(), buffers, budget - taken) {
-                Ok(datagrams) => datagrams,
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-                Err(e) => return Err(e),
-            };
-            let (count, full) = (datagrams.len(), datagrams.len() == Buffers::SLOTS);
-            taken += count;
-            for datagram in datagrams {
-                if let Some(total) = Control::read(datagram.control).dropped {
-                    // The kernel reports a running total that wraps around.
-                    counters.overflow += u64::from(total.wrapping_sub(*dropped));
-                    *dropped = total;
+        raw::receive_all(socket.as_fd(), buffers, budget, |datagram| {
+            counters.overflow += newly_dropped(dropped, Control::read(datagram.control).dropped);
+            let from = raw::source(datagram.name).filter(|from| known.contains(from));
+            let unwrapped =
+                is_raw.then(|| raw_udp::unwrap(Family::of(address.ip()), datagram.bytes));
+            let bytes = unwrapped.map_or(datagram.bytes, Option::unwrap_or_default);
+            match from {
+                None => counters.foreign += 1,
+                Some(_) if datagram.truncated || bytes.len() > MAX_DATAGRAM => {
+                    counters.malformed += 1;
                 }
-                let from = raw::source(datagram.name).filter(|from| known.contains(from));
-                let unwrapped =
-                    is_raw.then(|| raw_udp::unwrap(Family::of(address.ip()), datagram.bytes));
-                let bytes = unwrapped.map_or(datagram.bytes, Option::unwrap_or_default);
-                match from {
-                    None => counters.foreign += 1,
-                    Some(_) if datagram.truncated || bytes.len() > MAX_DATAGRAM => {
-                        counters.malformed += 1;
-                    }
-                    Some(from) => sink(Received { path, from, bytes }),
-                }
+                Some(from) => sink(Received { path, from, bytes }),
             }
-            if !full {
-                break;
-            }
-        }
-        Ok(taken)
+        })
     }
 
     /// Sends each datagram to its voter, over every path that both voters have.

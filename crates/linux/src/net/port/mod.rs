@@ -186,30 +186,15 @@ impl Port {
         let Some(entry) = self.sockets.iter_mut().find(|entry| entry.source == source) else {
             return Ok(0);
         };
-        let mut taken = 0;
-        while taken < budget {
-            let datagrams = match raw::receive(entry.socket.as_fd(), buffers, budget - taken) {
-                Ok(datagrams) => datagrams,
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-                Err(e) => return Err(e),
-            };
-            let (count, full) = (datagrams.len(), datagrams.len() == Buffers::SLOTS);
-            taken += count;
-            for datagram in datagrams {
-                let control = Control::read(datagram.control);
-                entry.count_dropped(control.dropped, &mut self.counters);
-                match interpret(source, self.index, &datagram, &control) {
-                    Ok(received) => sink(received),
-                    Err(DropReason::Malformed) => self.counters.malformed += 1,
-                    Err(DropReason::OtherInterface) => self.counters.elsewhere += 1,
-                }
+        raw::receive_all(entry.socket.as_fd(), buffers, budget, |datagram| {
+            let control = Control::read(datagram.control);
+            self.counters.dropped += newly_dropped(&mut entry.dropped, control.dropped);
+            match interpret(source, self.index, &datagram, &control) {
+                Ok(received) => sink(received),
+                Err(DropReason::Malformed) => self.counters.malformed += 1,
+                Err(DropReason::OtherInterface) => self.counters.elsewhere += 1,
             }
-            if !full {
-                break;
-            }
-        }
-        Ok(taken)
+        })
     }
 
     /// Sends each advert to its destination, from the port's own source address; the kernel might
@@ -245,14 +230,10 @@ impl Port {
     }
 }
 
-impl PortSocket {
-    /// The kernel reports a running total that wraps around.
-    fn count_dropped(&mut self, total: Option<u32>, counters: &mut Counters) {
-        if let Some(total) = total {
-            counters.dropped += u64::from(total.wrapping_sub(self.dropped));
-            self.dropped = total;
-        }
-    }
+/// How many datagrams the kernel has dropped since its `last` report of a running total, which wraps around.
+pub(super) fn newly_dropped(last: &mut u32, total: Option<u32>) -> u64 {
+    let Some(total) = total else { return 0 };
+    total.wrapping_sub(std::mem::replace(last, total)).into()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -374,12 +355,9 @@ mod tests {
 
     #[test]
     fn drops_are_counted_correctly_when_the_kernels_total_wraps() {
-        let socket = Socket::new(socket2::Domain::UNIX, socket2::Type::DGRAM, None).unwrap();
-        let mut entry = PortSocket { source: Source::V4, socket, origin: Vec::new(), dropped: 0 };
-        let mut counters = Counters::default();
-        for total in [None, Some(3), Some(3), Some(u32::MAX), Some(1)] {
-            entry.count_dropped(total, &mut counters);
-        }
-        assert_eq!(counters.dropped, (1 << 32) + 1);
+        let mut last = 0;
+        let totals = [None, Some(3), Some(3), Some(u32::MAX), Some(1)];
+        let dropped = totals.map(|total| newly_dropped(&mut last, total));
+        assert_eq!(dropped.iter().sum::<u64>(), (1 << 32) + 1);
     }
 }

@@ -70,6 +70,32 @@ pub(crate) struct Datagram<'a> {
     pub(crate) control: &'a [u8],
 }
 
+/// Passes the waiting datagrams to `sink`, but no more than `budget`. Returns their number.
+pub(crate) fn receive_all(
+    fd: BorrowedFd<'_>,
+    buffers: &mut Buffers,
+    budget: usize,
+    mut sink: impl FnMut(Datagram<'_>),
+) -> io::Result<usize> {
+    let mut taken = 0;
+    while taken < budget {
+        let datagrams = match receive(fd, buffers, budget - taken) {
+            Ok(datagrams) => datagrams,
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
+            Err(e) => return Err(e),
+        };
+
+        let count = datagrams.len();
+        datagrams.for_each(&mut sink);
+        taken += count;
+        if count < SLOTS {
+            break;
+        }
+    }
+    Ok(taken)
+}
+
 /// Receives up to `limit` datagrams without waiting.
 pub(crate) fn receive<'a>(
     fd: BorrowedFd<'_>,
