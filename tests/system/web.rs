@@ -114,24 +114,17 @@ fn status_with_all_values() -> vipd_core::monitoring::status::Status {
         Some(GateStatus { mode: "tcx".into(), interfaces: 1, dropped_in: 3, dropped_out: 0 });
     let voter = VoterStatus {
         name: "hap1".into(),
-        witness: false,
         me: true,
         alive: true,
-        heard: None,
-        stopped: false,
         hears_us: true,
         same_configuration: Some(true),
         settled: true,
-        twin: None,
-        clock_ppm: None,
         ..VoterStatus::default()
     };
     status.voting = Some(VotingStatus {
         voters: vec![voter],
         majority: 1,
         settled: true,
-        quiet_until: None,
-        waits_for: None,
         term_us: 220_000,
         renew_us: 55_000,
         vote_us: 300_000,

@@ -19,24 +19,35 @@ pub struct Backend {
 impl Backend {
     /// Serves on `port` of every address of `host`.
     pub fn start(host: &Host, port: u16) -> Result<Self> {
-        let listener = run_in(host.namespace(), || {
-            let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))
-                .map_err(Error::io(format!("listen on port {port}")))?;
-            listener.set_nonblocking(true).map_err(Error::io("O_NONBLOCK"))?;
-            Ok(listener)
-        })?;
         let name = host.name().to_owned();
-        let worker = Worker::start("backend", move |stop| {
-            while stop.wait([listener.as_fd()], None).is_some() {
-                while let Ok((stream, _)) = listener.accept() {
-                    let name = name.clone();
-                    // One thread each: a slow client must not hold up the next one.
-                    std::thread::spawn(move || answer(stream, &name));
-                }
-            }
-        })?;
+        let worker = accept("backend", host, port, move |stream| _ = answer(stream, &name))?;
         Ok(Self { _worker: worker })
     }
+}
+
+/// Listens on `port` of every address of `host`, and serves each connection in a thread of its own, so
+/// that a slow client does not hold up the next one.
+pub(crate) fn accept(
+    name: &'static str,
+    host: &Host,
+    port: u16,
+    serve: impl FnOnce(TcpStream) + Clone + Send + 'static,
+) -> Result<Worker> {
+    let listener = run_in(host.namespace(), || {
+        let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))
+            .map_err(Error::io(format!("listen on port {port}")))?;
+        listener.set_nonblocking(true).map_err(Error::io("O_NONBLOCK"))?;
+        Ok(listener)
+    })?;
+
+    Worker::start(name, move |stop| {
+        while stop.wait([listener.as_fd()], None).is_some() {
+            while let Ok((stream, _)) = listener.accept() {
+                let serve = serve.clone();
+                std::thread::spawn(move || serve(stream));
+            }
+        }
+    })
 }
 
 /// Reads a request and answers it. Ignores clients that go away.

@@ -1,14 +1,14 @@
 //! Clients that keep a connection open, and the database at the other end.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream};
-use std::os::fd::AsFd;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::clock::{self, Stamp, pause, wait_until};
 use crate::hosts::host::Host;
 use crate::netns::run_in;
+use crate::peer::backend::accept;
 use crate::support::worker::Worker;
 use crate::{Error, Result};
 
@@ -139,20 +139,7 @@ pub struct Database {
 impl Database {
     /// Serves on `port` of every address of `host`.
     pub fn start(host: &Host, port: u16) -> Result<Self> {
-        let listener = run_in(host.namespace(), || {
-            let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))
-                .map_err(Error::io(format!("listen on port {port}")))?;
-            listener.set_nonblocking(true).map_err(Error::io("O_NONBLOCK"))?;
-            Ok(listener)
-        })?;
-        let worker = Worker::start("database", move |stop| {
-            while stop.wait([listener.as_fd()], None).is_some() {
-                while let Ok((stream, _)) = listener.accept() {
-                    // The thread ends with its connection.
-                    std::thread::spawn(move || serve(stream));
-                }
-            }
-        })?;
+        let worker = accept("database", host, port, |stream| _ = serve(stream))?;
         Ok(Self { _worker: worker })
     }
 }

@@ -1,8 +1,6 @@
 //! Switches that inspect ARP shut a port above 15 packets a second. These tests count all ARP that
 //! each host sends, including that of its kernel.
 
-#![allow(clippy::print_stdout, reason = "prints the rates")]
-
 use std::time::Duration;
 
 use netns_tests::config::{Group, Safety};

@@ -1,7 +1,5 @@
 //! Nodes in different subnets behind FRR and BIRD, and behind a router that misbehaves.
 
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
-
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 

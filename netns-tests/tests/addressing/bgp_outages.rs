@@ -1,8 +1,5 @@
 //! How long clients wait below one router and in two racks, and whether vipd says so.
 
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
-#![allow(clippy::print_stdout, reason = "the times are the result")]
-
 use std::time::Duration;
 
 use netns_tests::cluster::wait_event;

@@ -1,12 +1,6 @@
 //! `attach` against a fake cloud, and the requests of the agents against moto. Both are on the router of
 //! the lab, which has no way out.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "a panic is how a test fails; prints the figures"
-)]
-
 mod elastic_ips;
 mod floating_ips;
 

@@ -1,8 +1,6 @@
 //! A holder that loses its interface, its carrier or its own address, and a daemon that misses
 //! events of the kernel.
 
-#![allow(clippy::print_stdout, reason = "prints the figures")]
-
 use std::net::IpAddr;
 use std::time::Duration;
 

@@ -1,12 +1,6 @@
 //! Faults that a check of process and port does not notice, with keepalived and with vipd.
 //! `docs/internals/blind-spots.md` has the table.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::time::Duration;
 
 use netns_tests::cluster::wait_condition;

@@ -1,12 +1,6 @@
 //! Faults around the proxy, with keepalived and with vipd: the disk of its host, the database
 //! behind it, and the manager itself. `docs/internals/blind-spots.md` has the table.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

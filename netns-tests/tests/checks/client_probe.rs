@@ -1,8 +1,6 @@
 //! The holder has its address, its lease and its proxy, and still answers no client. The hosts talk to
 //! each other on `eth0`, and have their client on `eth1`.
 
-#![allow(clippy::print_stdout, reason = "prints the gaps")]
-
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;

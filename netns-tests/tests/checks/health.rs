@@ -1,12 +1,5 @@
 //! The address follows health: a check that fails on one host, and on all.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;

@@ -3,12 +3,6 @@
 //!
 //! Needs root, `debootstrap` and `systemd-nspawn`; the first run makes the hosts' file system.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::time::Duration;
 
 use netns_tests::Stamp;

@@ -1,13 +1,6 @@
 //! Decisions of operators survive restarts, reboots and partitions, with a lease and with plain
 //! VRRP.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::time::Duration;
 
 use netns_tests::cluster::{events, printed, wait_event};

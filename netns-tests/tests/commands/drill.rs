@@ -1,7 +1,5 @@
 //! `vipctl drill` measures the outage that a client notices.
 
-#![allow(clippy::print_stdout, reason = "the lab prints the figures")]
-
 use std::time::Duration;
 
 use netns_tests::three_nodes::{ECHO, GROUP, Kind, ThreeNodes, VIP};

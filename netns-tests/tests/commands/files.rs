@@ -1,11 +1,5 @@
 //! `vipctl apply`: all hosts get the same file, also a host that was away, and after an interruption.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab waits in real time, and prints what it found"
-)]
-
 use std::fs;
 use std::path::PathBuf;
 use std::thread;

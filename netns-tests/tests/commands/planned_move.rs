@@ -1,12 +1,5 @@
 //! `vipctl move`: the outage that a client notices, and the one that the command reports.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::time::Duration;
 
 use netns_tests::stats::Summary;

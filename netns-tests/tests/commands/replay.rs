@@ -1,12 +1,5 @@
 //! `vipctl replay` repeats what a daemon recorded on a real kernel, with the same result.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Signals that the daemon is sent.
 
-#![allow(clippy::disallowed_methods, reason = "the lab waits in real time")]
-
 use std::time::Duration;
 
 use netns_tests::config::Node;

@@ -1,8 +1,6 @@
 //! Fence agents with controllers that work, and with faulty ones: each fault gives the right result
 //! in time, and the power of the host matches the result.
 
-#![allow(clippy::disallowed_methods, reason = "the lab measures and waits in real time")]
-
 use std::path::PathBuf;
 
 use vipd_formats::config::{Device, parse, render};

@@ -1,11 +1,5 @@
 //! Fencing with a power switch: another node serves only after the power is cut.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::time::Duration;
 
 use netns_tests::cluster::{events, printed};

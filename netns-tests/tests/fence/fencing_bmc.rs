@@ -1,12 +1,6 @@
 //! Hosts with baseboard management controllers: fence agents really cut the power, events have the
 //! right order, and a fault of a controller is reported.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use netns_tests::cluster::printed;
 use netns_tests::config::Safety;
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster, PEERS_KNOWN};

@@ -1,12 +1,6 @@
 //! Fencing after other faults: a proxy that cannot be stopped, a vipd that is killed while it fences,
 //! and controllers that fail for a while or say "off" for a host that runs.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use netns_tests::cluster::{printed, wait_condition, wait_event};
 use netns_tests::config::Safety;
 use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, PEERS_KNOWN, SHORT_WAITS};

@@ -1,11 +1,5 @@
 //! Two nodes without a witness: when the link between them is cut, one of them survives.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::time::Duration;
 
 use netns_tests::config::{Group, Safety};

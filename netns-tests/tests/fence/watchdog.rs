@@ -1,12 +1,5 @@
 //! The hardware watchdog, on an emulated machine that it really resets.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::time::{Duration, Instant};
 
 use netns_tests::config::{Config, Group, Node};

@@ -1,8 +1,6 @@
 //! Tests of the lab: a fault has no other effect, a measurement is right, and nothing is left
 //! behind.
 
-#![allow(clippy::disallowed_methods, reason = "the lab measures and waits in real time")]
-
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,7 +1,5 @@
 //! The packages of `make arm64`, on Debian's arm64 kernel in an emulated machine.
 
-#![allow(clippy::print_stdout, reason = "prints what ran in the machine")]
-
 use netns_tests::config::Safety;
 use netns_tests::qemu::{Cluster, Network, VIP};
 use netns_tests::{Result, guide, run};

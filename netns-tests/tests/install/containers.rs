@@ -1,7 +1,5 @@
 //! The image on three hosts, with a read-only root and five capabilities.
 
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
-
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::PathBuf;

@@ -4,8 +4,6 @@
 //! Needs root, `debootstrap`, `systemd-nspawn` and `rpmbuild`; the first run also needs a Debian
 //! mirror and `ziglang` for pip.
 
-#![allow(clippy::print_stdout, reason = "prints the figures")]
-
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 

@@ -4,8 +4,6 @@
 //! Needs root, `debootstrap` and `systemd-nspawn`, and `vipd` built in the profile of
 //! the test.
 
-#![allow(clippy::print_stdout, reason = "prints what went wrong")]
-
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;

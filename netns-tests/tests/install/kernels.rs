@@ -4,8 +4,6 @@
 //!
 //! Emulation is slow, so tests that measure time are skipped.
 
-#![allow(clippy::print_stdout, reason = "prints the output of the tests in the machine")]
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

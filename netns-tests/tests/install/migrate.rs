@@ -1,7 +1,5 @@
 //! `vipctl migrate` with the package, on unfriendly hosts with keepalived, while a client watches.
 
-#![allow(clippy::print_stdout, reason = "prints what an operator would see")]
-
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! The README's quick start and the Ansible playbook, run as written on new, unfriendly hosts.
 
-#![allow(clippy::print_stdout, reason = "prints what a reader of the page would see")]
-
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! Every load balancer is rebooted in turn while clients keep connections open: with the package and
 //! the file of `vipctl init`, and with keepalived.
 
-#![allow(clippy::print_stdout, reason = "prints the figures")]
-
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;

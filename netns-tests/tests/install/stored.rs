@@ -1,7 +1,5 @@
 //! Real daemons with the state directories of earlier releases, and with files that they cannot read.
 
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

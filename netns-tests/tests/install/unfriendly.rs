@@ -1,8 +1,6 @@
 //! A host as a company or a cloud hands it out: `sudo` without root's ssh, a umask of 077, an active
 //! firewall, dbus-broker, and a network that needs seconds at boot. It runs nginx.
 
-#![allow(clippy::print_stdout, reason = "prints what an operator would see")]
-
 use std::path::Path;
 
 use netns_tests::Host;

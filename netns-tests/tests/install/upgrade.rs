@@ -3,12 +3,6 @@
 //!
 //! Needs root, `debootstrap`, `systemd-nspawn`, and the git history for `scripts/old-package.sh`.
 
-#![allow(
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "prints the figures; a panic is how a test fails"
-)]
-
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! The alerts of `conf/reference` in a real Prometheus: each fault fires its own alert and no
 //! other.
 
-#![allow(clippy::print_stdout, reason = "prints the alerts")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -1,7 +1,5 @@
 //! The history of moves: every host reports the same cause, also after a restart.
 
-#![allow(clippy::print_stdout, reason = "prints what an operator reads")]
-
 use std::time::Duration;
 
 use netns_tests::cluster::printed;

@@ -1,13 +1,6 @@
 //! Hooks: the data that scripts and webhooks get, compared with keepalived, and that nothing waits
 //! for them.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;

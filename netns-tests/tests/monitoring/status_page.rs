@@ -1,7 +1,5 @@
 //! The status page of real daemons in a real browser.
 
-#![allow(clippy::print_stdout, reason = "the lab prints the figures")]
-
 use std::path::PathBuf;
 use std::time::Duration;
 

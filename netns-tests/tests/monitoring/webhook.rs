@@ -1,7 +1,5 @@
 //! Webhooks over TLS are sent only to a server that the host trusts.
 
-#![allow(clippy::disallowed_methods, reason = "the lab measures and waits in real time")]
-
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 

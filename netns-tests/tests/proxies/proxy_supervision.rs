@@ -1,13 +1,6 @@
 //! Supervision of the proxy, as every node sees it: a real HAProxy that hangs, crashes in a loop,
 //! or does not stop.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;

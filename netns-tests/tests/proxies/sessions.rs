@@ -1,12 +1,5 @@
 //! Database sessions and locks that a load balancer without power leaves on PostgreSQL.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 

@@ -1,8 +1,6 @@
 //! A time service corrects the clocks. Network namespaces share the clock of their kernel, so the
 //! three hosts run in an emulated machine, and all are corrected at once.
 
-#![allow(clippy::print_stdout, reason = "prints the figures")]
-
 use netns_tests::config::{Config, Group, Node};
 use netns_tests::qemu::{Machine, Release};
 use netns_tests::three_nodes::{KEY, VIP};

@@ -1,7 +1,5 @@
 //! The losses of docs/internals/voters.md: hosts fail one after the other or together, and return.
 
-#![allow(clippy::print_stdout, reason = "prints the figures")]
-
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 

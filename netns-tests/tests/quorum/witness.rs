@@ -1,11 +1,5 @@
 //! Two nodes and a witness, on real kernels.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::process::Output;

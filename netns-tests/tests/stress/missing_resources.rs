@@ -1,8 +1,6 @@
 //! Something that vipd needs is missing for a while: disk space, its port, its names, its key, its
 //! socket.
 
-#![allow(clippy::disallowed_methods, reason = "the lab waits in real time")]
-
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! A resource of the host is used up, or a disk does not answer: vipd still serves.
 
-#![allow(clippy::disallowed_methods, reason = "the lab waits in real time")]
-
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 

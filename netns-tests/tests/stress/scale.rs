@@ -1,7 +1,5 @@
 //! Thousands of addresses and hundreds of groups: no advert is late, and no address is lost.
 
-#![allow(clippy::print_stdout, reason = "prints the figures")]
-
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;

@@ -5,12 +5,6 @@
 //! `VIPD_STORM_SHORT=1` uses the shortest lease.
 //! keepalived gets the faults that apply to it, for comparison.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::time::Duration;
 
 use netns_tests::service_monitor::{Outage, Overlap, Report};

@@ -3,12 +3,6 @@
 //!
 //! Needs root, `debootstrap` and `systemd-nspawn`, and `vipd` built in the profile of the test.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab waits in real time, and prints the output of the host"
-)]
-
 use std::path::Path;
 use std::time::Duration;
 

@@ -2,8 +2,6 @@
 //!
 //! Needs root, `debootstrap` and `systemd-nspawn`, and `vipd` built in the profile of the test.
 
-#![allow(clippy::print_stdout, reason = "prints the figures")]
-
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 

@@ -2,12 +2,6 @@
 //!
 //! Needs root, `debootstrap` and `systemd-nspawn`, and `vipd` built in the profile of the test.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

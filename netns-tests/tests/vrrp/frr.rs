@@ -1,12 +1,6 @@
 //! vipd and FRR in one virtual router. FRR always has the address, on an interface that is up only
 //! while FRR is Active. So the host that answers a client is the holder.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::time::Duration;
 
 use netns_tests::peer::frr::{Frr, Instance};

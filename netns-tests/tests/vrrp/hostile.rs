@@ -1,11 +1,5 @@
 //! Forged and broken packets: they move nothing, cost little, and are reported.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 

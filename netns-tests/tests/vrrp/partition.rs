@@ -1,12 +1,6 @@
 //! A network that was cut in two heals: the clients of the losing side reach the winner at once,
 //! whichever side hears the other first.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::time::Duration;
 
 use netns_tests::peer::keepalived::{self, Instance};

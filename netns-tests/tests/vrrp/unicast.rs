@@ -1,11 +1,5 @@
 //! A unicast group accepts adverts only from its peers.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::net::Ipv4Addr;
 use std::time::Duration;
 

@@ -1,11 +1,5 @@
 //! The packets of vipd, checked by tshark, and their times.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "the lab measures and waits in real time, and prints the figures"
-)]
-
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;

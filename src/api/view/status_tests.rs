@@ -248,12 +248,9 @@ fn leased(holder: Option<&str>, alive: bool) -> Status {
         me,
         alive,
         heard: (!me).then(|| at(if alive { 0 } else { 4 })),
-        stopped: false,
         hears_us: true,
         same_configuration: Some(true),
         settled: true,
-        twin: None,
-        clock_ppm: None,
         ..VoterStatus::default()
     };
     let mut status = node(vec![group]);
@@ -265,8 +262,6 @@ fn leased(holder: Option<&str>, alive: bool) -> Status {
         ],
         majority: 2,
         settled: true,
-        quiet_until: None,
-        waits_for: None,
         term_us: 220_000,
         renew_us: 55_000,
         vote_us: 240_461,

@@ -407,33 +407,18 @@ mod tests {
     fn voter(name: &str) -> VoterStatus {
         VoterStatus {
             name: name.into(),
-            witness: false,
             me: name == "hap1",
             alive: true,
-            heard: None,
-            stopped: false,
             hears_us: true,
             same_configuration: Some(true),
             settled: true,
-            twin: None,
-            clock_ppm: None,
             ..VoterStatus::default()
         }
     }
 
     fn status() -> Status {
         let voters = ["hap1", "hap2", "hap3"].map(voter).to_vec();
-        let voting = VotingStatus {
-            voters,
-            majority: 2,
-            settled: true,
-            quiet_until: None,
-            waits_for: None,
-            term_us: 0,
-            renew_us: 0,
-            vote_us: 0,
-            ..VotingStatus::default()
-        };
+        let voting = VotingStatus { voters, majority: 2, settled: true, ..VotingStatus::default() };
         Status { voting: Some(voting), ..Status::default() }
     }
 

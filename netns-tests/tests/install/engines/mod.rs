@@ -1,7 +1,5 @@
 //! The guides for containers, typed on three hosts with real engines.
 
-#![allow(clippy::print_stdout, reason = "prints what a reader would see, and the client's gaps")]
-
 mod kubeadm;
 mod standalone;
 

@@ -1,7 +1,5 @@
 //! `vipctl move --graceful` and `vipctl standby --graceful`, as clients and operators see them.
 
-#![allow(clippy::print_stdout, reason = "prints the figures")]
-
 mod automatic;
 mod command;
 mod faults;

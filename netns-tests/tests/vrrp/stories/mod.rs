@@ -5,8 +5,6 @@
 //! `VIPD_STORIES` is the number of stories, and `VIPD_FIRST_STORY` the first seed. With
 //! `VIPD_STORY_MINUTES`, stories begin for that time instead.
 
-#![allow(clippy::print_stdout, reason = "prints what was compared")]
-
 mod setup;
 mod side;
 

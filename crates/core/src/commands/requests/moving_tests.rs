@@ -35,15 +35,10 @@ fn status(preempt: bool, priorities: [Option<u8>; 3]) -> Status {
     let voter = |name: &str, witness, alive| VoterStatus {
         name: name.to_owned(),
         witness,
-        me: false,
         alive,
-        heard: None,
-        stopped: false,
         hears_us: true,
         same_configuration: Some(true),
         settled: true,
-        twin: None,
-        clock_ppm: None,
         ..VoterStatus::default()
     };
     status.voting = Some(VotingStatus {
@@ -55,8 +50,6 @@ fn status(preempt: bool, priorities: [Option<u8>; 3]) -> Status {
         ],
         majority: 3,
         settled: true,
-        quiet_until: None,
-        waits_for: None,
         term_us: 1,
         renew_us: 1,
         vote_us: 1,
