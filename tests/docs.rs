@@ -245,7 +245,7 @@ fn every_link_of_an_installed_document_has_a_target() {
 fn every_path_mentioned_exists() {
     let dirs = [
         "src/",
-        "crates/core/src/",
+        "crates/",
         "docs/",
         "tests/",
         "conf/",

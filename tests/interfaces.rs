@@ -12,6 +12,7 @@ mod metrics;
 mod record;
 mod renamed;
 mod routes;
+mod rust_paths;
 mod schemas;
 
 use vipd::api::manual;

@@ -38,34 +38,49 @@ const IMPURE: &[&str] = &[
     "rand::",
 ];
 
-const PURE: [&str; 2] = ["crates/core/src", "crates/import/src"];
+const CORE: &str = "crates/core/src";
+const LINUX: &str = "crates/linux/src";
+const PURE: [&str; 3] = ["crates/formats/src", CORE, "crates/import/src"];
 
 /// The parts of a folder, inner to outer. Each may use only those before it, so that no imports go
-/// in a circle. The files of one part may use each other.
+/// in a circle. The files of one part may use each other, and so may parts that `+` joins. A file
+/// belongs to the part with the longest name that fits.
 const LAYERS: &[(&str, &str)] = &[
+    ("crates/formats/src", "types backoff reported wire config"),
+    ("crates/formats/src/wire", "peer bgp"),
+    ("crates/formats/src/config", "sections walk rules"),
     (
-        "crates/core/src",
-        "types wire config health votes model verdict lease links group host network voting fencing cluster \
-         attach bgp report node requests rollout audit hook monitor connections",
+        CORE,
+        concat!(
+            // Rules that need nothing else, and the data that all parts exchange.
+            "health lease/votes node/event+monitoring/status+monitoring/message commands/finding ",
+            // The lease and the components of a group. They know neither the group nor the host.
+            "lease addresses node/out node/group/lifecycle commands/limits vrrp pair proxy ",
+            "connections drain/departure ",
+            // Their owners.
+            "node/group node/host+addresses/interfaces ",
+            // The components that work on all groups.
+            "addresses/kernel addresses/routes vrrp/receive node/affinity lease/groups node/stop ",
+            "fencing commands pair/channel health/peers monitoring connections/stale_sessions ",
+            "health/client_probe drain addresses/move_watch addresses/cloud addresses/bgp ",
+            // The node, and what runs beside it.
+            "monitoring/report node commands/requests commands/rollout lease/audit ",
+            "monitoring/verdict monitoring/hook monitoring/alerts",
+        ),
     ),
-    ("crates/core/src/wire", "peer bgp"),
-    ("crates/core/src/config", "sections walk rules"),
-    ("crates/core/src/group", "proxy pair"),
-    ("crates/core/src/cluster", "peer_health holders client_probe drain"),
     ("crates/import/src", "keepalived pacemaker"),
-    ("src", "io gate cli api daemon ctl bin"),
+    (LINUX, "system state net client process hook proxy check fence attach bgp container gate"),
+    ("crates/linux/src/net", "netlink port sockdiag"),
+    ("src", "cli api setup preflight daemon ctl bin"),
     ("src/api", "view web"),
     ("src/ctl", "status doctor init migrate"),
-    ("src/daemon", "setup kernel mailbox state realtime tasks rollout service witness"),
-    (
-        "crates/linux/src",
-        "system state net client process hook proxy check fence attach bgp container",
-    ),
-    ("crates/linux/src/net", "netlink port sockdiag"),
+    ("src/daemon", "kernel mailbox state realtime tasks rollout service witness"),
 ];
 
-/// The layers of the core that a part of the shell may use, unless it is the daemon or `vipctl`.
-const PLAIN_DATA: [&str; 6] = ["votes", "model", "verdict", "requests", "rollout", "audit"];
+/// The parts of the core that the API and the access to Linux may use. A probe needs
+/// `health/progress` to know during its run what the kernel's figures mean.
+const PLAIN_DATA: &str = "node/event lease/votes lease/audit monitoring/status monitoring/message \
+    monitoring/verdict commands/finding commands/requests commands/rollout health/progress";
 
 /// The most lines of code in a function. Blank lines and comments do not count.
 const FUNCTION: usize = 70;
@@ -90,7 +105,7 @@ fn sources(dir: &str) -> Vec<PathBuf> {
 }
 
 fn all_sources() -> Vec<PathBuf> {
-    [sources("crates/core/src"), sources("crates/import/src"), sources("src")].concat()
+    PURE.into_iter().chain([LINUX, "src"]).flat_map(sources).collect()
 }
 
 /// The lines of a file without comments and unit tests, with their numbers.
@@ -105,7 +120,7 @@ fn lines(file: &Path) -> Vec<(usize, String)> {
         .collect()
 }
 
-/// All paths in some code that begin with `crate::` or `super::`. Groups, as in `{a, b}`, are
+/// All paths in some code that begin in its crate or in the core. Groups, as in `{a, b}`, are
 /// expanded.
 fn paths(code: &str) -> Vec<String> {
     let is_name = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
@@ -126,7 +141,9 @@ fn paths(code: &str) -> Vec<String> {
         }
         word.clear();
     }
-    all.retain(|path| path.starts_with("crate::") || path.starts_with("super::"));
+    all.retain(|path| {
+        ["crate::", "super::", "vipd_core::"].iter().any(|root| path.starts_with(root))
+    });
     all
 }
 
@@ -143,6 +160,7 @@ fn imports(file: &Path) -> BTreeSet<PathBuf> {
                 "crate" => {
                     place = file.ancestors().find(|dir| dir.ends_with("src")).unwrap().into();
                 }
+                "vipd_core" => place = CORE.into(),
                 "super" => drop(place.pop()),
                 _ => place.push(name),
             }
@@ -152,9 +170,13 @@ fn imports(file: &Path) -> BTreeSet<PathBuf> {
     paths(&code.join("\n")).into_iter().map(resolve).collect()
 }
 
-/// The name of the part of `folder` that contains `path`.
-fn part<'a>(folder: &str, path: &'a Path) -> Option<&'a str> {
-    Path::new(path.strip_prefix(folder).ok()?.iter().next()?).file_stem()?.to_str()
+/// The position in `order` of the part of `folder` that contains `path`.
+fn place(folder: &str, order: &str, path: &Path) -> Option<usize> {
+    let module = path.strip_prefix(folder).ok()?.with_extension("");
+    let layers = order.split(' ').enumerate();
+    let parts = layers.flat_map(|(place, layer)| layer.split('+').map(move |part| (place, part)));
+    let fitting = parts.filter(|(_, part)| module.starts_with(part));
+    fitting.max_by_key(|(_, part)| part.len()).map(|(place, _)| place)
 }
 
 #[test]
@@ -174,8 +196,7 @@ fn each_layer_uses_only_those_before_it() {
     for file in all_sources() {
         for used in imports(&file) {
             for (folder, order) in LAYERS {
-                let place =
-                    |path| order.split(' ').position(|name| Some(name) == part(folder, path));
+                let place = |path| place(folder, order, path);
                 if place(&file).is_some_and(|own| place(&used) > Some(own)) {
                     wrong.push(format!("{} uses {}", file.display(), used.display()));
                 }
@@ -193,8 +214,10 @@ fn every_folder_beside_another_one_has_its_place_in_the_order() {
     for folder in folders.iter().filter(|folder| !folder.ends_with("src")) {
         let parent = folder.parent().unwrap();
         let is_alone = folders.iter().filter(|other| other.parent() == Some(parent)).count() == 1;
-        let order = LAYERS.iter().find(|(name, _)| Path::new(name) == parent).map(|(_, all)| all);
-        let is_listed = order.is_some_and(|all| all.split(' ').any(|name| folder.ends_with(name)));
+        let ordered = if parent.starts_with(CORE) { Path::new(CORE) } else { parent };
+        let is_listed = LAYERS.iter().any(|(name, order)| {
+            Path::new(name) == ordered && place(name, order, folder).is_some()
+        });
         assert!(is_alone || is_listed, "add {} to LAYERS", folder.display());
     }
 }
@@ -220,14 +243,23 @@ fn pure_modules_stay_pure() {
 /// The daemon alone connects the core with the real world.
 #[test]
 fn only_the_daemon_runs_the_core() {
-    for file in sources("src").iter().filter(|file| !file.starts_with("src/daemon")) {
-        let creates_node = lines(file).iter().any(|(_, line)| line.contains("Node::new("));
+    for file in [sources("src"), sources(LINUX)].concat() {
+        if file.starts_with("src/daemon") {
+            continue;
+        }
+        let creates_node = lines(&file).iter().any(|(_, line)| line.contains("Node::new("));
         assert!(!creates_node, "{}", file.display());
-        for used in imports(file).iter().filter(|_| !file.starts_with("src/ctl")) {
-            let is_data = part("src/core", used).is_none_or(|layer| PLAIN_DATA.contains(&layer));
-            // A probe must know during its run what the kernel's figures mean.
-            let is_for_probes = used.starts_with("src/core/health/progress");
-            assert!(is_data || is_for_probes, "{} uses {}", file.display(), used.display());
+
+        if file.starts_with("src/ctl") || file.starts_with("src/preflight") {
+            continue;
+        }
+        for used in imports(&file).iter().filter(|used| used.starts_with(CORE)) {
+            assert!(
+                place(CORE, PLAIN_DATA, used).is_some(),
+                "{} uses {}",
+                file.display(),
+                used.display()
+            );
         }
     }
 }

@@ -56,11 +56,13 @@ fn code(dir: &str) -> String {
     all
 }
 
-/// Whether a place exists: a file, or an item in it, such as `group/mod.rs::take`.
+/// Whether a place exists: a file, or an item in it, such as `node/mod.rs::step`.
 fn exists(place: &str) -> bool {
     let (file, name) = place.split_once("::").unwrap_or((place, ""));
     let read = |dir| fs::read_to_string(root().join(dir).join(file));
-    let Some(text) = ["crates/core/src", "src", "."].into_iter().find_map(|dir| read(dir).ok())
+    let Some(text) = ["crates/core/src", "crates/formats/src", "crates", "src", "."]
+        .into_iter()
+        .find_map(|dir| read(dir).ok())
     else {
         return false;
     };
@@ -117,7 +119,7 @@ fn every_cited_place_exists() {
 
 #[test]
 fn every_cited_test_exists() {
-    let all = code("tests") + &code("crates/core/src") + &code("src") + &code("netns-tests");
+    let all = code("tests") + &code("crates") + &code("src") + &code("netns-tests");
     let is_test = |name: &str| is_defined(&all, "fn", name);
     for (number, cells) in rows() {
         for name in cells[5..].iter().flat_map(|cell| quoted(cell)) {

@@ -9,7 +9,12 @@
 //! | [`world::World`] | all of a file | after random delays | where an address moves, and what each host reports |
 //! | `crates/sim/tests/sim/lease` | up to eight | late or never, with wrong clocks | that two hosts never serve |
 
-#![allow(missing_docs, clippy::missing_panics_doc, reason = "only tests use this crate")]
+#![allow(
+    missing_docs,
+    clippy::missing_panics_doc,
+    clippy::new_without_default,
+    reason = "only tests use this crate"
+)]
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails, also in its helpers")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "most events and actions concern few places")]
 

@@ -457,6 +457,7 @@ impl Packet {
         Self { first: 0x21, word: 1, auth: Some([0; 8]), ..Self::v3(src, priority) }
     }
 
+    #[must_use]
     pub fn with(mut self, change: impl FnOnce(&mut Self)) -> Self {
         change(&mut self);
         self

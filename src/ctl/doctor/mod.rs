@@ -427,7 +427,7 @@ impl Report {
         let host = self.host.iter().cloned().map(Finding::from);
         let devices = self.devices.iter().flatten().map(|device| Finding {
             about: "fence".to_owned(),
-            verdict: device.verdict().into(),
+            verdict: device.verdict(),
             text: format!(
                 "{} of {}: {} {}",
                 device.agent,

@@ -1,8 +1,10 @@
-//! The client connections to served addresses: known to all nodes, so that a new holder can reset
-//! those of the previous one.
+//! The connections of clients.
 //!
-//! Not part of [`Node`](super::Node), which does not need them and has no time for them. The
-//! service runtime keeps these values.
+//! `retention` decides whether a host that stops serving keeps or ends them, and `stale_sessions` ends
+//! what a dead holder has left in the database.
+//!
+//! The other files make the connections known to all nodes, so that a new holder can reset those of the
+//! previous one. The service runtime keeps these tables, because [`Node`](super::Node) has no time for them.
 
 mod peers;
 mod reset;

@@ -1,5 +1,5 @@
 //! Decides which node may hold a group: the one that a majority of the voters grants the lease.
-//! The rules for one vote, one holder and the record are in [`votes`](crate::lease::votes).
+//! The rules for one vote, one holder and the record are in [`votes`].
 //!
 //! | file | contents |
 //! |---|---|
@@ -23,6 +23,8 @@
 //! | `drill` | a holder that falls silent on an operator's order |
 //! | `deadlines` | when the lease must act without a message |
 //! | `setup` | the input of a new lease |
+//! | [`groups`] | connects the groups of this host with the lease |
+//! | [`audit`] | compares the traces of all hosts afterwards |
 //!
 //! `docs/internals/safety.md` proves that no two gates are open at once. The proof rests on these rules; for
 //! each of them a mutant exists that the tests must catch:

@@ -102,7 +102,7 @@ impl Pair {
         match &mut self.quiet {
             Some(Quiet { awaits: Awaited::LastEcho, .. }) => {}
             Some(Quiet { awaits: Awaited::Contact, until, .. }) => {
-                *until = (now + time).max(*until)
+                *until = (now + time).max(*until);
             }
             Some(Quiet { awaits: Awaited::Answer, .. }) | None => {
                 self.quiet =

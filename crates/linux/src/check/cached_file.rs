@@ -63,6 +63,9 @@ impl<T: Clone + Send + 'static> CachedFile<T> {
 
     /// Returns what `read` finds in the file, or found the last time. May be cancelled and called
     /// again.
+    ///
+    /// # Errors
+    /// The file could not be read in time.
     pub async fn get(
         &mut self,
         read: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,

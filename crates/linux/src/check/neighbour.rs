@@ -90,6 +90,9 @@ pub async fn owner(ip: IpAddr, ignored: &[Mac], time: Duration) -> Option<Owner>
 }
 
 /// Asks once whether another machine also has `ip`, an address of this host. It may block.
+///
+/// # Errors
+/// The question could not be asked.
 pub async fn is_duplicate(ip: IpAddr, time: Duration) -> io::Result<bool> {
     let mut interface = find(|own, _| own == ip)?.ok_or(io::ErrorKind::AddrNotAvailable)?;
     if ip.is_ipv4() {

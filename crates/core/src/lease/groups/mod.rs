@@ -1,4 +1,4 @@
-//! Connects the groups with the lease, from the start of vipd to its stop.
+//! Connects the groups with the lease.
 
 pub(crate) mod gate_state;
 pub(crate) mod group_leases;

@@ -32,7 +32,7 @@ impl Group {
         let from = meta.src;
         let checked = self.router.check(&self.config, family, meta, bytes);
         let advert = checked.inspect_err(|why| {
-            self.router.record_drop(now, from, *why, self.lifecycle.is_active(), out)
+            self.router.record_drop(now, from, *why, self.lifecycle.is_active(), out);
         })?;
 
         // A pair ignores a sender that only happens to have the same VRID. The link-local address that

@@ -164,7 +164,7 @@ impl Group {
                 self.pair.hear_backup(now, self.since());
             }
             (false, PairRole::Holder | PairRole::Releasing) => {
-                self.hear_holder(now, ix, &state, out)
+                self.hear_holder(now, ix, &state, out);
             }
             (false, role) => self.hear_vacancy(now, ix, role, out),
         }
