@@ -137,8 +137,8 @@ impl Pair {
         }
     }
 
-    /// Records that another host has answered a ping for an address of the group. This node has had its
-    /// role `since` that time.
+    /// Records that another host has answered a ping for an address of the group. `since` is when
+    /// this node got its role.
     pub(crate) fn record_echo(&mut self, now: Instant, since: Instant) {
         self.echo_at = Some(now);
         self.await_next_echo(now, since);

@@ -34,7 +34,7 @@ impl Pair {
         if !self.has_heard_nobody() || now < self.look_at {
             return;
         }
-        self.look_at = now + router.learned_interval();
+        self.look_at = now + router.learned_interval(config);
 
         let nodes = out.peers.iter().filter(|peer| !peer.is_located()).map(|peer| peer.ip);
         let first = config.addresses.iter().find(|address| !address.derived);

@@ -231,7 +231,7 @@ impl Group {
             return Reason::GivenUp { by: holder };
         }
 
-        let is_alive = now <= heard.at + 2 * self.router.learned_interval()
+        let is_alive = now <= heard.at + 2 * self.router.learned_interval(&self.config)
             && !self.pair.doubts_holder(now, &self.own());
         let (own, theirs) = self.ranks_against(heard.from, heard.priority);
         if is_alive && own > theirs {

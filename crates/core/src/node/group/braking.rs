@@ -50,7 +50,8 @@ impl Group {
         }
     }
 
-    /// The same for the group whose penalty decides the rank here, which may be a partner.
+    /// The nodes to which no failure may move the group. The brake is that of the group whose penalty
+    /// decides the rank here, which may be a partner.
     pub(crate) fn braked_nodes(&self) -> Voters {
         self.affinity
             .braked_if_worse_than(self.penalty())

@@ -37,7 +37,7 @@ impl Group {
             policy: self.takeover_policy(),
             families: [families.next(), families.next()],
             interval: self.config.interval,
-            learned_interval: self.router.learned_interval(),
+            learned_interval: self.router.learned_interval(&self.config),
             silent_since: self.router.last_advert().unwrap_or_default().max(self.since()),
             down_at: self.router.down_at(rank.effective()),
         }

@@ -142,9 +142,9 @@ impl Router {
         }
     }
 
-    /// The interval of the Active router.
-    pub(crate) fn learned_interval(&self) -> Duration {
-        self.elections[0].learned.duration()
+    /// The interval of the Active router. A group that BGP or a cloud leads to has no election.
+    pub(crate) fn learned_interval(&self, config: &config::Group) -> Duration {
+        self.elections.first().map_or(config.interval, |election| election.learned).duration()
     }
 
     /// When all elections will consider their Active router down.
