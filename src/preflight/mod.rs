@@ -24,7 +24,7 @@ pub use crate::api::output::Verdict;
 use crate::setup::instance;
 use crate::setup::uses::Uses;
 
-use crate::daemon::rollout::exchange::on_disk;
+use crate::setup::waiting::on_disk;
 
 /// The command that asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

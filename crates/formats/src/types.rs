@@ -15,7 +15,7 @@ pub fn is_link_local(ip: impl Into<IpAddr>) -> bool {
 /// boot, such as the last move of a group to another host.
 ///
 /// This clock never jumps, and no time service adjusts it. It includes the time that the host was
-/// suspended, so no deadline passes unnoticed. Only `vipd_linux::system::clock` reads it.
+/// suspended, so no deadline passes unnoticed.
 #[derive(
     Clone,
     Copy,

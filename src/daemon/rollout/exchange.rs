@@ -13,14 +13,12 @@ use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::state::durable;
 use vipd_linux::state::stored::{self, StoredFile};
 
-use crate::setup::waiting::blocking;
+use crate::setup::waiting::on_disk;
 
 /// The longest message. JSON makes a text longer, and a host may send two of them.
 pub(super) const MESSAGE: usize = 32 << 20;
 /// The time for a request and its answer. The other host may have to store and load a file.
 pub(super) const EXCHANGE: Duration = Duration::from_secs(20);
-/// The time for reading a file. The disk may not answer.
-const DISK: Duration = Duration::from_secs(5);
 
 /// Connects to a node at the first of its addresses that answers.
 pub(super) async fn connect(
@@ -54,13 +52,6 @@ pub(crate) async fn exchange(
     };
     let answer = timeout(EXCHANGE, exchange).await;
     answer.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error.to_string())
-}
-
-/// Works with files in another thread; `None` if that fails or takes too long.
-pub(crate) async fn on_disk<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Option<T> {
-    blocking(DISK, work).await.ok()?.ok()
 }
 
 /// Reads the record of an applied file from the state directory.

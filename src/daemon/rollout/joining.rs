@@ -32,9 +32,9 @@ use crate::api::{ApplyReport, ApplyRequest, Invitation, ReloadError};
 use crate::setup::load::private;
 
 use super::change_lock;
-use super::exchange::on_disk;
 use super::listener::addresses;
 use super::node::{NodeRollout, ThisNode};
+use crate::setup::waiting::on_disk;
 
 /// How long a token is valid.
 const VALID: Duration = Duration::from_mins(10);

@@ -28,9 +28,10 @@ use crate::daemon::tasks::shared::Shared;
 use crate::setup::load::CONFIG_FILE;
 
 use super::change_lock::{self, ChangeLock, Permit};
-use super::exchange::{exchange, on_disk, read_applied, store_applied, written};
+use super::exchange::{exchange, read_applied, store_applied, written};
 use super::joining::Tokens;
 use crate::preflight::{self, address_in_use};
+use crate::setup::waiting::on_disk;
 
 /// The rollout of this node.
 pub(crate) type NodeRollout = Rollout<ThisNode>;

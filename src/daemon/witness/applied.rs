@@ -11,8 +11,9 @@ use vipd_formats::config::Config;
 use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::state::stored;
 
-use crate::daemon::rollout::exchange::{exchange, on_disk, read_applied, store_applied, written};
+use crate::daemon::rollout::exchange::{exchange, read_applied, store_applied, written};
 use crate::daemon::state::state_dir::APPLIED_ON_WITNESS;
+use crate::setup::waiting::on_disk;
 
 use super::Loaded;
 

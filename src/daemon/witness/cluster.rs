@@ -30,7 +30,6 @@ use crate::daemon::mailbox::outbox::Outbox;
 use crate::daemon::realtime::event_loop::{BUDGET, READY};
 use crate::daemon::realtime::token::Token;
 use crate::daemon::realtime::voter::Voter;
-use crate::daemon::rollout::exchange::on_disk;
 use crate::daemon::state::file_on_disk::{FileOnDisk, Version};
 use crate::daemon::state::membership_file::MembershipFile;
 use crate::daemon::state::state_dir::{self, StateDir};
@@ -38,6 +37,7 @@ use crate::daemon::state::vote_file::VoteFile;
 use crate::daemon::tasks::hooks::Hooks;
 use crate::daemon::tasks::monitoring::Monitoring;
 use crate::setup::options::{StartError, io_error};
+use crate::setup::waiting::on_disk;
 
 use super::applied::ThisWitness;
 use super::{Loaded, Options, Refusal};

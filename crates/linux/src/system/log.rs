@@ -322,10 +322,10 @@ mod tests {
         let logs = |filter, target, level| parse(filter).unwrap().would_enable(target, &level);
         assert!(logs("debug", "vipd::daemon", Level::DEBUG));
         assert!(!logs("debug", "zbus", Level::INFO));
-        assert!(logs("info,crate=trace,", module_path!(), Level::TRACE));
+        assert!(logs("info,vipd::io=trace,", module_path!(), Level::TRACE));
         assert!(logs("debug", module_path!(), Level::DEBUG));
-        assert!(logs("info,crate=trace,", "zbus", Level::INFO));
-        assert!(!logs("info,crate=trace,", "vipd::daemon", Level::DEBUG));
+        assert!(logs("info,vipd::io=trace,", "zbus", Level::INFO));
+        assert!(!logs("info,vipd::io=trace,", "vipd::daemon", Level::DEBUG));
         assert!(parse("vipd=loud").is_err());
     }
 
