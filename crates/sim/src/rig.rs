@@ -116,7 +116,7 @@ pub struct Rig {
 }
 
 impl Rig {
-    /// A node with [`file`]`(lines)`, whose interfaces are up.
+    /// A node with the [`file()`] of these `lines`, whose interfaces are up.
     pub fn new(lines: &str) -> Self {
         Self::of(parse(&file(lines)))
     }
