@@ -151,7 +151,7 @@ pub(crate) async fn read<T, E: std::fmt::Display>(
     tell: impl Fn(&str),
 ) -> Result<T, Refused> {
     let mut attempts = Attempts::default();
-    let mut pauses = PAUSES.pauses();
+    let mut pause = Duration::ZERO;
     loop {
         let error = match load() {
             Ok(loaded) => return Ok(loaded),
@@ -168,8 +168,10 @@ pub(crate) async fn read<T, E: std::fmt::Display>(
         if let Some(code) = attempts.failed(&why, is_temporary) {
             return Err(Refused { code, why, is_stop: false });
         }
+
+        pause = PAUSES.after(pause);
         tokio::select! {
-            () = tokio::time::sleep(pauses.next().unwrap_or(PAUSES.longest())) => {}
+            () = tokio::time::sleep(pause) => {}
             request = signals.next() => if request != SignalRequest::Reload {
                 let is_stop = matches!(request, SignalRequest::Stop(_));
                 return Err(Refused { code: exit::OK, why, is_stop });

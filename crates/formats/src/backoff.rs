@@ -15,11 +15,6 @@ impl Backoff {
         Self { first, longest }
     }
 
-    /// The limit.
-    pub fn longest(self) -> Duration {
-        self.longest
-    }
-
     /// The pause that follows `earlier` ones.
     pub fn nth(self, earlier: u32) -> Duration {
         self.first.saturating_mul(2_u32.saturating_pow(earlier)).min(self.longest)

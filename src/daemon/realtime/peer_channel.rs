@@ -44,7 +44,7 @@ pub(crate) struct PeerChannel {
 struct Missing {
     since: Instant,
     retry_at: Instant,
-    pauses: Box<dyn Iterator<Item = Duration> + Send>,
+    last_pause: Duration,
 }
 
 /// The first and the longest pause between attempts to open a socket. They are short, as a lease
@@ -80,11 +80,8 @@ impl PeerChannel {
         let socket = PeerSocket::open(&own, paths);
         let now = clock::now();
         let missing = socket.missing().next().is_some();
-        let missing = missing.then(|| Missing {
-            since: now,
-            retry_at: now,
-            pauses: Box::new(PAUSES.pauses()),
-        });
+        let missing =
+            missing.then_some(Missing { since: now, retry_at: now, last_pause: Duration::ZERO });
         Self {
             channel: Channel::new(
                 me,
@@ -258,7 +255,8 @@ impl PeerChannel {
     /// Starts the handshakes that are due, and tries again to open missing sockets.
     pub(crate) fn tick(&mut self, now: Instant) {
         if let Some(missing) = self.missing.as_mut().filter(|m| now >= m.retry_at) {
-            missing.retry_at = now + missing.pauses.next().unwrap_or(PAUSES.longest());
+            missing.last_pause = PAUSES.after(missing.last_pause);
+            missing.retry_at = now + missing.last_pause;
             self.opened |= self.socket.retry();
             if self.socket.missing().next().is_none() {
                 self.missing = None;

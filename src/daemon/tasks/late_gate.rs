@@ -40,9 +40,12 @@ pub(crate) async fn retry(shared: Arc<Shared>, files: Arc<NodeFiles>, reloader: 
 
 /// Opens the kernel's gate, which was missing at the start, as soon as that is possible.
 async fn wait_for_gate(shared: &Shared) -> GateId {
-    let (mut pauses, mut last) = (GATE_PAUSES.pauses(), None);
+    let mut pause = Duration::ZERO;
+    let mut last = None;
     loop {
-        tokio::time::sleep(pauses.next().unwrap_or(GATE_PAUSES.longest())).await;
+        pause = GATE_PAUSES.after(pause);
+        tokio::time::sleep(pause).await;
+
         let dir = shared.options.gate_dir.clone();
         let opened = tokio::task::spawn_blocking(move || gatekeeper::open_closed(&dir)).await;
         match opened {
