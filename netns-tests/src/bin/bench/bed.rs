@@ -1,4 +1,4 @@
-//! Three hosts with one setting, and a client.
+//! The hosts of one setting, and a client.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use netns_tests::peer::vipd::Vipd;
 use netns_tests::{ArpProbe, Error, Host, Lab, Probe, Proc, Result, Stamp, tree, wait_until};
 use nix::sys::signal::Signal;
 
-use crate::files::{self, PRIORITIES, VIRTUAL_NETWORK, host_address, host_name, vip};
+use crate::files::{self, VIRTUAL_NETWORK, host_address, host_name, vip};
 use crate::setting::{Setting, Size};
 
 /// The host that holds all addresses between faults.
@@ -41,19 +41,19 @@ impl Bed {
     fn start(setting: Setting, size: Size) -> Result<Self> {
         let lab = Lab::new("bench")?;
         let host = |index| lab.host(&host_name(index), &[&format!("{}/24", host_address(index))]);
-        let hosts: Vec<Host> = (0..PRIORITIES.len()).map(host).collect::<Result<_>>()?;
+        let hosts: Vec<Host> = (0..setting.hosts()).map(host).collect::<Result<_>>()?;
         hosts.iter().try_for_each(|host| host.echo(PORT))?;
         let client = lab.host("client", &["192.168.34.200/24"])?;
         client.ip(&format!("route add {VIRTUAL_NETWORK} dev eth0\n"))?;
         let daemons = hosts.iter().map(|_| None).collect();
         let mut bed = Self { setting, size, daemons, hosts, client, lab };
         bed.start_daemon(HOLDER)?;
-        if !setting.has_lease() {
+        if setting.is_keepalived() || setting == Setting::Vrrp {
             // Otherwise several hosts take the groups at first. With hundreds of them, their
             // announcements keep keepalived too busy to end that.
             bed.wait_for_holder()?;
         }
-        (BACKUP..PRIORITIES.len()).try_for_each(|index| bed.start_daemon(index))?;
+        (BACKUP..setting.hosts()).try_for_each(|index| bed.start_daemon(index))?;
         bed.wait_for_holder()?;
         Ok(bed)
     }

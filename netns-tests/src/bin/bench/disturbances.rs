@@ -10,7 +10,7 @@ use netns_tests::{Error, Result, side_by_side};
 
 use crate::measure::{Cell, Measure, Table};
 use crate::progress::Progress;
-use crate::setting::Setting::{self, Keepalived, Lease, PatientLease, SlowKeepalived};
+use crate::setting::Setting::{self, Keepalived, Lease, PatientLease, PatientPair, SlowKeepalived};
 use crate::setting::{INTERVAL, SLOW_INTERVAL};
 
 /// One cluster, and what its clients have noticed.
@@ -60,9 +60,10 @@ pub(crate) fn measure(
 fn columns(chosen: &[Setting], before: Option<&Path>) -> Vec<Column> {
     let mut columns = Vec::new();
     for (setting, timing) in [
-        (Lease, Timing::DefaultLease),
+        (PatientPair, Timing::PatientPair),
         (PatientLease, Timing::PatientLease),
         (SlowKeepalived, Timing::Keepalived(SLOW_INTERVAL)),
+        (Lease, Timing::DefaultLease),
         (Keepalived, Timing::Keepalived(INTERVAL)),
     ] {
         if !chosen.contains(&setting) {

@@ -41,6 +41,10 @@ pub(crate) fn config(lab: &Lab, setting: Setting, size: Size, index: usize) -> R
         Setting::Vrrp => Ok(with_vrrp(size)),
         Setting::Lease => Ok(with_lease(lab, &PRIORITIES, size)?.text()),
         Setting::PatientLease => Ok(with_times_of_init(lab, size)?.text()),
+        Setting::PatientPair => {
+            let config = with_secret(lab, &PRIORITIES[..setting.hosts()], size)?;
+            Ok(patient(config).text())
+        }
         Setting::ShortLease => {
             let config = with_lease(lab, &PRIORITIES, size)?;
             Ok(config.lease(SHORTEST_LEASE).queue_time(SHORT_QUEUE_TIME).text())
@@ -50,19 +54,26 @@ pub(crate) fn config(lab: &Lab, setting: Setting, size: Size, index: usize) -> R
 
 /// Three nodes with the lease and the interval that `vipctl init` writes.
 pub(crate) fn with_times_of_init(lab: &Lab, size: Size) -> Result<Config> {
-    let config = with_lease(lab, &PRIORITIES, size)?.lease(PATIENT_LEASE);
-    Ok(config.map_groups(|group| group.interval(SLOW_INTERVAL)))
+    with_lease(lab, &PRIORITIES, size).map(patient)
+}
+
+fn patient(config: Config) -> Config {
+    config.lease(PATIENT_LEASE).map_groups(|group| group.interval(SLOW_INTERVAL))
 }
 
 /// A cluster with a node for each of `priorities`. Writes its secret.
 pub(crate) fn with_lease(lab: &Lab, priorities: &[u8], size: Size) -> Result<Config> {
+    Ok(with_secret(lab, priorities, size)?.safety(Safety::Lease))
+}
+
+fn with_secret(lab: &Lab, priorities: &[u8], size: Size) -> Result<Config> {
     let path = lab.dir().join("secret");
     if !path.exists() {
         let file = std::fs::OpenOptions::new().create_new(true).write(true).mode(0o600).open(&path);
         file.and_then(|mut file| file.write_all("5a0f".repeat(16).as_bytes()))
             .map_err(Error::io("write a secret"))?;
     }
-    Ok(of_vipd(priorities, size).secret(path).safety(Safety::Lease))
+    Ok(of_vipd(priorities, size).secret(path))
 }
 
 /// Sets the checksum that keepalived uses, so that both daemons send the same packets: by default,

@@ -8,7 +8,9 @@ use netns_tests::{Result, Stamp, pause};
 use crate::bed::{BACKUP, Bed, HOLDER};
 use crate::measure::{PERCENT, Samples, Table};
 use crate::progress::Progress;
-use crate::setting::Setting::{self, Keepalived, Lease, PatientLease, ShortLease, Vrrp};
+use crate::setting::Setting::{
+    self, Keepalived, Lease, PatientLease, PatientPair, ShortLease, Vrrp,
+};
 use crate::setting::Size;
 
 /// Number of measurements of processor time; their median is the result.
@@ -28,12 +30,19 @@ pub(crate) struct Costs {
 /// Measures the daemons of all settings with one group.
 pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress) -> Result<Table> {
     progress.show("idle: starting the hosts");
-    let settings = Setting::QUICK.into_iter().chain([PatientLease]);
+    let settings = Setting::QUICK.into_iter().chain(Setting::PATIENT);
     let wanted: Vec<_> = settings.map(|setting| (setting, Size::ONE)).collect();
     let mut beds = Bed::start_all(&wanted, chosen)?;
     let costs = costs(&mut beds, window, "idle", progress)?;
     let mut rows = Vec::new();
-    for (setting, target) in [(Lease, Some(3.0)), (Vrrp, Some(1.0)), (ShortLease, None)] {
+    let targets = [
+        (PatientPair, None),
+        (PatientLease, None),
+        (Lease, Some(3.0)),
+        (Vrrp, Some(1.0)),
+        (ShortLease, None),
+    ];
+    for (setting, target) in targets {
         for (index, role) in ROLES {
             let key = (Size::ONE, index);
             let mut cpu = costs.cpu.row(&format!("CPU, {role}"), PERCENT, setting, key);
@@ -43,14 +52,12 @@ pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress)
         }
     }
     for (index, role) in ROLES {
-        let row = |samples: &Samples<_>, what, unit| {
-            let theirs = samples.of((Keepalived, (Size::ONE, HOLDER)));
-            let row =
-                samples.row(&format!("{what}, {role}"), unit, PatientLease, (Size::ONE, index));
-            row.against("keepalived 100 ms, holder", theirs)
-        };
-        rows.push(row(&costs.cpu, "CPU", PERCENT).target(1.0));
-        rows.push(row(&costs.wake_ups, "wake-ups", "a second"));
+        let theirs = costs.cpu.of((Keepalived, (Size::ONE, HOLDER)));
+        let row = costs.cpu.row(&format!("CPU, {role}"), PERCENT, PatientLease, (Size::ONE, index));
+        rows.push(row.against("keepalived 100 ms, holder", theirs).target(1.0));
+    }
+    for setting in [PatientPair, PatientLease] {
+        rows.push(costs.rss.row("memory, holder", "MiB RSS", setting, (Size::ONE, HOLDER)));
     }
     for setting in [Lease, Vrrp] {
         let key = (Size::ONE, HOLDER);

@@ -1,4 +1,4 @@
-//! Benchmark of vipd and keepalived. Each setting has three hosts of its own. All run at the same
+//! Benchmark of vipd and keepalived. Each setting has hosts of its own. All run at the same
 //! time, with the same priorities and preemption, and get the same faults in turns. The result is
 //! the ratio of the medians.
 
@@ -76,13 +76,13 @@ fn vipd_in(directory: &str) -> std::result::Result<PathBuf, String> {
 enum Only {
     /// The program keepalived
     Keepalived,
-    /// The program vipd with plain VRRP
+    /// The program vipd without a lease: plain VRRP, and a pair
     Vipd,
     /// The program vipd with a lease
     Lease,
     /// The holder loses its power, or is stopped
     Outages,
-    /// Of the outages, only the power losses with the default lease and that of `vipctl init`
+    /// Of the outages, only the power losses with the fast lease and the times of `vipctl init`
     Power,
     /// Connections cut by pauses, loss, a full link, a firewall reload, a restart and a crash
     Disturbances,
@@ -110,7 +110,7 @@ impl Arguments {
             Setting::Keepalived | Setting::FastKeepalived | Setting::SlowKeepalived => {
                 Only::Keepalived
             }
-            Setting::Vrrp => Only::Vipd,
+            Setting::Vrrp | Setting::PatientPair => Only::Vipd,
             Setting::Lease | Setting::ShortLease | Setting::PatientLease => Only::Lease,
         };
         let all = Setting::QUICK.into_iter().chain(Setting::PATIENT);

@@ -8,7 +8,9 @@ use crate::bed::{BACKUP, Bed, HOLDER};
 use crate::files::{host_name, vip};
 use crate::measure::{Measure, Samples, Table};
 use crate::progress::Progress;
-use crate::setting::Setting::{self, Keepalived, Lease, PatientLease, ShortLease, Vrrp};
+use crate::setting::Setting::{
+    self, Keepalived, Lease, PatientLease, PatientPair, ShortLease, Vrrp,
+};
 use crate::setting::{INTERVAL, Size};
 
 /// After three intervals and a skew, every backup has heard the holder.
@@ -45,7 +47,7 @@ impl Fault {
     const fn is_for(self, setting: Setting) -> bool {
         match self {
             Self::PowerLoss => true,
-            Self::Stop => matches!(setting, Keepalived | Vrrp | Lease),
+            Self::Stop => !matches!(setting, Setting::FastKeepalived | ShortLease),
             Self::Deleted => matches!(setting, Keepalived | Vrrp),
             Self::Restart | Self::Control => matches!(setting, Lease),
         }
@@ -71,25 +73,32 @@ impl Seen {
 
 /// Faults after which another host takes the address.
 pub(crate) fn of_failures(chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Table> {
-    let mut seen = run(&[Fault::PowerLoss, Fault::Stop], &Setting::QUICK, chosen, turns, progress)?;
-    add_patient(&mut seen, chosen, turns, progress)?;
+    let faults = [Fault::PowerLoss, Fault::Stop];
+    let mut seen = run(&faults, &Setting::QUICK, chosen, turns, progress)?;
+    add_patient(&mut seen, &faults, chosen, turns, progress)?;
     Ok(table_of_failures(&seen, turns))
 }
 
-/// Only the power losses, with the default lease and that of `vipctl init`.
+/// Only the power losses, with the fast lease and the times of `vipctl init`.
 pub(crate) fn of_power(chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Table> {
     let mut seen = run(&[Fault::PowerLoss], &[Keepalived, Lease], chosen, turns, progress)?;
-    add_patient(&mut seen, chosen, turns, progress)?;
+    add_patient(&mut seen, &[Fault::PowerLoss], chosen, turns, progress)?;
     let mut table = table_of_failures(&seen, turns);
     table.rows.retain(|row| !row.name.starts_with(Vrrp.name()));
     Ok(table)
 }
 
-/// Measures the power losses of the patient settings.
-fn add_patient(seen: &mut Seen, chosen: &[Setting], turns: usize, progress: &Progress) -> Result {
+/// Measures `faults` with the patient settings.
+fn add_patient(
+    seen: &mut Seen,
+    faults: &[Fault],
+    chosen: &[Setting],
+    turns: usize,
+    progress: &Progress,
+) -> Result {
     let sets = side_by_side(0..PATIENT_SETS, |set| {
         let share = (turns + set) / PATIENT_SETS;
-        run(&[Fault::PowerLoss], &Setting::PATIENT, chosen, share, progress)
+        run(faults, &Setting::PATIENT, chosen, share, progress)
     });
     for set in sets {
         let Seen { waits, two_holders } = set?;
@@ -101,16 +110,21 @@ fn add_patient(seen: &mut Seen, chosen: &[Setting], turns: usize, progress: &Pro
 
 fn table_of_failures(seen: &Seen, turns: usize) -> Table {
     let rows = vec![
+        seen.wait(PatientPair, Fault::PowerLoss).target(1.1),
+        seen.wait(PatientLease, Fault::PowerLoss).target(1.1),
         seen.wait(ShortLease, Fault::PowerLoss).target(1.0),
         seen.wait(Lease, Fault::PowerLoss).target(0.85),
-        seen.wait(PatientLease, Fault::PowerLoss).target(1.1),
         seen.wait(Vrrp, Fault::PowerLoss).target(1.1),
+        seen.wait(PatientPair, Fault::Stop),
+        seen.wait(PatientLease, Fault::Stop),
         seen.wait(Lease, Fault::Stop).target(0.25).limit(10.0),
         seen.wait(Vrrp, Fault::Stop).target(1.1),
         seen.two(ShortLease, Fault::PowerLoss).never(),
         seen.two(Lease, Fault::PowerLoss).never(),
         seen.two(PatientLease, Fault::PowerLoss).never(),
+        seen.two(PatientPair, Fault::PowerLoss),
         seen.two(Vrrp, Fault::PowerLoss),
+        seen.two(PatientLease, Fault::Stop).never(),
         seen.two(Lease, Fault::Stop).never(),
     ];
     let title = format!(

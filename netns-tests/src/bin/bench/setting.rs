@@ -27,6 +27,8 @@ pub(crate) enum Setting {
     ShortLease,
     /// The lease that `vipctl init` writes.
     PatientLease,
+    /// Two hosts with the times that `vipctl init` writes.
+    PatientPair,
 }
 
 impl Setting {
@@ -34,7 +36,8 @@ impl Setting {
     pub(crate) const QUICK: [Self; 5] =
         [Self::Keepalived, Self::FastKeepalived, Self::Vrrp, Self::Lease, Self::ShortLease];
     /// The settings that outlast a pause of the holder.
-    pub(crate) const PATIENT: [Self; 2] = [Self::SlowKeepalived, Self::PatientLease];
+    pub(crate) const PATIENT: [Self; 3] =
+        [Self::SlowKeepalived, Self::PatientLease, Self::PatientPair];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -42,9 +45,10 @@ impl Setting {
             Self::FastKeepalived => "keepalived 10 ms",
             Self::SlowKeepalived => "keepalived 1 s",
             Self::Vrrp => "plain VRRP",
-            Self::Lease => "default lease",
+            Self::Lease => "fast lease",
             Self::ShortLease => "shortest lease",
             Self::PatientLease => "lease of 3 s",
+            Self::PatientPair => "pair, 1 s",
         }
     }
 
@@ -53,13 +57,17 @@ impl Setting {
         match self {
             Self::Keepalived | Self::Vrrp | Self::Lease => Self::Keepalived,
             Self::FastKeepalived | Self::ShortLease => Self::FastKeepalived,
-            Self::SlowKeepalived | Self::PatientLease => Self::SlowKeepalived,
+            Self::SlowKeepalived | Self::PatientLease | Self::PatientPair => Self::SlowKeepalived,
         }
     }
 
     /// A fault comes at a random moment within this time, which covers an advert or a renewal.
     pub(crate) fn period(self) -> Duration {
         if Self::PATIENT.contains(&self) { SLOW_INTERVAL } else { INTERVAL }
+    }
+
+    pub(crate) const fn hosts(self) -> usize {
+        if matches!(self, Self::PatientPair) { 2 } else { 3 }
     }
 
     pub(crate) const fn has_lease(self) -> bool {

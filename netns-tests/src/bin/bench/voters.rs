@@ -32,6 +32,6 @@ pub(crate) fn measure(window: Duration, progress: &Progress) -> Result<Table> {
     let cpu = (0..REPETITIONS).map(busiest).collect();
     // A daemon that has ended would look cheap.
     daemons.iter().try_for_each(|daemon| daemon.group("g1").map(drop))?;
-    let row = Measure::new("default lease: CPU, 7 nodes, 50 groups", PERCENT, cpu).limit(2.0);
+    let row = Measure::new("fast lease: CPU, 7 nodes, 50 groups", PERCENT, cpu).limit(2.0);
     Ok(Table::new(format!("The busiest of seven idle nodes, {}", windows(window)), vec![row]))
 }
