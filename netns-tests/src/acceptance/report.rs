@@ -80,7 +80,7 @@ const EXPLANATION: &str = "\
 - **cut**: how many of 13 open connections ended
 - **two hosts**: how long two load balancers answered for the address at once
 - Clients ask every 50 ms, and a gap includes that pause and the login. The open connections are a second old at least:
-  vipd [does not know](../reference/connections.md#clients) those of the last half second before a loss
+  vipd [does not know](../docs/guides/connections.md) those of the last half second before a loss
 - `-`: shorter than 0.15 s; `> N s`: it did not end before the fault was repaired
 ";
 
@@ -89,7 +89,8 @@ impl Report {
     pub fn page(&self, machine: &str, picture: &str) -> String {
         let mut page = format!(
             "# Acceptance run\n\n`make acceptance` wrote this page. It builds the cluster of \
-             [postgresql.md](../guides/postgresql.md) on one machine,\nbut with the fast `lease = \"220ms\"`.\n\
+             [the example](../conf/reference/README.md) on one machine.\nvipd has the lease of 3 s \
+             that `vipctl init` writes, and keepalived its default interval, unless a heading says otherwise.\n\
              Then load balancers fail, and an \
              operator works on them, while clients write and read through the address.\n\n\
              {machine}\n\nConfirmed writes: {}. Lost: **{}**.\n\n{}\n![Time without a write after \
@@ -103,7 +104,7 @@ impl Report {
             let now = (row.manager, !Step::WORK.contains(&row.step), row.database_off);
             if part.replace(now) != Some(now) {
                 let what = match now {
-                    (_, true, false) => "faults of the host that serves",
+                    (_, true, false) => "faults of the holder",
                     (_, true, true) => "the primary is lost, then the same faults while it is off",
                     (_, false, false) => "work of an operator",
                     (_, false, true) => "the same work while a database host is off",
@@ -134,10 +135,8 @@ impl Report {
                 let Span { length, is_over } = row.measured.write;
                 let seconds = length.as_secs_f64();
                 let width = (seconds.min(FULL) / FULL * WIDTH).max(1.0);
-                let (class, text) = match row.manager {
-                    Manager::Vipd => ("v", "vipd"),
-                    Manager::Keepalived | Manager::FastKeepalived => ("k", row.manager.name()),
-                };
+                let class = if row.manager.is_vipd() { "v" } else { "k" };
+                let text = row.manager.name();
                 let more = if is_over { "" } else { "more than " };
                 let _ = writeln!(
                     bars,

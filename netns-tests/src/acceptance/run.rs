@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::clients::{Clients, Kind, TABLE};
 use super::report::{Measured, Report, Row, Span};
 use super::step::{BALANCERS, Step, primary};
+use super::targets::HARMLESS;
 use crate::stack::{Fault, Stack};
 use crate::three_nodes::{ECHO, VIP};
 use crate::{Error, Gap, Host, Result, ServiceMonitor, Stamp, pause, wait_until};
@@ -28,8 +29,10 @@ track_script {\n        haproxy\n    }\n}\n";
 /// The program that moves the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Manager {
-    /// vipd.
+    /// vipd, with the lease of 3 s that `vipctl init` writes.
     Vipd,
+    /// vipd, with a lease of 220 ms.
+    FastVipd,
     /// keepalived, with its default interval of one second.
     Keepalived,
     /// keepalived, with an interval of 100 ms.
@@ -50,21 +53,29 @@ impl Manager {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Vipd => "vipd",
+            Self::FastVipd => "vipd, 220 ms",
             Self::Keepalived => "keepalived",
             Self::FastKeepalived => "keepalived, 100 ms",
         }
     }
 
+    pub(super) const fn is_vipd(self) -> bool {
+        matches!(self, Self::Vipd | Self::FastVipd)
+    }
+
     pub(super) const fn unit(self) -> &'static str {
-        match self {
-            Self::Vipd => "vipd",
-            Self::Keepalived | Self::FastKeepalived => "keepalived",
-        }
+        if self.is_vipd() { "vipd" } else { "keepalived" }
     }
 
     /// Starts it on all load balancers, in place of the other one.
     fn start(self, stack: &Stack) -> Result {
-        if self != Self::Vipd {
+        if self == Self::FastVipd {
+            let fast = "sed '/^cluster/s/3s/220ms/' /etc/vipd/vipd.toml >new.toml";
+            stack.run(BALANCERS[0].0, &format!("{fast} && vipctl apply --yes new.toml"))?;
+            // Until the votes for the lease of 3 s have ended, a failover would wait for them.
+            pause(Duration::from_secs(8));
+        }
+        if !self.is_vipd() {
             for ((name, _), priority) in BALANCERS.iter().zip([120, 110, 100]) {
                 // The default version 2 has only whole seconds.
                 let interval = if self == Self::Keepalived { "1" } else { "0.1\n    version 3" };
@@ -83,7 +94,7 @@ impl Manager {
 
     /// Does what a new version of the package does.
     pub(super) fn upgrade(self, stack: &Stack, name: &str) -> Result {
-        let is_vipd = self == Self::Vipd;
+        let is_vipd = self.is_vipd();
         stack.run(name, if is_vipd { "dpkg -i vipd_*.deb" } else { "systemctl restart keepalived" })
     }
 
@@ -95,7 +106,7 @@ impl Manager {
         vipd: &str,
         keepalived: &str,
     ) -> Result {
-        if self == Self::Vipd {
+        if self.is_vipd() {
             let changed = format!("sed \"{vipd}\" /etc/vipd/vipd.toml >new.toml");
             return stack.run(holder, &format!("{changed} && vipctl apply --yes new.toml"));
         }
@@ -107,7 +118,7 @@ impl Manager {
 
     /// Waits until every host is ready to serve.
     pub(super) fn wait_well(self, stack: &Stack, name: &str) -> Result {
-        if self == Self::Vipd {
+        if self.is_vipd() {
             // Each event begins without the proxy failures of the earlier ones.
             let is_well = || {
                 pause(Duration::from_millis(250));
@@ -151,13 +162,8 @@ pub(super) struct Run<'a> {
 pub fn run(options: Options, say: &dyn Fn(&str)) -> Result<Report> {
     let mut stack = Stack::boot()?;
     stack.follow_page(say)?;
-    // The targets are those of the fast setting.
-    let fast = "sed '/^cluster/s/3s/220ms/' /etc/vipd/vipd.toml >new.toml";
-    stack.run(BALANCERS[0].0, &format!("{fast} && vipctl apply --yes new.toml"))?;
-    Manager::Vipd.wait_well(&stack, BALANCERS[0].0)?;
+    Manager::Vipd.start(&stack)?;
     let mut run = Run::start(&mut stack, say)?;
-    // Until the votes for the lease of 3 s have ended, a failover would wait for them.
-    pause(Duration::from_secs(8));
 
     let mut rows = run.series(Manager::Vipd, &Step::FAULTS, false)?;
     rows.extend(run.series(Manager::Vipd, &Step::WORK, false)?);
@@ -168,6 +174,11 @@ pub fn run(options: Options, say: &dyn Fn(&str)) -> Result<Report> {
         rows.extend(run.series(Manager::Vipd, &Step::WORK, true)?);
         run.stack.fault(off, Fault::Heal)?;
     }
+
+    Manager::FastVipd.start(run.stack)?;
+    rows.extend(run.series(Manager::FastVipd, &Step::FAULTS, false)?);
+    rows.extend(run.series(Manager::FastVipd, &HARMLESS, false)?);
+
     if options.keepalived {
         for manager in [Manager::Keepalived, Manager::FastKeepalived] {
             manager.start(run.stack)?;

@@ -86,7 +86,7 @@ impl Step {
     /// Whether the program has a command for it.
     pub(super) const fn is_possible(self, manager: Manager) -> bool {
         let is_command = matches!(self, Self::Move | Self::Standby | Self::Replacement);
-        !is_command || matches!(manager, Manager::Vipd)
+        !is_command || manager.is_vipd()
     }
 
     /// How long clients are watched at most, before the fault is repaired.

@@ -12,7 +12,7 @@ const LOSS: [Step; 2] = [Step::PowerLoss, Step::NetworkCut];
 /// Only a check notices these faults.
 const UNHEALTHY: [Step; 2] = [Step::ProxyHangs, Step::DatabasesCut];
 /// This work must cut no connection.
-const HARMLESS: [Step; 4] =
+pub(super) const HARMLESS: [Step; 4] =
     [Step::ProxyReload, Step::ManagerReload, Step::NewAddress, Step::ManagerRestart];
 
 struct Target {
@@ -48,12 +48,17 @@ impl Report {
             let _ = writeln!(table, "| {what} | {limit} | {measured} | {result} |");
         }
         table
-            + "\nA loss is a power loss or a network cut. A time is that of the worst event, unless it is a mean.\n"
+            + "\nThe last three targets hold for both leases, and the others for the lease of 220 ms.\n\
+               A loss is a power loss or a network cut. A time is that of the worst event, unless it is a mean.\n"
     }
 
     fn targets(&self) -> Vec<Target> {
         let compared = |what, other, divisor: u32| {
-            Some(Target::time(what, self.mean_gap(Manager::Vipd)?, self.mean_gap(other)? / divisor))
+            Some(Target::time(
+                what,
+                self.mean_gap(Manager::FastVipd)?,
+                self.mean_gap(other)? / divisor,
+            ))
         };
         let compared = [
             compared(
@@ -68,12 +73,14 @@ impl Report {
             ),
         ];
         let worst = |what, steps: &[Step], time: fn(Measured) -> Span, limit| {
-            let worst = self.of(Manager::Vipd, steps).map(|m| time(m).length).max();
+            let worst = self.of(Manager::FastVipd, steps).map(|m| time(m).length).max();
             Target::time(what, worst.unwrap_or_default(), Duration::from_millis(limit))
         };
         let after_writes =
             |m: Measured| Span { length: m.stuck.length.saturating_sub(m.write.length), ..m.stuck };
-        let cuts = self.of(Manager::Vipd, &HARMLESS).map(|m| m.cuts).sum();
+        let harmless =
+            self.of(Manager::Vipd, &HARMLESS).chain(self.of(Manager::FastVipd, &HARMLESS));
+        let cuts = harmless.map(|m| m.cuts).sum();
         let fixed = [
             worst(
                 "write gap: hung proxy, or cut off from the databases",
@@ -118,7 +125,7 @@ impl Report {
     }
 
     fn two_hosts(&self) -> Duration {
-        let rows = self.rows.iter().filter(|row| row.manager == Manager::Vipd);
+        let rows = self.rows.iter().filter(|row| row.manager.is_vipd());
         rows.map(|row| row.measured.two_hosts).sum()
     }
 }
@@ -147,7 +154,7 @@ mod tests {
     fn only_a_lost_write_or_two_hosts_with_vipd_fail_the_run() {
         let judge = |gap, two_hosts, lost| {
             let rows = vec![
-                power_loss(Manager::Vipd, gap, two_hosts),
+                power_loss(Manager::FastVipd, gap, two_hosts),
                 power_loss(Manager::Keepalived, 900, 5),
             ];
             let report = Report { rows, written: 9, lost };

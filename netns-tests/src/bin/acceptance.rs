@@ -1,5 +1,5 @@
 //! `make acceptance`: clients use the PostgreSQL architecture while load balancers fail and while an
-//! operator works on them. Writes `docs/internals/acceptance.md`.
+//! operator works on them. Writes `netns-tests/acceptance.md`.
 
 #![allow(clippy::print_stdout, reason = "the output is for a person")]
 
@@ -38,14 +38,14 @@ fn main() -> ExitCode {
 /// Returns `false` if a write was lost, or two hosts with vipd answered at once.
 fn measure(options: Options, note: &str) -> Result<bool> {
     let report = run(options, &|what| println!("{what}"))?;
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let page =
-        report.page(format!("{}\n{note}", machine()).trim_end(), "../pictures/acceptance.svg");
+        report.page(format!("{}\n{note}", machine()).trim_end(), "../docs/pictures/acceptance.svg");
     let write = |name: &str, text: &str| {
-        std::fs::write(docs.join(name), text).map_err(Error::io(format!("write docs/{name}")))
+        std::fs::write(root.join(name), text).map_err(Error::io(format!("write {name}")))
     };
-    write("internals/acceptance.md", &page)?;
-    write("pictures/acceptance.svg", &report.picture())?;
+    write("netns-tests/acceptance.md", &page)?;
+    write("docs/pictures/acceptance.svg", &report.picture())?;
     println!("\n{page}");
     Ok(report.is_safe())
 }
@@ -67,7 +67,7 @@ fn machine() -> String {
     let load = load.split(' ').nth(2).unwrap_or_default();
     format!(
         "Machine: {processors} processors ({model}), {} GB of memory, Linux {}.\nLoad \
-         average of the last 15 minutes: {load}.",
+         average of the last 15 minutes, with the ten hosts of the run: {load}.",
         memory.div_ceil(1 << 20),
         kernel.trim()
     )
