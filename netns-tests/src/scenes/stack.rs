@@ -1,4 +1,4 @@
-//! The PostgreSQL architecture of `docs/guides/postgresql.md` on one machine: ten hosts with a real
+//! The PostgreSQL architecture of `conf/reference/README.md` on one machine: ten hosts with a real
 //! systemd and Debian's packages. The commands of that page set them up.
 
 use std::path::{Path, PathBuf};
@@ -11,9 +11,8 @@ use crate::hosts::process::signal_all;
 use crate::nspawn::{self, Rootfs};
 use crate::{Error, Host, Lab, Result, pause, wait_until};
 
-const PAGE: &str = "docs/guides/postgresql.md";
-const VARIANTS: &str = "docs/guides/postgresql-variants.md";
-const TEST_CLUSTERS: &str = "docs/internals/test-clusters.md";
+const PAGE: &str = "conf/reference/README.md";
+const TEST_CLUSTERS: &str = "netns-tests/test-clusters.md";
 /// Where the page has the reference files.
 const REFERENCE: &str = "/root/reference";
 const ENABLED_BY_DEBIAN: &str =
@@ -130,11 +129,11 @@ impl Stack {
     /// # Errors
     /// If a section is missing, or a command fails.
     pub fn follow(&self, headings: &[&str]) -> Result {
-        let page = document(PAGE) + &document(VARIANTS) + &document(TEST_CLUSTERS);
+        let page = document(PAGE) + &document(TEST_CLUSTERS);
         for heading in headings {
             let section = section(&page, heading).ok_or_else(|| Error::Answer {
                 what: (*heading).to_owned(),
-                text: format!("no such section in {PAGE}, {VARIANTS} or {TEST_CLUSTERS}"),
+                text: format!("no such section in {PAGE} or {TEST_CLUSTERS}"),
             })?;
             for (info, text) in all_blocks(section) {
                 if let Some(hosts) = info.strip_prefix("console ") {

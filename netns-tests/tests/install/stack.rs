@@ -1,4 +1,4 @@
-//! The whole PostgreSQL architecture, built by the commands of `docs/guides/postgresql.md`.
+//! The whole PostgreSQL architecture, built by the commands of `conf/reference/README.md`.
 
 use std::time::Duration;
 
