@@ -18,6 +18,7 @@ mod interfaces;
 mod layers;
 mod packaging;
 mod peer;
+mod recipes;
 mod reload;
 mod rfc9568;
 mod stored;

@@ -10,6 +10,7 @@ mod migrate;
 mod package;
 mod quick_start;
 mod reboots;
+mod recipes;
 mod stack;
 mod stored;
 mod unfriendly;

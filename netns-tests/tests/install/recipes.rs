@@ -1,0 +1,236 @@
+//! The files of `conf/recipes`, applied to running hosts with nginx: a client sees what each recipe
+//! promises. certbot does not run; a server on its port stands in for it.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use netns_tests::guide::{self, block, blocks, document};
+use netns_tests::nspawn::Host as Machine;
+use netns_tests::{Host, Lab, Result, http, side_by_side, wait_until};
+
+use super::unfriendly::{self, type_line};
+
+const FIRST: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 34, 85));
+const SECOND: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 34, 86));
+const IPV6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x85));
+const WEB1: usize = 0;
+const WEB2: usize = 1;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const MOVE_TIMEOUT: Duration = Duration::from_mins(1);
+
+const KEY: &str = "/etc/vipd/secret";
+const TLS_SITE: &str = "server {
+    listen 443 ssl;
+    ssl_certificate /etc/nginx/site.pem;
+    ssl_certificate_key /etc/nginx/site.key;
+    root /var/www/html;
+}";
+const FAKE_CERTBOT: &str = "server { listen 8402; return 200 proof; }";
+
+fn recipe_file(name: &str) -> String {
+    document(&format!("conf/recipes/{name}.toml"))
+}
+
+/// The first code block with this info string in a recipe, without its prompt.
+fn recipe_block(heading: &str, info: &str) -> String {
+    let all = blocks(&document("docs/guides/recipes.md"), heading);
+    block(&all, info).trim_start_matches("$ ").to_owned()
+}
+
+fn write(machine: &Machine, path: &str, text: &str) {
+    machine.write(path, text.as_bytes(), 0o644).expect("a file");
+}
+
+/// Web servers that run vipd, and a client.
+struct Cluster {
+    machines: Vec<Machine>,
+    hosts: Vec<Host>,
+    client: Host,
+    _lab: Lab,
+}
+
+impl Cluster {
+    fn start(label: &str, count: u8, file: &str) -> Result<Self> {
+        let (rootfs, lab) = (unfriendly::root(), Lab::new(label)?);
+        let package = guide::package(lab.dir());
+        let add_host = |name: &str, n: u8| {
+            lab.host(name, &[&format!("192.168.34.{n}/24"), &format!("2001:db8::{n}/64")])
+        };
+        let hosts = (1..=count).map(|n| add_host(&format!("web{n}"), 131 + n));
+        let hosts = hosts.collect::<Result<Vec<_>>>()?;
+        let client = add_host("client", 10)?;
+        let machines = side_by_side(hosts.iter(), |host| unfriendly::boot(&rootfs, host, &package));
+
+        side_by_side(machines.iter(), |machine| {
+            type_line(machine, "sudo dpkg -i *.deb");
+            machine.sh("ufw allow 8112; ufw allow to 224.0.0.18");
+        });
+        machines[WEB1].sh(&format!("vipctl keygen {KEY}"));
+        for machine in &machines {
+            machine.copy_in(&machines[WEB1].path(KEY), KEY, 0o600).expect("a copy of the key");
+            write(machine, "/etc/vipd/vipd.toml", file);
+            machine.sh("systemctl start vipd");
+        }
+        Ok(Self { machines, hosts, client, _lab: lab })
+    }
+
+    fn wait_ready(&self) {
+        side_by_side(self.machines.iter(), |machine| machine.sh("vipctl wait"));
+    }
+
+    fn apply(&self, recipe: &str) {
+        self.wait_ready();
+        write(&self.machines[WEB1], "/home/admin/new.toml", &recipe_file(recipe));
+        type_line(&self.machines[WEB1], "sudo vipctl apply --yes new.toml");
+    }
+
+    /// The host that answers the client at this address now.
+    fn responder(&self, address: IpAddr) -> Result<Option<usize>> {
+        let name = http::get(&self.client, (address, 80).into(), REQUEST_TIMEOUT)?;
+        Ok(self.hosts.iter().position(|host| host.name() == name))
+    }
+
+    /// Waits until any host answers at the first address, and returns it.
+    fn holder(&self) -> Result<usize> {
+        let mut holder = None;
+        wait_until("an answer", MOVE_TIMEOUT, || {
+            holder = self.responder(FIRST)?;
+            Ok(holder.is_some())
+        })?;
+        Ok(holder.expect("a host has answered"))
+    }
+
+    fn wait_served_by(&self, host: usize, addresses: &[IpAddr]) -> Result {
+        for &address in addresses {
+            let what = format!("an answer by {} at {address}", self.hosts[host].name());
+            wait_until(&what, MOVE_TIMEOUT, || Ok(self.responder(address)? == Some(host)))?;
+        }
+        Ok(())
+    }
+
+    /// Stops nginx on one host of a pair until the other one serves these addresses.
+    fn fail_over(&self, from: usize, addresses: &[IpAddr]) -> Result {
+        self.wait_ready();
+        self.machines[from].sh("systemctl stop nginx");
+        self.wait_served_by(1 - from, addresses)?;
+        self.machines[from].sh("systemctl start nginx; vipctl cleanup");
+        Ok(())
+    }
+}
+
+#[test]
+#[ignore = "takes long with the others: make test-slow"]
+fn a_pair_keeps_the_promise_of_each_recipe() -> Result {
+    let file_of_init = block(&guide::all_blocks(&document("README.md")), "toml");
+    let pair = Cluster::start("recipes", 2, &file_of_init)?;
+
+    added_address_moves_with_the_first(&pair, "second-address", SECOND)?;
+    for machine in &pair.machines {
+        type_line(machine, &recipe_block("## IPv6", "console"));
+    }
+    added_address_moves_with_the_first(&pair, "ipv6", IPV6)?;
+
+    failing_script_moves_the_address(&pair)?;
+    address_returns_to_the_preferred_host(&pair)?;
+    each_host_serves_one_address(&pair)?;
+    backup_gets_its_challenge_and_warns_of_its_certificate(&pair)
+}
+
+fn added_address_moves_with_the_first(pair: &Cluster, recipe: &str, added: IpAddr) -> Result {
+    pair.apply(recipe);
+    pair.wait_ready();
+
+    let holder = pair.holder()?;
+    pair.wait_served_by(holder, &[added])?;
+    pair.fail_over(holder, &[FIRST, added])
+}
+
+fn failing_script_moves_the_address(pair: &Cluster) -> Result {
+    let heading = "## A script as a check";
+    for machine in &pair.machines {
+        write(machine, "/home/admin/check-site", &recipe_block(heading, "sh"));
+        type_line(machine, &recipe_block(heading, "console"));
+    }
+    pair.apply("script-check");
+    pair.wait_ready();
+
+    let holder = pair.holder()?;
+    let machine = &pair.machines[holder];
+    machine.sh("mv /var/www/html/index.html /root/");
+    pair.wait_served_by(1 - holder, &[FIRST])?;
+    machine.wait_until("vipctl status --json | grep -q 'the site is missing'");
+    machine.sh("mv /root/index.html /var/www/html/");
+    Ok(())
+}
+
+fn address_returns_to_the_preferred_host(pair: &Cluster) -> Result {
+    pair.apply("preferred-host");
+    pair.wait_served_by(WEB2, &[FIRST])?;
+
+    pair.fail_over(WEB2, &[FIRST])?;
+    pair.wait_served_by(WEB2, &[FIRST])
+}
+
+fn each_host_serves_one_address(pair: &Cluster) -> Result {
+    pair.apply("two-active-hosts");
+    pair.wait_served_by(WEB1, &[FIRST])?;
+    pair.wait_served_by(WEB2, &[SECOND])?;
+
+    pair.fail_over(WEB1, &[FIRST, SECOND])?;
+    pair.wait_served_by(WEB1, &[FIRST])?;
+    pair.wait_served_by(WEB2, &[SECOND])
+}
+
+fn backup_gets_its_challenge_and_warns_of_its_certificate(pair: &Cluster) -> Result {
+    let index = pair.holder()?;
+    let (holder, backup) = (&pair.machines[index], &pair.machines[1 - index]);
+    let site = recipe_block("## HTTPS and certbot", "nginx") + TLS_SITE;
+    write(backup, "/etc/nginx/conf.d/certbot.conf", FAKE_CERTBOT);
+    for (machine, days) in [(holder, 90), (backup, 1)] {
+        write(machine, "/etc/nginx/conf.d/site.conf", &site);
+        machine.sh(&format!(
+            "cd /etc/nginx; rm sites-enabled/default; ufw allow 443,8402/tcp
+             openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=www.example.com -days {days} \
+             -keyout site.key -out site.pem
+             systemctl reload nginx"
+        ));
+        machine.wait_until("ss -ltn | grep -q ':443 '");
+    }
+    pair.apply("https");
+
+    backup.wait_until("vipctl status --json | grep -q 'Certificate will expire'");
+    let request =
+        format!(r"printf 'GET / HTTP/1.0\r\n\r\n' | openssl s_client -quiet -connect {FIRST}:443");
+    let answer = pair.client.run(&["sh", "-c", &request])?;
+    assert!(answer.stdout.ends_with(holder.name().as_bytes()), "{answer:?}");
+
+    // nginx tries the hosts in turn, so one request might reach the backup by chance.
+    let path = "/.well-known/acme-challenge/token";
+    for _ in 0..4 {
+        let proof = http::get_path(&pair.client, (FIRST, 80).into(), path, 5 * REQUEST_TIMEOUT)?;
+        assert_eq!(proof, "proof");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes long with the others: make test-slow"]
+fn the_last_of_three_hosts_serves_after_two_crashes() -> Result {
+    let with_lease = recipe_file("last-host").replace("safety = \"vrrp\"\n", "");
+    let mut cluster = Cluster::start("lasthost", 3, &with_lease)?;
+    cluster.wait_ready();
+    let holder = cluster.holder()?;
+
+    cluster.apply("last-host");
+    for machine in &cluster.machines {
+        machine.wait_until("vipctl status");
+    }
+    assert_eq!(cluster.holder()?, holder);
+
+    for crashed in [holder, (holder + 1) % 3] {
+        // The network namespace outlives the machine, and would still answer ARP.
+        cluster.hosts[crashed].cut()?;
+        cluster.machines[crashed].lose_power();
+    }
+    cluster.wait_served_by((holder + 2) % 3, &[FIRST])
+}
