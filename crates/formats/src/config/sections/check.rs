@@ -53,11 +53,13 @@ table! {
         /// Unique name for the status, events and metrics.
         name: Field<String> = key("name", Text(&NAME))
             .otherwise("the kind of check and its target").example("writes");
-        /// A program accepts TCP connections there. The program does not notice the check. A
-        /// program that hangs is not detected, because its kernel still accepts.
+        /// Passes if a program accepts TCP connections at this address and port. The program does
+        /// not notice the check. A hang is not detected, because the kernel still accepts
+        /// connections.
         tcp: Field<SocketAddr> = key("tcp", Text(&SOCKET)).probe().example("127.0.0.1:5000");
-        /// The proxy in this systemd unit does not hang. vipd asks only the kernel, so this works with
-        /// any protocol over TCP, and the proxy notices nothing. A full proxy passes, with a warning.
+        /// Passes if the proxy in this systemd unit does not hang. vipd asks only the kernel, so
+        /// this works with any protocol over TCP, and the proxy notices nothing. A full proxy
+        /// passes, with a warning.
         progress: Field<String> = key("progress", Text(&UNIT)).probe().example("nginx.service");
         /// For `progress`: a port on which the proxy must listen. The client probe asks for it.
         port: Field<u16> = key("port", int(1, 65_535)).only_for(&["progress"]).example("443");
@@ -66,7 +68,7 @@ table! {
         /// forwards TCP would pass the connection on.
         test_port: Field<u16> =
             key("test-port", int(1, 65_535)).only_for(&["progress"]).example("80");
-        /// A web server answers GET over http or https, as `status` and `body` require.
+        /// Passes if a web server answers GET over http or https, as `status` and `body` require.
         http: Field<String> =
             key("http", Text(&URL)).probe().example("http://127.0.0.1:7000/health");
         /// For `http`: the accepted status codes.
@@ -75,17 +77,18 @@ table! {
         /// For `http`: a text that the first 64 KiB of the answer must contain.
         body: Field<String> =
             key("body", Text(&WORD)).only_for(&["http"]).otherwise("anything").example("ready");
-        /// A web server or an HTTP proxy answers there, without TLS. The request is invalid, so the
-        /// server refuses it by itself: a slow or dead application behind it does not matter. A full
-        /// proxy on this host passes while it serves its clients. Each run is a line in its log.
+        /// Passes if a web server or an HTTP proxy answers at this address, without TLS. The
+        /// request is invalid, so the server refuses it by itself: a slow or dead application
+        /// behind it does not matter. A full proxy on this host passes while it serves its clients.
+        /// Each run is a line in its log.
         web_server: Field<SocketAddr> =
             key("web-server", Text(&SOCKET)).probe().example("127.0.0.1:80");
-        /// A DNS server answers there over UDP. It is asked for its version, for which it needs no
-        /// other server. A refusal counts as an answer.
+        /// Passes if a DNS server answers at this address over UDP. It is asked for its version,
+        /// for which it needs no other server. A refusal counts as an answer.
         dns: Field<SocketAddr> = key("dns", Text(&SOCKET)).probe().example("127.0.0.1:53");
-        /// HAProxy answers on this admin socket, and has finished its first round of checks. Before
-        /// that, it considers every server up. Without `backend`, a node is also unfit if it has had no
-        /// server up for 10 s while another node has had one.
+        /// Passes if HAProxy answers on this admin socket, and has finished its first round of
+        /// checks. Before that, it considers every server up. Without `backend`, a node is also
+        /// unfit if it has had no server up for 10 s while another node has had one.
         haproxy: Field<PathBuf> =
             key("haproxy", Text(&PATH)).probe().example("/run/haproxy/admin.sock");
         /// For `haproxy`: the backend that must have enough `servers`.
@@ -93,10 +96,10 @@ table! {
             .only_for(&["haproxy"]).otherwise("any").example("production");
         /// For `haproxy` with `backend`: how many of its servers must be up.
         servers: Field<u32> = key("servers", int(1, 10_000)).only_for(&["haproxy"]).default("1");
-        /// PostgreSQL, or a pooler in front of it, answers a start-up packet. Check it through the
-        /// proxy, as clients connect. Without `role` no password is needed: a request for a
-        /// password counts as a good answer. A pooler gives that even without a database behind it,
-        /// so set `role` there.
+        /// Passes if PostgreSQL, or a pooler in front of it, answers a start-up packet. Check it
+        /// through the proxy, as clients connect. Without `role` no password is needed: a request
+        /// for a password counts as a good answer. A pooler gives that even without a database
+        /// behind it, so set `role` there.
         postgresql: Field<SocketAddr> =
             key("postgresql", Text(&SOCKET)).probe().example("127.0.0.1:5000");
         /// For `postgresql`: the user in the start-up packet. For `run`: the user that runs the
@@ -139,42 +142,42 @@ table! {
         /// PEM file with the private key of `cert-file`, without a passphrase.
         key_file: Field<PathBuf> = key("key-file", Text(&SECRET))
             .only_for(WITH_TLS).otherwise("the key is in `cert-file`").example("/etc/vipd/client.key");
-        /// This systemd unit is active. A change is seen at once.
+        /// Passes if this systemd unit is active. A change is seen at once.
         unit: Field<String> = key("unit", Text(&ANY_UNIT)).probe().example("pgbouncer.service");
-        /// The process whose number is in this file exists. Its end is seen at once.
+        /// Passes if the process whose number is in this file exists. Its end is seen at once.
         process: Field<PathBuf> = key("process", Text(&PATH)).probe().example("/run/haproxy.pid");
-        /// This file does not exist; or, with `value`, it contains that text. It is a switch for
-        /// people and programs.
+        /// Passes if this file does not exist; or, with `value`, it contains that text. It is a
+        /// switch for people and programs.
         file: Field<PathBuf> = key("file", Text(&PATH)).probe().example("/etc/vipd/offline");
         /// For `file`: its required content, without white space at both ends.
         value: Field<String> = key("value", Text(&WORD))
             .only_for(&["file"]).otherwise("the file must not exist").example("in-service");
-        /// This network interface is up and has carrier. A change is seen at once.
+        /// Passes if this network interface is up and has carrier. A change is seen at once.
         interface: Field<String> = key("interface", Text(&INTERFACE)).probe().example("eth1");
-        /// The host with this address on the local network answers ARP or neighbour discovery.
+        /// Passes if the host with this address on the local network answers ARP or neighbour
+        /// discovery.
         neighbour: Field<IpAddr> =
             key("neighbour", Text(&VOTER_IP)).probe().example("192.168.34.1");
-        /// This address answers ICMP echo.
+        /// Passes if this address answers ICMP echo.
         ping: Field<IpAddr> = key("ping", Text(&VOTER_IP)).probe().example("192.168.35.1");
-        /// A script ends with status 0. Write its absolute path and its arguments; there is no
-        /// shell. The status shows what it prints last.
+        /// Passes if a script ends with status 0. Write its absolute path and its arguments; there
+        /// is no shell. The status shows what it prints last.
         run: List<String> =
             key("run", list(&Text(&WORD), 1, 64)).probe().example(r#"["/etc/vipd/healthy"]"#);
-        /// The effect of a failure. "disqualify": this node must not hold the addresses if another
-        /// one can. "score": this node gets a penalty of `weight`. The node with the lowest
-        /// penalty is preferred, whatever its priority. "warn": vipd only warns. "require": this
-        /// node serves only while the check passes, even if no other one can. If it asks one database
-        /// server for its role, failing is normal, and the defaults are an `interval` of 200ms, a
-        /// `timeout` of 2s, and 1 for `rise` and `fall`.
+        /// What happens while the check fails. With "disqualify", the node gives way to any node
+        /// that can serve. With "require", it stops serving even if no other one can. With "score",
+        /// it gets a penalty of `weight`, and the node with the lowest penalty is preferred
+        /// whatever its priority. With "warn", vipd only warns. A required check of one database
+        /// server's role is expected to fail on the other nodes, and defaults to an `interval` of
+        /// 200ms, a `timeout` of 2s, and 1 for `rise` and `fall`.
         effect: Field<EffectKind> = key("effect", EffectKind::WORDS)
             .default("disqualify").example("score");
         /// For effect "score": the penalty of the node while the check fails.
         weight: Field<u8> = key("weight", int(1, 253)).default("10").example("20");
-        /// Whether a failure means that the proxy has failed. Then vipd kills the proxy and starts
-        /// it in place, and the check counts against the node only after `migration-threshold`
-        /// failures. With `run = "active"`, a check of the proxy itself does that unless the file
-        /// says false. Otherwise, if this key is absent, vipd restarts a unit that it sees hanging,
-        /// but only after the addresses have moved. Write false to prevent that.
+        /// With true, vipd kills and restarts the proxy when the check fails, and moves the
+        /// addresses only after `migration-threshold` failures. With false, the check never
+        /// restarts it. Without this key, vipd moves the addresses first, and then restarts a unit
+        /// that it sees hanging. If the proxy has `run = "active"`, its own checks default to true.
         restart_proxy: Field<bool> = key("restart-proxy", Bool).default("false").example("true");
         /// The groups that it concerns.
         groups: List<String> =
@@ -184,11 +187,11 @@ table! {
             key("nodes", super::NODES).otherwise("all").example(r#"["hap1"]"#);
         /// The time from the end of a run to the start of the next one.
         interval: Field<Duration> = key("interval", time(100, HOUR)).default("1s").example("2s");
-        /// The same after a failed run, until `fall` failures in a row make the check fail, or
-        /// until a run succeeds. A service that hangs is detected after `interval` +
-        /// `fast-interval` x (`fall` - 1) + `timeout` x `fall`, plus or minus an eighth of the
-        /// pauses. With a `lease` (or three advert intervals) above 300 ms, runs that time out go on
-        /// for at least that long; `vipctl check` prints the sum.
+        /// Replaces `interval` after a failed run, until a run succeeds or `fall` runs have failed.
+        /// A hang is therefore detected after about one `interval`, `fall` timeouts, and the pauses
+        /// between them, which vary by an eighth. If `lease` (or three advert intervals) is above
+        /// 300 ms, timeouts are tolerated for at least that long. `vipctl check` prints the
+        /// resulting time.
         fast_interval: Field<Duration> = key("fast-interval", time(10, HOUR))
             .otherwise("a fifth of `interval`").example("200ms");
         /// The time limit of a run. After that the run has failed, and a script is killed with all

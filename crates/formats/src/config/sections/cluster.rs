@@ -24,26 +24,27 @@ table! {
     struct ClusterKeys {
         /// The cluster's name, in logs, metrics and events.
         name: Field<String> = key("name", Text(&NAME)).required().example("lb");
-        /// File with the cluster's key, the same on every voter; `vipctl keygen` creates it. The
-        /// key authenticates messages between voters. With plain VRRP, it lets nodes share the
-        /// decisions of operators.
+        /// File with the cluster key, which is the same on every host and authenticates their
+        /// messages. `vipctl keygen` creates it. Without a lease, hosts need it to share orders
+        /// such as a standby.
         secret: Field<PathBuf> = key("secret", Text(&SECRET))
             .otherwise(r#"none; needed by `safety = "lease"`"#).example("/etc/vipd/secret");
         /// Port between the hosts: UDP for votes, TCP for configuration files.
         port: Field<u16> = key("port", int(1, 65_535)).default("8112");
-        /// How long a holder may serve after its last renewal, and so how long it may pause. After a
-        /// holder has failed, its addresses are unavailable for about as long.
+        /// How long the holder may serve without hearing from a majority. When it dies, clients
+        /// wait for about as long. `vipctl init` writes "3s".
         lease: Field<Duration> = key("lease", time(20, 10_000)).default("220ms");
         /// How long a frame may wait in the queues of a host before it is sent. The next holder waits
         /// that much longer; if frames wait longer, two hosts may answer for the difference.
         queue_time: Field<Duration> = key("queue-time", time(1, 1000)).default("20ms");
-        /// "dynamic": a host that is silent for `voter-timeout` has no vote until it returns, and
-        /// hosts that stop lend their votes, so the last host serves on. "fixed": any majority of
-        /// all hosts serves, and nothing less.
+        /// Which hosts count towards a majority. With "dynamic", hosts that were shut down, or have
+        /// been silent for `voter-timeout`, are not needed, so the last host can go on serving.
+        /// With "fixed", a majority of all hosts is always needed.
         voters: Field<VoterMode> =
             key("voters", VoterMode::WORDS).default("dynamic").example("fixed");
-        /// How long a silent host keeps its vote: longer than a reboot, and at least four times
-        /// `lease`. Of three hosts, any two serve until then, and afterwards the holder decides alone.
+        /// How long a silent host keeps its vote. Until then, any two of three hosts can serve.
+        /// Afterwards the holder has the only vote, and is not replaced if it crashes. Choose more
+        /// than a reboot takes, and at least four times `lease`.
         voter_timeout: Field<Duration> =
             key("voter-timeout", time(1, 30 * 86_400_000)).default("15m");
     }
@@ -64,16 +65,17 @@ table! {
         /// the same order on every voter.
         paths: List<IpAddr> =
             key("paths", list(&Text(&VOTER_IP), 0, 3)).default("[]").example(r#"["10.0.0.132"]"#);
-        /// 1 to 254; the node with the highest priority is preferred. 255 is for the owner of an
-        /// address.
+        /// The node with the highest priority, from 1 to 254, is preferred. VRRP reserves 255 for a
+        /// router that has the address as its own.
         priority: Field<Priority> = key("priority", PRIORITY)
             .otherwise("150 for the first node, then 10 less than the node above").example("150");
-        /// The names that interfaces have on this node, by the names that they have in this file.
+        /// Translates interface names for this node. With `{ eth0 = "ens3" }`, it uses ens3
+        /// wherever the file says eth0.
         interfaces: Field<Map<String>> =
             key("interfaces", Kind::Map { name: "interface", of: &Text(&INTERFACE) })
             .default("{}").example(r#"{ eth0 = "ens3" }"#);
-        /// Its own addresses on further interfaces, by the names that those have in this file. A
-        /// group with that `interface` sends its unicast adverts between these addresses.
+        /// Its own addresses on other interfaces, such as `{ eth1 = "198.51.100.1" }`, for the
+        /// unicast adverts of groups with that `interface`. Name the interface as the group does.
         unicast: Field<Map<IpAddr>> =
             key("unicast", Kind::Map { name: "interface", of: &Text(&NODE_IP) })
             .default("{}").example(r#"{ eth1 = "198.51.100.1" }"#);
@@ -91,7 +93,7 @@ table! {
 }
 
 table! {
-    /// A host that runs `vipd --witness`: it votes, and never holds a virtual address.
+    /// A host that runs `vipd --witness`. It votes, but never holds a floating address.
     static WITNESS = "[[witness]]";
     struct WitnessKeys {
         /// Its host name, short or full.

@@ -22,8 +22,9 @@ table! {
         /// network failure does not cost its power. There is no wait if its device reports that the
         /// power is off already.
         wait: Field<Duration> = key("wait", time(0, 10 * MINUTE)).default("4s").example("10s");
-        /// In a cluster of two voters: how much longer the second node waits at least, so that the
-        /// two never fence each other. If the devices are slower, vipd makes it longer by itself.
+        /// With only two voters, one waits at least this much longer than the other before it
+        /// fences, so that they never switch each other off. vipd extends the time for slow
+        /// devices.
         head_start: Field<Duration> =
             key("head-start", time(0, 10 * MINUTE)).default("5s").example("10s");
         /// The maximum of a random time that is added to `wait`. Two voters need none: they take

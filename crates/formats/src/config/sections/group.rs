@@ -25,7 +25,7 @@ pub(crate) enum TransportKind {
 words!(TransportKind { "multicast" => Multicast, "unicast" => Unicast });
 
 table! {
-    /// Addresses that move together with their proxy: a virtual router for each address family.
+    /// Floating addresses that move together, and the proxy behind them.
     static GROUP = "[[group]]";
     struct GroupKeys {
         /// Unique name, in commands, logs and metrics.
@@ -33,13 +33,14 @@ table! {
         /// Virtual router identifier, 1 to 255, unique on the link.
         vrid: Field<VrId> = key("vrid", int(1, 255)).required_without(&["attach", "bgp"])
             .otherwise("required, except with `attach` or `bgp`").example("85");
-        /// The virtual addresses, each with its prefix length, or a table that says more.
+        /// The floating addresses, each with its prefix length. Write an entry as a table to give
+        /// it options.
         addresses: Vec<AddressEntry> =
             key("addresses", list(&Kind::Either(&VIRTUAL, &ADDRESS), 1, MANY))
             .required().example(r#"["192.168.34.85/24"]"#);
-        /// How the group is protected against two holders. "vrrp": as in plain VRRP. "lease": a
-        /// node holds the addresses only while a majority of the voters grants it. "lease+fence":
-        /// in addition, a lost holder is replaced only after it has been powered off.
+        /// How the group is protected against split brain. With "vrrp", both sides of a broken
+        /// network may serve. With "lease", a node serves only while a majority votes for it. With
+        /// "lease+fence", a lost holder is also powered off before it is replaced.
         safety: Field<Safety> = key("safety", Safety::WORDS)
             .otherwise("\"lease\" with three voters or more, nodes and witnesses, and no \
                 `routers`; else \"vrrp\"")
@@ -52,9 +53,9 @@ table! {
         virtual_mac: Field<bool> = key("virtual-mac", Bool).default("false").example("true");
         /// VRRP version: 3 (RFC 9568), or 2 (RFC 3768; IPv4 only).
         version: Field<Version> = key("version", int(2, 3)).default("3");
-        /// Time between adverts. With `safety = "vrrp"`, a failed holder is replaced after 3
-        /// intervals, and the default in version 3 is "100ms". Version 3: a multiple of 10 ms up to
-        /// 40.95 s. Version 2: whole seconds.
+        /// Time between VRRP adverts. Without a lease, a dead holder is replaced after three
+        /// intervals. Version 3 takes multiples of 10 ms up to 40.95 s, and version 2 whole
+        /// seconds. For two hosts, `vipctl init` writes "1s".
         interval: Field<Duration> =
             key("interval", time(10, 255_000)).default("1s").example("100ms");
         /// Priorities for this group only, by node name.
@@ -68,13 +69,16 @@ table! {
         preempt_delay: Field<Duration> =
             key("preempt-delay", time(0, HOUR)).default("0s").example("30s");
         /// How long open TCP connections may take to finish on the old host after a planned move,
-        /// such as a reboot or a standby. With "0s" they are reset at once.
+        /// such as a reboot or a standby. With "0s" they are reset at once. `vipctl init` writes
+        /// "30s".
         graceful: Field<Duration> = key("graceful", time(0, HOUR)).default("0s").example("30s");
-        /// How long a node only listens after its start, and after its link came up.
+        /// How long a node waits before it may take the addresses, after vipd has started or its
+        /// link has come up.
         start_delay: Field<Duration> =
             key("start-delay", time(0, HOUR)).default("0s").example("10s");
-        /// Checksum of version 3 IPv4 adverts: "rfc9568" (message only), "pseudo" (keepalived's and
-        /// FRR's default), "auto" (the peer's). Both are accepted.
+        /// The checksum that IPv4 adverts of version 3 are sent with. "rfc9568" follows the
+        /// standard, "pseudo" is the default of keepalived and FRR, and "auto" follows the other
+        /// routers. vipd always accepts both forms.
         checksum: Field<Checksum> =
             key("checksum", Checksum::WORDS).default("auto").example("pseudo");
         /// How adverts are sent. Unicast adverts are exchanged only with the other nodes and
@@ -100,8 +104,8 @@ table! {
         /// Groups with the same `spread` are on different nodes while enough nodes are healthy.
         /// With `preempt`, a node that comes back takes one of them again.
         spread: Field<String> = key("spread", Text(&NAME)).example("frontends");
-        /// The addresses move to a healthier node only if its penalty for failing checks is lower
-        /// by more than this number.
+        /// Each failing check with `effect = "score"` adds its `weight` to a node's penalty. The
+        /// addresses move only to a node whose penalty is lower by more than this number.
         stickiness: Field<u8> = key("stickiness", int(0, 253)).default("0").example("10");
         /// How long a node waits after its checks pass again before it takes the addresses from a
         /// holder that works. The time doubles after each relapse, up to 32 times. Before it replaces a
@@ -111,8 +115,8 @@ table! {
         /// How often per minute vipd restores an address that another program deletes, before it
         /// counts as a fault.
         restore_limit: Field<u32> = key("restore-limit", int(0, 6000)).default("10");
-        /// Whether the backups ask for the addresses once a second, as a client does. A holder that
-        /// stops answering them hands the addresses over.
+        /// Whether the backups try to reach the addresses once a second, as a client would. A
+        /// holder that stops answering them hands the addresses over.
         client_probe: Field<bool> = key("client-probe", Bool).default("true").example("false");
         /// When neighbours are told which host has the addresses.
         announce: Option<AnnounceKeys> = key("announce", Kind::Table(&ANNOUNCE))
@@ -126,7 +130,7 @@ table! {
         /// Policy rules that come and go with the addresses.
         rules: Vec<RuleKeys> = key("rules", tables(&RULE, 64))
             .default("[]").example(r#"[{ priority = 1000, from = "192.168.34.85", table = 100 }]"#);
-        /// In a cloud: the agent that has the addresses sent to their holder, instead of ARP.
+        /// The agent that moves the addresses through a cloud's API, where ARP has no effect.
         attach: Option<AttachKeys> =
             key("attach", Kind::Agent(&ATTACH)).example(r#"{ agent = "aws" }"#);
         /// Whether the holder announces each address by BGP, as a /32 or /128, instead of ARP.
@@ -142,7 +146,7 @@ table! {
 }
 
 table! {
-    /// A virtual address with options.
+    /// A floating address with options.
     static ADDRESS = "an entry of `addresses`";
     struct AddressKeys {
         /// The address with its prefix length.

@@ -19,10 +19,10 @@ table! {
         /// "keepalived": the arguments of a notify script ("keepalived-group": of a sync group).
         /// "pacemaker": the variables of an alert agent.
         style: Field<Style> = key("style", Style::WORDS).default("vipd").example("keepalived");
-        /// What it is called for. "alert": the rare messages for people, which one host sends for all.
-        /// Or the events of each host: the new state of a group on this node, fencing, a peer
-        /// that is lost or back, a cloud's confirmation for `attach`, a failing holder that nobody
-        /// replaces, or any event.
+        /// The events for which it is called. Use "alert" for the rare messages that people should
+        /// read, which one host sends for the whole cluster. The other values call it on each host:
+        /// for a group's new state there, fencing, a peer that is lost or back, a cloud's
+        /// confirmation of a move, a failing holder that nobody replaces, or any event.
         on: List<On> = key("on", list(&On::WORDS, 1, 10))
             .otherwise("the new state of a group, and fencing if the style supports it")
             .example(r#"["active", "fault"]"#);

@@ -12,9 +12,9 @@ pub(crate) enum SessionTls {
 words!(SessionTls { "off" => Off, "verify" => Verify });
 
 table! {
-    /// PostgreSQL servers on which a node ends the sessions of a silent host when it takes over
-    /// from it, so that their locks and slots are free. This needs a lease, which proves that the
-    /// silent host no longer serves clients. Without this table, no sessions are ended.
+    /// After it has replaced a silent host, the new holder ends that host's PostgreSQL sessions, to
+    /// free their locks and connection slots. This needs a lease, which proves that the silent host
+    /// no longer serves clients. Without this table, no sessions are ended.
     static SESSIONS = "[sessions]";
     struct SessionsKeys {
         /// The servers themselves, primary and standbys: not the proxy.
