@@ -1,6 +1,8 @@
 //! The command lines of both programs. Help, man pages and completions are generated from them.
 
 pub mod decisions;
+mod examples;
+mod man;
 mod names;
 mod tasks;
 pub mod tools;
@@ -16,7 +18,8 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use clap_complete::engine::ArgValueCandidates;
 use clap_complete::env::Shells;
-use clap_mangen::Man;
+
+pub use man::man_pages;
 
 /// The version of both programs.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -704,66 +707,6 @@ pub fn completions(shell: Shell, program: Program) -> Vec<u8> {
     script
 }
 
-/// All man pages with their file names. The page of `vipctl` comes first.
-///
-/// # Errors
-/// The renderer can return errors, but not when it writes to memory.
-pub fn man_pages() -> io::Result<Vec<(String, Vec<u8>)>> {
-    let mut vipctl = Vipctl::command().disable_help_subcommand(true);
-    vipctl.build();
-    let subcommands: Vec<_> = vipctl
-        .get_subcommands()
-        .filter(|sub| !sub.is_hide_set())
-        .map(|sub| {
-            let name = format!("vipctl-{}", sub.get_name());
-            sub.clone().name(name).after_long_help(VIPCTL_EXIT)
-        })
-        .collect();
-    let file = ("vipd.toml.5".to_owned(), vipd_formats::config::manual().into_bytes());
-    let pages = [vipctl, Vipd::command()];
-    pages.iter().chain(&subcommands).map(page).chain([Ok(file)]).collect()
-}
-
-fn page(command: &clap::Command) -> io::Result<(String, Vec<u8>)> {
-    let name = command.get_name().to_owned();
-    let also = if name == "vipctl" { "vipd" } else { "vipctl" };
-    let man = Man::new(command.clone())
-        .section("8")
-        .manual("vipd")
-        .source(concat!("vipd ", env!("CARGO_PKG_VERSION")));
-    let mut text = Vec::new();
-    man.render_title(&mut text)?;
-    man.render_name_section(&mut text)?;
-    man.render_synopsis_section(&mut text)?;
-    man.render_description_section(&mut text)?;
-    man.render_options_section(&mut text)?;
-    if command.has_subcommands() {
-        man.render_subcommands_section(&mut text)?;
-    }
-    if let Some(help) = command.get_after_long_help() {
-        text.extend(sections(&help.to_string()).bytes());
-    }
-    text.extend(format!(".SH \"SEE ALSO\"\n.BR {also} (8)\n").bytes());
-    Ok((format!("{name}.8"), text))
-}
-
-/// Converts `Exit status:` and the indented table below it into a section of a man page.
-fn sections(help: &str) -> String {
-    let mut out = String::new();
-    for line in help.lines() {
-        let line = line.replace('\\', "\\e").replace('-', "\\-");
-        match (line.strip_prefix("  "), line.strip_suffix(':')) {
-            (Some(item), _) => {
-                let (head, text) = item.split_once("  ").unwrap_or((item, ""));
-                out += &[".TP\n\\fB", head, "\\fR\n", text.trim_start(), "\n"].concat();
-            }
-            (None, Some(title)) => out += &[".SH \"", &title.to_uppercase(), "\"\n"].concat(),
-            (None, None) => {}
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -801,18 +744,6 @@ mod tests {
         assert_eq!((s.group, s.watch), (None, Some(Duration::from_millis(500))));
         for bad in ["pg", "0", "-1", "inf", "nan"] {
             assert!(parse(&format!("vipctl status --watch={bad}")).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn every_command_has_a_man_page_with_exit_statuses() {
-        let pages = man_pages().unwrap();
-        let names: Vec<_> = pages.iter().map(|(n, _)| n.as_str()).collect();
-        assert_eq!(names[..3], ["vipctl.8", "vipd.8", "vipctl-init.8"]);
-        assert_eq!(names.len(), 34);
-        for (name, text) in pages.iter().filter(|(name, _)| name.ends_with(".8")) {
-            let text = String::from_utf8(text.clone()).unwrap();
-            assert!(text.contains(".SH \"EXIT STATUS\"\n.TP\n\\fB0\\fR\n"), "{name}: {text}");
         }
     }
 }
