@@ -22,8 +22,10 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
 fn patience(file: &FileKeys, group: &GroupKeys) -> Duration {
     if safety(file, group).is_leased() {
         file.cluster.as_ref().map_or(Lease::default().term, |cluster| cluster.lease.value())
-    } else if group.interval.given().is_some() || group.version.is(&Version::V2) {
-        group.interval.value().saturating_mul(3)
+    } else if let Some(interval) = group.interval.given() {
+        interval.value.saturating_mul(3)
+    } else if group.version.is(&Version::V2) {
+        3 * Centis::DEFAULT_V2.duration()
     } else {
         3 * Centis::DEFAULT_V3.duration()
     }

@@ -56,8 +56,8 @@ table! {
         /// Time between VRRP adverts. Without a lease, a dead holder is replaced after three
         /// intervals. Version 3 takes multiples of 10 ms up to 40.95 s, and version 2 whole
         /// seconds. For two hosts, `vipctl init` writes "1s".
-        interval: Field<Duration> =
-            key("interval", time(10, 255_000)).default("1s").example("100ms");
+        interval: Field<Duration> = key("interval", time(10, 255_000))
+            .otherwise(r#""100ms", but "1s" with a lease or in version 2"#).example("100ms");
         /// Priorities for this group only, by node name.
         priorities: Field<Map<Priority>> =
             key("priorities", Kind::Map { name: "node", of: &PRIORITY })
@@ -236,9 +236,12 @@ impl GroupKeys {
         } else {
             addresses(&self.addresses, self.link_local.get(), vrid)
         };
-        if version == Version::V3 && !safety.is_leased() {
-            self.interval.or(Centis::DEFAULT_V3.duration());
-        }
+        let default_interval = match version {
+            Version::V2 => Centis::DEFAULT_V2,
+            Version::V3 if safety.is_leased() => Centis::LEASED_V3,
+            Version::V3 => Centis::DEFAULT_V3,
+        };
+        self.interval.or(default_interval.duration());
         let families: Vec<_> =
             [Family::V4, Family::V6].into_iter().filter(|f| self.has(*f)).collect();
         let unicast = Transport::Unicast { min_hops: self.min_ttl.value() };
