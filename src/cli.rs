@@ -347,7 +347,7 @@ pub enum Command {
     /// For a word that `vipctl status` or `vipctl events` shows, such as `voter-silent` or `not ready
     /// yet`: what it means and what to do. This works without vipd.
     Explain {
-        /// The name of a group, condition or event, or the state of a host [default: the only group]
+        /// A group, condition, event, term such as "gate", or state of a host [default: the only group]
         #[arg(add = ArgValueCandidates::new(names::groups))]
         name: Vec<String>,
     },

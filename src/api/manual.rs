@@ -1,40 +1,66 @@
-//! Explains the name of a condition or an event with its section of the manual.
+//! Explains a condition, an event or a term in the words of the manual.
 
 /// The page that has a heading for each condition and each kind of event.
-const MANUAL: &str = include_str!("../../docs/reference/conditions.md");
+const CONDITIONS: &str = include_str!("../../docs/reference/conditions.md");
+/// The page that has the table of terms.
+const CONCEPTS: &str = include_str!("../../docs/guides/concepts.md");
+/// Where the package installs all pages.
+const INSTALLED: &str = "/usr/share/doc/vipd";
 
-/// The section about `name` as plain text; `None` if there is none. `name` may be written as in the
-/// status: `NO ANSWER`.
+/// What the manual says about `name`, as plain text; `None` if it says nothing. `name` may be
+/// written as in the status: `NO ANSWER`.
 pub fn section(name: &str) -> Option<String> {
     let name = name.to_lowercase().replace(' ', "-");
     // The name of this state in vipd 0.1.0.
     let name = if name == "not-ready-yet" { "not-ready" } else { &name };
     let is_name = name.chars().all(|c| c.is_ascii_lowercase() || c == '-') && !name.is_empty();
-    let heading = format!("\n### {name}\n");
-    let (_, rest) = MANUAL.split_once(&heading).filter(|_| is_name)?;
-    let end = rest.find("\n#").unwrap_or(rest.len());
-    Some(format!("{name}\n\n{}\n", plain(rest[..end].trim())))
+    if !is_name {
+        return None;
+    }
+
+    let text = condition(name).or_else(|| term(name))?;
+    Some(format!("{name}\n\n{text}\n"))
 }
 
-/// Removes Markdown: `[text](target)` and `**text**` become `text`.
+fn condition(name: &str) -> Option<String> {
+    let (_, rest) = CONDITIONS.split_once(&format!("\n### {name}\n"))?;
+    let end = rest.find("\n#").unwrap_or(rest.len());
+    Some(plain(rest[..end].trim()))
+}
+
+fn term(name: &str) -> Option<String> {
+    let (_, rest) = CONCEPTS.split_once(&format!("\n| **{}** | ", name.replace('-', " ")))?;
+    let (meaning, _) = rest.split_once(" |\n")?;
+    Some(format!("This means {meaning}.\n\nHow it works: {INSTALLED}/concepts.md"))
+}
+
+/// Removes Markdown. A link becomes its text, and a list below says where each one leads.
 fn plain(text: &str) -> String {
     let mut out = String::new();
+    let mut places = Vec::new();
     let mut rest = text;
-    while let Some((before, after)) = rest.split_once('[') {
-        out += before;
-        let link = after.split_once("](").and_then(|(words, rest)| {
-            Some((words, rest.split_once(')')?.1)).filter(|_| !words.contains(']'))
-        });
-        if let Some((words, behind)) = link {
-            out += words;
-            rest = behind;
-        } else {
-            out.push('[');
-            rest = after;
-        }
+    while let Some((before, after)) = rest.split_once("](") {
+        let Some((before, words)) = before.rsplit_once('[') else { break };
+        let Some((target, after)) = after.split_once(')') else { break };
+        out.extend([before, words]);
+        places.push(format!("{}: {}", words.replace('\n', " "), place(target)));
+        rest = after;
     }
     out += rest;
+
+    if !places.is_empty() {
+        out.extend(["\n\nSee also:\n  ", &places.join("\n  ")]);
+    }
     out.replace("**", "")
+}
+
+/// Where an operator finds the target of a link in `conditions.md`.
+fn place(target: &str) -> String {
+    if target.starts_with('#') {
+        return format!("{INSTALLED}/conditions.md{target}");
+    }
+    let page = target.rsplit('/').next().unwrap_or(target);
+    format!("{INSTALLED}/{page}")
 }
 
 #[cfg(test)]
@@ -45,14 +71,24 @@ mod tests {
     fn a_condition_is_explained_in_plain_text() {
         let text = section("no-majority").expect("a section");
         assert!(text.starts_with("no-majority\n\nERROR. "), "{text}");
-        assert!(!text.contains("**") && !text.contains("](") && !text.contains('#'), "{text}");
+        assert!(!text.contains("**") && !text.contains("](") && !text.contains("\n#"), "{text}");
         assert_eq!(section("not ready yet").unwrap(), section("not-ready").unwrap());
         assert!(section("NO ANSWER").is_some());
         assert_eq!((section("nonsense"), section(""), section("The lease")), (None, None, None));
     }
 
     #[test]
-    fn links_become_their_text() {
-        assert_eq!(plain("see [a b](#c), [x] and **d**"), "see a b, [x] and d");
+    fn a_term_is_explained() {
+        assert!(section("gate").unwrap().contains("a filter in the kernel"));
+        assert!(section("cluster key").unwrap().contains("/etc/vipd/secret"));
+    }
+
+    #[test]
+    fn links_become_their_text_and_name_their_place() {
+        assert_eq!(
+            plain("see [x], [a b](#c) and **[Firewall](../guides/install.md#firewall)**"),
+            "see [x], a b and Firewall\n\nSee also:\n  a b: /usr/share/doc/vipd/conditions.md#c\n  \
+             Firewall: /usr/share/doc/vipd/install.md#firewall"
+        );
     }
 }
