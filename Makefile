@@ -254,12 +254,14 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	install -Dm644 -t $(docdir)/examples/reference conf/reference/*
 	install -Dm644 -t $(docdir)/examples/container conf/container/*
 	install -Dm644 -t $(docdir)/examples/ansible conf/ansible/*
+	install -Dm644 -t $(docdir)/examples/recipes conf/recipes/*
 	install -Dm644 conf/aws-policy.json $(docdir)/examples/aws-policy.json
 	install -Dm644 conf/active-active.toml $(docdir)/examples/active-active.toml
 	install -Dm644 -t $(docdir)/pictures docs/pictures/*
-	install -Dm644 -t $(docdir) docs/*/*.md README.md CHANGELOG.md SECURITY.md LICENSE-MIT LICENSE-APACHE
+	install -Dm644 -t $(docdir) docs/index.md docs/*/*.md README.md CHANGELOG.md SECURITY.md LICENSE-MIT LICENSE-APACHE
 	install -Dm644 -t $(docdir) packaging/THIRD-PARTY-NOTICES
 	sed -E -i -f scripts/installed-links.sed $(docdir)/*.md
+	sed -E -i 's,\]\(\.\./\.\./docs/[a-z]+/,](../../,g' $(docdir)/examples/reference/README.md
 	install -Dm644 conf/vipd.schema.json $(DESTDIR)$(PREFIX)/share/vipd/vipd.schema.json
 	$(vipctl) schema output >$(DESTDIR)$(PREFIX)/share/vipd/output.schema.json
 	$(vipctl) schema status >$(DESTDIR)$(PREFIX)/share/vipd/status.schema.json

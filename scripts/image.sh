@@ -20,7 +20,7 @@ for dir in bin sbin lib lib64; do ln -s usr/$dir "$root/$dir"; done
 install -s -t "$root/usr/bin" "$build/vipd" "$build/vipctl"
 install -D -t "$root/usr/lib/vipd/attach" packaging/attach/*
 install -t "$root/usr/lib/vipd" packaging/health
-install -D -m 644 -t "$root/usr/share/doc/vipd" LICENSE-* packaging/THIRD-PARTY-NOTICES docs/*/container*.md
+install -D -m 644 -t "$root/usr/share/doc/vipd" LICENSE-* packaging/THIRD-PARTY-NOTICES docs/guides/containers.md
 # By this file the programs know where they run.
 echo "$version" >"$root/usr/lib/vipd/image"
 

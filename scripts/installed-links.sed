@@ -3,5 +3,5 @@
 s/\]\((\.\.\/)+/](/g
 s/\]\((docs\/)?(guides|reference|internals)\//](/g
 s/\]\(docs\//](/g
-s/\]\(conf\/([a-z-]+\.toml)\)/](examples\/\1)/g
+s/\]\(conf\/([a-z-]+\.toml|(recipes|reference|container|ansible)\/[^)]+)\)/](examples\/\1)/g
 s/\[([^]]*)\]\(((src|crates|tests|netns-tests|fuzz|systemd|conf)\/|ARCHITECTURE|CONTRIBUTING)[^)]*\)/\1/g

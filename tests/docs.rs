@@ -12,7 +12,7 @@ use vipd_core::monitoring::message::Name;
 const CONDITIONS: &str = "docs/reference/conditions.md";
 const REFERENCE: &str = "docs/reference/reference.md";
 const NAMES: &str = "## Conditions and notes";
-/// Documents outside of `docs/`.
+/// The documents at the top of the repository.
 const TOP: [&str; 5] =
     ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "ARCHITECTURE.md", "SECURITY.md"];
 
@@ -45,7 +45,8 @@ fn files(dir: &str, suffix: &str) -> Vec<PathBuf> {
 /// Every document, by its path from here.
 fn documents() -> BTreeMap<String, String> {
     let top = TOP.iter().map(|name| root().join(name)).filter(|path| path.exists());
-    let all = top.chain(files("docs", ".md"));
+    let dirs = ["docs", "conf/reference", "crates", "netns-tests", "tests/rfc9568"];
+    let all = top.chain(dirs.into_iter().flat_map(|dir| files(dir, ".md")));
     all.map(|path| {
         let name = path.strip_prefix(root()).expect("a file of ours").display().to_string();
         (name, read(path))
@@ -204,11 +205,53 @@ fn every_link_has_a_target() {
 }
 
 #[test]
-fn the_readme_links_to_every_page() {
-    let readme = read("README.md");
-    for name in documents().into_keys().filter(|name| name != "README.md") {
-        assert!(readme.contains(&format!("]({name})")), "README.md has no link to {name}");
+fn the_table_of_contents_links_to_every_page() {
+    assert!(read("README.md").contains("](docs/index.md)"));
+
+    let contents = read("docs/index.md");
+    for page in documents().keys().filter_map(|name| name.strip_prefix("docs/")) {
+        let is_listed = contents.contains(&format!("]({page})"));
+        assert!(is_listed || page == "index.md", "docs/index.md has no link to {page}");
     }
+}
+
+/// Messages and example files send the reader to `page.md`, or to `"Heading" in page.md`.
+#[test]
+fn every_page_and_heading_that_a_message_names_exists() {
+    let pages: BTreeMap<_, _> = files("docs", ".md")
+        .into_iter()
+        .map(|path| (path.file_stem().unwrap().to_string_lossy().into_owned(), read(path)))
+        .collect();
+    let programs = ["src", "crates/formats", "crates/core", "crates/linux", "crates/import"];
+    let programs = programs.iter().flat_map(|dir| files(dir, ".rs")).map(|path| code(&read(path)));
+    let others = ["conf", "packaging/attach", "systemd"].iter().flat_map(|dir| files(dir, ""));
+
+    let mut checked_headings = 0;
+    for text in programs.chain(others.map(read)) {
+        let text = text.replace("\\ ", "").replace("\\\"", "\"");
+        for (at, _) in text.match_indices(".md") {
+            let (before, name) = text[..at].rsplit_once([' ', '/', '"', '`', '[']).unwrap();
+            if !is_name(name) {
+                continue;
+            }
+            let page = pages.get(name).unwrap_or_else(|| panic!("there is no page {name}.md"));
+
+            let Some(before) = before.strip_suffix("\" in") else { continue };
+            let (_, wanted) = before.rsplit_once('"').unwrap();
+            let exists = headings(page).iter().any(|(_, heading)| *heading == wanted);
+            assert!(exists, "{name}.md has no heading {wanted:?}");
+            checked_headings += 1;
+        }
+    }
+    assert!(checked_headings > 5, "{checked_headings}");
+}
+
+/// The installed paths of the files in a directory of `conf`.
+fn examples(dir: &str) -> Vec<String> {
+    let installed = |path: PathBuf| {
+        format!("examples/{dir}/{}", path.file_name().unwrap_or_default().display())
+    };
+    files(&format!("conf/{dir}"), "").into_iter().map(installed).collect()
 }
 
 /// Installed documents are all in one directory, without the source code.
@@ -224,9 +267,11 @@ fn every_link_of_an_installed_document_has_a_target() {
             .chain(files("docs/pictures", "").iter().filter_map(|path| {
                 Some(format!("pictures/{}", path.file_name()?.to_string_lossy()))
             }))
+            .chain(["recipes", "reference", "container", "ansible"].into_iter().flat_map(examples))
             .collect();
     for name in documents()
         .into_keys()
+        .filter(|name| !name.starts_with("conf/"))
         .filter(|name| installed.contains(name.rsplit('/').next().unwrap_or(name)))
     {
         let sed = ["-E", "-f", "scripts/installed-links.sed", &name];
@@ -285,7 +330,7 @@ fn every_command_mentioned_exists() {
         for (at, line) in text.lines().enumerate() {
             // A command is at the start of a code span or behind a prompt. Elsewhere `vipctl` is a
             // noun.
-            for start in ["`vipctl ", "$ vipctl ", "# vipctl "] {
+            for start in ["`vipctl ", "$ vipctl ", "# vipctl ", "sudo vipctl "] {
                 for (i, _) in line.match_indices(start) {
                     let rest = &line[i + start.len()..];
                     let word = rest
@@ -311,7 +356,7 @@ fn every_command_mentioned_exists() {
 #[test]
 fn every_test_mentioned_exists() {
     let tests: String = files("netns-tests/tests", ".rs").into_iter().map(read).collect();
-    let text = read("docs/internals/blind-spots.md");
+    let text = read("netns-tests/tests/checks/blind-spots.md");
     let words = text.split(|c: char| !is_word_char(c));
     let named: BTreeSet<_> = words.filter(|word| word.matches('_').count() > 3).collect();
     assert!(named.len() > 20, "{named:?}");

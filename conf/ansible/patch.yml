@@ -1,5 +1,5 @@
 # Upgrades all packages and reboots, one host after the other. With `graceful` in vipd.toml, clients
-# lose no request. See ansible.md.
+# lose no request. See hosts.md.
 - name: Patch and reboot the load balancers in turn
   hosts: vipd
   become: true

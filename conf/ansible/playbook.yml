@@ -1,4 +1,4 @@
-# Installs or upgrades vipd on Debian hosts whose proxy is already installed. See ansible.md.
+# Installs or upgrades vipd on Debian hosts whose proxy is already installed. See hosts.md.
 - name: Set up vipd
   hosts: vipd
   become: true

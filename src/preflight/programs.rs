@@ -147,7 +147,7 @@ pub(super) async fn agent_parameters(config: &Config) -> Vec<Diagnosis> {
         let tag = format!("vipd validate {} {}", std::process::id(), group.name);
         if let Some(why) = attach::refusal(group, &tag).await {
             let text = format!("no host could attach {}: {why}", group.name);
-            let fix = "correct its `attach`; cloud-agents.md lists the parameters";
+            let fix = "correct its `attach`; clouds.md lists the parameters";
             found.push(Diagnosis::bad("attach", text).fix(fix));
         }
     }

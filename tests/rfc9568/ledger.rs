@@ -1,4 +1,4 @@
-//! Everything that `docs/internals/rfc9568.md` cites exists, and the document has every row.
+//! Everything that `tests/rfc9568/rfc9568.md` cites exists, and the document has every row.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,7 +27,7 @@ fn root() -> &'static Path {
 
 /// The cells of each row, by row number.
 fn rows() -> BTreeMap<u32, Vec<String>> {
-    let text = fs::read_to_string(root().join("docs/internals/rfc9568.md")).unwrap();
+    let text = fs::read_to_string(root().join("tests/rfc9568/rfc9568.md")).unwrap();
     let mut rows = BTreeMap::new();
     for line in text.lines().filter_map(|l| l.strip_prefix("| ")?.strip_suffix(" |")) {
         let cells: Vec<_> = line.split(" | ").map(str::to_owned).collect();
@@ -126,7 +126,7 @@ fn every_cited_test_exists() {
             assert!(is_test(name), "row {number}: {name}");
         }
     }
-    let text = fs::read_to_string(root().join("docs/internals/rfc9568.md")).unwrap();
+    let text = fs::read_to_string(root().join("tests/rfc9568/rfc9568.md")).unwrap();
     for name in quoted(&text).filter(|name| name.starts_with("row")) {
         assert!(is_test(name), "{name}");
     }
@@ -136,7 +136,7 @@ fn every_cited_test_exists() {
 /// Every test of a row in this directory is cited in the document.
 #[test]
 fn every_test_of_a_row_is_cited() {
-    let text = fs::read_to_string(root().join("docs/internals/rfc9568.md")).unwrap();
+    let text = fs::read_to_string(root().join("tests/rfc9568/rfc9568.md")).unwrap();
     for line in code("tests/rfc9568").lines() {
         let name = line.strip_prefix("fn ").and_then(|rest| rest.split('(').next());
         if let Some(name) = name.filter(|n| n.starts_with("row_") || n.starts_with("rows_")) {

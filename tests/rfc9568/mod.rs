@@ -1,5 +1,5 @@
 //! RFC 9568, row by row. The tests feed packets and time to the shipped core and compare what it
-//! does. `docs/internals/rfc9568.md` cites them; `ledger` checks the document.
+//! does. `tests/rfc9568/rfc9568.md` cites them; `ledger` checks the document.
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "each test matches only what it needs")]
 #![allow(

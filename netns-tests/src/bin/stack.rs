@@ -1,4 +1,4 @@
-//! `make stack`: builds the PostgreSQL architecture of `docs/guides/postgresql.md` on this machine, and
+//! `make stack`: builds the PostgreSQL architecture of `conf/reference/README.md` on this machine, and
 //! causes faults on command.
 
 #![allow(clippy::print_stdout, reason = "the output is for a person")]

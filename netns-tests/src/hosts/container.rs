@@ -1,4 +1,4 @@
-//! vipd's image under crun, with the least that `docs/reference/container-engines.md` asks for.
+//! vipd's image under crun, with the least that `docs/guides/containers.md` asks for.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;

@@ -1,4 +1,7 @@
 //! How long clients wait below one router and in two racks, and whether vipd says so.
+//!
+//! To see the times, run as root:
+//! `cargo test --workspace --test system --test netns bgp_outages -- --ignored --nocapture --test-threads 1`
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Faults that a check of process and port does not notice, with keepalived and with vipd.
-//! `docs/internals/blind-spots.md` has the table.
+//! `netns-tests/tests/checks/blind-spots.md` has the table.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Faults around the proxy, with keepalived and with vipd: the disk of its host, the database
-//! behind it, and the manager itself. `docs/internals/blind-spots.md` has the table.
+//! behind it, and the manager itself. `netns-tests/tests/checks/blind-spots.md` has the table.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

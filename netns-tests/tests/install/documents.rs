@@ -53,7 +53,9 @@ impl Scene {
 
     /// Runs the commands of a block, each of which must succeed. Returns their output.
     fn run_block(&self, n: usize, commands: &str) -> String {
-        let lines = commands.lines().map(|line| line.strip_prefix("# ").expect("root's prompt"));
+        let lines = commands.lines().map(|line| {
+            line.strip_prefix("# ").or_else(|| line.strip_prefix("$ sudo ")).expect("a prompt")
+        });
         lines.map(|line| self.run_line(n, line)).collect()
     }
 

@@ -83,7 +83,7 @@ impl Scene {
     /// Types a block of the guide.
     fn type_block(&self, n: usize, info: &str) -> String {
         let guide = blocks(&document("docs/guides/migrate.md"), "## Moving from keepalived");
-        let mut line = block(&guide, info).trim_start_matches("# ").trim_end().to_owned();
+        let mut line = block(&guide, info).trim_start_matches("$ sudo ").trim_end().to_owned();
         if self.machines.len() == 2 {
             line = line.replace(" admin@hap2", "");
         }

@@ -186,7 +186,7 @@ fn the_playbook_sets_up_two_hosts_and_changes_nothing_the_second_time() -> Resul
     }
     let controller = &pair.machines[0];
     controller.sh("echo 'password of the test' >/root/.vault-password");
-    let page = blocks(&document("docs/guides/ansible.md"), "## Run the playbook");
+    let page = blocks(&document("docs/guides/hosts.md"), "## Ansible");
     run(controller, &block(&page, "console files"));
     run(controller, &block(&page, "console key"));
 

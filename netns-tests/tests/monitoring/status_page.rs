@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use netns_tests::browser::Browser;
-use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
+use netns_tests::peer::haproxy;
+use netns_tests::three_nodes::{GROUP, Kind, PATIENT_LEASE, ThreeNodes, VIP};
 use netns_tests::{Error, Result};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -15,11 +16,16 @@ fn pictures() -> Option<PathBuf> {
     std::env::var_os("VIPD_PICTURES").map(PathBuf::from)
 }
 
-/// Checks the page on a screen of this size, and takes a picture if there is a directory for it.
-fn picture(browser: &mut Browser, name: &str, size: (u32, u32), dark: bool) -> Result {
+/// Checks that nothing is cut off on a screen of this size.
+fn fits(browser: &mut Browser, size: (u32, u32), dark: bool) -> Result {
     browser.screen(size, dark)?;
-    // Nothing is cut off, however narrow the screen is.
     browser.wait("document.documentElement.scrollWidth <= innerWidth", 5 * SECOND)?;
+    Ok(())
+}
+
+/// Checks the page, and takes a picture if there is a directory for it.
+fn picture(browser: &mut Browser, name: &str, size: (u32, u32)) -> Result {
+    fits(browser, size, false)?;
     let Some(dir) = pictures() else { return Ok(()) };
     std::fs::create_dir_all(&dir).map_err(Error::io("make a directory for pictures"))?;
     browser.picture(&dir.join(format!("{name}.png")))
@@ -30,10 +36,19 @@ fn shows(text: &str) -> String {
     format!("document.body.innerText.includes({})", serde_json::Value::from(text))
 }
 
+/// A file with a proxy and a check, as users have.
+fn config(cluster: &ThreeNodes) -> Result<String> {
+    let command = haproxy::command(&haproxy::write_shared_config(cluster.lab.dir(), 5000, &[])?);
+    let proxy = format!("proxy = {{ command = {command:?}, user = \"haproxy\" }}");
+    let config = cluster.builder().map_groups(|group| group.keys(&proxy));
+    let check = "[[check]]\nname = \"haproxy\"\ntcp = \"127.0.0.1:5000\"";
+    Ok(config.tables(&format!("{check}\n[http]\nport = {PORT}")).text())
+}
+
 #[test]
 fn the_status_page_shows_what_happens_and_says_when_it_is_outdated() -> Result {
-    let mut cluster = ThreeNodes::new("page", Kind::Lease)?;
-    let config = format!("{}\n[http]\nport = {PORT}\n", cluster.config());
+    let mut cluster = ThreeNodes::new("page", Kind::Lease)?.with_lease(Some(PATIENT_LEASE));
+    let config = config(&cluster)?;
     cluster.start_all(&config)?;
     let first = cluster.wait_ready()?;
     // The page of the backup with the lowest priority.
@@ -49,8 +64,8 @@ fn the_status_page_shows_what_happens_and_says_when_it_is_outdated() -> Result {
     browser.run("(window.isOld = true, location.reload())")?;
     browser.wait(&format!("!window.isOld && {paint} > 0"), 10 * SECOND)?;
     println!("first paint after {} ms in a browser that runs", browser.run(paint)?);
-    picture(&mut browser, "status-page", (1100, 620), false)?;
-    picture(&mut browser, "status-page-phone", (390, 844), true)?;
+    picture(&mut browser, "status-page", (1100, 620))?;
+    fits(&mut browser, (390, 844), true)?;
     browser.screen((1100, 700), false)?;
 
     // The page shows the reason as text, not as HTML.
@@ -67,8 +82,8 @@ fn the_status_page_shows_what_happens_and_says_when_it_is_outdated() -> Result {
     browser.wait(&shows("NOT SAFE IF ANOTHER HOST FAILS"), 10 * SECOND)?;
     // The history waits until the cause is known.
     browser.wait(&shows(&format!("now on {}", name(next))), 15 * SECOND)?;
-    picture(&mut browser, "status-page-problem", (1100, 800), false)?;
-    picture(&mut browser, "status-page-wall", (1920, 1080), true)?;
+    picture(&mut browser, "status-page-problem", (1100, 800))?;
+    fits(&mut browser, (1920, 1080), true)?;
 
     cluster.process(asked).freeze()?;
     browser.wait("!document.getElementById('old').hidden", 15 * SECOND)?;

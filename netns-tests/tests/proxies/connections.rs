@@ -1,4 +1,9 @@
 //! What clients with open connections notice when an address moves, with vipd and with keepalived.
+//!
+//! `VIPD_BIN=$PWD/target/release make test-netns TESTS=connections::clients` measures the time from a
+//! fault until a client notices it, for idle clients, clients that wait for an answer, and clients
+//! that send every 20 ms. Each result is the median of five clients in one planned move or power
+//! failure. keepalived resets no connections, so its idle and waiting clients never notice the move.
 
 use std::io::Read;
 use std::net::{IpAddr, SocketAddr, TcpStream};

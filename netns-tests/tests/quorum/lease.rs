@@ -712,7 +712,7 @@ fn a_restart_of_the_network_on_each_host_costs_a_takeover_and_no_own_address() -
 #[test]
 fn the_documented_firewall_rules_open_the_port_of_the_voters_only_to_them() -> Result {
     let mut cluster = ThreeNodes::new("rules", Kind::Lease)?;
-    let examples = guide::blocks(&guide::document("docs/guides/network.md"), "## Firewall");
+    let examples = guide::blocks(&guide::document("docs/guides/install.md"), "## Firewall");
     let table = format!(
         "table inet filter {{\nchain input {{\ntype filter hook input priority 0; policy drop\n\
          ct state established accept\n{}\n}}\n}}\n",

@@ -1,4 +1,4 @@
-//! The losses of docs/internals/voters.md: hosts fail one after the other or together, and return.
+//! The losses of docs/internals/safety.md: hosts fail one after the other or together, and return.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Converts a status into metrics for Prometheus. `docs/reference/metrics.md` lists all names.
+//! Converts a status into metrics for Prometheus. `docs/reference/api.md` lists all names.
 
 use std::collections::BTreeMap;
 use std::fmt;

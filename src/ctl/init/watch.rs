@@ -208,7 +208,7 @@ fn obstacles(service: &Service, address: IpAddr) -> Vec<String> {
 async fn patroni(hosts: &[(String, IpAddr)]) -> Watch {
     let answers = join_all(listeners_of_patroni().into_iter().map(local).map(rest_api)).await;
     let answers: Vec<_> = answers.into_iter().flatten().collect();
-    let by_hand = "write the check as postgresql-variants.md shows";
+    let by_hand = "write the check as postgresql.md shows";
     let (at, scheme) = match *answers.as_slice() {
         [one] => one,
         [] => {

@@ -115,7 +115,7 @@ fn recommend_graceful(common: &Common, config: &Config) {
             names.join(", ")
         )
     } else if !others.is_empty() {
-        "The key `graceful` would let them finish, but does not suit this file: see graceful.md"
+        "The key `graceful` would let them finish, but does not suit this file: see connections.md"
             .to_owned()
     } else {
         return;

@@ -61,7 +61,7 @@ impl Platform {
             "vipd needs CAP_BPF and CAP_NET_ADMIN, and no seccomp filter or security module may \
              block bpf(2)",
             "the container needs the capabilities BPF and NET_ADMIN. If it has them, its seccomp \
-             profile (Podman 4) or SELinux blocks bpf(2): see container-engines.md",
+             profile (Podman 4) or SELinux blocks bpf(2): see containers.md",
         );
         match (self.too_old(), self.linux.filter(|linux| *linux < UNLOCKED).zip(self.locked)) {
             (Some(advice), _) => advice,

@@ -10,7 +10,7 @@
 //! * `changes`: votes during several changes of the voters, and confirmations that hosts are off.
 //! * `mutants`: breaks each rule in turn. The test fails if a search does not find the damage.
 //!
-//! `VIPD_MODEL=long` (`make model`) searches further. `VIPD_BLESS=1` writes docs/internals/safety-mutants.md.
+//! `VIPD_MODEL=long` (`make model`) searches further. `VIPD_BLESS=1` writes crates/sim/tests/model/safety-mutants.md.
 
 #![allow(clippy::disallowed_methods, reason = "a search measures how long it takes")]
 #![allow(
@@ -306,9 +306,9 @@ fn breaking_any_rule_of_the_lease_is_found() {
     assert_document(&table);
 }
 
-/// The table in docs/internals/safety-mutants.md must match the measured one.
+/// The table in crates/sim/tests/model/safety-mutants.md must match the measured one.
 fn assert_document(table: &str) {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/safety-mutants.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/model/safety-mutants.md");
     let text = std::fs::read_to_string(path).unwrap();
     let (start, end) = ("<!-- measured -->\n", "<!-- end -->");
     let (head, rest) = text.split_once(start).unwrap();
@@ -319,6 +319,7 @@ fn assert_document(table: &str) {
     if std::env::var_os("VIPD_BLESS").is_some() {
         std::fs::write(path, &new).unwrap();
     }
-    let hint = "VIPD_BLESS=1 cargo test --test model writes docs/internals/safety-mutants.md";
+    let hint =
+        "VIPD_BLESS=1 cargo test --test model writes crates/sim/tests/model/safety-mutants.md";
     assert!(new == text || std::env::var_os("VIPD_BLESS").is_some(), "{hint}");
 }

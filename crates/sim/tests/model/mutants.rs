@@ -58,12 +58,12 @@ pub(crate) enum AnyScene {
     Changes(changes::Scene),
 }
 
-/// A row of the table in docs/internals/safety-mutants.md.
+/// A row of the table in crates/sim/tests/model/safety-mutants.md.
 pub(crate) struct Row {
     pub(crate) mutant: Mutant,
     /// What the mutant does.
     pub(crate) behaviour: &'static str,
-    /// The design flaw that the mutant brings back, by its name in docs/internals/safety-mutants.md.
+    /// The design flaw that the mutant brings back, by its name in crates/sim/tests/model/safety-mutants.md.
     pub(crate) flaw: &'static str,
     pub(crate) property: &'static str,
     pub(crate) scene: AnyScene,

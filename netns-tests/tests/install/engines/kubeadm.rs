@@ -15,7 +15,7 @@ const ROUTE: &str = "route add default via 192.168.34.200";
 const KUBECTL: &str = "kubectl -n kube-system";
 
 fn step(name: &str) -> String {
-    commands("kubernetes.md", name)
+    commands("containers.md", name)
 }
 
 /// Does what a reader has done before: hosts that are ready for kubeadm.

@@ -53,8 +53,8 @@ impl Site {
     fn run(&self, n: usize, commands: &str) -> String {
         let mut output = String::new();
         for line in commands.lines() {
-            let command = line.trim_start_matches(['#', ' ']);
-            let printed = self.machines[n].sh(&as_root(command));
+            let command = line.trim_start_matches(['$', ' ']).replace("sudo ", "");
+            let printed = self.machines[n].sh(&as_root(&command));
             println!("{}# {command}\n{printed}", self.machines[n].name());
             output += &printed;
         }

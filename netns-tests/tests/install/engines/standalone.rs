@@ -64,10 +64,15 @@ impl Installation {
     fn install_and_edit(&self) {
         self.site.run_on_each(&self.step("start"));
         self.run(0, "if docker exec vipd /usr/lib/vipd/health; then false; fi");
-        self.run(0, &commands("containers.md", "init"));
+        let printed = self.run(0, &commands("containers.md", "init"));
+        let join = commands("containers.md", "join").replace("$ ", "").replace("-it", "-i");
+        for (n, rest) in printed.split("enter this token:").enumerate().skip(1) {
+            let token = rest.split_whitespace().next().expect("a token");
+            self.run(n, &format!("echo {token} | {join}"));
+        }
         self.run(0, &commands("containers.md", "edit"));
         for n in 0..3 {
-            self.run(n, "grep http://127.0.0.1/ /etc/vipd/vipd.toml");
+            self.run(n, "grep web-server /etc/vipd/vipd.toml");
             self.wait_ready(n);
             self.wait_inspection(n, "State.Health.Status", "healthy");
         }

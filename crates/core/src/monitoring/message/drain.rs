@@ -159,7 +159,7 @@ pub(crate) fn drain_obstacle(node: &str, obstacle: Obstacle) -> String {
         }
         Obstacle::FramesLost => format!(
             "the network drops the packets that {node} would pass on. A hypervisor or a switch \
-             probably filters source addresses: see graceful.md"
+             probably filters source addresses: see connections.md"
         ),
         Obstacle::LocalClients => {
             format!(

@@ -72,7 +72,7 @@ fn started(seed: u64) -> (World, usize) {
 }
 
 #[test]
-#[allow(clippy::print_stdout, reason = "the figures of docs/reference/cloud-agents.md")]
+#[allow(clippy::print_stdout, reason = "prints the waits")]
 fn the_address_is_with_the_holder_a_minute_after_each_of_1000_moves() {
     let mut waits = Vec::new();
     for seed in crate::seeds::selected(100, 100) {

@@ -112,7 +112,7 @@ impl World {
     }
 
     /// If one host was left with the only vote, a majority of the hosts is not enough: it may be the
-    /// failed one, or wait for that after its boot. See docs/internals/voters.md. Returns whether that is the
+    /// failed one, or wait for that after its boot. See docs/internals/safety.md. Returns whether that is the
     /// case, and an operator ends it who switches the failed host off and confirms that.
     fn recovers_with_operator(&mut self) -> bool {
         let Some(gone) = self.gone else { return false };

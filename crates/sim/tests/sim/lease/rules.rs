@@ -1,4 +1,4 @@
-//! Schedules for the rules of fencing (docs/reference/fencing-rules.md). For each rule, a mutant shows that the
+//! Schedules for the rules of fencing (docs/internals/safety.md). For each rule, a mutant shows that the
 //! oracle notices if it is violated.
 
 use std::time::Duration;

@@ -418,7 +418,7 @@ fn a_running_host_cannot_be_confirmed_as_off() {
     check_scene(Scene::WrongConfirmation, 50);
 }
 
-/// At least one mutant for each rule in docs/reference/fencing-rules.md, in the order of the document. The oracle must
+/// At least one mutant for each of the "Seven rules" in docs/internals/safety.md, in the order of the document. The oracle must
 /// notice each.
 #[test]
 fn breaking_any_rule_of_fencing_is_noticed() {

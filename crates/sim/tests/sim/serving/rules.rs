@@ -9,7 +9,7 @@ use vipd_sim::service::Process;
 
 use super::{Outcome, S, Story};
 
-/// The times of `docs/reference/health.md`. Clients are served after the first one. The second one
+/// The times of `docs/guides/checks.md`. Clients are served after the first one. The second one
 /// applies in an overload, and if the working hosts have failed themselves before.
 const SERVED_WITHIN: Duration = Duration::from_secs(15);
 pub(super) const SERVED_AGAIN_WITHIN: Duration = Duration::from_secs(80);
