@@ -178,7 +178,8 @@ table! {
         /// addresses only after `migration-threshold` failures. With false, the check never
         /// restarts it. Without this key, vipd moves the addresses first, and then restarts a unit
         /// that it sees hanging. If the proxy has `run = "active"`, its own checks default to true.
-        restart_proxy: Field<bool> = key("restart-proxy", Bool).default("false").example("true");
+        restart_proxy: Field<bool> = key("restart-proxy", Bool).otherwise("after a move, if it hangs")
+            .example("true");
         /// The groups that it concerns.
         groups: List<String> =
             key("groups", list(&Text(&NAME), 1, 256)).otherwise("all").example(r#"["postgres"]"#);
