@@ -222,9 +222,11 @@ impl<'a> Run<'a> {
         })?;
         let from = Stamp::now();
         step.begin(self.stack, manager, holder)?;
+        // A graceful move returns only after its drain, which is longer than the patience.
+        let begun = Stamp::now();
         let is_served = || [Kind::NewWrite, Kind::Read, Kind::Locked].map(|k| clients.is_served(k));
         while Stamp::now().since(from) < WATCHED
-            || (is_served() != [true; 3] && Stamp::now().since(from) < step.patience())
+            || (is_served() != [true; 3] && Stamp::now().since(begun) < step.patience())
         {
             pause(Duration::from_millis(100));
         }
