@@ -71,6 +71,7 @@ fn started(seed: u64) -> (World, usize) {
     (world, holder)
 }
 
+/// To see the waits, run `VIPD_SEEDS=full cargo test --test sim 1000_moves -- --nocapture`.
 #[test]
 #[allow(clippy::print_stdout, reason = "prints the waits")]
 fn the_address_is_with_the_holder_a_minute_after_each_of_1000_moves() {
