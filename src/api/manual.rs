@@ -31,7 +31,7 @@ fn condition(name: &str) -> Option<String> {
 fn term(name: &str) -> Option<String> {
     let (_, rest) = CONCEPTS.split_once(&format!("\n| **{}** | ", name.replace('-', " ")))?;
     let (meaning, _) = rest.split_once(" |\n")?;
-    Some(format!("This means {meaning}.\n\nHow it works: {INSTALLED}/concepts.md"))
+    Some(format!("This means {meaning}.\n\nAll terms: {INSTALLED}/concepts.md#terms"))
 }
 
 /// Removes Markdown. A link becomes its text, and a list below says where each one leads.

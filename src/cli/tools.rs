@@ -31,7 +31,8 @@ pub struct ApplyArgs {
 pub enum NodeCommand {
     /// Make a token with which a new host joins the cluster
     ///
-    /// Prints what to do on the new host. The token works once, and for 10 minutes. The other hosts
+    /// Run `vipctl join` on the new host, and enter the token there.
+    /// It works once, and for 10 minutes. The other hosts
     /// load the configuration with the new host when vipd runs there. For a node or a witness that
     /// the file already names, it only makes a new token.
     Add {

@@ -42,6 +42,7 @@ pub(super) fn json(value: &impl Serialize) -> String {
 /// Asks the operator for confirmation. Fails without a terminal.
 pub(super) fn confirmed(question: &str) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
+        let question = question.trim_start();
         let text =
             format!("{question}\nThere is no terminal for the answer. To confirm, add --yes");
         return Err(Failure::Other(text));

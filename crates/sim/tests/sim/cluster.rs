@@ -300,7 +300,7 @@ fn every_host_names_a_broken_one_with_its_reason() {
     cluster.check(broken, false);
     cluster.run(5 * S);
     let text = cluster.condition(broken, "proxy-failed").unwrap();
-    assert!(text.contains("systemctl status haproxy.service"), "{text}");
+    assert!(text.contains("journalctl -eu haproxy.service"), "{text}");
     for host in [holder, other] {
         let text = cluster.condition(host, "peer-unfit").unwrap();
         assert!(text.starts_with(&format!("{name} cannot serve: haproxy.service")), "{text}");

@@ -372,7 +372,7 @@ impl Proxy<'_> {
 
     fn read_log(&self) -> String {
         match &self.config.what {
-            ProxyKind::Unit(unit) => format!("Run `systemctl status {unit}` to see the reason"),
+            ProxyKind::Unit(unit) => format!("Run `journalctl -eu {unit}` to see the reason"),
             ProxyKind::Command { .. } => "Read the log of vipd to see the reason".to_owned(),
         }
     }

@@ -294,7 +294,7 @@ impl NoMajority<'_> {
     fn what_and_step(&self) -> (String, String) {
         match self {
             Self::Unsettled(unheard) if unheard.voters.is_empty() => {
-                ("the hosts have only just met for the first time".to_owned(), unheard.steps())
+                ("the hosts have only just met, and must first agree on who votes".to_owned(), unheard.steps())
             }
             Self::Unsettled(unheard) => (
                 format!(

@@ -117,7 +117,7 @@ fn a_proxy_that_is_broken_everywhere_is_an_outage() {
             story.begin(Happening::Typo(node), 40 * S);
         }
         let text = story.expect(15 * S, ["DOWN"]);
-        assert!(text.contains("systemctl status nginx"), "{text}");
+        assert!(text.contains("journalctl -eu nginx"), "{text}");
 
         story.run(15 * MINUTE).unwrap();
         let all = &story.monitors.received;
