@@ -1,4 +1,4 @@
-//! Renders the man pages from the command lines and the [examples](super::examples).
+//! Renders the man pages from the command lines and the [`examples`].
 
 use std::io;
 
