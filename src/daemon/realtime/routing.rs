@@ -58,6 +58,7 @@ impl RoutingHandle {
             reconciler: Reconciler::new(durable::read_json(&file).unwrap_or_default()),
             kernel: Routing::open()?,
             changes: None,
+            news: Reason::None,
             orders,
             events,
             file,
@@ -107,6 +108,8 @@ struct RoutingThread {
     kernel: Routing,
     /// Reports changes in the kernel; open while there are routes or rules to keep.
     changes: Option<Changes>,
+    /// What `changes` has reported and [`Self::work`] has not yet acted on.
+    news: Reason,
     orders: wake::Receiver<Order>,
     events: wake::Sender<Event<'static>>,
     file: PathBuf,
@@ -127,7 +130,8 @@ impl RoutingThread {
                 Order::Want(wanted) => last = Some(wanted),
                 Order::End => open = false,
             });
-            let reason = self.changes.as_mut().map_or(Reason::None, Changes::drain);
+            self.read_news();
+            let reason = std::mem::replace(&mut self.news, Reason::None);
             let mut look = reason > Reason::None || self.list_failed;
             if let Some(wanted) = last {
                 look = true;
@@ -144,6 +148,12 @@ impl RoutingThread {
         if self.reconciler.is_clean() && !self.list_failed {
             // If this fails, the next run finds out that its entries do not exist.
             let _ = std::fs::remove_file(&self.file);
+        }
+    }
+
+    fn read_news(&mut self) {
+        if let Some(changes) = &mut self.changes {
+            self.news = self.news.max(changes.drain());
         }
     }
 
@@ -178,7 +188,11 @@ impl RoutingThread {
         }
         for _ in 0..ROUNDS {
             match self.kernel.list(LIMIT) {
-                Ok(seen) => self.reconciler.observe(clock::now(), seen, lost),
+                Ok(seen) => {
+                    // The list may already show the effect of a loss that came while it was made.
+                    self.read_news();
+                    self.reconciler.observe(clock::now(), seen, lost || self.news == Reason::Lost);
+                }
                 Err(error) => {
                     if !std::mem::replace(&mut self.list_failed, true) {
                         tracing::warn!(
@@ -218,8 +232,14 @@ impl RoutingThread {
 
     /// Waits for an order, for a change in the kernel, or for the next attempt.
     fn wait(&self) {
+        if self.news > Reason::None {
+            return;
+        }
+
         let again = (self.list_failed || self.write_failed).then_some(AGAIN);
-        let left = self.reconciler.deadline().map(|at| at.since(clock::now()));
+        // Only a list moves the deadline on, so a past one must not shorten the pause after a failure.
+        let deadline = self.reconciler.deadline().filter(|_| !self.list_failed);
+        let left = deadline.map(|at| at.since(clock::now()));
         let left = left.into_iter().chain(again).min().map_or(PollTimeout::NONE, |left| {
             let ms = left.as_millis() + 1;
             PollTimeout::try_from(i32::try_from(ms).unwrap_or(i32::MAX)).unwrap_or(PollTimeout::MAX)

@@ -18,6 +18,9 @@ const RETRIES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_
 const WINDOW: Duration = Duration::from_mins(1);
 /// The pause before an entry is restored that another program keeps deleting.
 const CONTENDED_PAUSE: Duration = Duration::from_secs(1);
+/// The kernel reports the loss of an address first, and then changes its routes without a report.
+/// It has this long to finish, and then the routes are listed once more.
+const SETTLING: Duration = Duration::from_millis(250);
 
 /// Compares the needed entries with those in the kernel.
 #[derive(Debug, Default)]
@@ -34,6 +37,8 @@ pub struct Reconciler {
     /// earlier run.
     requested: BTreeSet<Entry>,
     removed_leftovers: Vec<Entry>,
+    /// When the last list after the loss of a link or an address is due.
+    settled_at: Option<Instant>,
 }
 
 /// Requests without success.
@@ -109,13 +114,21 @@ impl Reconciler {
     }
 
     /// Takes all entries with vipd's mark. `lost` says that a link or an address was removed, with
-    /// which the kernel removes routes. Then no other program is blamed for missing entries.
+    /// which the kernel removes routes. Then no other program is blamed for missing entries, until
+    /// the kernel has had the time to finish.
     pub fn observe(&mut self, now: Instant, marked: Present, lost: bool) {
+        if lost {
+            self.settled_at = Some(now + SETTLING);
+        }
+        let is_settling = self.settled_at.is_some();
+        self.settled_at = self.settled_at.filter(|at| now < *at);
+
         self.present = marked.into_iter().filter(|e| self.known.contains(&e.identity())).collect();
         for (entry, item) in &mut self.items {
             let limit = self.wanted.as_ref().and_then(|w| w.get(entry)).copied().unwrap_or(0);
-            item.observe(now, self.present.contains(entry), limit, lost);
+            item.observe(now, self.present.contains(entry), limit, is_settling);
         }
+
         let (present, requested, removed_leftovers) =
             (&self.present, &self.requested, &mut self.removed_leftovers);
         self.removing.retain(|entry, _| {
@@ -158,13 +171,13 @@ impl Reconciler {
         }
     }
 
-    /// When to repeat a request.
+    /// When to list the entries again, and perhaps to repeat a request.
     pub fn deadline(&self) -> Option<Instant> {
         self.wanted.as_ref()?;
         let missing = self.items.values().filter(|item| !item.here);
         let missing = missing.filter_map(|item| item.attempts.again_at);
         let removing = self.removing.values().filter_map(|attempts| attempts.again_at);
-        missing.chain(removing).min()
+        missing.chain(removing).chain(self.settled_at).min()
     }
 
     /// The state of all entries.

@@ -149,6 +149,25 @@ fn an_entry_removed_with_its_address_does_not_count_as_deleted() {
 }
 
 #[test]
+fn a_route_that_the_kernel_removes_after_its_report_is_restored_without_blame() {
+    let (mut reconciler, mut kernel) = (Reconciler::default(), Present::new());
+    reconciler.set_wanted(wanted(&[route(100)]));
+    run_requests(&mut reconciler, at(0), &mut kernel, Ok(()));
+
+    reconciler.observe(at(1), kernel.clone(), true);
+    kernel.clear();
+    let again = reconciler.deadline().expect("the routes are listed once more");
+    run_requests(&mut reconciler, again, &mut kernel, Ok(()));
+    assert!(kernel.contains(&route(100)));
+    assert_eq!(reconciler.report().state(&route(100)).unwrap().restored, 0);
+    assert_eq!(reconciler.deadline(), None);
+
+    kernel.clear();
+    run_requests(&mut reconciler, again, &mut kernel, Ok(()));
+    assert_eq!(reconciler.report().state(&route(100)).unwrap().restored, 1, "another program");
+}
+
+#[test]
 fn a_refused_request_is_repeated_with_growing_pauses() {
     let (mut reconciler, mut kernel) = (Reconciler::default(), Present::new());
     reconciler.set_wanted(wanted(&[route(100)]));
