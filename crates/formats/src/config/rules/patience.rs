@@ -7,7 +7,7 @@ use crate::config::sections::FileKeys;
 use crate::config::sections::group::GroupKeys;
 use crate::config::value::show;
 use crate::config::{Diagnostic, Lease};
-use crate::types::{Centis, Version};
+use crate::types::Version;
 
 use super::safety;
 
@@ -20,14 +20,13 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
 
 /// What `Config::patience` will be.
 fn patience(file: &FileKeys, group: &GroupKeys) -> Duration {
-    if safety(file, group).is_leased() {
+    let safety = safety(file, group);
+    if safety.is_leased() {
         file.cluster.as_ref().map_or(Lease::default().term, |cluster| cluster.lease.value())
     } else if let Some(interval) = group.interval.given() {
         interval.value.saturating_mul(3)
-    } else if group.version.is(&Version::V2) {
-        3 * Centis::DEFAULT_V2.duration()
     } else {
-        3 * Centis::DEFAULT_V3.duration()
+        3 * group.default_interval(safety)
     }
 }
 

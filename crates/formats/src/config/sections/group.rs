@@ -197,6 +197,17 @@ words!(Safety { "vrrp" => Vrrp, "lease" => Lease, "lease+fence" => LeaseFence })
 words!(Checksum { "auto" => Auto, "rfc9568" => Rfc9568, "pseudo" => Pseudo });
 
 impl GroupKeys {
+    /// The time between adverts if the file gives none.
+    pub(crate) fn default_interval(&self, safety: Safety) -> Duration {
+        if self.version.is(&Version::V2) {
+            Centis::DEFAULT_V2.duration()
+        } else if safety.is_leased() {
+            Centis::LEASED_V3.duration()
+        } else {
+            Centis::DEFAULT_V3.duration()
+        }
+    }
+
     /// The place that determines the safety: the value of `safety`, or the header if there is none.
     pub(crate) fn place(&self) -> Span {
         self.safety.given().map_or(&self.at, |safety| &safety.at).clone()
@@ -236,12 +247,7 @@ impl GroupKeys {
         } else {
             addresses(&self.addresses, self.link_local.get(), vrid)
         };
-        let default_interval = match version {
-            Version::V2 => Centis::DEFAULT_V2,
-            Version::V3 if safety.is_leased() => Centis::LEASED_V3,
-            Version::V3 => Centis::DEFAULT_V3,
-        };
-        self.interval.or(default_interval.duration());
+        self.interval.or(self.default_interval(safety));
         let families: Vec<_> =
             [Family::V4, Family::V6].into_iter().filter(|f| self.has(*f)).collect();
         let unicast = Transport::Unicast { min_hops: self.min_ttl.value() };
