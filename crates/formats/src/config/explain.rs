@@ -229,7 +229,10 @@ impl Config {
                         whole_ms(self.lease.average_failover())
                     )
                 }
-                Safety::LeaseFence => "as soon as its power is off".to_owned(),
+                Safety::LeaseFence => format!(
+                    "when it has been silent for {} and its power is off",
+                    show(self.lease.silence_limit())
+                ),
             };
             self.failover(group, &after, out);
         }

@@ -191,7 +191,7 @@ fn recovering(left: Duration, relapses: u32, preempt: bool) -> Words {
     };
     info(
         Name::Recovering,
-        format!("this host works again, and counts as healthy in {left}{relapses}; {then}"),
+        format!("this host works again, and its recovery delay ends in {left}{relapses}; {then}"),
     )
 }
 
