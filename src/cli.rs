@@ -25,6 +25,8 @@ pub use man::man_pages;
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The commit from which they were built, as a short hash, or `unknown`.
 pub const COMMIT: &str = env!("VIPD_COMMIT");
+/// Where the package installs the pages of the manual.
+pub const MANUAL: &str = "/usr/share/doc/vipd";
 /// Both, as `--version` prints them after the name of the program.
 pub const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("VIPD_COMMIT"), ")");
 

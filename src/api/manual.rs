@@ -1,11 +1,11 @@
 //! Explains a condition, an event or a term in the words of the manual.
 
+use crate::cli::MANUAL;
+
 /// The page that has a heading for each condition and each kind of event.
 const CONDITIONS: &str = include_str!("../../docs/reference/conditions.md");
 /// The page that has the table of terms.
 const CONCEPTS: &str = include_str!("../../docs/guides/concepts.md");
-/// Where the package installs all pages.
-const INSTALLED: &str = "/usr/share/doc/vipd";
 
 /// What the manual says about `name`, as plain text; `None` if it says nothing. `name` may be
 /// written as in the status: `NO ANSWER`.
@@ -31,7 +31,7 @@ fn condition(name: &str) -> Option<String> {
 fn term(name: &str) -> Option<String> {
     let (_, rest) = CONCEPTS.split_once(&format!("\n| **{}** | ", name.replace('-', " ")))?;
     let (meaning, _) = rest.split_once(" |\n")?;
-    Some(format!("This means {meaning}.\n\nAll terms: {INSTALLED}/concepts.md#terms"))
+    Some(format!("This means {meaning}.\n\nAll terms: {MANUAL}/concepts.md#terms"))
 }
 
 /// Removes Markdown. A link becomes its text, and a list below says where each one leads.
@@ -57,10 +57,10 @@ fn plain(text: &str) -> String {
 /// Where an operator finds the target of a link in `conditions.md`.
 fn place(target: &str) -> String {
     if target.starts_with('#') {
-        return format!("{INSTALLED}/conditions.md{target}");
+        return format!("{MANUAL}/conditions.md{target}");
     }
     let page = target.rsplit('/').next().unwrap_or(target);
-    format!("{INSTALLED}/{page}")
+    format!("{MANUAL}/{page}")
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::io;
 use clap::{Command, CommandFactory as _};
 use clap_mangen::Man;
 
-use super::{VIPCTL_EXIT, Vipctl, Vipd, examples};
+use super::{MANUAL, VIPCTL_EXIT, Vipctl, Vipd, examples};
 
 /// All man pages with their file names. The page of `vipctl` comes first.
 ///
@@ -87,7 +87,7 @@ fn see_also(page: &str) -> String {
     let other = if page == "vipctl" { "vipd" } else { "vipctl" };
     format!(
         ".SH \"SEE ALSO\"\n.BR {other} (8),\n.BR vipd.toml (5)\n.PP\n\
-         The manual begins at /usr/share/doc/vipd/index.md.\n"
+         The manual begins at {MANUAL}/index.md.\n"
     )
 }
 

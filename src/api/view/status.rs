@@ -19,6 +19,7 @@ use super::peer_health::peer_failures;
 use super::text::{Row, Tone, cell, clean, indented, table};
 use super::time::Clocks;
 use super::voting::voting;
+use crate::cli::MANUAL;
 
 /// The whole node, or one group of it in detail; `None` if it has no such group. For a witness, all
 /// of its clusters.
@@ -197,7 +198,7 @@ fn condition(group: Option<&str>, c: &Condition, view: &View, clocks: &Clocks) -
         format!("{}{of} {name} since {}\n", tone.paint(mark, view.color), clocks.since(c.since));
     out.push_str(&indented(&c.text, Tone::Plain, 3, view.width, view.color));
     out.push_str(&indented(
-        &format!("what to do: /usr/share/doc/vipd/conditions.md#{name}"),
+        &format!("what to do: {MANUAL}/conditions.md#{name}"),
         Tone::Dim,
         3,
         view.width,
