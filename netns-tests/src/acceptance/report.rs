@@ -49,6 +49,22 @@ pub(super) struct Row {
     pub(super) measured: Measured,
 }
 
+impl Row {
+    /// The heading of the table that has this row.
+    fn series(&self) -> &'static str {
+        let is_work = Step::WORK.contains(&self.step);
+        if is_work && self.database_off {
+            "the same work while a database host is off"
+        } else if is_work {
+            "work of an operator"
+        } else if self.database_off {
+            "the primary is lost, then the same faults while it is off"
+        } else {
+            "faults of the holder"
+        }
+    }
+}
+
 impl std::fmt::Display for Row {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Measured { write, read, stuck, lock, repair, cuts, two_hosts } = self.measured;
@@ -101,14 +117,9 @@ impl Report {
         );
         let mut part = None;
         for row in &self.rows {
-            let now = (row.manager, !Step::WORK.contains(&row.step), row.database_off);
-            if part.replace(now) != Some(now) {
-                let what = match now {
-                    (_, true, false) => "faults of the holder",
-                    (_, true, true) => "the primary is lost, then the same faults while it is off",
-                    (_, false, false) => "work of an operator",
-                    (_, false, true) => "the same work while a database host is off",
-                };
+            let what = row.series();
+            if part != Some((row.manager, what)) {
+                part = Some((row.manager, what));
                 let _ = write!(
                     page,
                     "\n## {}: {what}\n\n| event | write | read | stuck | lock | repair | cut | \

@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::clients::{Clients, Kind, TABLE};
 use super::report::{Measured, Report, Row, Span};
 use super::step::{BALANCERS, Step, primary};
-use super::targets::HARMLESS;
 use crate::stack::{Fault, Stack};
 use crate::three_nodes::{ECHO, VIP};
 use crate::{Error, Gap, Host, Result, ServiceMonitor, Stamp, pause, wait_until};
@@ -165,19 +164,9 @@ pub fn run(options: Options, say: &dyn Fn(&str)) -> Result<Report> {
     Manager::Vipd.start(&stack)?;
     let mut run = Run::start(&mut stack, say)?;
 
-    let mut rows = run.series(Manager::Vipd, &Step::FAULTS, false)?;
-    rows.extend(run.series(Manager::Vipd, &Step::WORK, false)?);
-    if options.database_off {
-        let off = primary(run.stack)?;
-        rows.push(run.measure(Manager::Vipd, Step::PrimaryLoss, true)?);
-        rows.extend(run.series(Manager::Vipd, &Step::FAULTS, true)?);
-        rows.extend(run.series(Manager::Vipd, &Step::WORK, true)?);
-        run.stack.fault(off, Fault::Heal)?;
-    }
-
+    let mut rows = run.all_series(Manager::Vipd, options)?;
     Manager::FastVipd.start(run.stack)?;
-    rows.extend(run.series(Manager::FastVipd, &Step::FAULTS, false)?);
-    rows.extend(run.series(Manager::FastVipd, &HARMLESS, false)?);
+    rows.extend(run.all_series(Manager::FastVipd, options)?);
 
     if options.keepalived {
         for manager in [Manager::Keepalived, Manager::FastKeepalived] {
@@ -205,6 +194,22 @@ impl<'a> Run<'a> {
         let run = Self { stack, monitor, client, password, written: BTreeSet::new(), say };
         run.query(TABLE)?;
         Ok(run)
+    }
+
+    /// All faults and all work, and the same again while a database host is off.
+    fn all_series(&mut self, manager: Manager, options: Options) -> Result<Vec<Row>> {
+        let mut rows = self.series(manager, &Step::FAULTS, false)?;
+        rows.extend(self.series(manager, &Step::WORK, false)?);
+        if !options.database_off {
+            return Ok(rows);
+        }
+
+        let off = primary(self.stack)?;
+        rows.push(self.measure(manager, Step::PrimaryLoss, true)?);
+        rows.extend(self.series(manager, &Step::FAULTS, true)?);
+        rows.extend(self.series(manager, &Step::WORK, true)?);
+        self.stack.fault(off, Fault::Heal)?;
+        Ok(rows)
     }
 
     fn series(&mut self, manager: Manager, steps: &[Step], database_off: bool) -> Result<Vec<Row>> {

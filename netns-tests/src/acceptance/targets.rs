@@ -12,7 +12,7 @@ const LOSS: [Step; 2] = [Step::PowerLoss, Step::NetworkCut];
 /// Only a check notices these faults.
 const UNHEALTHY: [Step; 2] = [Step::ProxyHangs, Step::DatabasesCut];
 /// This work must cut no connection.
-pub(super) const HARMLESS: [Step; 4] =
+const HARMLESS: [Step; 4] =
     [Step::ProxyReload, Step::ManagerReload, Step::NewAddress, Step::ManagerRestart];
 
 struct Target {
