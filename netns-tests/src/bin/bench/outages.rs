@@ -17,6 +17,8 @@ use crate::setting::{INTERVAL, Size};
 const CALM: Duration = INTERVAL.saturating_mul(4);
 /// The client goes on asking for this time after the first answer.
 const AFTERWARDS: Duration = Duration::from_millis(30);
+/// With plain VRRP, a stopping vipd has sent priority 0 by now, and no backup has taken over yet.
+const RELEASED: Duration = Duration::from_millis(10);
 const EXIT: Duration = Duration::from_secs(10);
 /// A turn of the patient settings is ten seconds of waiting, so several sets of hosts share the turns.
 const PATIENT_SETS: usize = 5;
@@ -205,7 +207,7 @@ fn fail(bed: &mut Bed, fault: Fault) -> Result<Outcome> {
             ended = Some(bed.take_daemon(HOLDER)?);
             bed.hosts[HOLDER].halt()?;
         }
-        Fault::Stop => ended.insert(bed.take_daemon(HOLDER)?).term()?,
+        Fault::Stop => ended = Some(stop(bed)?),
         Fault::Deleted => bed.hosts[HOLDER].ip(&format!("addr del {}/32 dev eth0\n", vip(0)))?,
         Fault::Restart => restart(bed, HOLDER)?,
         Fault::Control => restart(bed, BACKUP)?,
@@ -215,8 +217,25 @@ fn fail(bed: &mut Bed, fault: Fault) -> Result<Outcome> {
     let wait = probe.timeline().outage_after(at).length();
     if fault == Fault::PowerLoss {
         bed.hosts[HOLDER].power_loss()?;
+    } else if let Some(stopping) = &ended {
+        stopping.thaw()?;
     }
     Ok(Outcome { wait, two_holders: time_with_two_holders(&holders), ended })
+}
+
+/// Begins to stop the holder's daemon. The caller thaws it after the measurement.
+///
+/// vipd's last step is to detach its gate, for which the kernel holds its network lock for some 60 ms.
+/// The hosts of the lab share that lock, unlike real ones. With plain VRRP, the successor adds the
+/// address in just that time, so the rest of the stop has to wait.
+fn stop(bed: &mut Bed) -> Result<Proc> {
+    let daemon = bed.take_daemon(HOLDER)?;
+    daemon.term()?;
+    if bed.setting == Vrrp {
+        pause(RELEASED);
+        daemon.freeze()?;
+    }
+    Ok(daemon)
 }
 
 /// Kills and starts a daemon, and waits until a lease that it did not renew would have ended.
