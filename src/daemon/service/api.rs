@@ -18,9 +18,10 @@ use crate::daemon::tasks::{drains, moving};
 
 use super::Service;
 
-impl Backend for Service {
-    /// The core's status, completed with what the tasks know.
-    async fn status(&self) -> Result<Status, Unavailable> {
+impl Service {
+    /// The core's status, completed with what the tasks know. It lacks the numbers of connections,
+    /// because counting them takes long on a busy host, and no verdict depends on them.
+    pub(super) async fn status_for_verdict(&self) -> Result<Status, Unavailable> {
         let mut status = self.shared.inbox.status().await?;
         let (hooks, conditions) = self.shared.events.hooks.status();
         status.hooks = hooks;
@@ -32,9 +33,16 @@ impl Backend for Service {
         status.conditions.extend(self.rollout.host.conditions());
         status.conditions.extend(self.reloader.condition());
         self.fencing.complete(&mut status);
-        self.clients.complete(&mut status);
         self.checks.complete(&mut status);
         self.monitoring.complete(&mut status);
+        Ok(status)
+    }
+}
+
+impl Backend for Service {
+    async fn status(&self) -> Result<Status, Unavailable> {
+        let mut status = self.status_for_verdict().await?;
+        self.clients.complete(&mut status);
         Ok(status)
     }
 

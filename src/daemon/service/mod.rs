@@ -13,7 +13,7 @@ use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::system::notify;
 
 use crate::api::server::Server;
-use crate::api::{Backend as _, web};
+use crate::api::web;
 use crate::daemon::mailbox::client_events::ClientEvent;
 use crate::daemon::mailbox::inbox::{self, ANSWER};
 use crate::daemon::mailbox::messages::{Input, Output};
@@ -73,14 +73,14 @@ impl Service {
         }
     }
 
-    /// Shows the monitor the same status that the API gives.
+    /// Shows the monitor the status from which `vipctl` takes its verdict, too.
     async fn monitor(self: Arc<Self>) {
         let Shared { node, events, inbox, .. } = &*self.shared;
         // A host that is being stopped has nothing more to say.
         while !notify::is_stopping() {
             let config = self.shared.config();
             self.monitoring.check_default_routes(&config);
-            if let Ok(status) = self.status().await {
+            if let Ok(status) = self.status_for_verdict().await {
                 for note in self.monitoring.look(&config, &status, &events.hooks, inbox).await {
                     events.note(note);
                 }
