@@ -1,6 +1,8 @@
 //! `[[check]]`: checks that decide whether a host can serve. The configuration and the core know
 //! the kinds of checks from this file.
 
+use std::slice;
+
 use super::prelude::*;
 use crate::config::{
     Attach, Bgp, Config, Group, Identity, TlsClient, Trust, secrets, without_secrets,
@@ -781,9 +783,9 @@ impl Config {
 
     /// The group, and those with the same `sync`.
     pub fn kept_together<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a Group> {
-        self.groups
-            .iter()
-            .filter(|g| g.name == group.name || g.sync.is_some() && g.sync == group.sync)
+        // The status asks this for every group, so the usual case must not search them all.
+        let candidates = if group.sync.is_some() { &self.groups } else { slice::from_ref(group) };
+        candidates.iter().filter(|g| g.name == group.name || g.sync == group.sync)
     }
 
     /// The checks that concern a group.
