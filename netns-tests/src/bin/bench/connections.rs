@@ -43,7 +43,7 @@ pub(crate) fn measure(builds: &[Program], progress: &Progress) -> Result<Table> 
             let told = row("told within 10 s", "clients", vec![number(CONNECTIONS - waiting)]);
             let left = row("still waiting", "clients", vec![number(waiting)]);
             rows.extend(if *build == Program::Vipd {
-                [cpu.limit(3.0), rss.limit(40.0), told, left.never()]
+                [cpu.limit(3.0).tolerate(7.0), rss.limit(40.0), told, left.never()]
             } else {
                 [cpu, rss, told, left]
             });

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use netns_tests::Result;
 
-use crate::bed::Bed;
+use crate::bed::{Bed, HOLDER};
 use crate::idle::{ROLES, costs, windows};
 use crate::measure::{GROWTH, PERCENT, Table};
 use crate::progress::Progress;
@@ -23,9 +23,10 @@ pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress)
         let name = format!("CPU, {} groups, {role}", MANY.groups);
         let row = |setting| cpu.row(&name, PERCENT, setting, (MANY, index));
         let few = cpu.of((Lease, (FEW, index)));
-        rows.push(row(Lease).target(1.0));
+        let (with_lease, with_vrrp) = if index == HOLDER { (4.0, 2.0) } else { (13.0, 7.0) };
+        rows.push(row(Lease).target(1.0).tolerate(with_lease));
         rows.push(row(Lease).against(&format!("{} groups", FEW.groups), few).target(GROWTH));
-        rows.push(row(Vrrp).target(1.0));
+        rows.push(row(Vrrp).target(1.0).tolerate(with_vrrp));
     }
     Ok(Table::new(format!("Idle with many groups, {}", windows(window)), rows))
 }

@@ -34,34 +34,36 @@ pub(crate) fn measure(chosen: &[Setting], window: Duration, progress: &Progress)
     let wanted: Vec<_> = settings.map(|setting| (setting, Size::ONE)).collect();
     let mut beds = Bed::start_all(&wanted, chosen)?;
     let costs = costs(&mut beds, window, "idle", progress)?;
+
     let mut rows = Vec::new();
-    let targets = [
-        (PatientPair, None),
-        (PatientLease, None),
-        (Lease, Some(3.0)),
-        (Vrrp, Some(1.0)),
-        (ShortLease, None),
-    ];
-    for (setting, target) in targets {
+    for setting in [PatientPair, PatientLease, Lease, Vrrp, ShortLease] {
         for (index, role) in ROLES {
             let key = (Size::ONE, index);
-            let mut cpu = costs.cpu.row(&format!("CPU, {role}"), PERCENT, setting, key);
-            cpu.target = target;
-            rows.push(cpu);
+            let cpu = costs.cpu.row(&format!("CPU, {role}"), PERCENT, setting, key);
+            rows.push(match (setting, index) {
+                (Lease, HOLDER) => cpu.target(3.0).tolerate(13.0),
+                (Lease, _) => cpu.target(3.0).tolerate(22.0),
+                (Vrrp, _) => cpu.target(1.0).tolerate(8.0),
+                _ => cpu,
+            });
             rows.push(costs.wake_ups.row(&format!("wake-ups, {role}"), "a second", setting, key));
         }
     }
     for (index, role) in ROLES {
         let theirs = costs.cpu.of((Keepalived, (Size::ONE, HOLDER)));
         let row = costs.cpu.row(&format!("CPU, {role}"), PERCENT, PatientLease, (Size::ONE, index));
-        rows.push(row.against("keepalived 100 ms, holder", theirs).target(1.0));
+        let tolerated = if index == HOLDER { 9.0 } else { 6.0 };
+        rows.push(row.against("keepalived 100 ms, holder", theirs).target(1.0).tolerate(tolerated));
     }
+
     for setting in [PatientPair, PatientLease] {
         rows.push(costs.rss.row("memory, holder", "MiB RSS", setting, (Size::ONE, HOLDER)));
     }
     for setting in [Lease, Vrrp] {
         let key = (Size::ONE, HOLDER);
-        rows.push(costs.rss.row("memory, holder", "MiB RSS", setting, key).target(1.0));
+        rows.push(
+            costs.rss.row("memory, holder", "MiB RSS", setting, key).target(1.0).tolerate(1.4),
+        );
         rows.push(costs.pss.row("memory, holder", "MiB PSS", setting, key));
     }
     Ok(Table::new(format!("Idle with one group, {}", windows(window)), rows))

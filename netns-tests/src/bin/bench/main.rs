@@ -29,7 +29,7 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 use netns_tests::Result;
 
-use measure::Table;
+use measure::{Table, Verdict};
 use progress::Progress;
 use setting::Setting;
 use site::Program;
@@ -52,7 +52,7 @@ struct Arguments {
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
-    /// Exit with 1 if a target is missed
+    /// Exit with 1 if a target is missed by more than its tolerance; most have none
     #[arg(long)]
     check: bool,
     /// Measure only these programs or parts, separated by commas
@@ -142,20 +142,26 @@ impl Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let (mut missed, mut errors) = (false, Vec::new());
+    let (mut verdicts, mut errors) = (Vec::new(), Vec::new());
     for result in measure(&arguments) {
         match result {
             Ok(table) => {
-                missed |= table.missed();
+                verdicts.extend(table.verdicts());
                 if arguments.json { print::json(&table) } else { print::table(&table) }
             }
             Err(error) => errors.push(error),
         }
     }
+
+    if !arguments.json {
+        print::totals(&verdicts);
+    }
     for error in &errors {
         eprintln!("\nbench: {error}");
     }
-    ExitCode::from(u8::from(!errors.is_empty() || (arguments.check && missed)))
+
+    let fails_check = arguments.check && verdicts.contains(&Verdict::Failed);
+    if fails_check || !errors.is_empty() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 /// A part that fails does not end the others.

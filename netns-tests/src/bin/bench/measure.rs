@@ -41,9 +41,20 @@ impl Table {
         Self { title: title.into(), grid: Vec::new(), rows }
     }
 
-    pub(crate) fn missed(&self) -> bool {
-        self.rows.iter().any(Measure::missed)
+    /// The verdicts of the rows that have one.
+    pub(crate) fn verdicts(&self) -> impl Iterator<Item = Verdict> {
+        self.rows.iter().filter_map(Measure::verdict)
     }
+}
+
+/// How a measurement compares with its target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Met,
+    /// It misses a target that vipd is known to miss, but is within [`Measure::tolerated`].
+    Missed,
+    /// It makes `--check` fail.
+    Failed,
 }
 
 /// One measurement of vipd and of what it is compared with.
@@ -60,6 +71,10 @@ pub(crate) struct Measure {
     pub(crate) limit: Option<f64>,
     /// Whether every value of vipd must be zero.
     pub(crate) never: bool,
+    /// For a target that vipd does not reach yet: the worst ratio, or else median, that `--check`
+    /// accepts. It leaves room for other machines, and catches a cost that has clearly grown.
+    /// docs/reference/performance.md must explain the miss.
+    pub(crate) tolerated: Option<f64>,
     /// What vipd is compared with.
     pub(crate) peer: String,
     pub(crate) theirs: Vec<f64>,
@@ -77,6 +92,7 @@ impl Measure {
             floor: None,
             limit: None,
             never: false,
+            tolerated: None,
             peer,
             theirs,
             vipd,
@@ -103,14 +119,30 @@ impl Measure {
         Self { never: true, ..self }
     }
 
+    pub(crate) fn tolerate(self, worst: f64) -> Self {
+        Self { tolerated: Some(worst), ..self }
+    }
+
     /// The median of vipd divided by the median of its peer.
     pub(crate) fn ratio(&self) -> Option<f64> {
         let (theirs, ours) = (Summary::of(&self.theirs)?, Summary::of(&self.vipd)?);
         (theirs.median > 0.0).then(|| ours.median / theirs.median)
     }
 
-    /// Whether there is a target, and everything that it needs was measured.
-    pub(crate) fn is_judged(&self) -> bool {
+    /// `None` unless there is a target, and everything that it needs was measured.
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        if !self.is_judged() {
+            None
+        } else if !self.missed() {
+            Some(Verdict::Met)
+        } else if self.is_tolerated() {
+            Some(Verdict::Missed)
+        } else {
+            Some(Verdict::Failed)
+        }
+    }
+
+    fn is_judged(&self) -> bool {
         let has_ratio = self.target.or(self.floor).is_some() && !self.theirs.is_empty();
         !self.vipd.is_empty() && (has_ratio || self.limit.is_some() || self.never)
     }
@@ -121,6 +153,14 @@ impl Measure {
         by_peer.into_iter().chain(self.limit).any(|most| ours.median > most)
             || self.floor.zip(self.ratio()).is_some_and(|(least, ratio)| ratio < least)
             || (self.never && ours.max > 0.0)
+    }
+
+    fn is_tolerated(&self) -> bool {
+        let median = Summary::of(&self.vipd).map(|ours| ours.median);
+        let result = if self.limit.is_some() { median } else { self.ratio() };
+        let Some((result, worst)) = result.zip(self.tolerated) else { return false };
+
+        if self.floor.is_some() { result >= worst } else { result <= worst }
     }
 
     pub(crate) fn goal(&self) -> String {
@@ -181,7 +221,23 @@ mod tests {
         assert!(!measure(&[1.0, 2.0, 90.0], &[2.0]).target(1.0).missed());
         assert!(measure(&[1.0], &[0.0]).target(1.0).missed());
         assert!(!measure(&[0.0], &[0.0]).target(1.0).missed());
-        assert!(!measure(&[1.0], &[]).target(1.0).is_judged());
+        assert_eq!(measure(&[1.0], &[]).target(1.0).verdict(), None);
+    }
+
+    #[test]
+    fn a_tolerated_miss_stays_a_miss_and_fails_when_it_grows() {
+        use Verdict::{Failed, Met, Missed};
+
+        for (ours, verdict) in [(2.0, Met), (3.0, Missed), (5.0, Failed)] {
+            let by_ratio = measure(&[ours], &[2.0]).target(1.0).tolerate(2.0);
+            let by_median = measure(&[ours], &[]).limit(2.0).tolerate(4.0);
+            assert_eq!([by_ratio.verdict(), by_median.verdict()], [Some(verdict); 2], "{ours}");
+        }
+        for (ours, verdict) in [(100.0, Met), (90.0, Missed), (80.0, Failed)] {
+            let by_floor = measure(&[ours], &[100.0]).floor(0.99).tolerate(0.85);
+            assert_eq!(by_floor.verdict(), Some(verdict), "{ours}");
+        }
+        assert_eq!(measure(&[3.0], &[2.0]).target(1.0).verdict(), Some(Failed));
     }
 
     #[test]

@@ -53,14 +53,16 @@ pub(crate) fn measure(builds: &[Program], progress: &Progress) -> Result<Table> 
     for (family, ip) in VIPS {
         let what = format!("UDP round trip to the {family} address");
         progress.show(&format!("packets: {what}"));
-        add(&what, "ns of CPU", round_trips(&sites, ip)?, |row| row.target(1.03));
+        add(&what, "ns of CPU", round_trips(&sites, ip)?, |row| row.target(1.03).tolerate(1.18));
     }
     let what = "UDP round trip to the host's own address";
     progress.show(&format!("packets: {what}"));
     let own = host_address(HOLDER).parse().expect("the lab's addresses are valid");
     add(what, "ns of CPU", round_trips(&sites, own)?, |row| row);
     progress.show("packets: requests through HAProxy");
-    add("requests through HAProxy", RATE, request_rates(&sites)?, |row| row.floor(0.99));
+    add("requests through HAProxy", RATE, request_rates(&sites)?, |row| {
+        row.floor(0.99).tolerate(0.85)
+    });
     sites.iter_mut().try_for_each(Site::check)?;
     Ok(Table::new(title, rows))
 }

@@ -3,7 +3,7 @@
 use netns_tests::paint::{Paint, Tone, left, right};
 use netns_tests::stats::{Summary, short};
 
-use crate::measure::{Cell, Measure, Table};
+use crate::measure::{Cell, Measure, Table, Verdict};
 
 /// Prints a line of JSON for each cell and each row.
 pub(crate) fn json(table: &Table) {
@@ -22,6 +22,7 @@ pub(crate) fn json(table: &Table) {
             "floor": measure.floor,
             "limit": if measure.never { Some(0.0) } else { measure.limit },
             "missed": measure.missed(),
+            "tolerated": measure.tolerated,
         });
         println!("{line}");
     }
@@ -99,9 +100,27 @@ fn cells(measure: &Measure) -> [String; 8] {
 
 fn verdict(measure: &Measure, paint: Paint) -> String {
     let goal = measure.goal();
-    match (measure.is_judged(), measure.missed()) {
-        (false, _) => goal,
-        (true, true) => paint.tone(Tone::Bad, &format!("{goal}, missed")),
-        (true, false) => paint.tone(Tone::Good, &format!("{goal}, met")),
+    let tolerance = measure.tolerated.map(|worst| format!(" ({worst} is tolerated)"));
+    let tolerance = tolerance.unwrap_or_default();
+
+    match measure.verdict() {
+        None => goal,
+        Some(Verdict::Met) => paint.tone(Tone::Good, &format!("{goal}, met")),
+        Some(Verdict::Missed) => paint.tone(Tone::Note, &format!("{goal}, missed{tolerance}")),
+        Some(Verdict::Failed) => paint.tone(Tone::Bad, &format!("{goal}, FAILED{tolerance}")),
+    }
+}
+
+/// Prints how many targets had each verdict.
+pub(crate) fn totals(verdicts: &[Verdict]) {
+    let count = |wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count();
+    println!(
+        "\nTargets: {} met, {} missed within their tolerance, {} failed.",
+        count(Verdict::Met),
+        count(Verdict::Missed),
+        count(Verdict::Failed)
+    );
+    if count(Verdict::Missed) > 0 {
+        println!("docs/reference/performance.md explains the missed ones.");
     }
 }
