@@ -49,9 +49,25 @@ pub fn limit_running(limit: Duration) -> io::Result<()> {
 /// # Errors
 /// It needs `CAP_IPC_LOCK`, or a `RLIMIT_MEMLOCK` larger than all mapped memory.
 pub fn lock_memory() -> io::Result<()> {
+    map_large_blocks();
+
     let flags = libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT;
     // SAFETY: this takes only flags and does not change any memory content.
     check(unsafe { libc::mlockall(flags) })
+}
+
+/// Lets the kernel have each large block back when it is freed.
+///
+/// glibc would otherwise learn to take such blocks from the arenas, which cannot shrink while they are
+/// locked. Every thread that has ever listed many connections would keep that memory for good.
+fn map_large_blocks() {
+    #[cfg(target_env = "gnu")]
+    {
+        // This is also the value with which glibc starts. Setting it keeps it from growing.
+        const LARGE_BLOCK: libc::c_int = 128 << 10;
+        // SAFETY: this takes only integers, and glibc locks its own state.
+        unsafe { libc::mallopt(libc::M_MMAP_THRESHOLD, LARGE_BLOCK) };
+    }
 }
 
 /// A thread did not get real-time priority.

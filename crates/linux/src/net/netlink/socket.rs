@@ -2,7 +2,7 @@
 //! of the kernel, and skips late answers to earlier requests.
 
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
@@ -73,6 +73,32 @@ impl End {
     fn result(self) -> io::Result<()> {
         let (Self::Answer(errno) | Self::Done(errno)) = self;
         if errno > 0 { Err(io::Error::from_raw_os_error(errno)) } else { Ok(()) }
+    }
+}
+
+/// The answers of a dump that may have to be repeated.
+///
+/// They share one block, which the kernel gets back. Many small ones would stay in the locked heap of
+/// every thread that has ever read a large dump.
+#[derive(Default)]
+struct HeldAnswers {
+    payloads: Vec<u8>,
+    /// The type of each answer, and where its payload is.
+    places: Vec<(u16, Range<usize>)>,
+}
+
+impl HeldAnswers {
+    fn push(&mut self, kind: u16, payload: &[u8]) {
+        let start = self.payloads.len();
+        self.payloads.extend_from_slice(payload);
+        self.places.push((kind, start..self.payloads.len()));
+    }
+
+    fn pass_on(&mut self, each: &mut impl FnMut(u16, &[u8])) {
+        for (kind, place) in self.places.drain(..) {
+            each(kind, &self.payloads[place]);
+        }
+        self.payloads.clear();
     }
 }
 
@@ -199,18 +225,16 @@ impl NetlinkSocket {
         mut each: impl FnMut(u16, &[u8]),
     ) -> io::Result<End> {
         for _ in 0..DUMP_ATTEMPTS {
-            let (mut held, mut bytes) = (Vec::new(), 0);
+            let (mut held, mut bytes) = (HeldAnswers::default(), 0);
             let end = self.exchange_once(request, limit, |kind, payload| {
                 bytes += payload.len();
-                held.push((kind, payload.to_vec()));
+                held.push(kind, payload);
                 if bytes > HELD_BACK {
-                    held.drain(..).for_each(|(kind, payload)| each(kind, &payload));
+                    held.pass_on(&mut each);
                 }
             });
             if !self.is_disturbed || end.is_err() {
-                for (kind, payload) in held {
-                    each(kind, &payload);
-                }
+                held.pass_on(&mut each);
                 return end;
             }
             if bytes > HELD_BACK {
