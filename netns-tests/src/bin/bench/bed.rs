@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use netns_tests::peer::keepalived;
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::{ArpProbe, Error, Host, Lab, Probe, Proc, Result, Stamp, tree, wait_until};
+use netns_tests::{
+    ArpProbe, Capture, Error, Frame, Host, Lab, Probe, Proc, Result, Stamp, pause, tree, wait_until,
+};
 use nix::sys::signal::Signal;
 
 use crate::files::{self, VIRTUAL_NETWORK, host_address, host_name, vip};
@@ -100,6 +102,19 @@ impl Bed {
     /// would take each other's answers for their own.
     pub(crate) fn arp_probe(&self, ip: Ipv4Addr) -> Result<ArpProbe> {
         ArpProbe::start(&self.client, ip, EVERY)
+    }
+
+    /// Waits until the share `moment` of the setting's period has passed since an advert.
+    pub(crate) fn wait_for_moment(&self, moment: f64) -> Result {
+        let adverts = Capture::start(&self.hosts[HOLDER], "eth0", Frame::is_vrrp)?;
+        let advert =
+            adverts.wait_for("an advert", Stamp::now(), PATIENCE, |frame| frame.outgoing)?;
+        drop(adverts);
+
+        let period = self.setting.period();
+        let passed = Stamp::now().since(advert.at).div_duration_f64(period);
+        pause(period.mul_f64((moment - passed).rem_euclid(1.0)));
+        Ok(())
     }
 
     pub(crate) fn last_address(&self) -> Ipv4Addr {

@@ -76,18 +76,31 @@ impl Seen {
 /// Faults after which another host takes the address.
 pub(crate) fn of_failures(chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Table> {
     let faults = [Fault::PowerLoss, Fault::Stop];
-    let mut seen = run(&faults, &Setting::QUICK, chosen, turns, progress)?;
-    add_patient(&mut seen, &faults, chosen, turns, progress)?;
+    let moments = moments(turns);
+    let mut seen = run(&faults, &Setting::QUICK, chosen, &moments, progress)?;
+    add_patient(&mut seen, &faults, chosen, &moments, progress)?;
     Ok(table_of_failures(&seen, turns))
 }
 
 /// Only the power losses, with the fast lease and the times of `vipctl init`.
 pub(crate) fn of_power(chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Table> {
-    let mut seen = run(&[Fault::PowerLoss], &[Keepalived, Lease], chosen, turns, progress)?;
-    add_patient(&mut seen, &[Fault::PowerLoss], chosen, turns, progress)?;
+    let moments = moments(turns);
+    let mut seen = run(&[Fault::PowerLoss], &[Keepalived, Lease], chosen, &moments, progress)?;
+    add_patient(&mut seen, &[Fault::PowerLoss], chosen, &moments, progress)?;
     let mut table = table_of_failures(&seen, turns);
     table.rows.retain(|row| !row.name.starts_with(Vrrp.name()));
     Ok(table)
+}
+
+/// When the fault of each turn comes, as a share of the time between two adverts.
+///
+/// An outage is up to an interval shorter if the fault comes late. With purely random moments, the
+/// median of twenty would vary by more than the targets allow, so each turn has its own slice.
+fn moments(turns: usize) -> Vec<f64> {
+    let mut random = Random::new(Stamp::now().nanos());
+    let mut share = || random.time_below(Duration::from_secs(1)).as_secs_f64();
+    let turns = u32::try_from(turns).unwrap_or(u32::MAX);
+    (0..turns).map(|turn| (f64::from(turn) + share()) / f64::from(turns)).collect()
 }
 
 /// Measures `faults` with the patient settings.
@@ -95,12 +108,12 @@ fn add_patient(
     seen: &mut Seen,
     faults: &[Fault],
     chosen: &[Setting],
-    turns: usize,
+    moments: &[f64],
     progress: &Progress,
 ) -> Result {
     let sets = side_by_side(0..PATIENT_SETS, |set| {
-        let share = (turns + set) / PATIENT_SETS;
-        run(faults, &Setting::PATIENT, chosen, share, progress)
+        let share: Vec<f64> = moments.iter().skip(set).step_by(PATIENT_SETS).copied().collect();
+        run(faults, &Setting::PATIENT, chosen, &share, progress)
     });
     for set in sets {
         let Seen { waits, two_holders } = set?;
@@ -139,7 +152,7 @@ fn table_of_failures(seen: &Seen, turns: usize) -> Table {
 /// Faults that the holder repairs by itself.
 pub(crate) fn of_repairs(chosen: &[Setting], turns: usize, progress: &Progress) -> Result<Table> {
     let faults = [Fault::Deleted, Fault::Restart, Fault::Control];
-    let seen = run(&faults, &Setting::QUICK, chosen, turns, progress)?;
+    let seen = run(&faults, &Setting::QUICK, chosen, &moments(turns), progress)?;
     let control = seen.waits.of((Lease, Fault::Control));
     let rows = vec![
         seen.wait(Vrrp, Fault::Deleted).target(0.2),
@@ -155,16 +168,16 @@ fn run(
     faults: &[Fault],
     settings: &[Setting],
     chosen: &[Setting],
-    turns: usize,
+    moments: &[f64],
     progress: &Progress,
 ) -> Result<Seen> {
+    let turns = moments.len();
     let mut seen = Seen { waits: Samples::new(), two_holders: Samples::new() };
     let is_used = |s: &Setting| turns > 0 && faults.iter().any(|f| f.is_for(*s));
     let wanted: Vec<_> = settings.iter().copied().filter(is_used).map(|s| (s, Size::ONE)).collect();
     progress.show("faults: starting the hosts");
     let mut beds = Bed::start_all(&wanted, chosen)?;
-    let mut random = Random::new(Stamp::now().nanos());
-    for turn in 1..=turns {
+    for (turn, &moment) in (1..).zip(moments) {
         // Each time, another setting is first.
         let first = 1.min(beds.len());
         beds.rotate_left(first);
@@ -173,8 +186,7 @@ fn run(
             pause(CALM);
             let mut failed = Vec::new();
             for bed in beds.iter_mut().filter(|bed| fault.is_for(bed.setting)) {
-                pause(random.time_below(bed.setting.period()));
-                let outcome = fail(bed, fault)?;
+                let outcome = fail(bed, fault, moment)?;
                 seen.waits.add_millis((bed.setting, fault), outcome.wait);
                 failed.push((bed, outcome));
             }
@@ -197,9 +209,11 @@ struct Outcome {
     ended: Option<Proc>,
 }
 
-fn fail(bed: &mut Bed, fault: Fault) -> Result<Outcome> {
+fn fail(bed: &mut Bed, fault: Fault, moment: f64) -> Result<Outcome> {
     let (probe, holders) = (bed.probe()?, bed.arp_probe(vip(0))?);
     wait_for_answer(bed, &probe, |host| host == host_name(HOLDER))?;
+    bed.wait_for_moment(moment)?;
+
     let at = Stamp::now();
     let mut ended = None;
     match fault {

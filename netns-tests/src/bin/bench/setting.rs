@@ -61,7 +61,7 @@ impl Setting {
         }
     }
 
-    /// A fault comes at a random moment within this time, which covers an advert or a renewal.
+    /// The faults are spread over this time, which covers an advert or a renewal.
     pub(crate) fn period(self) -> Duration {
         if Self::PATIENT.contains(&self) { SLOW_INTERVAL } else { INTERVAL }
     }
