@@ -163,7 +163,8 @@ impl Witness {
     }
 }
 
-fn status(host: &Host, runtime: &Path) -> Result<Value> {
+/// The full status of the daemon in `runtime` on `host`.
+pub fn status(host: &Host, runtime: &Path) -> Result<Value> {
     let output = ctl(host, runtime, &["status", "--all", "--json"])?;
     let text = String::from_utf8_lossy(&output.stdout);
     let detail = serde_json::from_str(&text).map(|mut output: Value| output["detail"].take());

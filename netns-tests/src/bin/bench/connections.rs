@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use netns_tests::netns::run_in;
 use netns_tests::usage::Usage;
-use netns_tests::{Error, Result, Stamp, pause, tree};
+use netns_tests::{Error, Result, Stamp, pause, tree, wait_until};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use socket2::SockRef;
@@ -25,6 +25,8 @@ const BATCH: u64 = 2000;
 /// The time between two new connections, and their number in one measurement.
 const EVERY: Duration = Duration::from_millis(100);
 const NEW: usize = 60;
+/// The holder lists so many connections only now and then.
+const KNOWN_WITHIN: Duration = Duration::from_mins(2);
 const TOLD_WITHIN: Duration = Duration::from_secs(10);
 
 pub(crate) fn measure(builds: &[Program], progress: &Progress) -> Result<Table> {
@@ -43,7 +45,7 @@ pub(crate) fn measure(builds: &[Program], progress: &Progress) -> Result<Table> 
             let told = row("told within 10 s", "clients", vec![number(CONNECTIONS - waiting)]);
             let left = row("still waiting", "clients", vec![number(waiting)]);
             rows.extend(if *build == Program::Vipd {
-                [cpu.limit(3.0).tolerate(7.0), rss.limit(40.0), told, left.never()]
+                [cpu.limit(3.0).tolerate(6.0), rss.limit(30.0), told, left.never()]
             } else {
                 [cpu, rss, told, left]
             });
@@ -64,13 +66,22 @@ fn run(build: &Program, ip: IpAddr, show: impl Fn(&str)) -> Result<(Costs, u64)>
         let batches = (0..CONNECTIONS / BATCH).map(|_| Batch::open(scope, &site, ip));
         let batches = batches.collect::<Result<Vec<_>>>()?;
         let waiting = || batches.iter().map(Batch::waiting).sum::<Result<u64>>();
+
+        show("waiting for the first list");
+        wait_until("a backup that knows all connections", KNOWN_WITHIN, || {
+            pause(EVERY);
+            Ok(site.known_to_backup()? >= CONNECTIONS)
+        })?;
+        // The holder sends each new list twice.
         pause(START_UP);
+
         show("processor time");
         let costs = costs(&site, ip)?;
         if waiting()? != CONNECTIONS {
             let what = "connections were cut before the power loss".to_owned();
             return Err(Error::Answer { what, text: site.daemons[HOLDER].log() });
         }
+
         show("power loss");
         let lost = site.holder.power_loss()?;
         pause(TOLD_WITHIN.saturating_sub(Stamp::now().since(lost)));

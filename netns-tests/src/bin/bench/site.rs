@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use netns_tests::peer::keepalived::{self, Instance};
-use netns_tests::peer::vipd::binary;
+use netns_tests::peer::vipd::{binary, status};
 use netns_tests::{Error, Host, Lab, Proc, Result, wait_until};
 
-use crate::bed::HOLDER;
+use crate::bed::{BACKUP, HOLDER};
 use crate::files::{self, PRIORITIES, VIRTUAL_NETWORK, host_address, host_name, vip};
 use crate::setting::{SLOW_INTERVAL, Setting, Size};
 
@@ -47,6 +47,7 @@ pub(crate) struct Site {
     // Fields are dropped in this order: the daemons end before the lab.
     pub(crate) daemons: Vec<Proc>,
     pub(crate) holder: Host,
+    backup: Host,
     pub(crate) client: Host,
     _lab: Lab,
 }
@@ -65,7 +66,8 @@ impl Site {
             Program::Before(path) => start_vipd(&lab, host, path),
         };
         let daemons = hosts.iter().zip(PRIORITIES).map(start).collect::<Result<_>>()?;
-        let mut site = Self { daemons, holder: hosts[HOLDER].clone(), client, _lab: lab };
+        let (holder, backup) = (hosts[HOLDER].clone(), hosts[BACKUP].clone());
+        let mut site = Self { daemons, holder, backup, client, _lab: lab };
         let waited = wait_until("a holder", Duration::from_secs(20), || Ok(site.check().is_ok()));
         site.check().and(waited)?;
         Ok(site)
@@ -79,10 +81,20 @@ impl Site {
         }
         Err(Error::Answer { what: "hap1 does not serve".to_owned(), text: daemon.log() })
     }
+
+    /// How many of the holder's connections its successor could reset.
+    pub(crate) fn known_to_backup(&self) -> Result<u64> {
+        let status = status(&self.backup, &runtime_dir(&self.backup)?)?;
+        Ok(status["connections"][0]["known"].as_u64().unwrap_or(0))
+    }
 }
 
 fn host_address6(index: usize) -> String {
     format!("fd00:34::{}", 132 + index)
+}
+
+fn runtime_dir(host: &Host) -> Result<PathBuf> {
+    Ok(host.run_dir()?.join("vipd"))
 }
 
 fn start_keepalived(host: &Host, priority: u8) -> Result<Proc> {
@@ -97,7 +109,7 @@ fn start_vipd(lab: &Lab, host: &Host, program: &Path) -> Result<Proc> {
         .map_groups(|group| group.address(format!("{VIP6}/64")));
     let paths = [
         ("config", host.write("vipd/vipd.toml", &config.text())?),
-        ("runtime-dir", host.run_dir()?.join("vipd")),
+        ("runtime-dir", runtime_dir(host)?),
         ("gate-dir", host.gate_dir()?),
         ("state-dir", host.dir().join("state")),
     ];
