@@ -561,13 +561,21 @@ impl World {
             // A holder that loses sends its last advert as Backup.
             let role = self.status(host).groups[usize::from(group.0)].role;
             assert_ne!(role, Role::Init, "seed {seed}: host {host} advertises");
-        } else if self.now < self.hosts[host].drain.finishes_until {
+        } else if self.is_draining(host, group) {
             let serves = addresses.iter().any(|a| self.serves(host, a.ip));
             assert!(!serves, "seed {seed}: host {host} sent priority 0 with an open gate");
         } else if addresses.iter().all(|a| a.ip.is_ipv4()) {
             let has_any = addresses.iter().any(|a| self.hosts[host].addresses.contains(&a.ip));
             assert!(!has_any, "seed {seed}: host {host} sent priority 0 too early");
         }
+    }
+
+    /// Such a host keeps the addresses behind its gate, also while its connections are stalled.
+    fn is_draining(&self, host: usize, group: GroupId) -> bool {
+        let status = self.status(host);
+        let drain = status.groups[usize::from(group.0)].drain.as_ref();
+        let is_stalled = drain.is_some_and(|drain| drain.node == status.node && !drain.is_over());
+        is_stalled || self.now < self.hosts[host].drain.finishes_until
     }
 
     // ---- the network ----

@@ -17,6 +17,7 @@ mod scenes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use vipd_formats::config::Proxy;
@@ -191,13 +192,20 @@ fn a_working_host_serves() {
     let mut counts = BTreeMap::<Excuse, u64>::new();
     for seed in seeds.take_while(|_| minutes.is_none_or(|limit| clock() < began + limit)) {
         let mut story = Story::new(seed);
-        let outcome = story.play(Story::any_scene);
+        // The world panics if one of its own rules is broken. That must not end a long search.
+        let outcome = catch_unwind(AssertUnwindSafe(|| story.play(Story::any_scene)));
 
         if number("SIM_SEED").is_some() {
+            story.collect_notes();
             print_line(&(story.file + &story.lines.join("\n")));
         }
-        if let Err(Violation { rule, what }) = outcome {
-            print_line(&format!("SIM_SEED={seed} breaks {rule:?} {what}"));
+        let broken = match outcome {
+            Ok(Ok(())) => None,
+            Ok(Err(Violation { rule, what })) => Some(format!("{rule:?} {what}")),
+            Err(_) => Some(format!("a rule of the world at {:?}", story.world.now)),
+        };
+        if let Some(broken) = broken {
+            print_line(&format!("SIM_SEED={seed} breaks {broken}"));
             failed += 1;
         }
 
