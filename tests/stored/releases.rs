@@ -7,6 +7,7 @@ use std::fs;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use vipd::daemon::state::renamed;
 use vipd::daemon::state::state_dir::NODE;
 use vipd_core::commands::rollout::file::Applied;
 use vipd_core::lease::audit::Entry;
@@ -135,6 +136,11 @@ fn every_value_that_a_release_stored_is_read_and_written_under_its_old_name() {
                 // `record` is bound to it; the others have tests of their own.
                 "voter" | "confirmed" | "format" => {}
                 "removed" => assert_eq!(bytes, b"hap4"),
+                "node" => {
+                    fs::remove_file(dir.path.join(&name)).unwrap();
+                    renamed::remember(&dir.path, str::from_utf8(&bytes).unwrap());
+                    assert_eq!(dir.read(&name), bytes);
+                }
                 "reserve" => {
                     durable::keep_reserve(&dir.path.join(&name)).unwrap();
                     assert_eq!(dir.read(&name), bytes);
@@ -166,8 +172,6 @@ fn a_start_finds_no_flaw_in_the_files_of_a_release_and_changes_none() {
     }
     // These need 4 MB of leases, and a host that vipd may reset.
     seen.extend(["leases.1", "reset"].map(str::to_owned));
-    // No recorded release writes this one.
-    seen.insert("node".to_owned());
     assert_eq!(seen, NODE.iter().map(|(file, _)| file.name.to_owned()).collect());
 }
 

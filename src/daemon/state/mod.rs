@@ -5,7 +5,7 @@ pub(crate) mod file_on_disk;
 pub(crate) mod files;
 pub(crate) mod history_files;
 pub(crate) mod membership_file;
-pub(crate) mod renamed;
+pub mod renamed;
 pub mod state_dir;
 pub(crate) mod store;
 pub(crate) mod vote_file;

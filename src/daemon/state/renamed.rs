@@ -20,7 +20,7 @@ const ANSWER_TIME: Duration = Duration::from_millis(500);
 const QUESTIONS: u32 = 3;
 
 /// Stores the name of the node that runs with this state directory.
-pub(crate) fn remember(state_dir: &Path, node: &str) {
+pub fn remember(state_dir: &Path, node: &str) {
     let path = NODE_NAME.path(state_dir);
     if file::read_text(&path, file::STATE).ok().as_deref() != Some(node) {
         // A broken disk is reported for the files that matter more.
