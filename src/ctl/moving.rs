@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use vipd_core::monitoring::message::duration::format_duration;
+use vipd_formats::wire::peer::health::ProxyState;
 use vipd_linux::system::clock;
 
 use crate::api::client::Client;
@@ -16,9 +17,12 @@ use super::failure::Failure;
 use super::graceful::{DrainWatch, say};
 use super::terminal::{json_line, print};
 
-/// How long a cloud may take to follow, and how often the status is read meanwhile.
+/// How long a cloud may take to follow.
 const CLOUD_LIMIT: Duration = Duration::from_mins(1);
-const CLOUD_LOOK: Duration = Duration::from_millis(100);
+/// For how long the start of a proxy that runs only on the holder is watched.
+const START_LIMIT: Duration = Duration::from_secs(5);
+/// How often the status is read meanwhile.
+const LOOK: Duration = Duration::from_millis(100);
 
 /// Moves a group, if requested after its connections have ended, and prints how long that took.
 pub(super) async fn hand_over(
@@ -52,7 +56,10 @@ pub(super) async fn hand_over(
     // The group has moved, whether or not the status can be read.
     let status = client.status().await.ok();
     let more = status.as_ref().and_then(|status| view::proxy_start(&report, status));
+    let starts_proxy = more.is_some();
     say(common, &(view::moved(&report) + &more.unwrap_or_default()));
+
+    let moved_on = if starts_proxy { watch_proxy_start(&client, group, node).await } else { None };
 
     let is_in_cloud =
         status.iter().flat_map(|s| &s.groups).any(|g| g.name == group && g.attach.is_some());
@@ -74,6 +81,12 @@ pub(super) async fn hand_over(
     let json = json_line(&Handover { attached, drains, ..handover });
     drained.and(if common.json { print(json.as_bytes()) } else { Ok(()) })?;
 
+    if let Some(holder) = moved_on {
+        return Err(Failure::Other(format!(
+            "{group} did not stay on {node}, and is now on {holder}. Its proxy probably does not start \
+             on {node}: see `vipctl events`"
+        )));
+    }
     if attached == Some(false) {
         return Err(Failure::Other(format!(
             "the cloud has not attached {group} to {node}, so clients may get no answer. vipd keeps \
@@ -81,6 +94,25 @@ pub(super) async fn hand_over(
         )));
     }
     Ok(exit::OK)
+}
+
+/// Waits until the proxy runs on `node`. Returns the next holder if the group leaves that host first.
+async fn watch_proxy_start(client: &Client, group: &str, node: &str) -> Option<String> {
+    let end = clock::now() + START_LIMIT;
+    while clock::now() < end {
+        let status = client.status().await.ok()?;
+        let found = status.groups.into_iter().find(|found| found.name == group)?;
+        if let Some(holder) = found.active.filter(|holder| holder != node) {
+            return Some(holder);
+        }
+
+        let target = found.candidates.into_iter().find(|candidate| candidate.node == node)?;
+        if target.proxy.is_some_and(|proxy| proxy == ProxyState::Running) {
+            return None;
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    None
 }
 
 /// Whether the cloud follows in time, and while `node` holds the group.
@@ -91,7 +123,7 @@ async fn wait_for_cloud(client: &Client, group: &str, node: &str) -> bool {
         match groups.find(|found| found.name == group).and_then(|g| g.active.zip(g.attach)) {
             Some((holder, _)) if holder != node => return false,
             Some((_, attach)) if attach.attached == Some(true) => return true,
-            _ => tokio::time::sleep(CLOUD_LOOK).await,
+            _ => tokio::time::sleep(LOOK).await,
         }
     }
     false

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
-use netns_tests::cluster::{conditions, events, wait_condition, wait_event};
+use netns_tests::cluster::{conditions, events, printed, wait_condition, wait_event};
 use netns_tests::peer::backend::Backend;
 use netns_tests::peer::haproxy::{self, Mode};
 use netns_tests::three_nodes::{GROUP, Kind, ThreeNodes, VIP};
@@ -302,6 +302,28 @@ fn a_proxy_that_does_not_stop_delays_no_takeover() -> Result {
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists());
     let reported = events(scene.cluster.vipd(holder))?;
     assert!(!reported.iter().any(|e| e.kind == "proxy-stuck"), "{reported:?}");
+    Ok(())
+}
+
+/// A backup does not run such a proxy, so only the move shows that its file is broken.
+#[test]
+fn a_move_fails_if_the_proxy_does_not_start_on_its_target() -> Result {
+    let mut scene = Scene::new("bounce", "", "run = \"active\"\n", "")?;
+    let holder = scene.cluster.wait_holder(10 * SECOND)?;
+    scene.wait_served(holder)?;
+    let (working, broken) = ((holder + 1) % 3, (holder + 2) % 3);
+    fs::write(scene.cluster.hosts[broken].dir().join("haproxy.cfg"), "typo\n").unwrap();
+    let [working_name, broken_name] =
+        [working, broken].map(|n| scene.cluster.hosts[n].name().to_owned());
+
+    let moved = scene.cluster.vipd(holder).ctl(&["move", GROUP, &working_name])?;
+    assert!(moved.status.success(), "{}", printed(&moved));
+    scene.wait_served(working)?;
+    scene.cluster.wait_ready()?;
+
+    let moved = scene.cluster.vipd(working).ctl(&["move", GROUP, &broken_name])?;
+    assert_eq!(moved.status.code(), Some(1), "{}", printed(&moved));
+    assert!(printed(&moved).contains(&format!("did not stay on {broken_name}")));
     Ok(())
 }
 
