@@ -179,6 +179,12 @@ fn the_story_that_only_a_long_search_has_found() {
     Story::new(663).play(Story::any_scene).unwrap();
 }
 
+/// The draining host of a pair takes the address from a rebooted holder, and gives it back at once.
+#[test]
+fn a_stalled_drain_goes_on_behind_a_closed_gate() {
+    Story::new(10016).play(Story::any_scene).unwrap();
+}
+
 #[test]
 fn a_working_host_serves() {
     let began = clock();
