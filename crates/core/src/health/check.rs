@@ -409,7 +409,13 @@ impl Health {
         if check.withholds(now, result) {
             return None;
         }
-        check.found.clone_from(&result.found);
+        let is_rising = check.verdict == Some(false)
+            && result.verdict == Some(false)
+            && result.passed == Some(true);
+        // "The check fails" must not be followed by what a good run has found.
+        if !is_rising {
+            check.found.clone_from(&result.found);
+        }
         check.set_sign(now, result.sign);
         let first = !std::mem::replace(&mut check.ran, true) || was_idle;
         if check.verdict == result.verdict && !first {
@@ -542,6 +548,24 @@ mod tests {
         assert_eq!((health.penalty(), health.unknown_penalty()), (0, Rank::LAST_RESORT));
         for role in [HostRole::Only, HostRole::Holder, HostRole::Backup] {
             assert_eq!(health.restart_at(at(0), role), None, "the proxy is not restarted");
+        }
+    }
+
+    #[test]
+    fn a_check_keeps_the_reason_of_its_failure_until_it_passes() {
+        let mut health = hung(&[true, false]);
+        for (verdict, shown) in [(false, "no answer"), (true, "it answers")] {
+            let result = CheckResult {
+                name: "admin".into(),
+                began: at(3),
+                passed: Some(true),
+                verdict: Some(verdict),
+                found: "it answers".into(),
+                silent_since: None,
+                sign: None,
+            };
+            health.record(at(3), &result);
+            assert_eq!(&*health.checks()[0].found, shown);
         }
     }
 

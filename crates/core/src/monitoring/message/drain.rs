@@ -131,7 +131,7 @@ impl From<DrainSkipped<'_>> for Words {
     fn from(DrainSkipped { group, why }: DrainSkipped<'_>) -> Self {
         info(
             Name::DrainSkipped,
-            format!("{group} is not drained, so its open connections are reset: {why}"),
+            format!("{group} is not drained, so a move resets its open connections: {why}"),
         )
     }
 }

@@ -72,7 +72,7 @@ impl From<Neighbour<'_>> for Words {
             Neighbour::Unreachable { node, ip } => warn(
                 Name::PeerUnreachable,
                 format!("{node} ({ip}) does not answer on the network"),
-                format!("This host goes on serving, but {node} cannot take over"),
+                format!("{node} cannot take over"),
                 format!("Check the power and the network of {node}"),
             )
             .about(node),

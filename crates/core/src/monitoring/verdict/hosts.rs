@@ -146,7 +146,9 @@ fn is_well(group: &GroupStatus, node: &CandidateStatus) -> bool {
     }
 
     let works = node.proxy.as_ref().is_none_or(is_as_intended);
-    works && node.failures == 0 && node.checks.iter().all(|check| check.verdict == Some(true))
+    let has_failed_too_often =
+        group.proxy.as_ref().is_some_and(|proxy| node.failures >= proxy.migration_threshold);
+    works && !has_failed_too_often && node.checks.iter().all(|check| check.verdict == Some(true))
 }
 
 /// Whether a required check fails on a node, where that is not normal.

@@ -1,6 +1,8 @@
 //! The verdict on a group, in words.
 
-use super::{Group, HostState, State, Summary, refuses_clients};
+use crate::monitoring::status::Name;
+
+use super::{Group, HostState, Problem, State, Summary, refuses_clients};
 
 /// Who serves a group, or what keeps its clients from being served.
 pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
@@ -32,8 +34,13 @@ pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
         );
     }
     if let Some(check) = &group.failing_check {
+        let pauses_moves = |problem: &Problem| {
+            problem.name == Name::MovesPaused.as_str() && problem.troubles(&group.name)
+        };
         let why = if group.maintenance {
             "nothing moves under maintenance"
+        } else if summary.problems.iter().any(pauses_moves) {
+            "a move has not helped"
         } else {
             "no other host is better"
         };

@@ -4,8 +4,8 @@ use vipd_formats::types::{Instant, Priority};
 
 use super::*;
 use crate::monitoring::status::{
-    BuildStatus, CandidateStatus, CheckStatus, LeaseStatus, NodeCheck, Role, Severity, VoterStatus,
-    VotingStatus,
+    BuildStatus, CandidateStatus, CheckStatus, LeaseStatus, NodeCheck, ProxyStatus, Role, Severity,
+    VoterStatus, VotingStatus,
 };
 
 /// A condition about the host `about`, unless that is empty.
@@ -64,6 +64,26 @@ fn a_group_is_not_served_if_its_check_fails_on_the_holder() {
         let group = summary(&status(effect, passes)).groups.remove(0);
         assert_eq!(group.state, expected, "{effect} {passes:?}");
         assert_eq!(group.failing_check.is_some(), expected == State::NotServed);
+    }
+}
+
+#[test]
+fn a_failing_holder_is_not_called_the_best_host_while_moves_are_paused() {
+    let mut status = status("disqualify", [false, true]);
+    status.groups[0].conditions.push(condition("moves-paused", Severity::Warn, ""));
+    let verdict = summary(&status).groups.remove(0).verdict;
+    assert!(verdict.ends_with("fails there, and a move has not helped"), "{verdict}");
+}
+
+#[test]
+fn a_host_that_works_again_is_recovering_unless_its_proxy_has_failed_too_often() {
+    for (failures, expected) in [(1, HostState::Recovering), (3, HostState::Unfit)] {
+        let mut status = status("disqualify", [true, true]);
+        let group = &mut status.groups[0];
+        group.proxy = Some(ProxyStatus { migration_threshold: 3, ..ProxyStatus::default() });
+        group.candidates[1].priority = Some(Priority::LEAST);
+        group.candidates[1].failures = failures;
+        assert_eq!(summary(&status).hosts[1].state, expected, "{failures}");
     }
 }
 
