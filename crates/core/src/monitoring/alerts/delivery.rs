@@ -13,7 +13,7 @@ use crate::monitoring::message::Monitoring;
 use crate::monitoring::status::{Condition, Note, Severity, Status};
 use crate::node::event::notice::Notice;
 
-use super::incident::FLAP_WINDOW;
+use super::incident::{FLAP_WINDOW, LONG_OUTAGE};
 use super::words;
 
 /// How many alerts may wait. The oldest one gives way.
@@ -194,11 +194,20 @@ impl Queue {
 
     /// Whether an alert is left to another host, which sends the summaries and then the all-clear.
     fn is_summarized(&self, alert: &Alert) -> bool {
-        let flaps = self
-            .summaries
-            .get(&alert.group)
-            .is_some_and(|at| alert.raised_at + RETRY < *at + FLAP_WINDOW);
-        flaps && matches!(alert.kind, Kind::Resolved | Kind::Flapping)
+        let Some(&summary_at) = self.summaries.get(&alert.group) else { return false };
+        if alert.raised_at + RETRY >= summary_at + FLAP_WINDOW {
+            return false;
+        }
+
+        match alert.kind {
+            Kind::Resolved | Kind::Flapping => true,
+            // The other host has counted one outage more than this one, and took this outage for
+            // flapping. Its end must not be the last word before those that are held back.
+            Kind::Served => {
+                summary_at + SKEW >= alert.since && alert.raised_at < alert.since + LONG_OUTAGE
+            }
+            Kind::Down | Kind::Failover | Kind::Warning => false,
+        }
     }
 
     /// A failure is over when the hook has worked on any host, be it only for a test.

@@ -27,7 +27,7 @@ const CALM: Duration = Duration::from_secs(10);
 pub(super) const FLAP_WINDOW: Duration = Duration::from_mins(10);
 const REPEATS: usize = 2;
 /// An outage of this length is no flapping, and is always reported.
-const LONG_OUTAGE: Duration = Duration::from_mins(1);
+pub(super) const LONG_OUTAGE: Duration = Duration::from_mins(1);
 
 /// What an alert is about.
 #[derive(Clone, Copy, Debug)]

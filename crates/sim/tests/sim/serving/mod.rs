@@ -185,6 +185,12 @@ fn a_stalled_drain_goes_on_behind_a_closed_gate() {
     Story::new(10016).play(Story::any_scene).unwrap();
 }
 
+/// In an overload, one host calls the third outage flapping, while the other has seen only two.
+#[test]
+fn served_again_is_not_the_last_word_before_outages_that_are_held_back() {
+    Story::new(10287).play(Story::any_scene).unwrap();
+}
+
 #[test]
 fn a_working_host_serves() {
     let began = clock();
