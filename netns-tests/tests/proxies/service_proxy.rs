@@ -141,3 +141,35 @@ fn a_hung_proxy_unit_is_restarted_before_the_address_moves() -> Result {
     println!("{printed}");
     Ok(())
 }
+
+/// The unit runs again before vipd has seen it down. That is no proxy that cannot be stopped.
+#[test]
+fn a_hung_proxy_that_an_operator_starts_while_it_is_killed_is_not_stuck() -> Result {
+    let lab = Lab::new("service-restarted")?;
+    let hap1 = lab.host("hap1", &["192.168.34.132/24"])?;
+    let hap2 = lab.host("hap2", &["192.168.34.133/24"])?;
+    let machines = [machine("hap1", hap1.namespace()), machine("hap2", hap2.namespace())];
+    let machine = &machines[0];
+    machine.sh("vipctl wait");
+    let status = || machine.sh("vipctl status --all --json || true").replace(' ', "");
+
+    // In place of the operator, the unit orders its own start as soon as it has been killed.
+    machine.sh("mkdir /etc/systemd/system/haproxy.service.d
+        printf '[Service]\\nExecStopPost=/bin/sh -c \"systemctl start --no-block haproxy\"\\n' \\
+            >/etc/systemd/system/haproxy.service.d/again.conf
+        systemctl daemon-reload");
+    // A proxy that has just started gets more time.
+    pause(2 * SECOND);
+    let old = main_pid(machine);
+    hang(machine);
+
+    let is_followed = || {
+        let pid = main_pid(machine);
+        Ok(!["0", &old].contains(&&*pid) && status().contains(&format!("\"pid\":{pid}")))
+    };
+    wait_until("vipd to see the new process", 30 * SECOND, is_followed)
+        .inspect_err(|_| print_logs(&machines))?;
+    let printed = machine.sh("journalctl -u vipd --no-pager");
+    assert!(!printed.contains("cannot be stopped"), "{printed}");
+    Ok(())
+}

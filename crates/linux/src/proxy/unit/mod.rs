@@ -114,8 +114,8 @@ enum Stage {
     JobRunning(Option<String>),
     /// The job ended with this result.
     JobEnded(String),
-    /// After the time limit, all processes of the unit were killed.
-    Killed,
+    /// After the time limit, all processes of this invocation of the unit were killed.
+    Killed(Option<Vec<u8>>),
 }
 
 impl Unit {
@@ -344,7 +344,7 @@ impl Unit {
                         Err(why) => self.answer(ProxyEvent::Failed { why }).await,
                     }
                 }
-                Stage::JobRunning(_) | Stage::Killed => {}
+                Stage::JobRunning(_) | Stage::Killed(_) => {}
                 Stage::JobEnded(result) => {
                     let why = start_failure(result, now);
                     self.answer(ProxyEvent::Failed { why }).await;
@@ -366,6 +366,14 @@ impl Unit {
             self.answer(ProxyEvent::Stopped { how: now.end_reason() }).await;
             return Ok(());
         }
+
+        // Somebody has started the unit so soon after the kill that it was never seen down.
+        if matches!(stage, Stage::Killed(Some(killed)) if *killed != now.invocation) {
+            self.answer(ProxyEvent::Stopped { how: boxed("restarted") }).await;
+            self.report.state(event).await;
+            return Ok(());
+        }
+
         // If the job ended and the unit still runs, it was started again.
         if matches!(stage, Stage::Due | Stage::JobEnded(_)) {
             match order(&self.bus, session, &self.name, Verb::Stop).await? {
@@ -394,8 +402,8 @@ impl Unit {
     /// Handles an order that reached its time limit.
     async fn handle_timeout(&mut self, session: &Session) -> Result<(), Box<str>> {
         let Some(pending) = &mut self.pending else { return Ok(()) };
-        if pending.target == Target::Stop && pending.stage != Stage::Killed {
-            pending.stage = Stage::Killed;
+        if pending.target == Target::Stop && !matches!(pending.stage, Stage::Killed(_)) {
+            pending.stage = Stage::Killed(self.last.as_ref().map(|last| last.invocation.clone()));
             pending.limit = Deadline::after(GRACE);
             if let Err(why) = order(&self.bus, session, &self.name, Verb::Kill).await? {
                 tracing::warn!(
