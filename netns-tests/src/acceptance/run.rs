@@ -8,7 +8,7 @@ use super::report::{Measured, Report, Row, Span};
 use super::step::{BALANCERS, Step, primary};
 use crate::stack::{Fault, Stack};
 use crate::three_nodes::{ECHO, VIP};
-use crate::{Error, Gap, Host, Result, ServiceMonitor, Stamp, pause, wait_until};
+use crate::{Error, Host, Result, ServiceMonitor, Stamp, pause, wait_until};
 
 /// How long clients are watched after each event, at least.
 const WATCHED: Duration = Duration::from_secs(3);
@@ -237,8 +237,12 @@ impl<'a> Run<'a> {
         }
         // Measured before the repair, which would end every outage.
         let stuck = clients.stuck(from);
-        let [write, read, lock] = [Kind::NewWrite, Kind::Read, Kind::Locked]
-            .map(|kind| Span::from(&clients.gap(kind, from)));
+        let [write, read, lock] = [Kind::NewWrite, Kind::Read, Kind::Locked].map(|kind| {
+            // The wait for the next answer of a client that is served is no lasting outage.
+            let is_served = clients.is_served(kind);
+            let gap = clients.gap(kind, from);
+            Span { length: gap.length(), is_over: gap.ended() || is_served }
+        });
         let repaired = Stamp::now();
         step.end(self.stack, manager, holder)?;
         manager.wait_well(self.stack, holder)?;
@@ -279,11 +283,5 @@ impl<'a> Run<'a> {
         let found = self.query("SELECT n FROM acceptance")?;
         let found: BTreeSet<u64> = found.lines().filter_map(|line| line.parse().ok()).collect();
         Ok(self.written.difference(&found).count())
-    }
-}
-
-impl From<&Gap> for Span {
-    fn from(gap: &Gap) -> Self {
-        Self { length: gap.length(), is_over: gap.ended() }
     }
 }
