@@ -11,6 +11,7 @@
 
 mod addresses;
 mod ledger;
+mod partition;
 mod reception;
 mod self_fence;
 mod states;

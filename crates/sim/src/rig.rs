@@ -95,6 +95,7 @@ pub enum Effect {
     Del(IpAddr),
     Announce(IpAddr),
     Probe(IpAddr),
+    Ping(IpAddr),
     Open(PortSpec),
     Note(String, String),
     Reloaded(Vec<String>),
@@ -279,6 +280,7 @@ impl Rig {
                 }
                 Action::Announce { ip, .. } => Effect::Announce(ip),
                 Action::Probe { target, .. } => Effect::Probe(target),
+                Action::ProbeIp(_, packet) if packet.port.is_none() => Effect::Ping(packet.target),
                 Action::Note(note) => Effect::Note(note.kind.into(), note.text),
                 Action::Reloaded(lines) => Effect::Reloaded(lines),
                 Action::ResetHost { why } => Effect::Reset(why),
@@ -321,7 +323,9 @@ impl Rig {
     /// All effects since the last call, except notes, probes and opened sockets.
     pub fn effects(&mut self) -> Vec<Effect> {
         let mut all = self.take();
-        all.retain(|e| !matches!(e, Effect::Probe(_) | Effect::Open(_) | Effect::Note(..)));
+        all.retain(|e| {
+            !matches!(e, Effect::Probe(_) | Effect::Ping(_) | Effect::Open(_) | Effect::Note(..))
+        });
         all
     }
 

@@ -7,7 +7,7 @@ use netns_tests::peer::keepalived::{self, Instance};
 use netns_tests::peer::vipd::Vipd;
 use netns_tests::stats::Summary;
 use netns_tests::{
-    Capture, Frame, Host, Lab, Probe, Proc, Result, Stamp, Watch, assert_fast, pause, wait_until,
+    Capture, Frame, Host, Lab, Probe, Proc, Result, Stamp, Watch, assert_fast, pause,
 };
 
 use crate::common::*;
@@ -125,14 +125,6 @@ impl Scene {
         self.winner.start(winner, &file, &mut running)?;
         self.watch.wait_holders(VIP.into(), &[self.winner.name()], 5 * SECOND)?;
         self.loser.start(loser, &file, &mut running)?;
-
-        // vipd asks only once a second for a router that has never answered, so it would notice
-        // the first heal late.
-        if winner == Kind::Vipd {
-            let has_found_loser =
-                || Ok(running.vipds[0].status()?["peers"][0]["reachable"] == true);
-            wait_until("the loser's first answer", 5 * SECOND, has_found_loser)?;
-        }
         Ok(running)
     }
 

@@ -195,7 +195,7 @@ impl Node {
                 }
             }
             Event::Neighbour { ifindex, ip, mac } => {
-                self.arp.answered(ifindex, ip, mac);
+                self.arp.answered(now, ifindex, ip, mac, out);
                 touched = receive::neighbour(host, &self.kernel, now, ifindex, ip, mac, out);
             }
             Event::Link(link) => kernel::link(host, now, link),
@@ -581,7 +581,7 @@ impl Node {
                 }
             }
             if let Answer::Neighbour(mac) = answer {
-                arp.answered(ifindex, ip, mac);
+                arp.answered(now, ifindex, ip, mac, out);
             } else if answer == Answer::Echo {
                 if let Some((id, _)) = kernel.group_of_address(ip) {
                     host.with_group(id, out, |group, _| {

@@ -103,6 +103,8 @@ pub(crate) fn count_attempt(count: u8, sent: Option<Unanswered>) -> u8 {
 #[derive(Debug, Default)]
 struct Target {
     waiting: Option<Request>,
+    /// The question that was sent last, until ARP answers it.
+    sent: Option<Request>,
     wanted_at: Instant,
     asked_at: Option<Instant>,
     mac: Option<Mac>,
@@ -383,13 +385,20 @@ impl ArpBudget {
             self.turns.insert(host, now + if is_own { WINDOW } else { self.pause(target.ping) });
         }
         let target = self.targets.get_mut(&key)?;
-        (target.waiting, target.asked_at) = (None, Some(now));
+        (target.sent, target.asked_at) = (target.waiting.take(), Some(now));
         target.unanswered_arp = target.unanswered_arp.saturating_add(1);
         Some(request)
     }
 
     /// Another machine says by ARP that it has `ip`.
-    pub(crate) fn answered(&mut self, ifindex: IfIndex, ip: IpAddr, mac: Mac) {
+    pub(crate) fn answered(
+        &mut self,
+        now: Instant,
+        ifindex: IfIndex,
+        ip: IpAddr,
+        mac: Mac,
+        out: &mut Vec<Action>,
+    ) {
         if self.addresses.contains(&ip) {
             self.moved.insert(ip);
         }
@@ -398,6 +407,13 @@ impl ArpBudget {
         if target.ping == Ping::Missed && target.unanswered_pings >= TRIALS {
             // It may have a new firewall, or the answer to the last ping is still on its way.
             (target.ping, target.unanswered_pings) = (Ping::Unknown, 1);
+        }
+
+        // Lost pings count only after one was answered, and ARP alone is too rare to show a short
+        // partition. So ping is tried now, while the machine is known to be there.
+        let Some(request) = target.sent.take() else { return };
+        if self.can_ping && request.subject == Subject::Machine && target.ping == Ping::Unknown {
+            target.send_ping(now, request, out);
         }
     }
 
