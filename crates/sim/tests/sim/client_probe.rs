@@ -108,6 +108,18 @@ fn a_holder_that_stops_answering_hands_over_in_time() {
     }
 }
 
+/// To a backup, a full queue of connections looks like a firewall.
+#[test]
+fn a_silent_port_is_not_blamed_on_the_firewall_alone() {
+    let mut world = started(1, CHECK);
+    decide(&mut world, About::maintenance(None), true);
+    world.clients_network.firewalls[0] = Drops::Tcp;
+    world.run(2 * LIMIT);
+
+    let (_, text) = alarm(&world, 1).unwrap();
+    assert!(text.contains("the proxy on lb1 is full, or its firewall"), "{text}");
+}
+
 #[test]
 fn every_address_of_a_large_group_is_asked_in_turn() {
     let addresses: Vec<_> = (10..60).map(|n| format!("192.0.2.{n}/24")).collect();

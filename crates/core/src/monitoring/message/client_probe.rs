@@ -119,6 +119,9 @@ fn unanswered(
         (_, _, Reach::Nothing) => {
             format!("Check the switch port and the VLAN of {holder}")
         }
+        (_, _, Reach::Ip) => {
+            format!("Check whether the proxy on {holder} is full, or its firewall drops that port")
+        }
         _ => format!("Check the firewall and the routes of {holder}"),
     };
     // A port that drops only the frames to that MAC address still lets ARP be answered.
