@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use netns_tests::config::{Config, Group};
 use netns_tests::{Host, Lab, Result, Stamp, Watch, http, nspawn, pause, wait_until};
+use serde_json::Value;
 
 const VIP: &str = "192.168.34.85";
 const PORT: u16 = 8080;
@@ -61,6 +62,14 @@ fn print_logs(machines: &[nspawn::Host]) {
 
 fn main_pid(machine: &nspawn::Host) -> String {
     machine.sh("systemctl show -P MainPID haproxy.service")
+}
+
+/// The process that vipd takes for the proxy, if one runs.
+fn watched_pid(machine: &nspawn::Host) -> Option<String> {
+    let status: Value =
+        serde_json::from_str(&machine.sh("vipctl status --all --json || true")).ok()?;
+    let pid = status["detail"]["groups"][0]["proxy"]["pid"].as_u64()?;
+    (pid != 0).then(|| pid.to_string())
 }
 
 /// Stops every process of the proxy without ending it: the kernel still accepts connections.
@@ -151,7 +160,6 @@ fn a_hung_proxy_that_an_operator_starts_while_it_is_killed_is_not_stuck() -> Res
     let machines = [machine("hap1", hap1.namespace()), machine("hap2", hap2.namespace())];
     let machine = &machines[0];
     machine.sh("vipctl wait");
-    let status = || machine.sh("vipctl status --all --json || true").replace(' ', "");
 
     // In place of the operator, the unit orders its own start as soon as it has been killed.
     machine.sh("mkdir /etc/systemd/system/haproxy.service.d
@@ -165,7 +173,7 @@ fn a_hung_proxy_that_an_operator_starts_while_it_is_killed_is_not_stuck() -> Res
 
     let is_followed = || {
         let pid = main_pid(machine);
-        Ok(!["0", &old].contains(&&*pid) && status().contains(&format!("\"pid\":{pid}")))
+        Ok(pid != old && watched_pid(machine) == Some(pid))
     };
     wait_until("vipd to see the new process", 30 * SECOND, is_followed)
         .inspect_err(|_| print_logs(&machines))?;
