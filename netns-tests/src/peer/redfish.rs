@@ -20,9 +20,14 @@ pub const USER: (&str, &str) = ("admin", "s3cret-word");
 
 /// The packages to install.
 const PACKAGES: [&str; 2] = ["sushy-tools==2.2.0", "bcrypt"];
-const PORT: u16 = 8443;
+/// The port of the service.
+pub const PORT: u16 = 8443;
 /// The emulator takes a random time to switch, 1 s to 11 s. With this it always takes 1 s.
 const FAST_SWITCH: &str = "import random; random.randint = lambda least, most: least; ";
+/// Moves the TLS handshake from the thread that accepts connections to that of the request.
+/// Otherwise a host that is cut off during its handshake blocks the emulator for all others.
+const LATE_HANDSHAKE: &str = "import functools, ssl; ssl.SSLContext.wrap_socket = \
+    functools.partialmethod(ssl.SSLContext.wrap_socket, do_handshake_on_connect=False); ";
 /// Where the emulator sends its notifications.
 const NOTIFICATIONS: (&str, u16) = ("127.0.0.1", 9999);
 
@@ -104,7 +109,8 @@ impl Redfish {
         let config = rack.write("redfish/redfish.conf", &config)?;
         let [python, config] = [&python, &config].map(|p| p.to_string_lossy());
         let patch = if hosts.is_empty() { "" } else { FAST_SWITCH };
-        let program = format!("{patch}from sushy_tools.emulator.main import main; main()");
+        let program =
+            format!("{LATE_HANDSHAKE}{patch}from sushy_tools.emulator.main import main; main()");
         let process = rack.spawn("redfish", &[&python, "-c", &program, "--config", &config])?;
         let namespace = rack.namespace().to_owned();
         wait_until("the Redfish service", Duration::from_secs(20), || {

@@ -1,6 +1,7 @@
 //! Fence agents with controllers that work, and with faulty ones: each fault gives the right result
 //! in time, and the power of the host matches the result.
 
+use std::net::TcpStream;
 use std::path::PathBuf;
 
 use vipd_formats::config::{Device, parse, render};
@@ -10,7 +11,7 @@ use crate::common::{MS, SECOND};
 use netns_tests::config::{Config, Group, Node, Safety};
 use netns_tests::fenced_cluster::FAST_DEVICE;
 use netns_tests::peer::bmc::{Bmc, Fault, USER};
-use netns_tests::peer::redfish::Redfish;
+use netns_tests::peer::redfish::{self, Redfish};
 use netns_tests::{Error, Host, Lab, Result, netns, pause, wait_until};
 
 /// A host with its controller, and a second host that fences it.
@@ -252,6 +253,11 @@ fn redfish_switches_a_system_off() -> Result {
     let rig = Rig::new("redfish")?;
     let systems = [("hap1", true), ("last", false)];
     let service = Redfish::start(&rig.rack, "192.168.34.11", &systems)?;
+    // A client that never finishes its handshake must not hold up the others.
+    let _silent = netns::run_in(rig.rack.namespace(), || {
+        TcpStream::connect(("192.168.34.11", redfish::PORT)).map_err(Error::io("connect"))
+    })?;
+
     let secret = rig.secret.to_string_lossy();
     let device = device_of(&service.device(Some("hap1"), &secret));
     assert_eq!(rig.run(&device, Verb::Status)?.outcome, Outcome::On);
