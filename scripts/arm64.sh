@@ -13,9 +13,16 @@ use_rust_of_debian() {
     scripts/unpack.sh "$TOOLS/rustc" bookworm amd64 rustc-web
     scripts/unpack.sh "$TOOLS/std" bookworm arm64 libstd-rust-web-dev
     ln -sfn "../../../../std/usr/lib/rustlib/$TARGET" "$TOOLS/rustc/usr/lib/rustlib/$TARGET"
-    export RUSTC="$TOOLS/rustc/usr/bin/rustc"
+
+    # Only the compiler gets this path, which would break a Python that has its own libpython.
     # This machine's libraries come first, because its loader needs its own glibc.
-    export LD_LIBRARY_PATH="/lib/x86_64-linux-gnu:/usr/lib/x86_64-linux-gnu:$TOOLS/rustc/usr/lib/x86_64-linux-gnu"
+    export RUSTC="$TOOLS/rustc/run"
+    cat >"$RUSTC" <<'END'
+#!/bin/sh
+export LD_LIBRARY_PATH="/lib/x86_64-linux-gnu:/usr/lib/x86_64-linux-gnu:${0%/*}/usr/lib/x86_64-linux-gnu"
+exec "${0%/*}/usr/bin/rustc" "$@"
+END
+    chmod +x "$RUSTC"
 }
 
 (
