@@ -18,6 +18,7 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use serde_json::Value;
 
 use super::engines;
 use crate::peer::vipd::binary;
@@ -390,6 +391,12 @@ impl Host {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}: {script}: {text}{errors}", self.name);
         text.trim_end().to_owned()
+    }
+
+    /// The JSON of `vipctl status --all`, or null if it prints none.
+    pub fn status(&self) -> Value {
+        let text = self.sh("vipctl status --all --json || true");
+        serde_json::from_str(&text).unwrap_or_default()
     }
 
     /// Writes a file with `mode` in the host and makes the directories above it.

@@ -118,8 +118,7 @@ impl<'a> Site<'a> {
         for (n, machine) in self.machines.iter().enumerate() {
             let mut status = Value::Null;
             let well = wait_until(&format!("a good status on {}", machine.name()), TIMEOUT, || {
-                let text = machine.sh("vipctl status --all --json || true");
-                status = serde_json::from_str(&text).unwrap_or_default();
+                status = machine.status();
                 Ok(self.is_well(n, &status))
             });
             let log = "vipctl status --all || true; journalctl -u 'vipd*' --no-pager | tail -40";

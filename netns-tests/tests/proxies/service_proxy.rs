@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use netns_tests::config::{Config, Group};
 use netns_tests::{Host, Lab, Result, Stamp, Watch, http, nspawn, pause, wait_until};
-use serde_json::Value;
 
 const VIP: &str = "192.168.34.85";
 const PORT: u16 = 8080;
@@ -66,9 +65,7 @@ fn main_pid(machine: &nspawn::Host) -> String {
 
 /// The process that vipd takes for the proxy, if one runs.
 fn watched_pid(machine: &nspawn::Host) -> Option<String> {
-    let status: Value =
-        serde_json::from_str(&machine.sh("vipctl status --all --json || true")).ok()?;
-    let pid = status["detail"]["groups"][0]["proxy"]["pid"].as_u64()?;
+    let pid = machine.status()["detail"]["groups"][0]["proxy"]["pid"].as_u64()?;
     (pid != 0).then(|| pid.to_string())
 }
 
@@ -102,12 +99,7 @@ fn a_hung_proxy_unit_is_restarted_before_the_address_moves() -> Result {
     };
     served("hap1", 20 * SECOND, "an answer by the first")?;
     for machine in &machines {
-        let passes = || {
-            Ok(machine
-                .sh("vipctl status --all --json || true")
-                .replace(' ', "")
-                .contains("\"verdict\":true"))
-        };
+        let passes = || Ok(machine.status().to_string().contains("\"verdict\":true"));
         wait_until("a check that passes", 20 * SECOND, passes)
             .inspect_err(|_| print_logs(&machines))?;
     }

@@ -70,11 +70,8 @@ fn the_packaged_service_cuts_the_power_of_a_lost_node() -> netns_tests::Result {
     std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600))
         .expect("a file of the lab");
     let mut other = Vipd::start(&two, &config(&key.to_string_lossy(), &device))?;
-    let status = || host.sh("vipctl status --all --json || true");
-    let holds = || {
-        let status: Value = serde_json::from_str(&status()).unwrap_or_default();
-        status["detail"]["groups"][0]["role"] == "active"
-    };
+    let status = || host.status().to_string();
+    let holds = || host.status()["detail"]["groups"][0]["role"] == "active";
     let journal = || host.sh("journalctl -u vipd -o cat --no-pager");
     // Either of them may be first.
     wait_until("one of them holds", 20 * SECOND, || {
@@ -110,8 +107,7 @@ fn the_packaged_service_cuts_the_power_of_a_lost_node() -> netns_tests::Result {
 fn wait_for_both(machine: &nspawn::Host) -> netns_tests::Result<Value> {
     let mut status = Value::Null;
     wait_until("two voters that hear each other", 20 * SECOND, || {
-        status = serde_json::from_str(&machine.sh("vipctl status --all --json || true"))
-            .unwrap_or_default();
+        status = machine.status();
         let voters = status["detail"]["voting"]["voters"].as_array().into_iter().flatten();
         Ok(voters.filter(|voter| voter["alive"] == true && voter["settled"] == true).count() == 2)
     })?;
