@@ -385,7 +385,8 @@ impl ArpBudget {
             self.turns.insert(host, now + if is_own { WINDOW } else { self.pause(target.ping) });
         }
         let target = self.targets.get_mut(&key)?;
-        (target.sent, target.asked_at) = (target.waiting.take(), Some(now));
+        target.sent = target.waiting.take();
+        target.asked_at = Some(now);
         target.unanswered_arp = target.unanswered_arp.saturating_add(1);
         Some(request)
     }
