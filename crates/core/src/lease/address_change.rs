@@ -41,6 +41,9 @@ impl Lease {
             let growth =
                 Growth { covered: covered.clone(), holder: Holder::default(), ask_at: now };
             group_lease.growth = Some(growth);
+            // The request for all addresses goes with a renewal, so that renewal is sent now.
+            group_lease.urgent_since.0 = Some(now);
+
             if !self.knows(covered.id()) {
                 let voter = self.new_voter(covered);
                 self.store_voter(covered.clone(), voter);

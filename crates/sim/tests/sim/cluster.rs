@@ -259,6 +259,36 @@ fn a_file_with_another_voter_interrupts_nothing() {
     assert_eq!(now, moves);
 }
 
+/// The holder reloads at ten moments between two renewals, alone or together with the others.
+#[test]
+fn an_added_address_does_not_wait_for_the_next_renewal() {
+    let mut config = file(3, "");
+    let mut added = config.groups[0].addresses[0].clone();
+    added.ip = ip("192.0.2.10");
+    config.groups[0].addresses.push(added);
+    let interval = config.lease.renewal_interval();
+
+    for hosts in [1, 3] {
+        for tenth in 0..10 {
+            let (mut cluster, holder) = started("");
+            cluster.run(interval * tenth / 10);
+
+            cluster.config = Arc::new(config.clone());
+            for host in others(holder).take(hosts - 1).chain([holder]) {
+                cluster.step(host, reload(config.clone()));
+            }
+            let reloaded = cluster.now;
+            cluster.run_until(S, |cluster| {
+                assert_eq!(cluster.holder(), Some(holder), "the first address stays served");
+                cluster.holders_of(1) == [holder]
+            });
+
+            let took = cluster.now.since(reloaded);
+            assert!(took < interval / 3, "{hosts} reloaded at moment {tenth}: {took:?}");
+        }
+    }
+}
+
 /// The other host has served for longer than this one has been on.
 #[test]
 fn a_host_that_has_just_booted_knows_since_when_another_serves() {
