@@ -70,7 +70,8 @@ fn the_packaged_service_cuts_the_power_of_a_lost_node() -> netns_tests::Result {
     std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600))
         .expect("a file of the lab");
     let mut other = Vipd::start(&two, &config(&key.to_string_lossy(), &device))?;
-    let status = || host.status().to_string();
+    // Not parsed, so that a password is also found in output that is not JSON.
+    let status = || host.sh("vipctl status --all --json || true");
     let holds = || host.status()["detail"]["groups"][0]["role"] == "active";
     let journal = || host.sh("journalctl -u vipd -o cat --no-pager");
     // Either of them may be first.
