@@ -7,13 +7,15 @@
     reason = "a panic is how a test fails, also in its helpers"
 )]
 
+use std::io::Write as _;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use vipd_core::node::event::{AddressSpec, Event, Failure, KernelAddress, Link, PortSpec, Task};
 use vipd_formats::types::{AddressIx, GroupId, IfIndex};
-use vipd_linux::net::netlink::{Change, Monitor, Requests, watch};
+use vipd_linux::net::netlink::{Change, Changes, Monitor, Reason, Requests, watch};
 use vipd_linux::net::port::Filters;
 use vipd_linux::net::worker::{Completion, Setup, Worker};
 use vipd_linux::system::wake::{self, Receiver};
@@ -114,6 +116,12 @@ fn apply(requests: &mut Requests, changes: &[Change<'_>]) -> Vec<Result<(), Fail
 fn links_and_addresses_are_reported_at_the_start_and_when_they_change() {
     let [v0, _] = enter();
     ip("addr add 192.0.2.1/24 dev v0");
+
+    // A carrier or a link-local address that appears late would make the first report begin anew.
+    std::fs::write("/proc/sys/net/ipv6/conf/all/disable_ipv6", "1").unwrap();
+    let (mut monitor, mut known) = synced_monitor();
+    read_until(&mut monitor, &mut known, |k| ["v0", "v1"].iter().all(|v| k.link(v).unwrap().up));
+
     let (mut monitor, mut known) = synced_monitor();
     assert_eq!(known.resyncs_begun, 1);
     let link = known.link("v0").unwrap();
@@ -230,6 +238,47 @@ fn after_lost_events_the_kernel_is_asked_for_the_full_state() {
     let ours = known.addresses.iter().filter(|a| a.ours).count();
     assert_eq!(ours, 150);
     assert!(known.address("192.0.2.50").is_none() && known.address("192.0.2.51").is_some());
+}
+
+/// The kernel reports an overflow before it delivers the events that were queued earlier.
+#[test]
+fn an_address_is_forgotten_although_the_event_of_its_deletion_was_lost() {
+    let [v0, _] = enter();
+    let mut monitor = Monitor::with_buffer(32 * 1024).unwrap();
+    let mut known = Known::default();
+    read_until(&mut monitor, &mut known, |k| k.resyncs_ended == 1);
+
+    // Only additions fit into the buffer. A deletion among them would cause another resync.
+    let mut requests = Requests::open().unwrap();
+    for n in 1..=250 {
+        let address = spec(v0, &format!("192.0.2.{n}"), 32);
+        assert_eq!(apply(&mut requests, &[Change::Add(&address)]), [Ok(())]);
+    }
+    ip("addr del 192.0.2.1/32 dev v0");
+
+    read_until(&mut monitor, &mut known, |k| k.resyncs_ended >= 2);
+    assert_eq!(known.address("192.0.2.1"), None);
+    assert_eq!(known.addresses.iter().filter(|a| a.ours).count(), 249);
+}
+
+/// After an overflow, the kernel silently drops all events until the queue is empty.
+#[test]
+fn the_first_change_of_routes_after_an_overflow_is_reported() {
+    enter();
+    ip("route add 203.0.113.0/24 dev v0 proto 86");
+    let mut changes = Changes::open().unwrap();
+
+    // The routes of another program are no reason by themselves.
+    let mut flood = Command::new("ip").args(["-batch", "-"]).stdin(Stdio::piped()).spawn().unwrap();
+    for n in 0..10_000 {
+        let input = flood.stdin.as_mut().unwrap();
+        writeln!(input, "route add 10.0.{}.{}/32 dev v0", n / 250, n % 250).unwrap();
+    }
+    assert!(flood.wait().unwrap().success());
+    assert_eq!(changes.drain(), Reason::Lost);
+
+    ip("route del 203.0.113.0/24 dev v0");
+    assert_ne!(changes.drain(), Reason::None);
 }
 
 #[test]

@@ -9,7 +9,6 @@ use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::AddressMessage;
 use netlink_packet_route::link::LinkMessage;
 use netlink_sys::SocketAddr;
-use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use vipd_core::node::event::Event;
 
@@ -47,7 +46,7 @@ pub struct Monitor {
 /// The progress of a resync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Not started yet.
+    /// The dump is requested as soon as the socket's queue is empty.
     Due,
     /// The kernel sends the links. If `stale`, the resync must be repeated.
     Links { stale: bool },
@@ -84,24 +83,41 @@ impl Monitor {
     /// # Errors
     /// The socket failed; lost messages are not an error.
     pub fn drain(&mut self, sink: &mut dyn FnMut(Event<'static>)) -> io::Result<()> {
-        let outcome = (0..BUDGET).try_for_each(|_| {
-            if self.phase == Phase::Due {
-                sink(Event::ResyncBegin);
-                self.dump(Phase::Links { stale: false })?;
-            }
+        self.resync_if_due(sink)?;
+        for _ in 0..BUDGET {
             match self.socket.receive().map(|datagram| messages(datagram).collect::<Vec<_>>()) {
-                Ok(all) => all.into_iter().try_for_each(|message| self.handle(message, sink)),
-                Err(e) if e.raw_os_error() == Some(libc::ENOBUFS) => {
-                    self.request_resync();
-                    Ok(())
-                }
-                Err(e) => Err(e),
+                Ok(all) => all.into_iter().try_for_each(|message| self.handle(message, sink))?,
+                Err(e) if e.raw_os_error() == Some(libc::ENOBUFS) => self.request_resync(),
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
+                Err(e) => return Err(e),
             }
-        });
-        match outcome {
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(()),
-            other => other,
+            self.resync_if_due(sink)?;
         }
+        Ok(())
+    }
+
+    /// Begins a resync that is due, but requests the dump only once the socket's queue is empty.
+    ///
+    /// The kernel reports a loss ahead of the older events in the queue, and silently drops new
+    /// ones until those are read. The resync begins anew after each old event, so that none of
+    /// them passes for the current state.
+    fn resync_if_due(&mut self, sink: &mut dyn FnMut(Event<'static>)) -> io::Result<()> {
+        if self.phase != Phase::Due {
+            return Ok(());
+        }
+
+        sink(Event::ResyncBegin);
+        let has_old_events = self.wait_readable(PollTimeout::ZERO);
+        if has_old_events {
+            return Ok(());
+        }
+        self.dump(Phase::Links { stale: false })
+    }
+
+    /// Returns whether there is something to read. A signal ends the wait early.
+    fn wait_readable(&self, timeout: PollTimeout) -> bool {
+        let mut fds = [PollFd::new(self.as_fd(), PollFlags::POLLIN)];
+        poll(&mut fds, timeout).is_ok_and(|ready| ready > 0)
     }
 
     fn handle(&mut self, message: Message, sink: &mut dyn FnMut(Event<'static>)) -> io::Result<()> {
@@ -203,7 +219,8 @@ pub fn watch(
             if let Err(e) = outcome {
                 report(WatchError::Netlink(e));
             }
-            wait(&monitor);
+            // With the timeout, a failed socket is tried again after a minute.
+            monitor.wait_readable(PollTimeout::from(60_000u16));
         }
     })
 }
@@ -217,11 +234,4 @@ pub enum WatchError {
     /// The socket failed; the thread tries again.
     #[error("netlink: {0}")]
     Netlink(io::Error),
-}
-
-/// Waits until the socket is readable, or for one minute, so that a failed socket is tried again.
-fn wait(monitor: &Monitor) {
-    let mut fds = [PollFd::new(monitor.as_fd(), PollFlags::POLLIN)];
-    // After an interruption, the caller also reads the socket.
-    let _: Result<i32, Errno> = poll(&mut fds, PollTimeout::from(60_000u16));
 }

@@ -57,7 +57,11 @@ const RECEIVE_BUFFER: usize = 1 << 20;
 
 /// Reports that routes or rules of vipd may have changed.
 #[derive(Debug)]
-pub struct Changes(NetlinkSocket);
+pub struct Changes {
+    socket: NetlinkSocket,
+    /// After an overflow, the kernel silently drops all messages until the queue is empty.
+    is_losing: bool,
+}
 
 impl Changes {
     /// Opens the socket.
@@ -65,20 +69,25 @@ impl Changes {
     /// # Errors
     /// No netlink sockets are allowed or available.
     pub fn open() -> io::Result<Self> {
-        NetlinkSocket::subscribe(GROUPS, RECEIVE_BUFFER).map(Self)
+        let socket = NetlinkSocket::subscribe(GROUPS, RECEIVE_BUFFER)?;
+        Ok(Self { socket, is_losing: false })
     }
 
     /// Reads all waiting messages. Returns whether there is a reason to list the routes and rules
     /// again.
     pub fn drain(&mut self) -> Reason {
-        let mut reason = Reason::None;
+        let was_losing = std::mem::take(&mut self.is_losing);
+        let mut reason = if was_losing { Reason::Lost } else { Reason::None };
         loop {
-            match self.0.receive() {
+            match self.socket.receive() {
                 Ok(datagram) => reason = reason.max(reason_in(datagram)),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return reason,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 // Messages were lost or cannot be read, so anything may have changed.
-                Err(_) => return Reason::Lost,
+                Err(_) => {
+                    self.is_losing = true;
+                    return Reason::Lost;
+                }
             }
         }
     }
@@ -86,7 +95,7 @@ impl Changes {
 
 impl AsFd for Changes {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.socket.as_fd()
     }
 }
 
