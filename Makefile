@@ -24,7 +24,7 @@ SEED ?=
 HOSTS ?= 4
 # SHORT=1 runs `make storm-lab` with the shortest lease.
 SHORT ?=
-# Duration of `make stories`. SEED is the number of its first story.
+# Duration of `make stories` and `make trial`. SEED is the number of its first story.
 MINUTES ?= 20
 # Number of schedules for `make storm`.
 STORM ?= 1000000
@@ -56,7 +56,7 @@ guide = $(CURDIR)/target/doc/vipd_core/index.html
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-more test-search test-system test-netns test-slow stories storm-lab sim sim-serving model storm pictures bench bench-limits bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
+.PHONY: help deps root cargo build release venv portable demo lab stack acceptance test test-unit test-more test-search test-system test-netns test-slow stories trial storm-lab sim sim-serving model storm pictures bench bench-limits bench-bgp fuzz rustdoc doc lint deny notices install deb rpm rpmbuild tar arm64 image clean
 
 help: ## print this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## /  make \1	/p' $(firstword $(MAKEFILE_LIST)) | expand -t 20
@@ -130,6 +130,7 @@ test-slow: root cargo ## run the lab tests that take long, a short storm, and th
 	@CARGO="$(CARGO)" scripts/old-package.sh 8abf4a6 >/dev/null
 	@CARGO="$(CARGO)" scripts/old-package.sh c0ab011 >/dev/null
 	@CARGO="$(CARGO)" scripts/old-package.sh 33145fb >/dev/null
+	@CARGO="$(CARGO)" scripts/old-package.sh d4c73ce >/dev/null
 	@CARGO="$(CARGO)" scripts/portable.sh dev
 	@CARGO="$(CARGO)" scripts/arm64.sh target >/dev/null
 	@$(TEST) lab_slow storm fuzz
@@ -176,6 +177,10 @@ bench-bgp: root cargo ## compare outages behind a router with vipd's BGP and wit
 stories: root cargo deps ## compare imported files with keepalived in random stories, for MINUTES=20 (root)
 	@VIPD_STORY_MINUTES=$(MINUTES) VIPD_FIRST_STORY=$(or $(SEED),0) \
 	    $(CARGO) test --locked --workspace --test parts --test netns stories:: -- --include-ignored --nocapture
+
+trial: root cargo deps ## let the clients of real proxies judge random stories, for MINUTES=20 (root)
+	@VIPD_TRIAL_MINUTES=$(MINUTES) VIPD_TRIAL_SEEDS="$(SEED)" \
+	    $(CARGO) test --locked --workspace --test parts --test netns trial::drawn -- --ignored --nocapture
 
 storm-lab: root cargo deps ## random faults for real daemons, for SECONDS=600; SEED=... repeats them (root)
 	@VIPD_TIMED=1 VIPD_STORM_SECONDS=$(SECONDS) VIPD_STORM_SEED=$(SEED) VIPD_STORM_HOSTS=$(HOSTS) VIPD_STORM_SHORT=$(SHORT) \

@@ -66,6 +66,14 @@ pub fn package(out: &Path) -> PathBuf {
     pack("deb", out)
 }
 
+/// The Debian package of an earlier release. The first call builds it from the git history.
+///
+/// # Panics
+/// If it cannot be made.
+pub fn old_package(commit: &str) -> PathBuf {
+    run_script("old-package.sh", &[commit], Duration::from_hours(1)).into()
+}
+
 /// Links the programs of the test again, so that they start on older systems, as `make deb` does.
 ///
 /// # Panics

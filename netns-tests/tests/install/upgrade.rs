@@ -7,12 +7,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use netns_tests::cluster::printed;
 use netns_tests::config::{Config, Group};
 use netns_tests::nspawn::Host as Machine;
 use netns_tests::three_nodes::{DEFAULT_LEASE, ECHO, KEY, PATIENT_LEASE, VIP};
 use netns_tests::{
-    Host, HttpProbe, Lab, Probe, Result, ServiceMonitor, Stamp, Timeline, Watch, guide, pause, run,
+    Host, HttpProbe, Lab, Probe, Result, ServiceMonitor, Stamp, Timeline, Watch, guide, pause,
     wait_until,
 };
 use serde_json::Value;
@@ -49,12 +48,9 @@ impl Release {
     }
 
     /// The release of the commit `name`.
-    fn earlier(name: &'static str, version: &'static str) -> Result<Self> {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/old-package.sh");
-        let made = run::output(&[script, name], "", Duration::from_hours(1))?;
-        assert!(made.status.success(), "{}", printed(&made));
-        let package = String::from_utf8_lossy(&made.stdout).trim().into();
-        Ok(Self { name, package, version, commit: (version != "0.1.0").then_some(name) })
+    fn earlier(name: &'static str, version: &'static str) -> Self {
+        let package = guide::old_package(name);
+        Self { name, package, version, commit: (version != "0.1.0").then_some(name) }
     }
 }
 
@@ -275,31 +271,37 @@ fn upgrade_and_roll_back(earlier: &Release, lease: Duration) -> Result {
 #[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_8abf4a6_to_this_build_and_back_and_lose_no_request() -> Result {
     // Beside 8abf4a6, a restart with the default lease gets only 0.6 s.
-    upgrade_and_roll_back(&Release::earlier("8abf4a6", "0.1.0")?, PATIENT_LEASE)
+    upgrade_and_roll_back(&Release::earlier("8abf4a6", "0.1.0"), PATIENT_LEASE)
 }
 
 #[test]
 #[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_c0ab011_to_this_build_and_back_with_the_default_lease() -> Result {
-    upgrade_and_roll_back(&Release::earlier("c0ab011", "0.2.0")?, DEFAULT_LEASE)
+    upgrade_and_roll_back(&Release::earlier("c0ab011", "0.2.0"), DEFAULT_LEASE)
 }
 
 #[test]
 #[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_c0ab011_to_this_build_and_back_with_a_patient_lease() -> Result {
-    upgrade_and_roll_back(&Release::earlier("c0ab011", "0.2.0")?, PATIENT_LEASE)
+    upgrade_and_roll_back(&Release::earlier("c0ab011", "0.2.0"), PATIENT_LEASE)
 }
 
 #[test]
 #[ignore = "builds an earlier release: make test-slow"]
 fn three_hosts_go_from_33145fb_to_this_build_and_back_with_a_patient_lease() -> Result {
-    upgrade_and_roll_back(&Release::earlier("33145fb", "0.3.0")?, PATIENT_LEASE)
+    upgrade_and_roll_back(&Release::earlier("33145fb", "0.3.0"), PATIENT_LEASE)
+}
+
+#[test]
+#[ignore = "builds an earlier release: make test-slow"]
+fn three_hosts_go_from_d4c73ce_to_this_build_and_back_with_a_patient_lease() -> Result {
+    upgrade_and_roll_back(&Release::earlier("d4c73ce", "0.4.0"), PATIENT_LEASE)
 }
 
 #[test]
 #[ignore = "builds an earlier release: make test-slow"]
 fn restarts_get_their_long_term_only_while_no_host_runs_8abf4a6() -> Result {
-    let (earlier, lab) = (Release::earlier("8abf4a6", "0.1.0")?, Lab::new("restart-term")?);
+    let (earlier, lab) = (Release::earlier("8abf4a6", "0.1.0"), Lab::new("restart-term")?);
     let (current, short) = (Release::current(&lab), Duration::from_millis(600));
     let mut site = Site::start(&lab, &earlier, config(short))?;
     (0..2).try_for_each(|n| site.install(n, &current))?;

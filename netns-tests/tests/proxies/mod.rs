@@ -11,4 +11,5 @@ mod serving;
 mod sessions;
 mod site;
 mod systemd_proxies;
+mod trial;
 mod watching;

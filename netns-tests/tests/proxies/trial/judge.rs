@@ -1,0 +1,299 @@
+//! Judges a story by what its clients have met. It knows what was done to the hosts, but not what vipd
+//! should have done about it.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::time::Duration;
+
+use netns_tests::Stamp;
+use netns_tests::three_nodes::VIP;
+
+use super::clients::{Attempt, Reset};
+use super::files::first_ports;
+use super::stage::{VIP6, own_address};
+use super::story::{Disturbance, Feature, Proxy, Story};
+
+/// For how long clients may fail, or the status may be wrong.
+const LIMIT: Duration = Duration::from_secs(15);
+/// HAProxy takes a server out after three checks, each of which waits a second for its answer.
+const PROXY_CHECK_TIME: Duration = Duration::from_secs(6);
+/// What happens this close to a move belongs to it.
+const NEAR: Duration = Duration::from_secs(5);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A disturbance of some hosts, until its repair.
+pub(super) struct Episode {
+    pub(super) disturbance: Disturbance,
+    pub(super) hosts: Vec<usize>,
+    pub(super) time: Range<Stamp>,
+}
+
+/// What `vipctl status` has printed on a host.
+pub(super) struct Reading {
+    pub(super) host: usize,
+    pub(super) at: Stamp,
+    pub(super) text: String,
+}
+
+pub(super) struct Record {
+    pub(super) time: Range<Stamp>,
+    pub(super) hosts: usize,
+    pub(super) attempts: Vec<Attempt>,
+    pub(super) resets: Vec<Reset>,
+    pub(super) readings: Vec<Reading>,
+    /// When a host took the address.
+    pub(super) holders: Vec<(Stamp, usize)>,
+    /// When vipd killed the proxy of a host.
+    pub(super) kills: Vec<(Stamp, usize)>,
+    pub(super) episodes: Vec<Episode>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rule {
+    NoHarm,
+    NoMiss,
+    NoLie,
+}
+
+/// A limit that the manual states.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Excuse {
+    /// checks.md: an `http` check fails in an overload, and each host is tried once.
+    HttpCheckInOverload,
+    /// checks.md: a full nginx is noticed up to a minute late.
+    FullNginx,
+    /// checks.md: the kernel cannot tell this hang from a full proxy, and the status says DOWN.
+    HangInDoubt,
+    /// checks.md: after a failure on each host, moves are paused.
+    MovesPaused,
+    /// checks.md: the probe cannot judge a port behind a rate limit.
+    ProbeRateLimited,
+}
+
+pub(super) struct Breach {
+    pub(super) rule: Rule,
+    pub(super) at: Stamp,
+    pub(super) what: String,
+    pub(super) excuse: Option<Excuse>,
+}
+
+impl Record {
+    pub(super) fn breaches(&self, story: &Story) -> Vec<Breach> {
+        let mut all = self.harmful_moves();
+        all.extend(self.harmful_kills());
+        all.extend(self.misses(story));
+        all.extend(self.lies());
+
+        for breach in &mut all {
+            breach.excuse = self.excuse(story, breach);
+        }
+        all
+    }
+
+    fn harmful_moves(&self) -> Vec<Breach> {
+        let mut found = Vec::new();
+        for pair in self.holders.windows(2) {
+            let ((_, old), (at, new)) = (pair[0], pair[1]);
+            if old == new || !self.time.contains(&at) || self.suffers(at, new, &[Disturbance::Move])
+            {
+                continue;
+            }
+
+            // What the old holder does with its own clients shows what the others would have met.
+            let before = at.before(NEAR)..at;
+            let was_failing = self.endpoints().into_iter().any(|floating| {
+                self.fails(floating, &(before.start..at.before(SECOND / 2)))
+                    || self.fails(on_host(old, floating), &before)
+            });
+            let is_help = was_failing && !self.is_under_load(at);
+            if is_help || self.is_hung(at, old) {
+                continue;
+            }
+
+            let is_cut = |reset: &&Reset| reset.opened < at && (at..at + NEAR).contains(&reset.at);
+            let cut = self.resets.iter().filter(is_cut).count();
+            let after = at + SECOND..at + NEAR;
+            let is_lost = |floating: &SocketAddr| {
+                self.serves(on_host(old, *floating), &after) && !self.serves(*floating, &after)
+            };
+
+            let what = if cut > 0 {
+                format!("a move from hap{} cut {cut} working connections", old + 1)
+            } else if let Some(lost) = self.endpoints().into_iter().find(is_lost) {
+                format!("a move took the address to hap{}, which does not serve {lost}", new + 1)
+            } else {
+                continue;
+            };
+            found.push(Breach { rule: Rule::NoHarm, at, what, excuse: None });
+        }
+        found
+    }
+
+    fn harmful_kills(&self) -> impl Iterator<Item = Breach> {
+        let harmful = self.kills.iter().filter(|(at, host)| !self.is_hung(*at, *host));
+        harmful.map(|&(at, host)| {
+            let what = format!("vipd killed the proxy of hap{}, which did not hang", host + 1);
+            Breach { rule: Rule::NoHarm, at, what, excuse: None }
+        })
+    }
+
+    fn misses(&self, story: &Story) -> Vec<Breach> {
+        let limit = if story.is_haproxy() { LIMIT + PROXY_CHECK_TIME } else { LIMIT };
+
+        let mut found = Vec::new();
+        for floating in self.endpoints() {
+            let is_missed = |second: &Range<Stamp>| {
+                // A port that the holder never had moves nothing.
+                let holder = on_host(self.holder_at(second.start), floating);
+                let had_port = self.serves(holder, &(self.time.start..second.start));
+
+                let serves_all = |host| {
+                    let mut served =
+                        self.endpoints().into_iter().filter(|other| self.serves(*other, second));
+                    served.all(|other| self.serves(on_host(host, other), second))
+                };
+                let is_better =
+                    |host| self.serves(on_host(host, floating), second) && serves_all(host);
+
+                self.fails(floating, second)
+                    && had_port
+                    && !self.is_under_load(second.start)
+                    && (0..self.hosts).any(is_better)
+            };
+            if let Some(at) = self.lasts_longer_than(limit, is_missed) {
+                let what = format!("clients of {floating} failed, while another host would serve");
+                found.push(Breach { rule: Rule::NoMiss, at, what, excuse: None });
+            }
+        }
+        found
+    }
+
+    fn lies(&self) -> Vec<Breach> {
+        let endpoints = self.endpoints();
+        let some_fail = |time: &Range<Stamp>| endpoints.iter().any(|one| self.fails(*one, time));
+
+        let mut found = Vec::new();
+        for host in 0..self.hosts {
+            let says = |word, at| self.status(host, at).starts_with(word);
+            let is_too_good = |second: &Range<Stamp>| says("OK", second.start) && some_fail(second);
+            let is_too_bad =
+                |second: &Range<Stamp>| says("DOWN", second.start) && !some_fail(second);
+
+            let lies = [
+                (self.lasts_longer_than(LIMIT, is_too_good), "OK while clients failed"),
+                (self.lasts_longer_than(LIMIT, is_too_bad), "DOWN while all clients were served"),
+            ];
+            for (at, lie) in lies {
+                let what = format!("hap{} said {lie}", host + 1);
+                found.extend(at.map(|at| Breach { rule: Rule::NoLie, at, what, excuse: None }));
+            }
+        }
+        found
+    }
+
+    fn excuse(&self, story: &Story, breach: &Breach) -> Option<Excuse> {
+        let (at, holder) = (breach.at, self.holder_at(breach.at));
+        let status = self.status(holder, at);
+        let has_http_check = story.is_web() && story.has(Feature::ApplicationCheck);
+        let is_port_unseen = story.has(Feature::RateLimit)
+            && self.suffers(at, holder, &[Disturbance::ClosePort])
+            && self.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
+
+        match breach.rule {
+            Rule::NoHarm | Rule::NoLie if has_http_check && self.is_under_load(at) => {
+                Some(Excuse::HttpCheckInOverload)
+            }
+            Rule::NoLie
+                if story.proxy == Proxy::Nginx
+                    && self.suffers(at, holder, &[Disturbance::Fill]) =>
+            {
+                Some(Excuse::FullNginx)
+            }
+            Rule::NoMiss
+                if story.proxy == Proxy::Apache
+                    && status.contains("NEW CLIENTS ARE NOT SERVED") =>
+            {
+                Some(Excuse::HangInDoubt)
+            }
+            Rule::NoMiss if status.contains("moves-paused") => Some(Excuse::MovesPaused),
+            Rule::NoMiss | Rule::NoLie if is_port_unseen => Some(Excuse::ProbeRateLimited),
+            Rule::NoHarm | Rule::NoMiss | Rule::NoLie => None,
+        }
+    }
+
+    /// The moment at which something has been true of every second for longer than `limit`.
+    fn lasts_longer_than(
+        &self,
+        limit: Duration,
+        is_true: impl Fn(&Range<Stamp>) -> bool,
+    ) -> Option<Stamp> {
+        let (mut at, mut since) = (self.time.start, self.time.start);
+        while at < self.time.end {
+            let second = at..at + SECOND;
+            at = second.end;
+
+            if !is_true(&second) {
+                since = at;
+            } else if at.since(since) > limit {
+                return Some(at);
+            }
+        }
+        None
+    }
+
+    /// The floating addresses, with each port that had clients.
+    pub(super) fn endpoints(&self) -> BTreeSet<SocketAddr> {
+        let all = self.attempts.iter().map(|attempt| attempt.address);
+        all.filter(|address| address.ip() == VIP || address.ip() == VIP6).collect()
+    }
+
+    fn attempts(&self, address: SocketAddr, time: &Range<Stamp>) -> impl Iterator<Item = &Attempt> {
+        let place = |at| self.attempts.partition_point(|attempt| attempt.began < at);
+        let during = &self.attempts[place(time.start)..place(time.end)];
+        during.iter().filter(move |attempt| attempt.address == address)
+    }
+
+    pub(super) fn fails(&self, address: SocketAddr, time: &Range<Stamp>) -> bool {
+        self.attempts(address, time).any(|attempt| !attempt.is_served)
+    }
+
+    pub(super) fn serves(&self, address: SocketAddr, time: &Range<Stamp>) -> bool {
+        self.attempts(address, time).any(|attempt| attempt.is_served)
+    }
+
+    fn holder_at(&self, at: Stamp) -> usize {
+        self.holders.iter().rfind(|(since, _)| *since <= at).map_or(0, |(_, host)| *host)
+    }
+
+    pub(super) fn status(&self, host: usize, at: Stamp) -> &str {
+        let last = self.readings.iter().rfind(|reading| reading.host == host && reading.at <= at);
+        last.map_or("", |reading| &reading.text)
+    }
+
+    fn suffers(&self, at: Stamp, host: usize, any_of: &[Disturbance]) -> bool {
+        self.episodes.iter().any(|episode| {
+            let time = episode.time.start..episode.time.end + NEAR;
+            time.contains(&at)
+                && episode.hosts.contains(&host)
+                && any_of.contains(&episode.disturbance)
+        })
+    }
+
+    fn is_hung(&self, at: Stamp, host: usize) -> bool {
+        self.suffers(
+            at,
+            host,
+            &[Disturbance::Hang, Disturbance::HangWorkers, Disturbance::StallLog],
+        )
+    }
+
+    /// The load follows the address, so another host would serve no better.
+    fn is_under_load(&self, at: Stamp) -> bool {
+        self.suffers(at, 0, &[Disturbance::Load, Disturbance::Fill])
+    }
+}
+
+fn on_host(host: usize, floating: SocketAddr) -> SocketAddr {
+    SocketAddr::new(own_address(host, floating.ip()), floating.port())
+}

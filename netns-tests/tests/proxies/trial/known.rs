@@ -1,0 +1,117 @@
+//! Stories in which a release has broken a rule.
+
+use std::path::PathBuf;
+
+use netns_tests::{Result, guide};
+
+use super::story::Disturbance::{
+    AddPort, ClosePort, Crash, CrashWithBrokenFile, Fill, GiveUpFamily, GiveUpPort, Hang, Load,
+    LoseApplication, Move, Prefer, Reload, SlowReload, StallLog,
+};
+use super::story::Feature::{
+    AdminSocket, ApplicationCheck, Cache, LowLimit, RateLimit, StatisticsPort, TwoFamilies,
+    TwoPorts, UncheckedServer,
+};
+use super::story::Proxy::{Apache, Haproxy, Nginx, Pool, Postfix};
+use super::story::Target::{All, Backup, Holder};
+use super::story::{Disturbance, Feature, Proxy, Story, Target};
+use super::try_story;
+
+fn story(proxy: Proxy, features: &[Feature], steps: &[(Disturbance, Target)]) -> Story {
+    Story { proxy, hosts: 2, features: features.to_vec(), steps: steps.to_vec() }
+}
+
+fn passes(story: &Story) -> Result {
+    passes_with(story, &[])
+}
+
+fn passes_with(story: &Story, packages: &[PathBuf]) -> Result {
+    let outcome = try_story(story, packages)?;
+    assert!(outcome.failure.is_none(), "{}", outcome.failure.unwrap_or_default());
+    Ok(())
+}
+
+#[test]
+fn a_site_gives_up_port_80_and_later_its_proxy_hangs() -> Result {
+    passes(&story(Nginx, &[TwoPorts], &[(GiveUpPort, All), (Hang, Holder)]))
+}
+
+#[test]
+fn a_firewall_limits_new_connections() -> Result {
+    passes(&story(Nginx, &[TwoPorts, RateLimit], &[(Reload, Holder)]))
+}
+
+#[test]
+fn only_the_holder_gets_a_port_and_the_address_is_moved() -> Result {
+    passes(&story(Nginx, &[], &[(AddPort, Holder), (Move, Backup)]))
+}
+
+#[test]
+fn only_the_holder_gets_a_port_and_the_backup_is_preferred() -> Result {
+    passes(&Story { hosts: 3, ..story(Haproxy, &[], &[(AddPort, Holder), (Prefer, Backup)]) })
+}
+
+#[test]
+fn the_log_of_a_caching_nginx_stalls() -> Result {
+    passes(&story(Nginx, &[Cache], &[(Reload, Backup), (StallLog, Holder)]))
+}
+
+#[test]
+fn the_log_of_apache_stalls() -> Result {
+    passes(&story(Apache, &[], &[(StallLog, Holder)]))
+}
+
+#[test]
+fn apache_reloads_slowly() -> Result {
+    passes(&story(Apache, &[], &[(SlowReload, Holder)]))
+}
+
+#[test]
+fn haproxy_with_an_admin_socket_is_busy() -> Result {
+    passes(&story(Haproxy, &[AdminSocket], &[(Load, All)]))
+}
+
+#[test]
+fn a_holder_with_an_unchecked_server_loses_the_application() -> Result {
+    passes(&story(Haproxy, &[AdminSocket, UncheckedServer], &[(LoseApplication, Holder)]))
+}
+
+#[test]
+fn a_pool_is_full_and_later_the_holder_loses_the_database() -> Result {
+    passes(&story(Pool, &[LowLimit, ApplicationCheck], &[(Fill, All), (LoseApplication, Holder)]))
+}
+
+#[test]
+fn a_firewall_closes_the_port_beside_a_statistics_page() -> Result {
+    passes(&story(Pool, &[StatisticsPort], &[(ClosePort, Holder)]))
+}
+
+#[test]
+fn the_proxies_stop_listening_on_ipv6() -> Result {
+    passes(&story(Nginx, &[TwoFamilies], &[(GiveUpFamily, All)]))
+}
+
+#[test]
+#[ignore = "a rarer case: make test-slow"]
+fn the_firewalls_of_all_hosts_close_port_80() -> Result {
+    passes(&story(Nginx, &[TwoPorts], &[(ClosePort, All), (CrashWithBrokenFile, Holder)]))
+}
+
+#[test]
+#[ignore = "a rarer case: make test-slow"]
+fn the_logs_of_all_hosts_stall() -> Result {
+    passes(&story(Nginx, &[], &[(StallLog, All), (Hang, Holder)]))
+}
+
+#[test]
+#[ignore = "a rarer case: make test-slow"]
+fn postfix_crashes_and_hangs() -> Result {
+    passes(&story(Postfix, &[], &[(Crash, Holder), (Hang, Holder)]))
+}
+
+#[test]
+#[ignore = "builds an earlier release: make test-slow"]
+fn proxies_fail_while_one_host_runs_d4c73ce() -> Result {
+    let steps = [(Hang, Holder), (CrashWithBrokenFile, Holder), (LoseApplication, Holder)];
+    passes_with(&story(Haproxy, &[AdminSocket], &steps), &[guide::old_package("d4c73ce")])
+}

@@ -1,0 +1,139 @@
+//! The trial: real proxies behind the package and the file of `vipctl init`, judged by their clients.
+//!
+//! A story is a proxy, features of its file, and disturbances. None names its expected result:
+//!
+//! * **No harm.** vipd cuts no working connection and kills no proxy that does not hang, unless clients
+//!   were failing and another host would have served them.
+//! * **No miss.** New clients do not fail for more than 15 s while another host would serve them.
+//! * **No lie.** The status does not stay OK for more than 15 s while clients fail, nor DOWN while all are
+//!   served.
+//!
+//! `make trial` draws stories from seeds. `VIPD_TRIAL_PACKAGE` names the package of another release to try.
+
+mod application;
+mod clients;
+mod files;
+mod judge;
+mod known;
+mod play;
+mod protocols;
+mod stage;
+mod story;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use netns_tests::{Result, Stamp, pause, side_by_side};
+
+use judge::{Breach, Excuse, Record};
+use stage::Stage;
+use story::Story;
+
+/// How many stories of a search run at once.
+const AT_ONCE: u32 = 8;
+
+#[derive(Default)]
+struct Outcome {
+    excuses: BTreeSet<Excuse>,
+    /// What has happened, if a rule was broken without an excuse.
+    failure: Option<String>,
+}
+
+/// Plays a story. `packages` are those of the first hosts, if they do not run this build.
+fn try_story(story: &Story, packages: &[PathBuf]) -> Result<Outcome> {
+    let other = std::env::var_os("VIPD_TRIAL_PACKAGE").map(|path| vec![path.into(); story.hosts]);
+    let stage = Stage::set_up(story, other.as_deref().unwrap_or(packages))?;
+    let record = play::play(&stage)?;
+
+    let start = record.time.start..record.time.start + Duration::from_secs(5);
+    let first = *record.endpoints().first().expect("clients");
+    assert!(record.serves(first, &start), "{story:?}: the proxy never worked");
+
+    let breaches = record.breaches(story);
+    let is_broken = breaches.iter().any(|breach| breach.excuse.is_none());
+    Ok(Outcome {
+        excuses: breaches.iter().filter_map(|breach| breach.excuse).collect(),
+        failure: is_broken.then(|| report(&stage, &record, &breaches)),
+    })
+}
+
+fn report(stage: &Stage, record: &Record, breaches: &[Breach]) -> String {
+    let clock = |at: Stamp| at.nanos() / 1_000_000_000;
+
+    let mut text = format!("{:?}\n", stage.story);
+    for Breach { rule, at, what, excuse } in breaches {
+        let _ = writeln!(text, "BREACH {} {rule:?}: {what} (excuse: {excuse:?})", clock(*at));
+    }
+    for episode in &record.episodes {
+        let names: Vec<_> = episode.hosts.iter().map(|n| stage.hosts[*n].name()).collect();
+        let (from, to) = (clock(episode.time.start), clock(episode.time.end));
+        let _ = writeln!(text, "{from} to {to}: {:?} on {names:?}", episode.disturbance);
+    }
+
+    let _ = writeln!(text, "{}", record.status(0, breaches[0].at));
+    for machine in &stage.machines {
+        let _ = writeln!(text, "{}", machine.sh("journalctl -u vipd -n 40 -o short-unix"));
+    }
+    text
+}
+
+/// The numbers in an environment variable.
+fn numbers(name: &str) -> Vec<u64> {
+    let value = std::env::var(name).unwrap_or_default();
+    value.split_whitespace().map(|word| word.parse().expect("a number")).collect()
+}
+
+/// Stories begin for `VIPD_TRIAL_MINUTES`, from the seed in `VIPD_TRIAL_SEEDS` on. Without minutes, only
+/// the seeds in that variable are played.
+#[test]
+#[ignore = "a search: make trial"]
+fn drawn_stories_do_no_harm_miss_nothing_and_tell_no_lie() {
+    let mut seeds = numbers("VIPD_TRIAL_SEEDS");
+    if seeds.is_empty() {
+        seeds.extend(0..u64::from(AT_ONCE));
+    }
+    let end = numbers("VIPD_TRIAL_MINUTES").first().map(|n| Stamp::now() + Duration::from_mins(*n));
+
+    let count = AtomicU64::new(0);
+    let next_seed = || {
+        let number = count.fetch_add(1, Ordering::Relaxed);
+        match end {
+            Some(end) => (Stamp::now() < end).then(|| seeds[0] + number),
+            None => seeds.get(usize::try_from(number).ok()?).copied(),
+        }
+    };
+    let outcomes = side_by_side(0..AT_ONCE, |place| {
+        // Hosts that boot together would leave the others no processor.
+        pause(place * Duration::from_secs(10));
+        std::iter::from_fn(next_seed).map(|seed| (seed, try_seed(seed))).collect::<Vec<_>>()
+    });
+    let outcomes: Vec<_> = outcomes.into_iter().flatten().collect();
+
+    let mut excused = BTreeMap::<Excuse, usize>::new();
+    for excuse in outcomes.iter().flat_map(|(_, outcome)| &outcome.excuses) {
+        *excused.entry(*excuse).or_default() += 1;
+    }
+    println!("{} stories; those with an excuse: {excused:?}", outcomes.len());
+
+    let failed = outcomes.iter().filter(|(_, outcome)| outcome.failure.is_some());
+    let failed: Vec<_> = failed.map(|(seed, _)| *seed).collect();
+    assert!(failed.is_empty(), "these seeds broke a rule: {failed:?}");
+}
+
+/// One story that cannot be played does not end the search.
+fn try_seed(seed: u64) -> Outcome {
+    let story = Story::draw(seed);
+    let played = std::panic::catch_unwind(|| try_story(&story, &[]).expect("a lab"));
+    let unplayed =
+        || Outcome { failure: Some(format!("{story:?} was not played")), ..Outcome::default() };
+    let outcome = played.unwrap_or_else(|_| unplayed());
+
+    match &outcome.failure {
+        Some(report) => println!("seed {seed} FAILED: {report}"),
+        None => println!("seed {seed} passed: {story:?} {:?}", outcome.excuses),
+    }
+    outcome
+}
