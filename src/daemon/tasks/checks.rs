@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
+use vipd_core::health::check::CheckResult;
 use vipd_core::health::progress::Watched;
 use vipd_core::health::runs::{CheckRun, CheckRuns, RunOutcome};
 use vipd_core::monitoring::status::{CheckStatus, Status};
@@ -18,7 +19,8 @@ use vipd_core::node::event::Event;
 use vipd_formats::config::{self, Config, Effect};
 use vipd_formats::types::Instant;
 use vipd_linux::check::{ProbeError, Prober};
-use vipd_linux::system::{clock, random, systemd_job};
+use vipd_linux::system::systemd_job::Boot;
+use vipd_linux::system::{clock, random};
 
 use crate::daemon::mailbox::inbox::Inbox;
 
@@ -37,11 +39,12 @@ const GOLDEN: u32 = 0x9e37_79b9;
 const SLOTS: u32 = 10;
 const LONGEST_SLOT: Duration = Duration::from_millis(100);
 
-/// How long a check waits for the boot to start its service. systemd waits two minutes for a network.
-const BOOT_LIMIT: Duration = Duration::from_secs(150);
+/// How often a check is tried until it passes in a boot.
+const BOOT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Checks {
     inbox: Inbox,
+    boot: Arc<Boot>,
     running: Mutex<BTreeMap<String, Running>>,
 }
 
@@ -93,7 +96,7 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Checks {
     pub(crate) fn new(inbox: Inbox) -> Self {
-        Self { inbox, running: Mutex::default() }
+        Self { inbox, boot: Arc::new(Boot::new()), running: Mutex::default() }
     }
 
     /// Runs the checks of `config`. Checks that did not change continue.
@@ -110,17 +113,12 @@ impl Checks {
     }
 
     fn start(&self, check: config::Check, config: &Config) -> Running {
-        let mut prober = Prober::in_file(&check, config);
+        let prober = Prober::in_file(&check, config);
         let shared = Arc::<Shared>::default();
-        let awaits_boot = awaits_boot(&check, config);
 
-        let (same, results, inbox) = (check.clone(), Arc::clone(&shared), self.inbox.clone());
-        let task = tokio::spawn(async move {
-            if awaits_boot {
-                wait_for_boot(&same, &mut prober).await;
-            }
-            run(same, prober, results, inbox).await;
-        });
+        let boot = Arc::clone(&self.boot);
+        let inbox = self.inbox.clone();
+        let task = tokio::spawn(run(check.clone(), prober, Arc::clone(&shared), inbox, boot));
         Running { check, shared, task: task.abort_handle() }
     }
 
@@ -157,27 +155,37 @@ impl Running {
     }
 }
 
-/// Whether an early failure would call a hook with FAULT, which may stop the service for good. A proxy
-/// needs no wait, because vipd starts it itself.
-fn awaits_boot(check: &config::Check, config: &Config) -> bool {
-    let causes_fault = matches!(check.effect, Effect::Require | Effect::Disqualify);
-    let has_proxy = config.groups.iter().any(|group| group.proxy.is_some());
-    causes_fault && !has_proxy && !config.hooks.is_empty()
+/// Whether a first run is ignored during a boot. A database may well have another role.
+fn may_await_boot(check: &config::Check, passed: Option<bool>) -> bool {
+    passed.is_none() || (passed == Some(false) && check.effect != Effect::Role)
 }
 
-/// Waits until the check passes or the boot has ended. Until then, its groups do not start.
-async fn wait_for_boot(check: &config::Check, prober: &mut Prober) {
-    let end = clock::now() + BOOT_LIMIT;
-    while clock::now() < end
-        && systemd_job::is_booting().await
-        && prober.probe(check.timeout).await.is_err()
-    {
-        sleep(Duration::from_secs(1)).await;
+/// A group starts once each check has a result. One that only warns or counts points must not delay it,
+/// and so gets a result that says nothing.
+fn empty_result(check: &config::Check, began: Instant) -> Option<CheckResult> {
+    if !matches!(check.effect, Effect::Warn | Effect::Score(_)) {
+        return None;
     }
+    Some(CheckResult {
+        name: check.name.as_str().into(),
+        began,
+        passed: None,
+        verdict: None,
+        found: Box::default(),
+        silent_since: None,
+        sign: None,
+    })
 }
 
-async fn run(check: config::Check, mut prober: Prober, shared: Arc<Shared>, inbox: Inbox) {
+async fn run(
+    check: config::Check,
+    mut prober: Prober,
+    shared: Arc<Shared>,
+    inbox: Inbox,
+    boot: Arc<Boot>,
+) {
     let mut runs = CheckRuns::new(&check);
+    let mut is_first = true;
     let mut draw = random::word();
     loop {
         if let Some(watched) = lock(&shared.watched).take() {
@@ -192,6 +200,16 @@ async fn run(check: config::Check, mut prober: Prober, shared: Arc<Shared>, inbo
             Err(ProbeError::Unknown(found)) => (None, found),
         };
         let took = clock::now().since(began);
+
+        if is_first && may_await_boot(&check, passed) && boot.is_under_way().await {
+            if let Some(result) = empty_result(&check, began) {
+                inbox.report(Event::CheckResult(result)).await;
+            }
+            sleep(BOOT_INTERVAL).await;
+            continue;
+        }
+        is_first = false;
+
         let run = CheckRun { began, took, passed, found: found.into(), sign: prober.sign() };
 
         let outcome = runs.end(&run, *lock(&shared.patience));

@@ -213,11 +213,18 @@ impl Health {
         self.failing_under_load().any(|(_, check)| check.effect == Effect::Disqualify)
     }
 
+    /// The checks with the places by which hosts compare them. Those that only some hosts have come last,
+    /// so that they do not shift the others.
+    fn with_places(&self) -> impl Iterator<Item = (usize, &CheckState)> {
+        let shared = self.checks.iter().filter(|check| check.config.nodes.is_empty());
+        let own = self.checks.iter().filter(|check| !check.config.nodes.is_empty());
+        shared.chain(own.filter(|check| check.depends_on_load())).enumerate()
+    }
+
     /// The failing checks that clients can cause, with their places.
     fn failing_under_load(&self) -> impl Iterator<Item = (usize, &CheckState)> {
-        let all = self.checks.iter().enumerate();
-        let fails = |check: &CheckState| check.verdict == Some(false) || check.lacks_servers;
-        all.filter(move |(_, check)| fails(check) && check.depends_on_load())
+        let fails = |check: &CheckState| check.fails() || check.lacks_servers;
+        self.with_places().filter(move |(_, check)| fails(check) && check.depends_on_load())
     }
 
     fn load_failures(&self, counts: impl Fn(&CheckState) -> bool) -> CheckSet {
@@ -237,7 +244,7 @@ impl Health {
 
         let mut found = CheckSet::default();
         for (_, failing) in self.failing_under_load().filter(|(_, check)| decides(check)) {
-            for (place, check) in self.checks.iter().enumerate() {
+            for (place, check) in self.with_places() {
                 if check.is_script() == failing.is_script() && decides(check) {
                     found = found.with(place);
                 }
@@ -249,5 +256,57 @@ impl Health {
     fn unloading_time(&self) -> Duration {
         let are_scripts = self.failing_under_load().all(|(_, check)| check.is_script());
         if are_scripts { SCRIPT_UNLOADING_TIME } else { UNLOADING_TIME }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vipd_formats::config;
+
+    use super::*;
+    use crate::fixtures::at;
+
+    /// The checks of a file, after the one called "shared" has failed.
+    fn failing(checks: &str) -> Health {
+        let file = format!(
+            "cluster = {{ name = 'c' }}\n[[node]]\nname = 'a'\naddress = '192.0.2.1'\n\
+             [[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n{checks}"
+        );
+        let mut health = Health::new(at(0), &config::parse(&file).unwrap().0.checks);
+        let result = CheckResult {
+            name: "shared".into(),
+            began: at(1),
+            passed: Some(false),
+            verdict: Some(false),
+            found: "no answer".into(),
+            silent_since: None,
+            sign: None,
+        };
+        health.record(at(1), &result);
+        health
+    }
+
+    #[test]
+    fn a_check_that_only_one_host_has_does_not_hide_the_turn_of_another() {
+        let shared = "[[check]]\nname = 'shared'\nhttp = 'http://127.0.0.1/'\n";
+        let own = "[[check]]\nname = 'own'\ntcp = '127.0.0.1:81'\neffect = 'warn'\nnodes = ['a']\n";
+        let turn = Turn { checks: failing(shared).load_failures(|_| true), moves: 1 };
+
+        let mut brake = Brake::default();
+        brake.hold(
+            at(2),
+            at(0),
+            &failing(&format!("{own}{shared}")),
+            [(VoterIx(1), turn)].into_iter(),
+        );
+        assert!(brake.pause().is_some());
+    }
+
+    #[test]
+    fn a_holder_gets_time_for_its_proxy_to_notice_that_the_databases_are_back() {
+        let health =
+            failing("[[check]]\nname = 'shared'\npostgresql = '127.0.0.1:5000'\nuser = 'u'\n");
+        let haproxy_interval = Duration::from_secs(3);
+        assert!(health.recovery_spread() > haproxy_interval);
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use vipd_formats::config::{self, Effect};
+use vipd_formats::config::{self, Effect, Subject};
 use vipd_formats::types::Instant;
 
 use super::progress::Sign;
@@ -14,6 +14,8 @@ pub use super::runs::Debounce;
 
 /// Hosts notice the end of a shared failure at least this far apart.
 const MIN_RECOVERY_SPREAD: Duration = Duration::from_secs(1);
+/// The same for the servers behind the proxies. Each proxy checks them by itself, usually every 3 s.
+const SERVERS_RECOVERY_SPREAD: Duration = Duration::from_secs(5);
 /// How long peers need to report that a check fails there too. Only then is a proxy restarted
 /// because the check passes on another host.
 const PEER_REPORT_TIME: Duration = Duration::from_millis(500);
@@ -61,8 +63,10 @@ pub(crate) struct CheckState {
     pub(crate) sign_since: Instant,
     /// Since when the check has found a server up on another node.
     pub(super) server_elsewhere_since: Option<Instant>,
-    /// See [`Health::lacks_servers`].
+    /// See [`Health::lacks_servers_since`].
     pub(super) lacks_servers: bool,
+    /// It fails for a port that has gone from every host, and only warns. See [`Health::review_ports`].
+    pub(crate) is_outdated: bool,
     /// What the check has to do with the proxy of the group.
     pub(super) tie: ProxyTie,
     pub(super) ran: bool,
@@ -73,7 +77,9 @@ pub(crate) struct CheckState {
     /// It failed while this host had no network, and does not count before this time.
     excused_until: Option<Instant>,
     /// Another node reports that the check passes there.
-    passes_elsewhere: bool,
+    pub(super) passes_elsewhere: bool,
+    /// When that was last so.
+    pub(super) passed_elsewhere_at: Instant,
     /// The settings of the check. If they change, its state is unknown again.
     pub(super) config: config::Check,
 }
@@ -104,7 +110,21 @@ impl CheckState {
     /// Whether the check fails and the failure counts for the host's rank.
     fn is_counted(&self) -> bool {
         let is_being_repaired = self.awaits_restart && !self.is_restart_paused;
-        self.verdict == Some(false) && !is_being_repaired && self.excused_until.is_none()
+        self.fails() && !is_being_repaired && self.excused_until.is_none()
+    }
+
+    /// Whether the check fails, and not only because the file is outdated.
+    pub(crate) fn fails(&self) -> bool {
+        self.verdict == Some(false) && !self.is_outdated
+    }
+
+    pub(super) fn makes_unfit(&self) -> bool {
+        matches!(self.effect, Effect::Disqualify | Effect::Require) && self.is_counted()
+    }
+
+    /// Whether the check has not passed yet in a boot, which is nothing to report.
+    pub(crate) fn awaits_boot(&self) -> bool {
+        self.verdict.is_none() && self.found.is_empty()
     }
 
     /// Whether the check has run, and the latest runs had no result.
@@ -184,12 +204,14 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         sign_since: now,
         server_elsewhere_since: None,
         lacks_servers: false,
+        is_outdated: false,
         tie: ProxyTie::default(),
         ran: false,
         awaits_restart: false,
         is_restart_paused: false,
         excused_until: None,
         passes_elsewhere: false,
+        passed_elsewhere_at: now,
         config: check.clone(),
     }
 }
@@ -277,15 +299,22 @@ impl Health {
 
     /// Notes which checks pass on another node. Returns those for which that has changed, unless
     /// they pass here.
-    pub(crate) fn set_passing_elsewhere(&mut self, passes: impl Fn(&str) -> bool) -> Vec<Box<str>> {
+    pub(crate) fn set_passing_elsewhere(
+        &mut self,
+        now: Instant,
+        passes: impl Fn(&str) -> bool,
+    ) -> Vec<Box<str>> {
         let mut changed = Vec::new();
         for check in self.checks.iter_mut().filter(|k| k.built_in().is_empty()) {
-            let now = passes(&check.name);
-            if check.passes_elsewhere != now && (check.verdict == Some(false) || check.is_unknown())
-            {
+            let has_passed = std::mem::replace(&mut check.passes_elsewhere, passes(&check.name));
+            if has_passed {
+                check.passed_elsewhere_at = now;
+            }
+
+            let matters = check.verdict == Some(false) || check.is_unknown();
+            if has_passed != check.passes_elsewhere && matters {
                 changed.push(check.name.clone());
             }
-            check.passes_elsewhere = now;
         }
         changed
     }
@@ -315,7 +344,9 @@ impl Health {
         let Some(last) = self.ranking().max_by_key(|k| k.since) else { return Duration::ZERO };
         // A holder repeats a check when it hears that it passes here, but not a built-in one.
         let runs = if last.built_in().is_empty() { 1 } else { 2 };
-        (runs * last.config.interval).max(MIN_RECOVERY_SPREAD)
+        let is_of_servers = last.probe().subject() == Subject::Database { via_proxy: true };
+        let least = if is_of_servers { SERVERS_RECOVERY_SPREAD } else { MIN_RECOVERY_SPREAD };
+        (runs * last.config.interval).max(least)
     }
 
     /// Whether a check has failed since about the time when this host took the group.
@@ -335,10 +366,7 @@ impl Health {
 
     /// The failing checks that make the host unfit.
     pub(crate) fn failing(&self) -> impl Iterator<Item = &CheckState> {
-        let counts = |k: &&CheckState| {
-            matches!(k.effect, Effect::Disqualify | Effect::Require) && k.is_counted()
-        };
-        self.checks.iter().filter(counts)
+        self.checks.iter().filter(|k| k.makes_unfit())
     }
 
     /// The failing checks that cost points.
@@ -347,11 +375,8 @@ impl Health {
         self.checks.iter().filter(scores).filter(|k| k.is_counted())
     }
 
-    /// The penalty for failing checks. Checks that have not run yet count as passing.
-    pub(crate) fn penalty(&self) -> u8 {
-        if self.failing().next().is_some() || self.lacks_servers() {
-            return Rank::UNFIT;
-        }
+    /// The points for failing checks with `effect = "score"`.
+    pub(crate) fn points(&self) -> u8 {
         let weight = |k: &CheckState| match (k.effect, k.is_counted()) {
             (Effect::Score(weight), true) => weight,
             (
@@ -514,7 +539,7 @@ impl Health {
     /// Whether all checks that passed before have been repeated since a less healthy holder was
     /// seen, and the rank of this host shows every failure.
     pub(crate) fn is_confirmed(&self) -> bool {
-        let is_hidden = |k: &CheckState| !k.ran || (k.verdict == Some(false) && !k.is_counted());
+        let is_hidden = |k: &CheckState| !k.ran || (k.fails() && !k.is_counted());
         self.recheck.as_ref().is_some_and(|c| c.pending.is_empty())
             && !self.ranking().any(is_hidden)
             && !self.may_lack_servers()
@@ -545,7 +570,7 @@ mod tests {
             sign: None,
         };
         health.record(at(2), &result);
-        assert_eq!((health.penalty(), health.unknown_penalty()), (0, Rank::LAST_RESORT));
+        assert_eq!((health.failing().count(), health.unknown_penalty()), (0, Rank::LAST_RESORT));
         for role in [HostRole::Only, HostRole::Holder, HostRole::Backup] {
             assert_eq!(health.restart_at(at(0), role), None, "the proxy is not restarted");
         }
@@ -574,14 +599,14 @@ mod tests {
         let mut health = hung(&[true, false]);
         assert_eq!(health.restart_at(at(0), HostRole::Holder), None, "it may fail everywhere");
         assert_eq!(health.restart_at(at(0), HostRole::Backup), Some(at(2) + BACKUP_RESTART_DELAY));
-        assert_eq!(health.set_passing_elsewhere(|name| name == "admin"), ["admin".into()]);
+        assert_eq!(health.set_passing_elsewhere(at(2), |name| name == "admin"), ["admin".into()]);
         assert_eq!(health.restart_at(at(0), HostRole::Holder), Some(at(6)));
         assert!(health.failure_to_restart_for(at(6), at(0), HostRole::Holder).is_some());
         // Meanwhile it fails there as well.
-        assert_eq!(health.set_passing_elsewhere(|_| false), ["admin".into()]);
+        assert_eq!(health.set_passing_elsewhere(at(2), |_| false), ["admin".into()]);
         assert!(health.failure_to_restart_for(at(60), at(0), HostRole::Holder).is_none());
         health.count_failures_without_restart(HostRole::Holder);
-        assert_eq!(health.penalty(), Rank::UNFIT, "no restart, so the failure counts");
+        assert_eq!(health.failing().count(), 1, "no restart, so the failure counts");
     }
 
     /// The health of a host with one check that restarts the proxy, after runs with these verdicts.
@@ -613,7 +638,7 @@ mod tests {
     #[test]
     fn a_failure_does_not_count_while_a_restart_may_repair_it() {
         let mut health = hung(&[true, false]);
-        assert_eq!((health.penalty(), health.failing().count()), (0, 0));
+        assert_eq!(health.failing().count(), 0);
         let only = HostRole::Only;
         assert!(
             health.failure_to_restart_for(at(2), at(0), only).is_none(),
@@ -622,18 +647,18 @@ mod tests {
         assert_eq!(health.restart_at(at(0), only), Some(at(6)));
         assert!(health.failure_to_restart_for(at(6), at(0), only).is_some());
         health.count_all_failures();
-        assert_eq!((health.penalty(), health.failing().count()), (Rank::UNFIT, 1));
+        assert_eq!(health.failing().count(), 1);
         // Once the check passes no restart is needed, and its next failure leads to a restart
         // again.
         let health = hung(&[true, false, true]);
         assert!(health.failure_to_restart_for(at(9), at(0), only).is_none());
-        assert_eq!(hung(&[true, false, true, false]).penalty(), 0);
+        assert_eq!(hung(&[true, false, true, false]).failing().count(), 0);
     }
 
     #[test]
     fn a_check_that_has_never_passed_counts_at_once() {
         let health = hung(&[false]);
-        assert_eq!(health.penalty(), Rank::UNFIT);
+        assert_eq!(health.failing().count(), 1);
         assert!(
             health.failure_to_restart_for(at(6), at(0), HostRole::Only).is_some(),
             "a restart may still help"

@@ -11,6 +11,7 @@ use super::brake::Brake;
 use super::check::Health;
 use super::damping::FlapDamping;
 use super::rank::Rank;
+use super::standing::Standing;
 use super::takeover::Takeover;
 
 /// An unfit holder gives up from time to time to find a better host.
@@ -29,6 +30,7 @@ pub(crate) fn replacement_time(config: &config::Group, health: &Health) -> Durat
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClientFault {
     pub(crate) why: String,
+    pub(crate) standing: Standing,
     /// When it probably began.
     pub(crate) down_since: Instant,
 }
@@ -47,6 +49,14 @@ pub(crate) enum Hold {
 pub(crate) struct ClientLimits {
     pub(crate) fault: Option<ClientFault>,
     pub(crate) hold: Option<Hold>,
+    /// What is wrong with the ports of this host, short of a fault.
+    pub(crate) flaw: Option<Standing>,
+}
+
+impl ClientLimits {
+    pub(crate) fn standing(&self) -> Option<Standing> {
+        self.fault.as_ref().map(|fault| fault.standing).or(self.flaw)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -57,6 +67,10 @@ pub(crate) struct Fitness {
     client_limits: ClientLimits,
     /// The rank of the other node that holds the group.
     holder_rank: Option<Rank>,
+    /// That node serves nobody. Without a holder, whether any other node is in that state.
+    pub(crate) is_holder_down: bool,
+    /// This host lacks a default route that another one has.
+    pub(crate) lacks_route: bool,
     /// The length of the pause of this holder, once operators have been told of it.
     reported_pause: Option<Duration>,
     /// How long a lower penalty must last before it counts.

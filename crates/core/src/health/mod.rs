@@ -12,4 +12,5 @@ pub mod proxy_checks;
 pub mod rank;
 pub mod runs;
 mod signs;
+pub mod standing;
 pub mod takeover;

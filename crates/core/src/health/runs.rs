@@ -48,7 +48,7 @@ pub struct CheckRuns {
     debounce: Debounce,
     reported_reason: Box<str>,
     reported_sign: Option<Sign>,
-    /// The last run that has found the proxy full, while that still counts.
+    /// The last run that has found the proxy full or slow, while that still counts.
     last_full: Option<CheckRun>,
 }
 
@@ -110,8 +110,10 @@ impl CheckRuns {
     }
 
     fn remember_full(&mut self, run: &CheckRun) {
-        if run.sign == Some(Sign::Full) {
+        if matches!(run.sign, Some(Sign::Full | Sign::Slow)) {
             self.last_full = Some(run.clone());
+        } else if matches!(run.sign, Some(Sign::Stalled | Sign::PortGone)) {
+            self.last_full = None;
         }
 
         let passes = self.debounce.verdict() == Some(true);

@@ -11,6 +11,9 @@ use super::progress::Sign;
 /// For how long a host must have had no server while another one had some. When the servers change
 /// their roles, the proxies notice that some seconds apart.
 const SERVERS_COMPARED_FOR: Duration = Duration::from_secs(10);
+/// A backup takes a port for gone this much later than the holder. Otherwise it would be the better host
+/// for a moment when both give the port up.
+const BACKUP_PORT_DELAY: Duration = Duration::from_secs(3);
 
 impl CheckState {
     /// Since when the check has shown this sign.
@@ -22,6 +25,20 @@ impl CheckState {
         matches!(self.effect, Effect::Disqualify | Effect::Require)
     }
 
+    /// From when a backup takes the check for outdated, if no other host has its port.
+    fn outdated_from(&self) -> Option<Instant> {
+        let has_default_meaning = self.effect == Effect::Disqualify
+            && !self.restarts_proxy()
+            && !self.tie.is_holder_only();
+        let lacks_port = self.verdict == Some(false) && self.sign == Some(Sign::PortGone);
+
+        if has_default_meaning && lacks_port && !self.passes_elsewhere {
+            Some(self.passed_elsewhere_at + BACKUP_PORT_DELAY)
+        } else {
+            None
+        }
+    }
+
     /// Since when another host has had a server up, and this one has had none.
     fn behind_since(&self) -> Option<Instant> {
         let since = self.shows(Sign::NoServerUp)?.max(self.server_elsewhere_since?);
@@ -30,9 +47,21 @@ impl CheckState {
 }
 
 impl Health {
-    /// The first check with this sign.
-    pub(crate) fn showing(&self, sign: Sign) -> Option<&CheckState> {
-        self.checks.iter().find(|check| check.sign == Some(sign))
+    /// Finds the checks whose port has gone from every host, while the proxy serves other ports.
+    pub(crate) fn review_ports(&mut self, now: Instant, is_holder: bool) {
+        for check in &mut self.checks {
+            let is_outdated = check.outdated_from().is_some_and(|at| is_holder || now >= at);
+            if check.is_outdated && !is_outdated {
+                // Clients were served until now.
+                check.down_since = now;
+            }
+            check.is_outdated = is_outdated;
+        }
+    }
+
+    /// When [`Health::review_ports`] may decide otherwise.
+    pub(crate) fn port_review_at(&self) -> Option<Instant> {
+        self.checks.iter().filter(|k| !k.is_outdated).filter_map(CheckState::outdated_from).min()
     }
 
     /// The check for which a hung proxy is restarted once the addresses have left it. There is none
@@ -40,7 +69,7 @@ impl Health {
     pub(crate) fn hang(&self) -> Option<&CheckState> {
         // Of the two checks that `init` writes, chance decides which one fails first.
         let has_say = |check: &&CheckState| {
-            check.verdict == Some(false)
+            check.fails()
                 || matches!(
                     check.probe(),
                     Probe::Progress(_) | Probe::Haproxy { backend: None, .. }
@@ -77,9 +106,9 @@ impl Health {
         has_changed
     }
 
-    /// Whether this host is unfit because only other hosts reach a server.
-    pub(crate) fn lacks_servers(&self) -> bool {
-        self.checks.iter().any(|check| check.lacks_servers)
+    /// Since when this host has had no server, if it is unfit because only other hosts reach one.
+    pub(crate) fn lacks_servers_since(&self) -> Option<Instant> {
+        self.checks.iter().filter(|check| check.lacks_servers).map(|check| check.sign_since).min()
     }
 
     /// Whether it will be, if nothing changes.

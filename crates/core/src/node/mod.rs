@@ -47,6 +47,7 @@ use crate::lease::votes::stored::StoredVote;
 use crate::lease::{LONGEST_ISOLATION, Lease, PlainRole, Verdict};
 use crate::monitoring::hiccups::Hiccups;
 use crate::monitoring::holders::Holders;
+use crate::monitoring::message::Name;
 use crate::monitoring::message::{self, ResetReason};
 use crate::monitoring::notices::Notices;
 use crate::monitoring::report::snapshot::View;
@@ -54,6 +55,7 @@ use crate::monitoring::status::Status;
 use crate::node::affinity::Affinity;
 use crate::node::event::drain::DrainEvent;
 use crate::node::event::fencing::FenceEffect;
+use crate::node::event::notice::Notice;
 use crate::node::event::range::{EVERY_GROUP, GroupRange, range_of, within};
 use crate::node::event::reach::AgentAnswer;
 use crate::node::event::{
@@ -241,7 +243,7 @@ impl Node {
             Event::Agent(run, answer) => self.on_agent_answer(now, run, &answer, out),
             Event::Bgp(connection, event) => self.bgp.on_event(now, connection, event, out),
             Event::Decide(order) => self.operator.record(host, now, &order, out),
-            Event::Publish(notices) => self.notices.publish(host, now, notices, out),
+            Event::Publish(notices) => self.publish(now, notices, out),
             Event::Stop => self.lifecycle.stop(host, now, out),
             Event::Shutdown => self.drains.begin_shutdown(now),
             Event::Restart => self.prepare_restart(now, out),
@@ -765,6 +767,16 @@ impl Node {
         }
     }
 
+    /// Passes on what the monitor has found. A missing default route is also a flaw of this host.
+    fn publish(&mut self, now: Instant, notices: Vec<Notice>, out: &mut Vec<Action>) {
+        let lacks_route =
+            notices.iter().any(|notice| notice.is_about(Name::NoDefaultRoute.as_str()));
+        for group in self.host.groups_mut(&EVERY_GROUP) {
+            group.fitness.lacks_route = lacks_route;
+        }
+        self.notices.publish(&self.host, now, notices, out);
+    }
+
     fn on_clients_served(&mut self, now: Instant, id: GroupId, some: bool, out: &mut Vec<Action>) {
         self.host.with_group(id, out, |group, out| group.record_clients(now, some, out));
     }
@@ -1078,6 +1090,7 @@ impl Node {
     /// Passes the result of a check to its groups, and logs a change once.
     fn on_check_result(&mut self, now: Instant, result: &CheckResult, out: &mut Vec<Action>) {
         let (mut change, mut warning) = (None, None);
+        let mut is_quiet = false;
         self.host.each_group(out, |group, out| {
             let old_sign = group.health.get(&result.name).and_then(|check| check.sign);
             change = group.checked(now, result, out).or(change.take());
@@ -1086,6 +1099,8 @@ impl Node {
                 self.peer_health.mark_changed();
                 warning = group::why::sign_words(group, check);
             }
+            is_quiet |=
+                group.health.get(&result.name).is_some_and(|k| k.is_outdated || k.awaits_boot());
         });
         out.extend(warning.map(|words| Action::note(now, words)));
         let Some((CheckState { effect, verdict, .. }, first)) = change else { return };
@@ -1094,7 +1109,8 @@ impl Node {
         if matches!(effect, config::Effect::Require | config::Effect::Role) {
             self.lifecycle.record_decision(now);
         }
-        if !(first && verdict == Some(true)) {
+        let passes_at_once = first && verdict == Some(true);
+        if !passes_at_once && !is_quiet {
             let (check, found) = (&*result.name, &*result.found);
             out.push(Action::note(now, message::Check::Changed { check, found, verdict, effect }));
         }

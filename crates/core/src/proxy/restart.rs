@@ -14,13 +14,6 @@ use super::{ProxySupervisor, ProxyUse, REVIEW_INTERVAL};
 /// How long a hung proxy has to recover with its connections, if no other host takes over.
 const HANG_PATIENCE: Duration = Duration::from_mins(1);
 
-/// A hung proxy is being restarted.
-pub(crate) struct HungRestart {
-    pub(crate) words: Words,
-    /// The check will pass because of the restart, and not because the load has left.
-    pub(crate) is_repair: bool,
-}
-
 impl ProxySupervisor {
     /// Restarts the proxy if a check requires it, and returns what to log. After its start, the proxy
     /// has some time to pass the check.
@@ -46,13 +39,13 @@ impl ProxySupervisor {
     }
 
     /// Restarts a hung proxy as soon as that costs clients nothing. `hang` is the check that shows a
-    /// hang, with what the group needs from the proxy.
+    /// hang, with what the group needs from the proxy. Returns what to log.
     pub(crate) fn restart_after_move(
         &mut self,
         now: Instant,
         hang: Option<(&CheckState, ProxyUse)>,
         group: &str,
-    ) -> Option<HungRestart> {
+    ) -> Option<Words> {
         self.hang_review_at = None;
         let (check, mut needs) = hang?;
         needs |= self.shared_use;
@@ -67,11 +60,8 @@ impl ProxySupervisor {
         }
 
         let why = check.describe_failure();
-        let is_rare = self.restart_hung(now, &why);
-        Some(HungRestart {
-            words: self.words(group).killed_hung(&why, has_moved),
-            is_repair: is_rare && has_moved,
-        })
+        self.restart_hung(now, &why);
+        Some(self.words(group).killed_hung(&why, has_moved))
     }
 
     pub(crate) fn host_role(&self, is_alone: bool, addresses: &Addresses) -> HostRole {

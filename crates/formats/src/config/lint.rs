@@ -146,6 +146,8 @@ pub struct Bind {
     pub answers: bool,
     /// Whether the service can bind it on a host that does not have the address.
     pub is_transparent: bool,
+    /// Whether it has only a page beside the service: statistics, or nginx's default site.
+    pub is_side_page: bool,
 }
 
 /// The binds in HAProxy's configuration.
@@ -157,6 +159,13 @@ pub fn haproxy_binds(text: &str) -> Vec<Bind> {
     for section in lines.chunk_by(|_, next| !SECTIONS.iter().any(|name| next.starts_with(&[name])))
     {
         let mode = section.iter().rfind(|line| line.starts_with(&["mode"])).and_then(|l| l.get(1));
+        let has = |start: &[&str]| section.iter().any(|line| line.starts_with(start));
+        let has_figures =
+            has(&["stats"]) || section.iter().any(|l| l.contains(&"prometheus-exporter"));
+        let forwards = ["server", "server-template", "default_backend", "use_backend"]
+            .iter()
+            .any(|word| has(&[word]));
+
         for line in section {
             match line.as_slice() {
                 ["defaults", ..] => default_mode = mode,
@@ -167,6 +176,7 @@ pub fn haproxy_binds(text: &str) -> Vec<Bind> {
                         address,
                         answers: has_handshake || mode.or(default_mode) == Some(&"http"),
                         is_transparent: options.contains(&"transparent"),
+                        is_side_page: has_figures && !forwards,
                     }));
                 }
                 _ => {}
@@ -179,6 +189,7 @@ pub fn haproxy_binds(text: &str) -> Vec<Bind> {
 /// The binds in nginx's configuration, with the included files in their places.
 pub fn nginx_binds(text: &str) -> Vec<Bind> {
     let (mut found, mut is_http) = (Vec::new(), true);
+    let mut has_application = false;
     for statement in without_comments(text).flat_map(|line| line.split([';', '{', '}'])) {
         match bare_words(statement).as_slice() {
             [block @ ("http" | "stream" | "mail")] => is_http = *block == "http",
@@ -189,9 +200,17 @@ pub fn nginx_binds(text: &str) -> Vec<Bind> {
                 let Some(address) = forms.iter().find_map(|form| endpoint(form)) else { continue };
                 let answers =
                     is_http || options.iter().any(|o| ["ssl", "proxy_protocol"].contains(o));
-                found.push(Bind { address, answers, is_transparent: false });
+                found.push(Bind { address, answers, is_transparent: false, is_side_page: is_http });
             }
+            [directive, ..] if directive.ends_with("_pass") => has_application |= is_http,
             _ => {}
+        }
+    }
+
+    // Beside a `stream` block, a site that forwards nothing is probably the one of the package.
+    if has_application || found.iter().all(|bind| bind.is_side_page) {
+        for bind in &mut found {
+            bind.is_side_page = false;
         }
     }
     found
@@ -216,7 +235,9 @@ pub fn listed_binds(text: &str, mut port: u16) -> Vec<Bind> {
             Some((host, port)) => endpoint(&format!("{host}:{port}")),
             None => endpoint(&format!("{host}:{port}")),
         });
-    addresses.map(|address| Bind { address, answers: true, is_transparent }).collect()
+    addresses
+        .map(|address| Bind { address, answers: true, is_transparent, is_side_page: false })
+        .collect()
 }
 
 /// The pattern of the files that a line of nginx, Unbound or `PgBouncer` includes.
@@ -348,6 +369,26 @@ mod tests {
         assert!(is_untested(&format!("{proxy}ping = \"192.0.2.3\"")));
         assert!(is_untested(&format!("{proxy}tcp = \"127.0.0.1:80\"\neffect = \"warn\"")));
         assert!(!is_untested(&format!("{proxy}http = \"http://127.0.0.1/\"")));
+    }
+
+    #[test]
+    fn statistics_and_a_default_site_are_not_the_service() {
+        let side_pages = |binds: Vec<Bind>| -> Vec<u16> {
+            binds.iter().filter(|bind| bind.is_side_page).map(|bind| bind.address.port()).collect()
+        };
+        let haproxy =
+            "listen a\n bind :80\n stats enable\nlisten b\n bind :81\n stats enable\n server s h:1";
+        assert_eq!(side_pages(haproxy_binds(haproxy)), [80]);
+
+        let stream = "stream { server { listen 5432; proxy_pass db; } }";
+        for (site, other, expected) in [
+            ("root /www", stream, &[80][..]),
+            ("proxy_pass app", stream, &[]),
+            ("root /www", "", &[]),
+        ] {
+            let nginx = format!("http {{ server {{ listen 80; {site}; }} }} {other}");
+            assert_eq!(side_pages(nginx_binds(&nginx)), expected, "{nginx}");
+        }
     }
 
     #[test]

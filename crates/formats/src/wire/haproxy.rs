@@ -24,6 +24,8 @@ pub enum State {
     Maintenance,
     /// It was not checked yet. Until then it counts as up.
     Unchecked,
+    /// It has no check, so HAProxy sends it clients whether it works or not.
+    WithoutCheck,
 }
 
 /// Why a text is not such a table.
@@ -119,8 +121,8 @@ fn state(status: &str, check: &str) -> State {
     match status.split([' ', '(']).next().unwrap_or_default() {
         "MAINT" => State::Maintenance,
         "UP" if unchecked => State::Unchecked,
-        // `no check` means that the server has no check and always counts as up.
-        "UP" | "no" => State::Up,
+        "UP" => State::Up,
+        "no" => State::WithoutCheck,
         _ => State::Down,
     }
 }
@@ -176,7 +178,7 @@ mod tests {
             ("UP 1/3", "* L7OK", State::Up),
             ("UP", "INI", State::Unchecked),
             ("UP", "* INI", State::Unchecked),
-            ("no check", "", State::Up),
+            ("no check", "", State::WithoutCheck),
             ("DOWN", "L4CON", State::Down),
             ("DOWN 1/2", "* L4OK", State::Down),
             ("DOWN (agent)", "L4OK", State::Down),

@@ -27,6 +27,9 @@ pub(super) struct Haproxy {
     pub(super) sign: Option<Sign>,
 }
 
+/// How the reason begins if the socket is left from an earlier HAProxy.
+pub(super) const NOBODY_LISTENS: &str = "nobody listens at";
+
 impl Haproxy {
     async fn ask(&self, question: &str) -> io::Result<String> {
         let mut stream = UnixStream::connect(&self.socket).await?;
@@ -51,7 +54,7 @@ impl Haproxy {
             // The socket is missing while HAProxy starts, or if the path is wrong. If HAProxy has
             // died, the socket is still there and refuses connections.
             Some(libc::ENOENT) => ProbeError::Unknown(format!("there is no {path}")),
-            Some(libc::ECONNREFUSED) => ProbeError::Failed(format!("nobody listens at {path}")),
+            Some(libc::ECONNREFUSED) => ProbeError::Failed(format!("{NOBODY_LISTENS} {path}")),
             Some(libc::EAGAIN) => {
                 ProbeError::Failed(format!("HAProxy accepts no connection at {path}"))
             }
@@ -89,12 +92,12 @@ impl Kind for Haproxy {
             self.servers_of(name, limit).await?
         } else {
             let table = self.table(&format!("{ALL} {SERVERS}"), limit).await?;
-            servers(&table).map_err(|e| e.to_string())?
+            telling(servers(&table).map_err(|e| e.to_string())?)
         };
         let seen = judge(&found, self.backend.as_ref())?;
 
         if self.backend.is_none() && !found.is_empty() {
-            let is_any_up = found.iter().any(|server| server.state == State::Up);
+            let is_any_up = found.iter().any(is_up);
             self.sign = Some(if is_any_up { Sign::ServerUp } else { Sign::NoServerUp });
         }
         Ok(seen)
@@ -105,9 +108,23 @@ impl Kind for Haproxy {
     }
 }
 
+/// A server without a check, such as that of certbot, would hide that all others are down.
+fn telling(mut servers: Vec<Server>) -> Vec<Server> {
+    let has_check = |server: &Server| server.state != State::WithoutCheck;
+    // One in maintenance does not show whether it has a check.
+    if servers.iter().any(|server| has_check(server) && server.state != State::Maintenance) {
+        servers.retain(has_check);
+    }
+    servers
+}
+
+fn is_up(server: &Server) -> bool {
+    matches!(server.state, State::Up | State::WithoutCheck)
+}
+
 fn judge(servers: &[Server], backend: Option<&(String, u32)>) -> ProbeResult {
     let count = |state| servers.iter().filter(|s| s.state == state).count();
-    let (up, unchecked) = (count(State::Up), count(State::Unchecked));
+    let (up, unchecked) = (count(State::Up) + count(State::WithoutCheck), count(State::Unchecked));
     let serving = servers.len() - count(State::Maintenance);
     let place = backend.map_or("HAProxy", |(name, _)| name);
     let least = backend.map_or(0, |(_, least)| usize::try_from(*least).unwrap_or(usize::MAX));
@@ -127,6 +144,16 @@ mod tests {
         let server = |s: &State| Server { backend: "b".into(), name: "s".into(), state: *s };
         let servers: Vec<_> = states.iter().map(server).collect();
         judge(&servers, least.map(|n| ("b".to_owned(), n)).as_ref())
+    }
+
+    #[test]
+    fn a_server_without_a_check_counts_only_if_no_other_has_one() {
+        use State::{Down, Maintenance, WithoutCheck};
+        for (other, is_any_up) in [(Down, false), (Maintenance, true), (WithoutCheck, true)] {
+            let server = |state| Server { backend: "b".into(), name: "s".into(), state };
+            let counted = telling(vec![server(WithoutCheck), server(other)]);
+            assert_eq!(counted.iter().any(is_up), is_any_up, "{other:?}");
+        }
     }
 
     #[test]

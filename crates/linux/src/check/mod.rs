@@ -162,7 +162,7 @@ impl Prober {
         let (mut prober, watched) = (Self::for_check(check), Watched::by(check, config));
         prober.watch(&watched);
         match Way::of(&check.what) {
-            Some(way) => Self(Box::new(SecondLook::new(prober.0, way, watched))),
+            Some(way) => Self(Box::new(SecondLook::new(prober.0, way, check, watched))),
             None => prober,
         }
     }

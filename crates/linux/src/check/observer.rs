@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use vipd_core::health::progress::{Listener, Look, Progress, Watched};
+use vipd_core::health::progress::{Design, Listener, Look, Progress, Watched};
 use vipd_formats::config::{Product, lint};
 
 use crate::net::sockdiag;
@@ -28,6 +28,8 @@ pub(super) struct Seen {
     pub(super) look: Look,
     /// Why the look is not at the unit. It is then at whichever program has the port.
     pub(super) obstacle: Option<&'static str>,
+    /// Nobody listens on the port, and the look is at the unit's other ports.
+    pub(super) lacks_port: bool,
 }
 
 pub(super) struct Observer {
@@ -58,25 +60,35 @@ fn look(watched: &Watched, port: Option<u16>, depth: Depth) -> io::Result<Seen> 
     let is_own =
         |listener: &Listener| cgroup.as_ref().is_ok_and(|own| listener.cgroup == Some(own.id));
     let mut listeners: Vec<_> = all.iter().copied().filter(is_own).collect();
-    if port.is_some() && !listeners.iter().any(has_port) {
+    let has_clients = listeners.iter().any(|listener| !listener.address.ip().is_loopback());
+    let lacks_port = port.is_some() && has_clients && !all.iter().any(has_port);
+    if port.is_some() && !listeners.iter().any(has_port) && !lacks_port {
         cgroup = cgroup.and(Err("another unit has opened its port"));
         listeners = all.into_iter().filter(has_port).collect();
     }
 
     let has_waiting = listeners.iter().any(|listener| listener.waiting > 0);
     let product = watched.unit.as_deref().map(Product::named);
-    let is_event_driven = matches!(product, Some(Product::Haproxy | Product::Nginx));
-    let mut look = Look { at: clock::now(), listeners, is_event_driven, ..Look::default() };
+    let design = if matches!(product, Some(Product::Haproxy | Product::Nginx)) {
+        Design::EventDriven
+    } else if product == Some(Product::Apache) {
+        Design::Apache
+    } else {
+        Design::Unknown
+    };
+    let mut look = Look { at: clock::now(), listeners, design, ..Look::default() };
 
     if has_waiting || depth == Depth::Always {
         look.cpu = cgroup.as_ref().ok().and_then(Cgroup::cpu);
-        look.worker_cpu = cgroup.as_ref().ok().and_then(Cgroup::worker_cpu);
+        // nginx starts the manager of its cache last. Any worker could empty a queue that they share.
+        let may_have_helper = product == Some(Product::Nginx) && !look.has_separate_queues();
+        look.worker_cpu = cgroup.as_ref().ok().and_then(|own| own.worker_cpu(may_have_helper));
         if depth != Depth::Never && !look.listeners.is_empty() {
             look.connections = sockdiag::proxy::connections(&look.listeners)?;
             look.limit = limit(watched, &look.listeners);
         }
     }
-    Ok(Seen { look, obstacle: cgroup.err() })
+    Ok(Seen { look, obstacle: cgroup.err(), lacks_port })
 }
 
 /// See [`Look::limit`]. HAProxy makes each accept queue as long as the `maxconn` of its frontend.

@@ -41,7 +41,8 @@ impl ProgressCheck {
     pub(super) fn new(what: UnitProgress) -> Self {
         // Only the daemon sets times, because a single look cannot show a hang.
         let times = Times { patience: Duration::MAX, longest_step: Duration::ZERO };
-        let observer = Observer::new(Watched { unit: Some(what.unit.clone()), file: None, times });
+        let watched = Watched { unit: Some(what.unit.clone()), times, ..Watched::default() };
+        let observer = Observer::new(watched);
         Self {
             what,
             observer,
@@ -50,6 +51,24 @@ impl ProgressCheck {
             test_at: Instant::default(),
             reception: Reception::Unknown,
         }
+    }
+
+    /// Fails unless clients of each family find the port.
+    fn check_port(&mut self, look: &Look, port: u16, lacks_port: bool) -> Result<(), String> {
+        let unit = &self.what.unit;
+        if lacks_port {
+            self.sign = Some(Sign::PortGone);
+            return Err(format!("{unit} does not listen on port {port}"));
+        }
+
+        let families = &self.observer.watched.families;
+        let Some(family) = families.iter().find(|family| look.lacks_family(port, **family)) else {
+            return Ok(());
+        };
+        if families.len() > 1 {
+            self.sign = Some(Sign::PortGone);
+        }
+        Err(format!("{unit} does not listen on port {port} for {family}"))
     }
 
     /// Plays a client, if that is due. A hung proxy leaves it in the accept queue, where the next
@@ -77,11 +96,11 @@ impl Kind for ProgressCheck {
         let is_suspicious = self.observer.progress.is_suspicious();
         let depth = if is_suspicious { Depth::IfClientsWait } else { Depth::Never };
         let seen = self.observer.look(self.what.port, depth).await;
-        let Seen { look, obstacle } = seen.map_err(|why| unseen(&why))?;
+        let Seen { look, obstacle, lacks_port } = seen.map_err(|why| unseen(&why))?;
         let finding = self.observer.progress.judge(&look, self.observer.watched.times);
 
         let closed_port = self.what.port.filter(|_| look.listeners.is_empty());
-        self.is_closed = closed_port.is_some();
+        self.is_closed = closed_port.is_some() || lacks_port;
         if let Some(port) = closed_port {
             return Err(format!("{unit} does not listen on port {port}").into());
         }
@@ -90,15 +109,18 @@ impl Kind for ProgressCheck {
         }
 
         self.test(&look).await;
+        if let Some(port) = self.what.port.filter(|_| finding != Finding::Hung) {
+            self.check_port(&look, port, lacks_port)?;
+        }
+
         let (sign, found) = match finding {
             Finding::Working if self.reception == Reception::TurnedAway => {
                 (Some(Sign::Full), "seems to be full: it turns new clients away")
             }
             Finding::Working => (None, "keeps no client waiting"),
             Finding::Full => (Some(Sign::Full), "seems to be full: it lets new clients wait"),
-            Finding::Unclear => {
-                (Some(Sign::Full), "lets new clients wait: it is full, or a part of it hangs")
-            }
+            Finding::Slow => (Some(Sign::Slow), "lets new clients wait"),
+            Finding::Stalled => (Some(Sign::Stalled), "lets clients wait, and serves nobody"),
             Finding::Hung => (Some(Sign::Hung), "hangs: clients wait, and it serves nobody"),
         };
         self.sign = sign;

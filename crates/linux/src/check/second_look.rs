@@ -1,12 +1,14 @@
 //! When a request to the local proxy gets no answer, the kernel may know why: the proxy hangs, or it is full.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use vipd_core::health::progress::{Finding, Progress, Sign, Watched};
-use vipd_formats::config::{Probe, Product};
+use vipd_core::health::progress::{Finding, Look, Progress, Side, Sign, Watched};
+use vipd_formats::config::{Check, Effect, Probe, Product};
 
 use crate::net::local::is_here;
 
+use super::haproxy::NOBODY_LISTENS;
 use super::observer::{Depth, Observer, Seen};
 use super::{DynKind, Kind, Limit, ProbeError, ProbeResult};
 
@@ -30,18 +32,72 @@ impl Way {
     }
 }
 
-/// A check that makes requests. If it fails with [`Sign::Full`], that is only a suspicion, and the run
-/// passes if the kernel confirms it.
+/// Whose service shows that a request without an answer is no failure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Witness {
+    /// The check asks for more than a live proxy.
+    Nobody,
+    /// Any client of the proxy.
+    AnyClient,
+    /// A client of this port.
+    ClientOf(u16),
+    /// The same, or an idle session of it that keeps the request in the proxy's queue.
+    SessionOf(u16),
+}
+
+impl Witness {
+    fn of(check: &Check) -> Self {
+        let is_strict = matches!(check.effect, Effect::Require | Effect::Role)
+            || check.restart_proxy == Some(true);
+
+        #[allow(clippy::wildcard_enum_match_arm, reason = "all other kinds keep their meaning")]
+        match &check.what {
+            Probe::WebServer(_) => Self::AnyClient,
+            _ if is_strict => Self::Nobody,
+            Probe::Haproxy { .. } => Self::AnyClient,
+            Probe::Tcp(address) => Self::ClientOf(address.port()),
+            Probe::Postgresql(what) => Self::SessionOf(what.address.port()),
+            _ => Self::Nobody,
+        }
+    }
+
+    /// Whether `look` shows it being served, after a request has `waited` in vain.
+    fn is_served(self, progress: &Progress, mut look: Look, waited: Duration) -> bool {
+        if let Self::ClientOf(port) | Self::SessionOf(port) = self {
+            look.connections.retain(|one| one.side != Side::Accepted || one.port == port);
+        }
+
+        let is_queued = !progress.is_suspicious() && look.queues_requests(waited);
+        match self {
+            Self::Nobody => false,
+            Self::SessionOf(_) if is_queued => true,
+            Self::AnyClient | Self::ClientOf(_) | Self::SessionOf(_) => {
+                progress.serves_clients(&look, waited)
+            }
+        }
+    }
+}
+
+/// A check that makes requests. Silence is weak evidence, so a run without an answer passes while the
+/// kernel shows that clients are being served.
 pub(super) struct SecondLook {
     check: Box<dyn DynKind>,
     way: Way,
+    witness: Witness,
     observer: Observer,
     sign: Option<Sign>,
 }
 
 impl SecondLook {
-    pub(super) fn new(check: Box<dyn DynKind>, way: Way, watched: Watched) -> Self {
-        Self { check, way, observer: Observer::new(watched), sign: None }
+    pub(super) fn new(check: Box<dyn DynKind>, way: Way, config: &Check, watched: Watched) -> Self {
+        let witness = Witness::of(config);
+        Self { check, way, witness, observer: Observer::new(watched), sign: None }
+    }
+
+    /// Whether the request went to a socket file that is left over, while HAProxy runs with another one.
+    async fn has_asked_old_socket(&mut self, why: &str) -> bool {
+        why.starts_with(NOBODY_LISTENS)
+            && self.look().await.is_some_and(|seen| !seen.look.listeners.is_empty())
     }
 
     /// Looks at the program that got the request, if it runs on this host.
@@ -65,10 +121,16 @@ impl Kind for SecondLook {
         let may_be_full = self.check.dyn_sign() == Some(Sign::Full);
         self.sign = self.check.dyn_sign().filter(|_| !may_be_full);
 
+        if let Err(ProbeError::Failed(why)) = &result
+            && self.has_asked_old_socket(why).await
+        {
+            return Err(ProbeError::Unknown(format!("{why}, although HAProxy runs")));
+        }
+
         let has_timed_out = matches!(result, Err(ProbeError::Failed(_))) && limit.over.is_elapsed();
         let may_hang = has_timed_out && self.observer.watched.unit.is_some();
         let seen = if may_be_full || may_hang { self.look().await } else { None };
-        let Some(Seen { look, obstacle }) = seen else {
+        let Some(Seen { look, obstacle, .. }) = seen else {
             self.observer.progress = Progress::default();
             return result;
         };
@@ -78,13 +140,18 @@ impl Kind for SecondLook {
             self.sign = Some(Sign::Hung);
         }
 
-        // A proxy that closes a connection has shown that it runs.
+        // A web server that closes a connection has shown that it runs.
         let serves = if has_timed_out {
-            progress.serves_clients(&look, limit.time)
+            let is_own_socket = may_be_full || obstacle.is_none();
+            is_own_socket && self.witness.is_served(progress, look, limit.time)
         } else {
             look.accepted() > 0
         };
-        if may_be_full && serves {
+        if serves && matches!(self.way, Way::AdminSocket) {
+            self.sign = Some(Sign::Slow);
+            return Ok("HAProxy serves clients, but is too busy to answer at its socket".to_owned());
+        }
+        if serves {
             self.sign = Some(Sign::Full);
             return Ok("the proxy seems to be full: it leaves new clients unanswered".to_owned());
         }

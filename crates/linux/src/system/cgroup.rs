@@ -34,6 +34,12 @@ impl Cgroup {
         Ok(Self { id: fs::metadata(&dir).or(Err(ABSENT))?.ino(), dir })
     }
 
+    /// Whether any process runs in it.
+    pub(crate) fn has_process(&self) -> bool {
+        fs::read_to_string(self.dir.join("cgroup.events"))
+            .is_ok_and(|text| text.contains("populated 1"))
+    }
+
     /// The processor time of its processes so far. The kernel counts it without `CPUAccounting=`, too.
     pub(crate) fn cpu(&self) -> Option<Duration> {
         let text = fs::read_to_string(self.dir.join("cpu.stat")).ok()?;
@@ -43,14 +49,19 @@ impl Cgroup {
 
     /// The same without the process that is listed first, which is normally the oldest. `None` if
     /// there is no other. Anybody may read the clock of a process, even if /proc hides it.
-    pub(crate) fn worker_cpu(&self) -> Option<Duration> {
+    ///
+    /// `may_have_helper` also leaves out the last of several others.
+    pub(crate) fn worker_cpu(&self, may_have_helper: bool) -> Option<Duration> {
         let time_of = |pid: &str| {
             let clock = clock_getcpuclockid(Pid::from_raw(pid.parse().ok()?)).ok()?;
             clock_gettime(clock).ok().map(Duration::from)
         };
 
         let all = fs::read_to_string(self.dir.join("cgroup.procs")).ok()?;
-        let (_master, workers) = all.trim_end().split_once('\n')?;
+        let (_master, mut workers) = all.trim_end().split_once('\n')?;
+        if may_have_helper && let Some((others, _helper)) = workers.rsplit_once('\n') {
+            workers = others;
+        }
         workers.lines().map(time_of).sum()
     }
 }

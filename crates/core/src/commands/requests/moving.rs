@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vipd_formats::config::Safety;
 
-use crate::monitoring::status::{DaemonState, GroupStatus, Name, Status};
+use crate::monitoring::status::{CandidateStatus, DaemonState, GroupStatus, Name, Status};
 
 const USE_STANDBY: &str =
     "To move the address, run `vipctl standby HOST` on the holder, and then `vipctl resume HOST`";
@@ -105,6 +105,18 @@ pub(super) fn priority(group: &GroupStatus, node: &str) -> Option<u8> {
     priority.map(|priority| priority.0)
 }
 
+/// The priority that a backup would have as the holder, whose flaws cost it nothing.
+fn as_holder(group: &GroupStatus, node: &str, priority: u8) -> u8 {
+    let Some(backup) = flawed(group, node) else { return priority };
+    if backup.me { group.priority.0 } else { priority.saturating_add(backup.penalty.unwrap_or(0)) }
+}
+
+fn flawed<'a>(group: &'a GroupStatus, node: &str) -> Option<&'a CandidateStatus> {
+    let candidate = group.candidates.iter().find(|candidate| candidate.node == node)?;
+    let standing = candidate.standing.as_ref()?.known()?;
+    if standing.is_flawed() { Some(candidate) } else { None }
+}
+
 /// Returns the holder of a group that can move to `node`. That is `node` if the group is there
 /// already.
 ///
@@ -143,10 +155,12 @@ pub fn check_move(status: &Status, group: &str, node: &str) -> Result<String, St
             "{node} is unfit (a check, its proxy or an address fails), or was until a moment ago, so \
              {group} would not stay there. `vipctl explain {group}` says what to repair"
         )),
-        Some(p) if preempt && current.is_some_and(|higher| higher > p) => Err(format!(
-            "{holder} has a higher priority than {node} and preempt = true: it would take {group} \
+        Some(p) if preempt && current.is_some_and(|higher| higher > as_holder(found, node, p)) => {
+            Err(format!(
+                "{holder} has a higher priority than {node} and preempt = true: it would take {group} \
              back at once. To keep it off {holder}, run `vipctl ban {group} {holder} --for 1h`"
-        )),
+            ))
+        }
         Some(_) => Ok(holder),
     }
 }

@@ -17,6 +17,9 @@ use super::question::Question;
 /// A question that no holder has ever answered is asked only in one of so many rounds, because a
 /// firewall may log it.
 const RARELY: u32 = 300;
+/// The service's port counts as open to this host once it has accepted so many questions in a row. A rate
+/// limit such as `ufw limit` lets five pass, and its silence says nothing about other clients.
+const PROOF: u8 = 8;
 /// Of how many holders the answers are remembered.
 const MAX_HOLDERS: usize = 64;
 
@@ -43,6 +46,12 @@ struct Questions {
     neighbour: Question,
     echo: Question,
     tcp: Question,
+    /// How often in a row the service's port has accepted, until that is proven.
+    accepted: u8,
+    /// How many questions have followed an answer at once, to get that proof soon.
+    hurried: u8,
+    /// It refuses, although the holder says that it listens there.
+    is_refused: bool,
     rounds: u32,
     /// How often further ports were tried.
     turn: usize,
@@ -86,6 +95,8 @@ pub(super) struct Target<'a> {
     pub(super) ip: IpAddr,
     pub(super) ports: &'a Ports,
     pub(super) holder: u64,
+    /// Whether a refusal on the service's port is no answer.
+    pub(super) must_accept: bool,
 }
 
 impl WatchedAddress {
@@ -236,10 +247,25 @@ impl WatchedAddress {
                 proven.echo = true;
                 asked.echo.answer()
             }
-            Answer::Accepted(_) | Answer::Refused(_) => {
+            Answer::Accepted(port) | Answer::Refused(port) => {
+                let is_service = target.ports.service() == Some(port);
+                let is_accepted = is_service && answer == Answer::Accepted(port);
+
+                let in_a_row = if asked.tcp.is_late() { 1 } else { asked.accepted + 1 };
                 proven.tcp = true;
-                proven.accepted |= target.ports.service().map(Answer::Accepted) == Some(answer);
-                asked.tcp.answer()
+                proven.accepted |= is_accepted && in_a_row >= PROOF;
+                asked.accepted = if is_accepted && !proven.accepted { in_a_row } else { 0 };
+
+                asked.is_refused = is_service && !is_accepted && target.must_accept;
+                let is_news = !asked.is_refused && asked.tcp.answer();
+
+                if let Some(mac) = asked.mac.filter(|_| asked.accepted > 0 && asked.hurried < PROOF)
+                {
+                    asked.hurried += 1;
+                    asked.tcp.ask();
+                    out.extend(network.packet(target.ip, mac, Some(port)));
+                }
+                is_news
             }
         }
     }
@@ -255,7 +281,7 @@ impl WatchedAddress {
     }
 
     fn finding(&self, target: Target<'_>, network: &Network) -> (Finding, Reach) {
-        let Questions { neighbour, echo, tcp, witnessed, .. } = self.asked;
+        let Questions { neighbour, echo, tcp, witnessed, is_refused, .. } = self.asked;
         let proven = self.proven.get(&target.holder).copied().unwrap_or_default();
         let silent = |has_answered: bool| match has_answered {
             true if witnessed.is_lost() => Finding::Lost,
@@ -274,9 +300,9 @@ impl WatchedAddress {
             (Finding::Answered, Reach::Port)
         } else if !tcp.is_lost() || !(echo.is_answered() || echo.is_lost()) {
             (Finding::Waiting, Reach::Nothing)
-        } else if echo.is_answered() {
+        } else if echo.is_answered() || is_refused {
             // A port that never was open to this host may well be open to the clients.
-            let is_expected = self.any(|p| p.accepted);
+            let is_expected = is_refused || self.any(|p| p.accepted);
             (if is_expected { silent(proven.accepted) } else { Finding::Answered }, Reach::Ip)
         } else {
             // So may an address on a host that answers no ping at all.

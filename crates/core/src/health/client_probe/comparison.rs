@@ -1,6 +1,7 @@
-//! The nodes try the ports of the holder's proxy on each other, and compare the replies.
+//! The nodes try the ports of all their proxies on each other, and compare the replies.
 //!
-//! A backup lacks the virtual address, so each node is asked at its own. A difference is only reported.
+//! A backup lacks the virtual address, so each node is asked at its own. A difference moves nothing,
+//! but the node that lacks a port is chosen last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -28,7 +29,9 @@ const ATTEMPTS: u8 = 3;
 /// The pause while a difference is reported, so that its repair shows soon.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 /// A difference counts once a further pass has had the time to disprove it.
-const CONFIRMED_AFTER: Duration = Duration::from_secs(8);
+const SILENCE_CONFIRMED_AFTER: Duration = Duration::from_secs(8);
+/// A pass in which all ports reply is shorter.
+const REFUSAL_CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 
 /// The hash of a node's name, and a port.
 pub(super) type NodePort = (u64, u16);
@@ -43,10 +46,22 @@ pub(super) struct Difference {
     pub(super) since: Instant,
 }
 
+impl Difference {
+    fn is_confirmed(&self, now: Instant) -> bool {
+        let is_silent = self.reply == Reply::Nothing;
+        now >= self.since
+            + if is_silent { SILENCE_CONFIRMED_AFTER } else { REFUSAL_CONFIRMED_AFTER }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
     /// The ports of the proxy on this host.
     own_ports: Vec<u16>,
+    /// Those of the other nodes, by the hash of the name. Releases before 0.5.0 do not send them.
+    other_ports: BTreeMap<u64, Vec<u16>>,
+    /// The ports that have ever replied to this host.
+    replied: BTreeSet<NodePort>,
     /// The replies of the latest pass, which may still be under way.
     pass: BTreeMap<NodePort, Reply>,
     /// The nodes that cannot serve. When one fails or recovers, a new pass begins.
@@ -62,7 +77,57 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub(super) fn set_own_ports(&mut self, ports: &[u16]) {
-        self.own_ports = ports.iter().copied().take(MAX_PORTS).collect();
+        let ports = &ports[..ports.len().min(MAX_PORTS)];
+        if self.own_ports != ports {
+            self.own_ports = ports.to_vec();
+            self.pass.clear();
+        }
+    }
+
+    fn set_ports_of(&mut self, node: u64, replies: &Replies) {
+        let ports: Vec<_> =
+            replies.iter().map(|(port, _)| *port).filter(|port| *port != 0).collect();
+        if self.other_ports.insert(node, ports.clone()) != Some(ports) {
+            self.pass.clear();
+        }
+    }
+
+    /// Whether the proxy of another node listens for clients on this port.
+    pub(super) fn has_port(&self, node: u64, port: u16) -> bool {
+        self.other_ports.get(&node).is_some_and(|ports| ports.contains(&port))
+    }
+
+    /// The ports to compare: that of the service, and the lowest ones that any proxy has.
+    fn all_ports(&self, service: Option<u16>, holder: Option<u64>) -> Vec<u16> {
+        let mut all = self.own_ports.clone();
+        all.extend(self.other_ports.values().flatten());
+        if let Some(older) = holder.filter(|holder| !self.other_ports.contains_key(holder)) {
+            all.extend(self.ports_of(older));
+        }
+
+        all.sort_by_key(|port| (Some(*port) != service, *port));
+        all.dedup();
+        all.truncate(MAX_PORTS);
+        all
+    }
+
+    /// Whether a port that used to reply has fallen silent on all other nodes.
+    pub(super) fn is_closed_elsewhere(&self, port: u16) -> bool {
+        let is_closed = |(asked, reply): (&NodePort, &Reply)| {
+            let has_had_time = self.attempts > 1 || self.found.get(asked) == Some(&Reply::Nothing);
+            *reply == Reply::Nothing && has_had_time && self.replied.contains(asked)
+        };
+        let mut others = self.pass.iter().filter(|((_, asked), _)| *asked == port).peekable();
+        others.peek().is_some() && others.all(is_closed)
+    }
+
+    /// The ports of this host, for the others.
+    fn own_report(&self, group: &str, me: u64) -> NoticeEntry {
+        let mut replies = [(0, Reply::Nothing); MAX_PORTS];
+        for (place, port) in replies.iter_mut().zip(&self.own_ports) {
+            *place = (*port, Reply::Accepted);
+        }
+        NoticeEntry::Ports { group: own_ports_hash(group), node: me, replies }
     }
 
     /// The ports that another node compares.
@@ -73,12 +138,19 @@ impl Comparison {
     }
 
     /// What is to be asked in this round.
-    fn next_round(&mut self, now: Instant, nodes: &[u64], ports: &[u16]) -> Vec<NodePort> {
+    fn next_round(
+        &mut self,
+        now: Instant,
+        nodes: &[u64],
+        ports: &[u16],
+        is_urgent: bool,
+    ) -> Vec<NodePort> {
         let pairs = nodes.iter().flat_map(|node| ports.iter().map(|port| (*node, *port)));
         let wanted: BTreeSet<NodePort> = pairs.collect();
         self.found.retain(|asked, _| wanted.contains(asked));
+        self.replied.retain(|asked| wanted.contains(asked));
 
-        let is_due = self.ended_at.is_some_and(|at| now >= at + self.pause(now));
+        let is_due = self.ended_at.is_some_and(|at| is_urgent || now >= at + self.pause(now));
         if is_due || !wanted.iter().eq(self.pass.keys()) {
             self.pass = wanted.into_iter().map(|asked| (asked, Reply::Nothing)).collect();
             self.attempts = 0;
@@ -145,7 +217,7 @@ impl Comparison {
     }
 
     pub(super) fn confirmed(&self, now: Instant) -> impl Iterator<Item = (&NodePort, &Difference)> {
-        self.differences.iter().filter(move |(_, found)| now >= found.since + CONFIRMED_AFTER)
+        self.differences.iter().filter(move |(_, found)| found.is_confirmed(now))
     }
 }
 
@@ -166,11 +238,12 @@ impl ClientProbe {
             };
             let comparison = &mut probe.comparison;
 
-            let ports = match host.active_node(now, group) {
-                Some(holder) if holder == host.name() => comparison.own_ports.clone(),
-                Some(holder) => comparison.ports_of(name_hash(&holder)),
-                None => Vec::new(),
-            };
+            let is_node =
+                |hash: u64| host.config().nodes.iter().any(|n| name_hash(&n.name) == hash);
+            comparison.other_ports.retain(|node, _| is_node(*node));
+            let holder = host.active_node(now, group).map(|name| name_hash(&name));
+            let ports = comparison.all_ports(probe.lookout.port(), holder);
+
             let has_fault =
                 |node: &VoterIx| health.trouble(now, *node, &group.config.name).is_some();
             let faulty = host.others().filter(has_fault).collect();
@@ -183,22 +256,27 @@ impl ClientProbe {
             let mut nodes: Vec<u64> = running.map(|name| name_hash(name)).collect();
             nodes.retain(|node| network.reaches(*node) == Some(true));
 
-            for (node, port) in comparison.next_round(now, &nodes, &ports) {
+            let is_urgent = probe.reachability.needs_comparison();
+            for (node, port) in comparison.next_round(now, &nodes, &ports, is_urgent) {
                 out.extend(network.connect_to(node, port));
             }
-            for report in
-                nodes.iter().filter_map(|node| comparison.report(probe.lookout.group(), *node))
-            {
+            let me = name_hash(host.name());
+            let found =
+                nodes.iter().filter_map(|node| comparison.report(probe.lookout.group(), *node));
+            let mut reports: Vec<_> = found.collect();
+            if !ports.is_empty() {
+                reports.push(comparison.own_report(&group.config.name, me));
+            }
+            for report in reports {
                 let entry = Entry::general(Payload::Notice(report));
                 out.extend(host.others().map(|to| Action::Send { to, entry }));
             }
 
             if nodes.is_empty() {
                 // Nobody can ask this host any more, just when its closed ports may begin to matter.
-                let me = name_hash(host.name());
                 comparison
                     .differences
-                    .retain(|(node, _), found| *node == me && now >= found.since + CONFIRMED_AFTER);
+                    .retain(|(node, _), found| *node == me && found.is_confirmed(now));
                 continue;
             }
 
@@ -219,8 +297,11 @@ impl ClientProbe {
 
         for probe in self.groups.values_mut().take(MAX_GROUPS) {
             let network = probe.interfaces.iter().find_map(|index| self.networks.get(index));
-            if let Some(node) = network.and_then(|network| network.host_at(ip)) {
-                probe.comparison.pass.entry((node, port)).and_modify(|known| *known = reply);
+            if let Some(node) = network.and_then(|network| network.host_at(ip))
+                && let Some(known) = probe.comparison.pass.get_mut(&(node, port))
+            {
+                *known = reply;
+                probe.comparison.replied.insert((node, port));
             }
         }
     }
@@ -235,11 +316,24 @@ impl ClientProbe {
     ) {
         let NoticeEntry::Ports { group, node, replies } = entry else { return };
         let is_node = host.config().nodes.iter().any(|known| name_hash(&known.name) == node);
-        if is_node
-            && let Some(probe) =
-                self.groups.values_mut().find(|probe| probe.lookout.group() == group)
-        {
-            probe.comparison.reports.insert((name_hash(from), node), (replies, now));
+        if !is_node {
+            return;
+        }
+
+        for (id, probe) in self.groups.iter_mut().take(MAX_GROUPS) {
+            let Some(name) = host.groups().get(id).map(|group| &group.config.name) else {
+                continue;
+            };
+            if group == probe.lookout.group() {
+                probe.comparison.reports.insert((name_hash(from), node), (replies, now));
+            } else if group == own_ports_hash(name) {
+                probe.comparison.set_ports_of(node, &replies);
+            }
         }
     }
+}
+
+/// A node lists its own ports as replies for a group that does not exist, so older releases ignore them.
+fn own_ports_hash(group: &str) -> u64 {
+    name_hash(&format!("ports {group}"))
 }

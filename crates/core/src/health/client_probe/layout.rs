@@ -12,8 +12,8 @@ use crate::node::host::Host;
 
 use super::Networks;
 use super::network::Network;
+use super::reachability::Situation;
 use super::reports::Reports;
-use super::standing::Situation;
 
 /// How many own addresses of an interface are considered as sources.
 const MAX_OWN: usize = 16;

@@ -27,6 +27,10 @@ pub(super) struct Lookout {
     holder: Option<u64>,
     /// The first address of the group.
     first: Option<IpAddr>,
+    /// The first one of the other family.
+    first_of_other_family: Option<IpAddr>,
+    /// Whether those two must accept on the service's port. Further ones may have other services.
+    must_accept: bool,
     addresses: BTreeMap<IpAddr, WatchedAddress>,
     /// The addresses of this round, with their interfaces.
     sample: Vec<(IpAddr, IfIndex)>,
@@ -46,6 +50,8 @@ impl Lookout {
             ports: Ports::new(port),
             holder: None,
             first: None,
+            first_of_other_family: None,
+            must_accept: false,
             addresses: BTreeMap::new(),
             sample: Vec::new(),
             next: 0,
@@ -90,6 +96,14 @@ impl Lookout {
         self.sample.clear();
     }
 
+    pub(super) fn set_must_accept(&mut self, must_accept: bool) {
+        self.must_accept = must_accept;
+    }
+
+    fn must_accept(&self, ip: IpAddr) -> bool {
+        self.must_accept && [self.first, self.first_of_other_family].contains(&Some(ip))
+    }
+
     /// Takes who holds the group. Returns whether that has changed.
     pub(super) fn set_holder(&mut self, holder: Option<u64>) -> bool {
         let is_new = std::mem::replace(&mut self.holder, holder) != holder;
@@ -97,6 +111,7 @@ impl Lookout {
             self.addresses.values_mut().for_each(WatchedAddress::holder_changed);
             self.sample.clear();
             self.sighting = None;
+            self.must_accept = false;
         }
         is_new
     }
@@ -105,6 +120,10 @@ impl Lookout {
     /// does not answer this host or another one (`suspects`) is added until it does.
     pub(super) fn choose(&mut self, all: &[(IpAddr, IfIndex)], size: usize, suspects: &[IpAddr]) {
         self.first = all.first().map(|(ip, _)| *ip);
+        let is_other =
+            |ip: &IpAddr| self.first.is_some_and(|first| first.is_ipv4() != ip.is_ipv4());
+        self.first_of_other_family = all.iter().map(|(ip, _)| *ip).find(is_other);
+
         let silent = self.sighting.filter(|(seen, _)| seen.finding.is_silent());
         let is_open = |ip: &IpAddr| self.addresses.get(ip).is_some_and(WatchedAddress::is_open);
         let mut kept: Vec<_> = self.sample.iter().map(|(ip, _)| *ip).filter(is_open).collect();
@@ -151,7 +170,8 @@ impl Lookout {
                 self.addresses.entry(ip).and_modify(WatchedAddress::holder_changed);
                 continue;
             };
-            let target = Target { ip, ports: &self.ports, holder };
+            let target =
+                Target { ip, ports: &self.ports, holder, must_accept: self.must_accept(ip) };
             let address = self.addresses.entry(ip).or_default();
             address.ask(now, target, network, is_round, arp, out);
             if address.is_in_doubt() {
@@ -194,11 +214,12 @@ impl Lookout {
         if let Answer::Accepted(port) | Answer::Refused(port) = answer {
             self.ports.answered(port);
         }
+        let must_accept = self.must_accept(ip);
         if let Some(holder) = self.holder
             && let Some(network) = networks.get(&asked_on)
             && let Some(address) = self.addresses.get_mut(&ip)
         {
-            let target = Target { ip, ports: &self.ports, holder };
+            let target = Target { ip, ports: &self.ports, holder, must_accept };
             self.has_news |= address.answer(target, network, answer, out);
         }
     }

@@ -16,7 +16,7 @@
 //! | `network` | which other machines answer on an interface |
 //! | `layout` | which networks there are, and where this host stands on them |
 //! | `reports` | what the other nodes find, and when they agree |
-//! | `standing` | when this host is unfit, and when it may preempt |
+//! | `reachability` | when this host is unfit, and when it may preempt |
 //! | `comparison` | whether the proxy's ports are open on all nodes alike |
 //! | `status` | what operators see |
 
@@ -27,14 +27,15 @@ mod lookout;
 mod network;
 mod ports;
 mod question;
+mod reachability;
 mod reports;
-mod standing;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use vipd_formats::config;
 use vipd_formats::types::{GroupId, IfIndex, Instant, VoterIx};
 use vipd_formats::wire::peer::client_probe::{Presence, ProbeReport};
 use vipd_formats::wire::peer::{Entry, Message, Payload};
@@ -42,6 +43,7 @@ use vipd_formats::wire::peer::{Entry, Message, Payload};
 use crate::addresses::kernel::Kernel;
 use crate::addresses::links::arp::ArpBudget;
 use crate::health::peers::PeerHealth;
+use crate::health::standing::Standing;
 use crate::monitoring::holders::Holders;
 use crate::monitoring::message::{Outcome, Probe};
 use crate::node::event::decisions::name_hash;
@@ -55,8 +57,8 @@ use layout::Footing;
 use lookout::Lookout;
 use network::Network;
 use question::INTERVAL;
+use reachability::Reachability;
 use reports::Reports;
-use standing::Standing;
 
 /// How many addresses of a group are asked for in a round, at most.
 const MAX_SAMPLE: usize = 8;
@@ -75,7 +77,7 @@ type Networks = BTreeMap<IfIndex, Network>;
 #[derive(Debug)]
 struct GroupProbe {
     lookout: Lookout,
-    standing: Standing,
+    reachability: Reachability,
     comparison: Comparison,
     /// The interfaces of its addresses.
     interfaces: BTreeSet<IfIndex>,
@@ -100,7 +102,7 @@ pub(crate) struct ClientProbe {
     round_at: Instant,
     /// When the open ports of this host may be listed again.
     list_ports_at: Instant,
-    /// A report or an answer may have changed the networks or the standing of this host.
+    /// A report or an answer may have changed the networks or the reachability of this host.
     has_news: bool,
     due: Option<Instant>,
 }
@@ -173,7 +175,7 @@ impl ClientProbe {
             let port = host.config().client_port(&config.name);
             let mut group = before.remove(id).unwrap_or_else(|| GroupProbe {
                 lookout: Lookout::new(name_hash(&config.name), port),
-                standing: Standing::default(),
+                reachability: Reachability::default(),
                 comparison: Comparison::default(),
                 interfaces: BTreeSet::new(),
                 round_at: None,
@@ -230,7 +232,7 @@ impl ClientProbe {
 
     /// This host or its contact with another one has paused.
     fn distrust(&mut self, now: Instant) {
-        self.groups.values_mut().for_each(|probe| probe.standing.distrust(now));
+        self.groups.values_mut().for_each(|probe| probe.reachability.distrust(now));
     }
 
     /// Asks the other machines out of turn, to find out whether this host is cut off.
@@ -261,7 +263,7 @@ impl ClientProbe {
     /// An operator says that what has failed on this host is repaired.
     pub(crate) fn forgive(&mut self, groups: &[GroupId]) {
         for (_, probe) in self.groups.iter_mut().filter(|(id, _)| groups.contains(id)) {
-            probe.standing.forgive();
+            probe.reachability.forgive();
             self.has_news = true;
         }
     }
@@ -279,7 +281,7 @@ impl ClientProbe {
         if !std::mem::take(&mut self.has_news) && self.due.is_none_or(|at| now < at) {
             return false;
         }
-        let verdicts = self.groups.values().filter_map(|probe| probe.standing.deadline());
+        let verdicts = self.groups.values().filter_map(|probe| probe.reachability.deadline());
         if now > verdicts.fold(self.round_at, Instant::min) + PAUSE {
             self.distrust(now);
         }
@@ -287,6 +289,7 @@ impl ClientProbe {
         if is_round {
             self.begin_round(host, kernel, now);
             self.compare_ports(host, health, now, out);
+            self.review_refusals(host, health, now);
         }
         let footings = self.ask_machines((host, kernel), now, is_round, arp, out);
         let due = |group: &GroupProbe| group.round_at.into_iter().chain(group.lookout.deadline());
@@ -294,7 +297,7 @@ impl ClientProbe {
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.ask_holder(host, now, id, arp, out);
         }
-        let has_changed = self.update_standings(host, now, &footings, out);
+        let has_changed = self.update_limits(host, now, &footings, out);
         self.schedule();
         self.update_surroundings(host, now) || has_changed
     }
@@ -335,6 +338,29 @@ impl ClientProbe {
         }
         let interfaces = layout::interfaces(host, self.groups.keys().copied());
         layout::plan(&mut self.networks, (host, kernel), now, &interfaces);
+    }
+
+    /// Decides for each group whether the holder must accept on the service's port. It must if it says
+    /// that its proxy listens there. Otherwise its own checks report the closed port.
+    fn review_refusals(&mut self, host: &Host, health: &PeerHealth, now: Instant) {
+        for (id, probe) in &mut self.groups {
+            let Some(group) = host.groups().get(id) else { continue };
+            let name = &group.config.name;
+            let check = host.config().checks_of(name).find(|c| c.what.client_port().is_some());
+            let holder = host.active_node(now, group);
+
+            let mut must_accept = false;
+            if let (Some(check), Some(port)) = (check, probe.lookout.port())
+                && let Some(holder) = holder
+                && let Some(node) = host.node_ix(Some(&holder))
+            {
+                // Any other check may ask a program that serves only the loopback address.
+                let is_for_clients = matches!(check.what, config::Probe::Progress(_))
+                    || probe.comparison.has_port(name_hash(&holder), port);
+                must_accept = is_for_clients && health.passes(now, node, name, &check.name);
+            }
+            probe.lookout.set_must_accept(must_accept);
+        }
     }
 
     /// Asks the other machines on each network, and tells the other nodes who answers.
@@ -401,8 +427,13 @@ impl ClientProbe {
         }
         probe.is_logged &=
             lookout.own(host, now).is_some_and(|own| own.sighting.finding.is_silent());
-        let is_new =
-            lookout.ask(now, &mut self.networks, (is_round, probe.standing.is_cut_off()), arp, out);
+        let is_new = lookout.ask(
+            now,
+            &mut self.networks,
+            (is_round, probe.reachability.is_cut_off()),
+            arp,
+            out,
+        );
         if lookout.needs_ports() && now >= self.list_ports_at {
             self.list_ports_at = now + INTERVAL;
             out.push(Action::ListPorts);
@@ -432,7 +463,7 @@ impl ClientProbe {
         }
     }
 
-    fn update_standings(
+    fn update_limits(
         &mut self,
         host: &mut Host,
         now: Instant,
@@ -447,7 +478,15 @@ impl ClientProbe {
                 let all = self.reports.with(own, now, probe.lookout.group(), holder.unwrap_or(me));
                 let mut situation = layout::situation(host, footings, &probe.interfaces);
                 situation.patience = host.config().patience(&group.config);
-                probe.standing.update(now, (group, probe.lookout.port()), &all, &situation)
+                let port = probe.lookout.port();
+                situation.is_port_closed_elsewhere =
+                    port.is_some_and(|port| probe.comparison.is_closed_elsewhere(port));
+
+                let mut limits = probe.reachability.update(now, (group, port), &all, &situation);
+                if probe.comparison.confirmed(now).any(|((node, _), _)| *node == me) {
+                    limits.flaw = limits.flaw.or(Some(Standing::PortClosed));
+                }
+                limits
             });
             let limits = limits.unwrap_or_default();
             if limits != *group.fitness.client_limits() {
@@ -465,7 +504,7 @@ impl ClientProbe {
         let groups = self
             .groups
             .values()
-            .flat_map(|g| [g.round_at, g.lookout.deadline(), g.standing.deadline()]);
+            .flat_map(|g| [g.round_at, g.lookout.deadline(), g.reachability.deadline()]);
         let networks = self.networks.values().map(Network::deadline);
         let round = (!self.groups.is_empty()).then_some(self.round_at);
         self.due = groups.chain(networks).chain([round]).flatten().min();

@@ -1,6 +1,6 @@
 //! To which TCP ports a backup sends its SYN.
 //!
-//! If a check shows the port of the service, that one must answer. Otherwise any port will do,
+//! If a check shows the port of the service, that one must accept. Otherwise any port will do,
 //! because a firewall may close all but a few. The proxy of this host listens on one of those.
 
 /// The first port that is tried if no check shows one: `discard`. A refusal is an answer, too.

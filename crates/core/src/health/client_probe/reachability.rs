@@ -7,7 +7,7 @@ use vipd_formats::wire::peer::client_probe::{Finding, Reach};
 
 use crate::health::check::CheckState;
 use crate::health::fitness::{ClientFault, ClientLimits, Hold};
-use crate::health::progress::Sign;
+use crate::health::standing::Standing;
 use crate::monitoring::message;
 use crate::node::group::Group;
 
@@ -39,6 +39,8 @@ pub(super) struct Situation<'a> {
     pub(super) unheard: Option<&'a str>,
     /// For how long the group tolerates a silence.
     pub(super) patience: Duration,
+    /// The service's port has fallen silent on all other nodes.
+    pub(super) is_port_closed_elsewhere: bool,
 }
 
 /// The backups agreed that this host did not answer.
@@ -58,8 +60,10 @@ struct Suspicion {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct Reachability {
     suspicion: Option<Suspicion>,
+    /// The backups agree that this holder answers, but not on the service's port.
+    lacks_port: bool,
     fault: Option<Fault>,
     /// When the last fault began, and how many came shortly before it.
     last_fault: Option<(Instant, u32)>,
@@ -73,10 +77,15 @@ pub(super) struct Standing {
     trusted_from: Instant,
 }
 
-impl Standing {
+impl Reachability {
     /// Whether this host reaches nobody on a network on which other nodes do.
     pub(super) fn is_cut_off(&self) -> bool {
         self.cut_off.is_some()
+    }
+
+    /// Whether it matters now if the other nodes answer on the service's port.
+    pub(super) fn needs_comparison(&self) -> bool {
+        self.lacks_port && self.fault.is_none()
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -102,8 +111,9 @@ impl Standing {
         sightings: &[Seen<'_>],
         situation: &Situation<'_>,
     ) -> ClientLimits {
+        self.lacks_port = false;
         if group.is_active() {
-            self.judge_as_holder(now, (group, port), sightings, situation.patience);
+            self.judge_as_holder(now, (group, port), sightings, situation);
         } else {
             self.suspicion = None;
         }
@@ -119,7 +129,9 @@ impl Standing {
         }
         self.fault.take_if(|fault| now >= fault.ends_at);
         let unheard = situation.unheard.map(|name| Hold::Unheard(name.to_owned()));
+        let is_port_gone = self.lacks_port && situation.is_port_closed_elsewhere;
         ClientLimits {
+            flaw: if is_port_gone { Some(Standing::PortGone) } else { None },
             fault: self.fault.as_ref().map(|fault| &fault.found).or(self.cut_off.as_ref()).cloned(),
             hold: if self.is_in_doubt { Some(Hold::InDoubt) } else { unheard },
         }
@@ -134,8 +146,9 @@ impl Standing {
         now: Instant,
         (group, port): (&Group, Option<u16>),
         sightings: &[Seen<'_>],
-        patience: Duration,
+        situation: &Situation<'_>,
     ) {
+        let patience = situation.patience;
         let suspicion = self.suspicion.take();
         self.trusted_from = self.trusted_from.max(group.since() + PATIENCE);
         if !group.addresses.all_present() {
@@ -156,18 +169,21 @@ impl Standing {
         };
 
         // A full proxy also leaves the probe's SYN unanswered. Its check shows that, and sees it end.
-        let is_starting = group.health.checks().iter().any(CheckState::is_idle);
-        let is_full =
-            group.health.showing(Sign::Full).is_some() || group.health.may_be_overloaded();
-        let is_explained = loss.reach >= Reach::Neighbour && (is_starting || is_full);
+        let checks = group.health.checks();
+        let is_starting = checks.iter().any(CheckState::is_idle);
+        let is_crowded = group.standing().is_crowded() || group.health.may_be_overloaded();
+        let is_seen_here = loss.reach >= Reach::Neighbour && (is_starting || is_crowded);
+
+        self.lacks_port = loss.reach == Reach::Ip && port.is_some() && !is_seen_here;
+        let is_shared = situation.is_port_closed_elsewhere || checks.iter().any(|k| k.is_outdated);
+        let is_explained = is_seen_here || (self.lacks_port && is_shared);
         if self.fault.is_some() || group.is_in_maintenance() || is_explained {
             return;
         }
         let judges = sightings.iter().filter(|seen| seen.sighting.finding == Finding::Lost);
         let Suspicion { since, mut certain_at } =
             suspicion.unwrap_or(Suspicion { since: now, certain_at: None });
-        let lacks_only_port = loss.reach == Reach::Ip && port.is_some();
-        let for_checks = if lacks_only_port { patience.min(CHECK_TIME) } else { Duration::ZERO };
+        let for_checks = if self.lacks_port { patience.min(CHECK_TIME) } else { Duration::ZERO };
         let rest = patience.saturating_sub(REPORTED_AFTER) + for_checks;
         if certain_at.is_none() && judges.clone().any(|seen| seen.at >= since + rest) {
             certain_at = Some(now + RETRACTION);
@@ -180,7 +196,10 @@ impl Standing {
         self.last_fault = Some((now, relapse.map_or(0, |(_, relapses)| relapses + 1)));
         let judges: Vec<_> = judges.map(|seen| seen.node).collect();
         let why = message::client_fault(loss, port, &judges);
-        let found = ClientFault { why, down_since: since.before(PATIENCE + INTERVAL / 2) };
+        let standing =
+            if loss.reach == Reach::Ip { Standing::PortUnanswered } else { Standing::CutOff };
+        let found =
+            ClientFault { why, standing, down_since: since.before(PATIENCE + INTERVAL / 2) };
         self.fault = Some(Fault { found, reach: loss.reach, ends_at: now + self.pause() });
         (self.is_in_doubt, self.was_isolated) = (true, false);
     }
@@ -202,8 +221,8 @@ impl Standing {
         // Only the backups judge a holder.
         let patience = MIN_ISOLATION.max(situation.patience + INTERVAL);
         if now >= since + patience && !group.is_active() && self.cut_off.is_none() {
-            self.cut_off =
-                Some(ClientFault { why: message::cut_off(interface), down_since: since });
+            let why = message::cut_off(interface);
+            self.cut_off = Some(ClientFault { why, standing: Standing::CutOff, down_since: since });
         }
     }
 }

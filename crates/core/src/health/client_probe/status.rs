@@ -1,12 +1,12 @@
 //! The client probe in the status: what each backup finds, and the conditions that follow.
 
 use vipd_formats::types::{Instant, Priority};
-use vipd_formats::wire::peer::client_probe::Finding;
+use vipd_formats::wire::peer::client_probe::{Finding, Reach};
 use vipd_formats::wire::peer::notice::Reply;
 
 use crate::health::fitness::Hold;
-use crate::monitoring::message::{self, Outcome, Probe};
-use crate::monitoring::status::{CandidateStatus, Condition, GroupStatus, ProbeStatus};
+use crate::monitoring::message::{self, Name, Outcome, Probe};
+use crate::monitoring::status::{CandidateStatus, Condition, GroupStatus, ProbeStatus, Standing};
 use crate::node::event::decisions::name_hash;
 use crate::node::group::Group;
 use crate::node::host::Host;
@@ -48,13 +48,22 @@ impl ClientProbe {
 
         // An overload explains the silence better than a firewall does.
         let is_overload = |condition: &Condition| {
-            matches!(condition.name, message::Name::MovesPaused | message::Name::ProxyFull)
+            matches!(condition.name, Name::MovesPaused | Name::ProxyFull | Name::ClientsWaiting)
         };
         if status.conditions.iter().any(is_overload) {
             return;
         }
         let virtual_mac = config.groups.iter().any(|g| g.name == status.name && g.virtual_mac);
-        status.conditions.extend(unanswered(&all, holder, port, config.has_channel(), virtual_mac));
+        let is_port_gone =
+            |node: &CandidateStatus| node.standing == Some(Standing::PortGone.into());
+        let if_agreed = if status.candidates.iter().any(|node| node.holds && is_port_gone(node)) {
+            Outcome::Shared
+        } else if config.has_channel() {
+            Outcome::Agreed
+        } else {
+            Outcome::AgreedUntold
+        };
+        status.conditions.extend(unanswered(&all, holder, port, if_agreed, virtual_mac));
         let closed = self.closed_ports(now, status);
         status.conditions.extend(closed);
     }
@@ -128,14 +137,14 @@ fn unanswered(
     all: &[Seen<'_>],
     holder: &str,
     port: Option<u16>,
-    is_told: bool,
+    if_agreed: Outcome,
     virtual_mac: bool,
 ) -> Option<Condition> {
     let silent: Vec<_> = all.iter().filter(|seen| seen.sighting.finding.is_silent()).collect();
     let worst = silent.iter().max_by_key(|seen| seen.sighting.finding)?.sighting;
     let outcome = match reports::agreed_loss(all) {
-        Some(_) if is_told => Outcome::Agreed,
-        Some(_) => Outcome::AgreedUntold,
+        Some(loss) if if_agreed == Outcome::Shared && loss.reach < Reach::Ip => Outcome::Agreed,
+        Some(_) => if_agreed,
         None if reports::gets_further(all, worst.reach) => Outcome::Disputed,
         None => Outcome::Open,
     };

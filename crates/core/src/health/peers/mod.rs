@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use vipd_formats::config::{Config, Effect, Run};
-use vipd_formats::types::{Instant, VoterIx, Voters};
+use vipd_formats::types::{Instant, Named as _, VoterIx, Voters};
 use vipd_formats::wire::peer::decisions::Text;
 use vipd_formats::wire::peer::health::{CheckHealth, ProxyHealth, ProxyState};
 use vipd_formats::wire::peer::{Message, Payload};
 
+use crate::health::standing::Standing;
 use crate::lease::Lease;
 use crate::lease::groups::gate_state::GateState;
 use crate::monitoring::message::words::describe_failures;
@@ -53,6 +54,12 @@ fn conflict_check(group: &str) -> String {
     format!("conflict {group}")
 }
 
+/// The same for the [`Standing`] of a host, whose name is the text of the entry. Releases before 0.5.0
+/// do not send it.
+fn standing_check(group: &str) -> String {
+    format!("standing {group}")
+}
+
 /// The health that the other nodes have reported.
 #[derive(Debug, Default)]
 pub(crate) struct PeerHealth {
@@ -86,6 +93,7 @@ impl PeerHealth {
         let checks = checks.chain(in_cloud.map(|g| attached_check(&g.name)));
         let checks = checks.chain(config.groups.iter().map(|g| group_check(&g.name)));
         let checks = checks.chain(config.groups.iter().map(|g| conflict_check(&g.name)));
+        let checks = checks.chain(config.groups.iter().map(|g| standing_check(&g.name)));
         let checks = checks.map(|name| (name_hash(&name), name));
         let mut nodes = Vec::new();
         nodes.resize_with(config.nodes.len(), NodeHealth::default);
@@ -125,6 +133,41 @@ impl PeerHealth {
     pub(crate) fn is_proxy_down(&self, now: Instant, node: VoterIx, group: &str) -> bool {
         let down = [ProxyState::Stopped, ProxyState::Failed, ProxyState::Stuck];
         self.proxy(now, node, group).is_some_and(|state| down.contains(&state))
+    }
+
+    /// The standing that a node has reported for a group.
+    pub(crate) fn standing(&self, now: Instant, node: VoterIx, group: &str) -> Option<Standing> {
+        let hash = name_hash(&standing_check(group));
+        let (at, entry) = self.nodes.get(node.index())?.checks.get(&hash)?;
+        if now <= *at + LIFETIME { Standing::from_word(entry.words.as_str()) } else { None }
+    }
+
+    /// When its checks last found something new about the proxy.
+    pub(crate) fn standing_since(&self, node: VoterIx, group: &str) -> Option<Instant> {
+        let hash = name_hash(&standing_check(group));
+        let (at, entry) = self.nodes.get(node.index())?.checks.get(&hash)?;
+        Some(at.before(entry.since))
+    }
+
+    /// Whether a node reports that a check passes, and that nothing is happening to the group's proxy.
+    pub(crate) fn passes(&self, now: Instant, node: VoterIx, group: &str, check: &str) -> bool {
+        let is_running = self.proxy(now, node, group).is_none_or(|is| is == ProxyState::Running);
+        let mut checks = self.checks(now, node);
+        is_running && checks.any(|(name, entry, _)| name == check && entry.verdict == Some(true))
+    }
+
+    /// Whether the holder of a group serves nobody. Between two holders, whether any node is that bad.
+    fn is_holder_down(&self, host: &Host, now: Instant, group: &Group) -> bool {
+        let name = &group.config.name;
+        let runs_everywhere = group.config.proxy.as_ref().is_some_and(|p| p.run == Run::Always);
+        let is_down = |node| match self.standing(now, node, name) {
+            Some(standing) => standing.is_down(),
+            None => runs_everywhere && self.is_proxy_down(now, node, name),
+        };
+
+        let holder = host.node_ix(host.active_node(now, group).as_deref());
+        let mut nodes = host.others().filter(|node| holder.is_none_or(|holder| holder == *node));
+        nodes.any(|node| is_present(host, now, node) && is_down(node))
     }
 
     /// Why a node cannot serve a group by its own report, and since when.
@@ -238,6 +281,7 @@ impl PeerHealth {
         self.has_news = true;
         let mut all = proxy_entries(host, now);
         all.extend(group_entries(host, gate, now));
+        all.extend(standing_entries(host, now));
         all.extend(check_entries(host, now));
         all.extend(signs::entries(host, now));
         all.extend(
@@ -308,14 +352,20 @@ impl PeerHealth {
             .map(|(name, ..)| name)
             .collect();
         let servers = self.servers_elsewhere(host, now);
+        let unfit = host.groups().values().filter(|group| !group.is_fit());
+        let needed: BTreeSet<_> =
+            unfit.filter(|group| self.is_holder_down(host, now, group)).map(|g| g.id).collect();
 
         let mut has_changed = false;
         host.each_group(out, |group, out| {
-            let for_checks = group.set_passing_elsewhere(|name| passing.contains(name), out);
+            let for_checks = group.set_passing_elsewhere(now, |name| passing.contains(name), out);
             let for_servers = group.health.compare_servers(now, |name| servers.get(name).copied());
             let runs_on = running.remove(&group.id);
             let for_proxy = group.proxy.as_mut().is_some_and(|proxy| proxy.set_elsewhere(runs_on));
-            if for_proxy || for_checks || for_servers {
+            let is_needed = needed.contains(&group.id);
+            let for_holder =
+                std::mem::replace(&mut group.fitness.is_holder_down, is_needed) != is_needed;
+            if for_proxy || for_checks || for_servers || for_holder {
                 group.settle(now, out);
                 has_changed = true;
             }
@@ -441,6 +491,23 @@ fn group_entries(host: &Host, gate: &GateState, now: Instant) -> impl Iterator<I
     let mut all: Vec<_> = host.groups().values().filter(|g| !g.is_retired()).map(entry).collect();
     all.sort_by_key(|group| group.verdict);
     all.into_iter().take(MAX_ENTRIES).map(Payload::CheckHealth)
+}
+
+/// The worst standings come first.
+fn standing_entries(host: &Host, now: Instant) -> impl Iterator<Item = Payload> {
+    let groups = host.groups().values().filter(|group| !group.is_retired());
+    let mut all: Vec<_> = groups.map(|group| (group.standing(), group)).collect();
+    all.sort_by_key(|(standing, _)| std::cmp::Reverse(*standing));
+
+    all.into_iter().take(MAX_ENTRIES).map(move |(standing, group)| {
+        let last_change = group.health.checks().iter().map(|check| check.sign_since).max();
+        Payload::CheckHealth(CheckHealth {
+            check: name_hash(&standing_check(&group.config.name)),
+            verdict: Some(!standing.is_unfit()),
+            since: now.since(last_change.unwrap_or(now)),
+            words: Text::new(standing.word()),
+        })
+    })
 }
 
 /// Why this node cannot serve a group, and since when. An operator's decision is no trouble, and

@@ -34,8 +34,8 @@ pub(super) fn entries(host: &Host, now: Instant) -> impl Iterator<Item = Payload
             Some(Sign::Full) => (FULL, Some(false), &*check.found),
             Some(Sign::NoServerUp) => (SERVERS, Some(false), ""),
             Some(Sign::ServerUp) => (SERVERS, Some(true), ""),
-            Some(Sign::Hung) | None if counts_servers => (SERVERS, None, ""),
-            Some(Sign::Hung) | None => continue,
+            _ if counts_servers => (SERVERS, None, ""),
+            Some(Sign::Hung | Sign::Slow | Sign::Stalled | Sign::PortGone) | None => continue,
         };
 
         let hash = name_hash(&format!("{prefix}{}", check.name));

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use vipd_formats::types::Instant;
+use vipd_formats::types::{Family, Instant};
 
 /// A look ends after this many accepted connections, so that its cost has a limit.
 pub const SAMPLE_SIZE: usize = 2048;
@@ -19,8 +19,8 @@ pub struct Look {
     pub cpu: Option<Duration>,
     /// The same without its master process, which may go on waking up while all workers hang.
     pub worker_cpu: Option<Duration>,
-    /// Whether its workers are known never to wait for the application, as those of Apache do.
-    pub is_event_driven: bool,
+    /// How its workers treat clients.
+    pub design: Design,
     /// Where it listens.
     pub listeners: Vec<Listener>,
     /// A sample of its connections. It is empty unless there was a reason to list them.
@@ -31,6 +31,18 @@ pub struct Look {
     pub is_unanswered: bool,
 }
 
+/// What is known about the workers of a proxy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Design {
+    /// They never wait for the application, as in nginx and HAProxy.
+    EventDriven,
+    /// They may all wait for the application, and none accepts a client during a reload.
+    Apache,
+    /// Nothing is known.
+    #[default]
+    Unknown,
+}
+
 /// A listening TCP socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listener {
@@ -38,6 +50,8 @@ pub struct Listener {
     pub id: u64,
     /// Its address.
     pub address: SocketAddr,
+    /// Whether it is a socket of IPv6 that also takes clients of IPv4.
+    pub is_dual_stack: bool,
     /// The control group in which it was opened.
     pub cgroup: Option<u64>,
     /// How many clients wait to be accepted.
@@ -64,6 +78,8 @@ pub struct Connection {
     pub id: u64,
     /// What it is to the proxy.
     pub side: Side,
+    /// The proxy's port.
+    pub port: u16,
     /// How many bytes the proxy has not read.
     pub unread: u32,
     /// Whether the other end has yet to take something that the proxy has sent.
@@ -79,6 +95,44 @@ pub struct Connection {
 }
 
 impl Look {
+    /// Whether the proxy has this port only on the wildcard address of the other family.
+    pub fn lacks_family(&self, port: u16, family: Family) -> bool {
+        let is_for_others = |listener: &Listener| {
+            let ip = listener.address.ip();
+            ip.is_unspecified() && Family::of(ip) != family && !listener.is_dual_stack
+        };
+        let has_port =
+            |one: &&Listener| one.address.port() == port && !one.address.ip().is_loopback();
+
+        let mut listeners = self.listeners.iter().filter(has_port).peekable();
+        listeners.peek().is_some() && listeners.all(is_for_others)
+    }
+
+    /// Whether its workers have separate queues, as with `reuseport`, so that one can be stuck alone.
+    pub fn has_separate_queues(&self) -> bool {
+        let mut addresses: Vec<_> = self.listeners.iter().map(|one| one.address).collect();
+        addresses.sort_unstable();
+        addresses.windows(2).any(|pair| pair[0] == pair[1])
+    }
+
+    /// Whether the proxy holds sessions with its servers, and has not passed on a request that has just
+    /// `waited` in vain. That request then stands in its queue, because the servers are at their limit.
+    pub fn queues_requests(&self, waited: Duration) -> bool {
+        let has_sessions = self.on(Side::Accepted).any(|one| one.is_answered)
+            && self.on(Side::Outgoing).any(|one| one.is_answered);
+        let awaits_server = |one: &Connection| one.has_unsent || one.sent_ago < 2 * waited;
+        has_sessions && !self.on(Side::Outgoing).any(awaits_server)
+    }
+
+    /// Whether this may be a reload of Apache: the old workers have left, or finish their requests.
+    pub(super) fn may_be_reload(&self) -> bool {
+        let is_running = |one: &Connection| {
+            one.has_unsent || !one.is_answered || one.received_ago < one.sent_ago
+        };
+        let has_no_worker = self.cpu.is_some() && self.worker_cpu.is_none();
+        self.design == Design::Apache && (has_no_worker || self.on(Side::Accepted).any(is_running))
+    }
+
     pub(super) fn on(&self, side: Side) -> impl Iterator<Item = &Connection> {
         self.connections.iter().filter(move |one| one.side == side)
     }

@@ -1,7 +1,7 @@
 //! Tells a hung proxy from a full or a healthy one, by what the kernel knows about it.
 //!
 //! A proxy is suspected only while clients wait to be accepted. Whether it then hangs follows from its
-//! processor time and its connections. If those signs disagree, it counts as full, which moves nothing.
+//! processor time and its connections. Where those cannot tell, nothing moves.
 
 mod look;
 mod watched;
@@ -11,11 +11,13 @@ use std::time::Duration;
 
 use vipd_formats::types::Instant;
 
-pub use look::{Connection, Listener, Look, SAMPLE_SIZE, Side};
+pub use look::{Connection, Design, Listener, Look, SAMPLE_SIZE, Side};
 pub use watched::{Sign, Watched};
 
 /// A proxy that accepts each client within this time is merely busy.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
+/// A reload or a slow application may keep all clients waiting for this long.
+const LONG_WAIT: Duration = Duration::from_secs(10);
 /// A proxy that uses at least this fraction (one in so many) of a processor does more than housekeeping.
 const BUSY_FRACTION: u32 = 4;
 
@@ -27,8 +29,10 @@ pub enum Finding {
     Working,
     /// Clients wait, because it has as many as it takes.
     Full,
-    /// Clients wait for no visible reason, but it shows signs of life.
-    Unclear,
+    /// Clients wait for no visible reason, but some have been served lately.
+    Slow,
+    /// Nobody has been served for long, but its workers may all be waiting for the application.
+    Stalled,
     /// Clients wait, and it serves nobody.
     Hung,
 }
@@ -128,28 +132,28 @@ impl Progress {
         let is_exchanging =
             has_accepted || (has_run && look.has_served_within(self.step.max(waited)));
 
-        let is_only_master = look.is_event_driven && !self.workers_asleep_for.is_zero();
+        let is_only_master =
+            look.design == Design::EventDriven && !self.workers_asleep_for.is_zero();
         let is_alive = look.is_at_limit() || (self.effort == Effort::Light && !is_only_master);
-        let keeps_up = look.accepted() > 0 && !self.neglects_clients(look);
+        let keeps_up = look.accepted() > 0 && !self.neglects_clients(look) && !look.is_unanswered;
         self.finding != Finding::Hung && (is_exchanging || (is_alive && keeps_up))
     }
 
     fn conclude(&self, look: &Look, patience: Duration) -> Finding {
         // A full HAProxy with idle clients may sleep for a minute.
         let is_full = look.is_at_limit() && !self.neglects_clients(look) && !look.is_unanswered;
-        if self.asleep_for >= patience {
-            return if is_full { Finding::Full } else { Finding::Hung };
+        if is_full && self.asleep_for >= patience {
+            return Finding::Full;
         }
 
-        let have_clients_waited = self.queues.values().any(|queue| queue.occupied_for >= patience);
-        let stands_still = self.stuck_for >= patience && !look.has_served_within(patience);
-        let spins = have_clients_waited && self.effort == Effort::Heavy;
-        let has_free_worker = look.is_event_driven || look.accepted() == 0;
-        let do_workers_hang = has_free_worker && self.workers_asleep_for >= patience;
-        if stands_still && !is_full && (spins || do_workers_hang) {
+        let may_be_reload = look.may_be_reload() && !self.neglects_clients(look);
+        if !is_full
+            && self.hangs(look, if may_be_reload { patience.max(LONG_WAIT) } else { patience })
+        {
             return Finding::Hung;
         }
 
+        let have_clients_waited = self.have_clients_waited(patience);
         let is_overflowing = look.listeners.iter().any(|one| one.waiting > one.backlog);
         let is_slow = self.stuck_for >= patience || look.longest_wait() >= BRIEF_WAIT;
         let is_crowded = is_overflowing || (have_clients_waited && is_slow);
@@ -157,9 +161,38 @@ impl Progress {
             Finding::Working
         } else if look.is_at_limit() {
             Finding::Full
+        } else if self.stands_still(look, LONG_WAIT) {
+            Finding::Stalled
         } else {
-            Finding::Unclear
+            Finding::Slow
         }
+    }
+
+    /// Whether a proxy that is not full has served nobody for this long, and nothing excuses that.
+    fn hangs(&self, look: &Look, time: Duration) -> bool {
+        if self.asleep_for >= time {
+            return true;
+        }
+
+        let is_event_driven = look.design == Design::EventDriven;
+        let spins = self.have_clients_waited(time) && self.effort == Effort::Heavy;
+        let has_free_worker = is_event_driven || look.accepted() == 0;
+        let do_workers_sleep = has_free_worker && self.workers_asleep_for >= time;
+        // Whatever else runs in its unit, an event loop with room would read what has arrived.
+        let is_loop_stuck = is_event_driven
+            && !look.is_at_limit()
+            && !look.has_separate_queues()
+            && look.neglects_clients(self.stuck_for);
+
+        self.stands_still(look, time) && (spins || do_workers_sleep || is_loop_stuck)
+    }
+
+    fn stands_still(&self, look: &Look, time: Duration) -> bool {
+        self.stuck_for >= time && !look.has_served_within(time)
+    }
+
+    fn have_clients_waited(&self, time: Duration) -> bool {
+        self.queues.values().any(|queue| queue.occupied_for >= time)
     }
 
     fn neglects_clients(&self, look: &Look) -> bool {

@@ -11,6 +11,7 @@ const HEAVY: Duration = S;
 const IDLE: Connection = Connection {
     id: 0,
     side: Side::Accepted,
+    port: 80,
     unread: 0,
     has_unsent: false,
     is_answered: true,
@@ -33,7 +34,14 @@ fn look(second: u32, cpu: Duration, connections: &[Connection]) -> Look {
     Look {
         at: Instant::default() + second * S,
         cpu: Some(second * cpu),
-        listeners: vec![Listener { id: 1, address, cgroup: None, waiting: 5, backlog: 100 }],
+        listeners: vec![Listener {
+            id: 1,
+            address,
+            is_dual_stack: false,
+            cgroup: None,
+            waiting: 5,
+            backlog: 100,
+        }],
         connections: [&[waiting], connections].concat(),
         limit: Some(2),
         ..Look::default()
@@ -57,15 +65,15 @@ fn a_proxy_that_lets_clients_wait_hangs_only_if_all_signs_agree() {
         ("the same, and a client leaves", ASLEEP, &[IDLE, GONE], Finding::Hung),
         ("the same, and a server answers", ASLEEP, &[IDLE, IDLE, ANSWER], Finding::Hung),
         ("an endless loop", HEAVY, &[IDLE], Finding::Hung),
-        ("limits its rate, and accepts clients that have left", LIGHT, &[], Finding::Unclear),
+        ("limits its rate, and accepts clients that have left", LIGHT, &[], Finding::Slow),
         ("full of idle clients", ASLEEP, &[IDLE, IDLE], Finding::Full),
         ("full, with costly health checks", HEAVY, &[IDLE, IDLE], Finding::Full),
         ("full and overloaded", HEAVY, &[SERVED, ASKING], Finding::Full),
         ("full of stalled uploads", ASLEEP, &[UPLOAD, UPLOAD], Finding::Full),
         ("full, with a slow application", ASLEEP, &[IDLE, ASKING, BLOCKED], Finding::Full),
         ("full, with a slow client", ASLEEP, &[IDLE, SLOW, ANSWER], Finding::Full),
-        ("one worker of several spins", HEAVY, &[SERVED], Finding::Unclear),
-        ("all threads wait for the application", LIGHT, &[ASKING], Finding::Unclear),
+        ("one worker of several spins", HEAVY, &[SERVED], Finding::Slow),
+        ("all threads wait for the application", LIGHT, &[ASKING], Finding::Slow),
     ];
     for (name, cpu, connections, expected) in cases {
         let found = after_patience(&mut Progress::default(), |n| look(n, cpu, connections));
@@ -78,17 +86,72 @@ fn a_master_process_that_wakes_up_does_not_hide_hung_workers() {
     let cases: [(bool, &[Connection], Finding); 5] = [
         (true, &[IDLE], Finding::Hung),
         (true, &[IDLE, IDLE], Finding::Full),
-        (true, &[SERVED], Finding::Unclear),
+        (true, &[SERVED], Finding::Slow),
         (false, &[], Finding::Hung),
-        (false, &[ASKING], Finding::Unclear),
+        (false, &[ASKING], Finding::Slow),
     ];
     for (is_event_driven, connections, expected) in cases {
         let found = after_patience(&mut Progress::default(), |n| Look {
             worker_cpu: Some(S),
-            is_event_driven,
+            design: if is_event_driven { Design::EventDriven } else { Design::Unknown },
             ..look(n, LIGHT, connections)
         });
         assert_eq!(found, expected, "{is_event_driven} {connections:?}");
+    }
+}
+
+/// The findings of twelve looks, a second apart.
+fn findings(look: impl Fn(u32) -> Look) -> Vec<Finding> {
+    let mut progress = Progress::default();
+    (0..12).map(|second| progress.judge(&look(second), TIMES)).collect()
+}
+
+#[test]
+fn a_helper_that_runs_does_not_hide_an_event_loop_that_leaves_requests_unread() {
+    for (client, soon, later) in
+        [(ASKING, Finding::Hung, Finding::Hung), (IDLE, Finding::Slow, Finding::Stalled)]
+    {
+        let found = findings(|n| Look {
+            worker_cpu: Some(n * LIGHT),
+            design: Design::EventDriven,
+            ..look(n, LIGHT, &[client])
+        });
+        assert_eq!((found[3], found[11]), (soon, later), "{client:?}");
+    }
+}
+
+#[test]
+fn apache_gets_time_for_a_reload_unless_it_leaves_requests_unread() {
+    let running = Connection { is_answered: false, ..IDLE };
+    let cases: [(Option<Duration>, &[Connection], Finding); 4] = [
+        (None, &[], Finding::Slow),
+        (Some(S), &[running], Finding::Slow),
+        (Some(S), &[running, ASKING], Finding::Hung),
+        (Some(S), &[IDLE], Finding::Hung),
+    ];
+    for (worker_cpu, clients, soon) in cases {
+        let found = findings(|n| Look {
+            worker_cpu,
+            design: Design::Apache,
+            limit: None,
+            ..look(n, ASLEEP, clients)
+        });
+        assert_eq!((found[3], found[11]), (soon, Finding::Hung), "{clients:?}");
+    }
+}
+
+#[test]
+fn idle_sessions_excuse_a_timeout_only_if_no_server_is_awaited() {
+    let session = Connection { side: Side::Outgoing, ..IDLE };
+    let passed_on = Connection { sent_ago: S, ..session };
+    let cases: [(&[Connection], bool); 4] = [
+        (&[IDLE, session], true),
+        (&[IDLE, session, BLOCKED], false),
+        (&[IDLE, session, passed_on], false),
+        (&[IDLE], false),
+    ];
+    for (connections, expected) in cases {
+        assert_eq!(look(0, LIGHT, connections).queues_requests(S), expected, "{connections:?}");
     }
 }
 
@@ -103,7 +166,7 @@ fn a_proxy_for_which_nobody_waits_may_sleep() {
 
 #[test]
 fn a_queue_of_the_same_length_may_hold_other_clients() {
-    for (wait, expected) in [(S / 10, Finding::Working), (LONG, Finding::Unclear)] {
+    for (wait, expected) in [(S / 10, Finding::Working), (LONG, Finding::Slow)] {
         let found = after_patience(&mut Progress::default(), |n| {
             let first = Connection { id: n.into(), side: Side::Waiting, sent_ago: wait, ..IDLE };
             Look { connections: vec![first], ..look(n, HEAVY, &[]) }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use vipd_formats::config::{Check, Config, Probe, SHORTEST_HANG};
+use vipd_formats::types::Family;
 
 use super::Times;
 
@@ -13,6 +14,12 @@ pub enum Sign {
     Hung,
     /// It keeps its clients, and lets further ones wait or turns them away.
     Full,
+    /// It serves clients, and lets new ones wait for no visible reason.
+    Slow,
+    /// It serves nobody, but may only be waiting for its application.
+    Stalled,
+    /// It has other ports for clients, but not the one that the check names.
+    PortGone,
     /// HAProxy has servers, and none of them is up.
     NoServerUp,
     /// At least one is up.
@@ -26,6 +33,8 @@ pub struct Watched {
     pub unit: Option<String>,
     /// HAProxy's configuration, for its `maxconn`.
     pub file: Option<PathBuf>,
+    /// The families in which clients connect to it.
+    pub families: Vec<Family>,
     /// The times by which the proxy is judged.
     pub times: Times,
 }
@@ -34,7 +43,7 @@ impl Watched {
     /// The proxy of a check in `config`.
     pub fn by(check: &Check, config: &Config) -> Self {
         let groups = config.groups.iter().filter(|group| check.is_about(&group.name));
-        let proxies = groups.filter_map(|group| group.proxy.as_ref());
+        let proxies = groups.clone().filter_map(|group| group.proxy.as_ref());
 
         let mut units = proxies.clone().filter_map(|proxy| proxy.unit());
         let unit = if let Probe::Progress(what) = &check.what {
@@ -48,6 +57,13 @@ impl Watched {
             patience: config.check_patience(check).max(SHORTEST_HANG),
             longest_step: check.interval + check.timeout,
         };
-        Self { unit: unit.map(str::to_owned), file, times }
+
+        let mut families = Vec::new();
+        for address in groups.flat_map(|group| &group.addresses).filter(|a| !a.derived) {
+            if !families.contains(&Family::of(address.ip)) {
+                families.push(Family::of(address.ip));
+            }
+        }
+        Self { unit: unit.map(str::to_owned), file, families, times }
     }
 }

@@ -97,7 +97,7 @@ fn of_problem(look: &Look<'_>, problem: &Problem) -> Option<Concern> {
         Name::AddressUnanswered if look.may_be_pause() => return None,
         Name::AddressUnanswered if !look.group.unanswered.is_empty() => Urgency::Clients,
         Name::PortClosed | Name::NoDefaultRoute if is_about_holder => Urgency::Clients,
-        Name::ProxyFull | Name::MovesPaused => Urgency::Clients,
+        Name::ProxyFull | Name::ClientsWaiting | Name::MovesPaused => Urgency::Clients,
         Name::PortClosed | Name::NoDefaultRoute | Name::DiskFailing => Urgency::Failover,
         _ => return None,
     };

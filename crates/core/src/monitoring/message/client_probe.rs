@@ -44,6 +44,8 @@ pub(crate) enum Outcome {
     Agreed,
     /// The same, but they cannot tell the holder.
     AgreedUntold,
+    /// They agree that the port is closed, but no other host has it open either.
+    Shared,
     /// Another backup gets answers.
     Disputed,
     /// Neither.
@@ -120,7 +122,10 @@ fn unanswered(
             format!("Check the switch port and the VLAN of {holder}")
         }
         (_, _, Reach::Ip) => {
-            format!("Check whether the proxy on {holder} is full, or its firewall drops that port")
+            format!(
+                "Check whether the proxy on {holder} is full, or its firewall drops that port, and that it \
+                 listens on {address}"
+            )
         }
         _ => format!("Check the firewall and the routes of {holder}"),
     };
@@ -135,6 +140,12 @@ fn unanswered(
             what,
             "Clients get no answer, and nothing moves: without a `secret`, the holder is not told",
             step,
+        ),
+        Outcome::Shared => warn(
+            name,
+            what,
+            "That port is closed on every host, so nothing moves",
+            "Open it, or name the port of your clients in the check",
         ),
         Outcome::Disputed => {
             warn(name, what, "Another backup gets answers, so nothing moves", step)

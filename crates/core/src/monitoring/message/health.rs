@@ -82,7 +82,11 @@ pub(crate) enum Fitness<'a> {
     NotReplaced { why: &'a str },
     MovesPaused { group: &'a str, pause: Duration },
     ProxyFull { node: Option<&'a str>, found: &'a str, proxy: Option<&'a config::Proxy> },
+    ClientsWait { node: Option<&'a str>, is_stalled: bool },
+    PortGone { check: &'a str, found: &'a str },
     NoServerUp { node: Option<&'a str> },
+    TakenWithClosedPort,
+    TakenWithoutRoute,
     Fit { after: Duration },
     Recovering { left: Duration, relapses: u32, preempt: bool },
     KeptTogether { why: &'a str },
@@ -123,6 +127,8 @@ impl From<Fitness<'_>> for Words {
             ),
             Fitness::MovesPaused { group, pause } => moves_paused(group, pause),
             Fitness::ProxyFull { node, found, proxy } => proxy_full(node, found, proxy),
+            Fitness::ClientsWait { node, is_stalled } => clients_wait(node, is_stalled),
+            Fitness::PortGone { check, found } => port_gone(check, found),
             Fitness::NoServerUp { node } => warn(
                 Name::NoServerUp,
                 format!("none of HAProxy's servers is up on {}", node.unwrap_or("this host")),
@@ -130,6 +136,8 @@ impl From<Fitness<'_>> for Words {
                 "Repair the servers, or the network between them and the proxy",
             )
             .about(node),
+            Fitness::TakenWithClosedPort => taken_with_closed_port(),
+            Fitness::TakenWithoutRoute => taken_without_route(),
             Fitness::Fit { after } => info(
                 Name::Fit,
                 format!("this host can serve again after {}", format_in_sentence(after)),
@@ -177,6 +185,54 @@ fn proxy_full(node: Option<&str>, found: &str, proxy: Option<&config::Proxy>) ->
         format!("on {}, {found}", node.unwrap_or("this host")),
         "Its established clients keep their connections, and the address stays",
         format!("Raise {limit}, or reduce the load"),
+    )
+}
+
+/// `node` is the other host whose proxy is meant.
+fn clients_wait(node: Option<&str>, is_stalled: bool) -> Words {
+    let host = node.unwrap_or("this host");
+    let step = "Look at the log of the proxy, at its load, and at the application behind it";
+    if is_stalled {
+        return error(
+            Name::ClientsWaiting,
+            format!("the proxy on {host} serves nobody: it hangs, or waits for the application"),
+            "New clients are not served. The address stays, because vipd cannot tell which",
+            format!("{step}. If it hangs, restart it"),
+        );
+    }
+
+    warn(
+        Name::ClientsWaiting,
+        format!("the proxy on {host} lets new clients wait"),
+        "Its established clients keep their connections, and the address stays",
+        step,
+    )
+}
+
+fn port_gone(check: &str, found: &str) -> Words {
+    warn(
+        Name::PortGone,
+        format!("{found}, and check {check} passes on no other host either"),
+        "Clients of its other ports are served, and the address stays",
+        "If that is intended, correct the check or the addresses in the file, and run `vipctl apply`",
+    )
+}
+
+fn taken_with_closed_port() -> Words {
+    warn(
+        Name::PortClosed,
+        "this host takes over, although a port of the proxy is closed here",
+        "Clients of that port cannot connect",
+        "Open the port that `vipctl status` names",
+    )
+}
+
+fn taken_without_route() -> Words {
+    warn(
+        Name::NoDefaultRoute,
+        "this host takes over, although it has no default route",
+        "Clients in other networks get no answer",
+        "Restore the route",
     )
 }
 
@@ -337,8 +393,8 @@ impl Proxy<'_> {
                 Name::ProxyStuck,
                 format!("{proxy} cannot be stopped: {why}"),
                 OTHER_TAKES_OVER,
-                "Find it with `ps -eo pid,stat,cmd`: in state D it waits for storage, and the \
-                 host may need a reboot",
+                "Unless it is frozen, find it with `ps -eo pid,stat,cmd`: in state D it waits for \
+                 storage, and the host may need a reboot",
             ),
             ProxyState::Unknown(why) => warn(
                 Name::ProxyUnknown,
@@ -354,6 +410,12 @@ impl Proxy<'_> {
                 ),
                 "It can read vipd's files, and may be unable to bind its ports",
                 "Run it as a systemd `unit` instead",
+            ),
+            ProxyState::Notice(ProxyNotice::NoProcess(parts)) => warn(
+                Name::ProxyNotice,
+                format!("{proxy} has no process, and only starts other units"),
+                "If the service ends, vipd does not notice, and clients get no answer",
+                format!("Name {parts} in the file instead"),
             ),
             ProxyState::Notice(ProxyNotice::Enabled) => warn(
                 Name::ProxyNotice,

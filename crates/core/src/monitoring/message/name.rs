@@ -113,6 +113,8 @@ names! {
     HolderFailing = "holder-failing",
     MovesPaused = "moves-paused",
     ProxyFull = "proxy-full",
+    ClientsWaiting = "clients-waiting",
+    PortGone = "port-gone",
     NoServerUp = "no-server-up",
     ProxyDied = "proxy-died",
     ProxyRenewed = "proxy-renewed",

@@ -11,6 +11,7 @@ use vipd_formats::wire::peer::pair::{PairRole, PairState};
 use crate::health::check::CheckState;
 use crate::health::peers::{self, UNSETTLED};
 use crate::health::rank::Rank;
+use crate::health::standing::Standing;
 use crate::lease::Lease;
 use crate::lease::groups::loan;
 use crate::monitoring::message::duration::format_in_sentence;
@@ -57,6 +58,7 @@ impl View<'_> {
             let proxy = self.proxy_state(now, group, state.node);
             CandidateStatus {
                 proxy: proxy.map(Into::into),
+                standing: self.standing(now, group, state.node).map(Into::into),
                 node: self.host.config().nodes[state.node.index()].name.clone(),
                 me: state.node == self.host.me(),
                 holds: state.holds,
@@ -78,6 +80,14 @@ impl View<'_> {
             }
         });
         (told.collect(), self.outlook(now, group, &all, next))
+    }
+
+    pub(super) fn standing(&self, now: Instant, group: &Group, node: VoterIx) -> Option<Standing> {
+        if node == self.host.me() {
+            Some(group.standing())
+        } else {
+            self.peer_health.standing(now, node, &group.config.name)
+        }
     }
 
     /// The state of a group's proxy on a node, as far as known.
@@ -278,6 +288,7 @@ impl View<'_> {
             self.other(now, group, &mut state);
         }
         state.rank = state.rank.filter(|_| !is_barred);
+        state.against.extend(self.standing(now, group, node).and_then(flaw).map(str::to_owned));
         let proxy = group.proxy.as_ref().zip(self.proxy_state(now, group, node));
         state.against.extend(proxy.and_then(|(p, state)| missing_proxy(&p.config, state)));
         if let Some((conflicts, names)) =
@@ -486,6 +497,19 @@ fn words(state: &NodeState, next: Option<VoterIx>, holder_decides: bool) -> Stri
         text = format!("{text} (penalty {penalty})");
     }
     if against.is_empty() { text } else { format!("{text}: {against}") }
+}
+
+/// Why a node that is not unfit is chosen last.
+fn flaw(standing: Standing) -> Option<&'static str> {
+    if standing == Standing::PortClosed {
+        Some("a port of the proxy is closed there")
+    } else if standing == Standing::NoRoute {
+        Some("it has no default route")
+    } else if standing.is_crowded() {
+        Some("its proxy lets new clients wait")
+    } else {
+        None
+    }
 }
 
 /// The state of a node's fencing, as a reason against it.

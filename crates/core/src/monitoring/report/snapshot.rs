@@ -17,6 +17,7 @@ use crate::fencing::self_fence::SelfFence;
 use crate::health::check::CheckState;
 use crate::health::client_probe::ClientProbe;
 use crate::health::peers::PeerHealth;
+use crate::health::standing::Standing;
 use crate::lease::groups::gate_state::GateState;
 use crate::lease::groups::loan::Loan;
 use crate::lease::groups::refused::{self, RefusedVoters};
@@ -123,7 +124,16 @@ impl View<'_> {
             let (node, proxy) = (self.host.voter_name(voter), group.config.proxy.as_ref());
             Some(Condition::new(since, Fitness::ProxyFull { node: Some(&node), found, proxy }))
         });
-        broken.chain(full).collect()
+        let waiting = self.host.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
+            let standing = self.standing(now, group, voter)?;
+            if !matches!(standing, Standing::Slow | Standing::Stalled) {
+                return None;
+            }
+            let since = self.peer_health.standing_since(voter, &group.config.name)?;
+            let (node, is_stalled) = (self.host.voter_name(voter), standing == Standing::Stalled);
+            Some(Condition::new(since, Fitness::ClientsWait { node: Some(&node), is_stalled }))
+        });
+        broken.chain(full).chain(waiting).collect()
     }
 
     /// What keeps another node, which holds the group, from serving its clients.
@@ -467,16 +477,11 @@ fn health_conditions(group: &Group) -> Vec<Condition> {
     if let Some(since) = group.fitness.unfit_since() {
         all.push(Condition::new(since, why::unfit_words(group)));
     }
-    for check in group
-        .health
-        .checks()
-        .iter()
-        .filter(|k| k.verdict == Some(false) && k.effect != Effect::Role)
-    {
+    for check in group.health.checks().iter().filter(|k| k.fails() && k.effect != Effect::Role) {
         let fact = Check::Failing { check: &check.name, found: &check.found, effect: check.effect };
         all.push(Condition::new(check.since, fact));
     }
-    for check in group.health.checks().iter().filter(|k| k.is_unknown()) {
+    for check in group.health.checks().iter().filter(|k| k.is_unknown() && !k.awaits_boot()) {
         let fact = Check::Unknown { check: &check.name, found: &check.found, effect: check.effect };
         all.push(Condition::new(check.since, fact));
     }

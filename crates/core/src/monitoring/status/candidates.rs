@@ -5,6 +5,8 @@ use vipd_formats::reported::Reported;
 use vipd_formats::types::{Instant, Priority};
 use vipd_formats::wire::peer::health::ProxyState;
 
+use crate::health::standing::Standing;
+
 use super::renamed::Penalty;
 
 /// How a node ranks as a candidate for a group, as seen by this node.
@@ -37,6 +39,10 @@ pub struct CandidateStatus {
     /// The state of its proxy, such as `running` or `stopped`; `None` if unknown.
     #[serde(default)]
     pub proxy: Option<Reported<ProxyState>>,
+    /// The worst that it knows about its service, such as `sound`, `port-closed` or `hung`; `None` if
+    /// it has not said.
+    #[serde(default)]
+    pub standing: Option<Reported<Standing>>,
     /// How many failures of its proxy have not expired.
     #[serde(default)]
     pub failures: u32,

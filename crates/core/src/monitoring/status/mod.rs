@@ -27,6 +27,7 @@ use crate::node::event::reach::{AttachStatus, BgpStatus};
 pub use super::status::candidates::{CandidateStatus, DaemonState, NodeCheck, PairStatus};
 
 pub use super::message::Name;
+pub use crate::health::standing::Standing;
 pub use crate::node::event::fencing::FenceState;
 pub use vipd_formats::reported::Reported;
 pub use vipd_formats::wire::peer::health::ProxyState;

@@ -5,7 +5,7 @@ use vipd_formats::types::Priority;
 
 use crate::monitoring::status::moves::Move;
 use crate::monitoring::status::{
-    AddressState, Cause, Condition, GroupStatus, Name, Role, Severity, Status,
+    AddressState, Cause, Condition, GroupStatus, Name, Reported, Role, Severity, Standing, Status,
 };
 
 use super::hosts::{is_overdue, refuses_clients};
@@ -76,7 +76,12 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
     let proxy = holders.find_map(|s| s.proxy.clone());
     let broken = has_lost_address(group) || proxy.as_ref().is_some_and(refuses_clients);
     let maintenance = status.maintenance(&group.name).is_some();
-    let failing_check = failing_check(group);
+    let standing = group.candidates.iter().find(|s| s.holds).and_then(|s| s.standing.clone());
+    let known_standing = standing.as_ref().and_then(Reported::known);
+    // The holder knows which of its failing checks count.
+    let may_be_unfit = known_standing.is_none_or(Standing::is_unfit);
+    let failing_check = if may_be_unfit { failing_check(group) } else { None };
+    let is_stalled = known_standing == Some(Standing::Stalled);
     let unfit = group.candidates.iter().any(|s| s.holds && s.priority == Some(Priority::LEAST));
 
     let voting = group.lease.as_ref().and(status.voting.as_ref());
@@ -96,7 +101,7 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
     let attached = group.attach.as_ref().and_then(|attach| attach.attached);
     let is_wrong =
         broken || attached == Some(false) || failing_check.is_some() || second_holder.is_some();
-    let state = if group.active.is_none() || is_wrong || lacks_servers {
+    let state = if group.active.is_none() || is_wrong || lacks_servers || is_stalled {
         State::NotServed
     } else if unfit || exposed {
         State::Warning
@@ -118,6 +123,7 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
         holder: group.active.clone(),
         second_holder,
         proxy,
+        standing,
         failing_check,
         lacks_servers,
         unanswered: unanswered(group, broken),

@@ -1,6 +1,6 @@
 //! The verdict on a group, in words.
 
-use crate::monitoring::status::Name;
+use crate::monitoring::status::{Name, Reported, Standing};
 
 use super::{Group, HostState, Problem, State, Summary, refuses_clients};
 
@@ -50,6 +50,19 @@ pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
         );
     }
 
+    for_new_clients(&name, holder, group)
+}
+
+/// The verdict on a holder whose proxy runs and passes its checks.
+fn for_new_clients(name: &str, holder: &str, group: &Group) -> String {
+    let standing = group.standing.as_ref().and_then(Reported::known);
+    if standing == Some(Standing::Stalled) {
+        return format!(
+            "{name} is on {holder}, but NEW CLIENTS ARE NOT SERVED: its proxy hangs, or waits for \
+             the application"
+        );
+    }
+
     let backups = group.unanswered.join(" and ");
     match (group.state, backups.is_empty()) {
         (State::NotServed, true) => {
@@ -61,6 +74,11 @@ pub(super) fn verdict(group: &Group, summary: &Summary) -> String {
         (State::Ok | State::Warning, false) => {
             format!(
                 "{name} is on {holder}, but CLIENTS MAY GET NO ANSWER: it does not answer {backups}"
+            )
+        }
+        (State::Ok | State::Warning, true) if standing == Some(Standing::Full) => {
+            format!(
+                "{name} is served by {holder}, but SOME NEW CLIENTS ARE NOT SERVED: its proxy is full"
             )
         }
         (State::Ok | State::Warning, true) => format!("{name} is served by {holder}"),

@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use vipd_formats::types::Instant;
 
-use crate::monitoring::status::{ProxyState, Reported, Severity, Status};
+use crate::monitoring::status::{ProxyState, Reported, Severity, Standing, Status};
 use crate::node::event::drain::DrainStatus;
 
 /// The version of the JSON that `vipctl` prints. It rises when a key is removed or changes its
@@ -114,6 +114,10 @@ pub struct Group {
     /// The state of its proxy on that host; null if it has none or if that is not known.
     #[serde(default)]
     pub proxy: Option<Reported<ProxyState>>,
+    /// The worst that that host knows about its service, such as `sound`, `full` or `hung`; null if it
+    /// has not said.
+    #[serde(default)]
+    pub standing: Option<Reported<Standing>>,
     /// The check that fails on that host, so that clients probably get errors; null if none does.
     pub failing_check: Option<String>,
     /// Whether HAProxy has no server up on that host.

@@ -900,4 +900,6 @@ pub enum ProxyNotice {
     Enabled,
     /// Only the holder should run the unit, but these other units start it.
     TriggeredBy(Box<str>),
+    /// The unit has no process, and only starts these others.
+    NoProcess(Box<str>),
 }

@@ -18,6 +18,10 @@ impl Notice {
     pub(crate) fn new(subject: &str, since: Instant) -> Self {
         Self { subject: name_hash(subject), since, detail: String::new() }
     }
+
+    pub(crate) fn is_about(&self, subject: &str) -> bool {
+        self.subject == name_hash(subject)
+    }
 }
 
 /// The current notices of the other hosts, each with the name of its host.

@@ -4,11 +4,15 @@ use std::time::Duration;
 
 use vipd_formats::types::{Instant, Voters};
 
+use crate::health::standing::Standing;
 use crate::monitoring::message;
 use crate::node::event::Action;
 use crate::node::out::Out;
 
 use super::Group;
+
+/// A proxy that has served its clients for this long does not hang because they have arrived.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
 
 impl Group {
     pub(super) fn update_brake(&mut self, now: Instant, out: &mut Out<'_>) {
@@ -16,7 +20,7 @@ impl Group {
             let goes_on = self.pause_of_holder(now).is_some();
             let due = self.fitness.brake.rest(now, &self.health, goes_on);
             out.run_checks(due);
-        } else if self.has_certain_fault() || !self.pair.has_peers() {
+        } else if !self.may_suffer_from_clients() || !self.pair.has_peers() {
             self.fitness.brake.release();
         } else {
             self.fitness.brake.hold(now, self.since(), &self.health, self.pair.turns());
@@ -32,13 +36,12 @@ impl Group {
         }
     }
 
-    /// Whether this host has a problem that needs no check to be seen. That is never braked.
-    fn has_certain_fault(&self) -> bool {
-        let lacks_proxy = self
-            .proxy
-            .as_ref()
-            .is_some_and(|proxy| !proxy.is_fit() || proxy.down_since().is_some());
-        lacks_proxy || self.addresses.trouble().is_some() || self.fitness.is_unreachable()
+    /// Whether the trouble of this holder, if any, may have come with the address. No other is braked.
+    fn may_suffer_from_clients(&self) -> bool {
+        let standing = self.standing();
+        let is_new_hang = standing == Standing::Hung
+            && self.health.failing().all(|check| check.sign_since >= self.since() + SETTLING_TIME);
+        standing.may_follow_clients() && !is_new_hang
     }
 
     /// The length of the pause that the holder makes, which may be this host.

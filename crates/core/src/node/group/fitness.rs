@@ -10,6 +10,7 @@ use vipd_formats::types::{Instant, Priority};
 use crate::health::check::{CheckResult, CheckState};
 use crate::health::fitness::{ClientLimits, replacement_time};
 use crate::health::rank::Rank;
+use crate::health::standing::{self, Facts, ProxyFact, Standing};
 use crate::health::takeover::{Advantage, TakeoverPolicy};
 use crate::monitoring::message;
 use crate::node::event::Action;
@@ -19,18 +20,34 @@ use super::{Group, State, why};
 use crate::proxy::ProxySupervisor;
 
 impl Group {
-    /// Whether this host can serve the group.
-    pub(crate) fn is_fit(&self) -> bool {
-        self.penalty() < Rank::UNFIT
+    /// The worst that this host knows about its service.
+    pub(crate) fn standing(&self) -> Standing {
+        let proxy = match &self.proxy {
+            Some(proxy) if !proxy.is_fit() => ProxyFact::Failed,
+            Some(proxy) if proxy.should_run() && proxy.down_since().is_some() => ProxyFact::Away,
+            Some(_) | None => ProxyFact::AsIntended,
+        };
+
+        standing::judge(Facts {
+            has_address_trouble: self.addresses.trouble().is_some(),
+            proxy,
+            health: &self.health,
+            reachability: self.fitness.client_limits().standing(),
+            lacks_route: self.fitness.lacks_route,
+        })
     }
 
-    /// The current penalty of this host. It is unfit if an address or the proxy cannot be brought
-    /// up, or if clients cannot reach it.
+    /// Whether this host can serve the group.
+    pub(crate) fn is_fit(&self) -> bool {
+        !self.standing().is_unfit()
+    }
+
+    /// The current penalty of this host.
     pub(crate) fn penalty(&self) -> u8 {
-        if self.addresses.trouble().is_some() || self.fitness.is_unreachable() {
+        if !self.is_fit() {
             return Rank::UNFIT;
         }
-        self.health.penalty().max(self.proxy.as_ref().map_or(0, ProxySupervisor::penalty))
+        self.health.points().max(self.proxy.as_ref().map_or(0, ProxySupervisor::penalty))
     }
 
     /// Whether this host serves the group, or is about to go on serving it.
@@ -50,10 +67,11 @@ impl Group {
     /// those that fail, so that it is not replaced just before it would notice the end of a shared failure.
     pub(crate) fn set_passing_elsewhere(
         &mut self,
+        now: Instant,
         passes: impl Fn(&str) -> bool,
         out: &mut Out<'_>,
     ) -> bool {
-        let mut changed = self.health.set_passing_elsewhere(&passes);
+        let mut changed = self.health.set_passing_elsewhere(now, &passes);
         let matters = !changed.is_empty();
         changed.retain(|name| passes(name));
         if self.is_active() {
@@ -113,7 +131,7 @@ impl Group {
     }
 
     /// The rank of this host. A holder is ranked by its current health. Any other host is ranked
-    /// lower after a recent recovery or too many proxy failures.
+    /// lower after a recent recovery or too many proxy failures, and by its standing.
     pub(crate) fn rank(&self) -> Rank {
         let own = self.own_penalty(self.lifecycle.is_held());
         Rank::new(self.router.priority(), own.max(self.affinity.penalty()))
@@ -128,11 +146,18 @@ impl Group {
             return Rank::UNFIT;
         }
 
+        if held {
+            return self.penalty();
+        }
+
         let is_last = self.has_failed_too_often() || self.lacks_proxy();
         let for_proxy = if is_last { Rank::LAST_RESORT } else { 0 };
         let history =
             self.fitness.flap_damping().penalty().max(for_proxy).max(self.health.unknown_penalty());
-        if held { self.penalty() } else { self.penalty().max(history) }
+
+        // If the proxies hang in turn, their failures end the moves.
+        let may_stand_in = self.fitness.is_holder_down && !is_last;
+        self.standing().penalty_of_backup(self.penalty().max(history), may_stand_in)
     }
 
     /// Whether the proxy should run on every host, and does not run on this one.
@@ -149,6 +174,7 @@ impl Group {
         proxy
             .into_iter()
             .chain(unreachable)
+            .chain(self.health.lacks_servers_since())
             .chain(self.health.failing().map(|check| check.down_since.max(served_at)))
             .min()
     }

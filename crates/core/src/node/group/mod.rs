@@ -187,6 +187,9 @@ impl Group {
         self.health.end_excuses(now);
         self.review_stop(now, out);
         self.update_proxy_checks(now, out);
+        if self.pair.has_peers() {
+            self.health.review_ports(now, self.has_clients());
+        }
         self.update_brake(now, out);
         self.restart_in_place(now, out);
         self.restart_after_move(now, out);
@@ -230,6 +233,7 @@ impl Group {
             self.connections.suspended_until(),
             self.proxy_deadline(),
             self.health.excuses_end_at(),
+            if self.pair.has_peers() { self.health.port_review_at() } else { None },
             self.fitness.flap_damping().recovers_at(),
             self.fitness.brake.deadline(),
             self.failure_report_at(),

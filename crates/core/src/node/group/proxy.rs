@@ -78,11 +78,8 @@ impl Group {
     pub(super) fn restart_after_move(&mut self, now: Instant, out: &mut Out<'_>) {
         let hang = self.health.hang().map(|check| (check, self.own_proxy_use(now)));
         let Some(proxy) = &mut self.proxy else { return };
-        let Some(restart) = proxy.restart_after_move(now, hang, &self.config.name) else { return };
-
-        self.note(now, restart.words, out);
-        if restart.is_repair {
-            self.fitness.forget_turn();
+        if let Some(words) = proxy.restart_after_move(now, hang, &self.config.name) {
+            self.note(now, words, out);
         }
     }
 

@@ -117,6 +117,9 @@ impl Group {
         }
 
         self.enter(now, State::Active, why, out);
+        if let Some(words) = super::why::flaw_words(self) {
+            self.note(now, words, out);
+        }
         if let Some(after) = self.connections.resume(now) {
             let stops_proxy =
                 self.config.proxy.as_ref().is_some_and(|proxy| proxy.run == Run::Active);

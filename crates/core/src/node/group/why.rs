@@ -4,6 +4,7 @@ use vipd_formats::config::Run;
 
 use crate::health::check::CheckState;
 use crate::health::progress::Sign;
+use crate::health::standing::Standing;
 use crate::monitoring::message::words::{describe_failures, proxy_name};
 use crate::monitoring::message::{Fitness, Words};
 use crate::monitoring::status::Role;
@@ -58,13 +59,30 @@ pub(crate) fn unfit_words(group: &Group) -> Words {
     }
 }
 
+/// The warning for a host that takes the group although some clients will not reach it.
+pub(crate) fn flaw_words(group: &Group) -> Option<Words> {
+    let standing = group.standing();
+    if standing == Standing::PortClosed {
+        Some(Fitness::TakenWithClosedPort.into())
+    } else if standing == Standing::NoRoute {
+        Some(Fitness::TakenWithoutRoute.into())
+    } else {
+        None
+    }
+}
+
 /// The warning for the sign that a check shows.
 pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
     let proxy = group.config.proxy.as_ref();
     match check.sign? {
         Sign::Full => Some(Fitness::ProxyFull { node: None, found: &check.found, proxy }.into()),
         Sign::NoServerUp => Some(Fitness::NoServerUp { node: None }.into()),
-        Sign::Hung | Sign::ServerUp => None,
+        Sign::Slow => Some(Fitness::ClientsWait { node: None, is_stalled: false }.into()),
+        Sign::Stalled => Some(Fitness::ClientsWait { node: None, is_stalled: true }.into()),
+        Sign::PortGone if check.is_outdated => {
+            Some(Fitness::PortGone { check: &check.name, found: &check.found }.into())
+        }
+        Sign::Hung | Sign::PortGone | Sign::ServerUp => None,
     }
 }
 
@@ -100,7 +118,7 @@ pub(crate) fn unfit_reason(group: &Group) -> String {
             }
             let mut failing: Vec<_> =
                 group.health.failing().map(CheckState::describe_failure).collect();
-            if group.health.lacks_servers() {
+            if group.health.lacks_servers_since().is_some() {
                 failing.push("HAProxy has no server up, while another host has one".to_owned());
             }
             failing

@@ -25,6 +25,8 @@ const ACKED_AT: usize = 120;
 /// The attribute `INET_DIAG_CGROUP_ID`, and the filter `INET_DIAG_BC_CGROUP_COND`.
 const CGROUP: u16 = 21;
 const CGROUP_IS: u8 = 13;
+/// The attribute `INET_DIAG_SKV6ONLY`, which only listeners of IPv6 have.
+const V6_ONLY: u16 = 11;
 const FAMILIES: [i32; 2] = [libc::AF_INET, libc::AF_INET6];
 const SYN_SENT: u32 = 2;
 /// The states of connections that may take a slot of the proxy.
@@ -102,6 +104,7 @@ pub fn read_listener(message: &[u8]) -> Option<Listener> {
     Some(Listener {
         id: u64_value(message.get(COOKIE_AT..)?)?,
         address: SocketId::read(message)?.local(),
+        is_dual_stack: attribute(message.get(ATTRIBUTES_AT..)?, V6_ONLY) == Some(&[0]),
         cgroup: attribute(message.get(ATTRIBUTES_AT..)?, CGROUP).and_then(u64_value),
         waiting: u32_value(message.get(UNREAD_AT..)?)?,
         backlog: u32_value(message.get(UNSENT_AT..)?)?,
@@ -132,6 +135,7 @@ pub fn read_connection(message: &[u8], listeners: &[Listener]) -> Option<Connect
     Some(Connection {
         id: u64_value(message.get(COOKIE_AT..)?)?,
         side,
+        port,
         unread: unread - u32::from(has_unread_end),
         has_unsent: u32_value(message.get(UNSENT_AT..)?)? > 0,
         is_answered: u64_value(info.get(ACKED_AT..)?)? > 0,

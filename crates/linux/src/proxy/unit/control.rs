@@ -128,6 +128,13 @@ pub async fn may_manage(name: &str) -> Result<(), Unmanageable> {
     }
 }
 
+/// The services that are part of a unit, if that is active without any process of its own. `None` if it
+/// has one, or if that is not known.
+pub async fn without_process(name: &str) -> Option<Vec<String>> {
+    let session = open(name).await.ok()?;
+    session.read().await.ok()?.stand_ins(&session.id)
+}
+
 /// Tries both ways of [`order`] once.
 async fn test_access(name: &str) -> Result<(), Unmanageable> {
     let session = open(name).await?;

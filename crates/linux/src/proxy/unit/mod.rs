@@ -22,6 +22,7 @@ use vipd_core::node::event::{ProxyEvent, ProxyNotice, UnitJob};
 use crate::process::pidfd::{self, Pidfd};
 use crate::process::root::Verb;
 use crate::proxy::{Deadline, GRACE, Orders, Report, Request, Settings, Target, boxed};
+use crate::system::systemd_job::Boot;
 
 use bus::Session;
 use control::order;
@@ -41,7 +42,7 @@ const END_STATUS_WAIT: Duration = Duration::from_secs(1);
 const NOTICE_RECHECK: Duration = Duration::from_secs(2);
 
 pub use bus::Bus;
-pub use control::{Unmanageable, may_manage};
+pub use control::{Unmanageable, may_manage, without_process};
 pub(crate) use probe::UnitProbe;
 
 /// Handles one unit until the task is retired.
@@ -61,6 +62,8 @@ pub(super) async fn run(bus: Bus, name: String, orders: Orders, report: Report) 
         start_job: None,
         dead: None,
         pidfd: None,
+        awaits_thaw: false,
+        boot: Boot::new(),
         reported: BTreeSet::new(),
     };
     while !(unit.retired && unit.pending.is_none()) {
@@ -75,6 +78,7 @@ pub(super) async fn run(bus: Bus, name: String, orders: Orders, report: Report) 
     }
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 struct Unit {
     bus: Bus,
     name: String,
@@ -96,6 +100,9 @@ struct Unit {
     /// The last start that vipd has ordered. Its end may be read long after the unit runs.
     start_job: Option<String>,
     pidfd: Option<(u32, Pidfd)>,
+    /// vipd has left the unit alone, because it is frozen.
+    awaits_thaw: bool,
+    boot: Boot,
     reported: BTreeSet<ProxyNotice>,
 }
 
@@ -245,7 +252,11 @@ impl Unit {
 
     async fn evaluate(&mut self, session: &mut Session, now: Snapshot) -> Result<(), Box<str>> {
         let job = self.foreign_job(session, &now).await;
-        let findings = now.findings(self.settings.active_only);
+        let mut findings = now.findings(self.settings.active_only);
+        if let Some(parts) = now.stand_ins(&session.id).filter(|parts| !parts.is_empty()) {
+            findings.push(ProxyNotice::NoProcess(parts.join(" or ").into()));
+        }
+        self.awaits_thaw &= now.is_frozen;
         if self.reported.iter().any(|notice| !findings.contains(notice)) {
             self.reported.clear();
             self.report.notice(ProxyEvent::NoticesEnded).await;
@@ -302,6 +313,10 @@ impl Unit {
 
     /// What a state of the unit means for the proxy.
     fn event(&self, now: &Snapshot) -> ProxyEvent {
+        if self.awaits_thaw {
+            let why = format!("it is frozen, until you run `systemctl thaw {}`", self.name);
+            return ProxyEvent::Stuck { why: boxed(why) };
+        }
         if now.has_failed_to_start(&self.last_run) {
             return ProxyEvent::Failed { why: now.end_reason() };
         }
@@ -367,6 +382,13 @@ impl Unit {
             return Ok(());
         }
 
+        // After a kill, systemd would refuse to thaw, start or stop it.
+        if now.is_frozen && *stage == Stage::Due && !self.settings.active_only {
+            self.awaits_thaw = true;
+            self.answer(self.event(now)).await;
+            return Ok(());
+        }
+
         // Somebody has started the unit so soon after the kill that it was never seen down.
         if matches!(stage, Stage::Killed(Some(killed)) if *killed != now.invocation) {
             self.answer(ProxyEvent::Stopped { how: boxed("restarted") }).await;
@@ -417,6 +439,14 @@ impl Unit {
             }
             return Ok(());
         }
+
+        // In a boot, the unit may wait for the network.
+        let is_queued = self.last.as_ref().is_some_and(|last| last.active == ActiveState::Inactive);
+        if pending.target == Target::Start && is_queued && self.boot.is_under_way().await {
+            pending.limit = Deadline::after(self.settings.start);
+            return Ok(());
+        }
+
         let has_job = matches!(pending.stage, Stage::JobRunning(_));
         let state = match &self.last {
             Some(last) if has_job && last.active == ActiveState::Inactive => {

@@ -8,6 +8,7 @@ use vipd_formats::types::named;
 use zbus::{OwnedObjectPath, OwnedVariant};
 
 use crate::proxy::boxed;
+use crate::system::cgroup::Cgroup;
 
 use ActiveState::{Activating, Active, Deactivating, Refreshing, Reloading};
 use LoadState::{Loaded, Merged, NotFound};
@@ -49,6 +50,7 @@ named!(ActiveState {
 });
 
 /// A unit's properties at one moment.
+#[allow(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Snapshot {
     pub(super) load: Reported<LoadState>,
@@ -56,6 +58,9 @@ pub(super) struct Snapshot {
     pub(super) sub: String,
     pub(super) file: String,
     pub(super) triggered_by: Vec<String>,
+    /// The units that start and stop with this one.
+    pub(super) parts: Vec<String>,
+    pub(super) is_frozen: bool,
     pub(super) result: String,
     pub(super) invocation: Vec<u8>,
     /// How often systemd has restarted the unit by itself since its last start by request.
@@ -81,6 +86,8 @@ impl Snapshot {
             sub: text(all, "SubState"),
             file: text(all, "UnitFileState"),
             triggered_by: list(all, "TriggeredBy"),
+            parts: list(all, "ConsistsOf"),
+            is_frozen: text(all, "FreezerState").starts_with("frozen"),
             result: text(all, "Result"),
             invocation: list(all, "InvocationID"),
             restarts: count("NRestarts"),
@@ -196,6 +203,14 @@ impl Snapshot {
             ("start-limit-hit", _) => "started too often for systemd (StartLimitBurst=)".to_owned(),
             (other, _) => other.to_owned(),
         })
+    }
+
+    /// The services that run in the place of this unit, if it is "active (exited)" without any process.
+    pub(super) fn stand_ins(&self, name: &str) -> Option<Vec<String>> {
+        if self.sub != "exited" || Cgroup::of_unit(name).is_ok_and(|own| own.has_process()) {
+            return None;
+        }
+        Some(self.parts.iter().filter(|part| part.ends_with(".service")).cloned().collect())
     }
 
     /// Finds settings with which systemd itself would start a unit that vipd should control.

@@ -71,6 +71,9 @@ pub(super) struct Watch {
     served_at: Instant,
     /// When each host may last have been able to serve.
     able_at: [Instant; 3],
+    /// When the proxy of each host last ran, and last did not.
+    ran_at: [Instant; 3],
+    down_at: [Instant; 3],
     /// Whether each host has had the clients without serving all of them.
     has_failed: [bool; 3],
     holder: Option<usize>,
@@ -126,6 +129,11 @@ impl Story {
             if !self.is_evidently_unable(node) {
                 self.watch.able_at[node] = now;
             }
+            if self.world.service().machines[node].process == Process::Running {
+                self.watch.ran_at[node] = now;
+            } else {
+                self.watch.down_at[node] = now;
+            }
         }
 
         let before = std::mem::replace(&mut self.watch.holder, self.world.holder());
@@ -142,7 +150,12 @@ impl Story {
             return Ok(());
         };
         let mut others = self.nodes().filter(|node| *node != old);
-        let had_hope = others.any(|node| now < self.watch.able_at[node] + KNOWN_AFTER);
+        let is_recent = |at: Instant| now < at + KNOWN_AFTER;
+        // A proxy that runs with a failing check is better than one that has ended or hangs.
+        let was_down = self.proxy().run == Run::Always && is_recent(self.watch.down_at[old]);
+        let had_hope = others.any(|node| {
+            is_recent(self.watch.able_at[node]) || (was_down && is_recent(self.watch.ran_at[node]))
+        });
         self.demand(Rule::NoBetterHost, had_hope, || format!("host {old} gave the address up"))
     }
 
