@@ -14,6 +14,7 @@ use crate::cli::{Common, exit};
 use jiff::Timestamp;
 
 use super::failure::Failure;
+use super::flaws;
 use super::graceful::{DrainWatch, say};
 use super::terminal::{confirmed, json_line, print};
 
@@ -73,6 +74,10 @@ async fn leave(
     if drains.is_empty() && watch.is_demanded() {
         say(common, &format!("nothing had to move, so {node} has no connections to finish\n"));
     }
+    if let Ok(status) = client.status().await {
+        flaws::warn_of_holders(&status);
+    }
+
     let drained = watch.report(common, &drains);
     let json = json_line(&Decision { drains, ..decision });
     drained.and(if common.json { print(json.as_bytes()) } else { Ok(()) })?;

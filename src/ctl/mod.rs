@@ -12,6 +12,7 @@ mod failure;
 mod fence;
 mod files;
 mod firewall;
+mod flaws;
 mod graceful;
 mod hook;
 mod import;

@@ -14,6 +14,7 @@ use crate::api::{draining, view};
 use crate::cli::{Common, exit};
 
 use super::failure::Failure;
+use super::flaws;
 use super::graceful::{DrainWatch, say};
 use super::terminal::{json_line, print};
 
@@ -58,6 +59,9 @@ pub(super) async fn hand_over(
     let more = status.as_ref().and_then(|status| view::proxy_start(&report, status));
     let starts_proxy = more.is_some();
     say(common, &(view::moved(&report) + &more.unwrap_or_default()));
+    if let Some(status) = &status {
+        flaws::warn_of_holders(status);
+    }
 
     let moved_on = if starts_proxy { watch_proxy_start(&client, group, node).await } else { None };
 

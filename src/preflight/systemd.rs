@@ -1,13 +1,14 @@
 //! Tests whether vipd can work with the systemd of this host, and with the units of its proxies.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use nix::unistd::geteuid;
-use vipd_formats::config::{Config, ProxyKind};
+use vipd_formats::config::{Config, Probe, ProxyKind};
 use vipd_linux::process::program::systemctl;
-use vipd_linux::proxy::{Unmanageable, may_manage};
+use vipd_linux::proxy::{Unmanageable, may_manage, without_process};
 use vipd_linux::system::rights::DAEMON;
 use vipd_linux::system::trust;
 
@@ -33,7 +34,38 @@ pub(super) async fn run_tests(tests: &Preflight) -> Vec<Diagnosis> {
     if tests.purpose != Purpose::Check || has_rights() {
         found.extend(join_all(units(&config).map(|unit| unit_access(unit, verdict))).await);
     }
+    if tests.purpose != Purpose::Apply {
+        found.extend(join_all(watched_units(&config).map(empty_unit)).await.into_iter().flatten());
+    }
     found
+}
+
+/// The units of the proxies and of the checks.
+fn watched_units(config: &Config) -> impl Iterator<Item = &str> {
+    let mut all: BTreeSet<_> = units(config).collect();
+    for check in &config.checks {
+        if let Probe::Unit(unit) = &check.what {
+            all.insert(unit);
+        } else if let Probe::Progress(what) = &check.what {
+            all.insert(&what.unit);
+        }
+    }
+    all.into_iter()
+}
+
+/// A warning if a unit stays active whatever becomes of the service, as `postfix.service` does.
+async fn empty_unit(unit: &str) -> Option<Diagnosis> {
+    let parts = without_process(unit).await?;
+    let text = format!(
+        "{unit} has no process, so its state does not show whether the service runs. If that ends, \
+         clients get no answer"
+    );
+    let fix = if parts.is_empty() {
+        "name the unit that has the process, or add a check of the service's port".to_owned()
+    } else {
+        format!("name {} instead", parts.join(" or "))
+    };
+    Some(Diagnosis::new("proxy", Verdict::Warning, text).fix(fix))
 }
 
 /// The systemd units of proxies that vipd starts and stops.

@@ -79,13 +79,14 @@ pub(crate) async fn propose(service: &Service, address: IpAddr) -> Vec<Proposal>
     let mut found = Vec::new();
     if product == Product::Pooler {
         found.extend(first_passing(service, address, Proposal::pooler).await);
-    } else if product == Product::Dns || (product == Product::Unknown && has_dns_port) {
+    } else if product == Product::Dns || has_dns_port {
         found.extend(first_passing(service, address, Proposal::dns).await);
     }
 
     // The kernel keeps no accept queue for UDP.
-    if found.is_empty() && product != Product::Dns {
-        found = of_proxy(service, address).await;
+    let has_further_ports = matches!(product, Product::Haproxy | Product::Nginx);
+    if (found.is_empty() && product != Product::Dns) || has_further_ports {
+        found.extend(of_proxy(service, address).await);
     }
     if found.is_empty() {
         found.extend(first_passing(service, address, Proposal::tcp).await);
@@ -108,7 +109,9 @@ async fn of_proxy(service: &Service, address: IpAddr) -> Vec<Proposal> {
 
     all.sort_by_key(|at| (at.ip().is_loopback(), !is_web_port(at), at.port()));
     let is_public = |at: &&SocketAddr| at.ip().is_unspecified() || at.ip() == address;
-    let port = all.iter().find(is_public).map(SocketAddr::port);
+    let of_clients = all.iter().filter(is_public).filter(|at| !service.is_side_page(at.port()));
+    let port =
+        of_clients.min_by_key(|at| !service.takes_clients_of(address, **at)).map(SocketAddr::port);
     let mut what = UnitProgress { unit: service.unit.clone(), port, test_port: None };
     if found.is_empty() {
         let is_harmless =

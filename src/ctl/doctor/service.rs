@@ -62,6 +62,27 @@ impl Service {
         all.into_iter().collect()
     }
 
+    /// Whether clients of `address` reach its listener `at`.
+    pub(crate) fn takes_clients_of(&self, address: IpAddr, at: SocketAddr) -> bool {
+        if !at.ip().is_unspecified() {
+            return at.ip() == address;
+        }
+        if at.is_ipv4() || address.is_ipv6() {
+            return at.is_ipv4() == address.is_ipv4();
+        }
+
+        // Only the open socket shows whether one of IPv6 also takes IPv4.
+        let open = sockdiag::proxy::listeners().unwrap_or_default();
+        open.iter().find(|listener| listener.address == at).is_none_or(|found| found.is_dual_stack)
+    }
+
+    /// Whether this port has only a page beside the service, such as statistics.
+    pub(crate) fn is_side_page(&self, port: u16) -> bool {
+        let mut binds =
+            self.files.binds.iter().filter(|bind| bind.address.port() == port).peekable();
+        binds.peek().is_some() && binds.all(|bind| bind.is_side_page)
+    }
+
     /// Whether it listens for other machines, or only waits for `address` or for its first start.
     pub(crate) fn has_clients(&self, address: IpAddr) -> bool {
         let all = self.addresses(address);

@@ -107,6 +107,9 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     let hosts = Hosts::new(args, address, &mine)?;
 
     let runtime = runtime()?;
+    if let Some(name) = &args.proxy {
+        runtime.block_on(watch::refuse_empty_unit(name)).map_err(Failure::Other)?;
+    }
     let network = Network::listen(&hosts, address);
     let watch = runtime.block_on(watch::find(args.proxy.as_deref(), address, &hosts.nodes));
     let start = text(args, address, args.vrid.unwrap_or_else(|| network.free_vrid()), &hosts);

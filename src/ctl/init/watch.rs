@@ -5,7 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use futures_util::future::join_all;
 use vipd_formats::config::{Http, Probe, TlsClient, Trust};
+use vipd_formats::types::Family;
 use vipd_linux::process::root::list::{List, OWN_FILE};
+use vipd_linux::proxy::without_process;
 use vipd_linux::system::image;
 
 use crate::ctl::doctor::proposals::{Proposal, is_web_port, local, propose};
@@ -36,6 +38,22 @@ impl Watch {
     fn say(&mut self, text: &str) {
         self.report.extend([text, "\n"]);
     }
+}
+
+/// Refuses a unit that only starts others. It stays active whatever becomes of them.
+pub(super) async fn refuse_empty_unit(name: &str) -> Result<(), String> {
+    let unit = format!("{}.service", name.trim_end_matches(".service"));
+    let parts = without_process(&unit).await.unwrap_or_default();
+    if parts.is_empty() {
+        return Ok(());
+    }
+
+    let options: Vec<_> = parts.iter().map(|part| format!("`--proxy {part}`")).collect();
+    Err(format!(
+        "{unit} has no process, and only starts other units, so vipd would not notice if the service \
+         ended. Nothing was written. Use {} instead",
+        options.join(" or ")
+    ))
 }
 
 /// Looks at this host. `wanted` is the value of `--proxy`.
@@ -131,6 +149,24 @@ async fn proxy(service: &Service, address: IpAddr) -> Watch {
         watch.say(&format!("It checks that {condition}. {tried}"));
     }
 
+    if let Some(port) = checks.iter().find_map(|check| check.probe.client_port()) {
+        watch.say(&format!(
+            "It watches port {port}. If your clients use another one, change that in the check."
+        ));
+    }
+    if checks.iter().any(|check| matches!(check.probe, Probe::Postgresql(_))) {
+        watch.say(
+            "note: PgBouncer logs this check each second, also as \"no such user: pgbouncer\". That is \
+             harmless. To silence it, set `log_connections`, `log_disconnections` and \
+             `log_pooler_errors` to 0.",
+        );
+    }
+    if without_process(unit).await.is_some() {
+        watch.say(&format!(
+            "warning: {unit} has no process, so its state does not show whether the service runs."
+        ));
+    }
+
     for remark in blind_spots(service, address, &checks) {
         watch.say(&remark);
     }
@@ -186,13 +222,14 @@ fn obstacles(service: &Service, address: IpAddr) -> Vec<String> {
     let all = service.addresses(address);
     let is_reached = |at: &SocketAddr| {
         let follows = service.follows_addresses() && !at.ip().is_loopback();
-        follows || at.ip().is_unspecified() || at.ip() == address
+        follows || service.takes_clients_of(address, *at)
     };
     if !all.is_empty() && !all.iter().any(is_reached) {
         found.push(format!(
             "{unit} listens only on {}, so clients cannot reach it at {address}. Let it listen on \
-             all addresses.",
-            listed(&all)
+             all addresses of {}.",
+            listed(&all),
+            Family::of(address)
         ));
     }
     if service.files.loses_source && !all.iter().any(|at| at.ip() == address) {

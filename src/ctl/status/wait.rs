@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::monitoring::status::{DaemonState, Status};
+use vipd_core::monitoring::status::{DaemonState, Standing, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::system::clock;
 
@@ -113,6 +113,10 @@ fn missing_here(summary: &Summary) -> Option<String> {
 fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
     if group.state == State::NotServed {
         return Some(format!("{} is not served", group.name));
+    }
+    let is_port_gone = group.standing == Some(Standing::PortGone.into());
+    if !group.unanswered.is_empty() && !is_port_gone {
+        return Some(format!("{} does not answer {}", group.name, group.unanswered.join(" and ")));
     }
     if let Some(drain) = group.drain.as_ref().filter(|drain| !drain.is_over()) {
         return Some(format!("{} is still draining", drain.node));
