@@ -10,6 +10,7 @@ mod service_proxy;
 mod serving;
 mod sessions;
 mod site;
+mod standing;
 mod systemd_proxies;
 mod trial;
 mod watching;

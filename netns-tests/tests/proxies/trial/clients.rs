@@ -58,7 +58,7 @@ impl Crowd {
 
     /// Sends new clients to an address, however long the earlier ones have to wait.
     pub(super) fn keep_opening(&mut self, address: SocketAddr) {
-        self.spawn(move |protocol, experience, has_left| {
+        self.spawn(1, move |protocol, experience, has_left| {
             let attempt = || {
                 let began = Stamp::now();
                 let is_served = protocol.ask_once(address).is_ok();
@@ -74,9 +74,10 @@ impl Crowd {
         });
     }
 
-    /// Adds a client that asks for a page again and again, and connects anew only when it has to.
-    pub(super) fn keep_connection(
+    /// Adds clients that ask for a page again and again, and connect anew only when they have to.
+    pub(super) fn keep_connections(
         &mut self,
+        count: usize,
         address: SocketAddr,
         page: &'static str,
         gap: Duration,
@@ -84,7 +85,7 @@ impl Crowd {
         if !self.protocol.has_connections() {
             return;
         }
-        self.spawn(move |protocol, experience, has_left| {
+        self.spawn(count, move |protocol, experience, has_left| {
             while !has_left.load(Ordering::Relaxed) {
                 let opened = Stamp::now();
                 let mut is_served = false;
@@ -113,15 +114,19 @@ impl Crowd {
 
     fn spawn(
         &mut self,
-        client: impl FnOnce(&Protocol, &Mutex<Experience>, &AtomicBool) + Send + 'static,
+        count: usize,
+        client: impl FnOnce(&Protocol, &Mutex<Experience>, &AtomicBool) + Copy + Send + Sync + 'static,
     ) {
-        let protocol = self.protocol.clone();
-        let experience = Arc::clone(&self.experience);
-        let has_left = Arc::clone(&self.has_left);
+        let start = |_| {
+            let protocol = self.protocol.clone();
+            let experience = Arc::clone(&self.experience);
+            let has_left = Arc::clone(&self.has_left);
+            std::thread::spawn(move || client(&protocol, &experience, &has_left))
+        };
 
         // A thread inherits the namespace of the one that starts it.
-        let start = || Ok(std::thread::spawn(move || client(&protocol, &experience, &has_left)));
-        self.threads.push(run_in(&self.namespace, start).expect("the clients' namespace"));
+        let started = run_in(&self.namespace, || Ok((0..count).map(start).collect::<Vec<_>>()));
+        self.threads.extend(started.expect("the clients' namespace"));
     }
 }
 

@@ -102,11 +102,12 @@ impl Record {
 
             // What the old holder does with its own clients shows what the others would have met.
             let before = at.before(NEAR)..at;
-            let was_failing = self.endpoints().into_iter().any(|floating| {
-                self.fails(floating, &(before.start..at.before(SECOND / 2)))
-                    || self.fails(on_host(old, floating), &before)
-            });
-            let is_help = was_failing && !self.is_under_load(at);
+            let is_helped = |floating: SocketAddr| {
+                let was_failing = self.fails(floating, &(before.start..at.before(SECOND / 2)))
+                    || self.fails(on_host(old, floating), &before);
+                was_failing && self.serves(on_host(new, floating), &(at..at + NEAR))
+            };
+            let is_help = self.endpoints().into_iter().any(is_helped) && !self.is_under_load(at);
             if is_help || self.is_hung(at, old) {
                 continue;
             }
@@ -196,12 +197,14 @@ impl Record {
         let (at, holder) = (breach.at, self.holder_at(breach.at));
         let status = self.status(holder, at);
         let has_http_check = story.is_web() && story.has(Feature::ApplicationCheck);
+        // The check needs some seconds to pass again.
+        let was_under_load = self.is_under_load(at) || self.is_under_load(at.before(NEAR));
         let is_port_unseen = story.has(Feature::RateLimit)
             && self.suffers(at, holder, &[Disturbance::ClosePort])
             && self.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
 
         match breach.rule {
-            Rule::NoHarm | Rule::NoLie if has_http_check && self.is_under_load(at) => {
+            Rule::NoHarm | Rule::NoLie if has_http_check && was_under_load => {
                 Some(Excuse::HttpCheckInOverload)
             }
             Rule::NoLie

@@ -53,12 +53,13 @@ fn only_the_holder_gets_a_port_and_the_backup_is_preferred() -> Result {
 
 #[test]
 fn the_log_of_a_caching_nginx_stalls() -> Result {
-    passes(&story(Nginx, &[Cache], &[(Reload, Backup), (StallLog, Holder)]))
+    // The reload postpones the loader of the cache, whose work looks like an endless loop.
+    passes(&story(Nginx, &[Cache], &[(Reload, Holder), (StallLog, Holder)]))
 }
 
 #[test]
 fn the_log_of_apache_stalls() -> Result {
-    passes(&story(Apache, &[], &[(StallLog, Holder)]))
+    passes(&story(Apache, &[LowLimit], &[(StallLog, Holder)]))
 }
 
 #[test]

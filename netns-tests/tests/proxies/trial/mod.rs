@@ -8,7 +8,8 @@
 //! * **No lie.** The status does not stay OK for more than 15 s while clients fail, nor DOWN while all are
 //!   served.
 //!
-//! `make trial` draws stories from seeds. `VIPD_TRIAL_PACKAGE` names the package of another release to try.
+//! `make trial` draws stories from seeds. `VIPD_TRIAL_PACKAGE` names the package of another release to try,
+//! and `VIPD_TRIAL_REPORT=1` also prints what happened in stories that pass.
 
 mod application;
 mod clients;
@@ -33,7 +34,7 @@ use stage::Stage;
 use story::Story;
 
 /// How many stories of a search run at once.
-const AT_ONCE: u32 = 8;
+const AT_ONCE: u32 = 6;
 
 #[derive(Default)]
 struct Outcome {
@@ -53,6 +54,10 @@ fn try_story(story: &Story, packages: &[PathBuf]) -> Result<Outcome> {
     assert!(record.serves(first, &start), "{story:?}: the proxy never worked");
 
     let breaches = record.breaches(story);
+    if std::env::var_os("VIPD_TRIAL_REPORT").is_some() {
+        println!("{}", report(&stage, &record, &breaches));
+    }
+
     let is_broken = breaches.iter().any(|breach| breach.excuse.is_none());
     Ok(Outcome {
         excuses: breaches.iter().filter_map(|breach| breach.excuse).collect(),
@@ -73,7 +78,8 @@ fn report(stage: &Stage, record: &Record, breaches: &[Breach]) -> String {
         let _ = writeln!(text, "{from} to {to}: {:?} on {names:?}", episode.disturbance);
     }
 
-    let _ = writeln!(text, "{}", record.status(0, breaches[0].at));
+    let at = breaches.first().map_or(record.time.end, |breach| breach.at);
+    let _ = writeln!(text, "{}", record.status(0, at));
     for machine in &stage.machines {
         let _ = writeln!(text, "{}", machine.sh("journalctl -u vipd -n 40 -o short-unix"));
     }

@@ -18,8 +18,8 @@ use super::judge::{Episode, Reading, Record};
 use super::stage::{Stage, VIP6, add_rule, first_file, nft, own_address};
 use super::story::{Disturbance, Feature, Proxy, Target};
 
-/// How long a disturbance lasts. vipd has 15 s, and the proxy needs some for its own checks.
-const DISTURBED_FOR: Duration = Duration::from_secs(27);
+/// How long a disturbance lasts. vipd has 15 s, and a client that still waits at the end is served.
+const DISTURBED_FOR: Duration = Duration::from_secs(32);
 /// The time before the first step and after each repair.
 const CALM_FOR: Duration = Duration::from_secs(8);
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
@@ -114,10 +114,12 @@ impl Play<'_> {
             let hosts = self.hosts_of(disturbance, target);
             let began = Stamp::now();
 
-            self.change_clients(disturbance, target);
+            // The load comes last: an unlimited proxy would pass it on, and take the whole machine.
+            self.change_ports(disturbance, target);
             for &n in &hosts {
                 self.disturb(disturbance, n)?;
             }
+            self.send_load(disturbance);
             pause(DISTURBED_FOR);
 
             if let Some(load) = self.load.take() {
@@ -164,16 +166,14 @@ impl Play<'_> {
                 crowd.keep_opening(SocketAddr::new(own_address(n, ip), port));
             }
         }
-        for _ in 0..3 {
-            crowd.keep_connection((VIP, port).into(), "page", PACE);
-        }
+        crowd.keep_connections(3, (VIP, port).into(), "page", PACE);
         if story.is_web() {
-            crowd.keep_connection((VIP, port).into(), "slow", PACE / 50);
+            crowd.keep_connections(1, (VIP, port).into(), "slow", PACE / 50);
         }
         self.clients.insert(port, crowd);
     }
 
-    fn change_clients(&mut self, disturbance: Disturbance, target: Target) {
+    fn send_load(&mut self, disturbance: Disturbance) {
         let story = &self.stage.story;
         let (count, page, gap) = if disturbance == Disturbance::Load {
             (300, "page", PACE / 50)
@@ -186,11 +186,12 @@ impl Play<'_> {
         };
         let port = *self.clients.keys().next().expect("a port");
         let mut load = self.crowd();
-        for _ in 0..count {
-            load.keep_connection((VIP, port).into(), page, gap);
-            pause(PACE / 100);
-        }
+        load.keep_connections(count, (VIP, port).into(), page, gap);
         self.load = Some(load);
+    }
+
+    fn change_ports(&mut self, disturbance: Disturbance, target: Target) {
+        let port = first_ports(&self.stage.story)[0];
 
         // A site gives up a port that nobody uses any more.
         if (disturbance, target) == (Disturbance::GiveUpPort, Target::All) {

@@ -171,7 +171,7 @@ fn make_certificate(dir: &Path) -> Result<PathBuf> {
 
 fn prepare_network(story: &Story, host: &Host) -> Result {
     if story.has(Feature::NamedAddresses) {
-        host.sysctl("net.ipv4.ip_nonlocal_bind", "1")?;
+        host.sysctl("net/ipv4/ip_nonlocal_bind", "1")?;
     }
     if story.has(Feature::RateLimit) {
         // The address of the client stands for many.

@@ -1,0 +1,141 @@
+//! What the package makes of units, ports and sockets that are not what they seem.
+
+use netns_tests::nspawn::Host as Machine;
+use netns_tests::three_nodes::VIP;
+use netns_tests::{Result, wait_until};
+
+use super::site::{Site, TIMEOUT};
+
+/// Starts nginx with these `listen` values.
+fn nginx(addresses: &[&str]) -> String {
+    let listen: Vec<_> = addresses.iter().map(|address| format!("listen {address};")).collect();
+    format!(
+        "echo 'events {{}} http {{ server {{ {} return 204; }} }}' >/etc/nginx/nginx.conf
+         systemctl restart nginx",
+        listen.concat()
+    )
+}
+
+/// What a command prints, with each message on one line.
+fn printed(machine: &Machine, command: &str) -> String {
+    let text = machine.sh(&format!("({command}) 2>&1 || true"));
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn wait_for_status(machine: &Machine, words: &str) -> Result {
+    wait_until(words, TIMEOUT, || Ok(printed(machine, "vipctl status").contains(words))).map(drop)
+}
+
+/// Runs `vipctl init` once more, and returns what it prints and writes.
+fn init_again(machine: &Machine, options: &str) -> String {
+    machine.sh("systemctl stop vipd; rm -f /etc/vipd/vipd.toml");
+    let init = format!("vipctl init {options} --address {VIP} hap2=192.168.34.133");
+    printed(machine, &format!("{init}; cat /etc/vipd/vipd.toml"))
+}
+
+#[test]
+fn a_unit_without_a_process_is_named_with_the_one_to_use() -> Result {
+    let wrapper = "cd /etc/systemd/system; mkdir nginx.service.d
+        printf '[Unit]\\nPartOf=web.service\\n' >nginx.service.d/part.conf
+        printf '[Service]\\nType=oneshot\\nRemainAfterExit=yes\\nExecStart=true\\n' >web.service
+        echo 'unit web.service' >/etc/vipd/allowed; systemctl daemon-reload; systemctl start web";
+    let setup = format!("{wrapper}\n{}", nginx(&["80"]));
+    let site = Site::with("no-process", 2, &setup, "/^proxy/s/nginx/web/")?;
+    let machine = &site.machines[0];
+
+    wait_for_status(machine, "Name nginx.service in the file instead")?;
+    for command in ["vipctl check", "vipctl doctor"] {
+        let said = printed(machine, command);
+        assert!(said.contains("web.service has no process"), "{said}");
+        assert!(said.contains("name nginx.service instead"), "{said}");
+    }
+
+    let said = init_again(machine, "--proxy web");
+    assert!(said.contains("Use `--proxy nginx.service` instead"), "{said}");
+    assert!(!machine.path("/etc/vipd/vipd.toml").exists());
+    Ok(())
+}
+
+#[test]
+fn an_address_that_refuses_clients_is_not_ok() -> Result {
+    let site = Site::with("refuses", 2, &nginx(&["80"]), "")?;
+    let changes = site.changes();
+    let holder = site.holder().expect("a holder");
+    let (holder, backup) = (&site.machines[holder], &site.machines[1 - holder]);
+
+    backup.sh(&nginx(&["[::]:80"]));
+    wait_for_status(backup, "does not listen on port 80 for IPv4")?;
+    let own = holder.sh("hostname -I | cut -d' ' -f1");
+    holder.sh(&nginx(&[&format!("{own}:80")]));
+    wait_for_status(holder, "but not TCP port 80")?;
+
+    assert_eq!(site.changes(), changes);
+    assert!(!holder.run(["vipctl", "wait", "--timeout", "2s"]).expect("vipctl").status.success());
+
+    site.machines[1].sh("systemctl stop vipd");
+    site.machines[0].sh(&nginx(&["[::]:80"]));
+    let said = init_again(&site.machines[0], "");
+    assert!(said.contains("It watches port 80."), "{said}");
+    assert!(said.contains(&format!("clients cannot reach it at {VIP}")), "{said}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "a rarer case: make test-slow"]
+fn a_move_to_a_host_with_a_closed_port_names_the_port() -> Result {
+    let site = Site::with("flaw", 2, &nginx(&["80"]), "")?;
+    let old = site.holder().expect("a holder");
+    let (holder, backup) = (&site.machines[old], &site.machines[1 - old]);
+
+    backup
+        .sh("sed -i 's/listen 80;/listen 80; listen 82;/' /etc/nginx/nginx.conf; nginx -s reload");
+    holder
+        .sh("sed -i 's/listen 80;/listen 80; listen 81;/' /etc/nginx/nginx.conf; nginx -s reload");
+    wait_for_status(holder, "TCP port 81 can be reached")?;
+    wait_for_status(holder, "TCP port 82 can be reached")?;
+    wait_until("a known flaw", TIMEOUT, || {
+        let status = holder.status();
+        Ok(status["detail"]["groups"][0]["candidates"][1 - old]["standing"] == "port-closed")
+    })?;
+
+    let said = printed(holder, &format!("vipctl move lb {}", backup.name()));
+    assert!(said.contains("warning: TCP port 81") && !said.contains("port 82"), "{said}");
+    backup.wait_until("journalctl -u vipd | grep -q 'takes over, although a port'");
+    Ok(())
+}
+
+#[test]
+#[ignore = "a rarer case: make test-slow"]
+fn a_proxy_that_waits_for_the_network_in_a_boot_is_no_fault() -> Result {
+    let slow =
+        "printf '[Unit]\\nBefore=nginx.service\\n[Service]\\nType=oneshot\\nExecStart=sleep 18\\n\
+        [Install]\\nWantedBy=multi-user.target\\n' >/etc/systemd/system/slow.service
+        systemctl enable slow nginx vipd";
+    let further = "$a[[check]]\\nname = \"page\"\\ntcp = \"127.0.0.1:80\"\\neffect = \"warn\"";
+    let mut site = Site::with("boot", 2, &format!("{slow}\n{}", nginx(&["80"])), further)?;
+
+    let backup = 1 - site.holder().expect("a holder");
+    let backup = &mut site.machines[backup];
+    backup.begin_reboot().expect("a shutdown");
+    backup.power_on().expect("a boot");
+    backup.sh("vipctl wait");
+
+    let journal = backup.sh("journalctl -u vipd _PID=$(systemctl show -P MainPID vipd)");
+    for fault in ["unfit", "check-failed", "check-unknown", "proxy-failed"] {
+        assert!(journal.contains("proxy-running") && !journal.contains(fault), "{journal}");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "a rarer case: make test-slow"]
+fn a_leftover_admin_socket_gives_no_result() -> Result {
+    let haproxy = "printf 'frontend site\\n bind :80\\n' >>/etc/haproxy/haproxy.cfg; systemctl restart haproxy";
+    let site = Site::with("old-socket", 2, haproxy, "")?;
+    let (changes, holder) = (site.changes(), &site.machines[site.holder().expect("a holder")]);
+
+    holder.sh("sed -i s/admin.sock/other.sock/ /etc/haproxy/haproxy.cfg; systemctl reload haproxy");
+    wait_for_status(holder, "although HAProxy runs")?;
+    assert_eq!(site.changes(), changes);
+    Ok(())
+}
