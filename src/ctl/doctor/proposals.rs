@@ -7,7 +7,7 @@ use vipd_formats::config::{Postgresql, Probe, Product, UnitProgress};
 use vipd_linux::check::{ProbeError, Prober};
 use vipd_linux::net::local::is_here;
 
-use super::service::Service;
+use super::service::{Service, takes_clients_of};
 
 /// How many listeners of a service are tried.
 const MAX_TRIED: usize = 8;
@@ -110,8 +110,7 @@ async fn of_proxy(service: &Service, address: IpAddr) -> Vec<Proposal> {
     all.sort_by_key(|at| (at.ip().is_loopback(), !is_web_port(at), at.port()));
     let is_public = |at: &&SocketAddr| at.ip().is_unspecified() || at.ip() == address;
     let of_clients = all.iter().filter(is_public).filter(|at| !service.is_side_page(at.port()));
-    let port =
-        of_clients.min_by_key(|at| !service.takes_clients_of(address, **at)).map(SocketAddr::port);
+    let port = of_clients.min_by_key(|at| !takes_clients_of(address, **at)).map(SocketAddr::port);
     let mut what = UnitProgress { unit: service.unit.clone(), port, test_port: None };
     if found.is_empty() {
         let is_harmless =

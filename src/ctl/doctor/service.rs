@@ -62,20 +62,6 @@ impl Service {
         all.into_iter().collect()
     }
 
-    /// Whether clients of `address` reach its listener `at`.
-    pub(crate) fn takes_clients_of(&self, address: IpAddr, at: SocketAddr) -> bool {
-        if !at.ip().is_unspecified() {
-            return at.ip() == address;
-        }
-        if at.is_ipv4() || address.is_ipv6() {
-            return at.is_ipv4() == address.is_ipv4();
-        }
-
-        // Only the open socket shows whether one of IPv6 also takes IPv4.
-        let open = sockdiag::proxy::listeners().unwrap_or_default();
-        open.iter().find(|listener| listener.address == at).is_none_or(|found| found.is_dual_stack)
-    }
-
     /// Whether this port has only a page beside the service, such as statistics.
     pub(crate) fn is_side_page(&self, port: u16) -> bool {
         let mut binds =
@@ -125,6 +111,20 @@ impl Service {
             matches!(Product::named(&self.unit), Product::Apache | Product::WebServer);
         speaks_only_http || (self.unit == "traefik.service" && port == 80)
     }
+}
+
+/// Whether clients of `address` reach the listener `at`.
+pub(crate) fn takes_clients_of(address: IpAddr, at: SocketAddr) -> bool {
+    if !at.ip().is_unspecified() {
+        return at.ip() == address;
+    }
+    if at.is_ipv4() || address.is_ipv6() {
+        return at.is_ipv4() == address.is_ipv4();
+    }
+
+    // Only the open socket shows whether one of IPv6 also takes IPv4.
+    let open = sockdiag::proxy::listeners().unwrap_or_default();
+    open.iter().find(|listener| listener.address == at).is_none_or(|found| found.is_dual_stack)
 }
 
 async fn show(unit: &str) -> Option<String> {

@@ -13,7 +13,7 @@ use vipd_linux::system::image;
 use crate::ctl::doctor::proposals::{Proposal, is_web_port, local, propose};
 use crate::ctl::doctor::proxy_check::ADVICE;
 use crate::ctl::doctor::proxy_files::HAPROXY_FILE;
-use crate::ctl::doctor::service::{Service, listeners_of_patroni};
+use crate::ctl::doctor::service::{Service, listeners_of_patroni, takes_clients_of};
 
 const AGAIN: &str = "stop vipd if it runs, remove vipd.toml, and run `vipctl init` again";
 
@@ -222,7 +222,7 @@ fn obstacles(service: &Service, address: IpAddr) -> Vec<String> {
     let all = service.addresses(address);
     let is_reached = |at: &SocketAddr| {
         let follows = service.follows_addresses() && !at.ip().is_loopback();
-        follows || service.takes_clients_of(address, *at)
+        follows || takes_clients_of(address, *at)
     };
     if !all.is_empty() && !all.iter().any(is_reached) {
         found.push(format!(

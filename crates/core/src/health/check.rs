@@ -345,8 +345,8 @@ impl Health {
         // A holder repeats a check when it hears that it passes here, but not a built-in one.
         let runs = if last.built_in().is_empty() { 1 } else { 2 };
         let is_of_servers = last.probe().subject() == Subject::Database { via_proxy: true };
-        let least = if is_of_servers { SERVERS_RECOVERY_SPREAD } else { MIN_RECOVERY_SPREAD };
-        (runs * last.config.interval).max(least)
+        let minimum = if is_of_servers { SERVERS_RECOVERY_SPREAD } else { MIN_RECOVERY_SPREAD };
+        (runs * last.config.interval).max(minimum)
     }
 
     /// Whether a check has failed since about the time when this host took the group.

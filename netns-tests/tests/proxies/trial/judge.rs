@@ -50,10 +50,10 @@ pub(super) struct Record {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rule {
-    NoHarm,
-    NoMiss,
-    NoLie,
+pub(super) enum Kind {
+    Harm,
+    Miss,
+    Lie,
 }
 
 /// A limit that the manual states.
@@ -72,7 +72,7 @@ pub(super) enum Excuse {
 }
 
 pub(super) struct Breach {
-    pub(super) rule: Rule,
+    pub(super) kind: Kind,
     pub(super) at: Stamp,
     pub(super) what: String,
     pub(super) excuse: Option<Excuse>,
@@ -126,7 +126,7 @@ impl Record {
             } else {
                 continue;
             };
-            found.push(Breach { rule: Rule::NoHarm, at, what, excuse: None });
+            found.push(Breach { kind: Kind::Harm, at, what, excuse: None });
         }
         found
     }
@@ -135,7 +135,7 @@ impl Record {
         let harmful = self.kills.iter().filter(|(at, host)| !self.is_hung(*at, *host));
         harmful.map(|&(at, host)| {
             let what = format!("vipd killed the proxy of hap{}, which did not hang", host + 1);
-            Breach { rule: Rule::NoHarm, at, what, excuse: None }
+            Breach { kind: Kind::Harm, at, what, excuse: None }
         })
     }
 
@@ -164,7 +164,7 @@ impl Record {
             };
             if let Some(at) = self.lasts_longer_than(limit, is_missed) {
                 let what = format!("clients of {floating} failed, while another host would serve");
-                found.push(Breach { rule: Rule::NoMiss, at, what, excuse: None });
+                found.push(Breach { kind: Kind::Miss, at, what, excuse: None });
             }
         }
         found
@@ -187,7 +187,7 @@ impl Record {
             ];
             for (at, lie) in lies {
                 let what = format!("hap{} said {lie}", host + 1);
-                found.extend(at.map(|at| Breach { rule: Rule::NoLie, at, what, excuse: None }));
+                found.extend(at.map(|at| Breach { kind: Kind::Lie, at, what, excuse: None }));
             }
         }
         found
@@ -203,25 +203,25 @@ impl Record {
             && self.suffers(at, holder, &[Disturbance::ClosePort])
             && self.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
 
-        match breach.rule {
-            Rule::NoHarm | Rule::NoLie if has_http_check && was_under_load => {
+        match breach.kind {
+            Kind::Harm | Kind::Lie if has_http_check && was_under_load => {
                 Some(Excuse::HttpCheckInOverload)
             }
-            Rule::NoLie
+            Kind::Lie
                 if story.proxy == Proxy::Nginx
                     && self.suffers(at, holder, &[Disturbance::Fill]) =>
             {
                 Some(Excuse::FullNginx)
             }
-            Rule::NoMiss
+            Kind::Miss
                 if story.proxy == Proxy::Apache
                     && status.contains("NEW CLIENTS ARE NOT SERVED") =>
             {
                 Some(Excuse::HangInDoubt)
             }
-            Rule::NoMiss if status.contains("moves-paused") => Some(Excuse::MovesPaused),
-            Rule::NoMiss | Rule::NoLie if is_port_unseen => Some(Excuse::ProbeRateLimited),
-            Rule::NoHarm | Rule::NoMiss | Rule::NoLie => None,
+            Kind::Miss if status.contains("moves-paused") => Some(Excuse::MovesPaused),
+            Kind::Miss | Kind::Lie if is_port_unseen => Some(Excuse::ProbeRateLimited),
+            Kind::Harm | Kind::Miss | Kind::Lie => None,
         }
     }
 

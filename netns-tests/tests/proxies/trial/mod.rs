@@ -69,8 +69,8 @@ fn report(stage: &Stage, record: &Record, breaches: &[Breach]) -> String {
     let clock = |at: Stamp| at.nanos() / 1_000_000_000;
 
     let mut text = format!("{:?}\n", stage.story);
-    for Breach { rule, at, what, excuse } in breaches {
-        let _ = writeln!(text, "BREACH {} {rule:?}: {what} (excuse: {excuse:?})", clock(*at));
+    for Breach { kind, at, what, excuse } in breaches {
+        let _ = writeln!(text, "BREACH {} {kind:?}: {what} (excuse: {excuse:?})", clock(*at));
     }
     for episode in &record.episodes {
         let names: Vec<_> = episode.hosts.iter().map(|n| stage.hosts[*n].name()).collect();

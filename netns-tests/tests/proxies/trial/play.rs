@@ -268,7 +268,7 @@ impl Play<'_> {
                 self.reload(n);
             }
             Disturbance::Move => {
-                run(&format!("vipctl move lb {} >/dev/null 2>&1 &", hosts[n].name()))
+                run(&format!("vipctl move lb {} >/dev/null 2>&1 &", hosts[n].name()));
             }
             Disturbance::Prefer => {
                 let keys = format!("priorities = {{ {} = 200 }}\\npreempt = true", hosts[n].name());

@@ -105,10 +105,10 @@ impl Stage {
 
     fn start_vipd(&self) {
         let (first, others) = self.machines.split_first().expect("a host");
-        let named = |(n, machine): (usize, &Machine)| {
+        let argument = |(n, machine): (usize, &Machine)| {
             format!(" {}={}", machine.name(), own_address(n + 1, VIP.into()))
         };
-        let names: Vec<_> = others.iter().enumerate().map(named).collect();
+        let names: Vec<_> = others.iter().enumerate().map(argument).collect();
         let proxy = if self.story.proxy == Proxy::Postfix { "--proxy postfix@-" } else { "" };
         first.sh(&format!("vipctl init {proxy} --address {VIP}{}", names.concat()));
 

@@ -199,8 +199,7 @@ impl Story {
             }
             Disturbance::ClosePort => self.proxy != Proxy::Dnsmasq,
             Disturbance::GiveUpFamily => self.has(Feature::TwoFamilies),
-            Disturbance::Prefer => !self.has_step(Disturbance::Prefer),
-            Disturbance::Move => !self.has_step(Disturbance::Prefer),
+            Disturbance::Prefer | Disturbance::Move => !self.has_step(Disturbance::Prefer),
             Disturbance::Reload | Disturbance::Restart | Disturbance::Crash | Disturbance::Hang => {
                 true
             }
