@@ -30,7 +30,12 @@ impl CheckState {
         let has_default_meaning = self.effect == Effect::Disqualify
             && !self.restarts_proxy()
             && !self.tie.is_holder_only();
-        let lacks_port = self.verdict == Some(false) && self.sign == Some(Sign::PortGone);
+        // A crowded proxy passes this check, unless it also lacks the port.
+        let has_other_clients =
+            matches!(self.sign, Some(Sign::PortGone | Sign::Slow | Sign::Full | Sign::Stalled));
+        let lacks_port = self.verdict == Some(false)
+            && matches!(self.probe(), Probe::Progress(_))
+            && has_other_clients;
 
         if has_default_meaning && lacks_port && !self.passes_elsewhere {
             Some(self.passed_elsewhere_at + BACKUP_PORT_DELAY)

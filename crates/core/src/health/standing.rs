@@ -107,10 +107,10 @@ fn judge_checks(health: &Health) -> Standing {
             Some(Sign::Hung) if check.makes_unfit() => Standing::Hung,
             _ if check.lacks_servers => Standing::NoServer,
             _ if check.makes_unfit() => Standing::CheckFailing,
-            _ if check.is_outdated => Standing::PortGone,
             Some(Sign::Stalled) => Standing::Stalled,
             Some(Sign::Full) => Standing::Full,
             Some(Sign::Slow) => Standing::Slow,
+            _ if check.is_outdated => Standing::PortGone,
             Some(Sign::Hung | Sign::PortGone | Sign::NoServerUp | Sign::ServerUp) | None => {
                 Standing::Sound
             }

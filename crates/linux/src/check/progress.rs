@@ -53,22 +53,19 @@ impl ProgressCheck {
         }
     }
 
-    /// Fails unless clients of each family find the port.
-    fn check_port(&mut self, look: &Look, port: u16, lacks_port: bool) -> Result<(), String> {
-        let unit = &self.what.unit;
+    /// The port that clients of some family do not find. The check keeps a sign only if the proxy may have
+    /// other clients.
+    fn missing_port(&mut self, look: &Look, lacks_port: bool) -> Option<String> {
+        let port = self.what.port?;
         if lacks_port {
-            self.sign = Some(Sign::PortGone);
-            return Err(format!("{unit} does not listen on port {port}"));
+            self.sign.get_or_insert(Sign::PortGone);
+            return Some(format!("port {port}"));
         }
 
         let families = &self.observer.watched.families;
-        let Some(family) = families.iter().find(|family| look.lacks_family(port, **family)) else {
-            return Ok(());
-        };
-        if families.len() > 1 {
-            self.sign = Some(Sign::PortGone);
-        }
-        Err(format!("{unit} does not listen on port {port} for {family}"))
+        let family = families.iter().find(|family| look.lacks_family(port, **family))?;
+        self.sign = if families.len() > 1 { self.sign.or(Some(Sign::PortGone)) } else { None };
+        Some(format!("port {port} for {family}"))
     }
 
     /// Plays a client, if that is due. A hung proxy leaves it in the accept queue, where the next
@@ -109,10 +106,6 @@ impl Kind for ProgressCheck {
         }
 
         self.test(&look).await;
-        if let Some(port) = self.what.port.filter(|_| finding != Finding::Hung) {
-            self.check_port(&look, port, lacks_port)?;
-        }
-
         let (sign, found) = match finding {
             Finding::Working if self.reception == Reception::TurnedAway => {
                 (Some(Sign::Full), "seems to be full: it turns new clients away")
@@ -125,8 +118,14 @@ impl Kind for ProgressCheck {
         };
         self.sign = sign;
 
-        let found = format!("{unit} {found}");
-        if finding == Finding::Hung { Err(found.into()) } else { Ok(found) }
+        if finding == Finding::Hung {
+            return Err(format!("{unit} {found}").into());
+        }
+        if let Some(missing) = self.missing_port(&look, lacks_port) {
+            let more = if sign.is_some() { format!(", and {found}") } else { String::new() };
+            return Err(format!("{unit} does not listen on {missing}{more}").into());
+        }
+        Ok(format!("{unit} {found}"))
     }
 
     async fn changed(&mut self) {

@@ -246,7 +246,7 @@ impl Record {
     }
 
     /// The floating addresses, with each port that had clients.
-    pub(super) fn endpoints(&self) -> BTreeSet<SocketAddr> {
+    fn endpoints(&self) -> BTreeSet<SocketAddr> {
         let all = self.attempts.iter().map(|attempt| attempt.address);
         all.filter(|address| address.ip() == VIP || address.ip() == VIP6).collect()
     }
@@ -257,7 +257,7 @@ impl Record {
         during.iter().filter(move |attempt| attempt.address == address)
     }
 
-    pub(super) fn fails(&self, address: SocketAddr, time: &Range<Stamp>) -> bool {
+    fn fails(&self, address: SocketAddr, time: &Range<Stamp>) -> bool {
         self.attempts(address, time).any(|attempt| !attempt.is_served)
     }
 

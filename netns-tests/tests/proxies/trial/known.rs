@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use netns_tests::{Result, guide};
 
 use super::story::Disturbance::{
-    AddPort, ClosePort, Crash, CrashWithBrokenFile, Fill, GiveUpFamily, GiveUpPort, Hang, Load,
-    LoseApplication, Move, Prefer, Reload, SlowReload, StallLog,
+    AddPort, ClosePort, Crash, CrashWithBrokenFile, Fill, GiveUpFamily, GiveUpPort, Hang,
+    HangWorkers, Load, LoseApplication, Move, Prefer, Reload, SlowReload, StallLog,
 };
 use super::story::Feature::{
     AdminSocket, ApplicationCheck, Cache, LowLimit, RateLimit, StatisticsPort, TwoFamilies,
@@ -102,6 +102,12 @@ fn the_firewalls_of_all_hosts_close_port_80() -> Result {
 #[ignore = "a rarer case: make test-slow"]
 fn the_logs_of_all_hosts_stall() -> Result {
     passes(&story(Nginx, &[], &[(StallLog, All), (Hang, Holder)]))
+}
+
+#[test]
+#[ignore = "a rarer case: make test-slow"]
+fn apache_gives_up_port_80_and_later_its_workers_hang() -> Result {
+    passes(&story(Apache, &[TwoPorts], &[(GiveUpPort, All), (HangWorkers, Holder)]))
 }
 
 #[test]

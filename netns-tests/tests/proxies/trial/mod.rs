@@ -27,6 +27,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use netns_tests::three_nodes::VIP;
 use netns_tests::{Result, Stamp, pause, side_by_side};
 
 use judge::{Breach, Excuse, Record};
@@ -50,7 +51,7 @@ fn try_story(story: &Story, packages: &[PathBuf]) -> Result<Outcome> {
     let record = play::play(&stage)?;
 
     let start = record.time.start..record.time.start + Duration::from_secs(5);
-    let first = *record.endpoints().first().expect("clients");
+    let first = (VIP, files::first_ports(story)[0]).into();
     assert!(record.serves(first, &start), "{story:?}: the proxy never worked");
 
     let breaches = record.breaches(story);

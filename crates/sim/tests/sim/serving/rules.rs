@@ -71,7 +71,7 @@ pub(super) struct Watch {
     served_at: Instant,
     /// When each host may last have been able to serve.
     able_at: [Instant; 3],
-    /// When the proxy of each host last ran, and last did not.
+    /// When the proxy of each host last seemed to run, and last did not run.
     ran_at: [Instant; 3],
     down_at: [Instant; 3],
     /// Whether each host has had the clients without serving all of them.
@@ -129,9 +129,14 @@ impl Story {
             if !self.is_evidently_unable(node) {
                 self.watch.able_at[node] = now;
             }
-            if self.world.service().machines[node].process == Process::Running {
+
+            // In this world, checks with `restart-proxy` cannot tell a hang from any other failure.
+            let process = self.world.service().machines[node].process;
+            let is_unseen_hang = process == Process::Hung && self.file.contains("restart-proxy");
+            if process == Process::Running || is_unseen_hang {
                 self.watch.ran_at[node] = now;
-            } else {
+            }
+            if process != Process::Running {
                 self.watch.down_at[node] = now;
             }
         }
