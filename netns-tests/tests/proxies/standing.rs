@@ -50,6 +50,8 @@ fn a_unit_without_a_process_is_named_with_the_one_to_use() -> Result {
         assert!(said.contains("name nginx.service instead"), "{said}");
     }
 
+    site.machines[1].sh("systemctl stop vipd");
+    machine.sh("systemctl stop vipd web");
     let said = init_again(machine, "--proxy web");
     assert!(said.contains("Use `--proxy nginx.service` instead"), "{said}");
     assert!(!machine.path("/etc/vipd/vipd.toml").exists());
@@ -77,6 +79,25 @@ fn an_address_that_refuses_clients_is_not_ok() -> Result {
     let said = init_again(&site.machines[0], "");
     assert!(said.contains("It watches port 80."), "{said}");
     assert!(said.contains(&format!("clients cannot reach it at {VIP}")), "{said}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "a rarer case: make test-slow"]
+fn a_port_that_returns_on_a_backup_moves_nothing() -> Result {
+    let site = Site::with("returns", 2, &nginx(&["80", "81"]), "")?;
+    let (changes, holder) = (site.changes(), site.holder().expect("a holder"));
+    let (holder, backup) = (&site.machines[holder], &site.machines[1 - holder]);
+
+    let edit = |script| format!("sed -i '{script}' /etc/nginx/nginx.conf; nginx -s reload");
+    backup.sh(&edit("s/listen 80;//"));
+    holder.sh(&edit("s/listen 80;//"));
+    backup.wait_until("journalctl -u vipd | grep -q port-gone");
+    holder.sh("vipctl wait");
+
+    backup.sh(&edit("s/listen 81;/listen 80; listen 81;/"));
+    wait_for_status(holder, "TCP port 80 can be reached")?;
+    assert_eq!(site.changes(), changes);
     Ok(())
 }
 

@@ -67,6 +67,8 @@ pub(crate) struct CheckState {
     pub(super) lacks_servers: bool,
     /// It fails for a port that has gone from every host, and only warns. See [`Health::review_ports`].
     pub(crate) is_outdated: bool,
+    /// Another host has found the same, and the check has not passed here since.
+    pub(super) is_port_given_up: bool,
     /// What the check has to do with the proxy of the group.
     pub(super) tie: ProxyTie,
     pub(super) ran: bool,
@@ -205,6 +207,7 @@ fn unknown(now: Instant, check: &config::Check) -> CheckState {
         server_elsewhere_since: None,
         lacks_servers: false,
         is_outdated: false,
+        is_port_given_up: false,
         tie: ProxyTie::default(),
         ran: false,
         awaits_restart: false,
@@ -443,6 +446,11 @@ impl Health {
         }
         check.set_sign(now, result.sign);
         let first = !std::mem::replace(&mut check.ran, true) || was_idle;
+        check.is_port_given_up &= result.verdict != Some(true);
+        if check.is_outdated {
+            // If the reason is another one now, clients were served until then.
+            check.down_since = result.silent_since.unwrap_or(now);
+        }
         if check.verdict == result.verdict && !first {
             return None;
         }

@@ -177,7 +177,9 @@ impl CheckState {
                 self.set_sign(now, None);
                 (None, stopped_since.is_some())
             }
-            ProxyPhase::Restarting if self.verdict == Some(true) => (Some(LONGEST_RESTART), false),
+            ProxyPhase::Restarting if self.verdict == Some(true) || self.is_outdated => {
+                (Some(LONGEST_RESTART), false)
+            }
             ProxyPhase::Serving if self.is_idle() => {
                 (Some(start_timeout.max(self.startup_grace())), true)
             }

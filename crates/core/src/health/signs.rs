@@ -37,10 +37,17 @@ impl CheckState {
             && matches!(self.probe(), Probe::Progress(_))
             && has_other_clients;
 
-        if has_default_meaning && lacks_port && !self.passes_elsewhere {
-            Some(self.passed_elsewhere_at + BACKUP_PORT_DELAY)
-        } else {
+        if !has_default_meaning || !lacks_port {
+            return None;
+        }
+        // A port that returns on another host is a new port, and moves nothing.
+        if self.is_port_given_up {
+            return Some(Instant::BOOT);
+        }
+        if self.passes_elsewhere {
             None
+        } else {
+            Some(self.passed_elsewhere_at + BACKUP_PORT_DELAY)
         }
     }
 
@@ -53,14 +60,23 @@ impl CheckState {
 
 impl Health {
     /// Finds the checks whose port has gone from every host, while the proxy serves other ports.
-    pub(crate) fn review_ports(&mut self, now: Instant, is_holder: bool) {
+    /// Returns those that were not known yet.
+    pub(crate) fn review_ports(&mut self, now: Instant, is_holder: bool) -> Vec<CheckState> {
+        let mut new = Vec::new();
         for check in &mut self.checks {
-            let is_outdated = check.outdated_from().is_some_and(|at| is_holder || now >= at);
-            if check.is_outdated && !is_outdated {
-                // Clients were served until now.
-                check.down_since = now;
+            let was_outdated = check.is_outdated;
+            check.is_outdated = check.outdated_from().is_some_and(|at| is_holder || now >= at);
+            if check.is_outdated && !was_outdated {
+                new.push(check.clone());
             }
-            check.is_outdated = is_outdated;
+        }
+        new
+    }
+
+    /// Another host also says that its port has gone from every host.
+    pub(crate) fn confirm_gone_ports(&mut self) {
+        for check in &mut self.checks {
+            check.is_port_given_up |= check.is_outdated;
         }
     }
 

@@ -156,15 +156,10 @@ pub fn haproxy_binds(text: &str) -> Vec<Bind> {
         ["defaults", "frontend", "listen", "backend", "peers", "log-forward"];
     let lines: Vec<_> = text.lines().map(bare_words).filter(|words| !words.is_empty()).collect();
     let (mut found, mut default_mode) = (Vec::new(), None);
-    for section in lines.chunk_by(|_, next| !SECTIONS.iter().any(|name| next.starts_with(&[name])))
-    {
+    let sections = lines.chunk_by(|_, next| !SECTIONS.iter().any(|name| next.starts_with(&[name])));
+    for section in sections.clone() {
         let mode = section.iter().rfind(|line| line.starts_with(&["mode"])).and_then(|l| l.get(1));
-        let has = |start: &[&str]| section.iter().any(|line| line.starts_with(start));
-        let has_figures =
-            has(&["stats"]) || section.iter().any(|l| l.contains(&"prometheus-exporter"));
-        let forwards = ["server", "server-template", "default_backend", "use_backend"]
-            .iter()
-            .any(|word| has(&[word]));
+        let is_side_page = has_only_figures(section, sections.clone());
 
         for line in section {
             match line.as_slice() {
@@ -176,7 +171,7 @@ pub fn haproxy_binds(text: &str) -> Vec<Bind> {
                         address,
                         answers: has_handshake || mode.or(default_mode) == Some(&"http"),
                         is_transparent: options.contains(&"transparent"),
-                        is_side_page: has_figures && !forwards,
+                        is_side_page,
                     }));
                 }
                 _ => {}
@@ -184,6 +179,28 @@ pub fn haproxy_binds(text: &str) -> Vec<Bind> {
         }
     }
     found
+}
+
+/// Whether a section of HAProxy and its backends have statistics or metrics, and no server.
+fn has_only_figures<'a>(
+    section: &'a [Vec<&'a str>],
+    all: impl Iterator<Item = &'a [Vec<&'a str>]>,
+) -> bool {
+    let mut backends = Vec::new();
+    for line in section {
+        if let ["default_backend" | "use_backend", name, ..] = line.as_slice() {
+            backends.push(*name);
+        }
+    }
+    let is_used = |other: &&[Vec<&str>]| matches!(other[0].as_slice(), ["backend" | "listen", name, ..] if backends.contains(name));
+    let used: Vec<_> = all.filter(is_used).collect();
+
+    // A backend may be chosen by a variable, or be in a file that is not known.
+    let are_all_known = backends.iter().all(|name| used.iter().any(|other| other[0][1] == *name));
+    let lines = || section.iter().chain(used.iter().copied().flatten());
+    let has_figures =
+        lines().any(|line| line[0] == "stats" || line.contains(&"prometheus-exporter"));
+    has_figures && are_all_known && !lines().any(|line| line[0].starts_with("server"))
 }
 
 /// The binds in nginx's configuration, with the included files in their places.
@@ -379,6 +396,8 @@ mod tests {
         let haproxy =
             "listen a\n bind :80\n stats enable\nlisten b\n bind :81\n stats enable\n server s h:1";
         assert_eq!(side_pages(haproxy_binds(haproxy)), [80]);
+        let apart = "frontend a\n bind :80\n default_backend b\nbackend b\n stats enable";
+        assert_eq!(side_pages(haproxy_binds(apart)), [80]);
 
         let stream = "stream { server { listen 5432; proxy_pass db; } }";
         for (site, other, expected) in [

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vipd_formats::config::Safety;
 
-use crate::monitoring::status::{CandidateStatus, DaemonState, GroupStatus, Name, Status};
+use crate::monitoring::status::{DaemonState, GroupStatus, Name, Status};
 
 const USE_STANDBY: &str =
     "To move the address, run `vipctl standby HOST` on the holder, and then `vipctl resume HOST`";
@@ -107,14 +107,9 @@ pub(super) fn priority(group: &GroupStatus, node: &str) -> Option<u8> {
 
 /// The priority that a backup would have as the holder, whose flaws cost it nothing.
 fn as_holder(group: &GroupStatus, node: &str, priority: u8) -> u8 {
-    let Some(backup) = flawed(group, node) else { return priority };
+    let mut flawed = group.candidates.iter().filter(|candidate| candidate.is_flawed());
+    let Some(backup) = flawed.find(|candidate| candidate.node == node) else { return priority };
     if backup.me { group.priority.0 } else { priority.saturating_add(backup.penalty.unwrap_or(0)) }
-}
-
-fn flawed<'a>(group: &'a GroupStatus, node: &str) -> Option<&'a CandidateStatus> {
-    let candidate = group.candidates.iter().find(|candidate| candidate.node == node)?;
-    let standing = candidate.standing.as_ref()?.known()?;
-    if standing.is_flawed() { Some(candidate) } else { None }
 }
 
 /// Returns the holder of a group that can move to `node`. That is `node` if the group is there

@@ -253,7 +253,9 @@ fn preemption(group: &GroupStatus, new: &Config) -> Option<String> {
     let is = new.groups.iter().find(|is| is.name == group.name && is.preempt)?;
     let priority = |node: &str| is.priorities.get(new.node_ix(node)?);
     let holder = group.active.as_deref()?;
-    let is_healthy = |node: &&CandidateStatus| node.is_ready_backup || node.penalty == Some(0);
+    let is_healthy = |node: &&CandidateStatus| {
+        (node.is_ready_backup || node.penalty == Some(0)) && !node.is_flawed()
+    };
     let best = group.candidates.iter().filter(is_healthy).max_by_key(|one| priority(&one.node))?;
     (priority(&best.node)? > priority(holder)?).then(|| {
         format!("{} moves from {holder} to {}: its connections are cut", group.name, best.node)

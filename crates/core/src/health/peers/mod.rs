@@ -355,9 +355,19 @@ impl PeerHealth {
         let unfit = host.groups().values().filter(|group| !group.is_fit());
         let needed: BTreeSet<_> =
             unfit.filter(|group| self.is_holder_down(host, now, group)).map(|g| g.id).collect();
+        let is_gone_elsewhere = |group: &&Group| {
+            let is_gone =
+                |node| self.standing(now, node, &group.config.name) == Some(Standing::PortGone);
+            group.standing() == Standing::PortGone && host.others().any(is_gone)
+        };
+        let gone: BTreeSet<_> =
+            host.groups().values().filter(is_gone_elsewhere).map(|g| g.id).collect();
 
         let mut has_changed = false;
         host.each_group(out, |group, out| {
+            if gone.contains(&group.id) {
+                group.health.confirm_gone_ports();
+            }
             let for_checks = group.set_passing_elsewhere(now, |name| passing.contains(name), out);
             let for_servers = group.health.compare_servers(now, |name| servers.get(name).copied());
             let runs_on = running.remove(&group.id);

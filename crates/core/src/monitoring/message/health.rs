@@ -195,7 +195,9 @@ fn clients_wait(node: Option<&str>, is_stalled: bool) -> Words {
     if is_stalled {
         return error(
             Name::ClientsWaiting,
-            format!("the proxy on {host} serves nobody: it hangs, or waits for the application"),
+            format!(
+                "the proxy on {host} serves nobody: it hangs, has no free files, or waits for the application"
+            ),
             "New clients are not served. The address stays, because vipd cannot tell which",
             format!("{step}. If it hangs, restart it"),
         );
@@ -212,7 +214,7 @@ fn clients_wait(node: Option<&str>, is_stalled: bool) -> Words {
 fn port_gone(check: &str, found: &str) -> Words {
     warn(
         Name::PortGone,
-        format!("{found}, and check {check} passes on no other host either"),
+        format!("{found}, and no other host was found on which check {check} passes"),
         "Clients of its other ports are served, and the address stays",
         "If that is intended, correct the check or the addresses in the file, and run `vipctl apply`",
     )

@@ -486,6 +486,10 @@ fn health_conditions(group: &Group) -> Vec<Condition> {
         all.push(Condition::new(check.since, fact));
     }
     for check in group.health.checks() {
+        if check.is_outdated {
+            let fact = Fitness::PortGone { check: &check.name, found: &check.found };
+            all.push(Condition::new(check.since, fact));
+        }
         let words = why::sign_words(group, check);
         all.extend(words.map(|words| Condition::new(check.sign_since, words)));
     }

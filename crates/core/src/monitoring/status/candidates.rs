@@ -59,6 +59,13 @@ pub struct CandidateStatus {
     pub words: String,
 }
 
+impl CandidateStatus {
+    /// Whether it is known to serve some clients worse than a sound node would.
+    pub(crate) fn is_flawed(&self) -> bool {
+        self.standing.as_ref().and_then(Reported::known).is_some_and(Standing::is_flawed)
+    }
+}
+
 /// The result of a check on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

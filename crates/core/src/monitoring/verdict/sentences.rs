@@ -58,8 +58,7 @@ fn for_new_clients(name: &str, holder: &str, group: &Group) -> String {
     let standing = group.standing.as_ref().and_then(Reported::known);
     if standing == Some(Standing::Stalled) {
         return format!(
-            "{name} is on {holder}, but NEW CLIENTS ARE NOT SERVED: its proxy hangs, or waits for \
-             the application"
+            "{name} is on {holder}, but NEW CLIENTS ARE NOT SERVED: its proxy lets them all wait"
         );
     }
 

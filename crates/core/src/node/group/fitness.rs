@@ -285,6 +285,16 @@ impl Group {
         }
     }
 
+    /// Finds the checks whose port has gone from every host. Only nodes with a key can know that.
+    pub(super) fn review_ports(&mut self, now: Instant, out: &mut Out<'_>) {
+        if !self.pair.has_peers() {
+            return;
+        }
+        for CheckState { name, found, .. } in self.health.review_ports(now, self.has_clients()) {
+            self.note(now, message::Fitness::PortGone { check: &name, found: &found }, out);
+        }
+    }
+
     /// Logs when this host becomes unfit and when it is fit again.
     pub(super) fn note_fitness(&mut self, now: Instant, out: &mut Out<'_>) {
         let unfit_since = self.fitness.unfit_since();

@@ -187,9 +187,7 @@ impl Group {
         self.health.end_excuses(now);
         self.review_stop(now, out);
         self.update_proxy_checks(now, out);
-        if self.pair.has_peers() {
-            self.health.review_ports(now, self.has_clients());
-        }
+        self.review_ports(now, out);
         self.update_brake(now, out);
         self.restart_in_place(now, out);
         self.restart_after_move(now, out);

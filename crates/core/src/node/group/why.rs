@@ -79,9 +79,6 @@ pub(crate) fn sign_words(group: &Group, check: &CheckState) -> Option<Words> {
         Sign::NoServerUp => Some(Fitness::NoServerUp { node: None }.into()),
         Sign::Slow => Some(Fitness::ClientsWait { node: None, is_stalled: false }.into()),
         Sign::Stalled => Some(Fitness::ClientsWait { node: None, is_stalled: true }.into()),
-        Sign::PortGone if check.is_outdated => {
-            Some(Fitness::PortGone { check: &check.name, found: &check.found }.into())
-        }
         Sign::Hung | Sign::PortGone | Sign::ServerUp => None,
     }
 }

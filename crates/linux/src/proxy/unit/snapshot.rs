@@ -60,6 +60,7 @@ pub(super) struct Snapshot {
     pub(super) triggered_by: Vec<String>,
     /// The units that start and stop with this one.
     pub(super) parts: Vec<String>,
+    pub(super) is_oneshot: bool,
     pub(super) is_frozen: bool,
     pub(super) result: String,
     pub(super) invocation: Vec<u8>,
@@ -87,6 +88,7 @@ impl Snapshot {
             file: text(all, "UnitFileState"),
             triggered_by: list(all, "TriggeredBy"),
             parts: list(all, "ConsistsOf"),
+            is_oneshot: text(all, "Type") == "oneshot",
             is_frozen: text(all, "FreezerState").starts_with("frozen"),
             result: text(all, "Result"),
             invocation: list(all, "InvocationID"),
@@ -205,9 +207,11 @@ impl Snapshot {
         })
     }
 
-    /// The services that run in the place of this unit, if it is "active (exited)" without any process.
+    /// The services that run in the place of this unit, if it has no process while it is active.
     pub(super) fn stand_ins(&self, name: &str) -> Option<Vec<String>> {
-        if self.sub != "exited" || Cgroup::of_unit(name).is_ok_and(|own| own.has_process()) {
+        let will_exit = self.is_oneshot && self.is_down() && !self.parts.is_empty();
+        let is_empty = self.sub == "exited" || will_exit;
+        if !is_empty || Cgroup::of_unit(name).is_ok_and(|own| own.has_process()) {
             return None;
         }
         Some(self.parts.iter().filter(|part| part.ends_with(".service")).cloned().collect())
