@@ -63,6 +63,8 @@ pub(super) enum Excuse {
     HttpCheckInOverload,
     /// checks.md: a full nginx is noticed up to a minute late.
     FullNginx,
+    /// checks.md: only a check through HAProxy sees clients in the queue of a server.
+    ServerQueue,
     /// checks.md: the kernel cannot tell this hang from a full proxy, and the status says DOWN.
     HangInDoubt,
     /// checks.md: after a failure on each host, moves are paused.
@@ -104,7 +106,7 @@ impl Record {
             let before = at.before(NEAR)..at;
             let is_helped = |floating: SocketAddr| {
                 let was_failing = self.fails(floating, &(before.start..at.before(SECOND / 2)))
-                    || self.fails(on_host(old, floating), &before);
+                    || self.fails(on_host(old, floating), &(before.start..at + SECOND));
                 was_failing && self.serves(on_host(new, floating), &(at..at + NEAR))
             };
             let is_help = self.endpoints().into_iter().any(is_helped) && !self.is_under_load(at);
@@ -199,6 +201,9 @@ impl Record {
         let has_http_check = story.is_web() && story.has(Feature::ApplicationCheck);
         // The check needs some seconds to pass again.
         let was_under_load = self.is_under_load(at) || self.is_under_load(at.before(NEAR));
+        let is_queue_unseen = story.proxy == Proxy::Pool
+            && !story.has(Feature::ApplicationCheck)
+            && self.suffers(at, holder, &[Disturbance::Fill]);
         let is_port_unseen = story.has(Feature::RateLimit)
             && self.suffers(at, holder, &[Disturbance::ClosePort])
             && self.fails((VIP, first_ports(story)[0]).into(), &(at.before(NEAR)..at));
@@ -219,6 +224,7 @@ impl Record {
             {
                 Some(Excuse::HangInDoubt)
             }
+            Kind::Lie if is_queue_unseen => Some(Excuse::ServerQueue),
             Kind::Miss if status.contains("moves-paused") => Some(Excuse::MovesPaused),
             Kind::Miss | Kind::Lie if is_port_unseen => Some(Excuse::ProbeRateLimited),
             Kind::Harm | Kind::Miss | Kind::Lie => None,

@@ -39,7 +39,7 @@ pub(super) fn own_address(n: usize, like: IpAddr) -> IpAddr {
     if like.is_ipv4() {
         Ipv4Addr::new(192, 168, 34, last).into()
     } else {
-        Ipv6Addr::new(0xfd00, 0x34, 0, 0, 0, 0, 0, last.into()).into()
+        Ipv6Addr::new(0xfd00, 0x34, 0, 0, 0, 0, 1, last.into()).into()
     }
 }
 
