@@ -1,6 +1,6 @@
 //! The one judgement of a host's service.
 //!
-//! The unit, the checks and the client probe each report facts. [`judge`] turns them into one
+//! The unit, the checks and the client probe each report facts. `judge` turns them into one
 //! [`Standing`], which the nodes tell each other. The handover, the restart of a hung proxy, the brake
 //! and the verdict read that.
 

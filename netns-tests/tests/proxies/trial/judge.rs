@@ -178,7 +178,12 @@ impl Record {
 
         let mut found = Vec::new();
         for host in 0..self.hosts {
-            let says = |word, at| self.status(host, at).starts_with(word);
+            // Between two readings that differ, the status is not known.
+            let says = |word, at| {
+                let next = self.readings.iter().find(|one| one.host == host && one.at > at);
+                self.status(host, at).starts_with(word)
+                    && next.is_none_or(|next| next.text.starts_with(word))
+            };
             let is_too_good = |second: &Range<Stamp>| says("OK", second.start) && some_fail(second);
             let is_too_bad =
                 |second: &Range<Stamp>| says("DOWN", second.start) && !some_fail(second);
