@@ -127,6 +127,22 @@ fn a_full_haproxy_keeps_the_address_with_the_file_of_an_older_release() -> Resul
     hang_is_repaired(&site, "haproxy")
 }
 
+#[test]
+#[ignore = "takes five minutes: make test-slow"]
+fn a_full_haproxy_keeps_the_address_for_five_minutes() -> Result {
+    let site = Site::with("watch-long", 2, &haproxy("mode 660 group haproxy", ""), "")?;
+    let clients = (0..LIMIT).map(|_| site.wait_for_connection()).collect::<Result<Vec<_>>>()?;
+    let _waiting: Vec<_> = (0..30).map_while(|_| site.open().ok()).collect();
+
+    let (changes, end) = (site.changes(), Stamp::now() + 300 * SECOND);
+    while Stamp::now() < end {
+        stays_while_full(&site, "SOME NEW CLIENTS ARE NOT SERVED", || {})?;
+    }
+    assert_eq!(site.changes(), changes);
+    assert!(clients.iter().all(|stream| request(stream, TIMEOUT).is_ok()));
+    Ok(())
+}
+
 /// Requests whose bodies never come take all slots of nginx.
 fn fill_nginx(site: &Site) -> Result<Vec<TcpStream>> {
     let mut clients = Vec::new();
