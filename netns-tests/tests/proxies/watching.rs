@@ -136,7 +136,7 @@ fn a_full_haproxy_keeps_the_address_for_five_minutes() -> Result {
 
     let (changes, end) = (site.changes(), Stamp::now() + 300 * SECOND);
     while Stamp::now() < end {
-        stays_while_full(&site, "SOME NEW CLIENTS ARE NOT SERVED", || {})?;
+        stays_while_full(&site, "`maxconn`", || {})?;
     }
     assert_eq!(site.changes(), changes);
     assert!(clients.iter().all(|stream| request(stream, TIMEOUT).is_ok()));

@@ -114,8 +114,11 @@ fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
     if group.state == State::NotServed {
         return Some(format!("{} is not served", group.name));
     }
-    let is_port_gone = group.standing == Some(Standing::PortGone.into());
-    if !group.unanswered.is_empty() && !is_port_gone {
+
+    // A crowded proxy drops the probe, too, and a port that has gone is a matter of the file.
+    let explains_silence = [Standing::PortGone, Standing::Slow, Standing::Full];
+    let is_explained = explains_silence.iter().any(|one| group.standing == Some((*one).into()));
+    if !group.unanswered.is_empty() && !is_explained {
         return Some(format!("{} does not answer {}", group.name, group.unanswered.join(" and ")));
     }
     if let Some(drain) = group.drain.as_ref().filter(|drain| !drain.is_over()) {
