@@ -71,9 +71,9 @@ impl Witness {
         match self {
             Self::Nobody => false,
             Self::SessionOf(_) if is_queued => true,
-            Self::AnyClient | Self::ClientOf(_) | Self::SessionOf(_) => {
-                progress.serves_clients(&look, waited)
-            }
+            Self::AnyClient => progress.serves_clients(&look, waited),
+            // Clients with a steady pace may always be served in the pause between two runs.
+            Self::ClientOf(_) | Self::SessionOf(_) => progress.serves_clients(&look, 2 * waited),
         }
     }
 }
