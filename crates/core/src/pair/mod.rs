@@ -136,6 +136,8 @@ pub(crate) struct Pair {
     surroundings: Surroundings,
     /// The client probe is to ask the other machines at once.
     needs_probe: bool,
+    /// When a machine last answered this host.
+    answered_at: Instant,
     /// Since when no machine has answered this host.
     isolated_since: Instant,
     /// When another host last answered a ping for the first address.

@@ -20,6 +20,8 @@ use super::{CONTACT_TIME, HolderAnswer, Own, Pair, PairPeer, Surroundings};
 
 /// An answer within this time after a takeover shows that the first announcement has arrived, too.
 const PROMPT: Duration = Duration::from_millis(100);
+/// On a network that works, the client probe gets an answer at least this often.
+const PROBE_ROUND: Duration = Duration::from_millis(1150);
 /// For how long a new holder waits for an answer of a neighbour. The switch may be out, or the
 /// neighbour dead.
 const NEIGHBOUR_PATIENCE: Duration = LONGEST_ISOLATION;
@@ -175,12 +177,14 @@ impl Pair {
         has_partners: bool,
         addresses: &mut Addresses,
     ) -> bool {
+        let silence = now.since(std::mem::replace(&mut self.answered_at, now));
         let Some(Quiet { awaits: Awaited::Answer, since, .. }) = self.quiet else { return false };
         if !has_partners && addresses.slots().iter().all(|slot| slot.spec.index != ifindex) {
             return false;
         }
 
-        if now <= since + PROMPT {
+        let has_cut_just_ended = silence > PROBE_ROUND;
+        if now <= since + PROMPT && !has_cut_just_ended {
             self.end_quiet(now, addresses);
             self.claim = Claim::Announced;
         } else {

@@ -179,6 +179,27 @@ fn a_cut_of_the_backup_or_of_the_switch_draws_no_client_away() {
     }
 }
 
+/// The backup's first announcement is lost. An answer to a later question must not count as proof of it.
+#[test]
+fn a_cut_that_ends_just_after_the_backup_has_taken_over_draws_no_client_away() {
+    let (step, delay) = (S / 200, S / 50);
+    for interval in (100..1500).step_by(70) {
+        let mut world = start(interval, &file(&format!("interval = '{interval}ms'\n")), 1);
+        for _ in 0..8 {
+            world.clients_network.blocked[0] = true;
+            while world.holders_of(0).len() < 2 {
+                world.run(step);
+            }
+            world.run(delay);
+            world.clients_network.blocked[0] = false;
+
+            world.run(AGREEMENT);
+            world.run_random(S);
+            assert_unharmed(&world, 1);
+        }
+    }
+}
+
 #[test]
 fn a_holder_that_was_cut_off_or_paused_does_not_take_the_clients_back() {
     for intervals in [5, 10, 100] {

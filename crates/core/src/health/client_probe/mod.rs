@@ -56,7 +56,7 @@ use comparison::Comparison;
 use layout::Footing;
 use lookout::Lookout;
 use network::Network;
-use question::INTERVAL;
+use question::{INTERVAL, RETRY};
 use reachability::Reachability;
 use reports::Reports;
 
@@ -235,9 +235,11 @@ impl ClientProbe {
         self.groups.values_mut().for_each(|probe| probe.reachability.distrust(now));
     }
 
-    /// Asks the other machines out of turn, to find out whether this host is cut off.
+    /// Asks the other machines out of turn, to find out whether this host is cut off. No round follows
+    /// at once, so a prompt answer shows that the network works at this very moment.
     pub(crate) fn ask_now(&mut self, now: Instant, arp: &mut ArpBudget, out: &mut Vec<Action>) {
         self.networks.values_mut().for_each(|network| network.ask_urgently(now, arp, out));
+        self.round_at = self.round_at.max(now + RETRY);
         self.schedule();
     }
 
