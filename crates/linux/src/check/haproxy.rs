@@ -27,9 +27,6 @@ pub(super) struct Haproxy {
     pub(super) sign: Option<Sign>,
 }
 
-/// How the reason begins if the socket is left from an earlier HAProxy.
-pub(super) const NOBODY_LISTENS: &str = "nobody listens at";
-
 impl Haproxy {
     async fn ask(&self, question: &str) -> io::Result<String> {
         let mut stream = UnixStream::connect(&self.socket).await?;
@@ -41,7 +38,7 @@ impl Haproxy {
     }
 
     /// The table for `show stat` with these arguments.
-    async fn table(&self, of: &str, limit: &mut Limit) -> Result<String, ProbeError> {
+    async fn table(&mut self, of: &str, limit: &mut Limit) -> Result<String, ProbeError> {
         let question = format!("show stat {of} -1\n");
         let path = self.socket.display();
         let answer = limit.run(self.ask(&question), "HAProxy does not answer").await?;
@@ -50,11 +47,14 @@ impl Haproxy {
             limit.over.as_mut().await;
         }
 
+        if answer.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused) {
+            self.sign = Some(Sign::PortGone);
+        }
         let answer = answer.map_err(|e| match e.raw_os_error() {
             // The socket is missing while HAProxy starts, or if the path is wrong. If HAProxy has
             // died, the socket is still there and refuses connections.
             Some(libc::ENOENT) => ProbeError::Unknown(format!("there is no {path}")),
-            Some(libc::ECONNREFUSED) => ProbeError::Failed(format!("{NOBODY_LISTENS} {path}")),
+            Some(libc::ECONNREFUSED) => ProbeError::Failed(format!("nobody listens at {path}")),
             Some(libc::EAGAIN) => {
                 ProbeError::Failed(format!("HAProxy accepts no connection at {path}"))
             }
@@ -73,7 +73,11 @@ impl Haproxy {
     ///
     /// HAProxy answers for the first section with that name, which may be a frontend, and else reads
     /// the name as a number. Only then is the whole table needed, which can be long.
-    async fn servers_of(&self, name: &str, limit: &mut Limit) -> Result<Vec<Server>, ProbeError> {
+    async fn servers_of(
+        &mut self,
+        name: &str,
+        limit: &mut Limit,
+    ) -> Result<Vec<Server>, ProbeError> {
         for proxies in [name, ALL] {
             let table = self.table(&format!("{proxies} {BACKENDS_AND_SERVERS}"), limit).await?;
             if has_backend(&table, name).map_err(|e| e.to_string())? {
@@ -88,8 +92,8 @@ impl Haproxy {
 impl Kind for Haproxy {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         self.sign = None;
-        let found = if let Some((name, _)) = &self.backend {
-            self.servers_of(name, limit).await?
+        let found = if let Some((name, _)) = self.backend.clone() {
+            self.servers_of(&name, limit).await?
         } else {
             let table = self.table(&format!("{ALL} {SERVERS}"), limit).await?;
             telling(servers(&table).map_err(|e| e.to_string())?)

@@ -8,7 +8,6 @@ use vipd_formats::config::{Check, Effect, Probe, Product};
 
 use crate::net::local::is_here;
 
-use super::haproxy::NOBODY_LISTENS;
 use super::observer::{Depth, Observer, Seen};
 use super::{DynKind, Kind, Limit, ProbeError, ProbeResult};
 
@@ -71,9 +70,9 @@ impl Witness {
         match self {
             Self::Nobody => false,
             Self::SessionOf(_) if is_queued => true,
-            Self::AnyClient => progress.serves_clients(&look, waited),
-            // Clients with a steady pace may always be served in the pause between two runs.
-            Self::ClientOf(_) | Self::SessionOf(_) => progress.serves_clients(&look, 2 * waited),
+            Self::AnyClient | Self::ClientOf(_) | Self::SessionOf(_) => {
+                progress.serves_clients(&look, waited)
+            }
         }
     }
 }
@@ -94,10 +93,8 @@ impl SecondLook {
         Self { check, way, witness, observer: Observer::new(watched), sign: None }
     }
 
-    /// Whether the request went to a socket file that is left over, while HAProxy runs with another one.
-    async fn has_asked_old_socket(&mut self, why: &str) -> bool {
-        why.starts_with(NOBODY_LISTENS)
-            && self.look().await.is_some_and(|seen| !seen.look.listeners.is_empty())
+    async fn is_listening(&mut self) -> bool {
+        self.look().await.is_some_and(|seen| !seen.look.listeners.is_empty())
     }
 
     /// Looks at the program that got the request, if it runs on this host.
@@ -118,11 +115,16 @@ impl SecondLook {
 impl Kind for SecondLook {
     async fn probe(&mut self, limit: &mut Limit) -> ProbeResult {
         let result = self.check.boxed_probe(limit).await;
-        let may_be_full = self.check.dyn_sign() == Some(Sign::Full);
-        self.sign = self.check.dyn_sign().filter(|_| !may_be_full);
+
+        // These two signs are only suspicions, which the look confirms or refutes.
+        let sign = self.check.dyn_sign();
+        let may_be_full = sign == Some(Sign::Full);
+        let may_be_old_socket = sign == Some(Sign::PortGone);
+        self.sign = if may_be_full || may_be_old_socket { None } else { sign };
 
         if let Err(ProbeError::Failed(why)) = &result
-            && self.has_asked_old_socket(why).await
+            && may_be_old_socket
+            && self.is_listening().await
         {
             return Err(ProbeError::Unknown(format!("{why}, although HAProxy runs")));
         }

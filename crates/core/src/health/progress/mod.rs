@@ -72,6 +72,9 @@ pub struct Progress {
     asleep_for: Duration,
     workers_asleep_for: Duration,
     finding: Finding,
+    /// When the last look was taken, also if nobody waited, and how long after the one before it.
+    looked_at: Option<Instant>,
+    unseen_for: Duration,
 }
 
 /// The times by which a proxy is judged.
@@ -97,9 +100,12 @@ impl Progress {
 
     /// Takes the next look.
     pub fn judge(&mut self, look: &Look, times: Times) -> Finding {
+        let unseen_for = look.at.since(self.looked_at.unwrap_or(look.at));
+        (self.looked_at, self.unseen_for) = (Some(look.at), unseen_for);
+
         let is_awaited = look.is_unanswered || look.listeners.iter().any(|one| one.waiting > 0);
         if !is_awaited {
-            *self = Self::default();
+            *self = Self { looked_at: self.looked_at, unseen_for, ..Self::default() };
             return Finding::Working;
         }
 
@@ -122,15 +128,16 @@ impl Progress {
     /// Whether the last look, which is `look`, has found the established clients being served. A request
     /// has just `waited` in vain.
     pub fn serves_clients(&self, look: &Look, waited: Duration) -> bool {
+        // Clients with a steady pace may always be served in the pause between two requests.
+        let lately = waited.max(self.unseen_for);
         if !self.is_suspicious() {
             // It has accepted the request, so it is not at a limit. It may still be overloaded.
-            return look.has_answered_within(waited);
+            return look.has_answered_within(lately);
         }
 
         let has_run = self.effort != Effort::None;
         let has_accepted = self.stuck_for < self.step;
-        let is_exchanging =
-            has_accepted || (has_run && look.has_served_within(self.step.max(waited)));
+        let is_exchanging = has_accepted || (has_run && look.has_served_within(lately));
 
         let is_only_master =
             look.design == Design::EventDriven && !self.workers_asleep_for.is_zero();

@@ -227,6 +227,21 @@ fn a_timeout_is_excused_while_the_queue_moves() {
 }
 
 #[test]
+fn a_client_that_was_served_between_two_requests_excuses_the_second_one() {
+    let waited = S / 4;
+    for (sent_ago, is_excused) in [(S / 2, true), (2 * S, false)] {
+        let mut progress = Progress::default();
+        for second in 0..2 {
+            let mut look = look(second, LIGHT, &[Connection { sent_ago, ..IDLE }]);
+            look.listeners[0].waiting = 0;
+
+            progress.judge(&look, TIMES);
+            assert_eq!(progress.serves_clients(&look, waited), second == 1 && is_excused);
+        }
+    }
+}
+
+#[test]
 fn a_proxy_that_accepts_everybody_and_answers_nobody_has_no_excuse() {
     for is_answered in [false, true] {
         let mut look = look(0, LIGHT, &[Connection { is_answered, ..SERVED }]);
