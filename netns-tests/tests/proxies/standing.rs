@@ -93,6 +93,12 @@ fn a_port_that_returns_on_a_backup_moves_nothing() -> Result {
     backup.sh(&edit("s/listen 80;//"));
     holder.sh(&edit("s/listen 80;//"));
     backup.wait_until("journalctl -u vipd | grep -q port-gone");
+    let said = printed(backup, "vipctl doctor");
+    assert!(
+        said.lines().any(|line| line.contains("warning") && line.contains("port 80")),
+        "{said}"
+    );
+    assert!(!said.contains("ERROR"), "{said}");
     holder.sh("vipctl wait");
 
     backup.sh(&edit("s/listen 81;/listen 80; listen 81;/"));

@@ -24,7 +24,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use vipd_core::fencing::steps::sole_supplies;
 use vipd_core::health::proxy_checks;
-use vipd_core::monitoring::status::Status;
+use vipd_core::monitoring::status::{Standing, Status};
 use vipd_formats::config::{Check, Config, Device, Effect, Member, On, Probe, Sessions};
 use vipd_linux::check::{ProbeError, Prober};
 use vipd_linux::client::sessions;
@@ -209,9 +209,9 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         let facts = tokio::task::spawn_blocking(move || network::gather(&file, member)).await;
         network::evaluate(config, member, &facts.unwrap_or_default(), host.status)
     };
-    let checks = join_all(config.checks.iter().filter_map(|check| {
-        Some(run_check(config, check, is_idle(config, node?, check, host.status)))
-    }));
+    let checks = join_all(
+        config.checks.iter().filter_map(|check| Some(run_check(config, check, node?, host.status))),
+    );
     let devices =
         async { if votes_only { None } else { Some(devices(config, node, host.status).await) } };
     let (network, checks, devices) = tokio::join!(network, checks, devices);
@@ -311,15 +311,33 @@ fn is_idle(config: &Config, me: usize, check: &Check, status: Option<&Status>) -
     }
 }
 
+/// Whether a check only fails for a port that has gone from every host.
+fn is_outdated(check: &Check, status: Option<&Status>) -> bool {
+    let Some(status) = status else { return false };
+    let groups = status.groups.iter().filter(|g| g.checks.iter().any(|c| c.name == check.name));
+    let mut own = groups.flat_map(|g| &g.candidates).filter(|host| host.node == status.node);
+
+    // Any failure that counts would make the standing worse.
+    own.any(|host| host.standing == Some(Standing::PortGone.into()))
+}
+
 /// Runs a check once, as the daemon would.
-async fn run_check(config: &Config, check: &Check, is_idle: bool) -> Diagnosis {
-    if is_idle {
+async fn run_check(
+    config: &Config,
+    check: &Check,
+    me: usize,
+    status: Option<&Status>,
+) -> Diagnosis {
+    if is_idle(config, me, check, status) {
         return Diagnosis::good("check", format!("{}: it counts only on the holder", check.name));
     }
     let found = Prober::in_file(check, config).probe(check.timeout).await;
     let verdict = match (&found, check.effect) {
         (Ok(_), _) | (Err(ProbeError::Failed(_)), Effect::Role) => Verdict::Ok,
         (Err(ProbeError::Unknown(_)), _) if matches!(check.what, Probe::Progress(_)) => {
+            Verdict::Warning
+        }
+        (Err(ProbeError::Failed(_)), Effect::Disqualify) if is_outdated(check, status) => {
             Verdict::Warning
         }
         (Err(ProbeError::Unknown(_)), _)
