@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipd_core::monitoring::status::{DaemonState, Standing, Status};
+use vipd_core::monitoring::status::{DaemonState, Reported, Standing, Status};
 use vipd_formats::types::Instant;
 use vipd_linux::system::clock;
 
@@ -115,9 +115,8 @@ fn missing_in_group(summary: &Summary, group: &Group) -> Option<String> {
         return Some(format!("{} is not served", group.name));
     }
 
-    // A crowded proxy drops the probe, too, and a port that has gone is a matter of the file.
-    let explains_silence = [Standing::PortGone, Standing::Slow, Standing::Full];
-    let is_explained = explains_silence.iter().any(|one| group.standing == Some((*one).into()));
+    let standing = group.standing.as_ref().and_then(Reported::known);
+    let is_explained = standing.is_some_and(Standing::explains_silence);
     if !group.unanswered.is_empty() && !is_explained {
         return Some(format!("{} does not answer {}", group.name, group.unanswered.join(" and ")));
     }

@@ -557,11 +557,17 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::standing::Standing::{self, CheckFailing, Sound};
+    use crate::health::standing::judge_check;
 
     const S: Duration = Duration::from_secs(1);
 
     fn at(seconds: u64) -> Instant {
         Instant::from_nanos(seconds * 1_000_000_000)
+    }
+
+    fn standing(health: &Health) -> Standing {
+        judge_check(&health.checks()[0])
     }
 
     #[test]
@@ -578,7 +584,7 @@ mod tests {
             sign: None,
         };
         health.record(at(2), &result);
-        assert_eq!((health.failing().count(), health.unknown_penalty()), (0, Rank::LAST_RESORT));
+        assert_eq!((standing(&health), health.unknown_penalty()), (Sound, Rank::LAST_RESORT));
         for role in [HostRole::Only, HostRole::Holder, HostRole::Backup] {
             assert_eq!(health.restart_at(at(0), role), None, "the proxy is not restarted");
         }
@@ -614,7 +620,7 @@ mod tests {
         assert_eq!(health.set_passing_elsewhere(at(2), |_| false), ["admin".into()]);
         assert!(health.failure_to_restart_for(at(60), at(0), HostRole::Holder).is_none());
         health.count_failures_without_restart(HostRole::Holder);
-        assert_eq!(health.failing().count(), 1, "no restart, so the failure counts");
+        assert_eq!(standing(&health), CheckFailing, "no restart, so the failure counts");
     }
 
     /// The health of a host with one check that restarts the proxy, after runs with these verdicts.
@@ -646,7 +652,7 @@ mod tests {
     #[test]
     fn a_failure_does_not_count_while_a_restart_may_repair_it() {
         let mut health = hung(&[true, false]);
-        assert_eq!(health.failing().count(), 0);
+        assert_eq!(standing(&health), Sound);
         let only = HostRole::Only;
         assert!(
             health.failure_to_restart_for(at(2), at(0), only).is_none(),
@@ -655,18 +661,18 @@ mod tests {
         assert_eq!(health.restart_at(at(0), only), Some(at(6)));
         assert!(health.failure_to_restart_for(at(6), at(0), only).is_some());
         health.count_all_failures();
-        assert_eq!(health.failing().count(), 1);
+        assert_eq!(standing(&health), CheckFailing);
         // Once the check passes no restart is needed, and its next failure leads to a restart
         // again.
         let health = hung(&[true, false, true]);
         assert!(health.failure_to_restart_for(at(9), at(0), only).is_none());
-        assert_eq!(hung(&[true, false, true, false]).failing().count(), 0);
+        assert_eq!(standing(&hung(&[true, false, true, false])), Sound);
     }
 
     #[test]
     fn a_check_that_has_never_passed_counts_at_once() {
         let health = hung(&[false]);
-        assert_eq!(health.failing().count(), 1);
+        assert_eq!(standing(&health), CheckFailing);
         assert!(
             health.failure_to_restart_for(at(6), at(0), HostRole::Only).is_some(),
             "a restart may still help"

@@ -7,6 +7,7 @@ use vipd_formats::types::Instant;
 
 use super::check::{CheckState, Health};
 use super::progress::Sign;
+use super::standing::{Standing, judge_check};
 
 /// For how long a host must have had no server while another one had some. When the servers change
 /// their roles, the proxies notice that some seconds apart.
@@ -104,9 +105,8 @@ impl Health {
             return None;
         }
 
-        self.failing()
-            .filter(|check| check.config.restart_proxy.is_none())
-            .find(|check| check.sign == Some(Sign::Hung) && check.tie.may_kill_hung())
+        let mut hung = self.checks.iter().filter(|check| judge_check(check) == Standing::Hung);
+        hung.find(|check| check.config.restart_proxy.is_none() && check.tie.may_kill_hung())
     }
 
     /// Takes since when each check has found a server up on another host, and compares the hosts.

@@ -6,7 +6,7 @@
 
 use vipd_formats::types::named;
 
-use super::check::Health;
+use super::check::{CheckState, Health};
 use super::progress::Sign;
 use super::rank::Rank;
 
@@ -90,7 +90,7 @@ pub(crate) fn judge(facts: Facts<'_>) -> Standing {
         return Standing::AddressFailed;
     }
 
-    let by_checks = judge_checks(facts.health);
+    let by_checks = facts.health.checks().iter().map(judge_check).max().unwrap_or(Standing::Sound);
     let is_missed = facts.proxy == ProxyFact::Away && by_checks.is_unfit();
     if facts.proxy == ProxyFact::Failed || is_missed {
         return Standing::ProxyDown;
@@ -100,23 +100,20 @@ pub(crate) fn judge(facts: Facts<'_>) -> Standing {
     by_checks.max(by_route).max(facts.reachability.unwrap_or(Standing::Sound))
 }
 
-fn judge_checks(health: &Health) -> Standing {
-    let mut worst = Standing::Sound;
-    for check in health.checks() {
-        worst = worst.max(match check.sign {
-            Some(Sign::Hung) if check.makes_unfit() => Standing::Hung,
-            _ if check.lacks_servers => Standing::NoServer,
-            _ if check.makes_unfit() => Standing::CheckFailing,
-            Some(Sign::Stalled) => Standing::Stalled,
-            Some(Sign::Full) => Standing::Full,
-            Some(Sign::Slow) => Standing::Slow,
-            _ if check.is_outdated => Standing::PortGone,
-            Some(Sign::Hung | Sign::PortGone | Sign::NoServerUp | Sign::ServerUp) | None => {
-                Standing::Sound
-            }
-        });
+/// The standing of a host about which nothing else is known.
+pub(super) fn judge_check(check: &CheckState) -> Standing {
+    match check.sign {
+        Some(Sign::Hung) if check.makes_unfit() => Standing::Hung,
+        _ if check.lacks_servers => Standing::NoServer,
+        _ if check.makes_unfit() => Standing::CheckFailing,
+        Some(Sign::Stalled) => Standing::Stalled,
+        Some(Sign::Full) => Standing::Full,
+        Some(Sign::Slow) => Standing::Slow,
+        _ if check.is_outdated => Standing::PortGone,
+        Some(Sign::Hung | Sign::PortGone | Sign::NoServerUp | Sign::ServerUp) | None => {
+            Standing::Sound
+        }
     }
-    worst
 }
 
 impl Standing {
@@ -138,6 +135,11 @@ impl Standing {
     /// Whether new clients wait for a proxy that may well be healthy.
     pub(crate) fn is_crowded(self) -> bool {
         (Self::Slow..=Self::Stalled).contains(&self)
+    }
+
+    /// Whether the backups may get no answer on the watched port, although no host would do better.
+    pub fn explains_silence(self) -> bool {
+        self == Self::PortGone || self.is_crowded()
     }
 
     /// Whether the clients may have caused it, so that it would follow them to the next host.

@@ -259,8 +259,8 @@ impl WatchedAddress {
                 asked.is_refused = is_service && !is_accepted && target.must_accept;
                 let is_news = !asked.is_refused && asked.tcp.answer();
 
-                if let Some(mac) = asked.mac.filter(|_| asked.accepted > 0 && asked.hurried < PROOF)
-                {
+                let needs_more_proof = asked.accepted > 0 && asked.hurried < PROOF;
+                if needs_more_proof && let Some(mac) = asked.mac {
                     asked.hurried += 1;
                     asked.tcp.ask();
                     out.extend(network.packet(target.ip, mac, Some(port)));

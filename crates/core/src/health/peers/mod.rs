@@ -135,17 +135,20 @@ impl PeerHealth {
         self.proxy(now, node, group).is_some_and(|state| down.contains(&state))
     }
 
+    /// What a node has last reported under this name, and when.
+    fn entry(&self, node: VoterIx, check: &str) -> Option<&(Instant, CheckHealth)> {
+        self.nodes.get(node.index())?.checks.get(&name_hash(check))
+    }
+
     /// The standing that a node has reported for a group.
     pub(crate) fn standing(&self, now: Instant, node: VoterIx, group: &str) -> Option<Standing> {
-        let hash = name_hash(&standing_check(group));
-        let (at, entry) = self.nodes.get(node.index())?.checks.get(&hash)?;
+        let (at, entry) = self.entry(node, &standing_check(group))?;
         if now <= *at + LIFETIME { Standing::from_word(entry.words.as_str()) } else { None }
     }
 
     /// When its checks last found something new about the proxy.
     pub(crate) fn standing_since(&self, node: VoterIx, group: &str) -> Option<Instant> {
-        let hash = name_hash(&standing_check(group));
-        let (at, entry) = self.nodes.get(node.index())?.checks.get(&hash)?;
+        let (at, entry) = self.entry(node, &standing_check(group))?;
         Some(at.before(entry.since))
     }
 
@@ -191,7 +194,7 @@ impl PeerHealth {
     }
 
     fn failure(&self, now: Instant, node: VoterIx, check: &str) -> Option<(&str, Instant)> {
-        let (at, check) = self.nodes.get(node.index())?.checks.get(&name_hash(check))?;
+        let (at, check) = self.entry(node, check)?;
         let is_known = now <= *at + LIFETIME && check.verdict == Some(false);
         is_known.then(|| (check.words.as_str(), at.before(check.since)))
     }

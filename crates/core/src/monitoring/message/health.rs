@@ -240,8 +240,11 @@ fn taken_without_route() -> Words {
 
 fn recovering(left: Duration, relapses: u32, preempt: bool) -> Words {
     let left = format_in_sentence(left);
-    let relapses =
-        if relapses == 0 { String::new() } else { format!(", after {relapses} relapses") };
+    let relapses = match relapses {
+        0 => String::new(),
+        1 => ", after one relapse".to_owned(),
+        _ => format!(", after {relapses} relapses"),
+    };
     let then = if preempt {
         "then it takes the addresses back if it is preferred"
     } else {

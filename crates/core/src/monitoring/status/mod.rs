@@ -829,6 +829,18 @@ pub struct Condition {
     pub about: Option<String>,
 }
 
+impl Condition {
+    /// Whether some clients would not be served by the host that it is about.
+    pub fn is_flaw(&self) -> bool {
+        matches!(self.name, Name::PortClosed | Name::NoDefaultRoute)
+    }
+
+    /// Whether it is about the holder of `group`. One that names no host is about this one.
+    pub fn is_about_holder(&self, status: &Status, group: &GroupStatus) -> bool {
+        group.active.as_ref() == Some(self.about.as_ref().unwrap_or(&status.node))
+    }
+}
+
 /// A single event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -44,17 +44,11 @@ fn unanswered(group: &GroupStatus, broken: bool) -> Vec<String> {
     silent.map(|probe| probe.node.clone()).collect()
 }
 
-/// Whether a condition is about the holder. One that names no host is about this one.
-fn is_about_holder(status: &Status, group: &GroupStatus, condition: &Condition) -> bool {
-    group.active.as_ref() == Some(condition.about.as_ref().unwrap_or(&status.node))
-}
-
 /// Whether a backup would take over, and then not serve all clients.
 fn has_flawed_backup(status: &Status, group: &GroupStatus) -> bool {
     status.conditions.iter().chain(&group.conditions).any(|condition| {
-        let is_flaw = matches!(condition.name, Name::PortClosed | Name::NoDefaultRoute);
         condition.name == Name::AddressListDiffers
-            || (is_flaw && !is_about_holder(status, group, condition))
+            || (condition.is_flaw() && !condition.is_about_holder(status, group))
     })
 }
 
@@ -96,7 +90,7 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
         may_fail == Some(0) && (!is_whole || overdue > 0 || maintenance || decides_alone.is_some());
 
     let mut without_servers = group.conditions.iter().filter(|c| c.name == Name::NoServerUp);
-    let lacks_servers = without_servers.any(|c| is_about_holder(status, group, c));
+    let lacks_servers = without_servers.any(|c| c.is_about_holder(status, group));
     let second_holder = second_holder(group);
     let attached = group.attach.as_ref().and_then(|attach| attach.attached);
     let is_wrong =
