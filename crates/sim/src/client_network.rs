@@ -42,6 +42,9 @@ pub struct ClientNetwork {
     pub asks: [bool; 3],
     /// The switch forwards nothing to and from these hosts.
     pub blocked: [bool; 3],
+    /// It forwards nothing to these hosts, and nothing from those.
+    pub deaf: [bool; 3],
+    pub mute: [bool; 3],
     pub firewalls: [Drops; 3],
     /// The host whose neighbour table has a client.
     pub knows_client: Option<usize>,
@@ -54,6 +57,12 @@ pub struct ClientNetwork {
 }
 
 impl World {
+    /// Whether a host can talk with the machines on this network.
+    pub fn is_connected(&self, host: usize) -> bool {
+        let ClientNetwork { blocked, deaf, mute, .. } = self.clients_network;
+        self.hosts[host].carrier && !blocked[host] && !deaf[host] && !mute[host]
+    }
+
     /// What a host receives after an action of its client probe.
     pub(crate) fn probe_answer(&mut self, host: usize, action: &Action) -> Option<ProbeEvent> {
         let (ifindex, ip, packet) = match *action {
@@ -78,9 +87,7 @@ impl World {
         {
             return None;
         }
-        let is_on = |n: usize| {
-            self.hosts[n].carrier && !self.is_paused(n) && !self.clients_network.blocked[n]
-        };
+        let is_on = |n: usize| self.is_connected(n) && !self.is_paused(n);
         let answer = if ip == CLIENT.0 {
             Answer::Neighbour(CLIENT.1)
         } else {

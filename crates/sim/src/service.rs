@@ -129,7 +129,8 @@ impl World {
                 return false;
             }
             Action::Announce { ip, .. } => {
-                if self.serves(host, *ip) && !self.clients_network.blocked[host] {
+                let network = &self.clients_network;
+                if self.serves(host, *ip) && !network.blocked[host] && !network.mute[host] {
                     self.attract_clients(host);
                 }
                 return false;

@@ -9,7 +9,7 @@ use vipd_core::monitoring::status::faults::Mismatch;
 use vipd_core::monitoring::status::moves::{Move, PastMove};
 use vipd_core::monitoring::status::{GroupStatus, Role, Status};
 use vipd_core::node::event::drain::DrainEvent;
-use vipd_core::node::event::{Action, Event, ProbeEvent, ProxyOrder, Resume, Task};
+use vipd_core::node::event::{Action, Event, FenceEvent, Power, ProbeEvent, ProxyOrder, Resume, Task};
 use vipd_formats::config::Config;
 use vipd_formats::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
 use vipd_formats::wire::test_frame;
@@ -107,6 +107,13 @@ pub struct Filters {
     pub foreign_sources: bool,
 }
 
+/// The fence device of a host.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Outlet {
+    pub is_dead: bool,
+    pub is_off: bool,
+}
+
 /// Falsifies what a daemon is told, to show that a test notices the consequences.
 pub type Mutant = fn(&mut World, usize, &mut Event<'_>);
 
@@ -134,6 +141,11 @@ pub struct World {
     clients: [Option<usize>; 3],
     pub clients_network: ClientNetwork,
     pub filters: Filters,
+    pub outlets: [Outlet; 3],
+    /// The last move on the disk of each host, for tests that take its notes away.
+    pub history: [Option<Move>; 3],
+    /// What each daemon knew when it was stopped.
+    pub last_status: [Option<Status>; 3],
     /// How often the client of a pair was drawn to the other host, which cuts its connections.
     pub client_moves: usize,
     /// Whether an advert was delivered since the network was repaired.
@@ -182,6 +194,9 @@ impl World {
             clients: [None; 3],
             clients_network: ClientNetwork::default(),
             filters: Filters::default(),
+            outlets: Default::default(),
+            history: Default::default(),
+            last_status: Default::default(),
             client_moves: 0,
             advert_delivered: false,
             held_twice: Duration::ZERO,
@@ -513,13 +528,39 @@ impl World {
                     self.later(host, delay, Arrival::Event(Event::Proxy(group, state)));
                 }
             }
-            Action::Exit { .. } => self.hosts[host].daemon = None,
+            Action::Fence { run, node, power, .. } => {
+                let answer = Event::Fence(self.switch_outlet(run, node.index(), power));
+                self.later(host, Duration::from_secs(1), Arrival::Event(answer));
+            }
+            Action::Exit { left } => {
+                if !left && self.service.is_some() {
+                    self.last_status[host] = Some(self.status(host));
+                }
+                self.hosts[host].daemon = None;
+            }
             action => {
                 if let Some(answer) = self.hosts[host].apply(action) {
                     self.later(host, Duration::from_micros(100), Arrival::Event(answer));
                 }
             }
         }
+    }
+
+    fn switch_outlet(&mut self, run: u64, node: usize, power: Power) -> FenceEvent {
+        let Outlet { is_dead, is_off } = self.outlets[node];
+        if power == Power::Query {
+            return FenceEvent::PowerReported { run, off: is_off && !is_dead };
+        }
+        if is_dead {
+            return FenceEvent::DeviceFinished { run, result: Err(("no answer".into(), true)) };
+        }
+
+        self.outlets[node].is_off = power == Power::Off;
+        if power == Power::Off {
+            self.power_off(node);
+            self.crash_unit(node);
+        }
+        FenceEvent::DeviceFinished { run, result: Ok(true) }
     }
 
     fn kernel(&mut self, host: usize, task: Task) {
@@ -778,7 +819,8 @@ impl World {
             resume = self.hosts[host].resume(now, now, &config, run);
             let group = config.groups[0].name.clone();
             let past = |last: Move| PastMove { group, ago: now.since(last.since), last };
-            resume.moves.extend(self.last_move(host).map(past));
+            let last = self.last_move(host).or_else(|| self.history[host].clone());
+            resume.moves.extend(last.map(past));
         }
         if self.service.is_some() {
             resume.decisions.clone_from(&self.hosts[host].stored.decisions);

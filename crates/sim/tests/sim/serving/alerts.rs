@@ -30,7 +30,7 @@ impl Story {
     #[track_caller]
     fn expect<const N: usize>(&mut self, time: Duration, labels: [&str; N]) -> String {
         self.run(time).unwrap();
-        let texts: Vec<_> = self.monitors.received.drain(..).map(|note| note.text).collect();
+        let texts: Vec<_> = self.receiver.received.drain(..).map(|note| note.text).collect();
         let found: Vec<_> =
             texts.iter().map(|text| text.split([':', ',']).next().unwrap()).collect();
         assert_eq!(found, labels, "{texts:#?}\n{}\n{}", self.file, self.lines.join("\n"));
@@ -120,7 +120,7 @@ fn a_proxy_that_is_broken_everywhere_is_an_outage() {
         assert!(text.contains("journalctl -eu nginx"), "{text}");
 
         story.run(15 * MINUTE).unwrap();
-        let all = &story.monitors.received;
+        let all = &story.receiver.received;
         assert!(all.len() <= 2 && all.last().unwrap().text.contains("was DOWN for"), "{all:#?}");
         assert!(!story.lines.iter().any(|line| line.contains("[moved]") && line.ends_with(" ms")));
     }
@@ -150,12 +150,12 @@ fn planned_work_and_tolerated_pauses_send_nothing() {
 #[test]
 fn an_alert_waits_for_its_receiver_and_every_node_warns() {
     for mut story in started(&Shape::ALL) {
-        story.monitors.refused = [true; 3];
+        story.receiver.refuses = [true; 3];
         story.begin(Happening::PowerLoss(story.used()), 20 * S);
         story.expect(MINUTE, NOTHING);
         assert!(story.voters().all(|host| story.warns(host, "alert-undelivered")));
 
-        story.monitors.refused = [false; 3];
+        story.receiver.refuses = [false; 3];
         story.expect(30 * S, ["FAILOVER", "OK"]);
         assert!(story.voters().all(|host| story.verdict(host).state == State::Ok));
     }
@@ -166,12 +166,12 @@ fn a_backup_reports_a_holder_without_a_default_route() {
     for mut story in started(&Shape::ALL) {
         let holder = story.used();
         story.monitors.lacks_route[holder] = true;
-        story.monitors.refused[holder] = true;
+        story.receiver.refuses[holder] = true;
         assert!(story.expect(15 * S, ["WARNING"]).contains("no default route"));
         assert!(story.voters().all(|host| story.warns(host, "no-default-route")));
 
         story.monitors.lacks_route[holder] = false;
-        story.monitors.refused[holder] = false;
+        story.receiver.refuses[holder] = false;
         story.expect(MINUTE, ["OK"]);
     }
 }

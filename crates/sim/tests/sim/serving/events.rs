@@ -27,6 +27,10 @@ pub(super) enum Happening {
     PowerLoss(usize),
     Reboot(usize),
     LinkDown(usize),
+    Cut(usize, Cut),
+    /// The receiver of the alerts does not answer this host.
+    ReceiverLost(usize),
+    DeviceDies(usize),
     SwitchOut {
         keeps_carrier: bool,
     },
@@ -34,6 +38,16 @@ pub(super) enum Happening {
     MoveTo(usize),
     /// A new file changes every check a little.
     Apply,
+}
+
+/// What a host loses while it keeps its carrier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cut {
+    Everything,
+    Incoming,
+    Outgoing,
+    /// Its votes and adverts, while the other hosts and its clients still reach it.
+    Votes,
 }
 
 impl Happening {
@@ -152,6 +166,9 @@ impl Story {
                 world.step(host, Event::Shutdown);
             }
             Happening::LinkDown(host) => world.inject(Fault::CarrierDown(host)),
+            Happening::Cut(host, cut) => self.set_cut(host, Some(cut)),
+            Happening::ReceiverLost(host) => self.receiver.refuses[host] = true,
+            Happening::DeviceDies(host) => world.outlets[host].is_dead = true,
             Happening::SwitchOut { keeps_carrier } => {
                 world.clients_network.blocked = [true; 3];
                 for host in 0..3 {
@@ -192,6 +209,9 @@ impl Story {
                 self.is_off[host] = false;
             }
             Happening::LinkDown(host) => world.inject(Fault::CarrierUp(host)),
+            Happening::Cut(host, _) => self.set_cut(host, None),
+            Happening::ReceiverLost(host) => self.receiver.refuses[host] = false,
+            Happening::DeviceDies(host) => world.outlets[host].is_dead = false,
             Happening::SwitchOut { .. } => {
                 world.clients_network.blocked = [false; 3];
                 world.inject(Fault::Heal);
@@ -203,6 +223,24 @@ impl Story {
             Happening::Standby(host) => self.set_standby(host, false),
         }
         self.tell(what, "ends");
+    }
+
+    fn set_cut(&mut self, host: usize, cut: Option<Cut>) {
+        self.cuts[host] = cut;
+
+        self.world.inject(Fault::Heal);
+        for (host, cut) in self.cuts.into_iter().enumerate() {
+            let network = &mut self.world.clients_network;
+            network.blocked[host] = cut == Some(Cut::Everything);
+            network.deaf[host] = cut == Some(Cut::Incoming);
+            network.mute[host] = cut == Some(Cut::Outgoing);
+            match cut {
+                Some(Cut::Everything | Cut::Votes) => self.world.inject(Fault::Isolate(host)),
+                Some(Cut::Incoming) => self.world.inject(Fault::Deaf(host)),
+                Some(Cut::Outgoing) => self.world.inject(Fault::Mute(host)),
+                None => {}
+            }
+        }
     }
 
     fn change_process(&mut self, host: usize, from: Process, to: Process) {

@@ -26,6 +26,16 @@ pub(super) fn usual(shape: Shape) -> String {
     )
 }
 
+/// The same with a fence device for each node, and a group that waits for it.
+pub(super) fn with_fencing(shape: Shape) -> String {
+    let mut file = usual(shape);
+    for n in 1..=3 {
+        let device = format!("fence = [{{ agent = 'fence_ipmilan', ip = '198.51.100.{n}' }}]");
+        file = file.replace(&format!("name = 'lb{n}'"), &format!("name = 'lb{n}'\n{device}"));
+    }
+    with_keys(&file, "safety = 'lease+fence'")
+}
+
 fn hosts_and_group(shape: Shape, lease: &str, interval: &str) -> String {
     let nodes = if shape == Shape::Three { 3 } else { 2 };
 

@@ -9,9 +9,11 @@ mod alerts;
 mod care;
 mod events;
 mod file;
+mod incidents;
 mod monitors;
 mod mutants;
 mod planned;
+mod receiver;
 mod rules;
 mod scenes;
 
@@ -28,8 +30,9 @@ use vipd_sim::world::World;
 
 use crate::seeds::{clock, number, print_line, selected};
 
-use events::Happening;
+use events::{Cut, Happening};
 use monitors::Monitors;
+use receiver::Receiver;
 use rules::{Excuse, Rule, Watch};
 
 const MS: Duration = Duration::from_millis(1);
@@ -54,8 +57,12 @@ struct Story {
     repairs: Queue<Instant, Happening>,
     is_off: [bool; 3],
     is_in_standby: [bool; 3],
+    cuts: [Option<Cut>; 3],
+    /// The rules that are left to other stories.
+    waived: &'static [Rule],
     watch: Watch,
     monitors: Monitors,
+    receiver: Receiver,
     excuses: BTreeSet<Excuse>,
     lines: Vec<String>,
 }
@@ -74,7 +81,10 @@ impl Story {
             is_off: [false; 3],
             is_in_standby: [false; 3],
             watch: Watch::default(),
+            cuts: [None; 3],
+            waived: &[],
             monitors: Monitors::default(),
+            receiver: Receiver::default(),
             excuses: BTreeSet::new(),
             lines: Vec::new(),
         }
@@ -89,6 +99,7 @@ impl Story {
         for _ in 0..SCENES {
             scene(self)?;
             self.recover()?;
+            self.demand_true_alarms()?;
         }
         Ok(())
     }
@@ -120,14 +131,18 @@ impl Story {
     /// Does the work of systemd.
     fn start_daemons(&mut self) {
         for host in 0..3 {
-            if !self.is_off[host] && !self.world.is_paused(host) {
+            if self.has_power(host) && !self.world.is_paused(host) {
                 self.world.start(host);
             }
         }
     }
 
+    fn has_power(&self, host: usize) -> bool {
+        !self.is_off[host] && !self.world.outlets[host].is_off
+    }
+
     fn demand(&self, rule: Rule, holds: bool, what: impl FnOnce() -> String) -> Outcome {
-        if holds {
+        if holds || self.waived.contains(&rule) {
             return Ok(());
         }
         Err(Violation { rule, what: format!("at {:?}: {}", self.world.now, what()) })
@@ -147,6 +162,9 @@ impl Story {
                 let now = self.world.now;
                 self.lines
                     .push(format!("{now:?} host {number} [{}] {:.110}", note.kind, note.text));
+                if let Some(moved) = note.moved {
+                    self.world.history[number] = Some(*moved);
+                }
             }
         }
     }
@@ -193,19 +211,30 @@ fn served_again_is_not_the_last_word_before_outages_that_are_held_back() {
 
 #[test]
 fn a_working_host_serves() {
+    let Tally { played, excused } = search(150, Story::new, |story| story.play(Story::any_scene));
+    assert!(excused <= 1 + played / 20, "too many stories need an excuse");
+}
+
+struct Tally {
+    played: u64,
+    excused: u64,
+}
+
+/// Plays the `usual` number of stories, or as many as the environment asks for.
+fn search(usual: u64, draw: fn(u64) -> Story, play: Scene) -> Tally {
     let began = clock();
     let minutes = number("SIM_MINUTES").map(Duration::from_mins);
     let seeds = match minutes {
         Some(_) => number("SIM_FIRST").unwrap_or(0)..u64::MAX,
-        None => selected(150, 5000),
+        None => selected(usual, 5000),
     };
 
     let (mut played, mut failed, mut excused) = (0, 0, 0);
     let mut counts = BTreeMap::<Excuse, u64>::new();
     for seed in seeds.take_while(|_| minutes.is_none_or(|limit| clock() < began + limit)) {
-        let mut story = Story::new(seed);
+        let mut story = draw(seed);
         // The world panics if one of its own rules is broken. That must not end a long search.
-        let outcome = catch_unwind(AssertUnwindSafe(|| story.play(Story::any_scene)));
+        let outcome = catch_unwind(AssertUnwindSafe(|| play(&mut story)));
 
         if number("SIM_SEED").is_some() {
             story.collect_notes();
@@ -228,5 +257,5 @@ fn a_working_host_serves() {
 
     print_line(&format!("{played} stories, {failed} failed, {excused} excused: {counts:?}"));
     assert_eq!(failed, 0);
-    assert!(excused <= 1 + played / 20, "too many stories need an excuse");
+    Tally { played, excused }
 }

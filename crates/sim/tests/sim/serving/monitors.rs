@@ -1,9 +1,9 @@
-//! The monitors of the hosts, the receiver of their alerts, and the rules for both.
+//! The monitors of the hosts, and the rules for when they must speak.
 
 use std::time::Duration;
 
 use vipd_core::monitoring::alerts::{INTERVAL, Monitor};
-use vipd_core::monitoring::status::{BuildStatus, DaemonState, Note, Severity, Status};
+use vipd_core::monitoring::status::{Answer, BuildStatus, DaemonState, Note, Severity, Status};
 use vipd_core::monitoring::verdict::{Group, State, Summary};
 use vipd_core::node::event::{Event, ProbeEvent};
 use vipd_formats::types::{Family, Instant};
@@ -31,10 +31,7 @@ struct Running {
 #[derive(Debug, Default)]
 pub(super) struct Monitors {
     hosts: [Running; 3],
-    /// The hosts that the receiver refuses.
-    pub(super) refused: [bool; 3],
     pub(super) lacks_route: [bool; 3],
-    pub(super) received: Vec<Note>,
     /// When a host last tried to send a message, and whether that announced an outage.
     last_attempt: Option<(Instant, bool)>,
     served_at: Instant,
@@ -44,6 +41,11 @@ pub(super) struct Monitors {
 impl Story {
     fn complete_status(&self, host: usize) -> Status {
         let (mut status, running) = (self.world.status(host), &self.monitors.hosts[host]);
+        for node in &mut status.fencing {
+            let good = !self.world.outlets[node.place.index()].is_dead;
+            let answer = Answer { at: status.now, since: status.now, good, text: String::new() };
+            node.devices.iter_mut().for_each(|device| device.answer = Some(answer.clone()));
+        }
         running.monitor.complete(&mut status);
         for voter in self.world.config.voters() {
             let (host, version) = (voter.name.to_owned(), "0.4.0".to_owned());
@@ -60,11 +62,16 @@ impl Story {
         self.summary(host).groups.remove(0)
     }
 
+    pub(super) fn are_clients_served(&self) -> bool {
+        self.world.serves_clients(self.used())
+            && self.world.is_connected(self.used())
+            && self.world.clients_network.firewalls[self.used()] != Drops::Port(80)
+    }
+
     pub(super) fn run_monitors(&mut self) -> Outcome {
-        let now = self.world.now;
-        let is_served = self.world.serves_clients(self.used())
-            && self.has_network()
-            && self.world.clients_network.firewalls[self.used()] != Drops::Port(80);
+        self.run_receiver();
+
+        let (now, is_served) = (self.world.now, self.are_clients_served());
         if is_served {
             self.monitors.served_at = now;
         }
@@ -73,9 +80,9 @@ impl Story {
         }
 
         for (host, turn) in (0..3).zip(0..) {
-            if self.is_off[host] {
+            if self.world.hosts[host].daemon.is_none() && !self.has_power(host) {
                 self.monitors.hosts[host] = Running { booted_at: now, ..Running::default() };
-            } else if self.runs(host) && now >= self.monitors.hosts[host].look_at {
+            } else if self.runs(host) && !self.is_off[host] && now >= self.monitors.hosts[host].look_at {
                 self.monitors.hosts[host].look_at = now.next_multiple(INTERVAL) + turn * 300 * MS;
                 self.look(host)?;
             }
@@ -122,17 +129,13 @@ impl Story {
 
     fn deliver(&mut self, host: usize, alert: Note) -> Result<(), String> {
         let now = self.world.now;
-        let is_open_outage =
-            alert.severity == Severity::Error || alert.text.starts_with("FLAPPING");
+        let is_open_outage = alert.severity == Severity::Error
+            || alert.text.starts_with("FLAPPING")
+            || alert.text.contains("does not know whether");
         self.monitors.last_attempt = Some((now, is_open_outage));
         self.lines
             .push(format!("{now:?} host {host} SENDS {:.150}", alert.text.replace('\n', " ")));
-
-        if self.monitors.refused[host] || !self.has_network() || !self.world.hosts[host].carrier {
-            return Err("no answer".to_owned());
-        }
-        self.monitors.received.push(alert);
-        Ok(())
+        self.receive(host, alert)
     }
 
     fn demand_alert(&mut self) -> Outcome {
@@ -144,7 +147,7 @@ impl Story {
 
         let is_summary =
             |alert: &Note| alert.text.starts_with("FLAPPING") && now < alert.at + 10 * MINUTE;
-        if self.monitors.received.iter().any(is_summary)
+        if self.receiver.received.iter().any(is_summary)
             && now <= *served_at + MINUTE + ALERT_WITHIN
         {
             self.excuses.insert(Excuse::Flapping);

@@ -44,6 +44,12 @@ pub(super) enum Rule {
     Alerted,
     /// Half a minute after everything works again, no host says DOWN.
     DownEnds,
+    /// No alert is titled DOWN or reports an outage, unless clients were unserved.
+    TrueAlarm,
+    /// When everything has settled, the last message that has arrived is an all-clear.
+    LastWord,
+    /// While a status says that one more host may fail, clients are served after the loss of any.
+    SafeIsTrue,
     /// With `graceful`, vipd ends no connection in a planned move that would have finished within the time.
     Drained,
 }
@@ -59,6 +65,10 @@ pub(super) enum Excuse {
     JustBooted,
     /// While a group flaps, an outage is reported after a minute.
     Flapping,
+    /// Two hosts that answer for one address count as DOWN, although each may serve its clients.
+    TwoHolders,
+    /// A mail server may deliver a mail from its queue after a later one.
+    LateMail,
 }
 
 #[derive(Debug, Default)]
@@ -169,7 +179,7 @@ impl Story {
     }
 
     pub(super) fn has_network(&self) -> bool {
-        !self.world.clients_network.blocked[0]
+        self.world.clients_network.blocked != [true; 3]
     }
 
     fn may_serve(&self, node: usize) -> bool {

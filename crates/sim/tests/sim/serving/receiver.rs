@@ -1,0 +1,133 @@
+//! The person who reads the alerts, and the rules for what they may be told.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use vipd_core::monitoring::status::Note;
+use vipd_formats::types::Instant;
+
+use super::rules::{Excuse, Rule};
+use super::{Outcome, S, Story, WATCH_INTERVAL};
+
+/// A mail server tries its queue again this long after its network has returned.
+const QUEUE_RUN: Duration = Duration::from_secs(45);
+/// An alarm may be about something that has ended this long ago.
+const ALARM_DELAY: Duration = Duration::from_secs(10);
+/// The end of flapping is told after a whole period of ten minutes without an alarm.
+const SETTLED_AFTER: Duration = Duration::from_mins(22);
+
+#[derive(Debug, Default)]
+pub(super) struct Receiver {
+    /// A mail server accepts every alert, also on a host without a network.
+    pub(super) gets_mail: bool,
+    /// The hosts that it does not answer.
+    pub(super) refuses: [bool; 3],
+    pub(super) received: Vec<Note>,
+    /// The mails in the queue of each host, and when that host last could not send.
+    queues: [(Vec<Note>, Instant); 3],
+    /// What has left vipd, and when it was raised by the clock of the world.
+    sent: Vec<(Instant, String)>,
+    /// How many of those were judged.
+    judged: usize,
+    /// When at least some clients were not served.
+    outages: Vec<RangeInclusive<Instant>>,
+}
+
+impl Receiver {
+    fn had_outage(&self, from: Instant, to: Instant) -> bool {
+        self.outages.iter().any(|outage| *outage.start() <= to && *outage.end() >= from)
+    }
+}
+
+fn is_all_clear(text: &str) -> bool {
+    text.starts_with("OK") || text.starts_with("SERVED AGAIN, now OK")
+}
+
+impl Story {
+    fn reaches_receiver(&self, host: usize) -> bool {
+        self.world.is_connected(host) && !self.receiver.refuses[host]
+    }
+
+    pub(super) fn receive(&mut self, host: usize, alert: Note) -> Result<(), String> {
+        let is_reached = self.reaches_receiver(host);
+        if !is_reached && !self.receiver.gets_mail {
+            return Err("no answer".to_owned());
+        }
+
+        let raised_at = self.world.now.before(self.world.local(host).since(alert.at));
+        self.receiver.sent.push((raised_at, alert.text.clone()));
+        if is_reached {
+            self.receiver.received.push(alert);
+        } else {
+            self.receiver.queues[host].0.push(alert);
+        }
+        Ok(())
+    }
+
+    /// Delivers the mails that have waited, and records the outages.
+    pub(super) fn run_receiver(&mut self) {
+        let now = self.world.now;
+        for host in 0..3 {
+            let is_reached = self.reaches_receiver(host);
+            let (queue, failed_at) = &mut self.receiver.queues[host];
+            if !is_reached {
+                *failed_at = now;
+            } else if now >= *failed_at + QUEUE_RUN {
+                self.receiver.received.append(queue);
+            }
+        }
+
+        if self.are_clients_served() && self.world.service().overload.is_none() {
+            return;
+        }
+        match self.receiver.outages.last_mut() {
+            Some(last) if now <= *last.end() + WATCH_INTERVAL => *last = *last.start()..=now,
+            _ => self.receiver.outages.push(now..=now),
+        }
+    }
+
+    /// Judges the alerts since the last call.
+    pub(super) fn demand_true_alarms(&mut self) -> Outcome {
+        let judged = std::mem::replace(&mut self.receiver.judged, self.receiver.sent.len());
+        for ix in judged..self.receiver.sent.len() {
+            let (at, text) = &self.receiver.sent[ix];
+            let title = text.split(':').next().unwrap_or_default();
+            let speaks_of_past = text.contains("was DOWN") || title.starts_with("SERVED AGAIN");
+
+            let since = if title.contains("DOWN") {
+                at.before(ALARM_DELAY)
+            } else if speaks_of_past {
+                let mut earlier = self.receiver.sent[..ix].iter().rev();
+                let calm = earlier.find(|(then, text)| *then + ALARM_DELAY < *at && is_all_clear(text));
+                calm.map_or(Instant::BOOT + 11 * S, |(then, _)| then.before(3 * ALARM_DELAY))
+            } else {
+                continue;
+            };
+
+            let is_true = self.receiver.had_outage(since, *at);
+            let mut all = self.receiver.sent.iter();
+            if !is_true && all.any(|(then, text)| *then >= since && text.contains("TWO HOSTS")) {
+                self.excuses.insert(Excuse::TwoHolders);
+                continue;
+            }
+            self.demand(Rule::TrueAlarm, is_true, || format!("raised at {at:?}: {text:?}"))?;
+        }
+        Ok(())
+    }
+
+    /// Call this when every status is OK.
+    pub(super) fn demand_all_clear(&mut self) -> Outcome {
+        self.run(QUEUE_RUN)?;
+        let end = self.world.now + SETTLED_AFTER;
+        while let Some((_, last)) = self.receiver.sent.last().filter(|(_, text)| !is_all_clear(text))
+        {
+            self.demand(Rule::LastWord, self.world.now < end, || format!("{last:?}"))?;
+            self.run(5 * S)?;
+        }
+
+        if self.receiver.received.last().is_some_and(|last| !is_all_clear(&last.text)) {
+            self.excuses.insert(Excuse::LateMail);
+        }
+        self.demand_true_alarms()
+    }
+}
