@@ -104,6 +104,9 @@ fn a_port_that_returns_on_a_backup_moves_nothing() -> Result {
     backup.sh(&edit("s/listen 81;/listen 80; listen 81;/"));
     wait_for_status(holder, "TCP port 80 can be reached")?;
     assert_eq!(site.changes(), changes);
+
+    holder.sh("sed 's/^port = 80/port = 81/' /etc/vipd/vipd.toml >new; vipctl apply --yes new");
+    assert!(printed(holder, "vipctl doctor").contains("nothing listens on its test-port 80"));
     Ok(())
 }
 

@@ -344,6 +344,12 @@ async fn run_check(
         | (Err(ProbeError::Failed(_)), Effect::Disqualify | Effect::Require) => Verdict::Error,
         (Err(ProbeError::Failed(_)), Effect::Score(_) | Effect::Warn) => Verdict::Warning,
     };
+    if found.is_ok()
+        && let Some(warning) = proxy_check::closed_test_port(check)
+    {
+        return warning;
+    }
+
     let found = found.unwrap_or_else(|why| why.to_string());
     let result = Diagnosis::new("check", verdict, format!("{}: {found}", check.name));
     if verdict == Verdict::Ok {

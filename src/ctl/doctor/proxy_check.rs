@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use vipd_formats::config::{Config, Group, Probe};
+use vipd_formats::config::{Check, Config, Group, Probe};
+use vipd_linux::net::sockdiag;
 
 use super::proposals::{Proposal, propose};
 use super::proxy_files::ProxyFiles;
@@ -68,4 +69,19 @@ async fn checks_of(group: &Group) -> Option<Vec<String>> {
     let useful = proposals.iter().filter(|check| !matches!(check.probe, Probe::Tcp(_)));
     let lines: Vec<_> = useful.map(|check| format!("[[check]]\n{}", check.keys)).collect();
     Some(if lines.is_empty() { vec![ADVICE.to_owned()] } else { lines })
+}
+
+/// A warning if the proxy has given up the `test-port` of a check.
+pub(super) fn closed_test_port(check: &Check) -> Option<Diagnosis> {
+    let Probe::Progress(what) = &check.what else { return None };
+    let port = what.test_port?;
+    if sockdiag::proxy::listeners().ok()?.iter().any(|listener| listener.address.port() == port) {
+        return None;
+    }
+
+    let text = format!(
+        "{}: nothing listens on its test-port {port}, so a hang of {} on a backup goes unnoticed",
+        check.name, what.unit
+    );
+    Some(Diagnosis::new("check", Verdict::Warning, text).fix("write a port that the proxy has"))
 }

@@ -112,7 +112,7 @@ impl CheckRuns {
     fn remember_full(&mut self, run: &CheckRun) {
         if matches!(run.sign, Some(Sign::Full | Sign::Slow)) {
             self.last_full = Some(run.clone());
-        } else if matches!(run.sign, Some(Sign::Stalled | Sign::PortGone)) {
+        } else if matches!(run.sign, Some(Sign::Stalled | Sign::Hung | Sign::PortGone)) {
             self.last_full = None;
         }
 
@@ -133,7 +133,7 @@ impl CheckRuns {
 /// request each one until one passes.
 ///
 /// A run without a result (`None`) neither passes nor fails. The verdict becomes unknown after as
-/// many of them as make a check fail, until a run has a result again.
+/// many of them as make a check fail, until a run passes or it fails.
 #[derive(Clone, Debug)]
 pub struct Debounce {
     rise: u32,
@@ -210,8 +210,11 @@ impl Debounce {
         self.ran = true;
         match passed {
             Some(passed) => {
-                self.unknown_runs = 0;
                 self.count(passed, may_decide);
+                // A run that fails must not bring back a good verdict from before.
+                if passed || was.is_some() || self.verdict == Some(false) {
+                    self.unknown_runs = 0;
+                }
             }
             None => self.unknown_runs = self.unknown_runs.saturating_add(1),
         }
@@ -331,8 +334,8 @@ mod tests {
             (None, Some(true), false, "HAProxy is reloaded"),
             (None, None, true, "two of them: unknown"),
             (None, None, false, "still unknown"),
-            (Some(false), Some(true), true, "one bad run does not fail a good check"),
-            (Some(false), Some(false), true, "two bad runs do"),
+            (Some(false), None, false, "one bad run neither fails nor passes it"),
+            (Some(false), Some(false), true, "two bad runs fail it"),
             (None, Some(false), false, "a failed check stays failed"),
         ];
         for (passed, verdict, reported, words) in runs {
@@ -353,6 +356,27 @@ mod tests {
         let mut refused = check.clone();
         assert!(refused.end(false) && check.end_unanswered(at(23), 3 * S));
         assert_eq!([refused.verdict(), check.verdict()], [Some(false); 2]);
+    }
+
+    #[test]
+    fn a_proxy_that_hangs_is_not_remembered_as_slow() {
+        let text = "cluster = { name = 'c' }\n[[node]]\nname = 'a'\naddress = '192.0.2.1'\n\
+                    [[group]]\nname = 'lb'\nvrid = 1\naddresses = ['192.0.2.9/24']\n\
+                    [[check]]\nhaproxy = '/run/admin.sock'\n";
+        let mut runs = CheckRuns::new(&config::parse(text).unwrap().0.checks[0]);
+        for (second, passed, sign) in [(1, true, Sign::Slow), (2, false, Sign::Hung)] {
+            let (began, found) = (at(second), Box::default());
+            let run = CheckRun {
+                began,
+                took: Duration::ZERO,
+                passed: Some(passed),
+                found,
+                sign: Some(sign),
+            };
+            assert!(
+                matches!(runs.end(&run, 3 * S), RunOutcome::Reported(is) if is.sign == Some(sign))
+            );
+        }
     }
 
     #[test]

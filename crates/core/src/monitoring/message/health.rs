@@ -216,7 +216,8 @@ fn port_gone(check: &str, found: &str) -> Words {
         Name::PortGone,
         format!("{found}, and no other host was found on which check {check} passes"),
         "Clients of its other ports are served, and the address stays",
-        "If that is intended, correct the check or the addresses in the file, and run `vipctl apply`",
+        "If that is intended, correct the check's `port` and `test-port`, or the addresses, in the file, \
+         and run `vipctl apply`. Until then, a hang on a backup may go unnoticed",
     )
 }
 
