@@ -218,6 +218,7 @@ const ROWS: &[Row] = &[
     ("hook.name", &[], "name = \"notify\"=>name = \"n\"", "+ hook n"),
     ("hook.run", &[], "/etc/vipd/notify=>/etc/vipd/other", ""),
     ("hook.url", &[], "run = [\"/etc/vipd/notify\"]=>url = \"http://127.0.0.1:9093/vipd\"", ""),
+    ("hook.body", &["run = [\"/etc/vipd/notify\"]=>url = \"http://127.0.0.1:9093/vipd\""], "#hook=>body = \"${text}\"", ""),
     ("hook.token-file", &["run = [\"/etc/vipd/notify\"]=>url = \"http://127.0.0.1:9093/vipd\""], "#hook=>token-file = \"/etc/vipd/token\"", ""),
     ("hook.ca", &["run = [\"/etc/vipd/notify\"]=>url = \"https://127.0.0.1:9093/vipd\""], "#hook=>ca = \"/etc/vipd/ca.pem\"", ""),
     ("hook.user", &[], "#hook=>user = \"notify\"", ""),

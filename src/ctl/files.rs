@@ -1,14 +1,18 @@
 //! `vipctl config` and `vipctl apply`: the configuration files of all hosts.
 
+use std::io::{self, Write as _};
+use std::path::Path;
+
 use jiff::Timestamp;
 use vipd_core::commands::rollout::report::{ApplyReport, FileState};
 use vipd_formats::config;
+use vipd_linux::state::config_file;
 
 use crate::api::client::{Client, ClientError};
 use crate::api::output::{Apply, Files, Reload};
 use crate::api::{ApplyRequest, view};
 use crate::cli::tools::ApplyArgs;
-use crate::cli::{Common, exit};
+use crate::cli::{CONFIG_FILE, Common, exit};
 
 use super::decisions::operator;
 use super::failure::Failure;
@@ -49,6 +53,14 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<u8, Failu
     let (name, text) = file(&args.file)?;
     if let Err(mistakes) = config::parse(&text) {
         return check::refuse(common, &mistakes, &name, &text);
+    }
+
+    // This host's file may have been edited in place, and then is not stored anew.
+    let is_own = args.file == Path::new(CONFIG_FILE);
+    if is_own && !args.dry_run && config_file::hide_secrets(&args.file, &text).unwrap_or(false) {
+        let note = "has a secret now, so only root and vipd may read it";
+        // A closed stderr is no reason to stop here.
+        let _ = writeln!(io::stderr(), "note: {CONFIG_FILE} {note}");
     }
     apply_text(common, args, &text, None).await
 }
@@ -93,7 +105,7 @@ pub(super) async fn reload(common: &Common, yes: bool) -> Result<u8, Failure> {
     // vipd reports a key that it cannot read.
     let _ = vipd_linux::state::key_copies::refresh();
     // The same holds for the configuration.
-    let _ = vipd_linux::container::prepare_file(crate::cli::CONFIG_FILE.as_ref());
+    let _ = vipd_linux::container::prepare_file(CONFIG_FILE.as_ref());
     let report = match Client::new(common.socket()).reload(yes).await {
         Err(ClientError::Answer { status: hyper::StatusCode::UNPROCESSABLE_ENTITY, body }) => {
             let e = body.detail;

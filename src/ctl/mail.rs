@@ -10,6 +10,7 @@ use vipd_linux::process::root::list::{List, OWN_FILE};
 use crate::preflight::programs::{NO_SENDMAIL, has_sendmail};
 
 use super::failure::{Failure, cannot_write};
+use super::node::make_directory;
 use super::terminal::{confirmed, print};
 
 /// Whether `sendmail` can take a text only for a recipient, and not for an option, a file or a program.
@@ -65,6 +66,7 @@ pub(super) fn allow(config: &Config, yes: bool) -> Result<bool, Failure> {
 }
 
 fn append(line: &Script) -> io::Result<()> {
+    make_directory(OWN_FILE.as_ref())?;
     let old = std::fs::read(OWN_FILE).unwrap_or_default();
     let mut file = File::options().append(true).create(true).open(OWN_FILE)?;
     if old.is_empty() {

@@ -2,20 +2,19 @@
 
 use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
-use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use vipd_core::commands::rollout::file;
 use vipd_core::commands::rollout::report::{ApplyReport, FileState};
-use vipd_formats::config;
 use vipd_formats::config::edit::Edit;
+use vipd_formats::config::{self, is_public};
 use vipd_linux::container;
 use vipd_linux::net::vrf;
 use vipd_linux::process::root::list::OWN_FILE;
-use vipd_linux::state::durable;
 use vipd_linux::state::secret::{self, SecretError};
-use vipd_linux::system::rights::DAEMON;
+use vipd_linux::state::{config_file, durable};
 use vipd_linux::system::{clock, image};
 
 use crate::api::client::Client;
@@ -36,7 +35,6 @@ use super::keygen::give_to_daemon;
 use super::terminal::{json, print, print_text};
 use super::{file, firewall};
 use jiff::Timestamp;
-use nix::unistd::Group;
 
 use zeroize::Zeroizing;
 
@@ -85,7 +83,10 @@ async fn rules_after(edit: &Edit) -> Option<String> {
     if !edit.is_listed_in(&config) {
         (config, _) = config::parse(&edit.apply(&text).ok()?).ok()?;
     }
-    Some(firewall::advice(&config, &host_name().ok()?).await)
+
+    let advice = firewall::advice(&config, &host_name().ok()?).await;
+    let others = "Every other host of the cluster needs the rules for the new address, too.\n\n";
+    Some(if advice.is_empty() { advice } else { advice + others })
 }
 
 /// Asks for the token. It is no argument, because every user can see those.
@@ -162,7 +163,11 @@ fn not_admitted(token: &Token, error: &io::Error) -> Failure {
         ConnectionRefused, HostUnreachable, NetworkUnreachable, PermissionDenied, TimedOut,
     };
     let (host, port) = (token.host.ip(), token.host.port());
-    let renew = format!("For a new token, run `vipctl node add {} ADDRESS` there", token.name);
+    let renew = format!(
+        "For a new token, run `vipctl node add {0} ADDRESS` there, or `vipctl node replace {0} {0} \
+         ADDRESS` if the file has a wrong address for this host",
+        token.name
+    );
 
     let text = if [TimedOut, HostUnreachable, NetworkUnreachable, ConnectionRefused]
         .contains(&error.kind())
@@ -308,16 +313,6 @@ fn may_be_sent(path: &Path) -> bool {
     dir.is_some_and(|dir| path.starts_with(dir)) && path.components().all(is_plain)
 }
 
-/// Whether the file has no password and no token, as in the URL of a webhook.
-pub(super) fn is_public(text: &str) -> bool {
-    let Ok((config, _)) = config::parse(text) else { return false };
-    let paths = config.secret_files().into_iter();
-    // The name of a file with a secret is not one. Hidden text stays as it is.
-    let hide = |text: String, path: &Path| text.replace(&*path.to_string_lossy(), "...");
-    let text = paths.fold(text.to_owned(), hide);
-    config::without_secrets(&text) == text
-}
-
 /// Makes the directories above a file. Everybody may enter them, whatever the umask is.
 pub(super) fn make_directory(file: &Path) -> io::Result<()> {
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
@@ -332,11 +327,7 @@ pub(super) fn store_config(path: &Path, text: &str) -> io::Result<()> {
     make_directory(path)?;
     durable::replace(path, 0o600, text.as_bytes())?;
     if !is_public(text) {
-        let group = Group::from_name(DAEMON)?.map(|group| group.gid.as_raw());
-        if nix::unistd::geteuid().is_root() {
-            chown(path, None, group)?;
-        }
-        return fs::set_permissions(path, fs::Permissions::from_mode(0o640));
+        return config_file::restrict(path);
     }
     fs::set_permissions(path, fs::Permissions::from_mode(0o644))
 }

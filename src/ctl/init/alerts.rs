@@ -10,6 +10,8 @@ use crate::ctl::failure::{Failure, cannot};
 use crate::ctl::mail::is_address;
 use crate::ctl::terminal::print;
 
+const ADAPTIVE_CARD: &str = r#"{"type": "message", "attachments": [{"contentType": "application/vnd.microsoft.card.adaptive", "content": {"type": "AdaptiveCard", "version": "1.2", "body": [{"type": "TextBlock", "wrap": true, "text": "${text}"}]}}]}"#;
+
 /// The end of the file, for the values of `--alert`.
 pub(super) fn hooks(targets: &[String]) -> Result<String, Failure> {
     let (mut recipients, mut urls) = (Vec::new(), Vec::new());
@@ -37,7 +39,8 @@ pub(super) fn hooks(targets: &[String]) -> Result<String, Failure> {
     }
     for (number, url) in (1..).zip(urls) {
         let name = if number == 1 { "webhook".to_owned() } else { format!("webhook{number}") };
-        hooks.push((name, format!("url = {}", toml::Value::from(url))));
+        let body = body_for(&url).map(|body| format!("\nbody = '{body}'")).unwrap_or_default();
+        hooks.push((name, format!("url = {}{body}", toml::Value::from(url))));
     }
 
     let mut text = String::new();
@@ -49,6 +52,31 @@ pub(super) fn hooks(targets: &[String]) -> Result<String, Failure> {
         );
     }
     Ok(text)
+}
+
+/// The `body` for a service that does not show vipd's own object, if the URL names one. The table in
+/// `docs/guides/monitoring.md` has the same.
+fn body_for(url: &str) -> Option<&'static str> {
+    let url = Url::of(url).ok()?;
+    let host = url.host().to_lowercase();
+    let is_in = |domain: &str| host == domain || host.ends_with(&format!(".{domain}"));
+
+    if is_in("discord.com") || is_in("discordapp.com") {
+        // With this ending, Discord imitates Slack.
+        let is_as_slack = url.path().ends_with("/slack");
+        (!is_as_slack).then_some(r#"{"content": "${text}", "allowed_mentions": {"parse": []}}"#)
+    } else if ["logic.azure.com", "powerplatform.com", "webhook.office.com"].into_iter().any(is_in)
+    {
+        Some(ADAPTIVE_CARD)
+    } else if is_in("chat.googleapis.com") || is_in("api.telegram.org") {
+        Some(r#"{"text": "${text}"}"#)
+    } else if url.path().contains("/message?token=") {
+        Some(r#"{"message": "${text}", "priority": 8}"#)
+    } else if host.starts_with("ntfy.") {
+        Some("${text}")
+    } else {
+        None
+    }
 }
 
 fn is_url(text: &str) -> bool {

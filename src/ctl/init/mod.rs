@@ -124,6 +124,9 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
     };
     let remarks = runtime.block_on(network.examine(&parsed, args.start))?;
 
+    // Whoever breaks off at this question can simply begin again.
+    mail::allow(&parsed, args.yes)?;
+
     let has_key = key.exists();
     write(&file, &key, &text)?;
     let mut out = config::render(&warnings, &name, &text, stdout_color(common.color));
@@ -134,7 +137,6 @@ pub(super) fn init(common: &Common, args: &InitArgs) -> Result<u8, Failure> {
         writeln!(out, "wrote {name} and {key}\n")
     };
     print(format!("{out}{}\n{remarks}", watch.report).as_bytes())?;
-    mail::allow(&parsed, args.yes)?;
     print(runtime.block_on(firewall::advice(&parsed, &hosts.me)).as_bytes())?;
 
     let steps = if args.start {

@@ -13,7 +13,7 @@ use crate::cli::Common;
 use crate::ctl::decisions::operator;
 use crate::ctl::failure::Failure;
 use crate::ctl::mail;
-use crate::ctl::node::{is_public, start_daemon};
+use crate::ctl::node::start_daemon;
 
 use super::Hosts;
 
@@ -83,7 +83,7 @@ pub(super) fn by_hand(dir: &Path, config: &Config, text: &str, hosts: &Hosts<'_>
             );
         }
     }
-    if !is_public(text) {
+    if !vipd_formats::config::is_public(text) {
         out += "\nThe URL in vipd.toml may be a secret, so only root and the group vipd may read that file. \
                 Keep its mode when you copy it.\n";
     }

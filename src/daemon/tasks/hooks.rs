@@ -354,7 +354,8 @@ impl Shared {
                 };
                 hook::run(script, limit).await
             }
-            HookKind::Post { url, token_file, tls } => match token(token_file.as_deref()).await {
+            HookKind::Post { url, token_file, tls, .. } => match token(token_file.as_deref()).await
+            {
                 Ok(token) => {
                     let body = call.body.unwrap_or_default();
                     hook::post(Post { url: url.clone(), token, tls: tls.clone(), body }, limit)

@@ -6,6 +6,7 @@
 //! of the [`Config`]. [`schema()`], [`reference()`] and [`changes()`] follow from the same declarations.
 
 mod allowed;
+mod body;
 mod build;
 mod changes;
 mod diag;
@@ -36,6 +37,7 @@ use std::sync::Arc;
 use toml::de::DeTable;
 
 pub use allowed::Script;
+pub use body::Body;
 pub use changes::{Change, changes};
 pub use diag::{Diagnostic, Severity, Span, position, render};
 pub use digest::name_id;
@@ -183,4 +185,14 @@ impl Config {
         });
         self.sessions.iter().filter_map(|s| s.password_file.as_deref()).chain(checks)
     }
+}
+
+/// Whether a file has no password and no token, as in the URL of a webhook, so that everybody may read it.
+pub fn is_public(text: &str) -> bool {
+    let Ok((config, _)) = parse(text) else { return false };
+    let paths = config.secret_files().into_iter();
+    // The name of a file with a secret is not one. Hidden text stays as it is.
+    let hide = |text: String, path: &Path| text.replace(&*path.to_string_lossy(), "...");
+    let text = paths.fold(text.to_owned(), hide);
+    without_secrets(&text) == text
 }

@@ -1,4 +1,4 @@
-//! Opens TCP connections for checks and hooks.
+//! Opens TCP connections for checks.
 
 use std::io;
 use std::net::SocketAddr;

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -77,8 +78,26 @@ impl Url {
         Ok(Self { uri, host, port, path, secure })
     }
 
+    pub(crate) fn uri(&self) -> &Uri {
+        &self.uri
+    }
+
+    /// The name or address of the server.
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
+    /// The host and the port, also if the URL leaves that out.
+    pub(crate) fn endpoint(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+
     /// The path and query of the URL.
-    pub(crate) fn path(&self) -> &str {
+    pub fn path(&self) -> &str {
         &self.path
     }
 
@@ -99,12 +118,20 @@ impl Url {
     ) -> Result<Box<dyn Stream>, String> {
         let Self { host, port, .. } = self;
         let stream = dial_host(host, *port).await;
-        let stream = stream.map_err(|e| refused(&format!("{host}:{port}"), &e))?;
+        let stream = stream.map_err(|e| refused(&self.endpoint(), &e))?;
         if !self.secure {
             reset_on_close(&stream);
             return Ok(Box::new(ResetOnDrop(stream)));
         }
-        let stream = tls.ok_or("there are no settings for TLS")?.begin(host, stream).await;
+        self.begin_tls(tls.ok_or("there are no settings for TLS")?, stream).await
+    }
+
+    pub(crate) async fn begin_tls(
+        &self,
+        tls: &tls::Client,
+        stream: TcpStream,
+    ) -> Result<Box<dyn Stream>, String> {
+        let stream = tls.begin(&self.host, stream).await;
         Ok(Box::new(stream.map_err(|why| format!("TLS with {}: {why}", self.authority()))?))
     }
 }

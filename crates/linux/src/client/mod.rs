@@ -4,3 +4,4 @@ pub(crate) mod dial;
 pub mod http;
 pub mod sessions;
 pub mod tls;
+pub(crate) mod web;

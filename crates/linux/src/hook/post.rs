@@ -1,16 +1,17 @@
-//! Calls a webhook: posts a JSON object. Any status other than 2xx is a failure.
+//! Calls a webhook: posts a JSON object or a text. Any status other than 2xx is a failure.
 
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Bytes, Incoming};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, PROXY_AUTHORIZATION, USER_AGENT};
 use hyper::{Request, Response};
 use vipd_formats::config::TlsClient;
 use zeroize::Zeroizing;
 
 use crate::client::http::{self, Url};
 use crate::client::tls;
+use crate::client::web::{self, Connection};
 
 use super::{MAX_OUTPUT, Outcome, Tail};
 
@@ -23,24 +24,30 @@ pub struct Post {
     pub token: Option<Zeroizing<String>>,
     /// The settings for `https`.
     pub tls: TlsClient,
-    /// A JSON object.
+    /// A JSON object, or else plain text.
     pub body: String,
 }
 
 /// Posts the object, with the time limit `limit`.
 pub async fn post(post: Post, limit: Duration) -> Outcome {
-    match tokio::time::timeout(limit, exchange(post)).await {
+    match tokio::time::timeout(limit, exchange(post, limit)).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(why)) => Outcome::failed(why),
         Err(_) => Outcome::failed(format!("no answer within {limit:?}")),
     }
 }
 
-async fn exchange(what: Post) -> Result<Outcome, String> {
+async fn exchange(what: Post, limit: Duration) -> Result<Outcome, String> {
     let url = Url::of(&what.url)?;
     let tls = if url.is_secure() { Some(tls::Client::read(what.tls.clone()).await?) } else { None };
-    let stream = url.connect(tls.as_ref()).await?;
-    let outcome = http::ask(stream, request(&url, what)?, read_answer).await?;
+    let Connection { stream, target, proxy_login } =
+        web::connect(&url, tls.as_ref(), limit).await?;
+
+    let mut request = request(&url, &target, what)?;
+    if let Some(login) = proxy_login {
+        request.headers_mut().insert(PROXY_AUTHORIZATION, login);
+    }
+    let outcome = http::ask(stream, request, read_answer).await?;
     Ok(Outcome { output: without_path(outcome.output, url.path()), ..outcome })
 }
 
@@ -51,11 +58,15 @@ fn without_path(answer: String, path: &str) -> String {
     parts.fold(answer, |text, part| text.replace(part, "..."))
 }
 
-fn request(url: &Url, post: Post) -> Result<Request<Full<Bytes>>, String> {
-    let mut request = Request::post(url.path())
+fn request(url: &Url, target: &str, post: Post) -> Result<Request<Full<Bytes>>, String> {
+    let is_json = post.body.starts_with('{');
+    let mut request = Request::post(target)
         .header(HOST, url.authority())
         .header(USER_AGENT, concat!("vipd/", env!("CARGO_PKG_VERSION")))
-        .header(CONTENT_TYPE, "application/json");
+        .header(
+            CONTENT_TYPE,
+            if is_json { "application/json" } else { "text/plain; charset=utf-8" },
+        );
     if let Some(token) = &post.token {
         let bearer = Zeroizing::new(format!("Bearer {}", token.as_str()));
         let mut value = hyper::header::HeaderValue::from_str(&bearer)

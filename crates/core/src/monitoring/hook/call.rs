@@ -9,6 +9,8 @@ use super::{EventKind, Fencing, HookEvent, State};
 
 /// The maximum length of a variable, in bytes.
 const LONGEST: usize = 4096;
+/// The same for the text in a `body`. Discord refuses more than 2,000 characters.
+const LONGEST_FOR_CHAT: usize = 1900;
 
 /// The facts that all calls at one time share.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +56,16 @@ pub fn call(hook: &Hook, event: &HookEvent, context: &CallContext<'_>) -> Option
     let mut env = variables(hook, event, context);
     let mut body = None;
     match hook.style {
-        Style::Vipd => body = Some(object(hook, event, context).to_string()),
+        Style::Vipd => {
+            body = Some(match &hook.what {
+                HookKind::Post { body: Some(own), .. } => {
+                    own.with(&for_any_chat(&text(event, context)))
+                }
+                HookKind::Post { .. } | HookKind::Run { .. } => {
+                    object(hook, event, context).to_string()
+                }
+            });
+        }
         Style::Keepalived { group } => argv.extend(arguments(hook, event, group)?),
         Style::Pacemaker => env.extend(alert(hook, event, context)?),
     }
@@ -153,10 +164,33 @@ fn text(event: &HookEvent, context: &CallContext<'_>) -> String {
     format!("{node} {verb} {group}: {reason}")
 }
 
-/// Keeps a chat from taking a part of the text for a link or a mention.
+/// The text for Slack and the chats that imitate it.
 fn for_chat(text: &str) -> String {
-    let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-    escaped.replace(" @", " @\u{200b}").replace("](", "] (")
+    without_mentions(&text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"))
+}
+
+/// The text for a chat that may know no escapes, or only short messages.
+fn for_any_chat(text: &str) -> String {
+    let text = without_mentions(&text.replace('<', "\u{2039}").replace('>', "\u{203a}"));
+    text[..text.floor_char_boundary(LONGEST_FOR_CHAT)].to_owned()
+}
+
+/// Keeps a chat from taking a part of the text for a link or a mention. Mail addresses and the names of
+/// units stay as they are.
+fn without_mentions(text: &str) -> String {
+    let mut safe = String::with_capacity(text.len());
+    for (at, character) in text.char_indices() {
+        safe.push(character);
+        if character == '@' {
+            let is_in_word = text[..at].ends_with(|c: char| c.is_ascii_alphanumeric());
+            // Discord finds these two even there.
+            let is_for_all = ["@everyone", "@here"].iter().any(|all| text[at..].starts_with(all));
+            if !is_in_word || is_for_all {
+                safe.push('\u{200b}');
+            }
+        }
+    }
+    safe.replace("](", "] (")
 }
 
 fn variables(

@@ -251,3 +251,22 @@ fn a_variable_is_one_line_of_limited_length() {
     let (_, reason) = called.env.iter().find(|(name, _)| *name == "VIPD_REASON").unwrap();
     assert!(reason.starts_with("a bä") && reason.len() <= 4096, "{}", reason.len());
 }
+
+#[test]
+fn a_text_mentions_nobody_in_any_body() {
+    let text = "(@all) \"@here\" a@everyone <!channel> <@U1> [a](b) ops@example.com".repeat(40);
+    let own = "[[hook]]\nurl = 'https://chat/'\nbody = '{\"text\": \"${text}\"}'\n";
+    for hook in ["[[hook]]\nurl = 'https://chat/'\n", own] {
+        let note = Note { text: text.clone(), ..a_note("alert", Severity::Warn, Some("pg")) };
+        let call = call(&config(hook).hooks[0], &HookEvent::alert(note), &SCENE);
+
+        let body = call.unwrap().body.unwrap();
+        let body: serde_json::Value = serde_json::from_str(&body).unwrap();
+        let shown = body["text"].as_str().unwrap();
+        for markup in ["@all", "@here", "@everyone", "<", "]("] {
+            assert!(!shown.contains(markup), "{markup} in {shown}");
+        }
+        assert!(shown.contains("ops@example.com"));
+        assert!(hook != own || shown.chars().count() <= 2000);
+    }
+}

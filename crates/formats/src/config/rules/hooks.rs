@@ -75,6 +75,7 @@ fn misplaced(hook: &HookKeys, found: &mut Vec<Diagnostic>) {
     let user = hook.user.given().filter(|_| hook.url.given().is_some());
     let background = hook.background.given().filter(|_| hook.url.given().is_some());
     let token = hook.token_file.given().filter(|_| hook.run.given().is_some());
+    let body = hook.body.given().filter(|_| hook.run.given().is_some());
     let recipient = hook.recipient.given().filter(|_| !hook.style.is(&Style::Pacemaker));
     let is_notify = matches!(hook.style.value(), Style::Keepalived { .. });
     let name = hook.argument.given().filter(|_| !is_notify);
@@ -85,6 +86,7 @@ fn misplaced(hook: &HookKeys, found: &mut Vec<Diagnostic>) {
         user.map(|key| key.error("`user` is for `run` only")),
         background.map(|key| key.error("`background` is for `run` only")),
         token.map(|key| key.error("`token-file` is for `url` only")),
+        body.map(|key| key.error("`body` is for `url` only")),
         name.map(|key| key.error("`instance-name` is for the styles of keepalived only")),
         recipient.map(|key| key.error("`recipient` is for style \"pacemaker\" only")),
     ];

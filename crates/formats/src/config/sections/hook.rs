@@ -1,7 +1,7 @@
 //! `[[hook]]`: scripts and webhooks that are called for events.
 
 use super::prelude::*;
-use crate::config::{TlsClient, secrets};
+use crate::config::{Body, TlsClient, secrets};
 
 table! {
     /// A script or a webhook that is called for events: either `run` or `url`.
@@ -15,6 +15,9 @@ table! {
             key("run", list(&Text(&WORD), 1, 64)).example(r#"["/etc/vipd/notify"]"#);
         /// Where to POST the event as a JSON object, over http or https.
         url: Field<String> = key("url", Text(&URL)).example("http://127.0.0.1:9093/vipd");
+        /// What to POST instead of that object: a JSON object or plain text, in which `${text}` stands
+        /// for the message.
+        body: Field<String> = key("body", Text(&BODY)).otherwise("the event").example("${text}");
         /// How a script receives the event. "vipd": JSON on its input, and VIPD_* variables.
         /// "keepalived": the arguments of a notify script ("keepalived-group": of a sync group).
         /// "pacemaker": the variables of an alert agent.
@@ -98,6 +101,7 @@ impl HookKeys {
             what: match self.url.get() {
                 Some(url) => HookKind::Post {
                     url,
+                    body: self.body.get().and_then(|written| Body::parse(&written).ok()),
                     token_file: self.token_file.get(),
                     tls: TlsClient::trusting(self.ca.get()),
                 },
@@ -169,6 +173,8 @@ pub enum HookKind {
     Post {
         /// Its URL.
         url: String,
+        /// What it gets instead of the event's JSON object.
+        body: Option<Body>,
         /// File with the token that is sent to it.
         token_file: Option<PathBuf>,
         /// The settings for `https`.

@@ -25,8 +25,9 @@ mod prelude {
 
     pub(super) use crate::config::diag::Span;
     pub(super) use crate::config::form::{
-        AGENT, ANY_UNIT, CREDENTIAL, DESTINATION, HOST, INTERFACE, LABEL, LINK_LOCAL, LISTEN, NAME,
-        NETWORK, NODE_IP, NODE_IP6, PATH, SECRET, SOCKET, UNIT, URL, USER, VIRTUAL, VOTER_IP, WORD,
+        AGENT, ANY_UNIT, BODY, CREDENTIAL, DESTINATION, HOST, INTERFACE, LABEL, LINK_LOCAL, LISTEN,
+        NAME, NETWORK, NODE_IP, NODE_IP6, PATH, SECRET, SOCKET, UNIT, URL, USER, VIRTUAL, VOTER_IP,
+        WORD,
     };
     pub(super) use crate::config::table::Kind::{self, Bool, Choice, Text};
     pub(super) use crate::config::table::{

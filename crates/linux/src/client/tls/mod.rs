@@ -5,7 +5,7 @@ mod verify;
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -20,6 +20,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use zeroize::Zeroizing;
 
 pub(crate) use self::explain::explain;
+use crate::lock;
 use crate::system::file;
 use crate::system::reason::reason;
 use vipd_formats::config::{Identity, TlsClient, Trust};
@@ -30,6 +31,9 @@ use verify::{Trusted, Verifier};
 
 /// The longest PEM file, in bytes. All public authorities together have a twentieth of that.
 const LONGEST: u64 = 4 << 20;
+
+/// Checks run too often to read these each time.
+static TRUSTED_BY_HOST: Mutex<Option<Arc<Trusted>>> = Mutex::new(None);
 
 /// The settings of a connection, with the content of their files.
 #[derive(Clone, Debug)]
@@ -61,8 +65,9 @@ impl Client {
         Ok(Self(Arc::new(config)))
     }
 
-    /// [`Client::load`] on another thread.
+    /// [`Client::load`] on another thread, with the authorities that the host trusts now.
     pub(crate) async fn read(settings: TlsClient) -> Result<Self, String> {
+        lock(&TRUSTED_BY_HOST).take();
         let loaded = tokio::task::spawn_blocking(move || Self::load(&settings)).await;
         loaded.map_err(|e| e.to_string())?
     }
@@ -106,11 +111,10 @@ pub(crate) fn why(error: &io::Error) -> String {
     explain(error).unwrap_or_else(|| reason(error))
 }
 
-/// The certificates that the host trusts. They are read once.
+/// The certificates that the host trusts.
 fn trusted_by_host() -> Result<Arc<Trusted>, String> {
-    static ONCE: OnceLock<Arc<Trusted>> = OnceLock::new();
-    if let Some(known) = ONCE.get() {
-        return Ok(Arc::clone(known));
+    if let Some(known) = lock(&TRUSTED_BY_HOST).clone() {
+        return Ok(known);
     }
     let found = rustls_native_certs::load_native_certs();
     let mut trusted = Trusted::new();
@@ -121,7 +125,7 @@ fn trusted_by_host() -> Result<Arc<Trusted>, String> {
             "this host trusts no certificate authority{cause}; install ca-certificates, or set `ca`"
         ));
     }
-    Ok(Arc::clone(ONCE.get_or_init(|| Arc::new(trusted))))
+    Ok(Arc::clone(lock(&TRUSTED_BY_HOST).insert(Arc::new(trusted))))
 }
 
 fn trusted_in(ca: &Path) -> Result<Arc<Trusted>, String> {

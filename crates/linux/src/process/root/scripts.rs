@@ -8,7 +8,7 @@
 
 use std::path::Path;
 
-use vipd_formats::config::Script;
+use vipd_formats::config::{Hook, Script};
 
 use crate::process::spawn::{self, Account, Options};
 use crate::system::trust::{self, Distrust};
@@ -69,8 +69,13 @@ pub(in crate::process) fn permit(
     let script = Script { user, recipient, argv };
     list.check_script(&script)?;
     check_files(&script).map_err(|why| format!("refused: {why}"))?;
+
+    let mut variables = variables(env, &script.recipient);
+    if script.argv.first().is_some_and(|program| program == Hook::MAIL) {
+        keep_punctuation(&mut variables, env);
+    }
     let options = Options {
-        env: Some(variables(env, &script.recipient)),
+        env: Some(variables),
         keep_rights: true,
         leaves_children: true,
         ..Options::default()
@@ -112,6 +117,16 @@ pub fn variables(wanted: &[(String, String)], recipient: &str) -> Vec<(String, S
     }
     env.extend([("PATH", PATH), ("LANG", "C.UTF-8")].map(|(n, v)| (n.to_owned(), v.to_owned())));
     env
+}
+
+/// The package's own script for mail gives no sentence to a shell, so one line of any text is safe there.
+fn keep_punctuation(variables: &mut [(String, String)], wanted: &[(String, String)]) {
+    for (name, value) in variables.iter_mut().filter(|(name, _)| SENTENCES.contains(&name.as_str()))
+    {
+        if let Some((_, text)) = wanted.iter().find(|(wanted, _)| wanted == name) {
+            *value = text.replace(char::is_control, " ");
+        }
+    }
 }
 
 /// Removes the characters that mean something to a shell. Commas keep the clauses apart.
