@@ -42,7 +42,7 @@ pub(super) fn first_step() -> &'static str {
     } else if file.with_file_name("secret").exists() {
         "\nThe file was here before, because its key still is. Copy it from another host"
     } else {
-        "\nThis host has no configuration yet. `vipctl init` writes it"
+        "\nThis host has no configuration yet. Run `vipctl join`, or `vipctl init` on the first host"
     }
 }
 

@@ -68,7 +68,7 @@ fn with_filtered_adverts_one_host_serves_and_a_drill_resets_waiting_clients() ->
         assert!(host.run(&["nft", rules])?.status.success());
     }
     for host in 0..2 {
-        pair.wait_status(host, 1, "`ufw allow from 192.168.34.133`")?;
+        pair.wait_status(host, 1, "`ufw allow from 192.168.34.133 to 224.0.0.18`")?;
     }
     assert!(session.end().is_none());
     let report = pair.nodes.ctl(0, &["drill", GROUP, "--yes"])?;

@@ -210,6 +210,9 @@ impl Kernel {
         out: &mut Vec<Action>,
     ) {
         host.links.address_gone(address);
+        if address.ip == host.config().nodes[host.me().index()].address {
+            host.links.last_home = Some(address.index);
+        }
         if host.links.has(address.index, address.ip) {
             // The interface still has it with another prefix length.
             return;

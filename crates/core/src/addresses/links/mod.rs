@@ -37,6 +37,8 @@ pub(crate) struct Links {
     is_complete: bool,
     /// Virtual addresses on the loopback interface, and since when.
     on_loopback_since: BTreeMap<IpAddr, Instant>,
+    /// The interface from which the address of this node has last disappeared.
+    pub(crate) last_home: Option<IfIndex>,
 }
 
 /// What the current resynchronisation has reported so far.
@@ -161,7 +163,15 @@ impl Links {
     ) -> Result<&Link, NotReady> {
         match &group.interface {
             Some(name) => self.require(name),
-            None => self.carrying(node.address).ok_or(NotReady::NoAddress(node.address)),
+            None => self.carrying(node.address).ok_or_else(|| self.why_missing(node.address)),
+        }
+    }
+
+    /// systemd-networkd removes the addresses of an interface that has lost its carrier.
+    fn why_missing(&self, own: IpAddr) -> NotReady {
+        match self.last_home.and_then(|index| self.get(index)) {
+            Some(link) if !link.up => NotReady::NoCarrier(link.name.to_string()),
+            Some(_) | None => NotReady::NoAddress(own),
         }
     }
 

@@ -141,7 +141,9 @@ impl Plan<'_> {
             } else {
                 Err(format!(
                     "the lease of this file could not begin: every host must have been heard \
-                     once, and vipd does not answer on {silent}. Start it there"
+                     once, and vipd does not answer on {silent}. Start it there. If it runs, open UDP and \
+                     TCP port {} in the firewalls of all hosts",
+                    self.new.port
                 ))
             };
         };

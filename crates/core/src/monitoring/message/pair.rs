@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use vipd_formats::config::Transport;
+
 use super::{AFTER_SNAPSHOT, APPLY_FILE, Name, Words, error, info, warn};
 
 const ONLY_VRRP: &str =
@@ -32,6 +34,7 @@ pub(crate) enum Pair<'a> {
         from: IpAddr,
         receiver: &'a str,
         has_ipv6: bool,
+        transport: Transport,
     },
     Plain(&'a str),
     FileDiffers(&'a str),
@@ -52,10 +55,9 @@ impl From<Pair<'_>> for Words {
         match fact {
             Pair::Stopped(node) => warn(
                 Name::PeerSilent,
-                format!("vipd was stopped on {node}"),
+                format!("vipd was stopped on {node}, or that host is shutting down or rebooting"),
                 format!("{node} cannot take over"),
-                "If keepalived has replaced it, run `vipctl migrate` there. Otherwise run `systemctl start \
-                 vipd` there, or start its container. If it runs, check the firewalls",
+                "If it does not return, start vipd there. If it already runs, check the firewalls",
             )
             .about(node),
             Pair::Vanished(node) => vanished(node),
@@ -83,8 +85,8 @@ impl From<Pair<'_>> for Words {
                 format!("Open that port on {node}: {}. {AFTER_SNAPSHOT}", port_rule(from, port)),
             )
             .about(node),
-            Pair::AdvertsFiltered { sender, from, receiver, has_ipv6 } => {
-                adverts_filtered(sender, from, receiver, has_ipv6)
+            Pair::AdvertsFiltered { sender, from, receiver, has_ipv6, transport } => {
+                adverts_filtered(sender, from, receiver, has_ipv6, transport)
             }
             Pair::Plain(node) => info(
                 Name::PlainVrrp,
@@ -127,14 +129,26 @@ fn not_held(holder: &str, address: IpAddr) -> Words {
     error(Name::AddressNotHeld, what, "Clients of that address get no answer", APPLY_FILE)
 }
 
-fn adverts_filtered(sender: &str, from: IpAddr, receiver: &str, has_ipv6: bool) -> Words {
+fn adverts_filtered(
+    sender: &str,
+    from: IpAddr,
+    receiver: &str,
+    has_ipv6: bool,
+    transport: Transport,
+) -> Words {
+    // ufw cannot name the protocol, so it needs the destination.
+    let to = match (transport, from) {
+        (Transport::Unicast { .. }, _) => "",
+        (Transport::Multicast, IpAddr::V4(_)) => " to 224.0.0.18",
+        (Transport::Multicast, IpAddr::V6(_)) => " to ff02::12",
+    };
     let ipv6 = if has_ipv6 { " and `ufw allow from fe80::/10 to ff02::12`" } else { "" };
     warn(
         Name::AdvertsFiltered,
         format!("the VRRP adverts of {sender} (IP protocol 112) do not reach {receiver}"),
         "Only one host serves, because the two still hear each other over UDP",
         format!(
-            "Let VRRP pass in both directions. On {receiver}: `ufw allow from {from}`{ipv6}, \
+            "Let VRRP pass in both directions. On {receiver}: `ufw allow from {from}{to}`{ipv6}, \
              or `meta l4proto 112 accept` in nftables"
         ),
     )

@@ -416,12 +416,12 @@ impl From<Majority<'_>> for Words {
                 format!("Run `vipctl status` on {node}: it probably cannot write to /var/lib/vipd"),
             ),
             Majority::VoteLent { by, to } => {
-                let (host, there) = by.map_or(("this host", "here"), |by| (by, "there"));
+                let host = by.unwrap_or("this host");
                 error(
                     Name::VoteLent,
                     format!(
-                        "{host} gave its vote to {to} when vipd was stopped {there}, and has not \
-                         heard {to} since"
+                        "{host} gave its vote to {to} when its vipd stopped or its file changed, and has \
+                         not heard {to} since"
                     ),
                     format!("{to} may still serve, so no other host may take over"),
                     format!("Start vipd on {to}. {}", confirm_off(to)),
@@ -494,7 +494,7 @@ impl Unserved<'_> {
                 let mut why = vec![format!("{node} is unreachable and may still hold it")];
                 why.extend(fencing.and_then(|phase| match phase {
                     Phase::Delayed { until, .. } if *until > now && has_device => Some(format!(
-                        "It is powered off in {} s, unless it answers by then",
+                        "vipd tries to power it off in {} s, unless it answers by then",
                         seconds(until)
                     )),
                     Phase::Fencing { .. } => Some("It is being powered off".to_owned()),
@@ -512,8 +512,9 @@ impl Unserved<'_> {
                 why.extend(fenced_by.map(|by| format!("{by} is powering it off")));
                 if needs_order {
                     why.push(format!(
-                        "vipd has not heard it since this host booted, so it does not fence it. If it \
-                         has power, run `vipctl fence {node}`"
+                        "vipd has not heard it since this host booted, so it does not fence it. First \
+                         test whether clients are served, because it may only be cut off from this \
+                         host. If they are not and it has power, run `vipctl fence {node}`"
                     ));
                 }
                 why.extend(reset.filter(|at| *at > now).map(|at| {

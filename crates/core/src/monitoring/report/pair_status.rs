@@ -96,13 +96,25 @@ impl View<'_> {
             return Some(Condition::new(peer.reception_since, fact));
         }
         let has_ipv6 = group.config.families().any(|family| family == Family::V6);
+        let transport = group.config.transport;
         if state.adverts == Adverts::Missing && group.is_active() {
-            let fact = Pair::AdvertsFiltered { sender: me, from: own, receiver: node, has_ipv6 };
+            let fact = Pair::AdvertsFiltered {
+                sender: me,
+                from: own,
+                receiver: node,
+                has_ipv6,
+                transport,
+            };
             return Some(Condition::new(peer.reception_since, fact));
         }
         let since = group.config.families().find_map(|f| peer.lacks_adverts_since(now, f))?;
-        let fact =
-            Pair::AdvertsFiltered { sender: node, from: peer.address, receiver: me, has_ipv6 };
+        let fact = Pair::AdvertsFiltered {
+            sender: node,
+            from: peer.address,
+            receiver: me,
+            has_ipv6,
+            transport,
+        };
         Some(Condition::new(since, fact))
     }
 }
