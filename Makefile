@@ -138,9 +138,9 @@ test-slow: root cargo ## run the lab tests that take long, a short storm, and th
 sim: cargo ## run the simulator with many more seeds than `make test-search` does
 	@VIPD_SEEDS=5000 $(CARGO) test --locked --profile search --package vipd-sim --test sim
 
-sim-serving: cargo ## search MINUTES=20 for clients that a working host could serve; SEED=... is the first story
+sim-serving: cargo ## search MINUTES=20 for unserved clients and false alerts; SEED=... is the first story
 	@SIM_MINUTES=$(MINUTES) SIM_FIRST=$(SEED) $(CARGO) test --locked --workspace --test sim -- \
-	    --nocapture a_working_host_serves
+	    --nocapture a_working_host_serves every_alert_is_true
 
 model: cargo ## search the model of the lease further than `make test-search` does, and print a table
 	@VIPD_MODEL=long $(CARGO) test --locked --profile search --package vipd-sim --test model -- \

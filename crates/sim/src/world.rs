@@ -9,7 +9,9 @@ use vipd_core::monitoring::status::faults::Mismatch;
 use vipd_core::monitoring::status::moves::{Move, PastMove};
 use vipd_core::monitoring::status::{GroupStatus, Role, Status};
 use vipd_core::node::event::drain::DrainEvent;
-use vipd_core::node::event::{Action, Event, FenceEvent, Power, ProbeEvent, ProxyOrder, Resume, Task};
+use vipd_core::node::event::{
+    Action, Event, FenceEvent, Power, ProbeEvent, ProxyOrder, Resume, Task,
+};
 use vipd_formats::config::Config;
 use vipd_formats::types::{Family, GroupId, Incarnation, Instant, Priority, VoterIx};
 use vipd_formats::wire::test_frame;

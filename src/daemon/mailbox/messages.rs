@@ -64,6 +64,8 @@ pub(crate) enum Output {
     Work(Action, Arc<Config>),
     /// The same for a proxy, whose group may have left the configuration.
     Proxy(GroupId, Box<config::Proxy>, ProxyOrder),
+    /// The status with which this node has stopped.
+    Stopped(Box<Status>),
     /// This host must be reset: reboot it if `reboots` is set.
     ResetHost {
         why: String,

@@ -142,6 +142,8 @@ impl Shell {
         if self.last_lists.may_exit(self.now) {
             // A list that stays is void, because the next run has another gate.
             let _ = self.plain_groups.write(&[]);
+            let status = self.complete_status(self.now, node.status(self.now));
+            self.voter.outbox.send(Output::Stopped(Box::new(status)), Overload::Drop);
             self.exit(false, node);
         }
     }

@@ -16,6 +16,7 @@ use vipd_formats::types::{Incarnation, Instant};
 use vipd_formats::wire::peer::Keyring;
 use vipd_linux::net::vrf::Vrfs;
 use vipd_linux::state::vote_store::VoteStore;
+use vipd_linux::system::clock;
 
 use crate::cli;
 use crate::daemon::mailbox::messages::NewConfig;
@@ -37,6 +38,7 @@ pub(crate) struct Voter {
     votes: Option<VoteStore>,
     /// Unanswered requests for a reload, each with whether the keys changed.
     reloads: VecDeque<(oneshot::Sender<Vec<String>>, bool)>,
+    reloaded_at: Option<Instant>,
     pub(crate) outbox: Outbox,
 }
 
@@ -49,7 +51,17 @@ impl Voter {
         outbox: Outbox,
     ) -> Self {
         let (vrfs, reloads) = (Vrfs::default(), VecDeque::new());
-        Self { channel: None, config: None, keys, vrfs, run, votes, reloads, outbox }
+        Self {
+            channel: None,
+            config: None,
+            keys,
+            vrfs,
+            run,
+            votes,
+            reloads,
+            reloaded_at: None,
+            outbox,
+        }
     }
 
     /// Keeps the sockets of the channel in these VRFs from now on.
@@ -130,6 +142,7 @@ impl Voter {
             (Action::Send { .. } | Action::Heartbeat { .. } | Action::SendRecord { .. }, None) => {}
             (Action::Note(written), _) => self.outbox.note(written),
             (Action::Reloaded(mut changes), _) => {
+                self.reloaded_at = Some(clock::now());
                 let (to, has_other_keys) = self.reloads.pop_front()?;
                 if has_other_keys {
                     changes.push("the keys in the secret file of the cluster changed".to_owned());
@@ -188,6 +201,7 @@ impl Voter {
     /// Adds the builds of all hosts, and the counters and the problems of the channel.
     pub(crate) fn complete(&self, status: &mut Status) {
         status.version = Some(cli::VERSION.to_owned());
+        status.reloaded = self.reloaded_at;
         status.commit = Some(cli::COMMIT.to_owned());
         status.dropped.push(("work-queue-overflows".to_owned(), self.outbox.dropped()));
         let Some(channel) = &self.channel else { return };

@@ -76,7 +76,7 @@ impl Service {
     /// Shows the monitor the status from which `vipctl` takes its verdict, too.
     async fn monitor(self: Arc<Self>) {
         let Shared { node, events, inbox, .. } = &*self.shared;
-        // A host that is being stopped has nothing more to say.
+        // A host that is being stopped speaks only once more, when it knows whether it is the last.
         while !notify::is_stopping() {
             let config = self.shared.config();
             self.monitoring.check_default_routes(&config);
@@ -163,7 +163,9 @@ impl Service {
         }
         tasks.spawn(watchdog::keep(shared.inbox.clone(), self.reloader.watchdog.subscribe()));
         let (checks, fencing) = (checks.clone(), fencing.clone());
-        let work = Work { shared: shared.clone(), files: files.clone(), checks, fencing };
+        let monitoring = self.monitoring.clone();
+        let work =
+            Work { shared: shared.clone(), files: files.clone(), checks, fencing, monitoring };
         let end = work.carry_out(outbox).await;
         drop((tasks, stop_server));
         if end == End::Left {

@@ -214,7 +214,8 @@ impl Fencing {
             .iter()
             .flat_map(|(node, all)| (0..all.len()).map(move |place| (node.clone(), place)))
             .collect();
-        lock(&self.answers).retain(|key, _| here.contains(key));
+        // An answer that will not be renewed must not stay for ever.
+        lock(&self.answers).retain(|key, _| devices.check.is_some() && here.contains(key));
         if devices.check.is_none() {
             return;
         }

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use vipd_core::monitoring::alerts::{INTERVAL, Monitor};
+use futures_util::future::join_all;
+use vipd_core::monitoring::alerts::{INTERVAL, LAST_WORDS_TIME, Monitor};
 use vipd_core::monitoring::status::{Note, Status};
 use vipd_core::node::event::Event;
 use vipd_formats::config::Config;
@@ -85,6 +86,22 @@ impl Monitoring {
 
         orders.events.append(&mut lock(&self.events));
         orders.events
+    }
+
+    /// Sends DOWN if `status` shows that this node was the last one to stop.
+    pub(crate) async fn say_last_words(&self, config: &Config, status: &Status, hooks: &Hooks) {
+        let messages = lock(&self.monitor).last_look(config, &hooks.all(), status);
+        let attempts = messages.into_iter().map(async |(hook, alert)| {
+            let result = tokio::time::timeout(LAST_WORDS_TIME, hooks.deliver(&hook, alert)).await;
+            if let Err(why) = result.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
+                tracing::warn!(
+                    "hook {} could not say that the last host stops: {why}. Clients get no answer, and \
+                     nobody may know. Start vipd again",
+                    hook.name
+                );
+            }
+        });
+        join_all(attempts).await;
     }
 
     /// vipd was stopped. By its next start, what it knows would be out of date.

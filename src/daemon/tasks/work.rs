@@ -23,6 +23,7 @@ use crate::daemon::state::files::NodeFiles;
 use super::checks::Checks;
 use super::fencing::Fencing;
 use super::lookups::{list_neighbours, list_ports, look_at_clients};
+use super::monitoring::Monitoring;
 use super::reach::Reach;
 use super::shared::Shared;
 use super::{drains, stale_sessions, watchdog};
@@ -46,6 +47,7 @@ pub(crate) struct Work {
     pub(crate) files: Arc<NodeFiles>,
     pub(crate) checks: Arc<Checks>,
     pub(crate) fencing: Arc<Fencing>,
+    pub(crate) monitoring: Arc<Monitoring>,
 }
 
 impl Work {
@@ -57,6 +59,7 @@ impl Work {
         let mut forwarding = JoinSet::new();
         forwarding.spawn(forward_proxy_events(self.shared.inbox.clone(), proxy_events));
         let (events, mut is_clean) = (&self.shared.events, true);
+        let mut last_status = None;
         while let Some(output) = outbox.recv().await {
             match output {
                 Output::Note(note) => {
@@ -74,12 +77,19 @@ impl Work {
                         events.note(note);
                     }
                 }
+                Output::Stopped(status) => last_status = Some(status),
                 // This leaves the units as they are.
                 Output::Work(Action::Exit { left: true }, _) => return End::Left,
                 Output::Work(Action::Exit { left: false }, _) => {
                     // This also covers the wait for a shutdown of the host, which may follow.
                     tokio::spawn(notify::stay_alive());
-                    tokio::join!(proxies.shutdown(), events.hooks.end(), reach.end());
+                    let last_words = async {
+                        let Some(status) = &last_status else { return };
+                        self.monitoring
+                            .say_last_words(&self.shared.config(), status, &events.hooks)
+                            .await;
+                    };
+                    tokio::join!(proxies.shutdown(), events.hooks.end(), reach.end(), last_words);
                     return if is_clean { End::Clean } else { End::Failed };
                 }
                 Output::Work(action, config) => self.begin(action, &config, &mut reach),

@@ -53,6 +53,9 @@ impl Anomaly {
                 if now > seen.last + STREAK_GAP || seen.from != from {
                     seen.streak = now;
                 }
+                if seen.is_over {
+                    seen.since = now;
+                }
                 (seen.last, seen.from, seen.is_over) = (now, from, false);
                 false
             }

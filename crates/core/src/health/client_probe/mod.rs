@@ -18,6 +18,7 @@
 //! | `reports` | what the other nodes find, and when they agree |
 //! | `reachability` | when this host is unfit, and when it may preempt |
 //! | `comparison` | whether the proxy's ports are open on all nodes alike |
+//! | `vacancy` | whether the address answers while no holder is known |
 //! | `status` | what operators see |
 
 mod address;
@@ -30,6 +31,7 @@ mod question;
 mod reachability;
 mod reports;
 mod status;
+mod vacancy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -59,6 +61,7 @@ use network::Network;
 use question::{INTERVAL, RETRY};
 use reachability::Reachability;
 use reports::Reports;
+use vacancy::Vacancy;
 
 /// How many addresses of a group are asked for in a round, at most.
 const MAX_SAMPLE: usize = 8;
@@ -79,6 +82,7 @@ struct GroupProbe {
     lookout: Lookout,
     reachability: Reachability,
     comparison: Comparison,
+    vacancy: Vacancy,
     /// The interfaces of its addresses.
     interfaces: BTreeSet<IfIndex>,
     round_at: Option<Instant>,
@@ -131,6 +135,7 @@ impl ClientProbe {
                 if let Some((id, _)) = kernel.group_of_address(ip) {
                     if let Some(group) = self.groups.get_mut(&id) {
                         group.lookout.answer(&self.networks, (ifindex, ip), answer, out);
+                        group.vacancy.record_answer();
                     }
                 } else if let Some(network) = self.networks.get_mut(&ifindex) {
                     self.has_news |= network.answer(now, ip, answer);
@@ -177,6 +182,7 @@ impl ClientProbe {
                 lookout: Lookout::new(name_hash(&config.name), port),
                 reachability: Reachability::default(),
                 comparison: Comparison::default(),
+                vacancy: Vacancy::default(),
                 interfaces: BTreeSet::new(),
                 round_at: None,
                 holder_since: None,
@@ -294,6 +300,9 @@ impl ClientProbe {
             self.review_refusals(host, health, now);
         }
         let footings = self.ask_machines((host, kernel), now, is_round, arp, out);
+        if is_round {
+            self.ask_vacant_addresses(host, now, arp, out);
+        }
         let due = |group: &GroupProbe| group.round_at.into_iter().chain(group.lookout.deadline());
         let due = self.groups.iter().filter(|(_, group)| due(group).any(|at| now >= at));
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
@@ -397,6 +406,32 @@ impl ClientProbe {
             out.extend(host.others().map(|to| send(to, ProbeReport::Presence(*presence))));
         }
         footings
+    }
+
+    /// Asks for the first address of each group without a known holder.
+    fn ask_vacant_addresses(
+        &mut self,
+        host: &Host,
+        now: Instant,
+        arp: &mut ArpBudget,
+        out: &mut Vec<Action>,
+    ) {
+        // At first, no host knows a holder.
+        let has_listened = now >= host.started() + reports::LIFETIME;
+        for (id, probe) in &mut self.groups {
+            let is_vacant =
+                host.groups().get(id).is_some_and(|g| host.active_node(now, g).is_none());
+            if has_listened
+                && is_vacant
+                && let Some((address, index)) = layout::addresses(host, *id).next()
+                && let Some(network) = self.networks.get(&index)
+                && network.presence().is_connected
+            {
+                probe.vacancy.ask(now, address, network, arp, out);
+            } else {
+                probe.vacancy = Vacancy::default();
+            }
+        }
     }
 
     /// Asks for the addresses of a group that another host holds, and tells all hosts the finding.

@@ -1,17 +1,20 @@
 //! The client probe in the status: what each backup finds, and the conditions that follow.
 
-use vipd_formats::types::{Instant, Priority};
+use vipd_formats::types::{GroupId, Instant, Priority};
 use vipd_formats::wire::peer::client_probe::{Finding, Reach};
 use vipd_formats::wire::peer::notice::Reply;
 
 use crate::health::fitness::Hold;
 use crate::monitoring::message::{self, Name, Outcome, Probe};
-use crate::monitoring::status::{CandidateStatus, Condition, GroupStatus, ProbeStatus, Standing};
+use crate::monitoring::status::{
+    CandidateStatus, Condition, Evidence, GroupStatus, ProbeStatus, Standing,
+};
 use crate::node::event::decisions::name_hash;
 use crate::node::group::Group;
 use crate::node::host::Host;
 
 use super::ClientProbe;
+use super::network::Network;
 use super::reports::{self, LIFETIME, Seen};
 
 impl ClientProbe {
@@ -66,6 +69,16 @@ impl ClientProbe {
         status.conditions.extend(unanswered(&all, holder, port, if_agreed, virtual_mac));
         let closed = self.closed_ports(now, status);
         status.conditions.extend(closed);
+    }
+
+    pub(crate) fn evidence(&self, id: GroupId) -> Evidence {
+        let Some(probe) = self.groups.get(&id) else { return Evidence::default() };
+        Evidence {
+            is_isolated: !self.networks.is_empty()
+                && self.networks.values().all(Network::is_isolated),
+            address: probe.vacancy.answer(),
+            ..Evidence::default()
+        }
     }
 
     /// One condition for each node on which ports of the proxy are closed.

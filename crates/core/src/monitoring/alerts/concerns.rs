@@ -33,9 +33,19 @@ impl Urgency {
 /// Something that is worth one alert if it lasts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Concern {
-    /// The name of a host or of a condition.
+    /// The name of a host, or those of a condition and its host.
     pub(super) subject: String,
+    /// The host to look at.
+    #[serde(default)]
+    pub(super) host: String,
     pub(super) urgency: Urgency,
+}
+
+impl Concern {
+    /// Whether `other` continues this one, so that its time goes on running.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.subject == other.subject && self.urgency == other.urgency
+    }
 }
 
 /// The subject of all minor warnings together.
@@ -51,8 +61,11 @@ pub(super) fn all(look: &Look<'_>) -> Vec<Concern> {
 
     // Beside any of those, the other warnings are mostly consequences.
     let counts = |problem: &Problem| NEVER.iter().all(|name| name.as_str() != problem.name);
-    if all.is_empty() && look.problems().any(counts) {
-        all.push(Concern { subject: MINOR.to_owned(), urgency: Urgency::Low });
+    if all.is_empty()
+        && let Some(problem) = look.problems().find(|problem| counts(problem))
+    {
+        let host = look.host_of(problem).to_owned();
+        all.push(Concern { subject: MINOR.to_owned(), host, urgency: Urgency::Low });
     }
     all
 }
@@ -82,24 +95,32 @@ fn of_host(look: &Look<'_>, host: &Host) -> Option<Concern> {
         | HostState::Maintenance
         | HostState::Unknown => return None,
     };
-    Some(Concern { subject: host.name.clone(), urgency })
+    Some(Concern { subject: host.name.clone(), host: host.name.clone(), urgency })
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "most warnings are minor")]
 fn of_problem(look: &Look<'_>, problem: &Problem) -> Option<Concern> {
-    let is_about_holder =
-        look.group.holder.as_ref() == Some(problem.host.as_ref().unwrap_or(&look.status.node));
+    let host = look.host_of(problem).to_owned();
+    let is_about_holder = look.group.holder.as_ref() == Some(&host);
+    // Of two nodes, each needs the other one's vote or its device.
+    let is_needed_off = is_about_holder || look.summary.hosts.len() == 2;
 
     let urgency = match Name::from(problem.name.as_str()) {
         Name::PeerUnfit => {
-            return Some(Concern { subject: problem.host.clone()?, urgency: Urgency::Failover });
+            return Some(Concern { subject: host.clone(), host, urgency: Urgency::Failover });
         }
         Name::AddressUnanswered if look.may_be_pause() => return None,
         Name::AddressUnanswered if !look.group.unanswered.is_empty() => Urgency::Clients,
         Name::PortClosed | Name::NoDefaultRoute if is_about_holder => Urgency::Clients,
         Name::ProxyFull | Name::ClientsWaiting | Name::MovesPaused => Urgency::Clients,
-        Name::PortClosed | Name::NoDefaultRoute | Name::DiskFailing => Urgency::Failover,
+        Name::PortClosed | Name::NoDefaultRoute | Name::DiskFailing | Name::AddressListDiffers => {
+            Urgency::Failover
+        }
+        Name::CannotFence if is_needed_off => Urgency::Failover,
+        _ if problem.explains.iter().any(|name| name == Name::AddressListDiffers.as_str()) => {
+            Urgency::Failover
+        }
         _ => return None,
     };
-    Some(Concern { subject: problem.name.clone(), urgency })
+    Some(Concern { subject: format!("{} {host}", problem.name), host, urgency })
 }

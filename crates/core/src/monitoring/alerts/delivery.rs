@@ -3,7 +3,7 @@
 //! Every host queues its own copy of an alert. The holder tries first, and the others hold back while a
 //! host is trying. A host that succeeds publishes a receipt, and the others then drop their copies.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,7 @@ use crate::monitoring::status::{Condition, Note, Severity, Status};
 use crate::node::event::notice::Notice;
 
 use super::incident::{FLAP_WINDOW, LONG_OUTAGE};
+use super::last_word::{LastWords, Word};
 use super::words;
 
 /// How many alerts may wait. The oldest one gives way.
@@ -116,6 +117,14 @@ pub(super) struct Queue {
     summaries: BTreeMap<String, Instant>,
     /// The groups whose last alarm was disproved, so that nobody waits for its end.
     disproved: Vec<String>,
+    #[serde(default)]
+    last_words: LastWords,
+    /// The groups for which a script has taken an alarm while this host was cut off. A mail may then wait in
+    /// a queue here, so this host must send an all-clear after it, even if another one has.
+    #[serde(default)]
+    may_be_late: BTreeSet<String>,
+    #[serde(skip)]
+    pub(super) is_script: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,6 +150,29 @@ impl Queue {
             }
         }
         self.waiting.drain(..self.waiting.len().saturating_sub(CAPACITY));
+    }
+
+    /// Whether the last word about a group is an alarm, and no further one waits.
+    pub(super) fn awaits_all_clear(&self, group: &str) -> bool {
+        self.last_words.is_alarm(group) && self.waiting.iter().all(|alert| alert.group != group)
+    }
+
+    pub(super) fn add_all_clear(&mut self, alert: &Alert) {
+        if self.awaits_all_clear(&alert.group) {
+            self.waiting.push_back(alert.clone());
+        }
+    }
+
+    /// Learns what the other hosts have said last.
+    pub(super) fn listen(&mut self, hook: &str, status: &Status) {
+        self.last_words.keep_only(|name| status.groups.iter().any(|group| group.name == name));
+        for group in &status.groups {
+            // Releases before 0.5.0 publish only this receipt.
+            if let Some(at) = status.notices.latest(&receipt(hook, &group.name, Kind::Resolved)) {
+                self.last_words.learn(at.before(SKEW), &group.name, Word::AllClear);
+            }
+            self.last_words.listen(hook, &group.name, &status.notices);
+        }
     }
 
     /// The message that this host should send now, if any.
@@ -181,10 +213,13 @@ impl Queue {
         }
 
         for alert in std::mem::take(&mut self.waiting) {
+            let is_owed = alert.kind == Kind::Resolved && self.may_be_late.contains(&alert.group);
             if alert.is_disproved(hook, status) {
                 self.disproved.push(alert.group);
                 self.failure = None;
-            } else if alert.was_sent_by_peer(hook, status) || self.is_summarized(&alert) {
+            } else if !is_owed
+                && (alert.was_sent_by_peer(hook, status) || self.is_summarized(&alert))
+            {
                 self.failure = None;
             } else if status.now < alert.raised_at + GIVE_UP {
                 self.waiting.push_back(alert);
@@ -236,6 +271,9 @@ impl Queue {
                     .iter()
                     .map(|alert| (receipt(hook, &alert.group, alert.kind), alert.raised_at)),
             );
+            for alert in &batch {
+                self.record_delivery(now, alert);
+            }
             (self.failure, self.worked_at) = (None, Some(now));
             return None;
         };
@@ -250,12 +288,24 @@ impl Queue {
         (!was_failing).then_some(event)
     }
 
+    fn record_delivery(&mut self, now: Instant, alert: &Alert) {
+        let is_all_clear = alert.kind == Kind::Resolved && alert.severity == Severity::Info;
+        let word = if is_all_clear { Word::AllClear } else { Word::Alarm };
+        self.last_words.record(now, &alert.group, word);
+
+        if is_all_clear {
+            self.may_be_late.remove(&alert.group);
+        } else if self.is_script && alert.was_cut_off {
+            self.may_be_late.insert(alert.group.clone());
+        }
+    }
+
     pub(super) fn condition(&self, hook: &str) -> Option<Condition> {
         let Failure { since, why, .. } = self.failure.as_ref()?;
         Some(Condition::new(*since, Monitoring::Undelivered { hook, why }))
     }
 
-    pub(super) fn notices(&self, hook: &str) -> Vec<Notice> {
+    pub(super) fn notices(&self, now: Instant, hook: &str) -> Vec<Notice> {
         // A notice outlives its last repetition, so the end of an attempt must be said, too.
         let tries_since = self.attempt.as_ref().map_or(Instant::BOOT, |(at, _)| *at);
         let mut all = vec![
@@ -267,6 +317,7 @@ impl Queue {
         let mut receipts: Vec<_> = self.receipts.iter().collect();
         receipts.sort_by_key(|(_, at)| std::cmp::Reverse(**at));
         all.extend(receipts.into_iter().map(|(subject, at)| Notice::new(subject, *at)));
+        all.extend(self.last_words.notices(now, hook));
         all
     }
 }

@@ -4,7 +4,7 @@ use vipd_formats::config::Config;
 use vipd_formats::types::{Family, Instant};
 
 use crate::monitoring::message::Monitoring;
-use crate::monitoring::status::{Condition, Name, Role, Status};
+use crate::monitoring::status::{Condition, Name, Role, Severity, Status};
 use crate::node::event::notice::{Notice, PeerNotices};
 
 const SHARED: [Name; 3] = [Name::DiskFailing, Name::NoDefaultRoute, Name::AlertUndelivered];
@@ -30,6 +30,7 @@ pub(super) fn notices(status: &Status) -> Vec<Notice> {
         let own = group
             .conditions
             .iter()
+            .filter(|c| c.severity >= Severity::Warn)
             .find(|c| c.name == Name::AddressListDiffers && c.about.is_none());
         all.extend(own.map(|fault| Notice::new(&other_addresses(&group.name), fault.since)));
     }

@@ -9,12 +9,14 @@ use vipd_formats::types::Instant;
 use crate::commands::rollout::witness::heard_nodes;
 use crate::monitoring::status::moves::Move;
 use crate::monitoring::status::{Name, Role};
-use crate::monitoring::verdict::State;
+use crate::monitoring::verdict::{HostState, State};
 use crate::node::event::decisions::name_hash;
 
 use super::concerns::{self, Concern, MINOR, Urgency};
 use super::delivery::{Alert, Kind};
 use super::lasting::LastingVerdict;
+use super::sight::Sight;
+use super::start::Start;
 use super::{Look, words};
 
 /// After a boot, the network and the other hosts may need this long.
@@ -22,20 +24,36 @@ const BOOT_TIME: Duration = Duration::from_mins(1);
 /// A host that learns of a move later than this was away, and leaves the alert to the others.
 const RECENT_MOVE: Duration = Duration::from_secs(15);
 /// For how long nothing must be wrong before an incident ends.
-const CALM: Duration = Duration::from_secs(10);
+pub(super) const CALM: Duration = Duration::from_secs(10);
 /// A group flaps if it raises the same alarm for the third time within this time.
 pub(super) const FLAP_WINDOW: Duration = Duration::from_mins(10);
 const REPEATS: usize = 2;
 /// An outage of this length is no flapping, and is always reported.
 pub(super) const LONG_OUTAGE: Duration = Duration::from_mins(1);
 
+/// If the host that raised an alarm has forgotten it, the others try for this long to send the all-clear.
+const ALL_CLEAR_TIME: Duration = Duration::from_mins(30);
+/// A host that hears no other one knows after this time whether it reaches any machine.
+const PROBE_TIME: Duration = Duration::from_secs(2);
+
 /// What an alert is about.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum News<'a> {
     Down,
+    /// This host cannot know whether clients are served.
+    CutOff,
     Failover(&'a Move),
-    /// With the hash of its subject.
-    Warning(u64),
+    Warning {
+        /// The hash of the concern's subject.
+        subject: u64,
+        host: &'a str,
+    },
+    /// A host serves after a time in which none did, and this one did not run.
+    Restarted {
+        is_calm: bool,
+    },
+    /// The end of an incident that this host has not followed.
+    Settled,
     /// Clients are served again, but something else is still wrong.
     Served {
         outage: Duration,
@@ -54,9 +72,11 @@ impl News<'_> {
         match self {
             Self::Down => Kind::Down,
             Self::Failover(_) => Kind::Failover,
-            Self::Warning(_) => Kind::Warning,
-            Self::Served { .. } => Kind::Served,
-            Self::Resolved { .. } => Kind::Resolved,
+            Self::CutOff | Self::Warning { .. } => Kind::Warning,
+            Self::Served { .. } | Self::Restarted { is_calm: false } => Kind::Served,
+            Self::Resolved { .. } | Self::Restarted { is_calm: true } | Self::Settled => {
+                Kind::Resolved
+            }
             Self::Flapping { .. } => Kind::Flapping,
         }
     }
@@ -79,6 +99,20 @@ pub(super) struct Incident {
     summary_at: Option<Instant>,
     /// Whether the alert DOWN was sent for the outage that is under way.
     is_down_sent: bool,
+    #[serde(default)]
+    cut_off: CutOffAlarm,
+    #[serde(default)]
+    start: Start,
+}
+
+/// The alarm for the time in which this host cannot know whether clients are served.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum CutOffAlarm {
+    #[default]
+    None,
+    /// It was raised, and left to the summaries of a group that flaps.
+    HeldBack,
+    Sent,
 }
 
 /// An incident that people have heard of.
@@ -95,7 +129,12 @@ struct Open {
 
 impl Incident {
     pub(super) fn new(now: Instant) -> Self {
-        Self { new_since: Some(now), moves_from: now, ..Self::default() }
+        Self {
+            new_since: Some(now),
+            moves_from: now,
+            start: Start::AwaitsHolder,
+            ..Self::default()
+        }
     }
 
     pub(super) fn update(&mut self, look: &Look<'_>, verdict: &LastingVerdict) -> Option<Alert> {
@@ -106,18 +145,58 @@ impl Incident {
         self.alarms.retain(|(_, at)| look.now < *at + FLAP_WINDOW);
         self.follow_concerns(look);
 
-        let found = match verdict.down_since() {
-            Some(since) => self.while_down(look, since),
-            None if look.group.state == State::NotServed => None,
-            None => self.while_served(look, verdict),
+        // A move that this host has missed is left to the others. Its own is news if a client turns up.
+        if !verdict.is_sure(look.now) && look.details.role != Role::Active {
+            self.moves_from = look.now;
+        }
+
+        let found = match (look.sight(), verdict.down_since()) {
+            (Sight::Blind, _) => self.while_blind(look, verdict),
+            (Sight::Awaited, _) => return None,
+            (Sight::Clear, _) if !verdict.is_sure(look.now) => return None,
+            (Sight::Clear, Some(since)) => self.while_down(look, since),
+            (Sight::Clear, None) if look.group.state == State::NotServed => None,
+            (Sight::Clear, None) => self.while_served(look, verdict),
         };
         let found = found.and_then(|(news, since)| Some((self.damp(look.now, news)?, since)));
         let (news, since) =
             found.or_else(|| self.long_outage(look, verdict)).or_else(|| self.summary(look.now))?;
 
         self.is_down_sent |= news.kind() == Kind::Down;
-
+        if matches!(news, News::CutOff) {
+            self.cut_off = CutOffAlarm::Sent;
+        }
         Some(words::alert(look, news, since))
+    }
+
+    /// Whether this host will send the all-clear for something.
+    pub(super) fn is_open(&self) -> bool {
+        self.open.is_some() || self.summary_at.is_some()
+    }
+
+    /// The all-clear for an alarm that no host remembers raising, if all is well.
+    pub(super) fn all_clear(&self, look: &Look<'_>) -> Option<Alert> {
+        let calm_for = look.now.since(self.calm_since?);
+        let is_due = (2 * CALM..ALL_CLEAR_TIME).contains(&calm_for) && !self.is_open();
+        let is_well = look.group.state == State::Ok && look.details.role != Role::VotesOnly;
+        (is_due && is_well).then(|| words::alert(look, News::Settled, look.now))
+    }
+
+    /// The alert of a node that has stopped, if it leaves nobody to serve or to say so.
+    pub(super) fn last_word(&self, look: &Look<'_>, verdict: &LastingVerdict) -> Option<Alert> {
+        let holder = verdict.last_holder()?;
+        let is_last = look.other_nodes().all(|node| node.state.is_gone());
+
+        let has_stopped = |name: &str| {
+            let mut others = look.other_nodes();
+            name == look.status.node
+                || others.any(|node| node.name == name && node.state == HostState::Stopped)
+        };
+        let has_evidence = look.unheard_nodes().next().is_none()
+            || (has_stopped(holder) && verdict.is_sure(look.now));
+
+        let is_told = self.is_down_sent && look.group.holder.is_none();
+        (is_last && has_evidence && !is_told).then(|| words::last(look))
     }
 
     fn follow_concerns(&mut self, look: &Look<'_>) {
@@ -125,7 +204,7 @@ impl Incident {
         // A witness knows too little about the nodes, and they report for themselves.
         if look.details.role != Role::VotesOnly {
             for concern in concerns::all(look) {
-                let known = before.iter().find(|(known, _)| *known == concern);
+                let known = before.iter().find(|(known, _)| known.is_same(&concern));
                 self.concerns.push((concern, known.map_or(look.now, |(_, since)| *since)));
             }
         }
@@ -153,10 +232,8 @@ impl Incident {
         self.open.as_ref().is_some_and(|open| open.told.contains(subject))
     }
 
-    /// Returns news, and since when they are true.
-    fn while_down(&mut self, look: &Look<'_>, since: Instant) -> Option<(News<'static>, Instant)> {
-        self.moves_from = look.now;
-
+    /// Whether it is this host's turn to say that it sees no holder.
+    fn may_raise_outage(&self, look: &Look<'_>) -> bool {
         let is_installed = look.status.voting.as_ref().is_none_or(|voting| voting.settled);
         let grace = if is_installed { BOOT_TIME } else { Urgency::Low.delay() };
         let is_starting = self.new_since.is_some_and(|start| look.now < start + grace);
@@ -165,11 +242,33 @@ impl Incident {
         let is_left_to_nodes = look.details.role == Role::VotesOnly && hears_node;
 
         let is_told = self.open.as_ref().is_some_and(|open| open.is_down);
-        if is_starting || is_left_to_nodes || is_told || look.group.state != State::NotServed {
+        !is_starting && !is_left_to_nodes && !is_told
+    }
+
+    /// Returns news, and since when they are true.
+    fn while_down(&mut self, look: &Look<'_>, since: Instant) -> Option<(News<'static>, Instant)> {
+        self.moves_from = look.now;
+        if !self.may_raise_outage(look) || look.group.state != State::NotServed {
             return None;
         }
+
+        self.start = Start::Over;
         self.raise(look.now, since).is_down = true;
         Some((News::Down, since))
+    }
+
+    fn while_blind(
+        &mut self,
+        look: &Look<'_>,
+        verdict: &LastingVerdict,
+    ) -> Option<(News<'static>, Instant)> {
+        let since = verdict.blind_since()?;
+        if self.cut_off != CutOffAlarm::None || !self.may_raise_outage(look) {
+            return None;
+        }
+        self.cut_off = CutOffAlarm::HeldBack;
+        self.raise(look.now, since);
+        Some((News::CutOff, since))
     }
 
     fn while_served<'a>(
@@ -178,10 +277,24 @@ impl Incident {
         verdict: &LastingVerdict,
     ) -> Option<(News<'a>, Instant)> {
         let now = look.now;
+        self.cut_off = CutOffAlarm::None;
+        if self.start.take_ended_outage(look) {
+            let is_calm = self.calm_since.is_some() && !self.is_open();
+            if !is_calm {
+                self.raise(now, now);
+            }
+            return Some((News::Restarted { is_calm }, look.status.started));
+        }
+
         if let Some(open) = self.open.as_mut().filter(|open| open.is_down) {
             let (outage, alarm) = (verdict.last_outage(), open.last_alarm);
             open.is_down = false;
             open.outage += outage;
+            if look.group.state == State::Ok {
+                // The backups have had the same failure, and only wait for their recovery delay.
+                self.concerns.clear();
+                self.calm_since.get_or_insert(now);
+            }
             if self.calm_since.is_some() && self.summary_at.is_none() {
                 return self.resolve();
             }
@@ -194,6 +307,9 @@ impl Incident {
             && now < moved.since + RECENT_MOVE
             && moved.is_failover()
         {
+            if look.summary.is_cut_off() && now < moved.since + PROBE_TIME {
+                return None;
+            }
             self.moves_from = now;
             let gap = Duration::from_millis(moved.gap_ms.unwrap_or(0));
             self.raise(now, moved.since.before(gap)).told.extend(moved.from.clone());
@@ -209,7 +325,9 @@ impl Incident {
             now >= *since + concern.urgency.delay() && !self.was_told(&concern.subject)
         };
         if let Some((concern, since)) = self.concerns.iter().find(is_due).cloned() {
-            let news = News::Warning(name_hash(&concern.subject));
+            let mut hosts = look.summary.hosts.iter().map(|host| host.name.as_str());
+            let host = hosts.find(|name| *name == concern.host).unwrap_or(&look.status.node);
+            let news = News::Warning { subject: name_hash(&concern.subject), host };
             self.raise(now, since).told.insert(concern.subject);
             return Some((news, since));
         }
@@ -250,9 +368,14 @@ impl Incident {
                 let may_mislead = flaps && has_repeated((Kind::Down, None)) && outage < LONG_OUTAGE;
                 return (was_down_sent && !may_mislead).then_some(news);
             }
-            News::Resolved { .. } | News::Flapping { .. } => return Some(news),
-            News::Down | News::Failover(_) => (news.kind(), None),
-            News::Warning(subject) => (Kind::Warning, Some(subject)),
+            News::Resolved { .. }
+            | News::Restarted { .. }
+            | News::Settled
+            | News::Flapping { .. } => {
+                return Some(news);
+            }
+            News::Down | News::CutOff | News::Failover(_) => (news.kind(), None),
+            News::Warning { subject, .. } => (Kind::Warning, Some(subject)),
         };
         let repeats = has_repeated(alarm);
         self.alarms.push((alarm, now));
@@ -273,6 +396,12 @@ impl Incident {
         look: &Look<'_>,
         verdict: &LastingVerdict,
     ) -> Option<(News<'static>, Instant)> {
+        if look.sight() == Sight::Blind {
+            let since = verdict.blind_since()?;
+            let goes_on = self.cut_off == CutOffAlarm::HeldBack && look.now >= since + LONG_OUTAGE;
+            return goes_on.then_some((News::CutOff, since + LONG_OUTAGE / 2));
+        }
+
         let since = verdict.down_since()?;
         let was_held_back = self.open.as_ref()?.is_down && !self.is_down_sent;
         let goes_on = look.now >= since + LONG_OUTAGE && look.group.state == State::NotServed;

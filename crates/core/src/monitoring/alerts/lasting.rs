@@ -9,10 +9,14 @@ use crate::monitoring::status::Name;
 use crate::monitoring::verdict::State;
 
 use super::Look;
+use super::sight::Sight;
 
 /// After how many looks a change counts, unless the group tolerates longer pauses. Looks are counted,
 /// not timed, so a pause of this host makes nothing last.
 const LOOKS: u64 = 5;
+
+/// When contact returns, a host may hear of the others a moment before it hears of the holder.
+const REORIENTATION: Duration = Duration::from_millis(2500);
 
 /// A state that counts after it was seen more often than not. Brief exceptions only delay that.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +53,11 @@ impl Debounced {
 pub(super) struct LastingVerdict {
     down: Debounced,
     not_ok: Debounced,
+    #[serde(default)]
+    blind: Debounced,
+    /// When this host last lacked the evidence to speak of the clients.
+    #[serde(default)]
+    unsure_at: Option<Instant>,
     /// The state of the last event.
     reported: State,
     /// The host that served last.
@@ -73,6 +82,12 @@ impl LastingVerdict {
         }
         self.not_ok.update(look.now, seen != State::Ok, looks);
 
+        let sight = look.sight();
+        self.blind.update(look.now, sight == Sight::Blind, looks);
+        if sight != Sight::Clear {
+            self.unsure_at = Some(look.now);
+        }
+
         let lasts = match seen {
             State::NotServed => self.down.is_on,
             State::Warning => !self.down.is_on && self.not_ok.is_on,
@@ -83,7 +98,9 @@ impl LastingVerdict {
         }
 
         let was_down = std::mem::replace(&mut self.reported, seen) == State::NotServed;
-        Some(Change { outage: was_down.then(|| self.last_outage()) })
+        let was_blind =
+            self.blind.is_on || self.blind.since > self.down.since.before(self.down.previous);
+        Some(Change { outage: (was_down && !was_blind).then(|| self.last_outage()) })
     }
 
     /// When an outage began that this look is the first to show. A dead holder is missed only later.
@@ -100,6 +117,21 @@ impl LastingVerdict {
     /// Since when the group is DOWN, if that has lasted.
     pub(super) fn down_since(&self) -> Option<Instant> {
         self.down.is_on.then_some(self.down.since)
+    }
+
+    /// Since when this host cannot know whether the group is served, if that has lasted.
+    pub(super) fn blind_since(&self) -> Option<Instant> {
+        self.blind.is_on.then_some(self.blind.since)
+    }
+
+    /// Whether this host has had its evidence for long enough to rely on it.
+    pub(super) fn is_sure(&self, now: Instant) -> bool {
+        self.unsure_at.is_none_or(|at| now >= at + REORIENTATION)
+    }
+
+    /// The host that served at the last look that found the group served.
+    pub(super) fn last_holder(&self) -> Option<&str> {
+        self.holder.as_deref()
     }
 
     /// For how long a group that is served again was DOWN.

@@ -6,18 +6,26 @@
 //!
 //! | file | job |
 //! |---|---|
+//! | `sight` | whether this host has the evidence to speak of clients |
 //! | `lasting` | which changes of a verdict last |
 //! | `concerns` | how long each kind of warning may last before somebody is told |
 //! | `incident` | which alerts a group raises |
+//! | `start` | whether vipd has started during an outage |
 //! | `words` | what they say |
 //! | `delivery` | the queue of a hook, and which host sends |
+//! | `last_word` | whether a hook still waits for an all-clear |
+//! | `devices` | which nodes could not be fenced |
 //! | `faults` | the faults of this host that every host shows |
 
 mod concerns;
 mod delivery;
+mod devices;
 mod faults;
 mod incident;
+mod last_word;
 mod lasting;
+mod sight;
+mod start;
 mod words;
 
 use std::collections::BTreeMap;
@@ -25,20 +33,26 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use vipd_formats::config::{Config, Hook};
+use vipd_formats::config::{Config, Hook, HookKind};
 use vipd_formats::types::{Family, Instant};
 
-use crate::monitoring::status::{GroupStatus, Name, Note, Status};
+use crate::monitoring::status::{GroupStatus, Name, Note, Severity, Status};
 use crate::monitoring::verdict::{Group, Problem, Summary};
 use crate::node::event::notice::Notice;
 
-use delivery::Queue;
+use delivery::{Alert, Queue};
 use faults::DefaultRoutes;
 use incident::Incident;
 use lasting::LastingVerdict;
 
 /// The time between two looks.
 pub const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A new file has reached all hosts after this time, also if they are busy.
+const ROLLOUT_TIME: Duration = Duration::from_secs(5);
+
+/// By how much the alerts of the last node may delay its stop.
+pub const LAST_WORDS_TIME: Duration = Duration::from_secs(3);
 
 /// The monitor of one host. The next run of vipd in the same boot goes on with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +64,9 @@ pub struct Monitor {
     routes: DefaultRoutes,
     #[serde(skip)]
     published: Vec<Notice>,
+    /// Whether only a device can prove that a lost node is off, and no watchdog.
+    #[serde(skip)]
+    needs_devices: bool,
 }
 
 /// What is to be done after a look, in this order.
@@ -79,6 +96,11 @@ impl Look<'_> {
         lost.any(|loss| self.now < loss.since + 2 * INTERVAL)
     }
 
+    /// The host that a problem is about.
+    fn host_of<'a>(&'a self, problem: &'a Problem) -> &'a str {
+        problem.host.as_ref().unwrap_or(&self.status.node)
+    }
+
     /// The warnings and errors that concern the group, the most severe first.
     fn problems(&self) -> impl Iterator<Item = &Problem> {
         self.summary.problems.iter().filter(|problem| problem.troubles(&self.group.name))
@@ -93,14 +115,21 @@ impl Monitor {
 
     /// Adds what the monitors of all hosts have found to a status.
     pub fn complete(&self, status: &mut Status) {
+        excuse_new_differences(status);
+
         let undelivered = self.queues.iter().filter_map(|(hook, queue)| queue.condition(hook));
         status.conditions.extend(undelivered);
         status.conditions.extend(self.routes.condition(&status.notices));
         faults::add_those_of_peers(status);
+        if self.needs_devices {
+            devices::complete(status);
+        }
     }
 
     /// Looks at a [complete](Self::complete) status. `hooks` are those that this host may call.
     pub fn look(&mut self, config: &Config, hooks: &[Hook], status: &Status) -> Orders {
+        self.needs_devices = !config.watchdog.as_ref().is_some_and(|watchdog| watchdog.fence);
+
         let mut orders = Orders::default();
         // No time of day is taken from the summary.
         let Some(summary) = Summary::new(status, Timestamp::UNIX_EPOCH, None) else {
@@ -112,7 +141,8 @@ impl Monitor {
         let for_alerts = for_alerts.as_ref().unwrap_or(&summary);
 
         let is_starting = Summary::is_starting(status);
-        let mut alerts = Vec::new();
+        let (mut alerts, mut all_clears) = (Vec::new(), Vec::new());
+        let mut notices = faults::notices(status);
         let mut before = std::mem::take(&mut self.groups);
         for (place, (group, details)) in summary.groups.iter().zip(&status.groups).enumerate() {
             let Some(settings) = config.groups.iter().find(|g| g.name == group.name) else {
@@ -131,26 +161,27 @@ impl Monitor {
             }
             let look = Look { summary: for_alerts, group: &for_alerts.groups[place], ..look };
             alerts.extend(incident.update(&look, &verdict));
+
+            let open_incident = format!("incident {}", group.name);
+            if incident.is_open() {
+                notices.push(Notice::new(&open_incident, Instant::BOOT));
+            } else if status.notices.about(&open_incident).next().is_none()
+                && self.queues.values().any(|queue| queue.awaits_all_clear(&group.name))
+            {
+                all_clears.extend(incident.all_clear(&look));
+            }
             self.groups.insert(group.name.clone(), (verdict, incident));
         }
 
-        // The silence of the others is then no outage.
-        if status.conditions.iter().any(|condition| condition.name == Name::HostRemoved) {
+        if is_removed(status) {
             alerts.clear();
         }
 
-        let mut notices = faults::notices(status);
         notices.extend(self.routes.notices());
-
-        let mut before = std::mem::take(&mut self.queues);
-        for hook in hooks.iter().filter(|hook| hook.gets_alerts()) {
-            let mut queue = before.remove(&hook.name).unwrap_or_else(|| Queue::new(status.now));
-            queue.add(alerts.iter().filter(|alert| hook.is_about(&alert.group)));
-            orders
-                .deliveries
-                .extend(queue.next(&hook.name, status).map(|note| (hook.clone(), note)));
-            notices.extend(queue.notices(&hook.name));
-            self.queues.insert(hook.name.clone(), queue);
+        notices.extend(devices::notices(status));
+        orders.deliveries = self.fill_queues(hooks, status, &alerts, &all_clears);
+        for (hook, queue) in &self.queues {
+            notices.extend(queue.notices(status.now, hook));
         }
 
         if notices != self.published {
@@ -158,6 +189,56 @@ impl Monitor {
             orders.publish = Some(notices);
         }
         orders
+    }
+
+    /// Returns the messages to send now.
+    fn fill_queues(
+        &mut self,
+        hooks: &[Hook],
+        status: &Status,
+        alerts: &[Alert],
+        all_clears: &[Alert],
+    ) -> Vec<(Hook, Note)> {
+        let mut deliveries = Vec::new();
+        let mut before = std::mem::take(&mut self.queues);
+        for hook in hooks.iter().filter(|hook| hook.gets_alerts()) {
+            let mut queue = before.remove(&hook.name).unwrap_or_else(|| Queue::new(status.now));
+            queue.is_script = matches!(hook.what, HookKind::Run { .. });
+            queue.listen(&hook.name, status);
+            queue.add(alerts.iter().filter(|alert| hook.is_about(&alert.group)));
+            for alert in all_clears {
+                queue.add_all_clear(alert);
+            }
+
+            deliveries.extend(queue.next(&hook.name, status).map(|note| (hook.clone(), note)));
+            self.queues.insert(hook.name.clone(), queue);
+        }
+        deliveries
+    }
+
+    /// Looks at the status with which vipd has stopped. Returns the messages of the last node to go, which
+    /// get one attempt within [`LAST_WORDS_TIME`].
+    pub fn last_look(&self, config: &Config, hooks: &[Hook], status: &Status) -> Vec<(Hook, Note)> {
+        let summary = Summary::new(status, Timestamp::UNIX_EPOCH, None);
+        let Some(summary) = summary.filter(|_| !is_removed(status)) else { return Vec::new() };
+
+        let mut alerts = Vec::new();
+        for (group, details) in summary.groups.iter().zip(&status.groups) {
+            // A router without vipd may take over.
+            let has_routers = !group.routers.is_empty()
+                || config.groups.iter().any(|g| g.name == group.name && !g.routers.is_empty());
+            if !has_routers && let Some((verdict, incident)) = self.groups.get(&group.name) {
+                let look = Look { now: status.now, status, summary: &summary, group, details };
+                alerts.extend(incident.last_word(&look, verdict));
+            }
+        }
+
+        let message = |hook: &Hook| {
+            let own: Vec<_> = alerts.iter().filter(|a| hook.is_about(&a.group)).cloned().collect();
+            let (first, others) = own.split_first()?;
+            Some((hook.clone(), words::message(status.now, first, others)))
+        };
+        hooks.iter().filter(|hook| hook.gets_alerts()).filter_map(message).collect()
     }
 
     /// Takes the result of a delivery. Returns an event if a hook has begun to fail.
@@ -169,6 +250,22 @@ impl Monitor {
     ) -> Option<Note> {
         self.queues.get_mut(hook)?.finish(now, hook, result)
     }
+}
+
+/// The hosts load a new file one after the other, so a difference is no warning at first.
+fn excuse_new_differences(status: &mut Status) {
+    let (now, reloaded) = (status.now, status.reloaded.unwrap_or(Instant::BOOT));
+    let of_groups = status.groups.iter_mut().flat_map(|group| &mut group.conditions);
+    for condition in status.conditions.iter_mut().chain(of_groups) {
+        if condition.is_difference() && now < condition.since.max(reloaded) + ROLLOUT_TIME {
+            condition.severity = Severity::Info;
+        }
+    }
+}
+
+/// Whether this host has left the cluster, so that the silence of the others is no outage.
+fn is_removed(status: &Status) -> bool {
+    status.conditions.iter().any(|condition| condition.name == Name::HostRemoved)
 }
 
 /// The summary without the warnings about undelivered alerts, if there are any.

@@ -5,13 +5,14 @@ use std::time::Duration;
 use vipd_formats::types::Instant;
 
 use crate::monitoring::message::duration::format_duration;
-use crate::monitoring::status::{Name, Note, Severity};
+use crate::monitoring::status::{AddressAnswer, Name, Note, Severity};
 use crate::monitoring::verdict::State;
 
 use super::Look;
-use super::delivery::Alert;
+use super::delivery::{Alert, Kind};
 use super::incident::News;
 use super::lasting::Change;
+use super::sight::Sight;
 
 /// How many problems and how many further groups a message names.
 const MAX_PROBLEMS: usize = 3;
@@ -56,25 +57,31 @@ fn seconds(time: Duration) -> String {
 }
 
 pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
-    let (state, node) = (look.group.state, &look.status.node);
+    let (node, is_blind) = (&look.status.node, look.sight() == Sight::Blind);
+    let state = if is_blind { State::Warning } else { look.group.state };
+    // The first sentence becomes the subject of a mail.
     let (label, least) = match news {
         News::Failover(_) => ("FAILOVER".to_owned(), Severity::Warn),
         News::Flapping { .. } => (format!("FLAPPING, now {}", state.word()), Severity::Warn),
-        News::Warning(_) => {
-            // The first sentence becomes the subject of a mail.
-            let about =
-                look.problems().next().and_then(|problem| problem.host.as_ref()).unwrap_or(node);
-            (format!("{}, look at {about}", State::Warning.word()), Severity::Warn)
+        News::Warning { host, .. } => (format!("WARNING, look at {host}"), Severity::Warn),
+        News::Served { .. } | News::Restarted { .. } => {
+            (format!("SERVED AGAIN, now {}", state.word()), Severity::Info)
         }
-        News::Served { .. } => (format!("SERVED AGAIN, now {}", state.word()), Severity::Info),
-        News::Down | News::Resolved { .. } => (state.word().to_owned(), Severity::Info),
+        News::Down | News::CutOff | News::Resolved { .. } | News::Settled => {
+            (state.word().to_owned(), Severity::Info)
+        }
     };
 
     let mut paragraphs = Vec::from_iter(what_happened(look, news));
-    let problems = look.problems();
-    paragraphs.extend(
-        problems.take(MAX_PROBLEMS).map(|problem| format!("{node} reports: {}.", problem.text)),
-    );
+    let mut problems: Vec<_> = look.problems().collect();
+    if let News::Warning { host, .. } = news {
+        problems.sort_by_key(|problem| look.host_of(problem) != host);
+    } else if is_blind {
+        // These say what clients get, which this host cannot know.
+        problems.retain(|problem| problem.name != Name::NobodyServes.as_str());
+    }
+    problems.truncate(MAX_PROBLEMS);
+    paragraphs.extend(problems.iter().map(|problem| format!("{node} reports: {}.", problem.text)));
     if state == State::Warning && look.problems().next().is_none() {
         paragraphs.extend(unready_hosts(look));
     }
@@ -86,11 +93,63 @@ pub(super) fn alert(look: &Look<'_>, news: News<'_>, since: Instant) -> Alert {
         group: look.group.name.clone(),
         kind: news.kind(),
         severity: severity(state).max(least),
-        headline: headline(look, &label),
+        headline: if is_blind { blind_headline(look, &label) } else { headline(look, &label) },
         details: paragraphs.join("\n\n"),
         raised_at: look.now,
         since,
         was_cut_off: look.summary.is_cut_off(),
+    }
+}
+
+fn blind_headline(look: &Look<'_>, label: &str) -> String {
+    let unheard: Vec<_> = look.unheard_nodes().map(|node| node.name.as_str()).collect();
+    let fault = if look.has_condition(&Name::NoCarrier) {
+        "has no carrier".to_owned()
+    } else if look.details.evidence.is_isolated || unheard.is_empty() {
+        "reaches no other machine".to_owned()
+    } else {
+        format!("does not hear {}", unheard.join(" and "))
+    };
+    let (node, group) = (&look.status.node, look.group.title());
+    format!("{label}: {node} {fault}, and does not know whether {group} is served")
+}
+
+/// What a host that cannot know can still say about the clients.
+fn guess(look: &Look<'_>) -> String {
+    let node = &look.status.node;
+    let guess = if look.details.evidence.address == AddressAnswer::Answers {
+        "The address still answers, so another host probably serves it.".to_owned()
+    } else if look.group.holder.is_some() {
+        format!(
+            "{node} has the address. If only the other host has failed, {node} serves the clients. If \
+             {node} has lost its network, the other host does."
+        )
+    } else {
+        format!(
+            "If only {node} has lost its network, another host serves the clients. If the other hosts \
+             have failed, clients get no answer."
+        )
+    };
+    format!("{guess} If this message has waited in a mail queue, a later OK may have overtaken it.")
+}
+
+/// The alert of the last node that stops.
+pub(super) fn last(look: &Look<'_>) -> Alert {
+    let (node, group) = (&look.status.node, look.group.title());
+    Alert {
+        group: look.group.name.clone(),
+        kind: Kind::Down,
+        severity: Severity::Error,
+        headline: format!(
+            "DOWN: {group} is NOT SERVED: {node} is stopping, and no other host can serve"
+        ),
+        details:
+            "Clients get no answer. If the hosts only reboot, the first one that serves again will \
+                  say so. Otherwise, start them and vipd."
+                .to_owned(),
+        raised_at: look.now,
+        since: look.now,
+        was_cut_off: false,
     }
 }
 
@@ -103,11 +162,13 @@ fn unready_hosts<'a>(look: &Look<'a>) -> impl Iterator<Item = String> + use<'a> 
 /// What clients notice, unless the verdict or the first problem says that.
 fn what_happened(look: &Look<'_>, news: News<'_>) -> Option<String> {
     Some(match news {
-        News::Down if look.group.holder.is_none() && look.summary.is_cut_off() => {
-            "Clients probably get no answer.".to_owned()
-        }
         News::Down if look.group.holder.is_none() => "Clients get no answer.".to_owned(),
-        News::Down | News::Warning(_) => return None,
+        News::Down | News::Warning { .. } => return None,
+        News::CutOff => guess(look),
+        News::Restarted { .. } => {
+            "Clients are served again, after a time in which no host served them.".to_owned()
+        }
+        News::Settled => "All is well again.".to_owned(),
         News::Failover(moved) => {
             format!("The address is {}. Clients had to reconnect.", moved.words())
         }

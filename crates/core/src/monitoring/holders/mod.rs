@@ -73,6 +73,8 @@ struct GroupHistory {
     /// The reason that the last holder sent when it gave up the group.
     given: Option<(Instant, VoterIx, Moved)>,
     signs: LastSigns,
+    /// The history on the disk had a move when this run began.
+    was_served_before: bool,
 }
 
 /// The last signs that another node served a group. They outlast its return, which voids its reports.
@@ -168,9 +170,14 @@ impl Holders {
             let known = host.groups().iter().find(|(_, g)| g.config.name == *group);
             if let Some((id, _)) = known {
                 let last = Move { since: now.before(*ago), ..last.clone() };
-                self.groups.entry(*id).or_default().last = Some(last);
+                let known = self.groups.entry(*id).or_default();
+                (known.last, known.was_served_before) = (Some(last), true);
             }
         }
+    }
+
+    pub(crate) fn was_served_before(&self, id: GroupId) -> bool {
+        self.groups.get(&id).is_some_and(|known| known.was_served_before)
     }
 
     /// Adapts the holders to a new configuration, which may have other nodes and groups.

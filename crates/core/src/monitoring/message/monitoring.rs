@@ -21,6 +21,10 @@ pub(crate) enum Monitoring<'a> {
     OtherAddresses {
         node: &'a str,
     },
+    CannotFence {
+        node: &'a str,
+        by: &'a str,
+    },
     /// A condition of another node, in its own words.
     OfPeer {
         node: &'a str,
@@ -54,6 +58,16 @@ impl From<Monitoring<'_>> for Words {
                 format!("{node} has other addresses for this group than its holder"),
                 "Clients may lose an address when the group moves",
                 APPLY_FILE,
+            )
+            .about(node),
+            Monitoring::CannotFence { node, by } => warn(
+                Name::CannotFence,
+                format!("{by} could not fence {node}, because no fence device of {node} works"),
+                format!(
+                    "If {node} fails while it has the address, clients get no answer until you confirm \
+                     that it is off"
+                ),
+                format!("Repair the device: `vipctl doctor` on {by} shows its answer"),
             )
             .about(node),
             Monitoring::OfPeer { node, name, what } => {

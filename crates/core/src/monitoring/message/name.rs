@@ -219,6 +219,7 @@ names! {
     FenceReset = "fence-reset",
     InDoubt = "in-doubt",
     DeviceFailed = "device-failed",
+    CannotFence = "cannot-fence",
     DeviceAnswers = "device-answers",
     // The watchdog
     WatchdogArmed = "watchdog-armed",

@@ -2,6 +2,7 @@
 //! values and comparisons as the decisions themselves.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use vipd_formats::config::Safety;
 use vipd_formats::types::{Instant, VoterIx, Voters};
@@ -36,6 +37,9 @@ struct NodeState {
     failures: Option<(u32, Instant, String)>,
     checks: Vec<NodeCheck>,
 }
+
+/// Checks that have passed again on two hosts within this time are taken to have failed for one reason.
+const SHARED_RECOVERY: Duration = Duration::from_secs(20);
 
 impl View<'_> {
     /// The state of each node for a group, in the order of the file, and a sentence about what
@@ -122,7 +126,11 @@ impl View<'_> {
                     Some(false)
                 }
                 _ if self.awaits_role(now, group, node) => Some(true),
-                (_, Some(rank)) => Some(state.holds || !rank.is_unfit()),
+                (_, Some(rank)) if state.holds || !rank.is_unfit() => Some(true),
+                (_, Some(_)) => Some(
+                    holder
+                        .is_some_and(|holder| self.has_recovered_with(now, group, &state, holder)),
+                ),
                 (Some(_), None) => Some(state.holds),
                 (None, None) if node == self.host.me() => Some(state.holds),
                 // A Backup in plain VRRP sends nothing, unless the nodes have a channel.
@@ -143,6 +151,26 @@ impl View<'_> {
             present.saturating_sub(lease.majority())
         });
         Some(votes.map_or(spare, |votes| votes.min(spare)))
+    }
+
+    /// Whether a backup counts as unfit only for a failure that has just ended on the holder, too.
+    fn has_recovered_with(
+        &self,
+        now: Instant,
+        group: &Group,
+        backup: &NodeState,
+        holder: VoterIx,
+    ) -> bool {
+        let recovered_at = |state: &NodeState| {
+            let all_pass = state.checks.iter().all(|check| check.verdict == Some(true));
+            let last = state.checks.iter().map(|check| check.since).max()?;
+            (all_pass && now < last + SHARED_RECOVERY).then_some(last)
+        };
+        self.standing(now, group, backup.node) == Some(Standing::Sound)
+            && !group.affinity.has_partners()
+            && recovered_at(backup).is_some()
+            && recovered_at(&self.state(now, group, holder)).is_some()
+            && self.host.started() + SHARED_RECOVERY < now
     }
 
     /// Whether the database server of a node has said that it lacks the role that the group follows.

@@ -25,8 +25,8 @@ use crate::lease::groups::safety_change::SafetyChange;
 use crate::monitoring::holders::Holders;
 use crate::monitoring::message::{self, Check, Fitness, Neighbour, Pair, ProxyState};
 use crate::monitoring::status::{
-    AddressState, AddressStatus, CheckStatus, Condition, ElectionStatus, GroupStatus, Heard,
-    PeerKind, PeerStatus, ProxyStatus, Severity, Status,
+    AddressState, AddressStatus, CheckStatus, Condition, ElectionStatus, Evidence, GroupStatus,
+    Heard, PeerKind, PeerStatus, ProxyStatus, Severity, Status,
 };
 use crate::node::event::notice::PeerNotices;
 use crate::node::group::{Group, why};
@@ -69,6 +69,7 @@ impl View<'_> {
             node: self.host.name().to_owned(),
             now,
             started: self.host.started(),
+            reloaded: None,
             peers: self.peer_statuses(now),
             groups: self
                 .host
@@ -271,27 +272,30 @@ impl View<'_> {
             follows_database: self.host.config().role_checks(&group.config).next().is_some(),
             unwatched: !self.host.config().watches(&group.config),
             pair: pair_status::pair_status(group),
-            conditions: {
-                let mut all = group_conditions(now, group, &self.host.links);
-                if self.lacks_role(now, group, self.host.me()) {
-                    all.retain(|condition| condition.name != message::Name::KeptTogether);
-                }
-                all.extend(self.peer_conditions(now, group));
-                all.extend(self.holder_condition(now, group));
-                all.extend(
-                    group
-                        .pair
-                        .peers()
-                        .iter()
-                        .filter_map(|peer| self.pair_condition(now, group, peer)),
-                );
-                all.extend(self.client_probe.conditions(now, group));
-                all.extend(self.conflict(now, group));
-                all.extend(self.routing.conditions(self.host, group));
-                all.extend(kernel::loopback_conditions(self.host, group));
-                all
+            evidence: Evidence {
+                was_served_before: self.holders.was_served_before(group.id),
+                ..self.client_probe.evidence(group.id)
             },
+            conditions: self.conditions_of_group(now, group),
         }
+    }
+
+    fn conditions_of_group(&self, now: Instant, group: &Group) -> Vec<Condition> {
+        let mut all = group_conditions(now, group, &self.host.links);
+        if self.lacks_role(now, group, self.host.me()) {
+            all.retain(|condition| condition.name != message::Name::KeptTogether);
+        }
+
+        all.extend(self.peer_conditions(now, group));
+        all.extend(self.holder_condition(now, group));
+        all.extend(
+            group.pair.peers().iter().filter_map(|peer| self.pair_condition(now, group, peer)),
+        );
+        all.extend(self.client_probe.conditions(now, group));
+        all.extend(self.conflict(now, group));
+        all.extend(self.routing.conditions(self.host, group));
+        all.extend(kernel::loopback_conditions(self.host, group));
+        all
     }
 
     /// The condition for another machine that answers for an address of the group.

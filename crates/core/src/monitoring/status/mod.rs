@@ -46,6 +46,9 @@ pub struct Status {
     pub now: Instant,
     /// When this daemon started.
     pub started: Instant,
+    /// When it last loaded a file since then, if it has.
+    #[serde(default)]
+    pub reloaded: Option<Instant>,
     /// The other nodes and routers.
     pub peers: Vec<PeerStatus>,
     /// The groups, in the order of the configuration.
@@ -129,6 +132,11 @@ impl Status {
     /// a message every two seconds.
     pub fn has_just_heard(&self, host: &str) -> bool {
         self.last_heard(host).is_some_and(|at| self.now < at + Self::SILENCE)
+    }
+
+    /// When this host has started or last loaded a file.
+    pub(crate) fn changed_at(&self) -> Instant {
+        self.reloaded.unwrap_or(self.started)
     }
 
     /// A host that runs is not silent for longer than this.
@@ -432,6 +440,30 @@ pub struct GroupStatus {
     pub pair: Option<PairStatus>,
     /// Warnings and errors that concern the group.
     pub conditions: Vec<Condition>,
+    /// What the monitor of this host needs in addition.
+    #[serde(skip)]
+    pub evidence: Evidence,
+}
+
+/// What this host has found out about a group without the word of another one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Evidence {
+    /// No machine answers this host on any of the clients' networks.
+    pub(crate) is_isolated: bool,
+    pub(crate) address: AddressAnswer,
+    /// A host had served the group before this run of vipd began.
+    pub(crate) was_served_before: bool,
+}
+
+/// Whether the address answers while no holder is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum AddressAnswer {
+    #[default]
+    CannotAsk,
+    Awaited,
+    Answers,
+    /// It does not, while another machine does.
+    Silent,
 }
 
 /// A route or a policy rule of a group.
@@ -833,6 +865,11 @@ impl Condition {
     /// Whether some clients would not be served by the host that it is about.
     pub fn is_flaw(&self) -> bool {
         matches!(self.name, Name::PortClosed | Name::NoDefaultRoute)
+    }
+
+    /// Whether it shows that the files of the hosts differ, as they do for a moment in each change.
+    pub(crate) fn is_difference(&self) -> bool {
+        matches!(self.name, Name::ConfigurationDiffers | Name::AddressListDiffers)
     }
 
     /// Whether it is about the holder of `group`. One that names no host is about this one.

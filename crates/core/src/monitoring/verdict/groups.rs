@@ -1,15 +1,21 @@
 //! Decides whether a group is served, and how many hosts it can lose.
 
+use std::time::Duration;
+
 use vipd_formats::config::EffectKind;
 use vipd_formats::types::Priority;
 
 use crate::monitoring::status::moves::Move;
 use crate::monitoring::status::{
-    AddressState, Cause, Condition, GroupStatus, Name, Reported, Role, Severity, Standing, Status,
+    AddressState, CandidateStatus, Cause, Condition, GroupStatus, Name, Reported, Role, Severity,
+    Standing, Status,
 };
 
 use super::hosts::{is_overdue, refuses_clients};
 use super::{Group, Now, State};
+
+/// After a start or a new file, the hosts have heard all of each other within this time.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
 
 /// A check that disqualifies its host and fails on the holder. It moves the group if another host
 /// is better, so it probably fails on all hosts.
@@ -44,12 +50,31 @@ fn unanswered(group: &GroupStatus, broken: bool) -> Vec<String> {
     silent.map(|probe| probe.node.clone()).collect()
 }
 
-/// Whether a backup would take over, and then not serve all clients.
-fn has_flawed_backup(status: &Status, group: &GroupStatus) -> bool {
-    status.conditions.iter().chain(&group.conditions).any(|condition| {
-        condition.name == Name::AddressListDiffers
-            || (condition.is_flaw() && !condition.is_about_holder(status, group))
-    })
+/// How many backups would serve all clients, if any other one would not.
+fn sound_backups(status: &Status, group: &GroupStatus) -> Option<usize> {
+    let conditions = || status.conditions.iter().chain(&group.conditions);
+    if conditions().any(|c| c.name == Name::AddressListDiffers && c.severity >= Severity::Warn) {
+        return Some(0);
+    }
+
+    let is_flawed = |backup: &CandidateStatus| {
+        conditions()
+            .any(|c| c.is_flaw() && *c.about.as_ref().unwrap_or(&status.node) == backup.node)
+    };
+    let is_able = |backup: &CandidateStatus| {
+        backup.priority > Some(Priority::LEAST) || backup.is_ready_backup || backup.awaits_role
+    };
+    let backups = || group.candidates.iter().filter(|node| !node.holds);
+    let sound = backups().filter(|backup| is_able(backup) && !is_flawed(backup)).count();
+    backups().any(is_flawed).then_some(sound)
+}
+
+/// Whether the hosts are still taking a new file, or getting to know each other after one.
+fn is_changing(status: &Status, group: &GroupStatus, may_fail: Option<usize>) -> bool {
+    let mut conditions = status.conditions.iter().chain(&group.conditions);
+    let has_new_difference = conditions.any(|c| c.is_difference() && c.severity < Severity::Warn);
+    let is_new = status.now < status.changed_at() + SETTLING_TIME;
+    has_new_difference || (is_new && may_fail == Some(0) && group.candidates.len() > 1)
 }
 
 /// Whether clients cannot reach an address, although the group has a holder.
@@ -82,9 +107,8 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
     let decides_alone = voting.and_then(|voting| voting.decides_alone.clone());
     let voters = voting.iter().flat_map(|voting| &voting.voters);
     let overdue = voters.filter(|v| v.alive && v.settled && is_overdue(status, v)).count();
-    let is_flawed = has_flawed_backup(status, group);
-    let may_fail =
-        group.may_fail.map(|count| if is_flawed { 0 } else { count.saturating_sub(overdue) });
+    let sound = sound_backups(status, group).unwrap_or(usize::MAX);
+    let may_fail = group.may_fail.map(|count| count.saturating_sub(overdue).min(sound));
     // Two leased hosts can never lose one. That is by design, so it is no warning.
     let exposed =
         may_fail == Some(0) && (!is_whole || overdue > 0 || maintenance || decides_alone.is_some());
@@ -125,6 +149,7 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
         reason,
         next: group.candidates.iter().find(|s| s.next).map(|s| s.node.clone()),
         may_fail,
+        changing: is_changing(status, group, may_fail),
         has_borrowed_votes: decides_alone.is_some() && voting.is_some_and(|v| v.majority > 1),
         decides_alone,
         routers: group.routers.clone(),

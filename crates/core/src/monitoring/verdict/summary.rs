@@ -135,6 +135,9 @@ pub struct Group {
     /// How many more hosts can fail, whichever they are, without an outage of this group; null if
     /// that is not known.
     pub may_fail: Option<usize>,
+    /// Whether the hosts have only just started or got a new file, so that `may-fail` may soon change.
+    #[serde(default)]
+    pub changing: bool,
     /// The host that has the only vote. If it fails, nobody serves until it and another host run, or
     /// the silent hosts are confirmed to be off.
     #[serde(default)]
@@ -169,7 +172,13 @@ pub struct Group {
 impl Group {
     /// Its name and its first address, such as `lb 192.0.2.85 (+1)`.
     pub fn title(&self) -> String {
-        match self.addresses.as_slice() {
+        // vipd adds a link-local address to each group with IPv6, and no client uses it.
+        let mut shown: Vec<_> = self.addresses.iter().collect();
+        if shown.iter().any(|address| !address.starts_with("fe80:")) {
+            shown.retain(|address| !address.starts_with("fe80:"));
+        }
+
+        match shown.as_slice() {
             [] => self.name.clone(),
             [only] => format!("{} {only}", self.name),
             [first, rest @ ..] => format!("{} {first} (+{})", self.name, rest.len()),

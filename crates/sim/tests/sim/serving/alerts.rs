@@ -7,22 +7,25 @@ use vipd_sim::client_network::Drops;
 use vipd_sim::world::{Clock, Fault};
 use vipd_sim::{parse, reload};
 
-use super::events::Happening;
+use super::events::{Cut, Happening};
 use super::file::{self, Shape};
+use super::rules::Rule;
 use super::{S, Story};
 
 const MINUTE: Duration = Duration::from_mins(1);
 const NOTHING: [&str; 0] = [];
 
 fn started(shapes: &[Shape]) -> impl Iterator<Item = Story> {
-    shapes.iter().copied().zip(1..).map(|(shape, seed)| {
-        let mut story = Story::with_file(seed, file::usual(shape));
-        story.world.run(10 * S);
-        story.watch.hosts_changed_at = story.world.now;
-        story.expect(20 * S, NOTHING);
-        story.run_up_to(S).unwrap();
-        story
-    })
+    shapes.iter().copied().zip(1..).map(|(shape, seed)| start(seed, file::usual(shape)))
+}
+
+fn start(seed: u64, file: String) -> Story {
+    let mut story = Story::with_file(seed, file);
+    story.world.run(10 * S);
+    story.watch.hosts_changed_at = story.world.now;
+    story.expect(20 * S, NOTHING);
+    story.run_up_to(S).unwrap();
+    story
 }
 
 impl Story {
@@ -60,8 +63,15 @@ fn whichever_voter_is_left_reports_the_lost_quorum() {
             for host in story.voters().filter(|host| *host != survivor) {
                 story.begin(Happening::PowerLoss(host), 130 * S);
             }
-            let text = story.expect(15 * S, ["DOWN"]);
+
+            // A witness has no client probe, so it cannot know.
+            let is_node = story.nodes().contains(&survivor);
+            let text = story.expect(15 * S, [if is_node { "DOWN" } else { "WARNING" }]);
             assert!(text.contains("192.0.2.9") && text.contains("Start vipd on"), "{text}");
+            if !is_node {
+                story.expect(3 * MINUTE, ["SERVED AGAIN"]);
+                continue;
+            }
 
             let text = story.expect(3 * MINUTE, ["OK"]);
             let (_, rest) = text.split_once("DOWN for about ").unwrap();
@@ -121,7 +131,8 @@ fn a_proxy_that_is_broken_everywhere_is_an_outage() {
 
         story.run(15 * MINUTE).unwrap();
         let all = &story.receiver.received;
-        assert!(all.len() <= 2 && all.last().unwrap().text.contains("was DOWN for"), "{all:#?}");
+        assert!(all.len() <= 3 && all[0].text.contains("was DOWN for"), "{all:#?}");
+        assert!(all.last().unwrap().text.starts_with("OK"), "{all:#?}");
         assert!(!story.lines.iter().any(|line| line.contains("[moved]") && line.ends_with(" ms")));
     }
 }
@@ -186,6 +197,78 @@ fn a_backup_that_was_cut_off_reports_no_outage_afterwards() {
 }
 
 #[test]
+fn a_backup_that_is_cut_off_mails_only_its_own_trouble() {
+    for (has_carrier, fault) in [(false, "has no carrier"), (true, "reaches no other machine")] {
+        for mut story in started(&Shape::ALL) {
+            let backup = story.draw_backup();
+            story.use_mail();
+            story.waived = &[Rule::OneHolder, Rule::NoBetterHost];
+            let cut = Happening::Cut(backup, Cut::Everything);
+            story.begin(if has_carrier { cut } else { Happening::LinkDown(backup) }, 25 * S);
+
+            let text = story.expect(2 * MINUTE, ["WARNING", "OK"]);
+            assert!(text.contains(fault) && !text.contains("DOWN"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn without_a_router_a_lost_majority_is_told_as_promptly() {
+    let mut story = started(&[Shape::Three]).next().unwrap();
+    story.world.clients_network.is_client_silent = true;
+    (1..3).for_each(|host| story.begin(Happening::PowerLoss(host), MINUTE));
+    assert!(story.expect(15 * S, ["WARNING"]).contains("lb1 reaches no other machine"));
+
+    // The hosts that boot do not vote at once, and then it knows.
+    assert!(story.expect(2 * MINUTE, ["DOWN", "OK"]).contains("was DOWN for about 1m"));
+}
+
+#[test]
+fn hosts_that_reboot_together_say_so_before_and_after() {
+    for mut story in started(&[Shape::Pair, Shape::Three]) {
+        for node in story.nodes() {
+            story.begin(Happening::Reboot(node), 30 * S);
+            story.run(S / 10).unwrap();
+        }
+        assert!(story.expect(5 * S, ["DOWN"]).contains("is stopping"));
+        assert!(story.expect(3 * MINUTE, ["SERVED AGAIN"]).contains("now OK"));
+    }
+}
+
+#[test]
+fn a_dead_fence_device_of_the_holder_is_not_safe_on_any_host() {
+    for shape in [Shape::Three, Shape::PairAndWitness] {
+        let mut story = start(1, file::with_fencing(shape));
+        story.begin(Happening::DeviceDies(story.used()), 2 * MINUTE);
+        assert!(story.expect(45 * S, ["WARNING"]).contains("could not fence"));
+        assert!(story.voters().all(|host| story.verdict(host).outlook.starts_with("NOT SAFE")));
+        story.expect(2 * MINUTE, ["OK"]);
+    }
+}
+
+#[test]
+fn a_fault_is_told_for_each_host_that_gets_it() {
+    let mut story = started(&[Shape::Three]).next().unwrap();
+    for host in [story.draw_backup(), story.used()] {
+        story.monitors.lacks_route[host] = true;
+        let subject = format!("WARNING, look at {}", story.world.name(host));
+        assert!(story.expect(MINUTE, ["WARNING"]).starts_with(&subject));
+    }
+}
+
+#[test]
+fn a_failure_that_all_hosts_share_is_two_messages() {
+    for (shape, seed) in Shape::ALL.into_iter().zip(1..) {
+        let check = "[[check]]\nname = 'disqualify'\ntcp = '198.51.100.1:5432'\n";
+        let mut story = start(seed, file::usual(shape) + check);
+        for node in story.nodes() {
+            story.begin(Happening::CheckFails(node, "disqualify".to_owned()), 20 * S);
+        }
+        story.expect(2 * MINUTE, ["DOWN", "OK"]);
+    }
+}
+
+#[test]
 fn a_group_that_flaps_sends_one_summary_in_ten_minutes() {
     for mut story in started(&Shape::ALL) {
         let flap = |story: &mut Story, minutes| {
@@ -213,7 +296,9 @@ fn a_port_that_is_closed_on_a_backup_is_a_warning_and_moves_nothing() {
         story.world.clients_network.firewalls[backup] = Drops::Port(5000);
         story.run(75 * S).unwrap();
         for node in story.nodes() {
-            assert!(story.warns(node, "port-closed") && story.verdict(node).may_fail == Some(0));
+            let sound_backups = story.nodes().len() - 2;
+            assert!(story.warns(node, "port-closed"));
+            assert_eq!(story.verdict(node).may_fail, Some(sound_backups));
         }
         assert!(story.expect(MINUTE, ["WARNING"]).contains("port 5000"));
 
@@ -314,7 +399,7 @@ fn an_address_that_is_lost_in_a_move_is_down_but_a_new_one_is_not() {
     assert_eq!(story.verdict(holder).may_fail, Some(0));
 
     story.begin(Happening::MoveTo(backup), S);
-    story.expect(40 * S, NOTHING);
+    story.expect(MINUTE, ["WARNING"]);
     story.begin(Happening::MoveTo(holder), S);
     assert!(story.expect(15 * S, ["DOWN"]).contains("does not have 192.0.2.10"));
 }

@@ -14,7 +14,7 @@ use super::{MS, Outcome, S, Story, search};
 const POLLING: Duration = Duration::from_secs(10);
 
 impl Story {
-    pub(super) fn of_incidents(seed: u64) -> Self {
+    fn of_incidents(seed: u64) -> Self {
         let mut random = Random::new(!seed);
         let shape = random.pick(&Shape::ALL);
         let mut file = if shape != Shape::Pair && random.chance(35) {
@@ -26,12 +26,18 @@ impl Story {
             file = file::with_keys(&file, "graceful = '30s'");
         }
 
-        let mut story = Self::with_file(seed, file);
-        story.waived = &[Rule::Served, Rule::NoBetterHost, Rule::OneHolder];
-        story.receiver.gets_mail = random.chance(50);
+        let mut story = Self::for_incidents(seed, file);
+        if random.chance(50) {
+            story.use_mail();
+        }
         // Without a router, only the other hosts can answer.
         story.world.clients_network.is_client_silent = random.chance(25);
         story
+    }
+
+    pub(super) fn for_incidents(seed: u64, file: String) -> Self {
+        let waived = &[Rule::Served, Rule::NoBetterHost, Rule::OneHolder];
+        Self { waived, ..Self::with_file(seed, file) }
     }
 
     pub(super) fn play_incidents(&mut self, scene: super::Scene) -> Outcome {
@@ -73,7 +79,7 @@ impl Story {
         }
     }
 
-    pub(super) fn hosts_are_cut_off(&mut self) -> Outcome {
+    fn hosts_are_cut_off(&mut self) -> Outcome {
         let pace = self.world.random.pick(&[300 * MS, 5 * S, 30 * S]);
         for _ in 0..self.world.random.between(1, 3) {
             let host = self.draw_voter();
@@ -83,6 +89,18 @@ impl Story {
             self.run_up_to(pace)?;
         }
         Ok(())
+    }
+
+    pub(super) fn backup_loses_its_votes(&mut self) -> Outcome {
+        let backup = self.draw_backup();
+        self.begin(Happening::Cut(backup, Cut::Votes), 60 * S);
+        self.run(S)
+    }
+
+    pub(super) fn backup_loses_power(&mut self) -> Outcome {
+        let backup = self.draw_backup();
+        self.begin(Happening::PowerLoss(backup), 60 * S);
+        self.run(S)
     }
 
     fn link_flaps(&mut self) -> Outcome {
@@ -111,7 +129,7 @@ impl Story {
 
     pub(super) fn one_more_host_fails(&mut self) -> Outcome {
         for _ in 0..self.world.random.between(1, 2) {
-            let host = self.draw_voter();
+            let host = if self.world.random.chance(40) { self.used() } else { self.draw_voter() };
             let fault = self.draw_fault(host);
             self.begin(fault, 140 * S);
             self.run_up_to(5 * S)?;
@@ -121,7 +139,8 @@ impl Story {
         let mut trusted: Vec<_> = (0..self.world.config.voters().count()).collect();
         for _ in 0..POLLING.as_secs() {
             self.run(S)?;
-            trusted.retain(|host| self.runs(*host) && self.verdict(*host).outlook.contains("Safe if"));
+            trusted
+                .retain(|host| self.runs(*host) && self.verdict(*host).outlook.contains("Safe if"));
         }
         // A witness knows nothing of proxies.
         if !trusted.iter().any(|host| self.nodes().contains(host)) {
@@ -145,4 +164,12 @@ impl Story {
 #[test]
 fn every_alert_is_true() {
     search(30, Story::of_incidents, |story| story.play_incidents(Story::any_incident));
+}
+
+/// A host that returns learns of an old failover, and hosts reboot again just after an outage has ended.
+#[test]
+fn the_stories_that_only_a_long_search_has_found() {
+    for seed in [1105, 1062] {
+        Story::of_incidents(seed).play_incidents(Story::any_incident).unwrap();
+    }
 }

@@ -1,6 +1,8 @@
 //! The search for "a working host serves". Each seed draws a file and a story of a few scenes, in
 //! which faults overlap. [`Rule`] lists what is demanded.
 //!
+//! `incidents` has a second search with the same means, for the truth of the alerts.
+//!
 //! `SIM_SEED=N` plays one story and prints it. `make sim-serving` searches for a given time.
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "most happenings concern few places")]
@@ -222,6 +224,9 @@ struct Tally {
 
 /// Plays the `usual` number of stories, or as many as the environment asks for.
 fn search(usual: u64, draw: fn(u64) -> Story, play: Scene) -> Tally {
+    let thread = std::thread::current();
+    let name = thread.name().and_then(|test| test.rsplit(':').next()).unwrap_or_default();
+
     let began = clock();
     let minutes = number("SIM_MINUTES").map(Duration::from_mins);
     let seeds = match minutes {
@@ -246,7 +251,7 @@ fn search(usual: u64, draw: fn(u64) -> Story, play: Scene) -> Tally {
             Err(_) => Some(format!("a rule of the world at {:?}", story.world.now)),
         };
         if let Some(broken) = broken {
-            print_line(&format!("SIM_SEED={seed} breaks {broken}"));
+            print_line(&format!("SIM_SEED={seed} of {name} breaks {broken}"));
             failed += 1;
         }
 
@@ -255,7 +260,9 @@ fn search(usual: u64, draw: fn(u64) -> Story, play: Scene) -> Tally {
         story.excuses.into_iter().for_each(|excuse| *counts.entry(excuse).or_default() += 1);
     }
 
-    print_line(&format!("{played} stories, {failed} failed, {excused} excused: {counts:?}"));
+    print_line(&format!(
+        "{name}: {played} stories, {failed} failed, {excused} excused: {counts:?}"
+    ));
     assert_eq!(failed, 0);
     Tally { played, excused }
 }

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use vipd_core::monitoring::alerts::{INTERVAL, Monitor};
-use vipd_core::monitoring::status::{Answer, BuildStatus, DaemonState, Note, Severity, Status};
+use vipd_core::monitoring::message::Power;
+use vipd_core::monitoring::status::{
+    Answer, BuildStatus, Condition, DaemonState, Note, Severity, Status,
+};
 use vipd_core::monitoring::verdict::{Group, State, Summary};
 use vipd_core::node::event::{Event, ProbeEvent};
 use vipd_formats::types::{Family, Instant};
@@ -34,6 +37,8 @@ pub(super) struct Monitors {
     pub(super) lacks_route: [bool; 3],
     /// When a host last tried to send a message, and whether that announced an outage.
     last_attempt: Option<(Instant, bool)>,
+    /// When a host last tried to say that the group flaps.
+    summary_at: Option<Instant>,
     served_at: Instant,
     broken_at: Instant,
 }
@@ -45,6 +50,15 @@ impl Story {
             let good = !self.world.outlets[node.place.index()].is_dead;
             let answer = Answer { at: status.now, since: status.now, good, text: String::new() };
             node.devices.iter_mut().for_each(|device| device.answer = Some(answer.clone()));
+            if !good {
+                let fact = Power::Device {
+                    node: &node.node,
+                    agent: "agent",
+                    works: false,
+                    answer: "none",
+                };
+                status.conditions.push(Condition::new(Instant::BOOT, fact));
+            }
         }
         running.monitor.complete(&mut status);
         for voter in self.world.config.voters() {
@@ -80,9 +94,15 @@ impl Story {
         }
 
         for (host, turn) in (0..3).zip(0..) {
+            if let Some(status) = self.world.last_status[host].take() {
+                self.say_last_words(host, &status);
+            }
             if self.world.hosts[host].daemon.is_none() && !self.has_power(host) {
                 self.monitors.hosts[host] = Running { booted_at: now, ..Running::default() };
-            } else if self.runs(host) && !self.is_off[host] && now >= self.monitors.hosts[host].look_at {
+            } else if self.runs(host)
+                && !self.is_off[host]
+                && now >= self.monitors.hosts[host].look_at
+            {
                 self.monitors.hosts[host].look_at = now.next_multiple(INTERVAL) + turn * 300 * MS;
                 self.look(host)?;
             }
@@ -127,12 +147,25 @@ impl Story {
         })
     }
 
+    fn say_last_words(&mut self, host: usize, status: &Status) {
+        let config = self.world.config.clone();
+        for (_, alert) in
+            self.monitors.hosts[host].monitor.last_look(&config, &config.hooks, status)
+        {
+            // There is no second attempt.
+            let _ = self.deliver(host, alert);
+        }
+    }
+
     fn deliver(&mut self, host: usize, alert: Note) -> Result<(), String> {
         let now = self.world.now;
         let is_open_outage = alert.severity == Severity::Error
             || alert.text.starts_with("FLAPPING")
             || alert.text.contains("does not know whether");
         self.monitors.last_attempt = Some((now, is_open_outage));
+        if alert.text.starts_with("FLAPPING") {
+            self.monitors.summary_at = Some(now);
+        }
         self.lines
             .push(format!("{now:?} host {host} SENDS {:.150}", alert.text.replace('\n', " ")));
         self.receive(host, alert)
@@ -145,11 +178,8 @@ impl Story {
             return Ok(());
         }
 
-        let is_summary =
-            |alert: &Note| alert.text.starts_with("FLAPPING") && now < alert.at + 10 * MINUTE;
-        if self.receiver.received.iter().any(is_summary)
-            && now <= *served_at + MINUTE + ALERT_WITHIN
-        {
+        let flaps = self.monitors.summary_at.is_some_and(|at| now < at + 10 * MINUTE);
+        if flaps && now <= *served_at + MINUTE + ALERT_WITHIN {
             self.excuses.insert(Excuse::Flapping);
             return Ok(());
         }

@@ -1,14 +1,16 @@
 //! Each rule has a mutant, which falsifies what the daemons are told until they break that rule.
 
 use vipd_core::node::event::drain::DrainEvent;
-use vipd_core::node::event::{Event, ProbeEvent};
+use vipd_core::node::event::{Event, FenceEvent, ProbeEvent};
 use vipd_formats::wire::peer::health::ProxyState;
+use vipd_formats::wire::peer::notice::NoticeEntry;
 use vipd_formats::wire::peer::pair::{PairContent, PairEntry};
 use vipd_formats::wire::peer::{Message, Payload};
 use vipd_sim::world::{Mutant, World};
 
+use super::file::{self, Shape};
 use super::rules::Rule;
-use super::{Scene, Story};
+use super::{Outcome, Scene, Story};
 
 fn payloads<'a>(event: &'a mut Event<'_>) -> Vec<&'a mut Payload> {
     let Event::Peer(_, message) = event else { return Vec::new() };
@@ -111,6 +113,57 @@ fn connections_are_overlooked(_: &mut World, _: usize, event: &mut Event<'_>) {
     }
 }
 
+fn the_address_never_answers(_: &mut World, _: usize, event: &mut Event<'_>) {
+    if let Event::ClientProbe(ProbeEvent::Answer { ip, .. }) = event
+        && ip.to_string() == "192.0.2.9"
+    {
+        *event = Event::Tick;
+    }
+}
+
+fn another_host_always_seems_to_send(world: &mut World, _: usize, event: &mut Event<'_>) {
+    if world.config.voters().zip(0..).all(|(_, host)| world.is_connected(host)) {
+        for payload in payloads(event) {
+            if let Payload::Notice(NoticeEntry::Fact { age_ms, .. }) = payload {
+                *age_ms = 0;
+            }
+        }
+    }
+}
+
+fn devices_only_seem_to_work(_: &mut World, _: usize, event: &mut Event<'_>) {
+    if let Event::Fence(FenceEvent::DeviceFinished { result, .. }) = event {
+        *result = Err(("no answer".into(), true));
+    }
+}
+
+#[test]
+fn each_rule_for_alerts_notices_its_mutant() {
+    let all: [(Rule, Scene, Mutant); 3] = [
+        (Rule::TrueAlarm, Story::backup_loses_its_votes, the_address_never_answers),
+        (Rule::LastWord, Story::backup_loses_power, another_host_always_seems_to_send),
+        (Rule::SafeIsTrue, Story::one_more_host_fails, devices_only_seem_to_work),
+    ];
+
+    for (rule, scene, mutant) in all {
+        let draw_file = if rule == Rule::SafeIsTrue { file::with_fencing } else { file::usual };
+        assert_noticed(rule, |seed| {
+            let mut story = Story::for_incidents(seed, draw_file(Shape::Three));
+            story.world.mutant = Some(mutant);
+            story.play_incidents(scene)
+        });
+    }
+}
+
+fn assert_noticed(rule: Rule, play: impl Fn(u64) -> Outcome) {
+    let mut broken = Vec::new();
+    let is_noticed = (0..300).any(|seed| {
+        broken.extend(play(seed).err().map(|violation| violation.rule));
+        broken.contains(&rule)
+    });
+    assert!(is_noticed, "the mutant of {rule:?} survives, and breaks {broken:?}");
+}
+
 #[test]
 fn each_rule_notices_its_mutant() {
     let all: [(Rule, Scene, Mutant); 13] = [
@@ -130,13 +183,10 @@ fn each_rule_notices_its_mutant() {
     ];
 
     for (rule, scene, mutant) in all {
-        let mut broken = Vec::new();
-        let is_noticed = (0..300).any(|seed| {
+        assert_noticed(rule, |seed| {
             let mut story = Story::new(seed);
             story.world.mutant = Some(mutant);
-            broken.extend(story.play(scene).err().map(|violation| violation.rule));
-            broken.contains(&rule)
+            story.play(scene)
         });
-        assert!(is_noticed, "the mutant of {rule:?} survives, and breaks {broken:?}");
     }
 }

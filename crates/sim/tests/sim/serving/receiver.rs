@@ -1,9 +1,11 @@
 //! The person who reads the alerts, and the rules for what they may be told.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use vipd_core::monitoring::status::Note;
+use vipd_formats::config::{Hook, HookKind};
 use vipd_formats::types::Instant;
 
 use super::rules::{Excuse, Rule};
@@ -19,7 +21,7 @@ const SETTLED_AFTER: Duration = Duration::from_mins(22);
 #[derive(Debug, Default)]
 pub(super) struct Receiver {
     /// A mail server accepts every alert, also on a host without a network.
-    pub(super) gets_mail: bool,
+    gets_mail: bool,
     /// The hosts that it does not answer.
     pub(super) refuses: [bool; 3],
     pub(super) received: Vec<Note>,
@@ -31,6 +33,8 @@ pub(super) struct Receiver {
     judged: usize,
     /// When at least some clients were not served.
     outages: Vec<RangeInclusive<Instant>>,
+    /// When the clients went to another host.
+    moves: Vec<Instant>,
 }
 
 impl Receiver {
@@ -44,6 +48,12 @@ fn is_all_clear(text: &str) -> bool {
 }
 
 impl Story {
+    pub(super) fn use_mail(&mut self) {
+        self.receiver.gets_mail = true;
+        let script = HookKind::Run { argv: vec![Hook::MAIL.to_owned()], user: None };
+        Arc::make_mut(&mut self.world.config).hooks[0].what = script;
+    }
+
     fn reaches_receiver(&self, host: usize) -> bool {
         self.world.is_connected(host) && !self.receiver.refuses[host]
     }
@@ -57,6 +67,10 @@ impl Story {
         let raised_at = self.world.now.before(self.world.local(host).since(alert.at));
         self.receiver.sent.push((raised_at, alert.text.clone()));
         if is_reached {
+            // The script for mail empties the queue first.
+            if alert.text.starts_with("OK") || alert.text.starts_with("SERVED AGAIN") {
+                self.receiver.received.append(&mut self.receiver.queues[host].0);
+            }
             self.receiver.received.push(alert);
         } else {
             self.receiver.queues[host].0.push(alert);
@@ -77,6 +91,7 @@ impl Story {
             }
         }
 
+        self.receiver.moves.resize(self.world.service().moves, now);
         if self.are_clients_served() && self.world.service().overload.is_none() {
             return;
         }
@@ -94,17 +109,24 @@ impl Story {
             let title = text.split(':').next().unwrap_or_default();
             let speaks_of_past = text.contains("was DOWN") || title.starts_with("SERVED AGAIN");
 
+            if title == "FAILOVER" {
+                let mut moves = self.receiver.moves.iter();
+                let is_true = moves.any(|moved| (at.before(3 * ALARM_DELAY)..=*at).contains(moved));
+                self.demand(Rule::TrueAlarm, is_true, || format!("raised at {at:?}: {text:?}"))?;
+            }
+
             let since = if title.contains("DOWN") {
                 at.before(ALARM_DELAY)
             } else if speaks_of_past {
                 let mut earlier = self.receiver.sent[..ix].iter().rev();
-                let calm = earlier.find(|(then, text)| *then + ALARM_DELAY < *at && is_all_clear(text));
+                let calm =
+                    earlier.find(|(then, text)| *then + ALARM_DELAY < *at && is_all_clear(text));
                 calm.map_or(Instant::BOOT + 11 * S, |(then, _)| then.before(3 * ALARM_DELAY))
             } else {
                 continue;
             };
 
-            let is_true = self.receiver.had_outage(since, *at);
+            let is_true = self.receiver.had_outage(since, *at + WATCH_INTERVAL);
             let mut all = self.receiver.sent.iter();
             if !is_true && all.any(|(then, text)| *then >= since && text.contains("TWO HOSTS")) {
                 self.excuses.insert(Excuse::TwoHolders);
@@ -119,7 +141,8 @@ impl Story {
     pub(super) fn demand_all_clear(&mut self) -> Outcome {
         self.run(QUEUE_RUN)?;
         let end = self.world.now + SETTLED_AFTER;
-        while let Some((_, last)) = self.receiver.sent.last().filter(|(_, text)| !is_all_clear(text))
+        while let Some((_, last)) =
+            self.receiver.sent.last().filter(|(_, text)| !is_all_clear(text))
         {
             self.demand(Rule::LastWord, self.world.now < end, || format!("{last:?}"))?;
             self.run(5 * S)?;

@@ -44,7 +44,8 @@ pub(super) enum Rule {
     Alerted,
     /// Half a minute after everything works again, no host says DOWN.
     DownEnds,
-    /// No alert is titled DOWN or reports an outage, unless clients were unserved.
+    /// No alert is titled DOWN or reports an outage unless clients were unserved, and none reports a
+    /// failover unless they went to another host.
     TrueAlarm,
     /// When everything has settled, the last message that has arrived is an all-clear.
     LastWord,
@@ -67,7 +68,7 @@ pub(super) enum Excuse {
     Flapping,
     /// Two hosts that answer for one address count as DOWN, although each may serve its clients.
     TwoHolders,
-    /// A mail server may deliver a mail from its queue after a later one.
+    /// A mail that has waited in the queue of one host may arrive after the all-clear of another.
     LateMail,
 }
 
