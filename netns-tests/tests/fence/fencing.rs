@@ -158,3 +158,30 @@ fn a_fence_device_that_does_not_answer_is_reported_before_it_is_needed() -> Resu
     })?;
     Ok(())
 }
+
+#[test]
+fn a_holder_that_cannot_be_fenced_is_not_safe_until_its_device_is_no_longer_asked() -> Result {
+    let mut bed = TestBed::new("not-safe", 3, Safety::LeaseFence)?;
+    let holder = bed.start_monitor()?.0;
+    let set_check = |bed: &mut TestBed, value: &str| {
+        let file = format!("{}check = \"{value}\"\n", bed.config);
+        (0..3).try_for_each(|host| {
+            bed.cluster.hosts[host].write("vipd/vipd.toml", &file)?;
+            bed.cluster.ctl(host, &["reload"]).map(drop)
+        })
+    };
+    set_check(&mut bed, "1s")?;
+    bed.power.fault(bed.cluster.hosts[holder].name(), Some(PowerFault::Dead));
+
+    let wait_for = |bed: &mut TestBed, words: &str| {
+        wait_until(words, 30 * SECOND, || {
+            let status = printed(&bed.cluster.vipd(holder).ctl(&["status"])?);
+            Ok(status.split_whitespace().collect::<Vec<_>>().join(" ").contains(words))
+        })
+    };
+    wait_for(&mut bed, "NOT SAFE IF ANOTHER HOST FAILS")?;
+    wait_for(&mut bed, "(cannot-fence")?;
+
+    set_check(&mut bed, "never")?;
+    wait_for(&mut bed, "Safe if 1 more host fails").map(drop)
+}

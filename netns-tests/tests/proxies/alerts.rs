@@ -76,7 +76,10 @@ fn a_lost_quorum_reaches_the_mailbox_and_a_webhook_that_was_down() -> Result {
         .sh("vipctl hook mail && grep -q 'Subject: .hap1. TEST' /root/mails && touch /root/down");
     survivor.wait_until("grep -q '\"new_since\":null' /run/vipd/monitor");
 
+    // Only a router that answers shows that the survivor is not the one which is cut off.
+    site.hosts[0].ip("route add default via 192.168.34.10")?;
     for host in &site.hosts[1..] {
+        host.ip("route add default via 192.168.34.10")?;
         host.cut()?;
     }
     survivor

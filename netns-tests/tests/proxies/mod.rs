@@ -1,9 +1,11 @@
 //! Proxies, and the connections of their clients.
 
 mod alerts;
+mod chats;
 mod connections;
 mod graceful;
 mod hiccups;
+mod incidents;
 mod proxy;
 mod proxy_supervision;
 mod service_proxy;

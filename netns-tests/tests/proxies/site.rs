@@ -19,7 +19,7 @@ const FINISH: &str = r#"chroot "$root" systemctl disable haproxy nginx"#;
 pub(super) struct Site {
     pub(super) machines: Vec<Machine>,
     pub(super) hosts: Vec<Host>,
-    client: Host,
+    pub(super) client: Host,
     watch: Watch,
     _lab: Lab,
 }

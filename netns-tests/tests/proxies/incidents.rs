@@ -1,0 +1,127 @@
+//! The alerts of the package in usual incidents, by mail and in a chat, and its silence in usual work.
+
+use std::thread;
+
+use netns_tests::{Result, wait_until};
+
+use super::chats::{Chats, NGINX};
+use super::site::{Site, TIMEOUT};
+
+const ALERTS: &str = "--yes --alert ops@example.com --alert http://rocket.test/hooks/s3cr3t";
+
+/// Like a mail server, it accepts each mail whether or not the host has a network.
+const SENDMAIL: &str = r#"
+printf '#!/bin/sh\ncat >>/root/mails\n' >/usr/local/sbin/sendmail; chmod 755 /usr/local/sbin/sendmail
+[ "$(uname -n)" = hap1 ] || echo 'script root /usr/lib/vipd/mail ops@example.com' >/etc/vipd/allowed
+echo '192.168.34.10 rocket.test' >>/etc/hosts; touch /root/mails; systemctl enable vipd
+"#;
+
+/// Hosts whose router also runs the chat.
+fn start(label: &str, count: usize) -> Result<(Site, Chats)> {
+    let site = Site::with_options(label, count, &format!("{NGINX}{SENDMAIL}"), ALERTS)?;
+    for host in &site.hosts {
+        host.ip("route add default via 192.168.34.10")?;
+    }
+    for machine in &site.machines {
+        machine.wait_until("grep -q '\"new_since\":null' /run/vipd/monitor");
+    }
+    let chats = Chats::start(&site)?;
+    Ok((site, chats))
+}
+
+impl Site {
+    fn mails(&self) -> String {
+        self.machines.iter().map(|machine| machine.sh("cat /root/mails") + "\n").collect()
+    }
+
+    fn wait_for_mail(&self, part: &str) -> Result {
+        wait_until(part, 2 * TIMEOUT, || Ok(self.mails().contains(part))).map(drop)
+    }
+}
+
+#[test]
+fn an_unplugged_backup_mails_only_its_own_trouble() -> Result {
+    let (site, chats) = start("unplugged", 3)?;
+    let backup = (site.holder().expect("a holder") + 1) % 3;
+    let (host, address) = (&site.hosts[backup], format!("192.168.34.{}/24 dev eth0", 132 + backup));
+
+    // systemd-networkd removes the address, too.
+    host.carrier_down()?;
+    host.ip(&format!("address del {address}"))?;
+    site.wait_for_mail(&format!("WARNING: {} has no carrier, and does not know", host.name()))?;
+    site.machines[backup].wait_until("vipctl status | grep -q no-carrier");
+
+    host.carrier_up()?;
+    host.ip(&format!("address add {address}\nroute add default via 192.168.34.10"))?;
+    site.wait_for_mail("] OK: ")?;
+
+    let all = site.mails() + &chats.log()?;
+    assert!(!all.contains("DOWN") && !all.contains("FAILOVER"), "{all}");
+    assert!(all.contains("`vipctl status`") && all.contains("Content-Transfer-Encoding"), "{all}");
+    Ok(())
+}
+
+#[test]
+fn hosts_that_reboot_together_say_so_before_and_after() -> Result {
+    let (mut site, chats) = start("all-reboot", 2)?;
+    thread::scope(|scope| {
+        for machine in &mut site.machines {
+            scope.spawn(|| machine.begin_reboot().expect("a shutdown"));
+        }
+    });
+    chats.wait_for("DOWN: lb 192.168.34.85 is NOT SERVED")?;
+
+    for machine in &mut site.machines {
+        machine.power_on().expect("a boot");
+    }
+    chats.wait_for("SERVED AGAIN")?;
+    site.wait_for_mail("SERVED AGAIN")?;
+    assert!(site.mails().contains("is stopping, and no other host can serve"));
+    Ok(())
+}
+
+/// Ten changes of the file, as scripts for sed.
+const CHANGES: [&str; 10] = [
+    r#"$a [[check]]\nname = "extra"\ntcp = "127.0.0.1:80"\neffect = "warn""#,
+    r#"/^addresses/s|"]|", "192.168.34.86/24"]|"#,
+    r#"$a [[check]]\nname = "needed"\nfile = "/run/offline""#,
+    r#"/^addresses/s|, "192.168.34.86/24"||"#,
+    r#"/^addresses/s|"]|", "192.168.34.87/24"]|"#,
+    r"$a [http]\nport = 8113",
+    "s/8113/8114/",
+    "/^addresses/s|87/24|88/24|",
+    r#"s/^name = "extra"/name = "other"/"#,
+    r#"/^addresses/s|, "192.168.34.88/24"||"#,
+];
+
+fn changes_show_no_warning(count: usize) -> Result {
+    let (site, chats) = start(&format!("applies{count}"), count)?;
+    let reader = "while :; do vipctl status >/root/now && ! grep -q \"NOT SAFE\" /root/now || cat /root/now >>/root/warnings; sleep 0.2; done";
+    for machine in &site.machines {
+        machine.wait_until("vipctl status");
+        machine.sh(&format!("touch /root/warnings; systemd-run --unit reader sh -c '{reader}'"));
+    }
+
+    for change in CHANGES {
+        site.machines[0].sh(&format!(
+            "sed '{change}' /etc/vipd/vipd.toml >/root/new; vipctl apply --yes /root/new; sleep 3"
+        ));
+    }
+
+    let warnings: String = site.machines.iter().map(|host| host.sh("cat /root/warnings")).collect();
+    assert!(warnings.is_empty(), "{warnings}");
+    assert_eq!((site.mails().trim(), chats.log()?.trim()), ("", "ready"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes a minute: make test-slow"]
+fn ten_changes_of_a_pair_show_no_warning() -> Result {
+    changes_show_no_warning(2)
+}
+
+#[test]
+#[ignore = "takes a minute: make test-slow"]
+fn ten_changes_of_three_hosts_show_no_warning() -> Result {
+    changes_show_no_warning(3)
+}
