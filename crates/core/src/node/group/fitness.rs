@@ -24,7 +24,8 @@ impl Group {
     pub(crate) fn standing(&self) -> Standing {
         let proxy = match &self.proxy {
             Some(proxy) if !proxy.is_fit() => ProxyFact::Failed,
-            Some(proxy) if proxy.should_run() && proxy.down_since().is_some() => ProxyFact::Away,
+            // One that runs only on the holder is away after each move.
+            Some(proxy) if proxy.should_run() && self.lacks_proxy() => ProxyFact::Away,
             Some(_) | None => ProxyFact::AsIntended,
         };
 
@@ -155,8 +156,10 @@ impl Group {
         let history =
             self.fitness.flap_damping().penalty().max(for_proxy).max(self.health.unknown_penalty());
 
-        // If the proxies hang in turn, their failures end the moves.
-        let may_stand_in = self.fitness.is_holder_down && !is_last;
+        // A service that runs only on the holder is not known to work here. If the other proxies hang in
+        // turn, their failures end the moves.
+        let runs_here = self.proxy.as_ref().is_none_or(|proxy| proxy.config.run == Run::Always);
+        let may_stand_in = self.fitness.is_holder_down && runs_here && !is_last;
         self.standing().penalty_of_backup(self.penalty().max(history), may_stand_in)
     }
 
