@@ -7,7 +7,7 @@ const PLACEHOLDER: &str = "${text}";
 /// The body of a webhook that does not take vipd's own object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// A JSON object.
+    /// A JSON object, or a list of them.
     Json(Value),
     /// Plain text.
     Plain(String),
@@ -17,13 +17,15 @@ impl Body {
     /// Reads the value of the key.
     ///
     /// # Errors
-    /// What is wrong with it, without repeating it: it may contain a secret.
+    /// What is wrong with it.
     pub fn parse(written: &str) -> Result<Self, String> {
-        let body = if written.trim_start().starts_with('{') {
+        let body = if Self::is_json(written) {
             let json = serde_json::from_str(written).map_err(|why| {
-                format!(
-                    "is not valid JSON ({why}); `{PLACEHOLDER}` must stand between double quotes"
-                )
+                if serde_json::from_str::<Value>(&written.replace(PLACEHOLDER, "0")).is_ok() {
+                    format!("is not valid JSON: `{PLACEHOLDER}` must stand between double quotes")
+                } else {
+                    format!("is not valid JSON: {why}")
+                }
             })?;
             Self::Json(json)
         } else {
@@ -37,6 +39,11 @@ impl Body {
             return Err(format!("has a `${{` that is no `{PLACEHOLDER}` in a value"));
         }
         Ok(body)
+    }
+
+    /// Whether a body is meant as JSON: an object, or a list of them.
+    pub fn is_json(body: &str) -> bool {
+        body.trim_start_matches(|c: char| c.is_whitespace() || c == '[').starts_with('{')
     }
 
     /// The body with a message. Whatever that contains, it stays one text.
@@ -79,6 +86,7 @@ mod tests {
             (r#"{"a": ${text}}"#, "not valid JSON"),
             (r#"{"a": "${text}""#, "not valid JSON"),
             (r#"{"${text}": 1}"#, "has no"),
+            (r#"[{"a": "${text}"}"#, "not valid JSON"),
             ("", "has no"),
             ("${text} ${node}", "is no `${text}`"),
         ] {

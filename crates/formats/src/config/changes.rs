@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::form::WORD;
+use super::form::{BODY, Form, WORD};
 use super::sections::FILE;
 use super::table::{Key, Kind, Table};
 use super::value::Setting;
@@ -71,8 +71,9 @@ fn pairs<'a>(
 
 /// Whether the values of a key are shown. Lists are long, and free text or a URL may be secret.
 fn is_shown(kind: &Kind) -> bool {
+    let is_free_text = |form: &Form| [&WORD, &BODY].iter().any(|free| std::ptr::eq(form, *free));
     matches!(kind, Kind::Bool | Kind::Int { .. } | Kind::Time { .. } | Kind::Choice(_))
-        || matches!(kind, Kind::Text(form) if !form.hide && !std::ptr::eq(*form, &raw const WORD))
+        || matches!(kind, Kind::Text(form) if !form.hide && !is_free_text(form))
 }
 
 struct Report<'a> {

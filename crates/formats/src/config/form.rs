@@ -84,12 +84,11 @@ pub(super) static URL: Form = Form {
     pattern: Some("^https?://[^/\\s@]+"),
     hide: true,
 };
-pub(super) static BODY: Form = Form {
-    what: "the body of a webhook",
-    check: |s| super::Body::parse(s).map(drop).map_err(Refusal::new),
-    pattern: None,
-    hide: true,
-};
+pub(super) static BODY: Form = form(
+    "JSON or a text, with `${text}` in it",
+    |s| super::Body::parse(s).map(drop).map_err(Refusal::new),
+    None,
+);
 pub(super) static SOCKET: Form = form(
     "an IP address and a port",
     |s| socket(s).map(drop),

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full};
-use hyper::body::{Body, Bytes, Incoming};
+use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, PROXY_AUTHORIZATION, USER_AGENT};
 use hyper::{Request, Response};
-use vipd_formats::config::TlsClient;
+use vipd_formats::config::{Body, TlsClient};
 use zeroize::Zeroizing;
 
 use crate::client::http::{self, Url};
@@ -59,7 +59,7 @@ fn without_path(answer: String, path: &str) -> String {
 }
 
 fn request(url: &Url, target: &str, post: Post) -> Result<Request<Full<Bytes>>, String> {
-    let is_json = post.body.starts_with('{');
+    let is_json = Body::is_json(&post.body);
     let mut request = Request::post(target)
         .header(HOST, url.authority())
         .header(USER_AGENT, concat!("vipd/", env!("CARGO_PKG_VERSION")))
