@@ -10,6 +10,7 @@ use vipd_core::node::event::activity::serves_some;
 use vipd_core::node::event::{Event, ProbeEvent};
 use vipd_formats::config::{Config, Proxy};
 use vipd_formats::types::{GroupId, IfIndex};
+use vipd_linux::check::gateway;
 use vipd_linux::net::{netlink, sockdiag};
 use vipd_linux::system::cgroup::Cgroup;
 use vipd_linux::system::clock;
@@ -22,7 +23,9 @@ use super::shared::Shared;
 /// Reads the kernel's neighbour table for the core.
 pub(crate) fn list_neighbours(index: IfIndex, inbox: &Inbox) {
     tell(inbox, move || {
-        let found = netlink::neighbours(index)?;
+        // The kernel forgets even the router when the link goes down.
+        let mut found = netlink::neighbours(index)?;
+        found.extend(gateway::on(index).into_iter().map(IpAddr::V4));
         Ok(Event::ClientProbe(ProbeEvent::Neighbours(index, found)))
     });
 }

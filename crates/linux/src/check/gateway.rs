@@ -5,7 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
+use nix::net::if_::if_indextoname;
 use vipd_formats::config::Probe;
+use vipd_formats::types::IfIndex;
 
 use super::{ProbeError, Prober};
 
@@ -35,6 +37,12 @@ pub async fn unreachable(own: IpAddr) -> Option<Ipv4Addr> {
 /// Whether the interface with the address `own` has a default gateway that can be asked.
 pub fn exists(own: IpAddr) -> bool {
     !gateways_near(own).is_empty()
+}
+
+/// The default gateways on an interface.
+pub fn on(IfIndex(index): IfIndex) -> Vec<Ipv4Addr> {
+    let Ok(name) = if_indextoname(index) else { return Vec::new() };
+    gateways(&fs::read_to_string(ROUTES).unwrap_or_default(), &name.to_string_lossy())
 }
 
 fn gateways_near(own: IpAddr) -> Vec<Ipv4Addr> {

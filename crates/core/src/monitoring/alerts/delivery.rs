@@ -218,7 +218,7 @@ impl Queue {
                 self.disproved.push(alert.group);
                 self.failure = None;
             } else if !is_owed
-                && (alert.was_sent_by_peer(hook, status) || self.is_summarized(&alert))
+                && (alert.was_sent_by_peer(hook, status) || self.is_summarized(hook, &alert))
             {
                 self.failure = None;
             } else if status.now < alert.raised_at + GIVE_UP {
@@ -228,14 +228,18 @@ impl Queue {
     }
 
     /// Whether an alert is left to another host, which sends the summaries and then the all-clear.
-    fn is_summarized(&self, alert: &Alert) -> bool {
+    fn is_summarized(&self, hook: &str, alert: &Alert) -> bool {
         let Some(&summary_at) = self.summaries.get(&alert.group) else { return false };
         if alert.raised_at + RETRY >= summary_at + FLAP_WINDOW {
             return false;
         }
 
         match alert.kind {
-            Kind::Resolved | Kind::Flapping => true,
+            // The summaries do not end a warning that this host has sent since.
+            Kind::Resolved => {
+                self.receipts.get(&receipt(hook, &alert.group, Kind::Warning)) < Some(&summary_at)
+            }
+            Kind::Flapping => true,
             // The other host has counted one outage more than this one, and took this outage for
             // flapping. Its end must not be the last word before those that are held back.
             Kind::Served => {
@@ -292,6 +296,9 @@ impl Queue {
         let is_all_clear = alert.kind == Kind::Resolved && alert.severity == Severity::Info;
         let word = if is_all_clear { Word::AllClear } else { Word::Alarm };
         self.last_words.record(now, &alert.group, word);
+
+        // It may have been under way when it was disproved.
+        self.disproved.retain(|group| *group != alert.group);
 
         if is_all_clear {
             self.may_be_late.remove(&alert.group);

@@ -8,7 +8,7 @@ use vipd_formats::types::Instant;
 
 use crate::commands::rollout::witness::heard_nodes;
 use crate::monitoring::status::moves::Move;
-use crate::monitoring::status::{Name, Role};
+use crate::monitoring::status::{Cause, Name, Role};
 use crate::monitoring::verdict::{HostState, State};
 use crate::node::event::decisions::name_hash;
 
@@ -33,8 +33,8 @@ pub(super) const LONG_OUTAGE: Duration = Duration::from_mins(1);
 
 /// If the host that raised an alarm has forgotten it, the others try for this long to send the all-clear.
 const ALL_CLEAR_TIME: Duration = Duration::from_mins(30);
-/// A host that hears no other one knows after this time whether it reaches any machine.
-const PROBE_TIME: Duration = Duration::from_secs(2);
+/// This long after a takeover, a host knows whether it still hears any host or reaches any machine.
+const PROBE_TIME: Duration = Duration::from_secs(4);
 
 /// What an alert is about.
 #[derive(Clone, Copy, Debug)]
@@ -307,7 +307,9 @@ impl Incident {
             && now < moved.since + RECENT_MOVE
             && moved.is_failover()
         {
-            if look.summary.is_cut_off() && now < moved.since + PROBE_TIME {
+            // Without a lease, a backup also takes over when it is cut off itself.
+            let may_be_cut_off = look.details.lease.is_none() && moved.cause == Cause::HostSilent;
+            if may_be_cut_off && now < moved.since + PROBE_TIME {
                 return None;
             }
             self.moves_from = now;

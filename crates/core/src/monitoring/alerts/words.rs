@@ -117,7 +117,7 @@ fn blind_headline(look: &Look<'_>, label: &str) -> String {
 /// What a host that cannot know can still say about the clients.
 fn guess(look: &Look<'_>) -> String {
     let node = &look.status.node;
-    let guess = if look.details.evidence.address == AddressAnswer::Answers {
+    if look.details.evidence.address == AddressAnswer::Answers {
         "The address still answers, so another host probably serves it.".to_owned()
     } else if look.group.holder.is_some() {
         format!(
@@ -129,8 +129,7 @@ fn guess(look: &Look<'_>) -> String {
             "If only {node} has lost its network, another host serves the clients. If the other hosts \
              have failed, clients get no answer."
         )
-    };
-    format!("{guess} If this message has waited in a mail queue, a later OK may have overtaken it.")
+    }
 }
 
 /// The alert of the last node that stops.

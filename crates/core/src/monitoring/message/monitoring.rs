@@ -62,7 +62,7 @@ impl From<Monitoring<'_>> for Words {
             .about(node),
             Monitoring::CannotFence { node, by } => warn(
                 Name::CannotFence,
-                format!("{by} could not fence {node}, because no fence device of {node} works"),
+                format!("no fence device of {node} works, as {by} finds, so {node} cannot be fenced"),
                 format!(
                     "If {node} fails while it has the address, clients get no answer until you confirm \
                      that it is off"

@@ -16,8 +16,9 @@ use crate::fencing::Fencing;
 use crate::fencing::self_fence::SelfFence;
 use crate::health::check::CheckState;
 use crate::health::client_probe::ClientProbe;
-use crate::health::peers::PeerHealth;
+use crate::health::peers::{PeerHealth, UNSETTLED};
 use crate::health::standing::Standing;
+use crate::lease;
 use crate::lease::groups::gate_state::GateState;
 use crate::lease::groups::loan::Loan;
 use crate::lease::groups::refused::{self, RefusedVoters};
@@ -116,6 +117,12 @@ impl View<'_> {
         let broken = self.host.others().filter(|voter| !is_silent(*voter)).filter_map(|voter| {
             let (node, name) = (self.host.voter_name(voter), &group.config.name);
             let (why, since) = self.peer_health.trouble(now, voter, name)?;
+            // Its vote shows that it has been in contact since it sent that.
+            let peer = self.host.lease().and_then(|lease| lease.peers().get(voter.index()));
+            if why == UNSETTLED && peer.and_then(lease::Peer::head).is_some_and(|head| head.votes) {
+                return None;
+            }
+
             let fact = Fitness::PeerUnfit { node: &node, why };
             let is_own = self.operator.forbidden(now, name, &node).is_none() && !is_shared(voter);
             is_own.then(|| Condition::new(since, fact))

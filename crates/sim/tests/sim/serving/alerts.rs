@@ -240,7 +240,7 @@ fn a_dead_fence_device_of_the_holder_is_not_safe_on_any_host() {
     for shape in [Shape::Three, Shape::PairAndWitness] {
         let mut story = start(1, file::with_fencing(shape));
         story.begin(Happening::DeviceDies(story.used()), 2 * MINUTE);
-        assert!(story.expect(45 * S, ["WARNING"]).contains("could not fence"));
+        assert!(story.expect(45 * S, ["WARNING"]).contains("cannot be fenced"));
         assert!(story.voters().all(|host| story.verdict(host).outlook.starts_with("NOT SAFE")));
         story.expect(2 * MINUTE, ["OK"]);
     }

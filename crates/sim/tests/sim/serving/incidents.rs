@@ -127,7 +127,7 @@ impl Story {
         Ok(())
     }
 
-    pub(super) fn one_more_host_fails(&mut self) -> Outcome {
+    fn one_more_host_fails(&mut self) -> Outcome {
         for _ in 0..self.world.random.between(1, 2) {
             let host = if self.world.random.chance(40) { self.used() } else { self.draw_voter() };
             let fault = self.draw_fault(host);
@@ -135,7 +135,15 @@ impl Story {
             self.run_up_to(5 * S)?;
         }
         self.run_up_to(20 * S)?;
+        self.lose_host_if_safe()
+    }
 
+    pub(super) fn device_of_holder_dies(&mut self) -> Outcome {
+        self.begin(Happening::DeviceDies(self.used()), 140 * S);
+        self.lose_host_if_safe()
+    }
+
+    fn lose_host_if_safe(&mut self) -> Outcome {
         let mut trusted: Vec<_> = (0..self.world.config.voters().count()).collect();
         for _ in 0..POLLING.as_secs() {
             self.run(S)?;

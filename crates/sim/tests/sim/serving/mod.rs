@@ -211,6 +211,18 @@ fn served_again_is_not_the_last_word_before_outages_that_are_held_back() {
     Story::new(10287).play(Story::any_scene).unwrap();
 }
 
+/// With short intervals, a backup takes over before it misses the messages of the holder.
+#[test]
+fn an_outage_of_the_switch_is_no_failover() {
+    Story::new(2008).play(Story::any_scene).unwrap();
+}
+
+/// A check fails on the only two hosts that may serve, and their proxies run only on the holder.
+#[test]
+fn a_proxy_that_has_yet_to_start_is_no_reason_to_move_on() {
+    Story::new(2153).play(Story::any_scene).unwrap();
+}
+
 #[test]
 fn a_working_host_serves() {
     let Tally { played, excused } = search(150, Story::new, |story| story.play(Story::any_scene));

@@ -1,7 +1,7 @@
 //! Each rule has a mutant, which falsifies what the daemons are told until they break that rule.
 
 use vipd_core::node::event::drain::DrainEvent;
-use vipd_core::node::event::{Event, FenceEvent, ProbeEvent};
+use vipd_core::node::event::{Event, ProbeEvent};
 use vipd_formats::wire::peer::health::ProxyState;
 use vipd_formats::wire::peer::notice::NoticeEntry;
 use vipd_formats::wire::peer::pair::{PairContent, PairEntry};
@@ -113,9 +113,10 @@ fn connections_are_overlooked(_: &mut World, _: usize, event: &mut Event<'_>) {
     }
 }
 
-fn the_address_never_answers(_: &mut World, _: usize, event: &mut Event<'_>) {
+fn an_unknown_holder_never_answers(world: &mut World, host: usize, event: &mut Event<'_>) {
     if let Event::ClientProbe(ProbeEvent::Answer { ip, .. }) = event
         && ip.to_string() == "192.0.2.9"
+        && world.group(host).active.is_none()
     {
         *event = Event::Tick;
     }
@@ -131,18 +132,18 @@ fn another_host_always_seems_to_send(world: &mut World, _: usize, event: &mut Ev
     }
 }
 
-fn devices_only_seem_to_work(_: &mut World, _: usize, event: &mut Event<'_>) {
-    if let Event::Fence(FenceEvent::DeviceFinished { result, .. }) = event {
-        *result = Err(("no answer".into(), true));
+fn notices_are_lost(_: &mut World, _: usize, event: &mut Event<'_>) {
+    if let Event::Peer(_, message) = event {
+        message.entries.retain(|entry| !matches!(entry.payload, Payload::Notice(_)));
     }
 }
 
 #[test]
 fn each_rule_for_alerts_notices_its_mutant() {
     let all: [(Rule, Scene, Mutant); 3] = [
-        (Rule::TrueAlarm, Story::backup_loses_its_votes, the_address_never_answers),
+        (Rule::TrueAlarm, Story::backup_loses_its_votes, an_unknown_holder_never_answers),
         (Rule::LastWord, Story::backup_loses_power, another_host_always_seems_to_send),
-        (Rule::SafeIsTrue, Story::one_more_host_fails, devices_only_seem_to_work),
+        (Rule::SafeIsTrue, Story::device_of_holder_dies, notices_are_lost),
     ];
 
     for (rule, scene, mutant) in all {

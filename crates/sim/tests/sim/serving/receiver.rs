@@ -29,15 +29,31 @@ pub(super) struct Receiver {
     queues: [(Vec<Note>, Instant); 3],
     /// What has left vipd, and when it was raised by the clock of the world.
     sent: Vec<(Instant, String)>,
+    senders: Vec<usize>,
     /// How many of those were judged.
     judged: usize,
     /// When at least some clients were not served.
     outages: Vec<RangeInclusive<Instant>>,
     /// When the clients went to another host.
     moves: Vec<Instant>,
+    /// When a host has woken from a pause.
+    wakings: Vec<Instant>,
+    is_paused: [bool; 3],
 }
 
 impl Receiver {
+    /// The earliest time that a message can be about: shortly before its sender's last all-clear.
+    fn incident_began(&self, message: usize) -> Instant {
+        let is_all_clear_of_sender = |ix: &usize| {
+            self.senders[*ix] == self.senders[message] && is_all_clear(&self.sent[*ix].1)
+        };
+        match (0..message).rfind(is_all_clear_of_sender) {
+            Some(ix) => self.sent[ix].0.before(3 * ALARM_DELAY),
+            // Nobody is served at first.
+            None => Instant::BOOT + 11 * S,
+        }
+    }
+
     fn had_outage(&self, from: Instant, to: Instant) -> bool {
         self.outages.iter().any(|outage| *outage.start() <= to && *outage.end() >= from)
     }
@@ -66,6 +82,7 @@ impl Story {
 
         let raised_at = self.world.now.before(self.world.local(host).since(alert.at));
         self.receiver.sent.push((raised_at, alert.text.clone()));
+        self.receiver.senders.push(host);
         if is_reached {
             // The script for mail empties the queue first.
             if alert.text.starts_with("OK") || alert.text.starts_with("SERVED AGAIN") {
@@ -82,6 +99,11 @@ impl Story {
     pub(super) fn run_receiver(&mut self) {
         let now = self.world.now;
         for host in 0..3 {
+            let is_paused = self.world.is_paused(host);
+            if std::mem::replace(&mut self.receiver.is_paused[host], is_paused) && !is_paused {
+                self.receiver.wakings.push(now);
+            }
+
             let is_reached = self.reaches_receiver(host);
             let (queue, failed_at) = &mut self.receiver.queues[host];
             if !is_reached {
@@ -110,18 +132,21 @@ impl Story {
             let speaks_of_past = text.contains("was DOWN") || title.starts_with("SERVED AGAIN");
 
             if title == "FAILOVER" {
-                let mut moves = self.receiver.moves.iter();
-                let is_true = moves.any(|moved| (at.before(3 * ALARM_DELAY)..=*at).contains(moved));
+                let is_recent = |then: &Instant| (at.before(3 * ALARM_DELAY)..=*at).contains(then);
+                let is_true = self.receiver.moves.iter().any(is_recent);
+                let has_just_woken =
+                    self.receiver.wakings.iter().any(|woke| is_recent(&woke.before(S)));
+                if !is_true && has_just_woken {
+                    self.excuses.insert(Excuse::JustWoken);
+                    continue;
+                }
                 self.demand(Rule::TrueAlarm, is_true, || format!("raised at {at:?}: {text:?}"))?;
             }
 
             let since = if title.contains("DOWN") {
                 at.before(ALARM_DELAY)
             } else if speaks_of_past {
-                let mut earlier = self.receiver.sent[..ix].iter().rev();
-                let calm =
-                    earlier.find(|(then, text)| *then + ALARM_DELAY < *at && is_all_clear(text));
-                calm.map_or(Instant::BOOT + 11 * S, |(then, _)| then.before(3 * ALARM_DELAY))
+                self.receiver.incident_began(ix)
             } else {
                 continue;
             };

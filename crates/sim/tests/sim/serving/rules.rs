@@ -70,6 +70,8 @@ pub(super) enum Excuse {
     TwoHolders,
     /// A mail that has waited in the queue of one host may arrive after the all-clear of another.
     LateMail,
+    /// A host whose clock has stood still may repeat the last failover before it hears that it was told.
+    JustWoken,
 }
 
 #[derive(Debug, Default)]

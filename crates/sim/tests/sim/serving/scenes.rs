@@ -43,6 +43,10 @@ impl Story {
         let end = self.world.now + self.proxy().failure_expiry + RECOVERY;
         while let Some(problem) = self.problem() {
             self.demand(Rule::Recovers, self.world.now < end, || problem)?;
+            // A fenced host waits for an operator if the one that fenced it has failed meanwhile.
+            for outlet in &mut self.world.outlets {
+                outlet.is_off = false;
+            }
             self.run(2 * S)?;
         }
         let rest = self.draw_time(S);
@@ -51,6 +55,10 @@ impl Story {
 
     fn problem(&self) -> Option<String> {
         for host in 0..self.world.config.voters().count() {
+            if self.world.hosts[host].daemon.is_none() {
+                return Some(format!("host {host} is off"));
+            }
+
             let status = self.world.status(host);
             let mut all = status.conditions.iter().chain(&status.groups[0].conditions);
             if let Some(condition) = all.find(|condition| condition.severity >= Severity::Warn) {
