@@ -132,6 +132,8 @@ pub(crate) struct Pair {
     /// The node to which this one has handed the group over.
     successor: Option<VoterIx>,
     claim: Claim,
+    /// The holder that this node has replaced was still heard, so that no pause explains the takeover.
+    pub(crate) has_replaced_heard_holder: bool,
     quiet: Option<Quiet>,
     surroundings: Surroundings,
     /// The client probe is to ask the other machines at once.

@@ -69,6 +69,10 @@ impl Pair {
         self.pending = Pending::default();
         self.successor = None;
 
+        let lately = now.before(2 * own.learned_interval);
+        let is_heard = |peer: &PairPeer| peer.last_advert().max(peer.holding.last) > lately;
+        self.has_replaced_heard_holder = self.peers.iter().any(is_heard);
+
         let follows_silence =
             matches!(why, Reason::Silent { .. } | Reason::NobodyHeard | Reason::Regained);
         if !follows_silence || !self.may_be_paired() || self.knows_of_vacancy(now, own) {

@@ -263,7 +263,8 @@ impl Group {
             None => self.pair.contest_by_advert(now, ix, &own, ranks, &mut self.addresses),
         };
 
-        if !was_contested && self.pair.is_contested(now, ix) {
+        let has_returned = !was_contested && self.pair.is_contested(now, ix);
+        if has_returned && !self.pair.has_replaced_heard_holder {
             self.connections.record_returned_holder(now, &self.lifecycle);
         }
         if ruling != Ruling::Ignore && state.is_some_and(|state| !state.gets_messages) {

@@ -213,6 +213,21 @@ fn a_backup_that_is_cut_off_mails_only_its_own_trouble() {
 }
 
 #[test]
+fn a_holder_that_receives_nothing_for_long_causes_no_advice_on_pauses() {
+    for seed in 0..6 {
+        let mut story = start(seed, file::usual(Shape::Pair));
+        story.waived = &[Rule::OneHolder, Rule::NoBetterHost];
+        story.begin(Happening::Cut(story.used(), Cut::Incoming), 30 * S);
+        story.run(MINUTE).unwrap();
+        assert!(
+            story.nodes().all(|node| !story.warns(node, "hiccup")),
+            "{}",
+            story.lines.join("\n")
+        );
+    }
+}
+
+#[test]
 fn without_a_router_a_lost_majority_is_told_as_promptly() {
     let mut story = started(&[Shape::Three]).next().unwrap();
     story.world.clients_network.is_client_silent = true;
