@@ -76,6 +76,13 @@ pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, F
     print(text.as_bytes()).map(|()| exit::OK)
 }
 
+/// Whether a cost only follows from the silence of the host that is joining, which ends with that.
+fn is_about_absence(cost: &str, joining: &str) -> bool {
+    cost.strip_prefix(joining).is_some_and(|rest| {
+        rest.starts_with(" does not answer.") || rest.starts_with(" keeps its old file")
+    })
+}
+
 /// What the firewall of this host needs once the new host has joined.
 async fn rules_after(edit: &Edit) -> Option<String> {
     let text = file(CONFIG_FILE.as_ref()).ok()?.1;
@@ -247,6 +254,7 @@ async fn start_and_finish(
              here, remove /etc/vipd/vipd.toml, and join with another token"
         ))
     })?;
+    report.costs.retain(|cost| !is_about_absence(cost, name));
     if welcome.starts_last {
         start("The other hosts already know this one. Repair it, and start vipd").await?;
         for host in report.hosts.iter_mut().filter(|host| host.name == name) {
