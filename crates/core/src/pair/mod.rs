@@ -113,6 +113,15 @@ impl Own {
     }
 }
 
+/// What this node knew of the holder before it, when it last took the group.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Predecessor {
+    #[default]
+    Silent,
+    /// No pause explains the takeover.
+    StillHeard,
+}
+
 /// The state of these rules for one group. Its methods name another node by `ix`, the position in
 /// [`Pair::peers`].
 #[derive(Default)]
@@ -132,8 +141,7 @@ pub(crate) struct Pair {
     /// The node to which this one has handed the group over.
     successor: Option<VoterIx>,
     claim: Claim,
-    /// The holder that this node has replaced was still heard, so that no pause explains the takeover.
-    pub(crate) has_replaced_heard_holder: bool,
+    predecessor: Predecessor,
     quiet: Option<Quiet>,
     surroundings: Surroundings,
     /// The client probe is to ask the other machines at once.
@@ -185,6 +193,10 @@ impl Pair {
 
     pub(crate) fn set_leased(&mut self, is_leased: bool) {
         self.is_leased = is_leased;
+    }
+
+    pub(crate) fn has_replaced_heard_holder(&self) -> bool {
+        self.predecessor == Predecessor::StillHeard
     }
 
     /// Whether a message with this hash of a name is about the group.

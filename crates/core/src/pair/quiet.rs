@@ -16,7 +16,7 @@ use crate::monitoring::status::reason::Reason;
 use crate::node::group::lifecycle::Lifecycle;
 use crate::vrrp::anomalies::peer_conflict_lifetime;
 
-use super::{CONTACT_TIME, HolderAnswer, Own, Pair, PairPeer, Surroundings};
+use super::{CONTACT_TIME, HolderAnswer, Own, Pair, PairPeer, Predecessor, Surroundings};
 
 /// An answer within this time after a takeover shows that the first announcement has arrived, too.
 const PROMPT: Duration = Duration::from_millis(100);
@@ -71,7 +71,11 @@ impl Pair {
 
         let lately = now.before(2 * own.learned_interval);
         let is_heard = |peer: &PairPeer| peer.last_advert().max(peer.holding.last) > lately;
-        self.has_replaced_heard_holder = self.peers.iter().any(is_heard);
+        self.predecessor = if self.peers.iter().any(is_heard) {
+            Predecessor::StillHeard
+        } else {
+            Predecessor::Silent
+        };
 
         let follows_silence =
             matches!(why, Reason::Silent { .. } | Reason::NobodyHeard | Reason::Regained);

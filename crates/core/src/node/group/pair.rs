@@ -264,7 +264,7 @@ impl Group {
         };
 
         let has_returned = !was_contested && self.pair.is_contested(now, ix);
-        if has_returned && !self.pair.has_replaced_heard_holder {
+        if has_returned && !self.pair.has_replaced_heard_holder() {
             self.connections.record_returned_holder(now, &self.lifecycle);
         }
         if ruling != Ruling::Ignore && state.is_some_and(|state| !state.gets_messages) {
