@@ -115,6 +115,16 @@ impl FencedCluster {
         Ok((fenced, holder, monitor))
     }
 
+    /// Replaces the lease in the configuration.
+    ///
+    /// # Panics
+    /// If it has none.
+    pub fn set_lease(&mut self, lease: Duration) {
+        let line = self.config.lines().find(|line| line.starts_with("lease = "));
+        let line = line.expect("the configuration has a lease");
+        self.config = self.config.replace(line, &format!("lease = \"{}ms\"", lease.as_millis()));
+    }
+
     /// Waits until one host has served for `lasting`. Returns its number and the service monitor.
     pub fn wait_serving(&self, lasting: Duration) -> Result<(usize, ServiceMonitor)> {
         if self.nodes == 2 {

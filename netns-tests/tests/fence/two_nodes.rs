@@ -5,7 +5,7 @@ use std::time::Duration;
 use netns_tests::config::{Group, Safety};
 use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster};
 use netns_tests::peer::bmc::Fault;
-use netns_tests::three_nodes::GROUP;
+use netns_tests::three_nodes::{GROUP, PATIENT_LEASE};
 use netns_tests::{Result, Stamp, pause, wait_until};
 
 use crate::common::{MS, SECOND};
@@ -17,6 +17,8 @@ const WAIT_AFTER_CUT: Duration = Duration::from_secs(7);
 /// holder.
 fn cut_link(turn: u32) -> Result<bool> {
     let mut rig = FencedCluster::new("pair", 2, Safety::LeaseFence, FAST_DEVICE, "")?;
+    // A host that pauses for longer than its lease is no holder any more, and loses its turn.
+    rig.set_lease(PATIENT_LEASE);
     rig.start(0)?;
     rig.start(1)?;
     let (mut holder, monitor) = rig.wait_serving(SECOND)?;
@@ -39,7 +41,7 @@ fn cut_link(turn: u32) -> Result<bool> {
     rig.wait_power_changes(victim, &[false, true], 10 * SECOND)?;
     // The dead node boots while the link is still cut: it does not serve, and fences nothing.
     rig.start_after_boot(victim)?;
-    pause(WAIT_AFTER_CUT);
+    pause(PATIENT_LEASE + WAIT_AFTER_CUT);
     let power_changes = [0, 1].map(|n| rig.power_changes(n));
     assert_eq!(power_changes[victim], [false, true], "{power_changes:?}");
     assert!(power_changes[1 - victim].is_empty(), "never both: {power_changes:?}");
