@@ -23,8 +23,8 @@ const LAST_ATTEMPTS: usize = 100;
 #[derive(Debug)]
 pub(crate) struct Outbox {
     queue: mpsc::Sender<Output>,
-    /// The actions that found the queue full and must not be lost: at most one of each kind.
-    waiting: Vec<(Action, Arc<Config>)>,
+    /// What found the queue full and must not be lost: at most one action of each kind.
+    waiting: Vec<Output>,
     retry_at: Option<Instant>,
     dropped: u64,
     /// The notes that were dropped since the last one that was not.
@@ -50,15 +50,23 @@ impl Outbox {
     ) -> Option<Event<'static>> {
         match action.on_overload() {
             Overload::Wait => {
-                self.waiting.retain(|(older, _)| discriminant(older) != discriminant(&action));
-                self.waiting.push((action, Arc::clone(config)));
-                self.send_waiting();
+                let kind = discriminant(&action);
+                self.waiting.retain(
+                    |older| !matches!(older, Output::Work(older, _) if discriminant(older) == kind),
+                );
+                self.keep(Output::Work(action, Arc::clone(config)));
                 None
             }
             overload @ (Overload::Fail(_) | Overload::Drop) => {
                 self.send(Output::Work(action, Arc::clone(config)), overload)
             }
         }
+    }
+
+    /// Queues an output as soon as there is room.
+    pub(crate) fn keep(&mut self, output: Output) {
+        self.waiting.push(output);
+        self.send_waiting();
     }
 
     /// Queues an output that cannot wait; the event of a failure is returned.
@@ -116,8 +124,7 @@ impl Outbox {
         while !self.waiting.is_empty()
             && let Ok(room) = self.queue.try_reserve()
         {
-            let (action, config) = self.waiting.remove(0);
-            room.send(Output::Work(action, config));
+            room.send(self.waiting.remove(0));
         }
     }
 }

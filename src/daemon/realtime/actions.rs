@@ -143,7 +143,7 @@ impl Shell {
             // A list that stays is void, because the next run has another gate.
             let _ = self.plain_groups.write(&[]);
             let status = self.complete_status(self.now, node.status(self.now));
-            self.voter.outbox.send(Output::Stopped(Box::new(status)), Overload::Drop);
+            self.voter.outbox.keep(Output::Stopped(Box::new(status)));
             self.exit(false, node);
         }
     }
