@@ -10,6 +10,7 @@ use vipd_formats::types::{Centis, IfIndex, Instant, VoterIx};
 use vipd_formats::wire::peer::pair::{Claim, PairRole};
 
 use crate::addresses::vips::{Addresses, Muted};
+use crate::health::client_probe::question::ANSWER_INTERVAL;
 use crate::health::handover::Pending;
 use crate::lease::LONGEST_ISOLATION;
 use crate::monitoring::status::reason::Reason;
@@ -20,8 +21,6 @@ use super::{CONTACT_TIME, HolderAnswer, Own, Pair, PairPeer, Predecessor, Surrou
 
 /// An answer within this time after a takeover shows that the first announcement has arrived, too.
 const PROMPT: Duration = Duration::from_millis(100);
-/// On a network that works, the client probe gets an answer at least this often.
-const PROBE_ROUND: Duration = Duration::from_millis(1150);
 /// For how long a new holder waits for an answer of a neighbour. The switch may be out, or the
 /// neighbour dead.
 const NEIGHBOUR_PATIENCE: Duration = LONGEST_ISOLATION;
@@ -191,7 +190,7 @@ impl Pair {
             return false;
         }
 
-        let has_cut_just_ended = silence > PROBE_ROUND;
+        let has_cut_just_ended = silence > ANSWER_INTERVAL;
         if now <= since + PROMPT && !has_cut_just_ended {
             self.end_quiet(now, addresses);
             self.claim = Claim::Announced;

@@ -27,7 +27,7 @@ mod layout;
 mod lookout;
 mod network;
 mod ports;
-mod question;
+pub(crate) mod question;
 mod reachability;
 mod reports;
 mod status;

@@ -8,6 +8,8 @@ use crate::addresses::links::arp::{self, Unanswered};
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// An unanswered question is repeated after this time.
 pub(super) const RETRY: Duration = Duration::from_millis(150);
+/// On a network that works, a question gets an answer at least this often.
+pub(crate) const ANSWER_INTERVAL: Duration = INTERVAL.saturating_add(RETRY);
 /// After so many attempts in a row, the answer counts as missing. They are counted, not timed, so a
 /// pause of this host makes no other one look silent.
 const ATTEMPTS: u8 = 8;

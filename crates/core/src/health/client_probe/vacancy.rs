@@ -42,7 +42,8 @@ impl Vacancy {
     }
 
     pub(super) fn record_answer(&mut self) {
-        (self.unanswered, self.was_answered) = (0, self.has_begun);
+        self.unanswered = 0;
+        self.was_answered = self.has_begun;
     }
 
     pub(super) fn answer(self) -> AddressAnswer {

@@ -101,7 +101,8 @@ impl Progress {
     /// Takes the next look.
     pub fn judge(&mut self, look: &Look, times: Times) -> Finding {
         let unseen_for = look.at.since(self.looked_at.unwrap_or(look.at));
-        (self.looked_at, self.unseen_for) = (Some(look.at), unseen_for);
+        self.looked_at = Some(look.at);
+        self.unseen_for = unseen_for;
 
         let is_awaited = look.is_unanswered || look.listeners.iter().any(|one| one.waiting > 0);
         if !is_awaited {

@@ -6,7 +6,7 @@ use vipd_formats::config::Safety;
 use vipd_formats::types::Instant;
 
 use crate::monitoring::message::Monitoring;
-use crate::monitoring::status::{Condition, FencingStatus, Name, Status};
+use crate::monitoring::status::{Condition, FencingStatus, GroupStatus, Name, Status};
 use crate::node::event::notice::Notice;
 
 fn subject(node: &str) -> String {
@@ -37,7 +37,8 @@ pub(super) fn notices(status: &Status) -> impl Iterator<Item = Notice> {
 
 /// Warns of each node that a host could not fence, and corrects how many hosts may fail.
 pub(super) fn complete(status: &mut Status) {
-    let strict = status.groups.iter().filter(|group| group.safety == Safety::LeaseFence);
+    let is_strict = |group: &GroupStatus| group.safety == Safety::LeaseFence;
+    let strict = status.groups.iter().filter(|group| is_strict(group));
     let nodes: BTreeSet<_> = strict.flat_map(|g| &g.candidates).map(|c| c.node.clone()).collect();
 
     for node in nodes {
@@ -48,7 +49,7 @@ pub(super) fn complete(status: &mut Status) {
 
         let condition = Condition::new(since, Monitoring::CannotFence { node: &node, by });
         status.conditions.push(condition);
-        for group in status.groups.iter_mut().filter(|group| group.safety == Safety::LeaseFence) {
+        for group in status.groups.iter_mut().filter(|group| is_strict(group)) {
             // A backup matters only once it has become the holder.
             let most = usize::from(group.active.as_ref() != Some(&node));
             group.may_fail = group.may_fail.map(|count| count.min(most));

@@ -51,8 +51,7 @@ impl Look<'_> {
 
     /// Whether a holder would need the vote of a host that this one hears.
     fn hears_majority(&self) -> bool {
-        let Some(voting) = self.status.voting.as_ref().filter(|_| self.details.lease.is_some())
-        else {
+        let (Some(voting), Some(_)) = (&self.status.voting, &self.details.lease) else {
             return false;
         };
         let heard = voting.voters.iter().filter(|voter| voter.alive && !voter.stopped).count();
