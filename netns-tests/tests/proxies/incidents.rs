@@ -94,24 +94,109 @@ const CHANGES: [&str; 10] = [
     r#"/^addresses/s|, "192.168.34.88/24"||"#,
 ];
 
+/// Reads the status five times a second, and keeps each one that is not plainly OK.
+const READER: &str = r#"
+touch /root/warnings
+systemd-run --unit reader sh -c 'while :; do
+    vipctl status >/root/now && ! grep -q "NOT SAFE" /root/now || cat /root/now >>/root/warnings
+    sleep 0.2
+done'
+"#;
+
+impl Site {
+    fn start_readers(&self) {
+        for machine in &self.machines {
+            machine.wait_until("vipctl status");
+            machine.sh(READER);
+        }
+    }
+
+    /// What the readers have kept since the last call.
+    fn take_warnings(&self) -> String {
+        let take = "cat /root/warnings; : >/root/warnings";
+        self.machines.iter().map(|machine| machine.sh(take)).collect()
+    }
+
+    fn assert_silence(&self, chats: &Chats) -> Result {
+        let warnings = self.take_warnings();
+        assert!(warnings.is_empty(), "{warnings}");
+        assert_eq!((self.mails().trim(), chats.log()?.trim()), ("", "ready"));
+        Ok(())
+    }
+}
+
 fn changes_show_no_warning(count: usize) -> Result {
     let (site, chats) = start(&format!("applies{count}"), count)?;
-    let reader = "while :; do vipctl status >/root/now && ! grep -q \"NOT SAFE\" /root/now || cat /root/now >>/root/warnings; sleep 0.2; done";
-    for machine in &site.machines {
-        machine.wait_until("vipctl status");
-        machine.sh(&format!("touch /root/warnings; systemd-run --unit reader sh -c '{reader}'"));
-    }
+    site.start_readers();
 
     for change in CHANGES {
         site.machines[0].sh(&format!(
             "sed '{change}' /etc/vipd/vipd.toml >/root/new; vipctl apply --yes /root/new; sleep 3"
         ));
     }
+    site.assert_silence(&chats)
+}
 
-    let warnings: String = site.machines.iter().map(|host| host.sh("cat /root/warnings")).collect();
-    assert!(warnings.is_empty(), "{warnings}");
-    assert_eq!((site.mails().trim(), chats.log()?.trim()), ("", "ready"));
+fn upkeep_shows_no_warning(count: usize) -> Result {
+    let (mut site, chats) = start(&format!("upkeep{count}"), count)?;
+    site.start_readers();
+
+    for machine in &site.machines {
+        machine.sh("dpkg -i /root/vipd.deb; vipctl wait; sleep 3");
+    }
+    site.assert_silence(&chats)?;
+
+    for machine in site.machines.iter().cycle().take(20) {
+        machine.sh("systemctl kill -s STOP vipd; sleep 2; systemctl kill -s CONT vipd; sleep 2");
+    }
+    site.assert_silence(&chats)?;
+
+    for n in 0..count {
+        site.machines[n].begin_reboot().expect("a shutdown");
+        site.machines[n].power_on().expect("a boot");
+        site.machines[n].wait_until("systemctl is-active -q vipd");
+        site.machines[n].sh(&format!("{READER}\nvipctl wait"));
+
+        // While a host is away, a warning is the truth.
+        site.machines[n].sh("sleep 1");
+        let warnings = site.take_warnings();
+        assert!(!warnings.contains("DOWN"), "{warnings}");
+
+        site.machines[n].sh("sleep 5");
+        site.assert_silence(&chats)?;
+    }
     Ok(())
+}
+
+#[test]
+#[ignore = "takes minutes: make test-slow"]
+fn upgrades_pauses_and_reboots_of_a_pair_show_no_needless_warning() -> Result {
+    upkeep_shows_no_warning(2)
+}
+
+#[test]
+#[ignore = "takes minutes: make test-slow"]
+fn upgrades_pauses_and_reboots_of_three_hosts_show_no_needless_warning() -> Result {
+    upkeep_shows_no_warning(3)
+}
+
+#[test]
+#[ignore = "takes a minute: make test-slow"]
+fn a_host_that_joins_a_pair_causes_no_warning() -> Result {
+    let (mut site, chats) = start("joins", 2)?;
+    site.start_readers();
+
+    site.add_host(&format!("{NGINX}{SENDMAIL}"))?;
+    site.hosts[2].ip("route add default via 192.168.34.10")?;
+    let (member, new) = (&site.machines[0], &site.machines[2]);
+    let invitation = member.sh("vipctl node add hap3 192.168.34.134");
+    let token = invitation.lines().find(|line| line.contains('@')).expect("a token");
+    new.write("/root/token", token.trim().as_bytes(), 0o600).expect("a file");
+    let joined =
+        new.sh("touch /root/warnings; vipctl join </root/token 2>&1; vipctl wait; sleep 5");
+
+    assert!(!joined.contains("does not answer"), "{joined}");
+    site.assert_silence(&chats)
 }
 
 #[test]

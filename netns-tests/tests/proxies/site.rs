@@ -21,7 +21,7 @@ pub(super) struct Site {
     pub(super) hosts: Vec<Host>,
     pub(super) client: Host,
     watch: Watch,
-    _lab: Lab,
+    lab: Lab,
 }
 
 impl Site {
@@ -42,28 +42,16 @@ impl Site {
 
     fn start(label: &str, count: usize, setup: &str, options: &str, edit: &str) -> Result<Self> {
         let lab = Lab::new(label)?;
-        let package = guide::package(lab.dir());
-        let root = Rootfs::ensure_with("proxies-1", "nginx", FINISH).expect("a root file system");
-
+        let client = lab.host("client", &["192.168.34.10/24"])?;
         let watch = Watch::new();
-        let (mut hosts, mut machines, mut names) = (Vec::new(), Vec::new(), Vec::new());
-        for n in 1..=count {
-            let address = format!("192.168.34.{}", 131 + n);
-            let host = lab.host(&format!("hap{n}"), &[&format!("{address}/24")])?;
-            watch.follow(&host)?;
-
-            let netns = format!("/run/netns/{}", host.namespace());
-            let machine = Machine::boot_from(&root, host.name(), Some(&netns)).expect("a host");
-            machine.copy_in(&package, "/root/vipd.deb", 0o644).expect("the package");
-            machine.sh("dpkg -i /root/vipd.deb");
-            machine.sh(setup);
-
-            names.push(format!("hap{n}={address}"));
-            machines.push(machine);
-            hosts.push(host);
+        let mut site = Self { machines: Vec::new(), hosts: Vec::new(), client, watch, lab };
+        for _ in 0..count {
+            site.add_host(setup)?;
         }
 
-        machines[0].sh(&format!("vipctl init {options} --address {VIP} {}", names[1..].join(" ")));
+        let machines = &site.machines;
+        let names: Vec<_> = (2..=count).map(|n| format!("hap{n}=192.168.34.{}", 131 + n)).collect();
+        machines[0].sh(&format!("vipctl init {options} --address {VIP} {}", names.join(" ")));
         machines[0].sh(&format!("sed -i '{edit}' /etc/vipd/vipd.toml"));
         for machine in &machines[1..] {
             for file in ["/etc/vipd/vipd.toml", "/etc/vipd/secret"] {
@@ -73,13 +61,30 @@ impl Site {
             }
         }
         for command in ["systemctl start vipd", "vipctl wait"] {
-            for machine in &machines {
+            for machine in machines {
                 machine.sh(command);
             }
         }
+        Ok(site)
+    }
 
-        let client = lab.host("client", &["192.168.34.10/24"])?;
-        Ok(Self { machines, hosts, client, watch, _lab: lab })
+    /// Boots one more host, installs the package, and runs the script `setup` there.
+    pub(super) fn add_host(&mut self, setup: &str) -> Result {
+        let n = self.hosts.len() + 1;
+        let host = self.lab.host(&format!("hap{n}"), &[&format!("192.168.34.{}/24", 131 + n)])?;
+        self.watch.follow(&host)?;
+
+        let root = Rootfs::ensure_with("proxies-1", "nginx", FINISH).expect("a root file system");
+        let netns = format!("/run/netns/{}", host.namespace());
+        let machine = Machine::boot_from(&root, host.name(), Some(&netns)).expect("a host");
+        let package = guide::package(self.lab.dir());
+        machine.copy_in(&package, "/root/vipd.deb", 0o644).expect("the package");
+        machine.sh("dpkg -i /root/vipd.deb");
+        machine.sh(setup);
+
+        self.machines.push(machine);
+        self.hosts.push(host);
+        Ok(())
     }
 
     pub(super) fn holder(&self) -> Option<usize> {

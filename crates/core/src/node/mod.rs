@@ -929,6 +929,7 @@ impl Node {
     }
 
     fn on_peer_session(&mut self, now: Instant, from: VoterIx, out: &mut Vec<Action>) {
+        self.host.contacts.record_session(now, from);
         self.host.with_lease(out, |lease, out| lease.session_started(now, from, out));
         if self.host.lease().is_none() {
             // That host may be about to begin a lease, and must know that this one has none.

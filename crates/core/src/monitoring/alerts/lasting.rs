@@ -114,6 +114,11 @@ impl LastingVerdict {
         signs.filter(|at| *at >= earliest).min().unwrap_or(look.now)
     }
 
+    /// Whether the last looks have found the group DOWN, even if that has not lasted yet.
+    pub(super) fn has_seen_outage(&self) -> bool {
+        self.down.is_on || self.down.against > 0
+    }
+
     /// Since when the group is DOWN, if that has lasted.
     pub(super) fn down_since(&self) -> Option<Instant> {
         self.down.is_on.then_some(self.down.since)

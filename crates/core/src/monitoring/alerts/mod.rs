@@ -153,7 +153,9 @@ impl Monitor {
             let (mut verdict, mut incident) =
                 known.unwrap_or_else(|| (LastingVerdict::default(), Incident::new(status.now)));
 
-            if !is_starting
+            // A restart of vipd must not delay the alert for an outage that was there before.
+            let is_too_early = is_starting && !verdict.has_seen_outage();
+            if !is_too_early
                 && !look.may_be_pause()
                 && let Some(change) = verdict.update(&look, config.patience(settings))
             {
@@ -219,8 +221,12 @@ impl Monitor {
     /// Looks at the status with which vipd has stopped. Returns the messages of the last node to go, which
     /// get one attempt within [`LAST_WORDS_TIME`].
     pub fn last_look(&self, config: &Config, hooks: &[Hook], status: &Status) -> Vec<(Hook, Note)> {
-        let summary = Summary::new(status, Timestamp::UNIX_EPOCH, None);
-        let Some(summary) = summary.filter(|_| !is_removed(status)) else { return Vec::new() };
+        if is_removed(status) {
+            return Vec::new();
+        }
+        let Some(summary) = Summary::new(status, Timestamp::UNIX_EPOCH, None) else {
+            return Vec::new();
+        };
 
         let mut alerts = Vec::new();
         for (group, details) in summary.groups.iter().zip(&status.groups) {
@@ -255,9 +261,12 @@ impl Monitor {
 /// The hosts load a new file one after the other, so a difference is no warning at first.
 fn excuse_new_differences(status: &mut Status) {
     let (now, reloaded) = (status.now, status.reloaded.unwrap_or(Instant::BOOT));
+    let vote_time = status.vote_time();
     let of_groups = status.groups.iter_mut().flat_map(|group| &mut group.conditions);
     for condition in status.conditions.iter_mut().chain(of_groups) {
-        if condition.is_difference() && now < condition.since.max(reloaded) + ROLLOUT_TIME {
+        // A lease begins only when the hosts may vote.
+        let wait = if condition.name == Name::SafetyWaits { vote_time } else { Duration::ZERO };
+        if condition.is_difference() && now < condition.since.max(reloaded) + ROLLOUT_TIME + wait {
             condition.severity = Severity::Info;
         }
     }

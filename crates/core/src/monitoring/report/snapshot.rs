@@ -193,6 +193,7 @@ impl View<'_> {
             if let Some(node) = self.host.node_ix(Some(&peer.name)) {
                 peer.daemon = self.daemon_state(now, node);
                 peer.same_configuration = self.has_same_file(now, node);
+                peer.restarted = self.host.contacts.of(node).and_then(|c| c.restarted_at);
             }
         }
         for seen in
@@ -333,6 +334,7 @@ fn peer_status(peer: &Peer, is_probing: bool) -> PeerStatus {
         last_advert: peer.last_advert,
         daemon: None,
         same_configuration: None,
+        restarted: None,
     }
 }
 

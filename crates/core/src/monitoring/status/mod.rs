@@ -319,6 +319,9 @@ pub struct PeerStatus {
     /// Whether it has the same configuration as this node; `None` if that is not known.
     #[serde(default)]
     pub same_configuration: Option<bool>,
+    /// When vipd was restarted there, if this node has heard both runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarted: Option<Instant>,
 }
 
 impl PeerStatus {
@@ -334,6 +337,7 @@ impl PeerStatus {
             last_advert: None,
             daemon: None,
             same_configuration: None,
+            restarted: None,
         }
     }
 }
@@ -869,7 +873,10 @@ impl Condition {
 
     /// Whether it shows that the files of the hosts differ, as they do for a moment in each change.
     pub(crate) fn is_difference(&self) -> bool {
-        matches!(self.name, Name::ConfigurationDiffers | Name::AddressListDiffers)
+        matches!(
+            self.name,
+            Name::ConfigurationDiffers | Name::AddressListDiffers | Name::SafetyWaits
+        )
     }
 
     /// Whether it is about the holder of `group`. One that names no host is about this one.

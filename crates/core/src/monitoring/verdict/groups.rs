@@ -110,8 +110,7 @@ pub(super) fn group(status: &Status, group: &GroupStatus, now: Now, is_whole: bo
     let sound = sound_backups(status, group).unwrap_or(usize::MAX);
     let may_fail = group.may_fail.map(|count| count.saturating_sub(overdue).min(sound));
     // Two leased hosts can never lose one. That is by design, so it is no warning.
-    let exposed =
-        may_fail == Some(0) && (!is_whole || overdue > 0 || maintenance || decides_alone.is_some());
+    let exposed = may_fail == Some(0) && (!is_whole || maintenance || decides_alone.is_some());
 
     let mut without_servers = group.conditions.iter().filter(|c| c.name == Name::NoServerUp);
     let lacks_servers = without_servers.any(|c| c.is_about_holder(status, group));

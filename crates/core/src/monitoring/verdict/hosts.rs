@@ -16,6 +16,8 @@ use super::{Host, HostState, Now};
 
 /// A voter whose report is this late may have died.
 const OVERDUE: Duration = Duration::from_millis(500);
+/// After a restart, vipd has the first results of its checks within this time.
+pub(super) const RESTART: Duration = Duration::from_secs(2);
 /// A host that is silent for longer after it was switched on has failed to boot.
 const BOOT: Duration = Duration::from_mins(10);
 
@@ -23,12 +25,27 @@ const BOOT: Duration = Duration::from_mins(10);
 /// but an operator must not count on it meanwhile. How often it reports depends on its version,
 /// which the core does not know.
 pub(super) fn is_overdue(status: &Status, voter: &VoterStatus) -> bool {
-    let Some(voting) = status.voting.as_ref().filter(|_| !voter.me) else { return false };
+    let Some(voting) = &status.voting else { return false };
+    if voter.me {
+        return false;
+    }
+
     let is_old =
         status.build(&voter.name).is_none_or(|(version, _)| matches!(version, "0.1.0" | "0.2.0"));
     let period_us = if is_old { voting.term_us / 2 } else { voting.renew_us.saturating_mul(2) };
     let limit = Duration::from_micros(period_us) + OVERDUE;
     voter.stopped || voter.heard.is_some_and(|at| status.now.since(at) > limit)
+}
+
+/// Whether a host is not ready only for a moment: its vipd has just been restarted, or it is late
+/// with its reports, but not later than in a pause that the lease tolerates.
+pub(super) fn is_briefly_away(status: &Status, host: &Host) -> bool {
+    let restarted = status.peer(&host.name).and_then(|peer| peer.restarted);
+    let is_restarting = restarted.is_some_and(|at| status.now < at + RESTART);
+
+    let mut voters = status.voting.iter().flat_map(|voting| &voting.voters);
+    let is_late = voters.any(|v| v.name == host.name && v.settled && is_overdue(status, v));
+    host.state == HostState::NotReady && (is_restarting || is_late)
 }
 
 /// Whether a host would vote if it were asked now.

@@ -17,7 +17,7 @@ use crate::node::event::reach::BgpStatus;
 
 use causes::causes;
 use groups::group;
-use hosts::hosts;
+use hosts::{RESTART, hosts, is_briefly_away};
 
 pub use hosts::{is_as_intended, refuses_clients, votes_now};
 pub use summary::{
@@ -44,13 +44,19 @@ impl Summary {
         Some(Self { further, ..first })
     }
 
-    /// Whether vipd has just started and soon knows more: who serves, or whether its gate works.
+    /// Whether vipd has just started and soon knows more: who serves, whether its gate works, or
+    /// the first results of its checks.
     pub fn is_starting(status: &Status) -> bool {
         let is_new = status.now.since(status.started) < STARTUP + status.vote_time();
         let unready = |c: &Condition| matches!(c.name, Name::GateMissing | Name::Opening);
         let mut conditions =
             status.conditions.iter().chain(status.groups.iter().flat_map(|g| &g.conditions));
-        is_new && (status.groups.iter().any(|g| g.active.is_none()) || conditions.any(unready))
+        let lacks_holder = status.groups.iter().any(|g| g.active.is_none());
+
+        let own = status.groups.iter().flat_map(|g| &g.candidates).filter(|node| node.me);
+        let awaits_check = status.now < status.started + RESTART
+            && own.flat_map(|node| &node.checks).any(|check| check.verdict.is_none());
+        awaits_check || (is_new && (lacks_holder || conditions.any(unready)))
     }
 
     /// The same summary, with the sentences that follow from its facts.
@@ -106,13 +112,15 @@ fn cluster(status: &Status, now: Now, only: Option<&str>) -> Summary {
     };
     problems.extend(status.decisions.iter().filter(is_about).map(decision));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
-    let is_whole = hosts.iter().all(|host| host.state.seems_well());
+    let is_whole =
+        hosts.iter().all(|host| host.state.seems_well() || is_briefly_away(status, host));
     let mut groups: Vec<Group> = groups.iter().map(|g| group(status, g, now, is_whole)).collect();
     // The line of a group must not say OK above a problem that concerns it.
     for group in &mut groups {
         if problems.iter().any(|problem| problem.troubles(&group.name)) {
             group.state = group.state.max(State::Warning);
         }
+        group.changing |= hosts.iter().any(|host| is_briefly_away(status, host));
     }
     let has_warning = problems.iter().any(|problem| problem.severity >= Level::Warn);
     let without_groups = if has_warning { State::Warning } else { State::Ok };

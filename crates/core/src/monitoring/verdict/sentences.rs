@@ -140,13 +140,13 @@ fn safety(group: &Group, summary: &Summary) -> Option<String> {
              over",
             group.routers.join(", ")
         ),
-        None => return None,
         Some(0) if is_whole_pair => {
             "If it fails, the other host takes over once it is fenced or confirmed off".to_owned()
         }
-        Some(_) if group.changing && group.state == State::Ok => {
+        _ if group.changing && group.state == State::Ok => {
             "The cluster is changing: wait before you stop a host".to_owned()
         }
+        None => return None,
         Some(0) => "NOT SAFE IF ANOTHER HOST FAILS".to_owned(),
         Some(_) if has_host(HostState::Unknown) => {
             "vipd does not know whether every backup can take over".to_owned()

@@ -18,6 +18,8 @@ pub(crate) struct Contact {
     pub(crate) file: u64,
     pub(crate) file_since: Instant,
     pub(crate) has_stopped: bool,
+    /// When a new run of vipd last followed the one before without a break.
+    pub(crate) restarted_at: Option<Instant>,
 }
 
 impl Contact {
@@ -64,10 +66,19 @@ impl Contacts {
         self.loaded_at = now;
     }
 
+    /// A session with a new run of `from` has begun.
+    pub(crate) fn record_session(&mut self, now: Instant, from: VoterIx) {
+        if let Some(contact) = self.contacts.get_mut(&from) {
+            contact.restarted_at = contact.is_running(now).then_some(now);
+        }
+    }
+
     pub(crate) fn record(&mut self, now: Instant, from: VoterIx, message: &Message) {
         let file = message.head.file;
         let has_stopped = message.entries.iter().any(|entry| entry.payload == Payload::Stopped);
-        let mut contact = Contact { since: now, last: now, file, file_since: now, has_stopped };
+        let restarted_at = self.of(from).and_then(|before| before.restarted_at);
+        let mut contact =
+            Contact { since: now, last: now, file, file_since: now, has_stopped, restarted_at };
 
         if let Some(before) = self.of(from).filter(|c| c.is_running(now) && c.file == file) {
             contact.since = before.since;

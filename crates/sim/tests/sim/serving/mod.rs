@@ -224,6 +224,11 @@ fn a_proxy_that_has_yet_to_start_is_no_reason_to_move_on() {
 }
 
 #[test]
+fn a_restart_of_vipd_on_all_nodes_does_not_delay_the_alert_for_an_outage() {
+    Story::new(2290).play(Story::any_scene).unwrap();
+}
+
+#[test]
 fn a_working_host_serves() {
     let Tally { played, excused } = search(150, Story::new, |story| story.play(Story::any_scene));
     assert!(excused <= 1 + played / 20, "too many stories need an excuse");

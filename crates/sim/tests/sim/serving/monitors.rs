@@ -140,7 +140,10 @@ impl Story {
             self.monitors.hosts[host].monitor.finish_delivery(status.now, &hook.name, result);
         }
 
-        let must_be_up = self.world.now >= self.monitors.broken_at + UP_WITHIN;
+        // With `run = "active"`, the proxy has only just been started after a planned move.
+        let has_just_moved =
+            self.receiver.last_move().is_some_and(|at| self.world.now < at + INTERVAL);
+        let must_be_up = self.world.now >= self.monitors.broken_at + UP_WITHIN && !has_just_moved;
         let is_wrong = must_be_up && self.verdict(host).state == State::NotServed;
         self.demand(Rule::DownEnds, !is_wrong, || {
             format!("host {host}: {}", self.verdict(host).verdict)

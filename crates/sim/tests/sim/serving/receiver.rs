@@ -42,6 +42,10 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
+    pub(super) fn last_move(&self) -> Option<Instant> {
+        self.moves.last().copied()
+    }
+
     /// The earliest time that a message can be about: shortly before its sender's last all-clear.
     fn incident_began(&self, message: usize) -> Instant {
         let is_all_clear_of_sender = |ix: &usize| {
