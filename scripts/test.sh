@@ -36,6 +36,10 @@ part_search() {
     VIPD_SEEDS=full cargo_test --test sim --test model -- --quiet
 }
 
+part_model() {
+    cargo_test --test model -- --quiet
+}
+
 # Outside of tests/system, a test that needs root or an installed program has #[ignore].
 part_privileged() {
     cargo_test --lib --test parts -- --ignored "${TIMED[@]/#/--skip=}"
