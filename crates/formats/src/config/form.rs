@@ -26,6 +26,12 @@ impl Refusal {
     }
 }
 
+fn body(written: &str) -> Result<(), Refusal> {
+    let Err(why) = super::Body::parse(written) else { return Ok(()) };
+    let json = r#"'{"text": "${text}"}'"#;
+    Err(Refusal { why, write: super::Body::is_json(written).then(|| json.to_owned()) })
+}
+
 /// A format: its name, its check, and a pattern for editors.
 #[derive(Debug)]
 pub(crate) struct Form {
@@ -84,11 +90,7 @@ pub(super) static URL: Form = Form {
     pattern: Some("^https?://[^/\\s@]+"),
     hide: true,
 };
-pub(super) static BODY: Form = form(
-    "JSON or a text, with `${text}` in it",
-    |s| super::Body::parse(s).map(drop).map_err(Refusal::new),
-    None,
-);
+pub(super) static BODY: Form = form("JSON or a text, with `${text}` in it", body, None);
 pub(super) static SOCKET: Form = form(
     "an IP address and a port",
     |s| socket(s).map(drop),

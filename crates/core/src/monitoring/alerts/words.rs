@@ -161,6 +161,9 @@ fn unready_hosts<'a>(look: &Look<'a>) -> impl Iterator<Item = String> + use<'a> 
 /// What clients notice, unless the verdict or the first problem says that.
 fn what_happened(look: &Look<'_>, news: News<'_>) -> Option<String> {
     Some(match news {
+        News::Down if look.group.holder.is_none() && look.summary.is_cut_off() => {
+            "Clients probably get no answer.".to_owned()
+        }
         News::Down if look.group.holder.is_none() => "Clients get no answer.".to_owned(),
         News::Down | News::Warning { .. } => return None,
         News::CutOff => guess(look),
@@ -180,7 +183,8 @@ fn what_happened(look: &Look<'_>, news: News<'_>) -> Option<String> {
             } else {
                 "The reported trouble has ended"
             };
-            let mut text = format!("{what}, after {}.", seconds(after));
+            // An outage may have begun before this host noticed the trouble.
+            let mut text = format!("{what}, after {}.", seconds(after.max(outage)));
             if !outage.is_zero() {
                 text.extend([" The address was DOWN for about ", &seconds(outage), "."]);
             }

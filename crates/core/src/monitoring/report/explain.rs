@@ -357,7 +357,7 @@ impl View<'_> {
         let lent = loan::lost_loans(self.host, now).into_iter().next();
         Some(match lent {
             Some((by, to)) => format!("{by} gave its vote to {to}, which may still serve"),
-            None => format!("only {votes} voters can vote now, and {majority} are needed"),
+            None => format!("only {votes} of the voters can vote now, and {majority} are needed"),
         })
     }
 
@@ -448,6 +448,8 @@ fn own(now: Instant, group: &Group, state: &mut NodeState) {
     state.holds = group.is_active();
     if let Some(not_ready) = group.lifecycle.not_ready() {
         state.against.push(not_ready.to_string());
+    } else if group.departure.is_shutdown() {
+        state.against.push("this host is shutting down".to_owned());
     } else if let Some(check) = group.health.not_run().next() {
         state.against.push(format!("check {check} has not run yet"));
     } else if let Some(check) = group.unmet_requirement().filter(|_| group.is_fit()) {

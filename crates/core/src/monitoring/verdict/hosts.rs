@@ -37,15 +37,16 @@ pub(super) fn is_overdue(status: &Status, voter: &VoterStatus) -> bool {
     voter.stopped || voter.heard.is_some_and(|at| status.now.since(at) > limit)
 }
 
-/// Whether a host is not ready only for a moment: its vipd has just been restarted, or it is late
+/// Whether a host is missing only for a moment: its vipd has just been restarted, or it is late
 /// with its reports, but not later than in a pause that the lease tolerates.
 pub(super) fn is_briefly_away(status: &Status, host: &Host) -> bool {
     let restarted = status.peer(&host.name).and_then(|peer| peer.restarted);
-    let is_restarting = restarted.is_some_and(|at| status.now < at + RESTART);
+    let is_restarting =
+        host.state == HostState::NotReady && restarted.is_some_and(|at| status.now < at + RESTART);
 
     let mut voters = status.voting.iter().flat_map(|voting| &voting.voters);
     let is_late = voters.any(|v| v.name == host.name && v.settled && is_overdue(status, v));
-    host.state == HostState::NotReady && (is_restarting || is_late)
+    is_restarting || (is_late && matches!(host.state, HostState::NotReady | HostState::Serves))
 }
 
 /// Whether a host would vote if it were asked now.
