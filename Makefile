@@ -113,8 +113,9 @@ test: cargo ## run the tests that need only Rust, and as root the main tests of 
 test-unit: cargo ## run only the tests that need only Rust
 	@$(TEST) unit
 
+# With VIPD_SEEDS=full, `make test` has already played all seeds of the simulator.
 test-more: root cargo deps ## run what .ci/run adds to `make test`, from the next three targets (root)
-	@$(TEST) search privileged system lab_rest
+	@$(TEST) $(if $(filter full,$(VIPD_SEEDS)),model,search) privileged system lab_rest
 
 test-search: cargo ## run the simulator with all its usual seeds, and the model of the lease
 	@$(TEST) search
@@ -198,7 +199,7 @@ doc: rustdoc ## document the code, and open the guide to the core
 
 lint: cargo ## check formatting, clippy, rustdoc and shellcheck; warnings are errors
 	@command -v shellcheck >/dev/null || scripts/deps.sh shellcheck
-	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh tests/import/pacemaker/make.sh packaging/attach/* netns-tests/src/hosts/engines/root.sh packaging/health packaging/mail packaging/fifo packaging/move-members packaging/post* packaging/prerm
+	@shellcheck scripts/*.sh .ci/run fuzz/run.sh tests/stored/record.sh tests/import/pacemaker/make.sh packaging/attach/* netns-tests/src/hosts/engines/root.sh packaging/health packaging/mail packaging/fifo packaging/shutdown-delay packaging/move-members packaging/post* packaging/prerm
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 	@$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
@@ -239,8 +240,9 @@ install: ## install everything below DESTDIR and PREFIX; run `make release` firs
 	    $(unitdir)/vipd-cleanup.service $(unitdir)/vipd-witness.service $(unitdir)/vipd-commands.service \
 	    $(unitdir)/vipd-store@.service $(unitdir)/vipd-root@.service $(unitdir)/vipd-scripts.service \
 	    $(unitdir)/vipd-shutdown.service
+	install -Dm644 systemd/vipd-logind.conf $(unitdir)/systemd-logind.service.d/vipd.conf
 	install -Dm644 systemd/vipd.allowed $(DESTDIR)/usr/lib/vipd/allowed
-	install -Dm755 -t $(DESTDIR)/usr/lib/vipd packaging/mail packaging/fifo
+	install -Dm755 -t $(DESTDIR)/usr/lib/vipd packaging/mail packaging/fifo packaging/shutdown-delay
 	install -Dm755 -t $(DESTDIR)/usr/lib/vipd/attach packaging/attach/aws packaging/attach/hetzner
 	install -Dm644 -t $(DESTDIR)/usr/lib/vipd/attach packaging/attach/common
 	install -Dm644 systemd/vipd.sysusers $(DESTDIR)/usr/lib/sysusers.d/vipd.conf

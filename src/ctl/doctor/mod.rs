@@ -2,6 +2,7 @@
 //! It runs with the rights of the daemon, and sends real packets.
 
 pub(super) mod confinement;
+mod drain;
 mod host;
 mod lease;
 mod network;
@@ -227,6 +228,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
         results.extend(nobody_told(config));
         results.extend(untested_proxy(config).await);
         results.extend(blind_pair(config, host.name));
+        results.extend(drain::run_tests(config, host.status.is_some()).await);
         results.extend(routed::run_tests(config, host.status).await);
     }
     if let Some(status) = host.status.filter(|_| host.member.is_some()) {

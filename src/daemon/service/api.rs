@@ -4,6 +4,7 @@ use vipd_core::commands::requests::decisions::{DecisionReport, DecisionRequest};
 use vipd_core::monitoring::hook::State;
 use vipd_core::monitoring::message;
 use vipd_core::monitoring::status::{Condition, Status};
+use vipd_core::node::event::drain::LONGEST_IN_SHUTDOWN;
 use vipd_formats::config::edit::Edit;
 use vipd_formats::types::Instant;
 use vipd_linux::state::events::{self, EventLog};
@@ -65,7 +66,9 @@ impl Backend for Service {
     async fn begin_shutdown(&self) -> Result<ShutdownReport, ReloadError> {
         self.shutdown_ordered.notify_one();
         let longest = self.shared.config().groups.iter().map(|group| group.graceful).max();
-        Ok(ShutdownReport { seconds: longest.unwrap_or_default().as_secs() })
+        Ok(ShutdownReport {
+            seconds: longest.unwrap_or_default().min(LONGEST_IN_SHUTDOWN).as_secs(),
+        })
     }
 
     async fn drill(&self, group: String) -> Result<String, ReloadError> {

@@ -8,6 +8,7 @@ use vipd_formats::wire::peer::drain::{DrainOrder, DrainPhase};
 
 use crate::monitoring::message;
 use crate::node::event::decisions::name_hash;
+use crate::node::event::drain::LONGEST_IN_SHUTDOWN;
 use crate::node::event::range::{GroupRange, within};
 use crate::node::group::Group;
 use crate::node::host::Host;
@@ -34,7 +35,7 @@ impl Drains {
     pub(crate) fn may_stop(&self, host: &Host, now: Instant) -> bool {
         let Some(began) = self.shutdown_at else { return false };
         let has_left = |group: &Group| group.departure.is_shutdown() && !group.is_draining();
-        let has_time = host.groups().values().any(|group| now < began + group.config.graceful);
+        let has_time = host.groups().values().any(|group| now < shutdown_end(began, group));
 
         // If the successor has died during the drain, the last host needs the vote of this one.
         let may_be_needed = host.lease().is_some_and(|lease| lease.has_doubtful_voter(now));
@@ -67,7 +68,7 @@ impl Drains {
                 continue;
             }
 
-            let ends_at = began + group.config.graceful;
+            let ends_at = shutdown_end(began, group);
             let successors = fit_successors(step.host, step.now, group);
             let skipped_because = if !group.awaits_drain() {
                 None
@@ -162,6 +163,11 @@ impl Drain {
             && self.state.phase == DrainPhase::Refused
             && now < self.since + REFUSAL_COUNTS
     }
+}
+
+/// When the drain of a group must end, in a shutdown that `began` then.
+fn shutdown_end(began: Instant, group: &Group) -> Instant {
+    began + group.config.graceful.min(LONGEST_IN_SHUTDOWN)
 }
 
 /// A group and its partners, as far as this host holds them.

@@ -305,7 +305,7 @@ async fn send(stream: &UnixStream, answer: &Answer, pipes: &[BorrowedFd<'_>]) ->
 }
 
 /// Receives an answer and its pipes. The kernel ends a read after a message with descriptors.
-fn receive(from: BorrowedFd<'_>) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
+pub(super) fn receive(from: BorrowedFd<'_>) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(PIPES))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut bytes = vec![0; MAX_ANSWER];

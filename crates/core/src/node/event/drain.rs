@@ -17,6 +17,8 @@ use vipd_formats::reported::Reported;
 
 /// For how long a host listens for test frames when the core asks for that.
 pub const LISTEN_TIME: Duration = Duration::from_secs(3);
+/// The longest drain of a shutdown. After 30 minutes, systemd ends all services at once.
+pub const LONGEST_IN_SHUTDOWN: Duration = Duration::from_mins(20);
 /// Fewer ended connections of programs on the holder are probably an operator's test.
 const REGULAR_USE: usize = 4;
 

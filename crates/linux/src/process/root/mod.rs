@@ -12,10 +12,11 @@ pub mod list;
 pub mod scripts;
 
 use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Interest};
 use tokio::net::UnixStream;
 
 /// The unit that creates the socket.
@@ -27,17 +28,20 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// The longest request, and the longest answer.
 pub(crate) const LONGEST: u64 = 16 << 10;
 
-/// What vipd asks for. Each kind of request has a kind of line in the list.
+/// What vipd asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Request {
-    /// Passes an order for a unit on to systemd.
+    /// Passes an order for a unit on to systemd, if the list has that unit.
     Unit {
         /// The unit.
         name: String,
         /// The order.
         verb: Verb,
     },
+    /// Asks logind to delay a shutdown for some seconds, and passes on the descriptor that ends the
+    /// delay. It needs no line in the list, because polkit lets every user do the same.
+    ShutdownDelay,
 }
 
 impl Request {
@@ -70,10 +74,7 @@ pub(crate) enum Answer {
 /// It cannot be reached, or does not answer in time.
 pub(crate) async fn ask(request: &Request) -> io::Result<Answer> {
     let asked = async {
-        let mut stream = UnixStream::connect(SOCKET).await?;
-        let mut line = serde_json::to_vec(request)?;
-        line.push(b'\n');
-        stream.write_all(&line).await?;
+        let stream = send(request).await?;
         let mut answer = Vec::new();
         BufReader::new(stream.take(LONGEST)).read_until(b'\n', &mut answer).await?;
         if answer.is_empty() {
@@ -82,6 +83,28 @@ pub(crate) async fn ask(request: &Request) -> io::Result<Answer> {
         Ok(serde_json::from_slice(&answer)?)
     };
     tokio::time::timeout(LIMIT, asked).await?
+}
+
+/// Sends [`Request::ShutdownDelay`] to the helper.
+///
+/// # Errors
+/// It cannot be reached, does not answer in time, or gets no delay itself.
+pub(crate) async fn ask_for_shutdown_delay() -> io::Result<OwnedFd> {
+    let asked = async {
+        let stream = send(&Request::ShutdownDelay).await?;
+        let receive = || super::commands::receive(stream.as_fd());
+        let (answer, mut descriptors) = stream.async_io(Interest::READABLE, receive).await?;
+        descriptors.pop().ok_or_else(|| io::Error::other(String::from_utf8_lossy(&answer)))
+    };
+    tokio::time::timeout(LIMIT, asked).await?
+}
+
+async fn send(request: &Request) -> io::Result<UnixStream> {
+    let mut stream = UnixStream::connect(SOCKET).await?;
+    let mut line = serde_json::to_vec(request)?;
+    line.push(b'\n');
+    stream.write_all(&line).await?;
+    Ok(stream)
 }
 
 /// An order for a unit.

@@ -1,12 +1,15 @@
-//! The root helper's side of a request for a unit: see [`root`](crate::process::root).
+//! The root helper's side of a request: see [`root`](crate::process::root).
 
-use std::io::{self, BufRead as _, Read as _, Write as _};
-use std::os::fd::AsFd as _;
+use std::io::{self, BufRead as _, IoSlice, Read as _, Write as _};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd as _, OwnedFd};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 
 use crate::process::root::list::List;
 use crate::process::root::{Answer, LONGEST, Request};
+use crate::system::shutdown_delay;
 
 use super::control;
 
@@ -21,18 +24,42 @@ pub fn serve() -> io::Result<()> {
         // vipd may want the opposite by now.
         return Err(io::Error::other("vipd no longer waits for the answer, so nothing was done"));
     }
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut descriptor = None;
     let answer = match Request::parse(&line) {
         Ok(Request::Unit { name, verb }) => {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(control::for_daemon(&List::read(), &name, verb))
         }
+        Ok(Request::ShutdownDelay) => match runtime.block_on(shutdown_delay::take_for_daemon()) {
+            Ok(delay) => {
+                descriptor = Some(delay);
+                Answer::Done { job: None }
+            }
+            Err(error) => Answer::Refused { why: error.to_string() },
+        },
         Err(error) => Answer::Refused { why: format!("the request is not understood: {error}") },
     };
+
     let answer = serde_json::to_string(&answer)?;
     let request = String::from_utf8_lossy(&line).replace(char::is_control, "");
     // The journal may be away.
     let _ = writeln!(io::stderr(), "{request}: {answer}");
-    writeln!(io::stdout(), "{answer}")
+    match descriptor {
+        Some(descriptor) => answer_with(&answer, &descriptor),
+        None => writeln!(io::stdout(), "{answer}"),
+    }
+}
+
+fn answer_with(answer: &str, descriptor: &OwnedFd) -> io::Result<()> {
+    let descriptors = [descriptor.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+
+    let line = format!("{answer}\n");
+    sendmsg(io::stdout(), &[IoSlice::new(line.as_bytes())], &mut control, SendFlags::NOSIGNAL)?;
+    Ok(())
 }
 
 /// Whether the other end has closed the socket on standard output.
