@@ -372,6 +372,9 @@ fn a_long_pause_of_the_whole_service_is_only_a_note() {
 fn systemd_restarts_a_daemon_that_hangs() {
     let host = serving("");
     let pid = main_pid(&host);
+    // The guard survives a signal to the whole unit.
+    host.wait_until("pgrep -x hang-guard");
+    host.sh("systemctl kill -s HUP vipd.service; sleep 1; pgrep -x hang-guard");
     host.sh(&format!("kill -STOP {pid}"));
     host.wait_until("test $(systemctl show -P NRestarts vipd.service) = 1");
     host.wait_until("systemctl is-active -q vipd.service");

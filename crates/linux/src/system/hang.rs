@@ -11,7 +11,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::getppid;
 
 use super::rights;
@@ -51,6 +51,8 @@ impl HangGuard {
 /// # Errors
 /// Its input is no socket, or it may not send the signal.
 pub fn guard_parent() -> io::Result<bool> {
+    // `systemctl kill` signals all processes of the unit. This one ends with the daemon.
+    SigSet::all().thread_block()?;
     // The unit of a witness has none, and forbids this call.
     let _ = rights::drop_capabilities();
     nix::sys::prctl::set_name(c"hang-guard")?;
