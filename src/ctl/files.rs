@@ -16,6 +16,7 @@ use crate::cli::{CONFIG_FILE, Common, exit};
 
 use super::decisions::operator;
 use super::failure::Failure;
+use super::removal::Removal;
 use super::terminal::{confirmed, json, json_line, print, print_text};
 use super::{check, file};
 
@@ -94,11 +95,34 @@ pub(super) async fn apply_text(
             return Err(Failure::Other("cancelled: nothing was changed".to_owned()));
         }
     }
+
+    let removal = plan_removal(&client, text).await;
+    if let Some(removal) = &removal {
+        // A file that will be refused must move nothing.
+        let plan = client.apply(&asked, text).await?;
+        if plan.hosts.iter().all(|host| host.state != FileState::Edited) {
+            removal.drain(common, &client).await?;
+        }
+    }
+
     asked.dry_run = false;
-    let report = client.apply(&asked, text).await?;
+    let report = client.apply(&asked, text).await;
+    if let Some(removal) = &removal
+        && !report.as_ref().is_ok_and(|report| !report.has_failed())
+    {
+        removal.call_off(&client).await;
+    }
+
+    let report = report?;
     let failed = report.has_failed();
     show(report, view::taken)?;
     Ok(if failed { exit::FAILED } else { exit::OK })
+}
+
+/// vipd reports a file with mistakes, and the client a vipd that does not answer.
+async fn plan_removal(client: &Client, text: &str) -> Option<Removal> {
+    let (new, _) = config::parse(text).ok()?;
+    Removal::plan(&client.status().await.ok()?, |node| new.node_ix(node).is_some())
 }
 
 pub(super) async fn reload(common: &Common, yes: bool) -> Result<u8, Failure> {

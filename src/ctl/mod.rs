@@ -23,6 +23,7 @@ mod migrate;
 mod moving;
 mod node;
 mod peers;
+mod removal;
 mod replay;
 mod report;
 mod shutdown;

@@ -6,6 +6,7 @@ mod connections;
 mod graceful;
 mod hiccups;
 mod incidents;
+mod leaving;
 mod proxy;
 mod proxy_supervision;
 mod service_proxy;

@@ -72,6 +72,7 @@ impl<H: NodeHost> Rollout<H> {
             voting: status.voting.as_ref(),
             groups: &status.groups,
             overwrite: asked.overwrite,
+            dry_run: asked.dry_run,
         };
         let mut report = plan.report(&file).map_err(ReloadError::Refused)?;
         self.check_silent_routers(&hosts, &status, (&in_force.config, &new)).await?;

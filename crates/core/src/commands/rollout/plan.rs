@@ -26,6 +26,8 @@ pub struct Plan<'a> {
     pub groups: &'a [GroupStatus],
     /// Whether to replace files that were edited.
     pub overwrite: bool,
+    /// Whether nothing is applied yet, so that `vipctl` can still drain a holder that leaves.
+    pub dry_run: bool,
 }
 
 impl Plan<'_> {
@@ -167,7 +169,8 @@ impl Plan<'_> {
         let Self { old, new, .. } = self;
         let mut costs = costs(old, new);
         costs.extend(self.moving_groups().map(|(group, holder)| {
-            format!("{} moves away from {holder}: its connections are cut", group.name)
+            let drain = if self.dry_run { group.graceful_seconds } else { None };
+            format!("{} moves away from {holder}: {}", group.name, fate_of_connections(drain))
         }));
         costs.extend(self.groups.iter().filter_map(|group| preemption(group, new)));
         let silent = self.hosts.iter().filter(|(_, file)| file.is_err());
@@ -260,8 +263,17 @@ fn preemption(group: &GroupStatus, new: &Config) -> Option<String> {
     };
     let best = group.candidates.iter().filter(is_healthy).max_by_key(|one| priority(&one.node))?;
     (priority(&best.node)? > priority(holder)?).then(|| {
-        format!("{} moves from {holder} to {}: its connections are cut", group.name, best.node)
+        let fate = fate_of_connections(new.graceful(is).seconds());
+        format!("{} moves from {holder} to {}: {fate}", group.name, best.node)
     })
+}
+
+/// What a move with a drain of these seconds means for clients.
+fn fate_of_connections(drain: Option<u32>) -> String {
+    match drain {
+        Some(seconds) => format!("its connections get {seconds} s to finish, and are then cut"),
+        None => "its connections are cut".to_owned(),
+    }
 }
 
 /// What clients notice when the hosts load another file.

@@ -110,8 +110,16 @@ fn plan_with_groups(
     names.dedup();
     let hosts: Vec<_> = names.into_iter().map(host).collect();
     let offered = applied(1, new_config.file_hash(), &[old.file_hash()]);
-    Plan { old: &old, new: &new_config, hosts: &hosts, voting, groups, overwrite: false }
-        .report(&offered)
+    Plan {
+        old: &old,
+        new: &new_config,
+        hosts: &hosts,
+        voting,
+        groups,
+        overwrite: false,
+        dry_run: true,
+    }
+    .report(&offered)
 }
 
 #[test]
