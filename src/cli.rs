@@ -609,6 +609,9 @@ pub enum FenceCommand {
         /// The hosts that are off
         #[arg(required = true)]
         node: Vec<String>,
+        /// Confirm even if a fence device says that the host has power
+        #[arg(long)]
+        overrule: bool,
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,

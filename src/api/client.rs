@@ -246,6 +246,7 @@ impl Client {
         let order = match order {
             FenceOrder::Off => "off",
             FenceOrder::Confirm => "confirm",
+            FenceOrder::Overrule => "overrule",
         };
         let path = format!("/v1/fence?node={}&order={order}", percent(node));
         self.ask(Method::POST, &path, LIMIT + STATUS_LIMIT).await

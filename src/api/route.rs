@@ -302,6 +302,7 @@ async fn fence<B: Backend>(
     let what = match order {
         FenceOrder::Off => format!("cut the power of {node}"),
         FenceOrder::Confirm => format!("treat {node} as powered off"),
+        FenceOrder::Overrule => format!("treat {node} as powered off, whatever its device says"),
     };
     log_request(&caller, &what);
     Ok(Json(shared.backend.fence(node, order).await?))

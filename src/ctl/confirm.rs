@@ -19,7 +19,12 @@ const LIMIT: Duration = Duration::from_secs(10);
 /// The pause between two questions for the status.
 const PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) async fn confirm(common: &Common, hosts: &[String], yes: bool) -> Result<u8, Failure> {
+pub(super) async fn confirm(
+    common: &Common,
+    hosts: &[String],
+    order: FenceOrder,
+    yes: bool,
+) -> Result<u8, Failure> {
     let client = Client::new(common.socket());
     let status = client.status().await?;
     let replaces_majority = needs_confirmation(&status);
@@ -28,6 +33,9 @@ pub(super) async fn confirm(common: &Common, hosts: &[String], yes: bool) -> Res
         "If {} is still running, two hosts will serve the same address.",
         hosts.join(" or ")
     );
+    if order == FenceOrder::Overrule {
+        risk += "\nvipd will not ask the fence device, so only your word prevents that.";
+    }
     if replaces_majority {
         check_hosts(&status, hosts).map_err(Failure::Other)?;
         risk += "\nThe same can happen if a host is switched on again and cannot reach this one.";
@@ -39,7 +47,7 @@ pub(super) async fn confirm(common: &Common, hosts: &[String], yes: bool) -> Res
         return Err(Failure::Other("cancelled: nothing was confirmed".to_owned()));
     }
     for host in hosts {
-        confirm_one(&client, host).await?;
+        confirm_one(&client, host, order).await?;
     }
     if replaces_majority {
         tokio::time::timeout(LIMIT + 2 * status.vote_time(), wait_for_majority(&client))
@@ -75,8 +83,8 @@ fn check_hosts(status: &Status, hosts: &[String]) -> Result<(), String> {
     }
 }
 
-async fn confirm_one(client: &Client, host: &str) -> Result<(), Failure> {
-    let mut order = pin!(client.fence(host, FenceOrder::Confirm));
+async fn confirm_one(client: &Client, host: &str, order: FenceOrder) -> Result<(), Failure> {
+    let mut order = pin!(client.fence(host, order));
     if let Ok(done) = tokio::time::timeout(RETRY, &mut order).await {
         done?;
     } else {

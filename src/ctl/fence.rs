@@ -18,8 +18,9 @@ use super::terminal::{confirmed, json_line, print, print_text, stdout_color};
 pub(super) async fn fence(common: &Common, args: &FenceArgs) -> Result<u8, Failure> {
     match (&args.command, &args.node) {
         (Some(FenceCommand::History), _) => history(common).await,
-        (Some(FenceCommand::Confirm { node, yes }), _) => {
-            confirm::confirm(common, node, *yes).await
+        (Some(FenceCommand::Confirm { node, overrule, yes }), _) => {
+            let order = if *overrule { FenceOrder::Overrule } else { FenceOrder::Confirm };
+            confirm::confirm(common, node, order, *yes).await
         }
         (None, Some(node)) => cut(common, node, args.yes).await,
         (None, None) => Err(Failure::Other("name a node: see `vipctl fence --help`".to_owned())),

@@ -551,7 +551,11 @@ impl World {
     fn switch_outlet(&mut self, run: u64, node: usize, power: Power) -> FenceEvent {
         let Outlet { is_dead, is_off } = self.outlets[node];
         if power == Power::Query {
-            return FenceEvent::PowerReported { run, off: is_off && !is_dead };
+            return FenceEvent::PowerReported {
+                run,
+                off: is_off && !is_dead,
+                on: !is_off && !is_dead,
+            };
         }
         if is_dead {
             return FenceEvent::DeviceFinished { run, result: Err(("no answer".into(), true)) };

@@ -7,8 +7,9 @@ use netns_tests::fenced_cluster::{DEFAULT_WAITS, FAST_DEVICE, FencedCluster, PEE
 use netns_tests::peer::bmc::{Fault, USER};
 use netns_tests::peer::redfish::Redfish;
 use netns_tests::peer::vipd::Vipd;
-use netns_tests::three_nodes::{DEFAULT_LEASE, Daemon};
+use netns_tests::three_nodes::{DEFAULT_LEASE, Daemon, GROUP};
 use netns_tests::{PowerSwitch, Result, Stamp, pause, run, wait_until};
+use std::collections::BTreeSet;
 
 use crate::common::{MS, SECOND, SLACK, conditions, wait_condition};
 
@@ -383,6 +384,82 @@ fn a_lost_node_cannot_be_confirmed_as_off_while_its_controller_says_on() -> Resu
     println!("{}", printed(&answer));
     assert!(!answer.status.success());
     assert!(!rig.cluster.holders()?.contains(&(1 - holder)));
+    Ok(())
+}
+
+/// The commands that a text recommends and that change something, without `vipctl`.
+fn fence_commands(text: &str) -> BTreeSet<String> {
+    let quoted = text.split('`').filter_map(|part| part.strip_prefix("vipctl "));
+    let orders =
+        quoted.filter(|command| command.starts_with("fence ") && !command.ends_with("history"));
+    orders.map(str::to_owned).collect()
+}
+
+/// The holder is lost, and its controller has this fault. An operator types what the status says.
+fn the_advice_ends_the_outage(label: &str, nodes: usize, fault: Fault, option: &str) -> Result {
+    let (mut rig, holder, monitor) =
+        FencedCluster::started(label, nodes, Safety::LeaseFence, FAST_DEVICE, "")?;
+    let (name, others) = (rig.name(holder), rig.others(holder));
+    let heard = rig.vipd(others[0]).ctl(&["fence", "confirm", &name, "--overrule", "--yes"])?;
+    assert!(printed(&heard).contains("is running"), "{}", printed(&heard));
+
+    rig.fault(fault);
+    let lost = rig.cluster.hosts[holder].cut()?;
+    rig.cluster.kill(holder);
+    rig.wait_event(&others, "fence-failed", 60 * SECOND)?;
+
+    let command = format!("fence confirm {name}{option}");
+    for other in &others {
+        let status = rig.vipd(*other).status()?;
+        assert_eq!(fence_commands(&status["conditions"].to_string()), [command.clone()].into());
+    }
+    if !option.is_empty() {
+        let refusal = rig.vipd(others[0]).ctl(&["fence", "confirm", &name, "--yes"])?;
+        assert_eq!(fence_commands(&printed(&refusal)), [command.clone()].into());
+    }
+
+    let words: Vec<_> = command.split(' ').chain(["--yes"]).collect();
+    let answer = rig.vipd(others[0]).ctl(&words)?;
+    assert!(answer.status.success(), "{}", printed(&answer));
+    assert_ne!(rig.number(&monitor.wait_single(SECOND, 10 * SECOND)?), holder);
+    println!("`vipctl {command}`: no service for {:.1?}", monitor.report(lost).longest_outage());
+
+    let history = printed(&rig.vipd(others[0]).ctl(&["fence", "history"])?);
+    assert_eq!(history.contains("overruled its fence device"), !option.is_empty(), "{history}");
+    Ok(())
+}
+
+#[test]
+fn an_operator_overrules_a_controller_that_is_stuck_at_on() -> Result {
+    the_advice_ends_the_outage("overrule3", 3, Fault::StuckOn, " --overrule")?;
+    the_advice_ends_the_outage("overrule2", 2, Fault::StuckOn, " --overrule")
+}
+
+#[test]
+#[ignore = "takes a minute: make test-slow"]
+fn an_operator_need_not_overrule_a_dead_controller() -> Result {
+    the_advice_ends_the_outage("deadbmc", 3, Fault::Hangs, "")
+}
+
+#[test]
+fn a_holder_that_returns_while_its_power_is_being_cut_does_not_serve_again() -> Result {
+    let (mut rig, holder, monitor) =
+        FencedCluster::started("returns", 3, Safety::LeaseFence, "attempts = 1", "")?;
+    // The first host has the highest priority, so it would get the group back.
+    if holder != 0 {
+        assert!(rig.vipd(holder).ctl(&["move", GROUP, "hap1"])?.status.success());
+        rig.vipd(0).wait_role(GROUP, "active", 10 * SECOND)?;
+    }
+    rig.fault(Fault::Slow(4 * SECOND));
+    let lost = rig.cluster.hosts[0].cut()?;
+    let ordered = rig.bmcs[0].wait_order(false)?;
+
+    rig.cluster.lab.heal()?;
+    rig.wait_event(&[1, 2], "fence-done", 30 * SECOND)?;
+    let successor = monitor.wait_single(SECOND, 10 * SECOND)?;
+    assert!(!monitor.report(ordered).hosts().contains("hap1"), "{successor}");
+    assert_eq!(monitor.report(lost).overlaps(), []);
+    println!("no service for {:.1?}", monitor.report(lost).longest_outage());
     Ok(())
 }
 

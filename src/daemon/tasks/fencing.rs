@@ -108,7 +108,8 @@ impl Fencing {
         tokio::spawn(async move {
             let result = if power == Power::Query {
                 let answer = this.agents.run(&device, Verb::Status, &victim).await;
-                FenceEvent::PowerReported { run, off: answer.outcome == Outcome::Off }
+                let (off, on) = (answer.outcome == Outcome::Off, answer.outcome == Outcome::On);
+                FenceEvent::PowerReported { run, off, on }
             } else {
                 this.switch(run, (&victim, &device), power, own).await
             };
@@ -279,13 +280,15 @@ impl Fencing {
         let place = check_fence(&status, node, order).map_err(ReloadError::Refused)?;
         if order == FenceOrder::Confirm && self.has_power(node).await? {
             return Err(ReloadError::Refused(format!(
-                "the fence device of {node} says that it has power: run `vipctl fence {node}` to \
-                 switch it off"
+                "the fence device of {node} says that it has power, so nothing was confirmed. If \
+                 you have verified that {node} is off and the device is wrong, run `vipctl fence \
+                 confirm {node} --overrule`"
             )));
         }
         let event = match order {
             FenceOrder::Off => FenceEvent::Order(place),
             FenceOrder::Confirm => FenceEvent::Confirm(place),
+            FenceOrder::Overrule => FenceEvent::Overrule(place),
         };
         self.shared.inbox.try_send(Input::Event(Event::Fence(event))).map_err(ReloadError::from)
     }

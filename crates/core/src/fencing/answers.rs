@@ -2,13 +2,13 @@
 
 use vipd_formats::types::{DeviceIx, Instant, VoterIx};
 
-use crate::monitoring::message::{self, Words};
+use crate::monitoring::message::{self, Confirmation, Words};
 use crate::monitoring::status::Condition;
 use crate::node::event::{Action, Power};
 use crate::node::host::Host;
 
 use super::steps::sole_supplies;
-use super::{Fencing, Run, devices};
+use super::{Fencing, Run, devices, is_heard};
 
 /// Whether a device had to switch anything; or its error, and whether another attempt can help.
 type Outcome = Result<bool, (Box<str>, bool)>;
@@ -34,6 +34,25 @@ impl Fencing {
                 out.push(Action::note(now, words(host, node, device, true)));
             }
             None => {}
+        }
+    }
+
+    /// Takes whether the device of this run says that its node has power.
+    pub(super) fn record_power(&mut self, run: u64, is_on: bool) {
+        let Some(&Run { node, device, .. }) = self.runs.get(&run) else { return };
+        if is_on {
+            self.powered.insert((node, device));
+        } else {
+            self.powered.remove(&(node, device));
+        }
+    }
+
+    /// The confirmation that would be accepted for a silent node.
+    pub(crate) fn confirmation(&self, node: VoterIx) -> Confirmation {
+        if self.powered.iter().any(|(of, _)| *of == node) {
+            Confirmation::Overruling
+        } else {
+            Confirmation::Plain
         }
     }
 
@@ -80,6 +99,8 @@ impl Fencing {
         node: VoterIx,
         out: &mut Vec<Action>,
     ) {
+        self.powered.retain(|(of, _)| *of != node || !is_heard(host, now, node));
+
         let peer = host.lease().and_then(|lease| lease.peers().get(node.index()));
         let run = peer.and_then(|peer| peer.started().zip(peer.heard()));
         if let Some((trust, (started, heard))) = self.trust.get_mut(&node).zip(run) {

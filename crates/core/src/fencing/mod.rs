@@ -16,7 +16,7 @@ use vipd_formats::wire::peer::{Entry, Message, Payload};
 use crate::health::rank::Rank;
 use crate::lease::groups::loan::Loan;
 use crate::lease::{Candidate, Lease, LeaseKey, Verdict};
-use crate::monitoring::message;
+use crate::monitoring::message::{self, Confirmation};
 use crate::monitoring::status::reason::Reason;
 use crate::monitoring::status::{Condition, DeviceStatus, FencingStatus};
 use crate::node::event::fencing::{FenceEffect, FenceReason, Phase, fence_phase};
@@ -54,6 +54,8 @@ pub(super) struct Fencing {
     poll: PowerPoll,
     targets: BTreeMap<VoterIx, Target>,
     trust: BTreeMap<VoterIx, Trust>,
+    /// The devices whose last answer was that their silent node has power.
+    powered: BTreeSet<(VoterIx, DeviceIx)>,
     /// The devices in use, by run number.
     runs: BTreeMap<u64, Run>,
     /// What is stored about the power of the nodes.
@@ -109,7 +111,11 @@ impl Fencing {
                 None
             }
             FenceEvent::Confirm(node) => {
-                self.confirm_off(host, now, node, out);
+                self.confirm_off(host, now, node, Confirmation::Plain, out);
+                None
+            }
+            FenceEvent::Overrule(node) => {
+                self.confirm_off(host, now, node, Confirmation::Overruling, out);
                 None
             }
             FenceEvent::DeviceTime(time) => {
@@ -127,7 +133,8 @@ impl Fencing {
                     target.device_finished(now, used, result, action, effects);
                 })
             }
-            FenceEvent::PowerReported { run, off } => {
+            FenceEvent::PowerReported { run, off, on } => {
+                self.record_power(run, on);
                 let off = off && self.believes_off(host, now, run, out);
                 if off && let Some(nodes) = self.poll.reported_off(run) {
                     all_silent_nodes_are_off(host, now, nodes, out);
@@ -156,11 +163,14 @@ impl Fencing {
     /// Applies the node numbers of a new configuration.
     pub(super) fn renumber(&mut self, host: &Host, was: &Config) {
         let place = |node| host.config().renumber(was, node);
-        let Fencing { targets, trust, runs, orders, reported_off, silent_since, poll, .. } = self;
+        let Fencing {
+            targets, trust, runs, orders, reported_off, silent_since, poll, powered, ..
+        } = self;
         silent_since.clear();
         let old = std::mem::take(reported_off);
         reported_off.extend(old.into_iter().filter_map(|(node, at)| Some((place(node)?, at))));
         *poll = PowerPoll::default();
+        powered.clear();
         let old = std::mem::take(targets);
         targets.extend(old.into_iter().filter_map(|(node, target)| Some((place(node)?, target))));
         let old = std::mem::take(trust);
@@ -170,7 +180,14 @@ impl Fencing {
     }
 
     /// An operator confirms that a node is off. Refused if the node is heard.
-    fn confirm_off(&mut self, host: &mut Host, now: Instant, node: VoterIx, out: &mut Vec<Action>) {
+    fn confirm_off(
+        &mut self,
+        host: &mut Host,
+        now: Instant,
+        node: VoterIx,
+        kind: Confirmation,
+        out: &mut Vec<Action>,
+    ) {
         if node == VoterIx::UNKNOWN {
             host.with_lease(out, |lease, out| {
                 lease.end_loan();
@@ -186,7 +203,7 @@ impl Fencing {
         let mut grants = unresolved_grants(host, now, node);
         grants.extend(loans_to(host, now, node));
         self.targets.entry(node).or_default().confirm(now);
-        out.push(Action::note(now, message::Fencing::Confirmed.of(&name)));
+        out.push(Action::note(now, message::Fencing::Confirmed(kind).of(&name)));
         let entry = Entry::general(Payload::ConfirmedOff { node });
         let others = host.others().filter(|to| *to != node && host.lease().is_some());
         out.extend(others.map(|to| Action::Send { to, entry }));
@@ -316,6 +333,7 @@ impl Fencing {
     ) -> Vec<FenceEffect> {
         self.update_silence(host, now, node);
         self.update_trust(host, now, node, out);
+        self.update_cutting(host, node, out);
         let known = self.targets.contains_key(&node);
         if !self.can_be_fenced(host, node) && !known {
             return Vec::new();
@@ -375,7 +393,7 @@ impl Fencing {
         let group_lease = LeaseKey::Fence(node);
         let candidate = Candidate {
             able: target.is_some_and(Target::needs_permission) && !alone,
-            keeps: target.is_some_and(Target::is_device_in_use),
+            keeps: target.is_some_and(Target::is_device_in_use) || self.is_cutting(node),
             // The first node of the file is preferred.
             rank: Rank::new(Priority(u8::MAX - host.me().0), 0),
             ..Candidate::NONE
@@ -487,7 +505,10 @@ impl Fencing {
     ) {
         let run = |device, power| Run { node, device, power, began: now };
         match effect {
-            FenceEffect::Off(device) => self.use_device(host, run(*device, Power::Off), out),
+            FenceEffect::Off(device) => {
+                self.use_device(host, run(*device, Power::Off), out);
+                self.update_cutting(host, node, out);
+            }
             FenceEffect::On(device) => self.use_device(host, run(*device, Power::On), out),
             FenceEffect::QueryPower(device) => {
                 self.use_device(host, run(*device, Power::Query), out);
@@ -507,6 +528,15 @@ impl Fencing {
             | FenceEffect::StaysOff(_)
             | FenceEffect::SwitchedOn => {}
         }
+    }
+
+    /// Whether an agent is switching a node off. It goes on even if the fencing has ended otherwise.
+    fn is_cutting(&self, node: VoterIx) -> bool {
+        self.runs.values().any(|run| run.node == node && run.power == Power::Off)
+    }
+
+    fn update_cutting(&self, host: &mut Host, node: VoterIx, out: &mut Vec<Action>) {
+        host.with_lease(out, |lease, _| lease.set_cutting(node, self.is_cutting(node)));
     }
 
     fn use_device(&mut self, host: &Host, new: Run, out: &mut Vec<Action>) {
@@ -582,7 +612,7 @@ impl Fencing {
         let mut all = Vec::new();
         for (node, target) in &self.targets {
             let name = host.voter_name(*node);
-            all.extend(message::fence_phase(now, &name, target.phase()));
+            all.extend(message::fence_phase(now, &name, target.phase(), self.confirmation(*node)));
         }
         all.extend(self.broken_devices(host));
         all
@@ -744,9 +774,12 @@ pub(super) fn report(
     now: Instant,
     node: VoterIx,
     effect: &FenceEffect,
+    confirmation: Confirmation,
     out: &mut Vec<Action>,
 ) {
-    let Some(words) = message::fence_effect(&host.voter_name(node), effect) else { return };
+    let Some(words) = message::fence_effect(&host.voter_name(node), effect, confirmation) else {
+        return;
+    };
     let entry = Entry::general(Payload::FencingNote { node, text: Text::new(words.what()) });
     out.extend(host.others().map(|to| Action::Send { to, entry }));
     out.push(Action::note(now, words));

@@ -56,6 +56,10 @@ impl Lease {
         let Some(head) = self.peers.get(node.index()).and_then(super::Peer::head) else {
             return false;
         };
+        if group.place().is_some() && self.may_lose_power(now, node) {
+            return false;
+        }
+
         let list = self.group_leases.get(&group).map(|lease| lease.list.id()).unwrap_or_default();
         let own = self.refusal(now, list).is_none()
             && self.is_vote_available(now)

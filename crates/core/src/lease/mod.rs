@@ -55,6 +55,7 @@ mod lists;
 mod membership;
 mod messages;
 mod peers;
+mod power_cut;
 mod reports;
 mod restart;
 mod setup;
@@ -150,6 +151,8 @@ pub struct Lease {
     /// Voters heard since the start of this run.
     heard_since_start: Voters,
     proofs: Proofs,
+    /// The nodes that an agent of this host is switching off.
+    cutting: Voters,
     lending: Lending,
     /// Whether the votes on disk are complete. After a loss of state nothing is written until the
     /// first new vote, then all votes.
@@ -212,6 +215,7 @@ impl Lease {
             run: setup.run,
             heard_since_start: Voters::NONE.with(setup.me),
             proofs: Proofs::default(),
+            cutting: Voters::NONE,
             lending: Lending::default(),
             votes_stored: setup.remembers,
             config_hashes: NotCompared::default(),
@@ -595,6 +599,7 @@ impl Lease {
         let term = if request.restart { self.terms.quiet } else { self.terms.vote };
         let refusal = self.lent_refusal(now, request.from);
         let refusal = refusal.or_else(|| self.refusal_by_overlap(now, list, request));
+        let refusal = refusal.or_else(|| self.refusal_before_power_cut(now, list, request));
         let answer = self.voter_mut(list)?.vote_unless(now, request, term, refusal)?;
         if answer.is_ok() {
             self.peers[request.from.index()].set_announced_restart(request.restart);

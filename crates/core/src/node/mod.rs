@@ -838,7 +838,7 @@ impl Node {
                 // A group that waited for this asks for its lease in this step.
                 self.update_leases(now, &EVERY_GROUP, out);
             }
-            fencing::report(&self.host, now, node, effect, out);
+            fencing::report(&self.host, now, node, effect, self.fencing.confirmation(node), out);
         }
     }
 

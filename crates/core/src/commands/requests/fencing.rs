@@ -16,6 +16,8 @@ pub enum FenceOrder {
     Off,
     /// Believe that it is off: the operator has verified that.
     Confirm,
+    /// The same, even if its fence device says that it has power.
+    Overrule,
 }
 
 /// Returns the place of a node that can be fenced, or confirmed to be off.
@@ -26,6 +28,9 @@ pub fn check_fence(status: &Status, node: &str, order: FenceOrder) -> Result<Vot
     if status.node == node {
         return Err(format!("{node} is this host. Run the command on another host"));
     }
+    // Overruling a device overrules no sign of life.
+    let order = if order == FenceOrder::Overrule { FenceOrder::Confirm } else { order };
+
     let voters = status.voting.as_ref().map_or(&[][..], |voting| &voting.voters);
     let voter = voters.iter().find(|voter| voter.name == node);
     if order == FenceOrder::Confirm && voter.is_some_and(|voter| voter.refused) {
@@ -129,6 +134,8 @@ mod tests {
             ("hap1", FenceOrder::Off, Err("this host")),
             ("hap2", FenceOrder::Confirm, Err("reach hap1 and hap5 (hap1 for 3m 20s)")),
             ("hap5", FenceOrder::Confirm, Err("hap5 is running: its messages reach hap2.")),
+            ("hap3", FenceOrder::Overrule, Ok(2)),
+            ("hap5", FenceOrder::Overrule, Err("hap5 is running")),
             ("hap6", FenceOrder::Confirm, Err("Copy the current key")),
             ("hap7", FenceOrder::Confirm, Err("no host waits")),
             ("hap4", FenceOrder::Off, Err("no fence devices")),

@@ -9,18 +9,40 @@ use crate::monitoring::message::duration::format_in_sentence;
 use crate::monitoring::status::{Condition, WatchdogStatus};
 use crate::node::event::fencing::{FenceEffect, FenceReason, Phase, Proof};
 
-use super::{Name, Words, confirm_off, error, info, warn};
+use super::{Name, Words, error, info, warn};
 
 const MAY_TAKE_OVER: &str =
     "If it served, another host can now take over, and its clients must reconnect";
 const BLOCKED: &str = "With `lease+fence`, no host takes over its clients until it is off";
 const FIND_CAUSE: &str = "When it is back, run `journalctl -b -1 -e` there to see why it failed";
 
+/// How an operator confirms that a node is off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Confirmation {
+    Plain,
+    /// Although its fence device says that it has power.
+    Overruling,
+}
+
+impl Confirmation {
+    /// The advice to confirm that a node is off.
+    pub(super) fn step(self, node: &str) -> String {
+        let verified = format!("If you have verified that {node} is powered off");
+        match self {
+            Self::Plain => format!("{verified}, run `vipctl fence confirm {node}`"),
+            Self::Overruling => format!(
+                "{verified}, although its fence device says \"on\", run `vipctl fence confirm {node} \
+                 --overrule`"
+            ),
+        }
+    }
+}
+
 /// What this host learns about the power of another node.
 #[derive(Clone, Copy)]
 pub(crate) enum Fencing<'a> {
     Unfinished,
-    Confirmed,
+    Confirmed(Confirmation),
     ConfirmationRefused,
     FoundOff,
     Stopped,
@@ -38,11 +60,16 @@ impl Fencing<'_> {
                      which may be off or on"
                 ),
                 BLOCKED,
-                confirm_off(node),
+                Confirmation::Plain.step(node),
             ),
-            Self::Confirmed => warn(
+            Self::Confirmed(kind) => warn(
                 Name::FenceConfirmed,
-                format!("an operator confirmed that {node} is off"),
+                match kind {
+                    Confirmation::Plain => format!("an operator confirmed that {node} is off"),
+                    Confirmation::Overruling => format!(
+                        "an operator confirmed that {node} is off, and overruled its fence device"
+                    ),
+                },
                 MAY_TAKE_OVER,
                 "Switch it on again when it is repaired",
             ),
@@ -75,7 +102,11 @@ impl Fencing<'_> {
 }
 
 /// The progress of a fencing; `None` if it is not reported.
-pub(crate) fn fence_effect(node: &str, effect: &FenceEffect) -> Option<Words> {
+pub(crate) fn fence_effect(
+    node: &str,
+    effect: &FenceEffect,
+    confirmation: Confirmation,
+) -> Option<Words> {
     let words = match effect {
         FenceEffect::Off(_)
         | FenceEffect::On(_)
@@ -96,13 +127,13 @@ pub(crate) fn fence_effect(node: &str, effect: &FenceEffect) -> Option<Words> {
         FenceEffect::Failed { why, took, text } => {
             let (ms, why) = (took.as_millis(), why.words());
             let what = format!("{node} could not be switched off within {ms} ms: {text}; it {why}");
-            error(Name::FenceFailed, what, BLOCKED, confirm_off(node))
+            error(Name::FenceFailed, what, BLOCKED, confirmation.step(node))
         }
         FenceEffect::Cancelled(_) => {
             let what = format!("{node} no longer needs to be fenced, so vipd stops trying");
 info(Name::FenceDropped, what)
         }
-        FenceEffect::Limited(why) => limited(node, *why),
+        FenceEffect::Limited(why) => limited(node, *why, confirmation),
         FenceEffect::Returned => info(Name::FenceReturned, format!("{node} is back")),
         FenceEffect::StaysOff(text) => warn(
             Name::FenceStaysOff,
@@ -118,7 +149,12 @@ info(Name::FenceDropped, what)
 }
 
 /// The condition for a fencing that has not succeeded yet.
-pub(crate) fn fence_phase(now: Instant, node: &str, phase: &Phase) -> Option<Condition> {
+pub(crate) fn fence_phase(
+    now: Instant,
+    node: &str,
+    phase: &Phase,
+    confirmation: Confirmation,
+) -> Option<Condition> {
     let (since, words) = match phase {
         Phase::Fencing { why, began, .. } => (began, cutting(Name::FenceRunning, node, *why)),
         Phase::Failed { why, at, again, text } => {
@@ -127,9 +163,9 @@ pub(crate) fn fence_phase(now: Instant, node: &str, phase: &Phase) -> Option<Con
                 why.words(),
                 again.since(now).as_secs()
             );
-            (at, error(Name::FenceFailed, what, BLOCKED, confirm_off(node)))
+            (at, error(Name::FenceFailed, what, BLOCKED, confirmation.step(node)))
         }
-        Phase::Limited { why, at } => (at, limited(node, *why)),
+        Phase::Limited { why, at } => (at, limited(node, *why, confirmation)),
         Phase::Idle | Phase::Delayed { .. } | Phase::Asking { .. } | Phase::Down { .. } => {
             return None;
         }
@@ -142,12 +178,12 @@ fn cutting(name: Name, node: &str, why: FenceReason) -> Words {
     warn(name, what, BLOCKED, "Wait for the result: `vipctl fence history` shows it")
 }
 
-fn limited(node: &str, why: FenceReason) -> Words {
+fn limited(node: &str, why: FenceReason, confirmation: Confirmation) -> Words {
     error(
         Name::FenceLimited,
         format!("{node} {}, but was fenced too often within an hour", why.words()),
         BLOCKED,
-        format!("To fence it once more, run `vipctl fence {node}`. {}", confirm_off(node)),
+        format!("To fence it once more, run `vipctl fence {node}`. {}", confirmation.step(node)),
     )
 }
 

@@ -28,7 +28,7 @@ pub(crate) use client_probe::{Outcome, Probe, client_fault, cut_off, no_sighting
 pub use daemon::{Applied, Clients, Disk, File, Hook, Host, Port, Power, hook_call};
 pub use drain::DrainSkipped;
 pub(crate) use drain::{Drain, drain_obstacle, drain_refusal};
-pub(crate) use fencing::{Fencing, ResetReason, Watchdog, fence_effect, fence_phase};
+pub(crate) use fencing::{Confirmation, Fencing, ResetReason, Watchdog, fence_effect, fence_phase};
 pub(crate) use group::{Group, Lifecycle, Operator};
 pub(crate) use health::{Check, Fitness, LeftAlone, Proxy, ProxyState};
 pub(crate) use hiccup::Hiccup;
@@ -153,7 +153,3 @@ const HARMLESS: &str = "This does not affect clients";
 const OTHER_TAKES_OVER: &str = "Another host takes over if it can";
 const APPLY_FILE: &str =
     "Compare the files with `vipctl config`, and run `vipctl apply FILE` with the right one";
-
-fn confirm_off(node: &str) -> String {
-    format!("If you have verified that {node} is powered off, run `vipctl fence confirm {node}`")
-}

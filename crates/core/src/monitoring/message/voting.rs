@@ -8,7 +8,7 @@ use vipd_formats::types::Instant;
 use crate::monitoring::status::faults::Mismatch;
 use crate::node::event::fencing::Phase;
 
-use super::{AFTER_SNAPSHOT, APPLY_FILE, Name, Words, confirm_off, error, info, warn};
+use super::{AFTER_SNAPSHOT, APPLY_FILE, Confirmation, Name, Words, error, info, warn};
 
 /// How many differing parts of a file are named.
 const MAX_SHOWN_PARTS: usize = 8;
@@ -83,8 +83,9 @@ impl From<Silent<'_>> for Words {
             Silent::Stopped { node, is_witness } => {
                 let unit = if is_witness { "vipd-witness" } else { "vipd" };
                 let step = format!(
-                    "Run `systemctl start {unit}` there, or start its container. If that fails, \
-                     `journalctl -u {unit}` or the log of the container says why"
+                    "Unless it only reboots, run `systemctl start {unit}` there, or start its \
+                     container. If that fails, `journalctl -u {unit}` or the log of the container \
+                     says why"
                 );
                 one(node, format!("vipd was stopped on {node}"), &step)
             }
@@ -275,6 +276,10 @@ impl Unheard<'_> {
                 "If you have verified that the power is off there, run `vipctl fence confirm {}`",
                 silent.join(" ")
             ));
+            let mut nodes = self.config.nodes.iter().filter(|node| silent.contains(&&*node.name));
+            if nodes.any(|node| !node.fence.is_empty()) {
+                steps.push("If a fence device wrongly says \"on\", add `--overrule`".to_owned());
+            }
         }
         steps.join(". ")
     }
@@ -424,7 +429,7 @@ impl From<Majority<'_>> for Words {
                          not heard {to} since"
                     ),
                     format!("{to} may still serve, so no other host may take over"),
-                    format!("Start vipd on {to}. {}", confirm_off(to)),
+                    format!("Start vipd on {to}. {}", Confirmation::Plain.step(to)),
                 )
             }
             Majority::DecidesAlone { me, missing } => {
@@ -457,6 +462,7 @@ pub(crate) enum Unserved<'a> {
         is_pair: bool,
         has_device: bool,
         reset: Option<Instant>,
+        confirmation: Confirmation,
     },
     NoMajority(NoMajority<'a>),
     NoCandidate {
@@ -467,13 +473,19 @@ pub(crate) enum Unserved<'a> {
 impl Unserved<'_> {
     /// The node that blocks the group, if nothing is under way to fence it.
     pub(crate) fn node_in_doubt(&self) -> Option<Words> {
-        let Self::Blocked { node, fencing: None | Some(Phase::Idle), fenced_by: None, .. } = self
+        let Self::Blocked {
+            node,
+            fencing: None | Some(Phase::Idle),
+            fenced_by: None,
+            confirmation,
+            ..
+        } = self
         else {
             return None;
         };
         let what = format!("{node} is unreachable and may still serve, and is not being fenced");
         let effect = "No other host may take over";
-        Some(error(Name::InDoubt, what, effect, confirm_off(node)).about(node.as_str()))
+        Some(error(Name::InDoubt, what, effect, confirmation.step(node)).about(node.as_str()))
     }
 
     pub(crate) fn of(self, group: &str, now: Instant) -> Words {
@@ -490,7 +502,16 @@ impl Unserved<'_> {
                 why.unwrap_or_else(|| "no host can take it now".to_owned()),
                 format!("`vipctl explain {group}` shows the reason for each host"),
             ),
-            Self::Blocked { node, fencing, fenced_by, needs_order, has_device, reset, .. } => {
+            Self::Blocked {
+                node,
+                fencing,
+                fenced_by,
+                needs_order,
+                has_device,
+                reset,
+                confirmation,
+                ..
+            } => {
                 let mut why = vec![format!("{node} is unreachable and may still hold it")];
                 why.extend(fencing.and_then(|phase| match phase {
                     Phase::Delayed { until, .. } if *until > now && has_device => Some(format!(
@@ -523,7 +544,7 @@ impl Unserved<'_> {
                         seconds(&at)
                     )
                 }));
-                (why.join(". "), confirm_off(&node))
+                (why.join(". "), confirmation.step(&node))
             }
         };
         error(Name::NobodyServes, format!("{what}: {why}"), effect, step)

@@ -103,6 +103,7 @@ impl View<'_> {
                 is_pair,
                 has_device: node.is_some_and(|node| !node.fence.is_empty()),
                 reset: self.fencing.reset_by(self.host, lost),
+                confirmation: self.fencing.confirmation(lost),
             };
         }
         if let Some((why, _)) =

@@ -429,6 +429,8 @@ pub enum FenceEvent {
     Order(VoterIx),
     /// An operator confirms that this node is off.
     Confirm(VoterIx),
+    /// The same, whatever its fence devices say.
+    Overrule(VoterIx),
     /// The result of an [`Action::Fence`].
     DeviceFinished {
         /// The number of the run.
@@ -443,6 +445,9 @@ pub enum FenceEvent {
         run: u64,
         /// Whether it reported that the node has none.
         off: bool,
+        /// Whether it reported that the node has power. With neither, it gave no answer.
+        #[serde(default)]
+        on: bool,
     },
     /// Nothing was switched, as this host does not reach its gateway. So its own network may be the
     /// reason why it does not hear the other node.

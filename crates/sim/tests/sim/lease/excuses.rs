@@ -30,7 +30,10 @@ fn cap(scene: Scene, excuse: Excuse) -> u64 {
         // These scenes are about such an outage.
         (
             Excuse::AwaitsFencing,
-            Scene::DeadDevices | Scene::WatchdogReset | Scene::FrozenHolderOutlasts,
+            Scene::DeadDevices
+            | Scene::WatchdogReset
+            | Scene::ReturnWhileFenced
+            | Scene::FrozenHolderOutlasts,
         )
         | (Excuse::DaemonsDecline, Scene::LoneBoot | Scene::LostDisks) => 100,
         (Excuse::FaultPutOff, Scene::HostReplaced | Scene::Confirmed | Scene::OneByOne) => 60,

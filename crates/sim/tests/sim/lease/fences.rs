@@ -19,6 +19,11 @@ pub(crate) fn shape(scene: super::scenes::Scene, random: &mut Random) -> Shape {
     use super::scenes::Scene;
     match scene {
         Scene::FencedHolder => Shape { adverts: random.chance(50), ..three_strict_nodes() },
+        Scene::ReturnWhileFenced => {
+            let (nodes, witnesses) = random.pick(&[(2, 0), (2, 1), (3, 0), (5, 0)]);
+            let levels = if random.chance(30) { vec![1, 2] } else { vec![1] };
+            Shape { nodes, witnesses, levels, preempt: random.chance(50), ..three_strict_nodes() }
+        }
         Scene::TwoNodesSplit => Shape { nodes: 2, ..three_strict_nodes() },
         Scene::OrdinaryEvents => Shape { nodes: random.pick(&[2, 3]), ..three_strict_nodes() },
         Scene::DeadDevices => Shape { groups: 2, untrusted_clocks: false, ..three_strict_nodes() },
@@ -226,6 +231,46 @@ pub(crate) fn fenced_holder(world: &mut World) {
         }
     }
     world.run(3_000 * MS);
+    world.repair();
+    world.check_recovery();
+}
+
+/// The holder is lost, and returns before, while or after a slow agent switches it off.
+pub(crate) fn return_while_fenced(world: &mut World) {
+    super::scenes::wait_for_holders(world);
+    world.run(3_200 * MS);
+    let Some(holder) = world.holder() else { return };
+    world.grid.has_steady_fencer = true;
+    world.grid.slow = Some((500, 4000));
+    if world.random.chance(30) {
+        world.grid.outlets[holder][0].mode = world.random.pick(&[Mode::Hangs, Mode::Stuck]);
+    }
+
+    // One of two nodes that is only cut off would go on serving, and fence the other.
+    let is_pair = world.names.len() == 2;
+    if is_pair || world.random.chance(50) {
+        world.freeze(holder, 60_000 * MS);
+    } else {
+        world.isolate(holder);
+    }
+    if world.random.chance(80) {
+        world.run_until(8_000 * MS, |world| world.is_being_fenced(holder));
+    }
+    let away = world.random.draw(3_000 * MS);
+    world.run(away);
+
+    world.heal();
+    if world.hosts[holder].is_frozen(world.now) {
+        world.hosts[holder].frozen_until = world.now;
+        world.thaw(holder);
+    }
+    world.run(5_000 * MS);
+    if !world.run_until(5_000 * MS, World::all_held) && !world.has_failed() {
+        world.fail("service: no host serves after the agent has ended");
+    }
+
+    world.grid.slow = None;
+    world.run(5_000 * MS);
     world.repair();
     world.check_recovery();
 }

@@ -32,6 +32,7 @@
 //! | `fence-with-majority` | only a host that hears a majority fences |
 //! | `startup-wait` | a host that has just started does not fence one that it never heard |
 //! | `fence-only-silent` | a host that is heard is not fenced as lost |
+//! | `serves-with-power` | vipd does not cut the power of a host that it has just allowed to serve |
 //! | `power-returns` | a fenced host is switched on again |
 //! | `proof-first` | a successor serves only after the holder is off |
 //! | `one-survivor` | two nodes do not switch each other off |

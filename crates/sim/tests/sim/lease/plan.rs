@@ -78,6 +78,8 @@ pub(crate) enum Mutant {
     NoDeviceTime,
     /// No device reports that a host has no power.
     NoPowerReport,
+    /// An agent reports its end at once, and switches later.
+    AgentOutlivesRun,
     /// A watchdog never resets its host.
     NoWatchdogReset,
     /// An operator may confirm that a running host is off.

@@ -47,6 +47,8 @@ struct Agent {
     by: usize,
     incarnation: u32,
     voter: usize,
+    power: Power,
+    since: Real,
     until: Real,
 }
 
@@ -62,6 +64,8 @@ pub(crate) struct Grid {
     pub(crate) late: bool,
     /// In this scene, two hosts must never fence the same node at the same time.
     pub(crate) one_at_a_time: bool,
+    /// In this scene, the host that fences stays in contact with the majority.
+    pub(crate) has_steady_fencer: bool,
     /// The range of the time in ms that a working device takes.
     pub(crate) slow: Option<(u64, u64)>,
     /// How often a host reset itself.
@@ -143,6 +147,21 @@ impl World {
         })
     }
 
+    /// A host has begun to serve. Votes that were under way when an agent started do not count.
+    pub(crate) fn check_keeps_power(&mut self, host: usize) {
+        let voter = self.hosts[host].voter;
+        let is_doomed = self.grid.agents.iter().any(|agent| {
+            let runs = (agent.since + 20 * MS..agent.until).contains(&self.now);
+            agent.voter == voter && agent.power == Power::Off && runs
+        });
+        if is_doomed && self.grid.has_steady_fencer {
+            let name = self.names[voter].clone();
+            self.fail(format!(
+                "serves-with-power: {name} begins to serve while its power is being cut"
+            ));
+        }
+    }
+
     pub(crate) fn fencing_host(&self) -> Option<usize> {
         self.grid.agents.iter().find(|a| self.now < a.until).map(|a| a.by)
     }
@@ -162,8 +181,13 @@ impl World {
             let answers = matches!(mode, Mode::Works | Mode::Slow | Mode::Stuck);
             let is_off = !self.hosts[voter].powered && self.mutant != Mutant::NoPowerReport;
             let off = answers && (is_off || self.mutant == Mutant::FalseFenceReport);
+            let on = answers && !off;
             let took = self.random.between(1, 40) * MS;
-            return self.later(host, took, Event::Fence(FenceEvent::PowerReported { run, off }));
+            return self.later(
+                host,
+                took,
+                Event::Fence(FenceEvent::PowerReported { run, off, on }),
+            );
         }
         if power == Power::Off
             && check_gateway
@@ -202,8 +226,16 @@ impl World {
             self.schedule(voter, at, Arrival::Outlet { device, on, by: host, incarnation });
         }
         self.grid.agents.retain(|a| a.until > self.now);
-        self.grid.agents.push(Agent { by: host, incarnation, voter, until: self.now + took });
-        self.schedule(host, took, Arrival::Agent { run, voter, device, power, mode });
+        self.grid.agents.push(Agent {
+            by: host,
+            incarnation,
+            voter,
+            power,
+            since: self.now,
+            until: self.now + took,
+        });
+        let reports_after = if self.mutant == Mutant::AgentOutlivesRun { MS } else { took };
+        self.schedule(host, reports_after, Arrival::Agent { run, voter, device, power, mode });
     }
 
     /// An outlet is switched. An agent ends with its daemon, but a slow device still carries out

@@ -65,6 +65,8 @@ pub(crate) enum Scene {
     FencingFaults,
     /// The holder becomes unreachable, with `lease+fence`.
     FencedHolder,
+    /// The same, but it returns at any moment, and its fence agent is slow.
+    ReturnWhileFenced,
     /// Two nodes lose their connection, with `lease+fence`.
     TwoNodesSplit,
     /// Ordinary events, after which no host may be fenced.
@@ -144,7 +146,7 @@ pub(crate) enum Scene {
 }
 
 /// The scenes that must pass. The others violate an assumption of the lease.
-pub(crate) const SAFE_SCENES: [Scene; 56] = [
+pub(crate) const SAFE_SCENES: [Scene; 57] = [
     Scene::RandomFaults,
     Scene::PowerLoss,
     Scene::Unreachable,
@@ -201,6 +203,7 @@ pub(crate) const SAFE_SCENES: [Scene; 56] = [
     Scene::ShortLeaseChanged,
     Scene::Hiccup,
     Scene::PatientLease,
+    Scene::ReturnWhileFenced,
 ];
 
 /// The result of a schedule.
@@ -218,6 +221,7 @@ fn shape(scene: Scene, seed: u64) -> Shape {
         }
         Scene::FencingFaults
         | Scene::FencedHolder
+        | Scene::ReturnWhileFenced
         | Scene::TwoNodesSplit
         | Scene::OrdinaryEvents
         | Scene::DeadDevices => fences::shape(scene, &mut random),
@@ -330,6 +334,7 @@ pub(crate) fn play(scene: Scene, seed: u64, mutant: Mutant, traced: bool) -> Out
         Scene::LostVotes => lost_votes(&mut world),
         Scene::FencingFaults => fences::random_fencing_faults(&mut world, &mut kinds),
         Scene::FencedHolder => fences::fenced_holder(&mut world),
+        Scene::ReturnWhileFenced => fences::return_while_fenced(&mut world),
         Scene::TwoNodesSplit => fences::two_nodes_split(&mut world),
         Scene::OrdinaryEvents => fences::ordinary_events(&mut world),
         Scene::DeadDevices => fences::dead_devices(&mut world),

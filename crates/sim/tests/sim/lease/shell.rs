@@ -208,6 +208,7 @@ impl World {
                 let shuts = self.hosts[host].boot.local(self.now) + left;
                 self.hosts[host].gates.insert(name.clone(), Gate { until, shuts });
                 if !was {
+                    self.check_keeps_power(host);
                     self.hosts[host].just_opened.insert(name.clone());
                     let local = self.hosts[host].local(self.now);
                     self.note(host, || {

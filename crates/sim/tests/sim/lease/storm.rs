@@ -379,6 +379,17 @@ fn a_lost_holder_is_powered_off_and_replaced() {
 }
 
 #[test]
+fn a_host_that_returns_serves_only_when_its_power_is_safe() {
+    check_scene(Scene::ReturnWhileFenced, 200);
+    assert_noticed(
+        Mutant::AgentOutlivesRun,
+        Scene::ReturnWhileFenced,
+        &(0..500),
+        &["serves-with-power:"],
+    );
+}
+
+#[test]
 fn one_of_two_disconnected_nodes_serves() {
     check_scene(Scene::TwoNodesSplit, 300);
 }
