@@ -53,7 +53,8 @@ const LAYERS: &[(&str, &str)] = &[
         CORE,
         concat!(
             // Rules that need nothing else, and the data that all parts exchange.
-            "health lease/votes node/event+monitoring/status+monitoring/message commands/finding ",
+            "health health/client_probe/question lease/votes ",
+            "node/event+monitoring/status+monitoring/message commands/finding ",
             // The lease and the components of a group. They know neither the group nor the host.
             "lease addresses node/out node/group/lifecycle commands/limits vrrp pair proxy ",
             "connections drain/departure ",

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use vipd_core::node::event::drain::LONGEST_IN_SHUTDOWN;
 use vipd_formats::config::{Config, Graceful};
-use vipd_linux::process::program;
 use vipd_linux::process::root::list::List;
-use vipd_linux::system::{image, shutdown_delay};
+use vipd_linux::process::{program, shutdown_delay};
+use vipd_linux::system::image;
 
 use super::{Diagnosis, Verdict};
 

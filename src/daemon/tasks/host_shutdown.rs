@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
-use vipd_linux::system::shutdown_delay::{self, ShutdownDelay};
+use vipd_linux::process::shutdown_delay::{self, ShutdownDelay};
 
 /// How long vipd waits for systemd's order to stop. Other programs may delay the shutdown, too, and
 /// it may be cancelled.

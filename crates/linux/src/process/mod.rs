@@ -4,4 +4,5 @@ pub mod commands;
 pub(crate) mod pidfd;
 pub mod program;
 pub mod root;
+pub mod shutdown_delay;
 pub mod spawn;

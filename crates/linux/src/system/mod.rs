@@ -13,7 +13,6 @@ pub mod realtime;
 pub(crate) mod reason;
 pub mod release;
 pub mod rights;
-pub mod shutdown_delay;
 pub mod systemd_job;
 pub mod timekeeping;
 pub mod trust;

@@ -9,7 +9,7 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 
 use crate::process::root::list::List;
 use crate::process::root::{Answer, LONGEST, Request};
-use crate::system::shutdown_delay;
+use crate::process::shutdown_delay;
 
 use super::control;
 

@@ -10,7 +10,7 @@ use futures_util::StreamExt as _;
 use vipd_formats::backoff::Backoff;
 use zbus::proxy::CacheProperties;
 
-use crate::process::root;
+use super::root;
 
 /// The name under which logind lists the delay.
 const WHO: &str = "vipd";
