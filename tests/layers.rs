@@ -53,11 +53,10 @@ const LAYERS: &[(&str, &str)] = &[
         CORE,
         concat!(
             // Rules that need nothing else, and the data that all parts exchange.
-            "health health/client_probe/question lease/votes ",
-            "node/event+monitoring/status+monitoring/message commands/finding ",
+            "health lease/votes node/event+monitoring/status+monitoring/message commands/finding ",
             // The lease and the components of a group. They know neither the group nor the host.
-            "lease addresses node/out node/group/lifecycle commands/limits vrrp pair proxy ",
-            "connections drain/departure ",
+            "lease addresses health/client_probe/question node/out node/group/lifecycle ",
+            "commands/limits vrrp pair proxy connections drain/departure ",
             // Their owners.
             "node/group node/host+addresses/interfaces ",
             // The components that work on all groups.
