@@ -38,7 +38,7 @@ fn a_typical_pair_keeps_its_behaviour() {
     assert_eq!(group.addresses[0].label.as_deref(), Some("eth0:1"));
     let [haproxy, port] = &config.checks[..] else { panic!("{:?}", config.checks) };
     assert!(
-        matches!(&haproxy.what, Probe::Run { argv, user: None } if argv[0].ends_with("/pidof"))
+        matches!(&haproxy.what, Probe::Run { argv, user: Some(_) } if argv.concat().contains("killall-0"))
     );
     assert_eq!(
         (haproxy.effect, port.fall, port.rise, port.effect),
@@ -368,4 +368,21 @@ fn a_fault_of_one_member_is_a_fault_of_the_whole_sync_group() {
         + &instance("track_script {\nc\n}")
         + &second("");
     assert_eq!(Imported::pair(text).working().checks_of("B").count(), 1);
+}
+
+#[test]
+fn all_routes_beyond_the_limit_are_left_out_at_once() {
+    let routes: Vec<_> = (0..70).map(|n| format!("10.{n}.0.0/16 via 192.0.2.254")).collect();
+    let made = Imported::pair(instance(&format!("virtual_routes {{\n{}\n}}", routes.join("\n"))));
+    made.assert_said("error", "10.69.0.0/16");
+    assert_eq!(made.config().groups[0].routes.len(), 64);
+}
+
+#[test]
+fn an_empty_file_of_one_host_is_refused() {
+    let text = instance("");
+    let files = [("lb1.conf", text.as_bytes()), ("lb2.conf", b"\n")];
+    let addresses = ["--address=lb1=192.0.2.1", "--address=lb2=192.0.2.2"];
+    let made = Imported::run(&files, &[&addresses[..], &["lb1.conf", "lb2.conf"]].concat());
+    made.assert_said("error", "this file is empty");
 }

@@ -1,6 +1,6 @@
 //! CIBs that `pacemaker/make.sh` has made with the real `pcs` and `crm`.
 
-use vipd_formats::config::{Effect, On, Probe, ProxyKind, Run, Safety, SecretSource};
+use vipd_formats::config::{Check, Effect, On, Probe, ProxyKind, Run, Safety, SecretSource};
 
 use super::Imported;
 
@@ -34,6 +34,20 @@ fn a_group_with_two_services_becomes_a_group_with_one_proxy() {
         made.file("allowed.lb1")
             .contains("script hacluster recipient=/var/log/alerts /usr/local/bin/alert")
     );
+}
+
+#[test]
+fn a_proxy_gets_a_check_for_a_hang_and_drains_if_it_runs_everywhere() {
+    let is_for_hang = |check: &Check| matches!(check.what, Probe::Progress(_));
+
+    let on_holder = import(include_str!("pacemaker/fenced.xml"), 3);
+    on_holder.assert_said("note", "haproxy.service runs only on the holder");
+    let config = on_holder.working();
+    assert!(config.checks.iter().any(is_for_hang) && config.groups[0].graceful.is_zero());
+
+    let config = import(include_str!("pacemaker/clones.xml"), 2).config();
+    assert!(config.checks.iter().any(is_for_hang));
+    assert_eq!(config.groups[0].graceful.as_secs(), 30);
 }
 
 #[test]
@@ -103,7 +117,9 @@ fn addresses_beside_a_clone_share_its_service() {
     assert_eq!((proxy.run, proxy.migration_threshold), (Run::Always, 1000));
     let checks =
         |group| config.checks_of(group).map(|c| (c.what.clone(), c.effect)).collect::<Vec<_>>();
-    assert_eq!(checks("one"), [(Probe::Ping([192, 0, 2, 254].into()), Effect::Disqualify)]);
+    let [ping, hang] = &checks("one")[..] else { panic!("{:?}", config.checks) };
+    assert_eq!(*ping, (Probe::Ping([192, 0, 2, 254].into()), Effect::Disqualify));
+    assert!(matches!(hang.0, Probe::Progress(_)));
     assert_eq!(checks("two"), [(Probe::Unit("nginx.service".into()), Effect::Disqualify)]);
     assert!(!made.said("note").contains("lease"), "a pair gets none");
 }

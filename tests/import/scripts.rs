@@ -18,28 +18,46 @@ fn check(lines: &str, more: &str) -> Check {
 }
 
 #[test]
-fn a_check_runs_as_root_only_if_it_may_need_to() {
+fn a_check_keeps_its_command_and_its_user() {
     let what = |command: &str| {
         let what = check(&format!("script \"{command}\""), "").what;
         let Probe::Run { argv, user } = what else { return what.describe() };
+        // A program that this machine lacks is looked for at each run.
+        let argv = argv.strip_prefix(&["/usr/bin/env".to_owned()]).unwrap_or(&argv);
         let program = argv[0].rsplit('/').next().unwrap();
         format!("{}: {program} {}", user.unwrap_or_default(), argv[1..].join(","))
     };
     for (command, expected) in [
-        ("killall -0 haproxy", ": pidof haproxy"),
-        ("/usr/bin/pgrep -f 'worker.py [a]'", ": pgrep -f,worker.py [a]"),
+        ("killall -0 haproxy", "root: killall -0,haproxy"),
+        ("/usr/bin/pgrep -f 'worker.py [a]'", "root: pgrep -f,worker.py [a]"),
         ("systemctl is-active --quiet pgbouncer", "root: systemctl is-active,--quiet,pgbouncer"),
-        (
-            "curl -sf http://localhost:8008/primary",
-            "http://127.0.0.1:8008/primary gives the expected answer",
-        ),
-        ("/usr/bin/curl -s http://127.0.0.1/", ": curl -s,http://127.0.0.1/"),
-        ("</dev/tcp/127.0.0.1/80", "127.0.0.1:80 accepts connections"),
+        ("curl -sf http://localhost/health", "root: curl -sf,http://localhost/health"),
+        ("nc -z 127.0.0.1 80", "root: nc -z,127.0.0.1,80"),
+        ("</dev/tcp/127.0.0.1/80", "root: bash -c,</dev/tcp/127.0.0.1/80"),
         ("/root/check-token-service a", "root: check-token-service a"),
         ("pidof a || exit 1", "root: bash -c,pidof a || exit 1"),
     ] {
         assert_eq!(what(command), expected);
     }
+}
+
+#[test]
+fn the_group_of_a_command_is_named() {
+    for text in [
+        with_script("script /bin/true\nuser daemon adm", ""),
+        instance("notify_master \"/bin/true\" daemon adm"),
+        format!("global_defs {{\nscript_user daemon adm\n}}\n{}", instance("")),
+    ] {
+        Imported::pair(text).assert_said("error", "cannot choose the group adm");
+    }
+    check("script /bin/true\nuser root root", "");
+}
+
+#[test]
+fn a_check_that_looks_for_keepalived_is_left_out() {
+    let made = Imported::pair(with_script("script \"killall -0 keepalived\"", ""));
+    made.assert_said("error", "The check is left out");
+    assert_eq!(made.config().checks, []);
 }
 
 #[test]

@@ -18,7 +18,7 @@ const ROUNDS: usize = 5;
 const PACKAGED_LIST: &str = include_str!("../../../systemd/vipd.allowed");
 
 /// A table of the plan, or an entry of one of its lists, by their positions.
-type Part = (usize, Option<(usize, usize)>);
+pub(super) type Part = (usize, Option<(usize, usize)>);
 
 pub(super) fn finish(mut plan: Plan, mut notes: Notes) -> Result<Import, ImportError> {
     let first = plan.tables.first().map(|(_, table)| table.at.clone()).unwrap_or_default();
@@ -75,14 +75,22 @@ fn leave_out(
     // From the end, so that the positions stay valid.
     for ((table, entry), why) in refused.into_iter().rev() {
         let gone = match (entry, &mut plan.tables[table]) {
-            (Some((list, entry)), (_, table)) => table.lists[list].1.remove(entry),
+            // vipd names only the first entry beyond the limit of a list.
+            (Some((list, entry)), (_, table)) if why.starts_with("too many of") => {
+                table.lists[list].1.split_off(entry)
+            }
+            (Some((list, entry)), (_, table)) => vec![table.lists[list].1.remove(entry)],
             (None, ("[cluster]" | "[[node]]", Table { at, label, .. })) => {
                 return Err(notes.fail(at, format!("{label}: {why}")));
             }
-            (None, _) => plan.tables.remove(table).1,
+            (None, _) => vec![plan.tables.remove(table).1],
         };
-        let text = format!("{}: left out, because vipd would refuse it: {why}", gone.label);
-        notes.block_left_out(&gone.at, text);
+        for Table { at, label, .. } in gone {
+            notes.block_left_out(
+                &at,
+                format!("{label}: left out, because vipd would refuse it: {why}"),
+            );
+        }
     }
     let groups = plan.tables.iter().filter(|(header, _)| *header == "[[group]]");
     let groups: BTreeSet<_> =
@@ -134,7 +142,7 @@ fn share_passwords(plan: &mut Plan) {
     }
 }
 
-fn render(plan: &Plan) -> (String, Vec<(Span, Part)>) {
+pub(super) fn render(plan: &Plan) -> (String, Vec<(Span, Part)>) {
     let comment = plan.comment.replace(char::is_control, " ");
     let mut out =
         format!("# {comment} All hosts have the same file. `vipctl check` explains it.\n");

@@ -113,7 +113,7 @@ fn table(
     let mut table = Table::new(at, name);
     match &probe.what {
         Tracked::Interface(interface) => table.set("interface", interface.as_str()),
-        Tracked::Script(command) => command.put_into_check(&mut table, machine),
+        Tracked::Script(command) => command.put_into(&mut table, machine),
     }
     let seconds = |seconds: u32| time(u64::from(seconds.min(3600)) * 1000);
     if table.get("interface").is_none() {

@@ -1,8 +1,7 @@
 //! Converts the commands of checks and notify scripts.
 
-use std::net::{IpAddr, SocketAddr};
-
 use crate::Machine;
+use crate::notes::{Notes, Place};
 use crate::passwords::has_password;
 use crate::plan::Table;
 
@@ -86,80 +85,16 @@ impl Command {
         table.set("run", self.absolute(machine));
         table.set_some("user", self.user.as_deref());
     }
+}
 
-    /// Makes it what a check tests. A well-known command needs no rights, or not even a process.
-    pub(super) fn put_into_check(&self, table: &mut Table, machine: &dyn Machine) {
-        let arguments: Vec<_> = self.argv[1..].iter().map(String::as_str).collect();
-        let plain: Vec<_> =
-            arguments.iter().copied().filter(|word| !word.starts_with('-')).collect();
-        let names_a_file =
-            arguments.iter().any(|a| a.contains('/') && !a.contains("://") && *a != "/dev/null");
-        let built_in = match (self.program(), &plain[..]) {
-            ("curl", _) => http(&arguments).map(|url| ("http", url)),
-            ("nc" | "ncat" | "netcat", _) => tcp(&arguments).map(|at| ("tcp", at)),
-            ("bash", [text]) => redirection(text).map(|at| ("tcp", at)),
-            _ => None,
-        };
-        let mut command = self.clone();
-        match (built_in, self.program(), &arguments[..]) {
-            (Some((key, target)), ..) => return table.set(key, target),
-            (_, "killall", ["-0", name] | ["-q", "-0", name] | ["-0", "-q", name]) => {
-                command =
-                    Self { argv: vec!["pidof".into(), (*name).into()], user: None, ..command };
-            }
-            (_, "pidof" | "pgrep" | "curl" | "nc" | "ncat", _) if !names_a_file => {
-                command.user = None;
-            }
-            _ => {}
-        }
-        command.put_into(table, machine);
+/// Reports the group after a user, in the `words` of a line that begin with that user.
+pub(super) fn report_group(at: &Place, what: &str, words: &[String], notes: &mut Notes) {
+    let [user, group, ..] = words else { return };
+    if group != user {
+        let text = format!(
+            "{what}: vipd runs commands with the groups of the user {user}, and cannot choose the \
+             group {group}. Make {user} a member of it, and remove the group from this line"
+        );
+        notes.left_out(at, text);
     }
-}
-
-/// Recognizes a `curl` that only fetches one page, and fails if the server reports an error.
-fn http(arguments: &[&str]) -> Option<String> {
-    let (mut url, mut fails, mut words) = (None, false, arguments.iter().copied());
-    while let Some(word) = words.next() {
-        match word {
-            "-o" | "--output" | "-m" | "--max-time" | "--connect-timeout" => drop(words.next()),
-            "--fail" => fails = true,
-            "--silent" | "--show-error" => {}
-            flags if flags.starts_with('-') => {
-                flags.chars().skip(1).all(|flag| "fsS".contains(flag)).then_some(())?;
-                fails |= flags.contains('f');
-            }
-            _ if url.is_some() => return None,
-            page => url = Some(page),
-        }
-    }
-    let url = url.filter(|_| fails)?;
-    let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
-    Some(url.replacen("http://localhost", "http://127.0.0.1", 1))
-}
-
-/// Recognizes `nc -z HOST PORT`.
-fn tcp(arguments: &[&str]) -> Option<String> {
-    let (mut found, mut words) = (Vec::new(), arguments.iter().copied());
-    while let Some(word) = words.next() {
-        match word {
-            "-w" => drop(words.next()),
-            flags if flags.starts_with('-') => {
-                flags.chars().skip(1).all(|flag| "zvn".contains(flag)).then_some(())?;
-            }
-            word => found.push(word),
-        }
-    }
-    let [host, port] = found[..] else { return None };
-    socket(host, port)
-}
-
-/// Recognizes `</dev/tcp/HOST/PORT`.
-fn redirection(text: &str) -> Option<String> {
-    let (host, port) = text.strip_prefix('<')?.trim().strip_prefix("/dev/tcp/")?.split_once('/')?;
-    socket(host, port)
-}
-
-fn socket(host: &str, port: &str) -> Option<String> {
-    let host = if host == "localhost" { "127.0.0.1" } else { host };
-    Some(SocketAddr::new(host.parse::<IpAddr>().ok()?, port.parse().ok()?).to_string())
 }

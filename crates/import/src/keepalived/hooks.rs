@@ -7,7 +7,7 @@ use crate::notes::{Notes, Place};
 use crate::plan::{Names, Plan, Table};
 
 use super::checks::Uses;
-use super::command::Command;
+use super::command::{Command, report_group};
 use super::host::Host;
 use super::instance::Instance;
 use super::merge::Group;
@@ -134,6 +134,7 @@ fn fifos<'a>(
         if let Some(line) = &fifo.reader {
             let words = command_words(&line.text).unwrap_or_default();
             let user = words.get(2).unwrap_or(&host.globals.user);
+            report_group(&line.at, line.key(), words.get(2..).unwrap_or_default(), notes);
             match Command::read(words.get(1).map_or("", String::as_str), user, true) {
                 Ok(reader) => {
                     scripts.inspect(&reader, Use::Hook, &line.at, host, notes);

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use crate::notes::{Notes, Place};
 use crate::{Machine, Source};
 
+use super::command::report_group;
 use super::instance::{self, Instance};
 use super::syntax::{Statement, milliseconds, number};
 use super::tracking::{self, Tracker, Watched};
@@ -153,7 +154,10 @@ impl Globals {
             "vrrp_strict" => self.strict = Some(at.clone()),
             "vrrp_startup_delay" => self.start_delay = milliseconds(value).unwrap_or(0),
             "script_user" if value.is_empty() => "keepalived_script".clone_into(&mut self.user),
-            "script_user" => value.clone_into(&mut self.user),
+            "script_user" => {
+                report_group(at, setting.key(), &setting.words[1..], notes);
+                value.clone_into(&mut self.user);
+            }
             "notification_email" => {
                 self.mail.to.extend(setting.block.iter().map(|line| line.key().to_owned()));
             }

@@ -123,8 +123,12 @@ fn read(
                 .iter()
                 .any(|w| line.contains(w))
     };
+    let at = Place { file: source.name.as_str().into(), ..Place::default() };
+    if text.trim().is_empty() {
+        let text = format!("this file is empty. Copy the keepalived.conf of {} again", source.host);
+        return Err(notes.fail(&at, text));
+    }
     if text.lines().any(is_pacemaker) && !text.contains("vrrp_instance") {
-        let at = Place { file: source.name.as_str().into(), ..Place::default() };
         let text = "this is for Pacemaker or Corosync, but it is not the CIB. Import the file that \
                     `cibadmin --query >cib.xml` writes";
         return Err(notes.fail(&at, text));

@@ -2,7 +2,7 @@
 
 use crate::notes::Place;
 
-use super::command::Command;
+use super::command::{Command, report_group};
 use super::host::Context;
 use super::keywords;
 use super::syntax::{Statement, command_words, number};
@@ -142,6 +142,9 @@ fn script(block: &Statement, context: &mut Context<'_>) -> Option<Command> {
         context.notes.mistake(&line.at, format!("{}: {text}", block.word(1)));
     }
     let user = block.block.iter().find(|setting| setting.key() == "user");
+    if let Some(user) = user {
+        report_group(&user.at, block.word(1), &user.words[1..], context.notes);
+    }
     let user = user.map_or(context.globals.user.as_str(), |user| user.word(1));
     let command = Command::read(words.get(1).map_or("", String::as_str), user, false);
     let refuse = |why| context.notes.block_left_out(&block.at, format!("{}: {why}", block.word(1)));
@@ -212,6 +215,7 @@ impl Watched {
                         user, so keepalived would not run it. Put the whole command in quotes";
             return context.notes.left_out(at, format!("{key}: {text}"));
         }
+        report_group(at, key, words.get(2..).unwrap_or_default(), context.notes);
         match Command::read(words.get(1).map_or("", String::as_str), user, on.is_none()) {
             Ok(command) => self.scripts.push(Notify { at: at.clone(), command, on, of_sync: None }),
             Err(why) => context.notes.left_out(at, format!("{key}: {why}")),

@@ -41,7 +41,7 @@ pub(super) fn effect(
         return None;
     };
     match found {
-        Found::NotStarted => return None,
+        Found::Useless => return None,
         // A host whose keepalived had stopped did not serve, whatever the weight was.
         Found::Stops(_) | Found::Controls => return Some(Effect::Require),
         Found::Nothing if weight == 0 => return Some(Effect::Require),

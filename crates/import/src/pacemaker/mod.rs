@@ -8,6 +8,7 @@ mod alerts;
 mod constraints;
 mod fencing;
 mod groups;
+mod like_init;
 mod resources;
 mod rest;
 mod xml;
@@ -32,7 +33,7 @@ const NOT_NEEDED: &str = "batch-limit cluster-delay cluster-infrastructure clust
 /// The most nodes of a file of vipd.
 const MAX_NODES: usize = 16;
 
-const UNFENCED_PAIR: &str = "two hosts without fencing use plain VRRP, so both serve while the \
+const UNFENCED_PAIR: &str = "two hosts without fencing are a pair, so both serve while the \
     network between them is cut. A [[witness]] prevents that";
 
 /// Whether a file is XML, which keepalived's never is.
@@ -118,6 +119,7 @@ fn convert(
     plan.tables.extend(devices.settings.map(|settings| ("[fencing]", settings)));
     plan.tables.extend(tables);
     alerts::add(cib, section("alerts"), &mut plan, notes);
+    like_init::complete(&mut plan, notes);
     report_properties(&properties, has_lease, notes);
     report_sections(cib, top, notes);
     rest::report(cib, top, notes);

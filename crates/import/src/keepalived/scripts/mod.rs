@@ -43,8 +43,8 @@ impl Use {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     Nothing,
-    /// keepalived cannot start it.
-    NotStarted,
+    /// keepalived cannot start it, or it could never pass without keepalived.
+    Useless,
     /// It stops keepalived. This command fails instead.
     Stops(Command),
     /// It controls keepalived in a way that needs an edit.
@@ -98,7 +98,7 @@ impl<'a> Scripts<'a> {
             let is_program = command.absolute(self.machine)[0] == path;
             if is_program && let Some(flaw) = first_line_flaw(&script) {
                 notes.mistake(at, not_started(&path, flaw, usage));
-                found = Found::NotStarted;
+                found = Found::Useless;
                 if usage != Use::Hook {
                     break;
                 }
@@ -176,9 +176,15 @@ fn inspect_words(command: &Command, usage: Use, at: &Place, notes: &mut Notes) -
     if lines.is_empty() {
         return Found::Nothing;
     }
-    let (Some(ix), Some(edited), Use::Check | Use::WeightedCheck) = (place, edited, usage) else {
+    if usage == Use::Hook {
         notes.left_out(at, controls_keepalived("the command", &lines, usage));
         return Found::Controls;
+    }
+    let (Some(ix), Some(edited)) = (place, edited) else {
+        let text = "the command stops, starts or tests keepalived, which no longer runs. The check \
+                    is left out. If it also tests your service, add one that does only that";
+        notes.left_out(at, text);
+        return Found::Useless;
     };
     notes.changed(at, stops_keepalived("the command", &lines, "a command", usage));
     let mut command = command.clone();
