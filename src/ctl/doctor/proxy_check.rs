@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use vipd_formats::config::{Check, Config, Group, Probe};
 use vipd_linux::net::sockdiag;
+use vipd_linux::process::root::list::List;
 
 use super::proposals::{Proposal, propose};
 use super::proxy_files::ProxyFiles;
@@ -54,6 +55,32 @@ pub async fn untested_proxy(config: &Config) -> Option<Diagnosis> {
     );
     let fix = format!("add a check of the proxy to the file on all hosts, and reload:\n{lines}");
     Some(Diagnosis::new("check", Verdict::Warning, text).fix(fix))
+}
+
+/// The lines that let vipd watch a proxy that runs here, for the first group that has none.
+pub(crate) async fn unmanaged_proxy(config: &Config) -> Option<String> {
+    let group = config.groups.iter().find(|group| group.proxy.is_none())?;
+    let address = group.addresses.first()?.ip;
+
+    for unit in List::with_packaged().units() {
+        let service = Service::named(unit).await;
+        if !service.is_running || !service.has_clients(address) {
+            continue;
+        }
+
+        let mut text = format!(
+            "vipd does not restart {unit}, and only your own checks would notice that it hangs. If it \
+             serves the group {0}, add `proxy = {{ unit = \"{unit}\" }}` to that group",
+            group.name
+        );
+        let checks = propose(&service, address).await;
+        text += if checks.is_empty() { ".\n" } else { ", and these lines to the file:\n" };
+        for check in checks {
+            let _ = writeln!(text, "\n[[check]]\n{}\ngroups = [\"{}\"]", check.keys, group.name);
+        }
+        return Some(text);
+    }
+    None
 }
 
 /// The lines of each check that `vipctl init` would write for the proxy of `group`.

@@ -12,6 +12,7 @@ use vipd_linux::system::clock;
 use crate::api::client::Client;
 use crate::cli::tools::{ApplyArgs, MigrateArgs};
 use crate::cli::{CONFIG_FILE, Common, exit};
+use crate::ctl::doctor::proxy_check;
 use crate::ctl::failure::Failure;
 use crate::ctl::files::apply_text;
 use crate::ctl::peers::{Peers, Port};
@@ -54,6 +55,7 @@ pub(super) async fn finish(common: &Common, args: &MigrateArgs) -> Result<u8, Fa
     );
     report_routers(common, &config);
     recommend_graceful(common, &config);
+    recommend_watching(common, &config).await;
     Ok(exit::OK)
 }
 
@@ -101,7 +103,15 @@ async fn finish_without_lease(
     }
     report_routers(common, config);
     recommend_graceful(common, config);
+    recommend_watching(common, config).await;
     Ok(exit::OK)
+}
+
+/// Shows the lines with which `vipctl init` would watch the proxy.
+async fn recommend_watching(common: &Common, config: &Config) {
+    if let Some(advice) = proxy_check::unmanaged_proxy(config).await {
+        say(common, &advice);
+    }
 }
 
 fn recommend_graceful(common: &Common, config: &Config) {

@@ -14,6 +14,7 @@ mod record;
 mod sources;
 mod ties;
 mod units;
+mod verdicts;
 
 use std::fs::{File, Permissions};
 use std::io::{self, Read as _, Write as _};
@@ -224,7 +225,7 @@ async fn test_installed(
     let mut before = Before::of(&plan.local).await;
     if args.force {
         before.ports.clear();
-    } else if let Some(why) = before.obstacle(plan) {
+    } else if let Some(why) = before.obstacle(plan, &verdicts::failing_scripts().await) {
         return Err(stop(why));
     }
     for (check, why) in &before.failing {

@@ -86,8 +86,9 @@ impl Before {
         before
     }
 
-    /// A failing check that shows that vipd would not do what keepalived does now.
-    pub(super) fn obstacle(&self, plan: &Plan) -> Option<String> {
+    /// A failing check that shows that vipd would not do what keepalived does now. The scripts in
+    /// `fail_anyway` fail under keepalived, too.
+    pub(super) fn obstacle(&self, plan: &Plan, fail_anyway: &BTreeSet<String>) -> Option<String> {
         self.failing.iter().find_map(|(check, why)| {
             let name = &check.name;
             let forbids = matches!(check.effect, Effect::Require | Effect::Disqualify);
@@ -95,13 +96,16 @@ impl Before {
             if let (ProbeError::Unknown(_), true) = (why, check.effect != Effect::Warn) {
                 return Some(format!("the check {name} cannot run: {why}"));
             }
+            if check.effect == Effect::Warn || fail_anyway.contains(name) {
+                return None;
+            }
+
             let Some(held) = plan.held_groups().find(|group| forbids && has_check(&group.name)) else {
-                return (check.effect == Effect::Require).then(|| {
-                    format!(
-                        "this host could not take over, because the check {name} fails: {why}\nIf that is \
-                         intended, as on the replica of a database, add --force"
-                    )
-                });
+                return Some(format!(
+                    "the check {name} fails under vipd, and keepalived has not logged that it fails \
+                     there, so a failover could go wrong: {why}\nIf that is intended, as on the replica \
+                     of a database, add --force"
+                ));
             };
             Some(format!(
                 "keepalived serves {} on this host, but with vipd it would not, because the check \
