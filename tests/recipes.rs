@@ -64,3 +64,11 @@ fn every_file_has_a_recipe() {
     let linked: BTreeSet<_> = recipes(&page).map(linked_file).map(str::to_owned).collect();
     assert_eq!(linked, shipped_files());
 }
+
+#[test]
+fn a_check_that_would_move_the_address_of_another_service_gets_a_warning() {
+    let text = read("conf/recipes/web-and-dns.toml").replace("groups = [\"dns\"]\n", "");
+    let (_, warnings) = parse(&text).unwrap();
+    let messages: Vec<_> = warnings.iter().map(|warning| warning.message.as_str()).collect();
+    assert_eq!(messages, ["the check counts for groups with different proxies"]);
+}

@@ -13,6 +13,7 @@ pub(super) fn check(file: &FileKeys, found: &mut Vec<Diagnostic>) {
         server_role(check, found);
         tls(check, found);
         groups(file, check, found);
+        names_no_group(file, check, found);
         no_proxy(file, check, found);
         check_interval(check, found);
     }
@@ -184,6 +185,29 @@ fn check_interval(check: &CheckKeys, found: &mut Vec<Diagnostic>) {
             .error("`fast-interval` is longer than `interval`")
             .label(format!("`interval` is {}", show(interval)))
             .help("write a shorter time, or remove it: the default is a fifth of `interval`");
+        found.push(d);
+    }
+}
+
+/// A check of one service must not move the address of another.
+fn names_no_group(file: &FileKeys, check: &CheckKeys, found: &mut Vec<Diagnostic>) {
+    let is_about_host = matches!(check.kind(), Some("interface" | "neighbour" | "ping" | "file"));
+    if check.groups.given().is_some() || is_about_host || check.effect.is(&EffectKind::Warn) {
+        return;
+    }
+
+    let mut units = file.groups.iter().filter_map(|group| group.proxy.as_ref()?.unit.given());
+    let Some(first) = units.next() else { return };
+    if let Some(other) = units.find(|unit| unit.value != first.value) {
+        let d = Diagnostic::warning(
+            check.at.clone(),
+            "the check counts for groups with different proxies",
+        )
+        .label(format!(
+            "if it fails, the addresses of both {} and {} move",
+            first.value, other.value
+        ))
+        .help("name the groups that it is about, as in `groups = [\"lb\"]`");
         found.push(d);
     }
 }
