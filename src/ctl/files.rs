@@ -101,7 +101,9 @@ pub(super) async fn apply_text(
         // A file that will be refused must move nothing.
         let plan = client.apply(&asked, text).await?;
         if plan.hosts.iter().all(|host| host.state != FileState::Edited) {
-            removal.drain(common, &client).await?;
+            removal.drain(common, &client).await.map_err(|why| {
+                Failure::Other(format!("{why}\nThe file was not applied, so no host was removed"))
+            })?;
         }
     }
 

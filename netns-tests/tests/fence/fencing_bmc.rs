@@ -456,6 +456,7 @@ fn a_holder_that_returns_while_its_power_is_being_cut_does_not_serve_again() -> 
 
     rig.cluster.lab.heal()?;
     rig.wait_event(&[1, 2], "fence-done", 30 * SECOND)?;
+
     let successor = monitor.wait_single(SECOND, 10 * SECOND)?;
     assert!(!monitor.report(ordered).hosts().contains("hap1"), "{successor}");
     assert_eq!(monitor.report(lost).overlaps(), []);

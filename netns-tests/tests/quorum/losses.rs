@@ -292,6 +292,29 @@ fn after_a_crash_of_the_host_with_the_only_vote_a_confirmation_restores_the_serv
 }
 
 #[test]
+fn a_voter_that_has_left_the_file_is_put_back_to_confirm_it() -> Result {
+    let mut cluster = Cluster::start_with("removedvote", 4, 0, Config::new("lb"))?;
+    (1..4).try_for_each(|n| cluster.crash(n))?;
+    let whole = cluster.config.clone();
+    let tables = whole.split("[[").filter(|table| !table.contains("\"hap4\""));
+    cluster.config = tables.collect::<Vec<_>>().join("[[");
+    cluster.daemons[0] = None;
+    cluster.boot(0)?;
+
+    wait_condition(cluster.vipd(0), "no-majority", LIMIT)?;
+    let status = printed(&cluster.vipd(0).ctl(&["status", "--json"])?);
+    assert!(status.contains("put the removed host back"), "{status}");
+    assert!(!status.contains("fence confirm"), "{status}");
+
+    cluster.config = whole;
+    cluster.daemons[0] = None;
+    cluster.boot(0)?;
+    wait_until("the confirmation", LIMIT, || cluster.confirm(0, &[1, 2, 3]))?;
+    assert_eq!(cluster.holder()?, 0);
+    Ok(())
+}
+
+#[test]
 fn after_a_majority_has_crashed_at_once_a_confirmation_restores_the_service() -> Result {
     let mut cluster = Cluster::start("majority", 4, 1)?;
     assert!(!cluster.confirm(0, &[1, 2, 3, 4])?, "they run");

@@ -612,6 +612,12 @@ impl Fencing {
         let mut all = Vec::new();
         for (node, target) in &self.targets {
             let name = host.voter_name(*node);
+            if let Phase::Fencing { why: FenceReason::Lost, began, .. } = target.phase()
+                && is_heard(host, now, *node)
+            {
+                all.push(Condition::new(*began, message::Fencing::ReturnedTooLate.of(&name)));
+                continue;
+            }
             all.extend(message::fence_phase(now, &name, target.phase(), self.confirmation(*node)));
         }
         all.extend(self.broken_devices(host));

@@ -32,6 +32,13 @@ impl Lease {
         !self.quorum.has(self.present_voters(now)) || self.waits_for_others()
     }
 
+    /// Whether a confirmation is needed but cannot help, because a voter has left the file. A new era
+    /// needs every voter to be heard or confirmed to be off.
+    pub fn misses_removed_voter(&self, now: Instant) -> bool {
+        let mut voters = self.record().into_iter().flat_map(|r| r.voters.union(&r.next));
+        self.needs_confirmation(now) && voters.any(|voter| !self.names.contains(&voter.name))
+    }
+
     /// The voters that are heard. One that has lost its disk is none, although the record has its name.
     fn present_voters(&self, now: Instant) -> Voters {
         let Some(record) = self.record() else { return Voters::NONE };

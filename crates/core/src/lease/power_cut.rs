@@ -18,7 +18,7 @@ impl Lease {
             if is_cutting { self.cutting.with(node) } else { self.cutting.without(node) };
     }
 
-    pub(super) fn may_lose_power(&self, now: Instant, node: VoterIx) -> bool {
+    pub(crate) fn may_lose_power(&self, now: Instant, node: VoterIx) -> bool {
         let permission = self.group_leases.get(&LeaseKey::Fence(node));
         self.cutting.has(node) || permission.is_some_and(|lease| lease.voter.grant(now).is_some())
     }

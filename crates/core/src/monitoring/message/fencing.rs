@@ -45,6 +45,7 @@ pub(crate) enum Fencing<'a> {
     Confirmed(Confirmation),
     ConfirmationRefused,
     FoundOff,
+    ReturnedTooLate,
     Stopped,
     Told { by: &'a str, text: &'a str },
     HeardOff { by: &'a str },
@@ -84,6 +85,12 @@ impl Fencing<'_> {
                 format!("{node} has no power according to its fence device"),
                 MAY_TAKE_OVER,
                 "Check its power supply and the log of that device, then switch it on",
+            ),
+            Self::ReturnedTooLate => warn(
+                Name::FenceRunning,
+                format!("{node} is back, but its fence agent is already switching it off"),
+                "It takes no address until that has ended",
+                "Wait for the result: `vipctl fence history` shows it",
             ),
             Self::Stopped => info(
                 Name::PeerStopped,

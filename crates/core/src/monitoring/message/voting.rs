@@ -289,6 +289,7 @@ impl Unheard<'_> {
 pub(crate) enum NoMajority<'a> {
     Unsettled(Unheard<'a>),
     UnknownVoters { count: usize },
+    RemovedVoter,
     MustHearMajority(Unheard<'a>),
     MustHearAll(Unheard<'a>),
     SoleVoterSilent(String, Unheard<'a>),
@@ -315,6 +316,12 @@ impl NoMajority<'_> {
                 format!("{count} hosts vote, and the file of this host does not name most of them"),
                 "Put them back into the file. If they are off for good, run `vipctl explain \
                  voters-unknown`"
+                    .to_owned(),
+            ),
+            Self::RemovedVoter => (
+                "too few voters can be reached, and one of them is no longer in the file".to_owned(),
+                "Start vipd on the silent hosts. If they are off and stay so, put the removed host back \
+                 into the file here, and restart vipd. The status then says how to confirm that"
                     .to_owned(),
             ),
             Self::MustHearMajority(unheard) => (
@@ -345,7 +352,8 @@ impl From<NoMajority<'_>> for Words {
         let (name, effect) = match fact {
             NoMajority::Unsettled(_) => (Name::Unsettled, "Until then this host cannot serve"),
             NoMajority::UnknownVoters { .. } => (Name::VotersUnknown, "This host cannot serve"),
-            NoMajority::MustHearMajority(_)
+            NoMajority::RemovedVoter
+            | NoMajority::MustHearMajority(_)
             | NoMajority::MustHearAll(_)
             | NoMajority::SoleVoterSilent(..)
             | NoMajority::TooFew { .. } => {

@@ -307,7 +307,7 @@ impl View<'_> {
         if group.is_in_maintenance() && self.host.active_node(now, group).as_ref() != Some(name) {
             state.against.push("the group is in maintenance".to_owned());
         }
-        let bar = self.cannot_win(now, group, node);
+        let bar = self.cannot_win(now, group, node).or_else(|| self.power_cut(now, group, node));
         let is_barred = bar.is_some();
         state.against.extend(bar);
         if node == self.host.me() {
@@ -345,6 +345,15 @@ impl View<'_> {
         }
         (node == self.host.me() && lease.lent().is_some())
             .then(|| "its vote was lent to another host, which may still serve".to_owned())
+    }
+
+    /// Why a node that is heard may not begin to serve.
+    fn power_cut(&self, now: Instant, group: &Group, node: VoterIx) -> Option<String> {
+        let lease = self.host.lease()?;
+        let is_heard = node == self.host.me() || lease.is_alive(now, node);
+        let holds = self.host.node_ix(self.host.active_node(now, group).as_deref()) == Some(node);
+        let is_barred = is_heard && !holds && group.is_leased() && lease.may_lose_power(now, node);
+        is_barred.then(|| "its fence device is being switched".to_owned())
     }
 
     /// Why no node can take a free group, although this one hears a majority of the voters.

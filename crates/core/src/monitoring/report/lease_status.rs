@@ -126,6 +126,8 @@ impl<'a> LeaseView<'a> {
         if !lease.knows_majority() {
             let count = lease.voter_count();
             found.push((NoMajority::UnknownVoters { count }, Some(lease.file_since())));
+        } else if lease.misses_removed_voter(now) {
+            found.push((NoMajority::RemovedVoter, None));
         } else if let Some(why) = self.missing_majority(now) {
             // The majority was lost when the last voter that it needed fell silent.
             let lost = lease.silent_voters(now).filter(|voter| lease.has_vote(*voter));

@@ -90,7 +90,9 @@ impl View<'_> {
     }
 
     fn why_unserved(&self, now: Instant, place: FilePlace, group: &Group) -> Unserved<'_> {
+        let may_confirm = !self.host.lease().is_some_and(|lease| lease.misses_removed_voter(now));
         if group.config.safety == Safety::LeaseFence
+            && may_confirm
             && let Some(lost) = fencing::blocking_node(self.host, now, place)
         {
             let node = self.host.config().nodes.get(lost.index());
