@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
-use vipd_formats::config::{Config, Member, Transport};
+use vipd_formats::config::{Config, Member, Net, Probe, Transport, UnitProgress};
 use vipd_linux::process::program;
 
 use super::init::own;
@@ -14,12 +15,25 @@ const LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Firewall {
-    Ufw,
-    /// With the zone of the host's interface, unless that is the default one.
-    Firewalld(Option<String>),
+    /// With whether a rule limits the rate of connections.
+    Ufw {
+        has_limit: bool,
+    },
+    Firewalld(Zones),
     Iptables,
     /// With the chains that filter the input, each as `FAMILY TABLE CHAIN`.
     Nftables(Vec<String>),
+    /// The rules could not be read.
+    Unknown,
+}
+
+/// A packet enters only one of firewalld's zones: that of its source, or else that of its interface.
+#[derive(Debug, PartialEq, Eq)]
+struct Zones {
+    /// What `firewall-cmd --get-active-zones` prints.
+    active: String,
+    /// The zone of the interface on which the hosts talk to each other, unless that is the default one.
+    of_interface: Option<String>,
 }
 
 /// What a host must accept.
@@ -36,6 +50,8 @@ enum Traffic {
     Port(u16),
     MulticastVrrp,
     UnicastVrrp,
+    /// The client probe, which a limit on the rate of connections to this port would count.
+    Probe(u16),
 }
 
 /// A paragraph with the commands for this host, which is called `me`. It is empty without a firewall.
@@ -50,13 +66,20 @@ pub(super) async fn advice(config: &Config, me: &str) -> String {
     let by_hand =
         "Also allow ping, and add the rules to the file that the firewall loads at boot.\n";
     let (name, more) = match firewall {
-        Firewall::Ufw => ("ufw", ""),
+        Firewall::Ufw { .. } => ("ufw", ""),
         Firewall::Firewalld(_) => {
             commands.push("firewall-cmd --reload".to_owned());
             ("firewalld", "")
         }
         Firewall::Iptables => ("iptables", by_hand),
         Firewall::Nftables(_) => ("nftables", by_hand),
+        Firewall::Unknown => {
+            return format!(
+                "vipd cannot tell what the firewall of this host lets in. The other hosts need UDP and \
+                 TCP port {}, IP protocol 112 (VRRP) and ping.\n\n",
+                config.port
+            );
+        }
     };
     format!(
         "This host runs {name}. Unless you have already let the other hosts in, run:\n  sudo {}\n{more}\n",
@@ -72,6 +95,12 @@ fn openings(config: &Config, me: &str) -> BTreeSet<Opening> {
     }
 
     let Ok(Member::Node(me)) = config.find(me) else { return all };
+    for check in &config.checks {
+        let Probe::Progress(UnitProgress { port: Some(port), .. }) = check.what else { continue };
+        let others = config.nodes.iter().filter(|node| node.name != config.nodes[me].name);
+        let traffic = Traffic::Probe(port);
+        all.extend(others.map(|node| Opening { from: node.address.to_string(), traffic }));
+    }
     for group in config.groups.iter().filter(|group| !group.is_routed()) {
         let has = |family: fn(&IpAddr) -> bool| group.addresses.iter().any(|a| family(&a.ip));
         for node in config.nodes.iter().filter(|node| node.name != config.nodes[me].name) {
@@ -98,18 +127,33 @@ async fn output(argv: &[&str]) -> Option<String> {
 impl Firewall {
     /// The front ends come first, because their rules also show in iptables and nftables.
     async fn find(config: &Config) -> Option<Self> {
-        if output(&["ufw", "status"]).await.is_some_and(|text| text.contains("Status: active")) {
-            return Some(Self::Ufw);
+        let ufw = output(&["ufw", "status"]).await.unwrap_or_default();
+        if ufw.contains("Status: active") {
+            return Some(Self::Ufw { has_limit: ufw.contains("LIMIT") });
         }
         if output(&["firewall-cmd", "--state"]).await.is_some() {
-            return Some(Self::Firewalld(zone(config).await));
+            let zones = Zones::read(config).await;
+            // The members of a set are not listed.
+            let has_set = zones.active.contains("ipset:");
+            return Some(if has_set { Self::Unknown } else { Self::Firewalld(zones) });
         }
-        let rules = output(&["iptables", "-S", "INPUT"]).await.unwrap_or_default();
-        if rules.contains("DROP") || rules.contains("REJECT") {
+
+        let iptables = output(&["iptables", "-S"]).await;
+        if iptables.as_deref().is_some_and(refuses_input) {
             return Some(Self::Iptables);
         }
-        let chains = filtering_chains(&output(&["nft", "--terse", "list", "ruleset"]).await?);
-        (!chains.is_empty()).then_some(Self::Nftables(chains))
+        let nftables = output(&["nft", "--terse", "list", "ruleset"]).await;
+        let chains = filtering_chains(nftables.as_deref().unwrap_or_default());
+        if !chains.is_empty() {
+            return Some(Self::Nftables(chains));
+        }
+
+        let has_failed = |program: &str, listed: &Option<String>| {
+            listed.is_none()
+                && ["/usr/sbin", "/sbin"].iter().any(|dir| Path::new(dir).join(program).exists())
+        };
+        let is_unread = has_failed("iptables", &iptables) || has_failed("nft", &nftables);
+        is_unread.then_some(Self::Unknown)
     }
 
     fn commands(&self, Opening { from, traffic }: &Opening) -> Vec<String> {
@@ -117,19 +161,25 @@ impl Firewall {
         let rules = |port: fn(&str, u16) -> String, vrrp: &str| match traffic {
             Traffic::Port(number) => vec![port("udp", *number), port("tcp", *number)],
             Traffic::MulticastVrrp | Traffic::UnicastVrrp => vec![vrrp.to_owned()],
+            Traffic::Probe(_) => Vec::new(),
         };
 
         match self {
-            // ufw knows the protocol VRRP only since 0.36.2.
-            Self::Ufw => vec![match traffic {
-                Traffic::Port(port) => format!("ufw allow from {from} to any port {port}"),
-                Traffic::MulticastVrrp => {
-                    format!("ufw allow from {from} to {}", choose("224.0.0.18", "ff02::12"))
-                }
-                Traffic::UnicastVrrp => format!("ufw allow from {from}"),
-            }],
-            Self::Firewalld(zone) => {
-                let zone = zone.as_ref().map(|zone| format!(" --zone={zone}")).unwrap_or_default();
+            Self::Unknown => Vec::new(),
+            Self::Ufw { has_limit } => {
+                // ufw knows the protocol VRRP only since 0.36.2.
+                let to = match traffic {
+                    Traffic::Port(port) => format!(" to any port {port}"),
+                    Traffic::MulticastVrrp => format!(" to {}", choose("224.0.0.18", "ff02::12")),
+                    Traffic::UnicastVrrp => String::new(),
+                    Traffic::Probe(port) if *has_limit => format!(" to any port {port} proto tcp"),
+                    Traffic::Probe(_) => return Vec::new(),
+                };
+                // The first rule that fits decides.
+                vec![format!("ufw prepend allow from {from}{to}")]
+            }
+            Self::Firewalld(zones) => {
+                let zone = zones.of(from).map(|zone| format!(" --zone={zone}")).unwrap_or_default();
                 let source =
                     format!("rule family={} source address={from}", choose("ipv4", "ipv6"));
                 let all = rules(
@@ -165,15 +215,65 @@ impl Firewall {
     }
 }
 
-/// firewalld's zone of the interface on which the hosts talk to each other.
-async fn zone(config: &Config) -> Option<String> {
+impl Zones {
+    async fn read(config: &Config) -> Self {
+        let active = output(&["firewall-cmd", "--get-active-zones"]).await.unwrap_or_default();
+        Self { active, of_interface: zone_of_interface(config).await }
+    }
+
+    /// The zone that a packet from this address enters; `None` for the default one.
+    fn of(&self, from: &str) -> Option<&str> {
+        let has_sender = |source: &str| {
+            let (first, length) = source.split_once('/').unwrap_or((source, ""));
+            let (Ok(first), Ok(from)) = (first.parse::<IpAddr>(), from.parse()) else {
+                return false;
+            };
+            first == from
+                || length.parse().is_ok_and(|length| Net::of(first, length).contains(from))
+        };
+
+        let mut zone = None;
+        for line in self.active.lines() {
+            if !line.starts_with(' ') {
+                zone = line.split_whitespace().next();
+            } else if let Some(sources) = line.trim().strip_prefix("sources:")
+                && sources.split_whitespace().any(has_sender)
+            {
+                return zone;
+            }
+        }
+        self.of_interface.as_deref()
+    }
+}
+
+async fn zone_of_interface(config: &Config) -> Option<String> {
     let is_listed = |ip: IpAddr| config.voters().any(|host| host.addresses().any(|one| one == ip));
     let own = own::all().ok()?.into_iter().find(|own| is_listed(own.ip))?;
     let zone = output(&["firewall-cmd", "--get-zone-of-interface", &own.interface]).await?;
     Some(zone.trim().to_owned())
 }
 
-/// The input chains of a listed rule set that drop or reject anything.
+/// Whether iptables drops or rejects anything in `INPUT`, or in a chain to which that leads.
+fn refuses_input(rules: &str) -> bool {
+    let (mut reached, mut waiting) = (BTreeSet::new(), vec!["INPUT"]);
+    while let Some(chain) = waiting.pop() {
+        for line in rules.lines() {
+            let words: Vec<_> = line.split_whitespace().collect();
+            let target = match words[..] {
+                ["-P", of, policy] if of == chain => Some(policy),
+                ["-A", of, ..] if of == chain => words
+                    .windows(2)
+                    .rfind(|pair| ["-j", "-g"].contains(&pair[0]))
+                    .map(|pair| pair[1]),
+                _ => None,
+            };
+            waiting.extend(target.filter(|target| reached.insert(*target)));
+        }
+    }
+    reached.contains("DROP") || reached.contains("REJECT")
+}
+
+/// The input chains of a listed rule set that drop or reject anything, or lead to chains that may.
 fn filtering_chains(rules: &str) -> Vec<String> {
     let (mut table, mut chain, mut is_input) = ("", "", false);
     let mut found = Vec::new();
@@ -186,7 +286,12 @@ fn filtering_chains(rules: &str) -> Vec<String> {
         is_input |= line.starts_with("type filter hook input");
 
         let is_ip = table.starts_with("ip") || table.starts_with("inet");
-        let refuses = line.split([' ', ';']).any(|word| word == "drop" || word == "reject");
+        // The chain INPUT belongs to iptables, whose jumps were followed before.
+        let mut words = line.split([' ', ';', ',']);
+        let refuses = words.any(|word| {
+            ["drop", "reject"].contains(&word)
+                || (["jump", "goto"].contains(&word) && chain != "INPUT")
+        });
         if is_ip && is_input && refuses {
             found.push(format!("{table} {chain}"));
         }
@@ -200,6 +305,34 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_peer_gets_its_rules_in_the_zone_of_its_address() {
+        let active = "internal\n  sources: 10.0.0.0/8 192.0.2.0/25\npublic (default)\n  interfaces: eth0\n\
+                      trusted\n  sources: 192.0.2.200\n";
+        let zones = Zones { active: active.to_owned(), of_interface: Some("public".to_owned()) };
+        let found = ["192.0.2.7", "192.0.2.200", "192.0.2.201", "fe80::/10"].map(|ip| zones.of(ip));
+        assert_eq!(found, ["internal", "trusted", "public", "public"].map(Some));
+    }
+
+    #[test]
+    fn the_jumps_of_iptables_are_followed() {
+        let rules = "-P INPUT ACCEPT\n-P FORWARD DROP\n-A own -j last\n-A last -j own\n\
+                     -A last -j REJECT --reject-with icmp-host-prohibited\n";
+        assert!(!refuses_input(rules));
+        assert!(refuses_input(&format!("{rules}-A INPUT -i eth0 -g own\n")));
+        assert!(refuses_input("-P INPUT DROP\n"));
+    }
+
+    #[test]
+    fn ufw_exempts_the_probe_only_from_a_limit() {
+        let probe = Opening { from: "192.0.2.2".to_owned(), traffic: Traffic::Probe(80) };
+        assert!(Firewall::Ufw { has_limit: false }.commands(&probe).is_empty());
+        assert_eq!(
+            Firewall::Ufw { has_limit: true }.commands(&probe),
+            ["ufw prepend allow from 192.0.2.2 to any port 80 proto tcp"]
+        );
+    }
+
+    #[test]
     fn only_chains_that_refuse_input_need_a_rule() {
         let chain = |name, hook, rest| {
             format!("chain {name} {{\ntype filter hook {hook} priority 0; {rest}\n}}\n")
@@ -209,8 +342,12 @@ mod tests {
             chain("routed", "forward", "policy drop;"),
             chain("strict", "input", "policy drop;\nct state invalid drop"),
             chain("polite", "input", "policy accept;\nreject"),
+            chain("nested", "input", "policy accept;\njump more"),
         ];
         let rules = format!("table inet mine {{\n{}}}\n", chains.concat());
-        assert_eq!(filtering_chains(&rules), ["inet mine strict", "inet mine polite"]);
+        assert_eq!(
+            filtering_chains(&rules),
+            ["inet mine strict", "inet mine polite", "inet mine nested"]
+        );
     }
 }

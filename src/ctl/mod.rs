@@ -29,6 +29,7 @@ mod report;
 mod shutdown;
 mod status;
 mod terminal;
+mod unfinished_join;
 
 use std::io;
 use std::path::Path;

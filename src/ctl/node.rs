@@ -33,10 +33,12 @@ use super::failure::{Failure, cannot, cannot_write};
 use super::files::apply_text;
 use super::keygen::give_to_daemon;
 use super::terminal::{json, print, print_text};
-use super::{file, firewall};
+use super::{doctor, file, firewall, unfinished_join};
 use jiff::Timestamp;
 
 use zeroize::Zeroizing;
+
+const REPEAT: &str = "repeat `vipctl join` with the same token";
 
 pub(super) async fn node(common: &Common, command: &NodeCommand) -> Result<u8, Failure> {
     let edit = match command.clone() {
@@ -114,12 +116,8 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
     if !nix::unistd::geteuid().is_root() {
         return Err(other("only root can do that: use sudo"));
     }
-    if Path::new(CONFIG_FILE).exists() {
-        return Err(Failure::Other(format!(
-            "{CONFIG_FILE} already exists. If this host was removed from its cluster, failed to \
-             join, or is to join another one, stop vipd and move that file away. The token is not \
-             used up"
-        )));
+    if Path::new(CONFIG_FILE).exists() && !unfinished_join::exists() {
+        return Err(file_exists());
     }
     let token = ask_token()?;
     let here = host_name().map_err(|e| Failure::Other(e.to_string()))?;
@@ -133,27 +131,42 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
     }
     let hold = image::is_inside().then(|| container::hold_start(CONFIG_FILE.as_ref())).transpose();
     let hold = hold.map_err(|e| cannot("lock /etc/vipd", &e))?;
+    let valid = unfinished_join::next_token(&token).unwrap_or_else(|| token.clone());
     let (joining, welcome, secrets) =
-        Joining::begin(&token).await.map_err(|error| not_admitted(&token, &error))?;
+        Joining::begin(&valid).await.map_err(|error| not_admitted(&token, &error))?;
+    unfinished_join::remember(&token, welcome.next_token.as_deref())?;
+
     let config = check_address(&welcome.file, &token.name)?;
     let is_witness = config.validate_witness(&token.name).is_ok();
+    let unit = if is_witness { "vipd-witness" } else { "vipd" };
+
+    // An attempt that was interrupted may have left this very file, and vipd running.
+    if fs::read(CONFIG_FILE).is_ok_and(|left| left != welcome.file.as_bytes()) {
+        return Err(file_exists());
+    }
+    undo(unit).await;
+
+    check_ports(common, &config, &token, &welcome).await?;
     if !is_witness && !super::mail::allow(&config.on_host(&token.name), yes)? {
-        return Err(other(
-            "this host cannot join without that line, so nothing was stored. Ask for another token. \
-             Then add the line first, or run `vipctl join --yes`",
-        ));
+        return Err(Failure::Other(format!(
+            "this host cannot join without that line, so nothing was stored. Add the line, or pass \
+             --yes, and {REPEAT}"
+        )));
     }
     check_host(&config, &token.name)?;
     store(&welcome, &secrets)?;
-    if !common.json {
-        print(firewall::advice(&config, &token.name).await.as_bytes())?;
-    }
 
     let daemon = async {
         drop(hold);
-        start_daemon(common, if is_witness { "vipd-witness" } else { "vipd" }).await
+        start_daemon(common, unit).await
     };
-    let report = start_and_finish(joining, &welcome, &token.name, daemon).await?;
+    let joined = start_and_finish(joining, &welcome, &token.name, daemon).await;
+    if joined.is_err() {
+        undo(unit).await;
+    }
+    let report = joined?;
+    unfinished_join::forget();
+
     let failed = report.has_failed();
     if common.json {
         print(json(&Apply::new(report, Timestamp::now())).as_bytes())?;
@@ -162,6 +175,50 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
         print_text(common, &super::init::last_steps(&config, &token.name))?;
     }
     Ok(if failed { exit::FAILED } else { exit::OK })
+}
+
+fn file_exists() -> Failure {
+    Failure::Other(format!(
+        "{CONFIG_FILE} already exists. If this host was removed from its cluster, or is to join \
+         another one, stop vipd and move that file away. Then {REPEAT}"
+    ))
+}
+
+/// Prints the rules for the firewall, and stops if the other hosts could not add this one without them.
+async fn check_ports(
+    common: &Common,
+    config: &config::Config,
+    token: &Token,
+    welcome: &Welcome,
+) -> Result<(), Failure> {
+    let rules = firewall::advice(config, &token.name).await;
+    if !common.json {
+        print(
+            format!("{rules}{}", doctor::leased_address_warning(config, &token.name).await)
+                .as_bytes(),
+        )?;
+    }
+
+    if welcome.is_port_closed && !rules.is_empty() {
+        return Err(Failure::Other(format!(
+            "{} cannot connect to TCP port {} of this host, so nothing was stored. Let the other hosts \
+             through the firewall, and {REPEAT}",
+            token.host.ip(),
+            config.port
+        )));
+    }
+    Ok(())
+}
+
+/// Leaves no daemon behind that the other hosts do not know. A container must be restarted for that.
+async fn undo(unit: &str) {
+    if !Path::new(CONFIG_FILE).exists() {
+        return;
+    }
+    if !image::is_inside() {
+        let _ = program::systemctl(&["disable", "--now", unit], Duration::from_mins(1)).await;
+    }
+    let _ = fs::remove_file(CONFIG_FILE);
 }
 
 /// Says why the host that made the token has sent nothing.
@@ -204,7 +261,7 @@ fn check_host(config: &config::Config, name: &str) -> Result<(), Failure> {
     }
     Err(Failure::Other(format!(
         "the cluster's file would not work on this host:\n{errors}Nothing was stored. Repair that, and \
-         ask for another token with `vipctl node add`"
+         {REPEAT}"
     )))
 }
 
@@ -234,29 +291,27 @@ async fn start_and_finish(
     daemon: impl Future<Output = bool>,
 ) -> Result<ApplyReport, Failure> {
     let mut daemon = std::pin::pin!(daemon);
-    let mut start = async |step: &str| {
+    let mut start = async || {
         let why = || {
-            Failure::Other(format!("vipd does not start: see {}. {step}", image::service_state()))
+            Failure::Other(format!(
+                "vipd does not start: see {}. Repair it, and {REPEAT}",
+                image::service_state()
+            ))
         };
         daemon.as_mut().await.then_some(()).ok_or_else(why)
     };
     if !welcome.starts_last {
-        start(
-            "Repair it, remove /etc/vipd/vipd.toml, \
-               and join with another token",
-        )
-        .await?;
+        start().await?;
     }
     let report = joining.finish().await.map_err(|e| e.to_string()).and_then(|report| report);
     let mut report = report.map_err(|why| {
         Failure::Other(format!(
-            "the other hosts did not load the file with this one: {why}\nRepair that, stop vipd \
-             here, remove /etc/vipd/vipd.toml, and join with another token"
+            "the other hosts did not load the file with this one: {why}\nRepair that, and {REPEAT}"
         ))
     })?;
     report.costs.retain(|cost| !is_about_absence(cost, name));
     if welcome.starts_last {
-        start("The other hosts already know this one. Repair it, and start vipd").await?;
+        start().await?;
         for host in report.hosts.iter_mut().filter(|host| host.name == name) {
             (host.state, host.details) = (FileState::Takes, Vec::new());
         }
@@ -269,7 +324,7 @@ fn check_address(file: &str, name: &str) -> Result<config::Config, Failure> {
     let parsed = config::parse(file).map_err(|_| {
         Failure::Other(
             "this version of vipd cannot read the cluster's configuration. Install the version \
-             that `vipd --version` shows on the other hosts, and join with a new token"
+             that `vipd --version` shows on the other hosts, and repeat `vipctl join`"
                 .to_owned(),
         )
     })?;
@@ -347,7 +402,7 @@ fn store_secret(path: &Path, content: &[u8]) -> Result<(), Failure> {
         Err(SecretError::Exists { .. }) if fs::read(path).is_ok_and(|old| old == content) => {}
         Err(SecretError::Exists { .. }) => {
             return Err(Failure::Other(format!(
-                "{} already exists with another content: move it away, and join with another token",
+                "{} already exists with another content: move it away, and {REPEAT}",
                 path.display()
             )));
         }

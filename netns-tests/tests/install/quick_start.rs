@@ -145,11 +145,42 @@ fn a_pair_and_a_witness_join_after_each_usual_mistake() -> Result {
     join(two, &first);
     assert_refused(witness, &with(&token(&first, "web2").replace("web2", "web3")), "already used");
     let renewed = type_line(one, "sudo vipctl node add web3 192.168.34.134");
-    assert!(renewed.contains("ufw allow from 192.168.34.134 to any port 8112"));
+    assert!(renewed.contains("ufw prepend allow from 192.168.34.134 to any port 8112"));
     join(witness, &renewed);
     servers.holder()?;
     one.wait_until("vipctl status");
     assert!(one.sh("! vipctl node add web2 192.168.34.133 2>&1").contains("vipd runs there"));
+    Ok(())
+}
+
+#[test]
+fn a_third_host_joins_with_its_first_token_after_each_failure() -> Result {
+    let servers = WebServers::boot("again", 3)?;
+    side_by_side(servers.machines.iter(), |machine| type_line(machine, "sudo dpkg -i *.deb"));
+    let [one, two, three] = &*servers.machines else { panic!("three hosts") };
+    let first = type_line(one, &format!("{INIT} --start web2=192.168.34.133"));
+    open_firewall(one, &first);
+    join(two, &first);
+
+    let invitation = type_line(one, "sudo vipctl node add web3 192.168.34.134");
+    open_firewall(one, &invitation);
+    open_firewall(two, &invitation);
+    let line = format!("echo {} | sudo vipctl join", token(&invitation, "web3"));
+
+    // The rules are forgotten.
+    let printed = type_line(three, &format!("! {line}"));
+    assert!(printed.contains("cannot connect to TCP port 8112 of this host"), "{printed}");
+    assert_eq!(three.sh("ls /etc/vipd; ! systemctl -q is-enabled vipd"), "");
+    open_firewall(three, &printed);
+
+    // Another host cannot take the file, which shows only after vipd has started here.
+    two.sh("ufw prepend deny proto tcp to any port 8112");
+    assert!(type_line(three, &format!("! {line}")).contains("with the same token"));
+    three.sh("! systemctl -q is-active vipd && ! systemctl -q is-enabled vipd");
+    two.sh("ufw delete deny proto tcp to any port 8112");
+
+    type_line(three, &line);
+    three.sh("vipctl wait; test ! -e /run/vipd-join");
     Ok(())
 }
 

@@ -4,11 +4,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use vipd_core::monitoring::message::Name;
 use vipd_core::monitoring::status::Status;
-use vipd_formats::config::{Config, lint};
+use vipd_formats::config::{Config, lint, same_host};
+use vipd_linux::process::program;
 use vipd_linux::system::file;
 
 use crate::api::summary::{Level, Problem, Summary};
@@ -150,6 +152,21 @@ pub(super) fn run_tests(config: &Config, status: Option<&Status>) -> Vec<Diagnos
     // A vipd that does not run is reported with the command that also enables it.
     results.extend(status.and_then(|_| not_enabled()));
     results
+}
+
+/// A warning if the own address of the host `name` has a lifetime, as one from DHCP does.
+pub(super) async fn leased_address(config: &Config, name: &str) -> Option<Diagnosis> {
+    let argv = ["ip", "-oneline", "address", "show", "dynamic"];
+    let listed = program::run(&argv, Duration::from_secs(5)).await.ok()?;
+    let own = config.voters().find(|host| same_host(host.name, name))?;
+    let ip = own.addresses().find(|ip| listed.contains(&format!(" {ip}/")))?;
+
+    let text = format!(
+        "{ip}, the address of this host, is a lease, as from DHCP. If it changes, this host cannot \
+         serve or vote until you have edited the file on every host"
+    );
+    let fix = "reserve it in the DHCP server, or make it static. Most clouds never change it";
+    Some(Diagnosis::new("address", Verdict::Warning, text).fix(fix))
 }
 
 /// A setting of the kernel; `None` if there is none of that name.

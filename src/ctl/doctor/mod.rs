@@ -179,6 +179,16 @@ fn witness(config: &Config) -> Vec<Diagnosis> {
     [Diagnosis::good("witness", text)].into_iter().chain(key).collect()
 }
 
+/// The paragraph of `init` and `join` for a host whose own address may change. Otherwise it is empty.
+pub(super) async fn leased_address_warning(config: &Config, name: &str) -> String {
+    match host::leased_address(config, name).await {
+        Some(Diagnosis { text, fix: Some(fix), .. }) => {
+            format!("warning: {text}. To prevent that, {fix}.\n\n")
+        }
+        Some(_) | None => String::new(),
+    }
+}
+
 /// A note if an outage would reach nobody.
 fn nobody_told(config: &Config) -> Option<Diagnosis> {
     if config.hooks.iter().any(|hook| hook.gets_alerts() || hook.on.contains(&On::Any)) {
@@ -234,6 +244,7 @@ pub async fn examine(config: &Arc<Config>, host: &HostInfo<'_>) -> Report {
     if let Some(status) = host.status.filter(|_| host.member.is_some()) {
         results.extend(reach::run_tests(config, status).await);
     }
+    results.extend(host::leased_address(config, host.name).await);
     results.extend(clock().filter(|_| host.member.is_some()));
     results.extend(checks);
     if let Some(sessions) = config.sessions.as_ref().filter(|_| !votes_only) {

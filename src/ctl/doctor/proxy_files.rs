@@ -28,6 +28,8 @@ pub(crate) struct ProxyFiles {
     pub(crate) main: Option<PathBuf>,
     /// Whether UDP answers from a wildcard address would carry the host's own address.
     pub(crate) loses_source: bool,
+    /// Whether dnsmasq begins to listen on an address when its host gets it.
+    pub(crate) binds_new_addresses: bool,
 }
 
 impl ProxyFiles {
@@ -55,7 +57,9 @@ impl ProxyFiles {
                 lint::listed_binds(&text, 53)
             }
             (_, "dnsmasq.service") => {
-                lint::listed_binds(&(read("/etc/dnsmasq.conf") + &read("/etc/dnsmasq.d/*")), 53)
+                let text = read("/etc/dnsmasq.conf") + &read("/etc/dnsmasq.d/*");
+                files.binds_new_addresses = text.lines().any(|line| line.trim() == "bind-dynamic");
+                lint::listed_binds(&text, 53)
             }
             _ => Vec::new(),
         };
@@ -76,7 +80,7 @@ impl ProxyFiles {
             socket: socket.map(|socket| socket.path.clone()),
             closed_socket: sockets.first().filter(|_| socket.is_none()).map(|s| s.path.clone()),
             main: paths.iter().find(|path| path.is_file()).cloned(),
-            loses_source: false,
+            ..Self::default()
         }
     }
 }

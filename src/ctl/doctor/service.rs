@@ -51,7 +51,7 @@ impl Service {
 
     /// Whether it begins to listen on an address when its host gets it, as BIND does.
     pub(crate) fn follows_addresses(&self) -> bool {
-        self.unit == "named.service"
+        self.unit == "named.service" || self.files.binds_new_addresses
     }
 
     /// Where it listens, or would listen once it runs on the holder of `address`.

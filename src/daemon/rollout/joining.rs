@@ -1,7 +1,8 @@
 //! New hosts. A token lets one host fetch the configuration and the keys, and join the cluster.
 //!
 //! The token is a key for an encrypted connection. It is valid until a host has used it, for ten
-//! minutes at most, and only while vipd runs. A recorded connection cannot be decrypted with it.
+//! minutes at most, and only while vipd runs. A recorded connection cannot be decrypted with it. The
+//! host that has used it gets another one with the keys, in case it has to try again.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -197,7 +198,7 @@ pub(crate) async fn accept(
 }
 
 /// What a new host gets first. The secret files follow, each in a message of its own.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Welcome {
     /// The configuration with the new host.
@@ -210,6 +211,19 @@ pub struct Welcome {
     /// unicast it hears no adverts before that, and would take the addresses.
     #[serde(default)]
     pub starts_last: bool,
+    /// Whether this host got no answer at the TCP port of the new one, which needs it to be added.
+    #[serde(default)]
+    pub is_port_closed: bool,
+    /// The token for another attempt.
+    #[serde(default)]
+    pub next_token: Option<String>,
+}
+
+/// Hides the file and the token, which are secret.
+impl fmt::Debug for Welcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Welcome")
+    }
 }
 
 /// Makes a token for a new host.
@@ -240,18 +254,21 @@ pub(crate) async fn invite(
         }
         check_leaving_voters(&voting, &new).map_err(ReloadError::Refused)?;
     }
-    let address = addresses(&in_force, host.name()).into_iter().next().ok_or_else(|| {
-        ReloadError::Refused(
-            "the cluster has no `secret`, which a new host needs to join. Create one with \
-             `vipctl keygen FILE`, copy it to all hosts, and set `secret` under [cluster]"
-                .to_owned(),
-        )
-    })?;
-    let secret = random::bits().map_err(|e| ReloadError::Refused(e.to_string()))?;
-    let token = Token { name, host: address, secret: format!("{secret:032x}") };
-    host.tokens.add(clock::now(), &token, edit, by).map_err(ReloadError::Refused)?;
+    let token = make_token(host, edit, by).map_err(ReloadError::Refused)?;
     let costs = costs(&in_force.config, &new);
-    Ok(Invitation { name: token.name.clone(), token: token.to_string(), costs })
+    Ok(Invitation { name, token: token.to_string(), costs })
+}
+
+fn make_token(host: &ThisNode, edit: Edit, by: Option<String>) -> Result<Token, String> {
+    let address = addresses(&host.in_force(), host.name()).into_iter().next().ok_or(
+        "the cluster has no `secret`, which a new host needs to join. Create one with \
+         `vipctl keygen FILE`, copy it to all hosts, and set `secret` under [cluster]",
+    )?;
+    let secret = random::bits().map_err(|e| e.to_string())?;
+    let name = edit.name().to_owned();
+    let token = Token { name, host: address, secret: format!("{secret:032x}") };
+    host.tokens.add(clock::now(), &token, edit, by)?;
+    Ok(token)
 }
 
 /// Gives a new host the configuration and the keys. When it is ready, all hosts load the file
@@ -267,36 +284,81 @@ pub(super) async fn admit(
          `vipctl init` or `vipctl node add`, nothing needs to be done. Otherwise run `vipctl node remove` for \
          it, and change the key with `vipctl keygen`"
     );
-    let in_force = rollout.host.in_force();
-    if token.edit.is_listed_in(&in_force.config) {
-        return admit_listed(connection, token.edit.name(), in_force.text.clone()).await;
-    }
+    let host = &rollout.host;
+    let next = make_token(host, token.edit.clone(), token.by.clone()).ok();
+    let next_token = next.as_ref().map(Token::to_string);
 
+    let in_force = host.in_force();
+    let answer = if token.edit.is_listed_in(&in_force.config) {
+        admit_listed(&mut connection, token.edit.name(), in_force.text.clone(), next_token).await?
+    } else {
+        admit_new(rollout, &mut connection, &token, next_token).await?
+    };
+
+    if answer.is_ok() {
+        for key in next.iter().flat_map(Token::keys) {
+            let _ = host.tokens.take(clock::now(), &key);
+        }
+    }
+    timeout(START, connection.send(&serde_json::to_vec(&answer)?)).await?
+}
+
+/// What became of the file with the new host.
+type Admission = Result<ApplyReport, String>;
+
+async fn admit_new(
+    rollout: &NodeRollout,
+    connection: &mut Connection,
+    token: &Valid,
+    next_token: Option<String>,
+) -> io::Result<Admission> {
     let _permit = timeout(APPLY, change_lock::lock(&rollout.host)).await?;
     rollout.catch_up().await;
     let edited = || token.edit.apply(&rollout.host.in_force().text);
     let file = edited().map_err(io::Error::other)?;
     let known = file::hash(&file).ok_or(io::ErrorKind::InvalidData)?;
     let had_lease = rollout.host.in_force().config.needs_lease();
-    let (welcome, secrets) =
+    let (mut welcome, secrets) =
         on_disk(move || welcome(file, had_lease)).await.ok_or(io::ErrorKind::InvalidData)?;
-    timeout(START, hand_out(&mut connection, &welcome, &secrets)).await??;
+    welcome.is_port_closed = is_port_closed(&welcome.file, token).await;
+    welcome.next_token = next_token;
+    timeout(START, hand_out(connection, &welcome, &secrets)).await??;
+
     let asked = ApplyRequest { by: token.by.clone(), ..ApplyRequest::default() };
     // Somebody may have reloaded another file meanwhile.
-    let answer = match edited() {
+    Ok(match edited() {
         Ok(text) => rollout.apply_locked(&asked, text, &[known]).await.map_err(|e| e.to_string()),
         Err(why) => Err(why),
+    })
+}
+
+/// No vipd listens on the new host yet, so a refusal shows that the way is open.
+async fn is_port_closed(file: &str, token: &Valid) -> bool {
+    let Ok((config, _)) = config::parse(file) else { return false };
+    let Some(node) = config.nodes.iter().find(|node| node.name == token.edit.name()) else {
+        return false;
     };
-    timeout(START, connection.send(&serde_json::to_vec(&answer)?)).await?
+
+    let to = SocketAddr::new(node.address, config.port);
+    let opened = Connection::open_in(vrf::towards(node.address), to, &token.keys).await;
+    opened.is_err_and(|e| {
+        matches!(e.kind(), io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable)
+    })
 }
 
 /// The file already names this host, so the others have nothing to load, and need not even run.
-async fn admit_listed(mut connection: Connection, name: &str, file: String) -> io::Result<()> {
+async fn admit_listed(
+    connection: &mut Connection,
+    name: &str,
+    file: String,
+    next_token: Option<String>,
+) -> io::Result<Admission> {
     let base = file::hash(&file).unwrap_or_default();
     let (mut welcome, secrets) =
         on_disk(move || welcome(file, false)).await.ok_or(io::ErrorKind::InvalidData)?;
     welcome.starts_last = false;
-    timeout(START, hand_out(&mut connection, &welcome, &secrets)).await??;
+    welcome.next_token = next_token;
+    timeout(START, hand_out(connection, &welcome, &secrets)).await??;
 
     let host = FileOfHost {
         name: name.to_owned(),
@@ -304,8 +366,7 @@ async fn admit_listed(mut connection: Connection, name: &str, file: String) -> i
         details: Vec::new(),
         text: None,
     };
-    let report = ApplyReport { base, changes: Vec::new(), costs: Vec::new(), hosts: vec![host] };
-    timeout(START, connection.send(&serde_json::to_vec(&Ok::<_, String>(report))?)).await?
+    Ok(Ok(ApplyReport { base, changes: Vec::new(), costs: Vec::new(), hosts: vec![host] }))
 }
 
 /// Sends the files, and waits until the new host is ready.
@@ -327,7 +388,14 @@ fn welcome(file: String, had_lease: bool) -> io::Result<(Welcome, Vec<Zeroizing<
     let is_deaf = |g: &Group| !g.safety.is_leased() && g.transport != Transport::Multicast;
     // A first lease needs the new host.
     let starts_last = config.groups.iter().any(is_deaf) && (had_lease || !config.needs_lease());
-    let mut welcome = Welcome { file, secrets: Vec::new(), missing: Vec::new(), starts_last };
+    let mut welcome = Welcome {
+        file,
+        secrets: Vec::new(),
+        missing: Vec::new(),
+        starts_last,
+        is_port_closed: false,
+        next_token: None,
+    };
     let mut contents = Vec::new();
     for path in config.secret_files() {
         if let Ok(content) = private(path, SECRET) {

@@ -155,7 +155,8 @@ impl Plan<'_> {
             return Err(format!(
                 "this host has no majority, because vipd does not answer on {silent}, which may still \
                  serve. Start it there. If you have verified that it is off, run `vipctl fence \
-                 confirm {silent}` first"
+                 confirm {silent}` first. If it runs with another address than the file in force has, \
+                 copy the new file to each host instead, and run `vipctl reload` there"
             ));
         }
         // Hosts that leave are stopped first, so plain VRRP needs none of their votes.
