@@ -33,7 +33,8 @@ use super::failure::{Failure, cannot, cannot_write};
 use super::files::apply_text;
 use super::keygen::give_to_daemon;
 use super::terminal::{json, print, print_text};
-use super::{doctor, file, firewall, unfinished_join};
+use super::unfinished_join::{self, Attempt};
+use super::{doctor, file, firewall};
 use jiff::Timestamp;
 
 use zeroize::Zeroizing;
@@ -131,10 +132,7 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
     }
     let hold = image::is_inside().then(|| container::hold_start(CONFIG_FILE.as_ref())).transpose();
     let hold = hold.map_err(|e| cannot("lock /etc/vipd", &e))?;
-    let valid = unfinished_join::next_token(&token).unwrap_or_else(|| token.clone());
-    let (joining, welcome, secrets) =
-        Joining::begin(&valid).await.map_err(|error| not_admitted(&token, &error))?;
-    unfinished_join::remember(&token, welcome.next_token.as_deref())?;
+    let (joining, welcome, secrets) = fetch(&token).await?;
 
     let config = check_address(&welcome.file, &token.name)?;
     let is_witness = config.validate_witness(&token.name).is_ok();
@@ -175,6 +173,21 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
         print_text(common, &super::init::last_steps(&config, &token.name))?;
     }
     Ok(if failed { exit::FAILED } else { exit::OK })
+}
+
+/// Fetches the file and the secrets. Those come only once, so a repeated attempt has kept them.
+async fn fetch(entered: &Token) -> Result<(Joining, Welcome, Vec<Zeroizing<Vec<u8>>>), Failure> {
+    let earlier = Attempt::with(entered);
+    let next = earlier.as_ref().and_then(Attempt::next_token);
+    let begun = Joining::begin(next.as_ref().unwrap_or(entered)).await;
+    let (joining, mut welcome, mut secrets) =
+        begun.map_err(|error| not_admitted(entered, &error))?;
+
+    if let Some(earlier) = earlier {
+        secrets = earlier.complete(&mut welcome);
+    }
+    unfinished_join::remember(entered, &welcome, &secrets)?;
+    Ok((joining, welcome, secrets))
 }
 
 fn file_exists() -> Failure {

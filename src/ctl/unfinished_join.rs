@@ -1,41 +1,73 @@
 //! Lets a join that has failed be repeated with the same token.
 //!
-//! That token is used up as soon as it has fetched the key. But with the key comes the token for one
-//! more attempt, which only this host knows. It is kept here, beside the first one, until the join succeeds.
+//! That token is used up as soon as it has fetched the keys. But with them comes a token for the next
+//! attempt, which fetches no keys. So this host keeps both in memory, for root only, until it has joined.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
 use vipd_linux::state::durable;
+use zeroize::Zeroizing;
 
-use crate::daemon::rollout::joining::Token;
+use crate::daemon::rollout::joining::{Token, Welcome};
 
 use super::failure::{Failure, cannot_write};
 
 const FILE: &str = "/run/vipd-join";
+
+/// What an attempt has got. It has no `Debug`, because it is secret.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Attempt {
+    /// The token that the operator has entered.
+    entered: String,
+    next_token: String,
+    paths: Vec<PathBuf>,
+    secrets: Vec<Vec<u8>>,
+}
+
+impl Attempt {
+    /// The last attempt, if it has used the token that was `entered`.
+    pub(super) fn with(entered: &Token) -> Option<Self> {
+        let last: Self = serde_json::from_slice(&fs::read(FILE).ok()?).ok()?;
+        (last.entered == entered.to_string()).then_some(last)
+    }
+
+    pub(super) fn next_token(&self) -> Option<Token> {
+        self.next_token.parse().ok()
+    }
+
+    /// Puts the secret files into the welcome of a later attempt, and returns their contents.
+    pub(super) fn complete(self, welcome: &mut Welcome) -> Vec<Zeroizing<Vec<u8>>> {
+        welcome.secrets = self.paths;
+        self.secrets.into_iter().map(Zeroizing::new).collect()
+    }
+}
 
 /// Whether the last join on this host has not succeeded.
 pub(super) fn exists() -> bool {
     Path::new(FILE).exists()
 }
 
-/// The token for the next attempt, if an earlier one has used the token that was `entered`.
-pub(super) fn next_token(entered: &Token) -> Option<Token> {
-    let text = fs::read_to_string(FILE).ok()?;
-    let (first, next) = text.split_once('\n')?;
-    if first.parse::<Token>().ok()? != *entered {
-        return None;
-    }
-    next.parse().ok()
-}
+pub(super) fn remember(
+    entered: &Token,
+    welcome: &Welcome,
+    secrets: &[Zeroizing<Vec<u8>>],
+) -> Result<(), Failure> {
+    // A release before 0.5.0 allows no further attempt.
+    let Some(next_token) = welcome.next_token.clone() else { return Ok(()) };
+    let attempt = Attempt {
+        entered: entered.to_string(),
+        next_token,
+        paths: welcome.secrets.clone(),
+        secrets: secrets.iter().map(|secret| secret.to_vec()).collect(),
+    };
 
-/// `next` is `None` if the other host has a release before 0.5.0.
-pub(super) fn remember(entered: &Token, next: Option<&str>) -> Result<(), Failure> {
-    let (path, text) = (Path::new(FILE), format!("{entered}\n{}", next.unwrap_or_default()));
-    durable::replace(path, 0o600, text.as_bytes()).map_err(|error| cannot_write(path, &error))
+    let (path, bytes) = (Path::new(FILE), serde_json::to_vec(&attempt).unwrap_or_default());
+    durable::replace(path, 0o600, &bytes).map_err(|error| cannot_write(path, &error))
 }
 
 pub(super) fn forget() {
-    // The other host no longer accepts either token.
+    // Otherwise the next boot removes it.
     let _ = fs::remove_file(FILE);
 }

@@ -249,6 +249,32 @@ fn three_hosts_with_haproxy_get_the_lease_and_go_back() -> Result {
 }
 
 #[test]
+#[ignore = "takes long with the others: make test-slow"]
+fn a_check_with_a_weight_stops_the_migration_unless_it_fails_under_keepalived_too() -> Result {
+    let scene = Scene::boot("weighted", 2, Proxy::Haproxy)?;
+    let backup = &scene.machines[1];
+    let has_logged = |result: &str| {
+        backup.wait_until(&format!("journalctl -u keepalived | grep -q 'Script(proxy) {result}'"));
+    };
+
+    // keepalived runs it only once, while it passes.
+    backup.sh("sed -i 's|^script.*|script \"/usr/bin/test -e /run/up\"\\nweight 20|
+                       s/^interval 2/interval 3000/' /etc/keepalived/web.part
+               touch /run/up; journalctl --rotate --vacuum-time=1ms; systemctl restart keepalived");
+    has_logged("succeeded");
+    backup.sh("rm /run/up");
+    let printed = scene.type_line(1, "! vipctl migrate admin@hap1");
+    assert!(printed.contains("fails under vipd"), "{printed}");
+    assert_eq!(scene.programs(1), ["keepalived", "keepalived"]);
+
+    backup.sh("sed -i 's/^interval 3000/interval 2/' /etc/keepalived/web.part");
+    backup.sh("systemctl restart keepalived");
+    has_logged("failed");
+    assert!(scene.type_line(1, "vipctl migrate admin@hap1").contains("fails on this host already"));
+    Ok(())
+}
+
+#[test]
 fn what_would_harm_clients_or_root_is_refused_and_a_boot_is_no_fault() -> Result {
     let mut scene = Scene::boot("refused", 2, Proxy::Nginx)?;
     let [holder, backup] = &*scene.machines else { panic!("two hosts") };

@@ -296,7 +296,7 @@ fn a_voter_that_has_left_the_file_is_put_back_to_confirm_it() -> Result {
     let mut cluster = Cluster::start_with("removedvote", 4, 0, Config::new("lb"))?;
     (1..4).try_for_each(|n| cluster.crash(n))?;
     let whole = cluster.config.clone();
-    let tables = whole.split("[[").filter(|table| !table.contains("\"hap4\""));
+    let tables = whole.split("[[").filter(|table| !table.contains("\"h3\""));
     cluster.config = tables.collect::<Vec<_>>().join("[[");
     cluster.daemons[0] = None;
     cluster.boot(0)?;

@@ -2,7 +2,7 @@
 //!
 //! The token is a key for an encrypted connection. It is valid until a host has used it, for ten
 //! minutes at most, and only while vipd runs. A recorded connection cannot be decrypted with it. The
-//! host that has used it gets another one with the keys, in case it has to try again.
+//! host that has used it gets another one, in case it has to try again. That one fetches no keys.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -100,6 +100,21 @@ pub(crate) struct Valid {
     edit: Edit,
     by: Option<String>,
     until: Instant,
+    /// Whether an earlier token of this host has fetched the secret files.
+    is_repeat: bool,
+}
+
+impl Valid {
+    fn new(now: Instant, token: &Token, edit: Edit, by: Option<String>) -> Self {
+        Self { keys: token.keys(), edit, by, until: now + VALID, is_repeat: false }
+    }
+
+    /// The token for the attempt after this one. Further attempts do not prolong the time.
+    fn followed_by(&self, now: Instant, next: &Token) -> Self {
+        let until = if self.is_repeat { self.until } else { now + VALID };
+        let Self { edit, by, .. } = self;
+        Self { keys: next.keys(), edit: edit.clone(), by: by.clone(), until, is_repeat: true }
+    }
 }
 
 /// Why a token is not valid any more. Its host gets this in place of a [`Welcome`].
@@ -134,18 +149,12 @@ impl Tokens {
         known
     }
 
-    fn add(
-        &self,
-        now: Instant,
-        token: &Token,
-        edit: Edit,
-        by: Option<String>,
-    ) -> Result<(), String> {
+    fn add(&self, now: Instant, token: Valid) -> Result<(), String> {
         let all = &mut self.known(now).valid;
         if all.len() >= TOKENS {
             return Err(format!("{TOKENS} tokens are valid already: wait until one has expired"));
         }
-        all.push(Valid { keys: token.keys(), edit, by, until: now + VALID });
+        all.push(token);
         Ok(())
     }
 
@@ -254,21 +263,19 @@ pub(crate) async fn invite(
         }
         check_leaving_voters(&voting, &new).map_err(ReloadError::Refused)?;
     }
-    let token = make_token(host, edit, by).map_err(ReloadError::Refused)?;
+    let (token, now) = (make_token(host, &name).map_err(ReloadError::Refused)?, clock::now());
+    host.tokens.add(now, Valid::new(now, &token, edit, by)).map_err(ReloadError::Refused)?;
     let costs = costs(&in_force.config, &new);
     Ok(Invitation { name, token: token.to_string(), costs })
 }
 
-fn make_token(host: &ThisNode, edit: Edit, by: Option<String>) -> Result<Token, String> {
+fn make_token(host: &ThisNode, name: &str) -> Result<Token, String> {
     let address = addresses(&host.in_force(), host.name()).into_iter().next().ok_or(
         "the cluster has no `secret`, which a new host needs to join. Create one with \
          `vipctl keygen FILE`, copy it to all hosts, and set `secret` under [cluster]",
     )?;
     let secret = random::bits().map_err(|e| e.to_string())?;
-    let name = edit.name().to_owned();
-    let token = Token { name, host: address, secret: format!("{secret:032x}") };
-    host.tokens.add(clock::now(), &token, edit, by)?;
-    Ok(token)
+    Ok(Token { name: name.to_owned(), host: address, secret: format!("{secret:032x}") })
 }
 
 /// Gives a new host the configuration and the keys. When it is ready, all hosts load the file
@@ -285,12 +292,14 @@ pub(super) async fn admit(
          it, and change the key with `vipctl keygen`"
     );
     let host = &rollout.host;
-    let next = make_token(host, token.edit.clone(), token.by.clone()).ok();
+    let now = clock::now();
+    let next = make_token(host, token.edit.name()).ok();
+    let next = next.filter(|next| host.tokens.add(now, token.followed_by(now, next)).is_ok());
     let next_token = next.as_ref().map(Token::to_string);
 
     let in_force = host.in_force();
     let answer = if token.edit.is_listed_in(&in_force.config) {
-        admit_listed(&mut connection, token.edit.name(), in_force.text.clone(), next_token).await?
+        admit_listed(&mut connection, &token, in_force.text.clone(), next_token).await?
     } else {
         admit_new(rollout, &mut connection, &token, next_token).await?
     };
@@ -322,7 +331,7 @@ async fn admit_new(
         on_disk(move || welcome(file, had_lease)).await.ok_or(io::ErrorKind::InvalidData)?;
     welcome.is_port_closed = is_port_closed(&welcome.file, token).await;
     welcome.next_token = next_token;
-    timeout(START, hand_out(connection, &welcome, &secrets)).await??;
+    timeout(START, hand_out(connection, token, welcome, secrets)).await??;
 
     let asked = ApplyRequest { by: token.by.clone(), ..ApplyRequest::default() };
     // Somebody may have reloaded another file meanwhile.
@@ -349,7 +358,7 @@ async fn is_port_closed(file: &str, token: &Valid) -> bool {
 /// The file already names this host, so the others have nothing to load, and need not even run.
 async fn admit_listed(
     connection: &mut Connection,
-    name: &str,
+    token: &Valid,
     file: String,
     next_token: Option<String>,
 ) -> io::Result<Admission> {
@@ -358,10 +367,10 @@ async fn admit_listed(
         on_disk(move || welcome(file, false)).await.ok_or(io::ErrorKind::InvalidData)?;
     welcome.starts_last = false;
     welcome.next_token = next_token;
-    timeout(START, hand_out(connection, &welcome, &secrets)).await??;
+    timeout(START, hand_out(connection, token, welcome, secrets)).await??;
 
     let host = FileOfHost {
-        name: name.to_owned(),
+        name: token.edit.name().to_owned(),
         state: FileState::Takes,
         details: Vec::new(),
         text: None,
@@ -372,11 +381,17 @@ async fn admit_listed(
 /// Sends the files, and waits until the new host is ready.
 async fn hand_out(
     connection: &mut Connection,
-    welcome: &Welcome,
-    secrets: &[Zeroizing<Vec<u8>>],
+    token: &Valid,
+    mut welcome: Welcome,
+    mut secrets: Vec<Zeroizing<Vec<u8>>>,
 ) -> io::Result<()> {
-    connection.send(&serde_json::to_vec(welcome)?).await?;
-    for content in secrets {
+    if token.is_repeat {
+        welcome.secrets.clear();
+        secrets.clear();
+    }
+
+    connection.send(&serde_json::to_vec(&welcome)?).await?;
+    for content in &secrets {
         connection.send(content).await?;
     }
     connection.receive(0).await.map(drop)
@@ -499,7 +514,7 @@ mod tests {
             address: "192.168.34.135".parse().unwrap(),
             keys: String::new(),
         };
-        tokens.add(now, &TOKEN.parse().unwrap(), edit, None).unwrap();
+        tokens.add(now, Valid::new(now, &TOKEN.parse().unwrap(), edit, None)).unwrap();
         tokens
     }
 
@@ -510,6 +525,28 @@ mod tests {
         assert!(opens(&tokens, now, None).await);
         assert!(!opens(&tokens, now, None).await, "used");
         assert!(!opens(&valid(now), now + VALID, None).await, "expired");
+    }
+
+    #[tokio::test]
+    async fn the_token_for_another_attempt_fetches_no_key_and_cannot_be_prolonged() {
+        let (now, token) = (clock::now(), TOKEN.parse().unwrap());
+        let first = valid(now).take(now, &key()[0]).unwrap();
+        let second = first.followed_by(now, &token);
+        assert_eq!(second.followed_by(now + VALID / 2, &token).until, second.until);
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let to = Token { host: listener.local_addr().unwrap(), ..token };
+        for (valid, count) in [(first, 1), (second, 0)] {
+            let member = async {
+                let stream = listener.accept().await.unwrap().0;
+                let mut connection = Connection::accept(stream, &key()).await.unwrap();
+                let welcome = r#"{"file": "", "secrets": ["/etc/vipd/secret"], "missing": []}"#;
+                let (welcome, key) = (serde_json::from_str(welcome).unwrap(), vec![7].into());
+                let _ = hand_out(&mut connection, &valid, welcome, vec![key]).await;
+            };
+            let host = async { Joining::begin(&to).await.unwrap().2.len() };
+            assert_eq!(tokio::join!(member, host).1, count);
+        }
     }
 
     #[test]
