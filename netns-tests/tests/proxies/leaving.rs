@@ -102,7 +102,10 @@ fn reboot_fails_no_client(label: &str, count: usize, polkit: &str, command: &str
 
     assert_clients_finish(&site, || {
         machine.sh(command);
-        machine.wait_until("vipctl status | grep -q 'NOT SAFE'");
+        // Of three hosts, it still votes while it drains.
+        if count == 2 {
+            machine.wait_until("vipctl status | grep -q 'NOT SAFE'");
+        }
     })?;
     let successor = &site.machines[(holder + 1) % count];
     successor.wait_until("journalctl -u vipd | grep -q 'vipd was stopped on'");

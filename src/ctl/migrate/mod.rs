@@ -225,7 +225,7 @@ async fn test_installed(
     let mut before = Before::of(&plan.local).await;
     if args.force {
         before.ports.clear();
-    } else if let Some(why) = before.obstacle(plan, &verdicts::failing_scripts().await) {
+    } else if let Some(why) = before.obstacle(plan, &verdicts::Verdicts::read().await) {
         return Err(stop(why));
     }
     for (check, why) in &before.failing {

@@ -19,6 +19,7 @@ use crate::api::summary::Summary;
 use super::plan::Plan;
 use super::ports::{self, Answering};
 use super::units::{State, Unit, VIPD};
+use super::verdicts::Verdicts;
 
 /// The pause between two looks. A switch may limit ARP.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -86,9 +87,8 @@ impl Before {
         before
     }
 
-    /// A failing check that shows that vipd would not do what keepalived does now. The scripts in
-    /// `fail_anyway` fail under keepalived, too.
-    pub(super) fn obstacle(&self, plan: &Plan, fail_anyway: &BTreeSet<String>) -> Option<String> {
+    /// A failing check that shows that vipd would not do what keepalived does now.
+    pub(super) fn obstacle(&self, plan: &Plan, of_keepalived: &Verdicts) -> Option<String> {
         self.failing.iter().find_map(|(check, why)| {
             let name = &check.name;
             let forbids = matches!(check.effect, Effect::Require | Effect::Disqualify);
@@ -96,7 +96,7 @@ impl Before {
             if let (ProbeError::Unknown(_), true) = (why, check.effect != Effect::Warn) {
                 return Some(format!("the check {name} cannot run: {why}"));
             }
-            if check.effect == Effect::Warn || fail_anyway.contains(name) {
+            if check.effect == Effect::Warn || of_keepalived.fails(name) {
                 return None;
             }
 

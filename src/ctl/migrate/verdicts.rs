@@ -1,6 +1,6 @@
 //! Which checks fail under keepalived, by its log. It writes a line whenever a result changes.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use vipd_linux::process::program;
@@ -9,27 +9,40 @@ use super::units::{KEEPALIVED, systemctl};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// The names of the scripts that fail for the keepalived that runs. Without its log, none is known to.
-pub(super) async fn failing_scripts() -> BTreeSet<String> {
-    let run = systemctl(&["show", "--property=InvocationID", "--value", KEEPALIVED]).await;
-    let of_run = format!("_SYSTEMD_INVOCATION_ID={}", run.unwrap_or_default().trim());
-    let argv = ["journalctl", "--no-pager", "--quiet", "--output=cat", "--lines=500", &of_run];
-    failing_in(&program::run(&argv, LIMIT).await.unwrap_or_default())
-}
+/// For each script of keepalived, whether its last result was a failure.
+#[derive(Debug, Default)]
+pub(super) struct Verdicts(BTreeMap<String, bool>);
 
-fn failing_in(log: &str) -> BTreeSet<String> {
-    let mut failing = BTreeSet::new();
-    for line in log.lines() {
-        let about_script = line.split_once("VRRP_Script(").and_then(|(_, s)| s.split_once(") "));
-        let Some((name, result)) = about_script else { continue };
-
-        if result.starts_with("failed") || result.starts_with("timed_out") {
-            failing.insert(name.to_owned());
-        } else if result.starts_with("succeeded") {
-            failing.remove(name);
-        }
+impl Verdicts {
+    /// Those of the keepalived that runs. Without its log, no script is known to fail.
+    pub(super) async fn read() -> Self {
+        let run = systemctl(&["show", "--property=InvocationID", "--value", KEEPALIVED]).await;
+        let of_run = format!("_SYSTEMD_INVOCATION_ID={}", run.unwrap_or_default().trim());
+        let argv = ["journalctl", "--no-pager", "--quiet", "--output=cat", "--lines=500", &of_run];
+        Self::of_log(&program::run(&argv, LIMIT).await.unwrap_or_default())
     }
-    failing
+
+    fn of_log(log: &str) -> Self {
+        let mut all = Self::default();
+        for line in log.lines() {
+            let about = line.split_once("VRRP_Script(").and_then(|(_, rest)| rest.split_once(") "));
+            let Some((name, result)) = about else { continue };
+
+            let fails = result.starts_with("failed") || result.starts_with("timed_out");
+            if fails || result.starts_with("succeeded") {
+                all.0.insert(name.to_owned(), fails);
+            }
+        }
+        all
+    }
+
+    /// Whether the script fails from which this check was imported. A script that differs between the
+    /// hosts has become several checks, with a number after its name.
+    pub(super) fn fails(&self, check: &str) -> bool {
+        let numbered = check.rsplit_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
+        let script = self.0.get(check).or_else(|| self.0.get(numbered?.0));
+        script == Some(&true)
+    }
 }
 
 #[cfg(test)]
@@ -39,7 +52,10 @@ mod tests {
     #[test]
     fn the_last_line_about_each_script_counts() {
         let log = "VRRP_Script(a) failed (exited with status 1)\nVRRP_Script(b) succeeded\n\
-                   Script `c` now returning 1\nVRRP_Script(a) succeeded\nVRRP_Script(b) timed_out\n";
-        assert_eq!(Vec::from_iter(failing_in(log)), ["b"]);
+                   Script `c` now returning 1\nVRRP_Script(a) succeeded\nVRRP_Script(b) timed_out\n\
+                   VRRP_Script(b-3) succeeded\n";
+        let verdicts = Verdicts::of_log(log);
+        let found = ["a", "b", "b-2", "b-3", "c"].map(|check| verdicts.fails(check));
+        assert_eq!(found, [false, true, true, false, false]);
     }
 }
