@@ -292,7 +292,8 @@ fn filtering_chains(rules: &str) -> Vec<String> {
             ["drop", "reject"].contains(&word)
                 || (["jump", "goto"].contains(&word) && chain != "INPUT")
         });
-        if is_ip && is_input && refuses {
+        let is_own = table.contains(" vipd-");
+        if is_ip && is_input && refuses && !is_own {
             found.push(format!("{table} {chain}"));
         }
     }
@@ -344,7 +345,8 @@ mod tests {
             chain("polite", "input", "policy accept;\nreject"),
             chain("nested", "input", "policy accept;\njump more"),
         ];
-        let rules = format!("table inet mine {{\n{}}}\n", chains.concat());
+        let rules =
+            format!("table inet mine {{\n{0}}}\ntable inet vipd-1 {{\n{0}}}\n", chains.concat());
         assert_eq!(
             filtering_chains(&rules),
             ["inet mine strict", "inet mine polite", "inet mine nested"]

@@ -141,7 +141,8 @@ fn run(args: &Vipctl) -> Result<u8, Failure> {
         Command::Config { host } => on_runtime(files::config(common, host.as_deref())),
         Command::Apply(args) => on_runtime(files::apply(common, args)),
         Command::Node(command) => on_runtime(node::node(common, command)),
-        Command::Join { yes } => on_runtime(node::join(common, *yes)),
+        // Ctrl-C must also end its questions, and must not look like success.
+        Command::Join { yes } => runtime()?.block_on(node::join(common, *yes)),
         Command::Reload { yes } => on_runtime(reload(common, *yes)),
         Command::Check(args) => check::check(common, args),
         Command::Doctor(args) => on_runtime(examine(common, args)),

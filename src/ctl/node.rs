@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use tokio::signal::unix::{SignalKind, signal};
 use vipd_core::commands::rollout::file;
 use vipd_core::commands::rollout::report::{ApplyReport, FileState};
 use vipd_formats::config::edit::Edit;
@@ -152,8 +153,10 @@ pub(super) async fn join(common: &Common, yes: bool) -> Result<u8, Failure> {
         )));
     }
     check_host(&config, &token.name)?;
-    store(&welcome, &secrets)?;
 
+    // From here on, the join either succeeds or is undone.
+    let _interrupts = signal(SignalKind::interrupt()).map_err(|e| cannot("ignore Ctrl-C", &e))?;
+    store(&welcome, &secrets)?;
     let daemon = async {
         drop(hold);
         start_daemon(common, unit).await

@@ -93,7 +93,8 @@ pub(super) fn report_group(at: &Place, what: &str, words: &[String], notes: &mut
     if group != user {
         let text = format!(
             "{what}: vipd runs commands with the groups of the user {user}, and cannot choose the \
-             group {group}. Make {user} a member of it, and remove the group from this line"
+             group {group}. Make {user} a member of it, but leave this line as it is for keepalived. \
+             `vipctl migrate` then needs --force"
         );
         notes.left_out(at, text);
     }

@@ -52,7 +52,7 @@ pub(super) fn effect(
     };
     let text = format!(
         "{}: with keepalived, a failure of {name} did not move the address: {why}. With vipd, a host \
-         on which it fails serves only if no other can, and otherwise reports FAULT. To keep the old \
+         on which it fails serves only if no other can. As a backup, it reports FAULT. To keep the old \
          behaviour, give the check `effect = \"warn\"`",
         group.name
     );
