@@ -410,8 +410,11 @@ fn the_advice_ends_the_outage(label: &str, nodes: usize, fault: Fault, option: &
 
     let command = format!("fence confirm {name}{option}");
     for other in &others {
-        let status = rig.vipd(*other).status()?;
-        assert_eq!(fence_commands(&status["conditions"].to_string()), [command.clone()].into());
+        // A host that was fencing hears the device's "on" only with its next question.
+        wait_until(&format!("`{command}` as the only advice"), 30 * SECOND, || {
+            let status = rig.vipd(*other).status()?;
+            Ok(fence_commands(&status["conditions"].to_string()) == [command.clone()].into())
+        })?;
     }
     if !option.is_empty() {
         let refusal = rig.vipd(others[0]).ctl(&["fence", "confirm", &name, "--yes"])?;
