@@ -410,11 +410,8 @@ fn the_advice_ends_the_outage(label: &str, nodes: usize, fault: Fault, option: &
 
     let command = format!("fence confirm {name}{option}");
     for other in &others {
-        // A host that was fencing hears the device's "on" only with its next question.
-        wait_until(&format!("`{command}` as the only advice"), 30 * SECOND, || {
-            let status = rig.vipd(*other).status()?;
-            Ok(fence_commands(&status["conditions"].to_string()) == [command.clone()].into())
-        })?;
+        let status = rig.vipd(*other).status()?;
+        assert_eq!(fence_commands(&status["conditions"].to_string()), [command.clone()].into());
     }
     if !option.is_empty() {
         let refusal = rig.vipd(others[0]).ctl(&["fence", "confirm", &name, "--yes"])?;
@@ -444,27 +441,59 @@ fn an_operator_need_not_overrule_a_dead_controller() -> Result {
     the_advice_ends_the_outage("deadbmc", 3, Fault::Hangs, "")
 }
 
-#[test]
-fn a_holder_that_returns_while_its_power_is_being_cut_does_not_serve_again() -> Result {
+/// How a controller takes 4 s to cut the power.
+#[derive(Clone, Copy)]
+enum Slow {
+    LogsIn,
+    Switches,
+}
+
+fn the_holder_returns_while_its_controller(label: &str, slow: Slow) -> Result {
     let (mut rig, holder, monitor) =
-        FencedCluster::started("returns", 3, Safety::LeaseFence, "attempts = 1", "")?;
+        FencedCluster::started(label, 3, Safety::LeaseFence, "attempts = 1", "")?;
     // The first host has the highest priority, so it would get the group back.
     if holder != 0 {
         assert!(rig.vipd(holder).ctl(&["move", GROUP, "hap1"])?.status.success());
         rig.vipd(0).wait_role(GROUP, "active", 10 * SECOND)?;
     }
-    rig.fault(Fault::Slow(4 * SECOND));
+
+    match slow {
+        Slow::LogsIn => rig.bmcs[0].process.freeze()?,
+        Slow::Switches => rig.fault(Fault::Slow(4 * SECOND)),
+    }
     let lost = rig.cluster.hosts[0].cut()?;
-    let ordered = rig.bmcs[0].wait_order(false)?;
+    let ordered = match slow {
+        Slow::LogsIn => rig.wait_event(&[1, 2], "fence-started", 30 * SECOND)?.at,
+        Slow::Switches => rig.bmcs[0].wait_order(false)?,
+    };
 
     rig.cluster.lab.heal()?;
-    rig.wait_event(&[1, 2], "fence-done", 30 * SECOND)?;
+    if let Slow::LogsIn = slow {
+        pause(4 * SECOND);
+        rig.bmcs[0].process.thaw()?;
+        rig.wait_event(&[1, 2], "fence-dropped", 30 * SECOND)?;
+        assert_eq!(rig.power_changes(0), [false; 0]);
+        assert_eq!(rig.events(&[1, 2], "fence-failed")?, []);
+    } else {
+        rig.wait_event(&[1, 2], "fence-done", 30 * SECOND)?;
+    }
 
     let successor = monitor.wait_single(SECOND, 10 * SECOND)?;
-    assert!(!monitor.report(ordered).hosts().contains("hap1"), "{successor}");
+    let has_served = monitor.report(ordered).hosts().contains("hap1");
+    assert!(!has_served || rig.power_changes(0).is_empty(), "{successor}");
     assert_eq!(monitor.report(lost).overlaps(), []);
     println!("no service for {:.1?}", monitor.report(lost).longest_outage());
     Ok(())
+}
+
+#[test]
+fn a_holder_that_returns_while_the_agent_logs_in_keeps_its_power() -> Result {
+    the_holder_returns_while_its_controller("slowlogin", Slow::LogsIn)
+}
+
+#[test]
+fn a_holder_that_returns_while_its_power_is_being_cut_does_not_serve_again() -> Result {
+    the_holder_returns_while_its_controller("returns", Slow::Switches)
 }
 
 #[test]

@@ -4,6 +4,8 @@ use netns_tests::cluster::{conditions, printed, wait_condition};
 use netns_tests::config::Safety;
 use netns_tests::fenced_cluster::{FAST_DEVICE, FencedCluster, SHORT_WAITS};
 use netns_tests::peer::bmc::Fault;
+use netns_tests::service_monitor::ServiceMonitor;
+use netns_tests::three_nodes::GROUP;
 use netns_tests::{Result, wait_until};
 
 use crate::common::SECOND;
@@ -54,12 +56,11 @@ fn neither_node_says_that_nobody_serves_while_the_holder_does() -> Result {
     Ok(())
 }
 
-#[test]
-fn after_a_false_off_the_earlier_holder_gives_way_when_the_nodes_hear_each_other() -> Result {
+/// Two nodes whose controllers have begun to say "off" for hosts that run. Returns the holder, too.
+fn pair_with_false_controllers(label: &str) -> Result<(FencedCluster, usize, ServiceMonitor)> {
     let waits = format!("{SHORT_WAITS}check = \"10m\"\n");
-    let (mut rig, old, monitor) =
-        FencedCluster::started("falseoff", 2, Safety::LeaseFence, FAST_DEVICE, &waits)?;
-    let new = 1 - old;
+    let (mut rig, holder, monitor) =
+        FencedCluster::started(label, 2, Safety::LeaseFence, "attempts = 1", &waits)?;
     // The regular check at the start would find the devices broken.
     wait_until("an answer of each device", 30 * SECOND, || {
         let texts =
@@ -67,10 +68,36 @@ fn after_a_false_off_the_earlier_holder_gives_way_when_the_nodes_hear_each_other
         Ok(texts.iter().all(|text| text.contains("the power is on")))
     })?;
     rig.fault(Fault::SaysOff);
+    Ok((rig, holder, monitor))
+}
+
+#[test]
+fn after_a_false_off_the_earlier_holder_gives_way_when_the_nodes_hear_each_other() -> Result {
+    let (rig, old, monitor) = pair_with_false_controllers("falseoff")?;
+    let new = 1 - old;
     rig.cluster.hosts[old].cut_between(&rig.cluster.hosts[new])?;
     wait_until("two holders", 30 * SECOND, || Ok(rig.cluster.holders()?.len() == 2))?;
     rig.cluster.hosts.iter().try_for_each(|host| host.heal().map(drop))?;
     assert_eq!(rig.number(&monitor.wait_single(4 * SECOND, 20 * SECOND)?), new);
     assert_eq!(rig.cluster.holders()?, [new]);
+    Ok(())
+}
+
+#[test]
+fn an_off_that_comes_when_the_other_node_is_heard_again_takes_nothing_from_it() -> Result {
+    let (mut rig, old, monitor) = pair_with_false_controllers("lateoff")?;
+    let new = 1 - old;
+    rig.bmcs[new].process.freeze()?;
+    rig.cluster.hosts[old].cut_between(&rig.cluster.hosts[new])?;
+    rig.wait_event(&[old], "fence-started", 30 * SECOND)?;
+    rig.vipd(new).wait_role(GROUP, "active", 30 * SECOND)?;
+    rig.cluster.hosts.iter().try_for_each(|host| host.heal().map(drop))?;
+    rig.vipd(old).wait_role(GROUP, "backup", 20 * SECOND)?;
+
+    rig.bmcs[new].process.thaw()?;
+    rig.wait_event(&[old], "fence-dropped", 30 * SECOND)?;
+
+    assert_eq!(rig.events(&[old], "fence-found-off")?, []);
+    assert_eq!(rig.number(&monitor.wait_single(SECOND, 20 * SECOND)?), new);
     Ok(())
 }

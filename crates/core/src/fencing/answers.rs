@@ -69,7 +69,8 @@ impl Fencing {
         self.broken(host, node).all(|broken| broken != device)
     }
 
-    /// The result of a run. A broken device that only says "off" again has failed.
+    /// The result of a run. A device has failed if it only says "off", although it is broken or its
+    /// node was heard meanwhile.
     pub(super) fn believed_result(
         &mut self,
         host: &Host,
@@ -79,14 +80,23 @@ impl Fencing {
         out: &mut Vec<Action>,
     ) -> Outcome {
         let off = self.runs.get(&run).filter(|run| run.power == Power::Off);
-        let Some(&Run { node, device, .. }) = off else { return result };
+        let Some(&Run { node, device, began, .. }) = off else { return result };
         if result == Ok(true) {
             // It switches only after it has said "on".
             self.take_answer(host, now, (node, device), None, out);
         }
+
+        let agent = devices(host, node).get(device.index()).map_or("", |device| &device.agent);
         if result.is_ok() && !self.believes_off(host, now, run, out) {
-            let agent = &devices(host, node)[device.index()].agent;
             return Err((format!("{agent}: {}", message::FALSE_OFF).into(), false));
+        }
+
+        // The power may have failed just before the device looked, so another attempt can help.
+        let was_already_off =
+            result == Ok(false) && sole_supplies(devices(host, node)).any(|sole| sole == device);
+        let heard = host.lease().and_then(|lease| lease.heard_at(node));
+        if was_already_off && heard.is_some_and(|heard| heard > began) {
+            return Err((format!("{agent}: {}", message::OFF_BUT_HEARD).into(), true));
         }
         result
     }

@@ -47,6 +47,14 @@ struct Run {
     device: DeviceIx,
     power: Power,
     began: Instant,
+    /// Whether a later run has begun. Then the answer only tells what to advise an operator.
+    is_overtaken: bool,
+}
+
+impl Run {
+    fn new(node: VoterIx, device: DeviceIx, power: Power, began: Instant) -> Self {
+        Self { node, device, power, began, is_overtaken: false }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -135,7 +143,8 @@ impl Fencing {
             }
             FenceEvent::PowerReported { run, off, on } => {
                 self.record_power(run, on);
-                let off = off && self.believes_off(host, now, run, out);
+                let is_overtaken = self.runs.get(&run).is_some_and(|run| run.is_overtaken);
+                let off = off && !is_overtaken && self.believes_off(host, now, run, out);
                 if off && let Some(nodes) = self.poll.reported_off(run) {
                     all_silent_nodes_are_off(host, now, nodes, out);
                 }
@@ -229,7 +238,7 @@ impl Fencing {
         }
         let devices = |node| sole_supplies(devices(host, node)).map(move |device| (node, device));
         for (node, device) in silent().flat_map(devices).collect::<Vec<_>>() {
-            self.use_device(host, Run { node, device, power: Power::Query, began: now }, out);
+            self.use_device(host, Run::new(node, device, Power::Query, now), out);
             self.poll.asked(self.last_run, node);
         }
     }
@@ -503,7 +512,7 @@ impl Fencing {
         effect: &FenceEffect,
         out: &mut Vec<Action>,
     ) {
-        let run = |device, power| Run { node, device, power, began: now };
+        let run = |device, power| Run::new(node, device, power, now);
         match effect {
             FenceEffect::Off(device) => {
                 self.use_device(host, run(*device, Power::Off), out);
@@ -542,13 +551,13 @@ impl Fencing {
     fn use_device(&mut self, host: &Host, new: Run, out: &mut Vec<Action>) {
         self.last_run += 1;
         let (run, Run { node, device, power, .. }) = (self.last_run, new);
+        // The result of an earlier run proves nothing once the node is switched off or asked again.
         if power == Power::Off {
-            // A result of an earlier run proves nothing about this one.
-            self.runs.retain(|_, known| known.node != node);
+            self.runs.retain(|_, known| known.node != node || known.power == Power::Query);
         }
-        if power == Power::Query {
-            // The earlier question is still unanswered: this one replaces it.
-            self.runs.retain(|_, run| (run.node, run.device, run.power) != (node, device, power));
+        for known in self.runs.values_mut().filter(|known| known.node == node) {
+            let is_asked_again = (known.device, known.power) == (device, power);
+            known.is_overtaken |= power == Power::Off || power == Power::Query && is_asked_again;
         }
         self.runs.insert(run, new);
         let pair = host.lease().is_some_and(Lease::is_pair);
@@ -783,6 +792,12 @@ pub(super) fn report(
     confirmation: Confirmation,
     out: &mut Vec<Action>,
 ) {
+    // A lost node that is back needs no operator. The next step reports that vipd stops trying.
+    let has_failed = matches!(effect, FenceEffect::Failed { why: FenceReason::Lost, .. });
+    if has_failed && is_heard(host, now, node) {
+        return;
+    }
+
     let Some(words) = message::fence_effect(&host.voter_name(node), effect, confirmation) else {
         return;
     };

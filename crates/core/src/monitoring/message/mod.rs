@@ -146,6 +146,8 @@ impl Action {
 /// What is wrong with a fence device whose "off" is not believed.
 pub(crate) const FALSE_OFF: &str = "it said \"off\" while the host was running, so its \"off\" \
                                     proves nothing until it has said \"on\"";
+/// Why a single "off" of a fence device is not believed.
+pub(crate) const OFF_BUT_HEARD: &str = "it said \"off\", but the host was heard meanwhile";
 
 /// The others then take its messages for replays.
 const AFTER_SNAPSHOT: &str = "If this host was reverted to a snapshot, restart vipd here";

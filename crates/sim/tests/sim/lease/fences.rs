@@ -376,3 +376,22 @@ pub(crate) fn dead_devices(world: &mut World) {
         world.fail("service: a confirmation by the operator does not release the group");
     }
 }
+
+#[test]
+fn an_answer_that_comes_during_the_fencing_still_corrects_the_advice() {
+    let mut world = World::new(0, three_strict_nodes(), Mutant::None, false);
+    let holder = super::scenes::wait_for_holders(&mut world);
+    world.run(3_200 * MS);
+    world.grid.slow_answer = Some(1_500 * MS);
+    world.grid.outlets[holder][0].mode = Mode::Stuck;
+
+    world.isolate(holder);
+    assert!(world.run_until(2_000 * MS, |world| world.is_being_fenced(holder)));
+    let fencer = world.fencing_host().unwrap();
+    // The first answer has come by now, but not that to the question after the failure.
+    world.run(1_450 * MS);
+
+    let host = &world.hosts[fencer];
+    let conditions = format!("{:?}", host.running().status(host.local(world.now)).conditions);
+    assert!(conditions.contains("--overrule"), "{conditions}");
+}

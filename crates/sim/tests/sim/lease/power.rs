@@ -68,6 +68,8 @@ pub(crate) struct Grid {
     pub(crate) has_steady_fencer: bool,
     /// The range of the time in ms that a working device takes.
     pub(crate) slow: Option<(u64, u64)>,
+    /// The time that a device takes to tell whether its host has power, if that is long.
+    pub(crate) slow_answer: Option<Real>,
     /// How often a host reset itself.
     pub(crate) resets: u64,
     pub(crate) count: FenceCount,
@@ -182,7 +184,7 @@ impl World {
             let is_off = !self.hosts[voter].powered && self.mutant != Mutant::NoPowerReport;
             let off = answers && (is_off || self.mutant == Mutant::FalseFenceReport);
             let on = answers && !off;
-            let took = self.random.between(1, 40) * MS;
+            let took = self.grid.slow_answer.unwrap_or(self.random.between(1, 40) * MS);
             return self.later(
                 host,
                 took,
