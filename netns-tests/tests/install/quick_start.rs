@@ -167,8 +167,15 @@ fn a_third_host_joins_with_its_first_token_after_each_failure() -> Result {
     open_firewall(two, &invitation);
     let line = format!("echo {} | sudo vipctl join", token(&invitation, "web3"));
 
+    // Its address is a lease, and its `mkdir` lacks an option, as that of early uutils does.
+    three.sh("ip address change 192.168.34.134/24 dev eth0 valid_lft 9000 preferred_lft 9000");
+    three.sh("cp /bin/mkdir /bin/mkdir.gnu");
+    let mkdir = b"#!/bin/sh\n[ \"$1\" != -Z ] && exec /bin/mkdir.gnu \"$@\"\n";
+    three.write("/usr/bin/mkdir", mkdir, 0o755).expect("a file");
+
     // The rules are forgotten.
     let printed = type_line(three, &format!("! {line}"));
+    assert!(printed.contains("192.168.34.134, the address of this host, is a lease"), "{printed}");
     assert!(printed.contains("cannot connect to TCP port 8112 of this host"), "{printed}");
     assert_eq!(three.sh("ls /etc/vipd; ! systemctl -q is-enabled vipd"), "");
     open_firewall(three, &printed);
@@ -180,7 +187,7 @@ fn a_third_host_joins_with_its_first_token_after_each_failure() -> Result {
     two.sh("ufw delete deny proto tcp to any port 8112");
 
     type_line(three, &line);
-    three.sh("vipctl wait; test ! -e /run/vipd-join");
+    three.sh("vipctl wait; test ! -e /run/vipd-join; mountpoint /run/vipd-bpf");
     Ok(())
 }
 

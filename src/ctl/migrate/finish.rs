@@ -115,22 +115,17 @@ async fn recommend_watching(common: &Common, config: &Config) {
 }
 
 fn recommend_graceful(common: &Common, config: &Config) {
-    let lacking = config.groups.iter().filter(|group| group.graceful.is_zero());
-    let (suited, others): (Vec<_>, Vec<_>) = lacking.partition(|group| config.should_drain(group));
-    let names: Vec<_> = suited.iter().map(|group| group.name.as_str()).collect();
-
-    let advice = if !suited.is_empty() {
-        format!(
-            "To let them finish, add `graceful = \"30s\"` to the group {} with `vipctl apply`",
-            names.join(", ")
-        )
-    } else if !others.is_empty() {
-        "The key `graceful` would let them finish, but does not suit this file: see connections.md"
-            .to_owned()
-    } else {
-        return;
-    };
-    say(common, &format!("A reboot still cuts the open connections. {advice}.\n"));
+    for group in config.groups.iter().filter(|group| group.graceful.is_zero()) {
+        let advice = match config.why_not_recommend_drain(group) {
+            None => "To let them finish, add `graceful = \"30s\"` to it with `vipctl apply`".into(),
+            Some(why) => format!("The key `graceful` does not suit it: {why}"),
+        };
+        let name = &group.name;
+        say(
+            common,
+            &format!("A reboot still cuts the connections of the group {name}. {advice}.\n"),
+        );
+    }
 }
 
 fn report_routers(common: &Common, config: &Config) {

@@ -44,11 +44,19 @@ impl Config {
         }
     }
 
-    /// Whether vipd recommends `graceful` for a group. Two database servers must not both have clients.
+    /// Whether vipd recommends `graceful` for a group.
     pub fn should_drain(&self, group: &Group) -> bool {
+        self.why_not_recommend_drain(group).is_none()
+    }
+
+    /// Why vipd does not recommend `graceful` for a group.
+    pub fn why_not_recommend_drain(&self, group: &Group) -> Option<&'static str> {
         let is_database =
             group.proxy.as_ref().is_some_and(|proxy| proxy.product() == Product::Database);
-        !is_database && self.why_no_automatic_drain(group).is_none()
+        if is_database {
+            return Some("two database servers must not have clients at the same time");
+        }
+        self.why_no_automatic_drain(group)
     }
 
     /// Why `graceful` would have no effect on a group.
