@@ -154,9 +154,9 @@ impl Plan<'_> {
             let silent = silent.map(|voter| voter.name.as_str()).collect::<Vec<_>>().join(" ");
             return Err(format!(
                 "this host has no majority, because vipd does not answer on {silent}, which may still \
-                 serve. Start it there. If you have verified that it is off, run `vipctl fence \
-                 confirm {silent}` first. If it runs with another address than the file in force has, \
-                 copy the new file to each host instead, and run `vipctl reload` there"
+                 serve. If the hosts have new addresses, copy the new file to each, and run `vipctl \
+                 reload` there. Otherwise start vipd on {silent}, or verify that it is off and run \
+                 `vipctl fence confirm {silent}`"
             ));
         }
         // Hosts that leave are stopped first, so plain VRRP needs none of their votes.

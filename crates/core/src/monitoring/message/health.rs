@@ -358,7 +358,7 @@ impl Proxy<'_> {
     pub(crate) fn killed_hung(&self, why: &str, is_served_elsewhere: bool) -> Words {
         warn(
             Name::ProxyRenewed,
-            format!("vipd restarts {}, because {why}", proxy_name(self.config)),
+            format!("vipd restarts {}, because it hangs and {why}", proxy_name(self.config)),
             if is_served_elsewhere {
                 "Another host serves the clients"
             } else {
