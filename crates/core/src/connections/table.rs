@@ -167,41 +167,57 @@ impl ConnectionTable {
     /// The next list to send. It must be marked as [`sent`](Self::sent) before the one after it.
     pub fn next(&mut self, now: Instant, holds: bool) -> Option<ConnectionList> {
         self.repeat(now);
-        let (start, may_follow): (u16, &dyn Fn(u16) -> bool) = if self.due_count > 0 {
-            let mut buckets = (self.from..self.in_use).chain(0..self.from);
-            (buckets.find(|bucket| self.is_due(*bucket))?, &|bucket| self.is_due(bucket))
-        } else if self.needs_refresh(holds) && now >= self.refresh.0 {
-            (self.refresh.1, &|_| true)
-        } else {
+        let is_refresh = self.needs_refresh(holds) && now >= self.refresh.0;
+        if self.due_count == 0 && !is_refresh {
             return None;
+        }
+        let start = if self.fits_in_one_list() {
+            0
+        } else if self.due_count > 0 {
+            (self.from..self.in_use).chain(0..self.from).find(|bucket| self.is_due(*bucket))?
+        } else {
+            self.refresh.1
         };
+
+        // The list spans unchanged buckets, too, because a further datagram would cost more.
         let mut room = Room::default();
         let mut connections: Vec<_> = self.buckets.bucket(start).collect();
         room.take(connections.iter().copied());
         let mut end = start;
-        let following = start + 1..(start + 1).next_multiple_of(BUCKETS);
-        for bucket in following.take_while(|bucket| may_follow(*bucket)) {
-            let mut next = room.clone();
+        for bucket in start + 1..(start + 1).next_multiple_of(BUCKETS) {
             let before = connections.len();
             connections.extend(self.buckets.bucket(bucket));
             let more = connections.get(before..).unwrap_or_default();
-            if next.take(more.iter().copied()) < more.len() {
+            if room.take(more.iter().copied()) < more.len() {
                 connections.truncate(before);
                 break;
             }
-            (room, end) = (next, bucket);
+            end = bucket;
         }
+
         connections.sort_unstable();
         let total = u32::try_from(self.total).unwrap_or(u32::MAX);
         Some(ConnectionList { version: self.version, total, buckets: start..=end, connections })
     }
 
+    fn fits_in_one_list(&self) -> bool {
+        let all = self.buckets.all().map(|(connection, _)| connection);
+        self.in_use == BUCKETS && Room::default().take(all) == self.buckets.count
+    }
+
     /// A list with these buckets was sent.
     pub fn sent(&mut self, now: Instant, buckets: &RangeInclusive<u16>) {
         let next = (buckets.end() + 1) % self.in_use;
-        if self.due_count == 0 {
+        let is_whole_table = *buckets == (0..=self.in_use - 1);
+        if self.due_count == 0 || is_whole_table {
             self.refresh = (now + if self.total == 0 { IDLE_REFRESH } else { REFRESH }, next);
+        }
+        if self.due_count == 0 {
             return;
+        }
+
+        if is_whole_table {
+            self.repeats.clear();
         }
         let is_new = |bucket| self.due.get(usize::from(bucket)) == Some(&Due::Changed);
         if buckets.clone().any(is_new) {

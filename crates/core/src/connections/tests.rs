@@ -215,3 +215,17 @@ fn the_clients_of_a_holder_that_has_booted_are_not_forgotten() {
     assert_eq!(peers.take_abandoned(at(24_000), &held), clients);
     assert_eq!(peers.take_abandoned(at(25_000), &held), []);
 }
+
+#[test]
+fn a_small_table_takes_one_list_for_all_its_changes() {
+    let held = BTreeSet::from([vip(85)]);
+    let (mut table, mut peers) = (ConnectionTable::default(), PeerTables::default());
+    for turn in 0..10 {
+        let now = at(1000 + 500 * u64::from(turn));
+        let open: Vec<_> = (5 * turn..5 * turn + 10).map(|n| client(vip(85), n)).collect();
+        table.update(now, &held, open.clone());
+
+        assert_eq!(send_all(&mut table, now, &mut peers, |_| false), 1);
+        assert_eq!(BTreeSet::from_iter(peers.to(&held)), BTreeSet::from_iter(open));
+    }
+}
